@@ -19,10 +19,12 @@ import {
 } from '@skep/tracker/test/process.case.ts'
 
 /** Runs skep until it exits. */
-const runSkepToExit = (
+function runSkepToExit(
   args: readonly string[],
   environment: Record<string, string> = {},
-): Promise<CommandResult> => runProgram(skepCommand(args), { env: bareEnvironment(environment) })
+): Promise<CommandResult> {
+  return runProgram(skepCommand(args), { env: bareEnvironment(environment) })
+}
 
 test('a tracker serves announces, keeps its peers across a restart and exits with 0', async (t) => {
   const dataDir = join(createTempDir(t), 'a', 'b')

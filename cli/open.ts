@@ -16,10 +16,11 @@ const TOKEN_LIFETIME = '12h'
 
 type Link = { readonly url: string; readonly text: string }
 
-export const newOpenCommand = () =>
-  newCommand('skep open', 'Open the web UI in a browser, and print its link.')
+export function newOpenCommand() {
+  return newCommand('skep open', 'Open the web UI in a browser, and print its link.')
     .option('--data-dir <folder>', 'Data directory of Skep, if several are running. [SKEP_DATA_DIR]')
     .option('--ca <file>', 'CA certificate (PEM), for a tracker that requires TLS.')
+}
 
 export async function openCommand(args: string[]): Promise<number> {
   const { dataDir = process.env.SKEP_DATA_DIR, ca } = newOpenCommand().parse(args, { from: 'user' }).opts()

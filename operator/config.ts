@@ -30,12 +30,15 @@ export type OperatorConfig = {
 
 const DNS_LABEL_PATTERN = /^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/
 
-const nameOptionType = (limits: string, isValid: (text: string) => boolean): OptionType<string> => ({
-  placeholder: 'name',
-  limits,
-  schema: v.pipe(v.string(), v.check(isValid)),
-  format: (value) => value,
-})
+function nameOptionType(limits: string, isValid: (text: string) => boolean): OptionType<string> {
+  return {
+    placeholder: 'name',
+    limits,
+    schema: v.pipe(v.string(), v.check(isValid)),
+    format: (value) => value,
+  }
+}
+
 const OBJECT_NAME_OPTION_TYPE = nameOptionType(
   'a valid Kubernetes name',
   (text) => text === '' || DNS_LABEL_PATTERN.test(text),

@@ -286,8 +286,8 @@ async function requeueAllPeriodically({ api, queue, config, stop }: Operator): P
   }
 }
 
-const serveMetricsAndProbes = ({ config, api, guard, metrics }: Operator): Promise<Server> =>
-  startProbeServer(config.metricsHost, config.metricsPort, {
+function serveMetricsAndProbes({ config, api, guard, metrics }: Operator): Promise<Server> {
+  return startProbeServer(config.metricsHost, config.metricsPort, {
     live: () => {
       // An unreachable API server does not fail liveness, since a restart would not help.
       const stuck = api.watchCaches.find((c) => c.msSinceContactOrAttempt() > LIVENESS_WATCH_TIMEOUT_MS)
@@ -302,3 +302,4 @@ const serveMetricsAndProbes = ({ config, api, guard, metrics }: Operator): Promi
     },
     metrics: () => metrics.registry.metrics(),
   })
+}

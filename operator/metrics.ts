@@ -7,7 +7,7 @@ import type { WorkQueue } from './kube/queue.ts'
 import type { WatchCache } from './kube/watch.ts'
 
 /** Creates the metrics. `caches` and `queue` are read on each scrape. */
-export const createOperatorMetrics = (caches: readonly WatchCache[], queue: WorkQueue) => {
+export function createOperatorMetrics(caches: readonly WatchCache[], queue: WorkQueue) {
   const registry = new Registry()
   const registers = [registry]
   collectDefaultMetrics({ register: registry })
@@ -85,11 +85,11 @@ export const createOperatorMetrics = (caches: readonly WatchCache[], queue: Work
  * Sets the condition gauges. Removes the series of absent conditions, such as MulticastReady when multicast
  * is off.
  */
-const setConditionGauges = (
+function setConditionGauges(
   gauge: Gauge<'cluster' | 'type'>,
   cluster: string,
   conditions: readonly Condition[],
-): void => {
+): void {
   for (const type of CONDITION_TYPES) {
     const status = conditions.find((c) => c.type === type)?.status
     if (status === undefined) gauge.remove({ cluster, type })
@@ -97,11 +97,11 @@ const setConditionGauges = (
   }
 }
 
-const registerQueueAndWatchMetrics = (
+function registerQueueAndWatchMetrics(
   registers: Registry[],
   caches: readonly WatchCache[],
   queue: WorkQueue,
-): void => {
+): void {
   new Gauge({
     name: 'skep_operator_queue_keys',
     help: 'Resources that are queued or scheduled for a reconcile.',

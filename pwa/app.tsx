@@ -26,26 +26,71 @@ import { isWideScreen } from './state/wide-screen.ts'
 import { Transfers } from './views/transfers.tsx'
 
 const NAV_ITEMS = ['transfers', 'speed', 'cluster', 'settings'] as const
-const loadTorrentView = async () => (await import('./views/torrent.tsx')).Torrent
-const loadPairing = async () => (await import('./views/pairing.tsx')).Pairing
-const loadAddView = async () => (await import('./views/add.tsx')).Add
-const loadPublishView = async () => (await import('./views/publish.tsx')).Publish
-const loadSettings = async () => (await import('./views/settings.tsx')).Settings
-const loadSpeed = async () => (await import('./views/speed.tsx')).Speed
-const loadAllAgents = async () => (await import('./views/all-agents.tsx')).AllAgents
-const loadCluster = async () => (await import('./cluster/screen.tsx')).Cluster
-const loadKeptFiles = async () => (await import('./components/dialogs/kept-files.tsx')).KeptFilesDialog
-const loadKeptFilesButton = async () => (await import('./components/dialogs/kept-files.tsx')).KeptFilesButton
-const loadDesktop = () => import('./views/desktop/table.tsx')
-const loadTable = async () => (await loadDesktop()).TransferTable
-const loadSidebar = async () => (await loadDesktop()).Sidebar
-const loadDialogs = async () => (await import('./components/dialogs/torrent-dialogs.tsx')).TorrentDialogs
-const loadAlternativeLimitsDialog = async () =>
-  (await import('./components/dialogs/alternative-limits.tsx')).AlternativeLimitsDialog
+
+async function loadTorrentView() {
+  return (await import('./views/torrent.tsx')).Torrent
+}
+
+async function loadPairing() {
+  return (await import('./views/pairing.tsx')).Pairing
+}
+
+async function loadAddView() {
+  return (await import('./views/add.tsx')).Add
+}
+
+async function loadPublishView() {
+  return (await import('./views/publish.tsx')).Publish
+}
+
+async function loadSettings() {
+  return (await import('./views/settings.tsx')).Settings
+}
+
+async function loadSpeed() {
+  return (await import('./views/speed.tsx')).Speed
+}
+
+async function loadAllAgents() {
+  return (await import('./views/all-agents.tsx')).AllAgents
+}
+
+async function loadCluster() {
+  return (await import('./cluster/screen.tsx')).Cluster
+}
+
+async function loadKeptFiles() {
+  return (await import('./components/dialogs/kept-files.tsx')).KeptFilesDialog
+}
+
+async function loadKeptFilesButton() {
+  return (await import('./components/dialogs/kept-files.tsx')).KeptFilesButton
+}
+
+function loadDesktop() {
+  return import('./views/desktop/table.tsx')
+}
+
+async function loadTable() {
+  return (await loadDesktop()).TransferTable
+}
+
+async function loadSidebar() {
+  return (await loadDesktop()).Sidebar
+}
+
+async function loadDialogs() {
+  return (await import('./components/dialogs/torrent-dialogs.tsx')).TorrentDialogs
+}
+
+async function loadAlternativeLimitsDialog() {
+  return (await import('./components/dialogs/alternative-limits.tsx')).AlternativeLimitsDialog
+}
 
 /** The alternative limits while the user is asked for their values; otherwise null. */
 const unsetLimits = signal<Settings['alternative'] | null>(null)
-const closeLimitsDialog = (): void => {
+
+function closeLimitsDialog(): void {
   unsetLimits.value = null
 }
 
@@ -55,8 +100,9 @@ export async function loadFirstScreen(): Promise<void> {
 }
 
 /** Preloads what users most often open next. */
-export const preloadNextScreen = (): Promise<unknown> =>
-  Promise.all([fetchScreen(loadTorrentView), fetchScreen(loadDialogs)])
+export function preloadNextScreen(): Promise<unknown> {
+  return Promise.all([fetchScreen(loadTorrentView), fetchScreen(loadDialogs)])
+}
 
 export function App() {
   const current = route.value
@@ -152,7 +198,9 @@ function Screen({ route: current }: { route: Route }) {
   }
 }
 
-const KeptFiles = () => agent.value?.keptFiles?.[0] && <Lazy load={loadKeptFilesButton} />
+function KeptFiles() {
+  return agent.value?.keptFiles?.[0] && <Lazy load={loadKeptFilesButton} />
+}
 
 function Header() {
   const row = agent.value

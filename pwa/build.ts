@@ -25,87 +25,94 @@ const BUILD_OUTPUT_DIR = join(import.meta.dirname, 'built')
  * True for modules that both entry pages may share. Entries and screens are excluded, or they would end up in
  * both pages.
  */
-const isSharedModule = (path: string): boolean =>
-  !/^(main|app|tracker|launch|views|components.table|cluster)\b|cluster|health|shards|wire.format|peer-id|elections|history|invariants|\.(css|html)$/.test(
+function isSharedModule(path: string): boolean {
+  return !/^(main|app|tracker|launch|views|components.table|cluster)\b|cluster|health|shards|wire.format|peer-id|elections|history|invariants|\.(css|html)$/.test(
     relative(import.meta.dirname, path),
   )
+}
 
-const viteConfig = (outDir: string): InlineConfig => ({
-  root: import.meta.dirname,
-  configFile: false,
-  logLevel: 'warn',
-  oxc: { jsx: { runtime: 'automatic', importSource: 'preact' } },
-  build: {
-    rolldownOptions: {
-      input: ['index.html', 'tracker.html'].map((name) => join(import.meta.dirname, name)),
-      // No content hashes in file names: they depend on the build directory, which would make builds
-      // irreproducible.
-      output: {
-        entryFileNames: 'assets/[name].js',
-        chunkFileNames: 'assets/[name].js',
-        assetFileNames: 'assets/[name][extname]',
-        // Bundle the shared startup code into one chunk, because many small files compress badly.
-        codeSplitting: {
-          groups: [
-            { name: 'page', tags: ['$initial'], test: isSharedModule },
-            { name: 'table', test: TABLE_MODULES },
-          ],
+function viteConfig(outDir: string): InlineConfig {
+  return {
+    root: import.meta.dirname,
+    configFile: false,
+    logLevel: 'warn',
+    oxc: { jsx: { runtime: 'automatic', importSource: 'preact' } },
+    build: {
+      rolldownOptions: {
+        input: ['index.html', 'tracker.html'].map((name) => join(import.meta.dirname, name)),
+        // No content hashes in file names: they depend on the build directory, which would make builds
+        // irreproducible.
+        output: {
+          entryFileNames: 'assets/[name].js',
+          chunkFileNames: 'assets/[name].js',
+          assetFileNames: 'assets/[name][extname]',
+          // Bundle the shared startup code into one chunk, because many small files compress badly.
+          codeSplitting: {
+            groups: [
+              { name: 'page', tags: ['$initial'], test: isSharedModule },
+              { name: 'table', test: TABLE_MODULES },
+            ],
+          },
         },
       },
+      outDir,
+      emptyOutDir: true,
+      license: { fileName: 'licenses.txt' },
+      target: 'es2023',
+      // The first versions with `URL.parse`, which the web UI needs. They support `light-dark()` as it is.
+      cssTarget: ['chrome126', 'firefox126', 'safari18'],
+      modulePreload: {
+        polyfill: false,
+        // The list of preloaded files is part of the first load, so it names only the large ones.
+        resolveDependencies: (_, files, { hostType }) =>
+          hostType === 'html' ? files : files.filter((file) => PRELOADED_FILES.test(file)),
+      },
     },
-    outDir,
-    emptyOutDir: true,
-    license: { fileName: 'licenses.txt' },
-    target: 'es2023',
-    // The first versions with `URL.parse`, which the web UI needs. They support `light-dark()` as it is.
-    cssTarget: ['chrome126', 'firefox126', 'safari18'],
-    modulePreload: {
-      polyfill: false,
-      // The list of preloaded files is part of the first load, so it names only the large ones.
-      resolveDependencies: (_, files, { hostType }) =>
-        hostType === 'html' ? files : files.filter((file) => PRELOADED_FILES.test(file)),
-    },
-  },
-  plugins: [
-    drawIcons(),
-    VitePWA({
-      strategies: 'injectManifest',
-      srcDir: 'worker',
-      filename: 'sw.ts',
-      injectRegister: false,
-      manifest,
-      injectManifest: {
-        buildPlugins: {
-          vite: [
-            { name: 'licenses', config: () => ({ build: { license: { fileName: 'licenses-worker.txt' } } }) },
+    plugins: [
+      drawIcons(),
+      VitePWA({
+        strategies: 'injectManifest',
+        srcDir: 'worker',
+        filename: 'sw.ts',
+        injectRegister: false,
+        manifest,
+        injectManifest: {
+          buildPlugins: {
+            vite: [
+              {
+                name: 'licenses',
+                config: () => ({ build: { license: { fileName: 'licenses-worker.txt' } } }),
+              },
+            ],
+          },
+          globPatterns: ['**/*.{js,css,html,svg}'],
+          // files.ts rewrites `assets/` to a versioned path, so that string also serves as the revision of the
+          // other files.
+          manifestTransforms: [
+            (entries) => ({
+              manifest: entries.map(({ url, size }) => ({
+                url,
+                size,
+                revision: url.startsWith('assets/') ? null : 'assets/',
+              })),
+            }),
           ],
         },
-        globPatterns: ['**/*.{js,css,html,svg}'],
-        // files.ts rewrites `assets/` to a versioned path, so that string also serves as the revision of the
-        // other files.
-        manifestTransforms: [
-          (entries) => ({
-            manifest: entries.map(({ url, size }) => ({
-              url,
-              size,
-              revision: url.startsWith('assets/') ? null : 'assets/',
-            })),
-          }),
-        ],
-      },
-    }),
-  ],
-  server: { proxy: { '/control': { target: 'ws://127.0.0.1:5550', ws: true } } },
-})
+      }),
+    ],
+    server: { proxy: { '/control': { target: 'ws://127.0.0.1:5550', ws: true } } },
+  }
+}
 
-const readFilesRecursively = (folder: string): Map<string, Buffer> =>
-  new Map(
+function readFilesRecursively(folder: string): Map<string, Buffer> {
+  return new Map(
     readdirSync(folder, { recursive: true, encoding: 'utf8', withFileTypes: true })
       .filter((entry) => entry.isFile())
       .map((entry) => join(entry.parentPath, entry.name))
       .sort()
       .map((path) => [path.slice(folder.length + 1), readFileSync(path)]),
   )
+}
 
 /**
  * Prints the gzipped sizes and returns the total of the first load on a desktop, which is the larger one: the

@@ -8,10 +8,14 @@ import { test } from 'node:test'
 import { WebUiFiles } from './files.ts'
 
 const PLAIN_REQUEST = { encoding: '', etag: '' }
-const responseText = (files: WebUiFiles, path: string): string =>
-  String(files.answer(path, PLAIN_REQUEST)?.body)
-const mainScriptUrl = (files: WebUiFiles): string =>
-  /src="(\S+index\.js)"/.exec(responseText(files, '/'))![1]!
+
+function responseText(files: WebUiFiles, path: string): string {
+  return String(files.answer(path, PLAIN_REQUEST)?.body)
+}
+
+function mainScriptUrl(files: WebUiFiles): string {
+  return /src="(\S+index\.js)"/.exec(responseText(files, '/'))![1]!
+}
 
 test("asset URLs differ between versions, so an open tab never loads another version's assets", (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-files-'))

@@ -20,13 +20,14 @@ const CONTENT_TYPES: { readonly [extension: string]: string } = {
  * Allows only same-origin code, no inline scripts, and one service worker (state/offline.ts). `dataSources`
  * are the sources of connections and media.
  */
-const contentSecurityPolicy = (dataSources: string): string =>
-  [
+function contentSecurityPolicy(dataSources: string): string {
+  return [
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; font-src 'self'",
     `connect-src ${dataSources}; media-src ${dataSources}`,
     "manifest-src 'self'; worker-src 'self'; base-uri 'none'; form-action 'self'",
     "frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types sw",
   ].join('; ')
+}
 
 export type WebUiResponse = {
   readonly code: 200 | 304

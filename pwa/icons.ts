@@ -20,15 +20,17 @@ const HIVE_DOOR = { x: 50, y: 76.8, wide: 7, high: 12 }
 
 const svg = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 100 100"><path fill="${BACKGROUND_COLOR}" d="M0 0h100v100H0z"/><path stroke="${HIVE_COLOR}" stroke-width="${ROW_THICKNESS}" stroke-linecap="round" d="${HIVE_ROWS.map(([y, half]) => `M${50 - half} ${y}h${half * 2}`).join('')}"/><path fill="${BACKGROUND_COLOR}" d="M${HIVE_DOOR.x - HIVE_DOOR.wide} ${HIVE_DOOR.y}a${HIVE_DOOR.wide} ${HIVE_DOOR.high} 0 0 1 ${HIVE_DOOR.wide * 2} 0z"/></svg>\n`
 
-export const drawIcons = (): Plugin => ({
-  name: 'skep-icons',
-  apply: 'build',
-  generateBundle() {
-    this.emitFile({ type: 'asset', fileName: 'icon.svg', source: svg })
-    for (const size of [180, 192, 512])
-      this.emitFile({ type: 'asset', fileName: `icon-${size}.png`, source: renderPng(size) })
-  },
-})
+export function drawIcons(): Plugin {
+  return {
+    name: 'skep-icons',
+    apply: 'build',
+    generateBundle() {
+      this.emitFile({ type: 'asset', fileName: 'icon.svg', source: svg })
+      for (const size of [180, 192, 512])
+        this.emitFile({ type: 'asset', fileName: `icon-${size}.png`, source: renderPng(size) })
+    },
+  }
+}
 
 /** True if the point is covered by straw. */
 function isInsideHive(x: number, y: number): boolean {
@@ -75,8 +77,9 @@ function renderPng(size: number): Buffer {
   ])
 }
 
-const parseRgbChannels = (color: string): number[] =>
-  [1, 3, 5].map((at) => Number.parseInt(color.slice(at, at + 2), 16))
+function parseRgbChannels(color: string): number[] {
+  return [1, 3, 5].map((at) => Number.parseInt(color.slice(at, at + 2), 16))
+}
 
 function pngChunk(type: string, data: Buffer): Buffer {
   const body = Buffer.concat([Buffer.from(type, 'latin1'), data])

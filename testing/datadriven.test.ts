@@ -26,7 +26,7 @@ afterEach(() => {
  * Returns a handler that keeps a running sum of its options and the seed. `echo` returns its input without
  * underscores.
  */
-const sumHandler = () => {
+function sumHandler() {
   let sum = 0
   return (c: Case): string => {
     if (c.command === 'echo') return c.input.replaceAll('_', '')

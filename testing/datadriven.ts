@@ -44,7 +44,7 @@ const SEPARATOR = '----'
  * naming the file and line. With REWRITE=1 in the environment, it runs all cases and rewrites the file
  * instead.
  */
-export const runCases = async (file: URL | string, handler: Handler): Promise<void> => {
+export async function runCases(file: URL | string, handler: Handler): Promise<void> {
   const path = typeof file === 'string' ? file : fileURLToPath(file)
   const { blocks, tail } = parseCases(readFileSync(path, 'utf8'), path)
   const rewriting = process.env.REWRITE === '1'
@@ -57,7 +57,7 @@ export const runCases = async (file: URL | string, handler: Handler): Promise<vo
   if (rewriting) writeFileSync(path, `${[...written, ...tail].join('\n').replace(/\n+$/, '')}\n`)
 }
 
-const describeMismatch = (c: Case, expected: string, actual: string): string => {
+function describeMismatch(c: Case, expected: string, actual: string): string {
   const [want, got] = [expected.split('\n'), actual.split('\n')]
   const at = want.findIndex((line, i) => line !== got[i])
   const first = at < 0 ? want.length : at
@@ -67,14 +67,14 @@ const describeMismatch = (c: Case, expected: string, actual: string): string => 
   ].join('\n')
 }
 
-const formatOutputBlock = (output: string): string[] => {
+function formatOutputBlock(output: string): string[] {
   if (output === '') return [SEPARATOR]
   if (!output.split('\n').includes('')) return [SEPARATOR, output]
   return [SEPARATOR, SEPARATOR, output, SEPARATOR, SEPARATOR]
 }
 
 /** Parses a case file. `tail` holds the lines after the last case. Throws if the file is malformed. */
-export const parseCases = (text: string, path: string): { blocks: CaseBlock[]; tail: string[] } => {
+export function parseCases(text: string, path: string): { blocks: CaseBlock[]; tail: string[] } {
   const lines = text.replace(/\n+$/, '').split('\n')
   const blocks: CaseBlock[] = []
   let comments: string[] = []
@@ -102,7 +102,7 @@ export const parseCases = (text: string, path: string): { blocks: CaseBlock[]; t
   return { blocks, tail: comments }
 }
 
-const parseOutput = (lines: string[], from: number, location: string): { expected: string; next: number } => {
+function parseOutput(lines: string[], from: number, location: string): { expected: string; next: number } {
   let end = from
   if (lines[from] !== SEPARATOR) {
     while (end < lines.length && lines[end] !== '') end++
@@ -114,7 +114,7 @@ const parseOutput = (lines: string[], from: number, location: string): { expecte
   return { expected: lines.slice(from + 1, end).join('\n'), next: end + 3 }
 }
 
-const parseCommand = (line: string): Pick<Case, 'command' | 'args' | 'options'> => {
+function parseCommand(line: string): Pick<Case, 'command' | 'args' | 'options'> {
   const args: string[] = []
   const options = new Map<string, string>()
   for (const part of line.match(/[^\s=]+=\([^)]*\)|\S+/g) ?? []) {
@@ -129,7 +129,7 @@ const parseCommand = (line: string): Pick<Case, 'command' | 'args' | 'options'> 
  * Returns an integer option, or `fallback` if it is absent. Throws if it is invalid, or absent with no
  * default.
  */
-export const integerOption = (c: Case, key: string, fallback?: number): number => {
+export function integerOption(c: Case, key: string, fallback?: number): number {
   const text = c.options.get(key)
   if (text === undefined && fallback !== undefined) return fallback
   const n = Number(text)
@@ -142,7 +142,7 @@ export const integerOption = (c: Case, key: string, fallback?: number): number =
  * Returns an option as a list of integers separated by spaces or commas. The list is empty if the option is
  * absent.
  */
-export const integersOption = (c: Case, key: string): number[] => {
+export function integersOption(c: Case, key: string): number[] {
   const parts = (c.options.get(key) ?? '').split(/[\s,]+/).filter((part) => part !== '')
   const numbers = parts.map(Number)
   if (!numbers.every(Number.isSafeInteger))

@@ -8,17 +8,19 @@ import { projectFiles, ROOT } from './project-files.ts'
 
 const markdownPages = projectFiles('**/*.md')
 
-const readProse = (path: string): string =>
-  readFileSync(join(ROOT, path), 'utf8').replace(/^ *```[\s\S]*?^ *```/gm, '')
+function readProse(path: string): string {
+  return readFileSync(join(ROOT, path), 'utf8').replace(/^ *```[\s\S]*?^ *```/gm, '')
+}
 
 /** Returns the anchors that GitHub generates for a page's headings. */
-const anchorsOf = (path: string): string[] =>
-  [...readProse(path).matchAll(/^#+ (.*)$/gm)].map((heading) =>
+function anchorsOf(path: string): string[] {
+  return [...readProse(path).matchAll(/^#+ (.*)$/gm)].map((heading) =>
     heading[1]!
       .toLowerCase()
       .replace(/[^\w -]/g, '')
       .replaceAll(' ', '-'),
   )
+}
 
 test('relative links point to existing files', () => {
   assert.ok(markdownPages.includes('docs/README.md'))

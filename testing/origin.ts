@@ -57,7 +57,9 @@ export class Origin {
   }
 }
 
-export const entityTagOf = (bytes: Buffer): string => `"${hash('sha1', bytes)}"`
+export function entityTagOf(bytes: Buffer): string {
+  return `"${hash('sha1', bytes)}"`
+}
 
 export const HUB_COMMIT = 'c0ffee'.padEnd(40, '0')
 

@@ -13,8 +13,9 @@ const IGNORED = readFileSync(join(ROOT, '.gitignore'), 'utf8')
   .map((line) => (line.startsWith('/') ? line.slice(1) : `**/${line}`).replace(/\/$/, ''))
 
 /** Returns the sorted paths, relative to `ROOT`, that match a glob and are not ignored. */
-export const projectFiles = (pattern: string | string[]): string[] =>
-  globSync(pattern, { cwd: ROOT, exclude: IGNORED }).sort()
+export function projectFiles(pattern: string | string[]): string[] {
+  return globSync(pattern, { cwd: ROOT, exclude: IGNORED }).sort()
+}
 
 export type Import = {
   /** A path relative to `ROOT` for the project's own files, and otherwise the name of the module. */
@@ -27,8 +28,8 @@ const IMPORT_PATTERN =
 const importsByPath = new Map<string, Import[]>()
 
 /** Returns the imports of the file at `path`, which is relative to `ROOT`. */
-export const importsOf = (path: string): Import[] =>
-  importsByPath.getOrInsertComputed(path, () =>
+export function importsOf(path: string): Import[] {
+  return importsByPath.getOrInsertComputed(path, () =>
     [...readFileSync(resolve(ROOT, path), 'utf8').matchAll(IMPORT_PATTERN)].map(
       ([, type, name, dynamic]) => ({
         target: resolveImport(name ?? dynamic!, path),
@@ -36,6 +37,7 @@ export const importsOf = (path: string): Import[] =>
       }),
     ),
   )
+}
 
 /** Returns `path` and all targets that it reaches through imports of the given kinds. */
 export function transitiveImportsOf(path: string, kinds: readonly Import['kind'][]): Set<string> {

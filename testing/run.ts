@@ -37,11 +37,13 @@ const totals = { passed: 0, failed: 0, skipped: 0 }
 const skipCountsByReason = new Map<string, number>()
 
 /** Returns true if a file's transitive imports include none of `ISOLATING_MODULES`. */
-const canShareProcess = (path: string): boolean =>
-  ![...transitiveImportsOf(path, ['static', 'dynamic'])].some((name) => ISOLATING_MODULES.test(name))
+function canShareProcess(path: string): boolean {
+  return ![...transitiveImportsOf(path, ['static', 'dynamic'])].some((name) => ISOLATING_MODULES.test(name))
+}
 
-const testFilesIn = (folder: string, slow: boolean): string[] =>
-  projectFiles(join(folder, '**/*.test.ts')).filter((path) => path.endsWith('.slow.test.ts') === slow)
+function testFilesIn(folder: string, slow: boolean): string[] {
+  return projectFiles(join(folder, '**/*.test.ts')).filter((path) => path.endsWith('.slow.test.ts') === slow)
+}
 
 /** Passes on only the failures, each after what its process has printed. Shows progress on a terminal. */
 async function* onlyFailures(source: AsyncIterable<TestEvent>): AsyncIterable<TestEvent> {

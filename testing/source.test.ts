@@ -52,7 +52,9 @@ const importEdges = sourceFiles
   .flatMap(({ path: from }) => importsOf(from).map(({ target: to }) => ({ from, to })))
   .filter(({ to }) => existsSync(join(ROOT, to)))
 
-const workspaceOf = (path: string): string => /^(lib\/)?[^/]+/.exec(path)![0]
+function workspaceOf(path: string): string {
+  return /^(lib\/)?[^/]+/.exec(path)![0]
+}
 
 const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]) => boolean> = {
   'the libraries import no other workspace': ({ from, to }) =>

@@ -62,31 +62,37 @@ export const OUTPUT_OPTIONS: OutputOptions = {
 const WORKER_URL_PATTERN = /(?<=new Worker\()new URL\('([^']+\.ts)', import\.meta\.url\)/g
 
 /** Returns an expression for the URL of `path`, relative to the bundle so that the checkout can be moved. */
-const urlExpression = (output: string, path: string): string =>
-  `new URL(${JSON.stringify(relative(output, path).split(sep).map(encodeURIComponent).join('/'))}, import.meta.url)`
+function urlExpression(output: string, path: string): string {
+  return `new URL(${JSON.stringify(relative(output, path).split(sep).map(encodeURIComponent).join('/'))}, import.meta.url)`
+}
 
 /** Returns the plugin that bundles worker scripts and rewrites `import.meta`, for a bundle in `output`. */
-export const sourceLocations = (output: string): Plugin => ({
-  name: 'source-locations',
-  transform: {
-    filter: { code: 'import.meta.' },
-    handler(code, path) {
-      // The bundler's own runtime has no source file.
-      if (!isAbsolute(path)) return null
-      const withWorkers = code.replace(WORKER_URL_PATTERN, (_, script: string) => {
-        const id = join(dirname(path), script)
-        return `new URL(import.meta.ROLLUP_FILE_URL_${this.emitFile({ type: 'chunk', id })})`
-      })
-      const rewritten = withWorkers.replace(/import\.meta\.(url|dirname|filename|main)\b/g, (_, property) => {
-        if (property === 'main') return 'false'
-        if (property === 'url') return `(${urlExpression(output, path)}.href)`
-        const file = `process.getBuiltinModule('node:url').fileURLToPath(${urlExpression(output, path)})`
-        return property === 'filename' ? file : `process.getBuiltinModule('node:path').dirname(${file})`
-      })
-      return withSameLines(code, rewritten)
+export function sourceLocations(output: string): Plugin {
+  return {
+    name: 'source-locations',
+    transform: {
+      filter: { code: 'import.meta.' },
+      handler(code, path) {
+        // The bundler's own runtime has no source file.
+        if (!isAbsolute(path)) return null
+        const withWorkers = code.replace(WORKER_URL_PATTERN, (_, script: string) => {
+          const id = join(dirname(path), script)
+          return `new URL(import.meta.ROLLUP_FILE_URL_${this.emitFile({ type: 'chunk', id })})`
+        })
+        const rewritten = withWorkers.replace(
+          /import\.meta\.(url|dirname|filename|main)\b/g,
+          (_, property) => {
+            if (property === 'main') return 'false'
+            if (property === 'url') return `(${urlExpression(output, path)}.href)`
+            const file = `process.getBuiltinModule('node:url').fileURLToPath(${urlExpression(output, path)})`
+            return property === 'filename' ? file : `process.getBuiltinModule('node:path').dirname(${file})`
+          },
+        )
+        return withSameLines(code, rewritten)
+      },
     },
-  },
-})
+  }
+}
 
 /** Writes the bundle of the checkout at `root` into `output`. Returns the stamps of its inputs by path. */
 async function writeCachedBundle(root: string, output: string): Promise<Record<string, string>> {

@@ -15,7 +15,10 @@ import { ADD_PUBLISH_EXPORT_COMMANDS } from './add.ts'
 import type { AgentClient } from './connection.ts'
 
 const SKEP_ENTRY_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
-const magnetLinkOfRepeatedDigit = (digit: string): string => `magnet:?xt=urn:btih:${digit.repeat(40)}`
+
+function magnetLinkOfRepeatedDigit(digit: string): string {
+  return `magnet:?xt=urn:btih:${digit.repeat(40)}`
+}
 
 async function runSubcommand(
   client: AgentClient,

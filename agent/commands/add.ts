@@ -113,10 +113,12 @@ type TorrentSource = Extract<CommandInput, { command: 'add' }>['source']
  */
 type AddInput = { readonly label: string; readonly source: TorrentSource | ExitError }
 
-const invalidInput = (label: string, reason: string): AddInput => ({
-  label,
-  source: new ExitError(reason, USAGE),
-})
+function invalidInput(label: string, reason: string): AddInput {
+  return {
+    label,
+    source: new ExitError(reason, USAGE),
+  }
+}
 
 /**
  * Yields the links and .torrent files that one argument of `add` names. Files are read one at a time, when
@@ -329,8 +331,11 @@ async function writeExportedTorrentFile(path: string, bytes: Buffer, force: bool
 }
 
 /** Converts an untrusted torrent name into a safe file name. */
-const toSafeFileName = (name: string): string =>
-  sanitizeForTerminal(name)
-    .replaceAll(/[/\\:*?"<>|\ufffd]/g, '_')
-    .replace(/^\.+/, '_')
-    .slice(0, 80) || 'torrent'
+function toSafeFileName(name: string): string {
+  return (
+    sanitizeForTerminal(name)
+      .replaceAll(/[/\\:*?"<>|\ufffd]/g, '_')
+      .replace(/^\.+/, '_')
+      .slice(0, 80) || 'torrent'
+  )
+}

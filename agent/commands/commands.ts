@@ -42,14 +42,15 @@ export const SUBCOMMANDS: readonly AgentSubcommand[] = [
 /** Names of the `skep agent` subcommands. Used for shell completion and to distinguish them from options. */
 export const AGENT_COMMAND_NAMES: readonly string[] = SUBCOMMANDS.map(({ name }) => name)
 
-export const runAgentCommands = (args: string[]): Promise<number> =>
-  runSubcommands(
+export function runAgentCommands(args: string[]): Promise<number> {
+  return runSubcommands(
     newCommand('skep agent', 'Control a running agent.'),
     SUBCOMMANDS,
     args,
     addConnectionOptions,
     runSubcommand,
   )
+}
 
 async function runSubcommand(subcommand: AgentSubcommand, command: Command, args: string[]) {
   const options = command.opts()

@@ -18,8 +18,8 @@ const CONTROL_TOKEN_FILE_NAME = 'control-token'
 const CONTROL_ADDRESS_FILE_NAME = 'control-address'
 const TOKEN_PATTERN = /^[\w.~+/=-]{16,256}$/
 
-export const addConnectionOptions = (command: Command): Command =>
-  command
+export function addConnectionOptions(command: Command): Command {
+  return command
     .option(
       '--control <host:port>',
       'Control address of the agent; https://HOST:PORT for TLS. Default: that of the running agent.',
@@ -30,15 +30,18 @@ export const addConnectionOptions = (command: Command): Command =>
       'Data directory of skep start or skep agent. Default: that of the running agent. [SKEP_AGENT_DATA_DIR]',
     )
     .option('--token-file <file>', 'Token file to use instead of the one in --data-dir. [SKEP_AGENT_TOKEN]')
+}
 
 /** Returns the registry entry of the agent whose control port listens at `control`. */
-export const agentInstanceOf = (dataDir: string, control: string): Instance => ({
-  kind: 'agent',
-  dataDir,
-  secretFile: join(dataDir, CONTROL_TOKEN_FILE_NAME),
-  // `::` also accepts IPv4, and a container may have no IPv6 loopback address.
-  control: control.replace(/^(\[::\]|0\.0\.0\.0):/, '127.0.0.1:'),
-})
+export function agentInstanceOf(dataDir: string, control: string): Instance {
+  return {
+    kind: 'agent',
+    dataDir,
+    secretFile: join(dataDir, CONTROL_TOKEN_FILE_NAME),
+    // `::` also accepts IPv4, and a container may have no IPv6 loopback address.
+    control: control.replace(/^(\[::\]|0\.0\.0\.0):/, '127.0.0.1:'),
+  }
+}
 
 /** Connects to the agent that the options select. Rejects with an `ExitError`. */
 export async function connectToAgent(
@@ -100,4 +103,6 @@ function throwTokenFileError(path: string, error: unknown): never {
   )
 }
 
-const readTrimmedFile = async (path: string): Promise<string> => (await readFile(path, 'utf8')).trim()
+async function readTrimmedFile(path: string): Promise<string> {
+  return (await readFile(path, 'utf8')).trim()
+}

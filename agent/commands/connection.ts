@@ -146,21 +146,24 @@ export class AgentClient {
 }
 
 /** Connects to the control port of a running agent, at a URL such as `http://127.0.0.1:5550`. */
-export const connectAgent = (
+export function connectAgent(
   url: string,
   { token, signal }: { readonly token: string; readonly signal?: AbortSignal },
-): Promise<AgentClient> => AgentClient.open(new URL(url).origin.replace('http://', ''), token, signal)
+): Promise<AgentClient> {
+  return AgentClient.open(new URL(url).origin.replace('http://', ''), token, signal)
+}
 
 /** Returns the error for a failed connection, with the most likely fix. */
-const unreachableError = (address: string, secure: boolean): ExitError =>
-  new ExitError(
+function unreachableError(address: string, secure: boolean): ExitError {
+  return new ExitError(
     secure
       ? `cannot connect to an agent at https://${address}; if its certificate is from a private CA, pass --ca`
       : `cannot connect to an agent at ${address}; start one with skep agent, or pass --control HOST:PORT (https://HOST:PORT for TLS)`,
     UNAVAILABLE,
   )
+}
 
-const closeError = (code: number, address: string): ExitError => {
+function closeError(code: number, address: string): ExitError {
   if (code === CLOSE.unauthorized)
     return new ExitError(
       `the agent at ${address} rejected the token; check --data-dir or --token-file`,

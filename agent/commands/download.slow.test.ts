@@ -27,9 +27,14 @@ import { encode } from '@skep/wire/bittorrent/bencode.ts'
 const FILES = { 'a.bin': randomBytes(6_000_000), 'b.jpg': randomBytes(300_000) }
 const cwd = mkdtempSync(join(tmpdir(), 'skep-download-'))
 const env = bareEnvironment({ SKEP_AGENT_LISTEN_HOST: '127.0.0.1' })
-const skep = (...args: string[]) => spawnProgram(skepCommand([...args, '--lan']), { cwd, env })
-const listFiles = (dir: string): string[] =>
-  readdirSync(join(cwd, dir), { recursive: true, encoding: 'utf8' }).sort()
+
+function skep(...args: string[]) {
+  return spawnProgram(skepCommand([...args, '--lan']), { cwd, env })
+}
+
+function listFiles(dir: string): string[] {
+  return readdirSync(join(cwd, dir), { recursive: true, encoding: 'utf8' }).sort()
+}
 
 mkdirSync(join(cwd, 'photos'))
 for (const [name, bytes] of Object.entries({ ...FILES, '.hidden': 'x' }))

@@ -30,8 +30,8 @@ import { formatProgressLine } from './format.ts'
 const MAX_DETAIL_LINES = 10
 const TIMEOUT = durationBetween(1000, 20 * 86_400_000, '30s or 2h')
 
-export const newDownloadCommand = () =>
-  addNetworkFlags(
+export function newDownloadCommand() {
+  return addNetworkFlags(
     newCommand('skep download', 'Download and verify a torrent. Run the same command again to resume.')
       .argument('<source>', 'magnet link (in quotes), info-hash, .torrent file or its URL')
       .option('-o, --output <folder>', 'Directory that receives the file or folder.', '.')
@@ -50,6 +50,7 @@ export const newDownloadCommand = () =>
     '\nExit codes: 0 complete, 64 invalid link or option, 66 no such path, 69 no peers or no data until the\n' +
       'timeout, 74 disk error or already running, 75 disk full, 77 no permission, 130 interrupted.',
   )
+}
 
 export async function downloadCommand(args: string[]): Promise<number> {
   const command = newDownloadCommand().parse(args, { from: 'user' })
@@ -154,30 +155,34 @@ function abortWhenStalled(torrent: Torrent, timeoutMs: number): AbortSignal {
 }
 
 /** A pattern without a slash also matches the name of a file in any directory. */
-const filterOf =
-  (patterns: readonly string[]): FileFilter =>
-  ({ file, path }) =>
+function filterOf(patterns: readonly string[]): FileFilter {
+  return ({ file, path }) =>
     patterns.some(
       (pattern) =>
         pattern === String(file) ||
         `${path}/`.startsWith(`${pattern.replace(/\/$/, '')}/`) ||
         posix.matchesGlob(pattern.includes('/') ? path : posix.basename(path), pattern),
     )
+}
 
-const describeFile = ({ file, path, sizeBytes, savedAs }: TorrentFile) => ({ file, path, sizeBytes, savedAs })
+function describeFile({ file, path, sizeBytes, savedAs }: TorrentFile) {
+  return { file, path, sizeBytes, savedAs }
+}
 
-const formatFileList = (files: readonly TorrentFile[]): string =>
-  formatColumns(
+function formatFileList(files: readonly TorrentFile[]): string {
+  return formatColumns(
     files.map(({ file, path, sizeBytes }) => [
       String(file),
       formatSize(sizeBytes),
       sanitizeForTerminal(path),
     ]),
   )
+}
 
 /** Reports a file whose name was taken by other data, or is not allowed on this file system. */
-const formatOtherName = ({ path, savedAs }: TorrentFile): string[] =>
-  savedAs === undefined ? [] : [sanitizeForTerminal(`${path} is saved as ${savedAs}`)]
+function formatOtherName({ path, savedAs }: TorrentFile): string[] {
+  return savedAs === undefined ? [] : [sanitizeForTerminal(`${path} is saved as ${savedAs}`)]
+}
 
 function printResult(line: StatusLine, result: string | object): void {
   line.print()

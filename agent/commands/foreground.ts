@@ -32,8 +32,8 @@ const LOG_INTERVAL_MS = 5000
 const SEEDING_INTERVAL_MS = 500
 
 /** Except for `--lan` and `--json`, these are flags of `skep agent`, and its option table validates them. */
-export const addNetworkFlags = (command: Command): Command =>
-  command
+export function addNetworkFlags(command: Command): Command {
+  return command
     .option('--json', 'Print the result as JSON, and no progress.')
     .optionsGroup('Network:')
     .option(
@@ -46,6 +46,7 @@ export const addNetworkFlags = (command: Command): Command =>
     .option('--max-up <size>', 'Upload limit per second.')
     .option('--bind-interface <interface>', 'The only network interface to use, such as that of a VPN.')
     .option('--proxy <url>', 'SOCKS5 proxy for all traffic.')
+}
 
 /**
  * Returns the agent's options. A VPN or proxy that is set for `skep agent` in the environment applies too.

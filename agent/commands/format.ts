@@ -28,23 +28,27 @@ const FULL_INFO_HASH_MIN_COLUMNS = 120
 const ALL_FIELDS_MIN_COLUMNS = 104
 const SHORT_INFO_HASH_DIGITS = 8
 
-const formatRate = (bytesPerSecond: number): string =>
-  bytesPerSecond < 1 ? '-' : `${formatSize(Math.round(bytesPerSecond))}/s`
+function formatRate(bytesPerSecond: number): string {
+  return bytesPerSecond < 1 ? '-' : `${formatSize(Math.round(bytesPerSecond))}/s`
+}
 
 /** Formats a fraction as a percentage. Rounds down, so that 100% always means complete. */
-export const formatPercent = (fraction: number): string =>
-  `${(Math.floor(fraction * 1000) / 10).toFixed(1)} %`
+export function formatPercent(fraction: number): string {
+  return `${(Math.floor(fraction * 1000) / 10).toFixed(1)} %`
+}
 
-const torrentTableColumns = (infoHashDigits: number): readonly Column<TorrentRow>[] => [
-  ['state', 11, ({ state }) => state],
-  ['done', 8, ({ progress }) => formatPercent(progress)],
-  ['size', 11, ({ sizeBytes }) => (sizeBytes === 0 ? '-' : formatSize(sizeBytes))],
-  ['down', 13, ({ downBytesPerSecond }) => formatRate(downBytesPerSecond)],
-  ['up', 13, ({ upBytesPerSecond }) => formatRate(upBytesPerSecond)],
-  ['left', 8, ({ secondsLeft }) => (secondsLeft === null ? '-' : formatRoughDuration(secondsLeft))],
-  ['peers', 6, ({ peers }) => formatNumber(peers)],
-  ['info-hash', Math.max(infoHashDigits, 9) + 2, ({ infoHash }) => infoHash.slice(0, infoHashDigits)],
-]
+function torrentTableColumns(infoHashDigits: number): readonly Column<TorrentRow>[] {
+  return [
+    ['state', 11, ({ state }) => state],
+    ['done', 8, ({ progress }) => formatPercent(progress)],
+    ['size', 11, ({ sizeBytes }) => (sizeBytes === 0 ? '-' : formatSize(sizeBytes))],
+    ['down', 13, ({ downBytesPerSecond }) => formatRate(downBytesPerSecond)],
+    ['up', 13, ({ upBytesPerSecond }) => formatRate(upBytesPerSecond)],
+    ['left', 8, ({ secondsLeft }) => (secondsLeft === null ? '-' : formatRoughDuration(secondsLeft))],
+    ['peers', 6, ({ peers }) => formatNumber(peers)],
+    ['info-hash', Math.max(infoHashDigits, 9) + 2, ({ infoHash }) => infoHash.slice(0, infoHashDigits)],
+  ]
+}
 
 /**
  * Returns the lines of the torrent table. `columns` is the terminal width, or Infinity to disable truncation.
@@ -76,11 +80,12 @@ export function formatAgentSummary({ agent, torrents }: ListResult): string {
 }
 
 /** Adds the options that resolve a problem. The agent omits them, because the web UI has buttons. */
-export const withOptionNames = (problem: string): string =>
-  problem.replace(
+export function withOptionNames(problem: string): string {
+  return problem.replace(
     CONFLICT_ADVICE,
     '$&, with --overwrite or --keep-both of skep agent verify or skep download',
   )
+}
 
 /** Returns a one-line progress report. `--wait` also uses it when the output is not a terminal. */
 export function formatProgressLine(torrent: TorrentStatus): string {
@@ -138,10 +143,11 @@ export function formatTorrentDetails(
   ].join('\n')
 }
 
-const formatDhtStatus = (dht: DhtRow): string =>
-  dht.state === 'idle'
+function formatDhtStatus(dht: DhtRow): string {
+  return dht.state === 'idle'
     ? `announced to ${formatCount(dht.announcedNodes, 'node')}, next lookup in ${formatRoughDuration((dht.nextAt - Date.now()) / 1000)}`
     : dht.state
+}
 
 function formatPlacementLines({ path, finalFolder, category, queuePosition, forced }: TorrentRow): string[] {
   return [
@@ -178,10 +184,13 @@ export function formatGoal({ ratio, seedingSeconds, idleSeconds, action, up }: G
     .join(', ')
 }
 
-const formatRateLimit = (limit: number | null): string => (limit === null ? 'none' : formatRate(limit))
+function formatRateLimit(limit: number | null): string {
+  return limit === null ? 'none' : formatRate(limit)
+}
 
-export const formatRateLimits = (limits: Pick<TorrentRow, 'downLimit' | 'upLimit'>): string =>
-  `down ${formatRateLimit(limits.downLimit)}, up ${formatRateLimit(limits.upLimit)}`
+export function formatRateLimits(limits: Pick<TorrentRow, 'downLimit' | 'upLimit'>): string {
+  return `down ${formatRateLimit(limits.downLimit)}, up ${formatRateLimit(limits.upLimit)}`
+}
 
 function formatWebSeedLines({ url, problem, failedFiles, failedFilesCount }: WebSeedRow): string[] {
   const more = failedFilesCount - failedFiles.length
@@ -194,10 +203,13 @@ function formatWebSeedLines({ url, problem, failedFiles, failedFilesCount }: Web
   ]
 }
 
-const formatPeerLine = ({ peer, name, client, progress, priority, ...peerRow }: PeerRow): string =>
-  `  peer ${peer.padEnd(22)} ${formatPercent(progress).padStart(7)}  down ${formatRate(peerRow.downBytesPerSecond)}, ` +
-  `up ${formatRate(peerRow.upBytesPerSecond)}  ${sanitizeForTerminal(name === null ? client : `${name} (${client})`)}` +
-  `${priority === 'normal' ? '' : `, ${priority}`}`
+function formatPeerLine({ peer, name, client, progress, priority, ...peerRow }: PeerRow): string {
+  return (
+    `  peer ${peer.padEnd(22)} ${formatPercent(progress).padStart(7)}  down ${formatRate(peerRow.downBytesPerSecond)}, ` +
+    `up ${formatRate(peerRow.upBytesPerSecond)}  ${sanitizeForTerminal(name === null ? client : `${name} (${client})`)}` +
+    `${priority === 'normal' ? '' : `, ${priority}`}`
+  )
+}
 
 const LOG_LABEL_BY_EVENT_KIND: Readonly<Record<LogRow['kind'], string>> = {
   started: 'started',
@@ -219,8 +231,9 @@ const LOG_LABEL_BY_EVENT_KIND: Readonly<Record<LogRow['kind'], string>> = {
   'source-error': 'cannot get the .torrent file of the magnet link:',
 }
 
-const formatLogLine = ({ at, kind, detail }: LogRow): string =>
-  `  ${new Date(at).toISOString().slice(0, 19)}Z  ${LOG_LABEL_BY_EVENT_KIND[kind]} ${sanitizeForTerminal(detail)}`.trimEnd()
+function formatLogLine({ at, kind, detail }: LogRow): string {
+  return `  ${new Date(at).toISOString().slice(0, 19)}Z  ${LOG_LABEL_BY_EVENT_KIND[kind]} ${sanitizeForTerminal(detail)}`.trimEnd()
+}
 
 /** Day names, indexed by the day numbers of `Settings`. */
 export const DAY_NAMES = ['sun', 'mon', 'tue', 'wed', 'thu', 'fri', 'sat']
@@ -242,5 +255,6 @@ export function formatSchedule({ fromMinute, toMinute, days }: AlternativeLimitS
   return days.length === DAY_NAMES.length ? hours : `${hours}/${days.map((day) => DAY_NAMES[day]).join(',')}`
 }
 
-const formatTimeOfDay = (minute: number): string =>
-  `${String(Math.floor(minute / 60)).padStart(2, '0')}:${String(minute % 60).padStart(2, '0')}`
+function formatTimeOfDay(minute: number): string {
+  return `${String(Math.floor(minute / 60)).padStart(2, '0')}:${String(minute % 60).padStart(2, '0')}`
+}

@@ -167,8 +167,9 @@ async function importCategories(
     }
 }
 
-const describeResult = ({ name, folder, progress, bytesToHash }: ImportResult, dryRun: boolean): string =>
-  `${dryRun ? 'would import' : 'imported'}: ${name} (${formatPercent(progress)} in ${folder}${bytesToHash > 0 ? `; ${formatSize(bytesToHash)} to hash` : ''})`
+function describeResult({ name, folder, progress, bytesToHash }: ImportResult, dryRun: boolean): string {
+  return `${dryRun ? 'would import' : 'imported'}: ${name} (${formatPercent(progress)} in ${folder}${bytesToHash > 0 ? `; ${formatSize(bytesToHash)} to hash` : ''})`
+}
 
 function printSummary(
   { options, print, printToStderr }: CommandContext,

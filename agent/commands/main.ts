@@ -2,7 +2,8 @@
 // otherwise an agent starts. Imports are lazy because loading the agent takes longer than running a
 // subcommand.
 
-export const agentCommand = async (args: string[]): Promise<number> =>
-  args[0]?.startsWith('-') === false
+export async function agentCommand(args: string[]): Promise<number> {
+  return args[0]?.startsWith('-') === false
     ? await (await import('../commands/commands.ts')).runAgentCommands(args)
     : await (await import('./run.ts')).runAgent(args)
+}

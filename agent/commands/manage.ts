@@ -138,8 +138,9 @@ const SECONDS: ArgumentType<number> = {
 const RATE: ArgumentType<number> = { expected: 'a rate such as 50KiB', parse: parseBytes }
 
 /** Prints `value` with `--json`, and otherwise the lines, which may contain untrusted text. */
-const printSanitized = (context: CommandContext, value: unknown, lines: readonly string[]): void =>
+function printSanitized(context: CommandContext, value: unknown, lines: readonly string[]): void {
   context.printResult(value, lines.map(sanitizeForTerminal))
+}
 
 async function runQueueCommand(context: CommandContext, to?: string, ...args: string[]): Promise<void> {
   const { client, options } = context

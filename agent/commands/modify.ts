@@ -176,8 +176,11 @@ export function printUndeletedFiles({ json, print }: CommandContext, result: Kep
   if (keptCount > kept.length) print(`kept: ${formatCount(keptCount - kept.length, 'more file')}`)
 }
 
-export const formatNameOrTorrentCount = (torrents: readonly TorrentRow[]): string =>
-  torrents.length === 1 ? sanitizeForTerminal(torrents[0]!.name) : formatCount(torrents.length, 'torrent')
+export function formatNameOrTorrentCount(torrents: readonly TorrentRow[]): string {
+  return torrents.length === 1
+    ? sanitizeForTerminal(torrents[0]!.name)
+    : formatCount(torrents.length, 'torrent')
+}
 
 async function runLabelCommand(context: CommandContext, ...args: string[]): Promise<void> {
   const { client, options, printResult } = context

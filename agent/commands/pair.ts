@@ -97,8 +97,9 @@ export function renderQrCodeLines(text: string, hasColors: boolean): string[] {
   return lines
 }
 
-const halfBlockCharacter = (top: boolean, bottom: boolean): string =>
-  top ? (bottom ? '█' : '▀') : bottom ? '▄' : ' '
+function halfBlockCharacter(top: boolean, bottom: boolean): string {
+  return top ? (bottom ? '█' : '▀') : bottom ? '▄' : ' '
+}
 
 async function runDevicesCommand(context: CommandContext, action?: string, name?: string): Promise<void> {
   const { client, printResult } = context

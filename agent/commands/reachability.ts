@@ -27,8 +27,9 @@ const TEXTS: Readonly<Record<ReachabilityState, readonly [verdict: string, advic
   proxied: ['blocked', 'With --proxy, the agent can only connect to other peers.'],
 }
 
-export const formatReachabilitySummary = ({ state }: Reachability): string =>
-  `incoming connections ${TEXTS[state][0]}`
+export function formatReachabilitySummary({ state }: Reachability): string {
+  return `incoming connections ${TEXTS[state][0]}`
+}
 
 /** Returns the output of `skep agent network`. */
 export function formatReachability(

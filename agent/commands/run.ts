@@ -94,11 +94,12 @@ export async function runAgent(args: string[]): Promise<number> {
 }
 
 /** Formats the subcommand list like commander does, for display above the options in the help text. */
-const formatCommandList = (): string =>
-  [
+function formatCommandList(): string {
+  return [
     '\nCommands for a running agent (each has its own --help):',
     ...SUBCOMMANDS.map(({ name, summary }) => `  ${name.padEnd(HELP_COMMAND_COLUMN_WIDTH)}${summary}`),
   ].join('\n')
+}
 
 /** Logs a fatal error and returns the exit code for its cause. */
 function logFatalAndGetExitCode(error: unknown, log: Logger): number {

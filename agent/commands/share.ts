@@ -13,8 +13,8 @@ import { formatPublishReport } from './reachability.ts'
 /** Limits the size of the QR code. */
 const MAX_LOCAL_TRACKERS = 4
 
-export const newShareCommand = () =>
-  addNetworkFlags(
+export function newShareCommand() {
+  return addNetworkFlags(
     newCommand(
       'skep share',
       'Print a magnet link for a file or directory, and seed it until Ctrl-C.',
@@ -24,6 +24,7 @@ export const newShareCommand = () =>
     '\nWithout --tracker or --lan, the link names the tracker of skep start if it runs, and otherwise this machine.\n' +
       'Only the link goes to standard output. Exit codes: 0 stopped, 66 no such path, 77 no permission.',
   )
+}
 
 export async function shareCommand(args: string[]): Promise<number> {
   const command = newShareCommand().parse(args, { from: 'user' })

@@ -19,20 +19,26 @@ export type AgentSubcommand = Subcommand<CommandContext>
  * Resolves `path` against the working directory if the agent is local. For a remote agent, returns it
  * unchanged.
  */
-export const resolvePathForAgent = ({ client }: CommandContext, path: string): string =>
-  client.isAgentLocal ? resolve(path) : path
+export function resolvePathForAgent({ client }: CommandContext, path: string): string {
+  return client.isAgentLocal ? resolve(path) : path
+}
 
-export const listTorrents = async ({ client }: CommandContext): Promise<readonly TorrentRow[]> =>
-  (await client.request({ command: 'list' })).torrents
+export async function listTorrents({ client }: CommandContext): Promise<readonly TorrentRow[]> {
+  return (await client.request({ command: 'list' })).torrents
+}
 
 /** Returns the agent's torrent that an argument selects. See `selectTorrent`. */
-export const findTorrent = async (context: CommandContext, arg: string): Promise<TorrentRow> =>
-  selectTorrent(arg, await listTorrents(context))
+export async function findTorrent(context: CommandContext, arg: string): Promise<TorrentRow> {
+  return selectTorrent(arg, await listTorrents(context))
+}
 
-export const findTorrents = async (
+export async function findTorrents(
   context: CommandContext,
   args: readonly string[],
-): Promise<readonly TorrentRow[]> => selectTorrents(args, await listTorrents(context))
+): Promise<readonly TorrentRow[]> {
+  return selectTorrents(args, await listTorrents(context))
+}
 
-export const infoHashesOf = (torrents: readonly TorrentRow[]): string[] =>
-  torrents.map(({ infoHash }) => infoHash)
+export function infoHashesOf(torrents: readonly TorrentRow[]): string[] {
+  return torrents.map(({ infoHash }) => infoHash)
+}

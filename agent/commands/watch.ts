@@ -103,14 +103,18 @@ export async function redrawOnStateUpdates(
 }
 
 /** True if the torrent is seeding, or would be without the queue and its seeding goal. */
-const isComplete = (row: TorrentRow): boolean =>
-  row.state === 'seeding' ||
-  (row.state === 'queued' && hasAllWantedData(row)) ||
-  (row.state === 'paused' && row.goalReached && hasAllWantedData(row))
+function isComplete(row: TorrentRow): boolean {
+  return (
+    row.state === 'seeding' ||
+    (row.state === 'queued' && hasAllWantedData(row)) ||
+    (row.state === 'paused' && row.goalReached && hasAllWantedData(row))
+  )
+}
 
 /** True if the torrent is complete or cannot progress without user action. */
-const isCompleteOrStopped = (row: TorrentRow): boolean =>
-  isComplete(row) || row.state === 'failed' || row.state === 'paused'
+function isCompleteOrStopped(row: TorrentRow): boolean {
+  return isComplete(row) || row.state === 'failed' || row.state === 'paused'
+}
 
 /** Tells the user about files that were saved under another name. */
 async function printFileNameConflicts(

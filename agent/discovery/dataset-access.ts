@@ -24,7 +24,9 @@ export const INTERNAL_ORIGIN_HINT =
 /** Matches the DNS names of Services and pods, whose addresses can be global in an IPv6 cluster. */
 const CLUSTER_DNS_NAME_PATTERN = /(^[^.]+|\.svc|\.cluster\.local)\.?$/i
 
-const familyOf = (address: string): 'ipv4' | 'ipv6' => (isIP(address) === 6 ? 'ipv6' : 'ipv4')
+function familyOf(address: string): 'ipv4' | 'ipv6' {
+  return isIP(address) === 6 ? 'ipv6' : 'ipv4'
+}
 
 export class DatasetAccess {
   /** The policy for the URLs of a dataset's source, including redirects and web seeds. */

@@ -221,8 +221,9 @@ function sendHashesOrReject(peer: PeerConnection, request: HashRequest, hashes: 
   else peer.sendMessageWithPayload(MESSAGE.hashes, encodeHashes(request, hashes))
 }
 
-const hashRequestKey = ({ piecesRoot, baseLayer, index }: HashRequest): string =>
-  `${latin1(piecesRoot)} ${baseLayer} ${index}`
+function hashRequestKey({ piecesRoot, baseLayer, index }: HashRequest): string {
+  return `${latin1(piecesRoot)} ${baseLayer} ${index}`
+}
 
 /** Truncates the first `blocks` leaf hashes to 20 bytes each, as smart ban compares them. */
 export function truncateLeafHashes(hashes: Uint8Array, blocks: number): Uint8Array {

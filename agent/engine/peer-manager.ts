@@ -37,14 +37,16 @@ export type PeerManagerOptions = {
 /** Transfer statistics. Byte counts cover block payloads only. */
 export type TransferTotals = ReturnType<typeof zeroTransferTotals>
 
-const zeroTransferTotals = () => ({
-  downloadedBytes: 0,
-  uploadedBytes: 0,
-  /** Bytes that were downloaded but discarded as corrupt or duplicate. */
-  wastedBytes: 0,
-  hashFailedPieceCount: 0,
-  bannedPeerCount: 0,
-})
+function zeroTransferTotals() {
+  return {
+    downloadedBytes: 0,
+    uploadedBytes: 0,
+    /** Bytes that were downloaded but discarded as corrupt or duplicate. */
+    wastedBytes: 0,
+    hashFailedPieceCount: 0,
+    bannedPeerCount: 0,
+  }
+}
 
 function addTorrentToTotals(totals: TransferTotals, { torrent }: TorrentRun): void {
   totals.downloadedBytes += torrent.downloadedBytes

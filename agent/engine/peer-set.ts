@@ -37,19 +37,21 @@ export type SharedTorrentResources = {
   dht: DhtNode | null
 }
 
-export const localHandshakeOf = (
+export function localHandshakeOf(
   infoHashes: readonly Uint8Array[],
   isPrivate: boolean,
   v2: boolean,
   resources: SharedTorrentResources,
-): Handshake => ({
-  infoHash: infoHashes[0]!,
-  peerId: resources.localIdentity.peerId,
-  dht: resources.dht !== null && isSourceAllowed('dht', isPrivate),
-  fast: true,
-  extended: true,
-  v2,
-})
+): Handshake {
+  return {
+    infoHash: infoHashes[0]!,
+    peerId: resources.localIdentity.peerId,
+    dht: resources.dht !== null && isSourceAllowed('dht', isPrivate),
+    fast: true,
+    extended: true,
+    v2,
+  }
+}
 
 /** The peer connections of one torrent. `E` is the type of the subclass's events besides `TorrentEvent`. */
 export abstract class Swarm<E extends { readonly kind: string } = never> implements ConnectableTorrent {

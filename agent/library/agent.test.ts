@@ -19,7 +19,9 @@ const LOCAL = { listenHost: '127.0.0.1', dht: 'off', lsd: false, portMapping: fa
 const FILES = { 'a.bin': randomBytes(700_000), 'sub/b: c.bin': randomBytes(900_000) }
 const UNKNOWN_LINK = `magnet:?xt=urn:btih:${'ab'.repeat(20)}`
 
-const startAgent = (options: AgentOptions = {}): Promise<Agent> => Agent.start({ ...LOCAL, ...options })
+function startAgent(options: AgentOptions = {}): Promise<Agent> {
+  return Agent.start({ ...LOCAL, ...options })
+}
 
 async function makeFiles(t: TestContext): Promise<{ base: string; album: string; dir: string }> {
   const base = await makeTempDir(t)
@@ -30,7 +32,9 @@ async function makeFiles(t: TestContext): Promise<{ base: string; album: string;
   return { base, album, dir: join(base, 'out') }
 }
 
-const listFiles = (cwd: string): string[] => readdirSync(cwd, { recursive: true, encoding: 'utf8' }).sort()
+function listFiles(cwd: string): string[] {
+  return readdirSync(cwd, { recursive: true, encoding: 'utf8' }).sort()
+}
 
 test('shares a directory without writing beside it, and downloads it with progress events', async (t) => {
   const { base, album, dir } = await makeFiles(t)

@@ -7,10 +7,13 @@ import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
 import { hostPortOf, isOnOwnNetwork, maySourceAdvertisePeer, newAddressPolicy } from './address-policy.ts'
 
-const makeNetwork = (address: string, prefixBits: number) => ({
-  prefix: (parseIPv4(address) ?? parseIPv6(address))!,
-  prefixBits,
-})
+function makeNetwork(address: string, prefixBits: number) {
+  return {
+    prefix: (parseIPv4(address) ?? parseIPv6(address))!,
+    prefixBits,
+  }
+}
+
 /** The test machine's own networks. */
 const OWN_NETWORKS = [makeNetwork('192.168.5.7', 24), makeNetwork('fd00:5::7', 64)]
 

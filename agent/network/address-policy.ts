@@ -13,7 +13,9 @@ import { matchesPrefix, type Scope, scopeOf, scopeOfBytes } from '@skep/wire/net
 import { DIRECT_NETWORK, type Network } from '../network/network.ts'
 import { createDnsCache, type ResolveHostName } from './resolver.ts'
 
-const parseIpAddress = (address: string): Uint8Array | null => parseIPv4(address) ?? parseIPv6(address)
+function parseIpAddress(address: string): Uint8Array | null {
+  return parseIPv4(address) ?? parseIPv6(address)
+}
 
 /** Matches a host name. Its last label starts with a letter, which excludes addresses such as `127.1`. */
 const HOST_NAME_PATTERN = /^(?=.{1,253}$)([\w-]+\.)*[a-z][\w-]*\.?$/i
@@ -36,7 +38,7 @@ const LOCALITY_RANK_BY_SCOPE: Readonly<Record<Scope, number>> = {
  * them. The address of a source that a proxy reached by host name is unknown. It counts as a LAN host if the
  * user has configured it, and otherwise as an Internet host.
  */
-export const maySourceAdvertisePeer = (source: string, peer: string, isConfigured = false): boolean => {
+export function maySourceAdvertisePeer(source: string, peer: string, isConfigured = false): boolean {
   const scopeOfName = isConfigured ? 'private' : 'global'
   const locality = LOCALITY_RANK_BY_SCOPE[scopeOf(peer)]
   const sourceScope = HOST_NAME_PATTERN.test(source) ? scopeOfName : scopeOf(source.split('%')[0]!)

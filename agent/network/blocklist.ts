@@ -66,9 +66,12 @@ export class Blocklist {
 }
 
 /** Returns null for an invalid address. IPv4 parts may have leading zeros, which P2P lists use as padding. */
-const keyOf = (address: string): Key | null =>
-  (address.includes(':') ? parseIPv6(address) : parseIPv4(address.replace(/\b0+(?=\d)/g, '')))?.toHex() ??
-  null
+function keyOf(address: string): Key | null {
+  return (
+    (address.includes(':') ? parseIPv6(address) : parseIPv4(address.replace(/\b0+(?=\d)/g, '')))?.toHex() ??
+    null
+  )
+}
 
 /** Returns the first and the last key of a line's range, concatenated, or null if the line is invalid. */
 function parseRange(line: string): string | null {

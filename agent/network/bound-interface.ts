@@ -11,8 +11,9 @@ import { scopeOf } from '@skep/wire/net/scope.ts'
 const LOOPBACK_INDEX = 1
 
 /** True for 127.0.0.0/8 and ::1. IPv6 addresses that embed an IPv4 loopback address do not count. */
-export const isLoopback = (address: string): boolean =>
-  address === '::1' || (!address.includes(':') && scopeOf(address) === 'loopback')
+export function isLoopback(address: string): boolean {
+  return address === '::1' || (!address.includes(':') && scopeOf(address) === 'loopback')
+}
 
 export class BoundInterface {
   readonly name: string

@@ -17,7 +17,9 @@ const RESPONSE_CODE_MASK = 0x0f
 const [NO_ERROR, NAME_ERROR] = [0, 3]
 
 /** Returns the current servers of /etc/resolv.conf, each as `ADDRESS` or `ADDRESS:PORT`. */
-export const systemDnsServers = (): readonly string[] => new Resolver().getServers()
+export function systemDnsServers(): readonly string[] {
+  return new Resolver().getServers()
+}
 
 /**
  * Resolves a host name to at least one address, or rejects. Each server is tried twice. If `servers` is

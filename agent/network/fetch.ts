@@ -104,8 +104,9 @@ export async function fetchWithLimits(url: string, limits: FetchLimits): Promise
 }
 
 /** Returns `Retry-After` in seconds, or null if it is missing or a date. */
-export const parseRetryAfterSeconds = ({ headers }: IncomingMessage): number | null =>
-  /^\d{1,9}$/.test(headers['retry-after'] ?? '') ? Number(headers['retry-after']) : null
+export function parseRetryAfterSeconds({ headers }: IncomingMessage): number | null {
+  return /^\d{1,9}$/.test(headers['retry-after'] ?? '') ? Number(headers['retry-after']) : null
+}
 
 export type HttpRequestOptions = Omit<FetchLimits, 'maxBytes' | 'timeoutMs'> & {
   readonly signal: AbortSignal
@@ -289,5 +290,6 @@ const MESSAGE_BY_ERROR_CODE: Readonly<Record<string, string>> = {
 }
 
 /** Returns a user-facing description of the error. It contains no part of the URL except the host. */
-export const describeFetchError = (error: Error): string =>
-  MESSAGE_BY_ERROR_CODE[(error as NodeJS.ErrnoException).code ?? ''] ?? error.message
+export function describeFetchError(error: Error): string {
+  return MESSAGE_BY_ERROR_CODE[(error as NodeJS.ErrnoException).code ?? ''] ?? error.message
+}

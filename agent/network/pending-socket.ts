@@ -8,8 +8,9 @@ import { Duplex } from 'node:stream'
  * Returns a stream that emits `connect` when `open` resolves, and then forwards to that socket. Destroying it
  * aborts `signal`. Of the methods of `net.Socket`, it has those that HTTP, TLS and WebSocket clients call.
  */
-export const openPendingSocket = (open: (signal: AbortSignal) => Promise<Socket>): Socket =>
-  new PendingSocket(open) as Duplex as Socket
+export function openPendingSocket(open: (signal: AbortSignal) => Promise<Socket>): Socket {
+  return new PendingSocket(open) as Duplex as Socket
+}
 
 class PendingSocket extends Duplex {
   private socket: Socket | null = null

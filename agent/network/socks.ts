@@ -11,9 +11,11 @@ import { formatIPv6, parseIPv6 } from '@skep/wire/net/ip.ts'
 import type { SocksRemoteHost } from 'socks'
 
 let socksPackage: typeof import('socks') | undefined
+
 /** Loads the package on demand, because most agents use no proxy. */
-const loadSocksClient = () =>
-  (socksPackage ??= createRequire(import.meta.url)('socks') as typeof import('socks')).SocksClient
+function loadSocksClient() {
+  return (socksPackage ??= createRequire(import.meta.url)('socks') as typeof import('socks')).SocksClient
+}
 
 const DEFAULT_PROXY_PORT = 1080
 const MAX_HOST_NAME_BYTES = 255

@@ -76,7 +76,9 @@ const UDP_BUFFER_BYTES = 4 * 1024 * 1024
 /** The port to announce through a proxy if none is configured. Trackers do not list a peer with port 0. */
 const PROXIED_ANNOUNCE_PORT = 6881
 
-const infoHashKey = (infoHash: Uint8Array): string => infoHash.toBase64()
+function infoHashKey(infoHash: Uint8Array): string {
+  return infoHash.toBase64()
+}
 
 /** An open connection, or a dial that has not yet opened one. */
 type ConnectionSlot = Pick<PeerTransport, 'close'>

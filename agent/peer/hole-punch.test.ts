@@ -12,11 +12,13 @@ import {
 } from './hole-punch.ts'
 
 /** Returns a peer that listens on port 6881 and has connected from port 40000. */
-const newPeer = (address: string, { isUtp = true, holePunch = 4 } = {}): HolePunchPeer => ({
-  transport: { address, port: 40_000, isIncoming: true, isUtp },
-  extendedHandshake: { holePunch, port: 6881 },
-  holePunchState: new HolePunchState(),
-})
+function newPeer(address: string, { isUtp = true, holePunch = 4 } = {}): HolePunchPeer {
+  return {
+    transport: { address, port: 40_000, isIncoming: true, isUtp },
+    extendedHandshake: { holePunch, port: 6881 },
+    holePunchState: new HolePunchState(),
+  }
+}
 
 function recordEffects(run: (effects: HolePunchEffects<HolePunchPeer>) => void): string[] {
   const lines: string[] = []
@@ -28,16 +30,17 @@ function recordEffects(run: (effects: HolePunchEffects<HolePunchPeer>) => void):
   return lines
 }
 
-const receive = (
+function receive(
   peers: HolePunchPeer[],
   kind: HolePunchMessage['kind'],
   address: string,
   port = 6881,
   nowMs = 0,
-): string[] =>
-  recordEffects((effects) =>
+): string[] {
+  return recordEffects((effects) =>
     onHolePunchMessage(peers, peers[0]!, { kind, address, port, errorCode: 0 }, nowMs, effects),
   )
+}
 
 test('sends the error code in every message, and accepts messages without it', () => {
   const message = { kind: 'connect', address: '1.2.3.4', port: 258, errorCode: 0 } as const

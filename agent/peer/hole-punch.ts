@@ -48,18 +48,20 @@ export class HolePunchState {
 }
 
 /** True if the peer has advertised the extension. An address with a zone ID cannot be sent in a message. */
-export const supportsHolePunch = ({ extendedHandshake, transport }: HolePunchPeer): boolean =>
-  (extendedHandshake?.holePunch ?? 0) > 0 && !transport.address.includes('%')
+export function supportsHolePunch({ extendedHandshake, transport }: HolePunchPeer): boolean {
+  return (extendedHandshake?.holePunch ?? 0) > 0 && !transport.address.includes('%')
+}
 
 /** Returns the peer that is connected from this endpoint or listens on it. Clients use either port. */
-export const findPeerAt = <P extends HolePunchPeer>(
+export function findPeerAt<P extends HolePunchPeer>(
   peers: readonly P[],
   { address, port }: Candidate,
-): P | undefined =>
-  peers.find(
+): P | undefined {
+  return peers.find(
     ({ transport, extendedHandshake }) =>
       transport.address === address && (transport.port === port || extendedHandshake?.port === port),
   )
+}
 
 /**
  * Asks a relay for a rendezvous with an unreachable peer. The relay is a peer that reported the target by
@@ -116,9 +118,11 @@ function udpEndpointOf({ transport, extendedHandshake }: HolePunchPeer): Candida
   return { address: transport.address, port: listenPort || transport.port }
 }
 
-const messageAbout = (kind: HolePunchMessage['kind'], { address, port }: Candidate): HolePunchMessage => ({
-  kind,
-  address,
-  port,
-  errorCode: 0,
-})
+function messageAbout(kind: HolePunchMessage['kind'], { address, port }: Candidate): HolePunchMessage {
+  return {
+    kind,
+    address,
+    port,
+    errorCode: 0,
+  }
+}

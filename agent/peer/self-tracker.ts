@@ -9,7 +9,9 @@ import type { PeerTransport } from '../network/transport/transport.ts'
 const MAX_REQUEST_BYTES = 4096
 const INTERVAL_SECONDS = 60
 
-export const isHttpGet = (firstBytes: Buffer): boolean => firstBytes.toString('latin1', 0, 4) === 'GET '
+export function isHttpGet(firstBytes: Buffer): boolean {
+  return firstBytes.toString('latin1', 0, 4) === 'GET '
+}
 
 type HasTorrent = (infoHash: Uint8Array) => boolean
 
@@ -53,8 +55,9 @@ export function announceResponse(request: string, hasTorrent: HasTorrent): Buffe
   return httpResponse('200 OK', encodeAnnounceReply(reply))
 }
 
-const httpResponse = (status: string, body: Uint8Array = new Uint8Array()): Buffer =>
-  Buffer.concat([
+function httpResponse(status: string, body: Uint8Array = new Uint8Array()): Buffer {
+  return Buffer.concat([
     Buffer.from(`HTTP/1.1 ${status}\r\nContent-Length: ${body.length}\r\nConnection: close\r\n\r\n`),
     body,
   ])
+}

@@ -111,10 +111,11 @@ export class Hooks {
 }
 
 /** Splits a command line at spaces. Single or double quotes keep spaces in a word. Nothing is expanded. */
-const splitCommandLine = (line: string): string[] =>
-  (line.match(/(?:"[^"]*"|'[^']*'|[^\s"'])+/g) ?? []).map((word) =>
+function splitCommandLine(line: string): string[] {
+  return (line.match(/(?:"[^"]*"|'[^']*'|[^\s"'])+/g) ?? []).map((word) =>
     word.replaceAll(/"([^"]*)"|'([^']*)'/g, '$1$2'),
   )
+}
 
 /**
  * Runs a command with a variable for each value, such as `SKEP_TORRENT_INFO_HASH`. Returns the failure, or

@@ -20,13 +20,16 @@ import type { TorrentHandle } from './torrent-handle.ts'
 const CONCURRENT_REPLACEMENTS = 16
 
 /** Returns the folder for new torrents of a category, or for those without one. */
-export const defaultFolderOf = (
+export function defaultFolderOf(
   { settingsStore }: Session,
   category: string | null,
   autoManaged: boolean,
-): string =>
-  settingsStore.findCategory(category)?.folder ??
-  join(settingsStore.settings.downloadDir, (autoManaged && category) || '')
+): string {
+  return (
+    settingsStore.findCategory(category)?.folder ??
+    join(settingsStore.settings.downloadDir, (autoManaged && category) || '')
+  )
+}
 
 /** Sets the category of torrents. If a move fails, that torrent and the later ones keep their category. */
 export async function assignCategory(

@@ -33,13 +33,14 @@ const BYTES_LEFT_IF_SIZE_UNKNOWN = 16 * 1024
  * Returns the connected peers to save for the next start. Private torrents save none, because their peers
  * must come from the tracker (BEP 27).
  */
-export const recentPeersOf = ({ torrent }: TorrentRun): Candidate[] =>
-  torrent.contents.private
+export function recentPeersOf({ torrent }: TorrentRun): Candidate[] {
+  return torrent.contents.private
     ? []
     : [...torrent.peers.values()]
         .filter(({ port }) => port > 0)
         .slice(0, TARGET_PEER_COUNT)
         .map(({ address, port }) => ({ address, port }))
+}
 
 /** The torrent that peers are discovered for. */
 type DiscoveryOwner = {

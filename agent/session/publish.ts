@@ -83,8 +83,9 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   }
 }
 
-export const trackerHostsOf = (urls: readonly string[]): string[] =>
-  urls.flatMap((url) => hostPortOf(url)?.host ?? [])
+export function trackerHostsOf(urls: readonly string[]): string[] {
+  return urls.flatMap((url) => hostPortOf(url)?.host ?? [])
+}
 
 /** The ways in which a link leads to the agent. `hosts` are the trackers and peers that it names. */
 type PeerSources = {

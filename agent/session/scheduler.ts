@@ -11,7 +11,9 @@ import { assignSlots, moveByOnePlace, type QueueEntry } from './policy/queue.ts'
 import type { Session } from './session.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
 
-const queueOrderOf = ({ record }: TorrentHandle): number => record.queueOrder ?? record.addedAt
+function queueOrderOf({ record }: TorrentHandle): number {
+  return record.queueOrder ?? record.addedAt
+}
 
 /** Dormant torrents take turns, so that a tick costs the same in a library of any size. */
 const DORMANT_TORRENTS_PER_TICK = 25
@@ -199,7 +201,9 @@ function queueEntryOf(entry: TorrentHandle, isDiskFull: boolean): QueueEntry {
   }
 }
 
-const hasResponded = ({ lastEndpoint }: TrackerStatus): boolean => lastEndpoint !== ''
+function hasResponded({ lastEndpoint }: TrackerStatus): boolean {
+  return lastEndpoint !== ''
+}
 
 /** Like `isOnlySeed`, but the counts of a tracker stay valid while it is announced to again or fails. */
 function isOnlySeedAtLastResponse(trackers: readonly TrackerStatus[]): boolean {
@@ -210,7 +214,8 @@ function isOnlySeedAtLastResponse(trackers: readonly TrackerStatus[]): boolean {
 }
 
 /** True if the torrent is the only seeder of a swarm with leechers, or still waits for its first counts. */
-const mayBeOnlySeed = (trackers: readonly TrackerStatus[]): boolean =>
-  trackers.some(hasResponded)
+function mayBeOnlySeed(trackers: readonly TrackerStatus[]): boolean {
+  return trackers.some(hasResponded)
     ? isOnlySeedAtLastResponse(trackers)
     : trackers.some(({ state }) => state === 'queued' || state === 'announcing')
+}

@@ -33,11 +33,17 @@ function makeTorrentFile(name: string, top: Record<string, Encodable> = {}, isPr
   return { bytes, infoHash, magnet: `magnet:?xt=urn:btih:${infoHash}` }
 }
 
-const addTorrentFile = (link: AgentClient, bytes: Uint8Array, start: 'now' | 'paused' = 'now') =>
-  link.request({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() }, start })
-const addMagnetLink = (link: AgentClient, magnet: string, start: 'now' | 'paused' = 'now') =>
-  link.request({ command: 'add', source: { kind: 'magnet', magnet }, start })
-const listTorrentRows = async (link: AgentClient) => (await link.request({ command: 'list' })).torrents
+function addTorrentFile(link: AgentClient, bytes: Uint8Array, start: 'now' | 'paused' = 'now') {
+  return link.request({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() }, start })
+}
+
+function addMagnetLink(link: AgentClient, magnet: string, start: 'now' | 'paused' = 'now') {
+  return link.request({ command: 'add', source: { kind: 'magnet', magnet }, start })
+}
+
+async function listTorrentRows(link: AgentClient) {
+  return (await link.request({ command: 'list' })).torrents
+}
 
 async function startHttpServer(t: TestContext, listener: RequestListener): Promise<string> {
   const server = createServer(listener).listen(0, '127.0.0.1')

@@ -50,8 +50,9 @@ export type TorrentSource = {
 }
 
 /** Parses a .torrent file that the agent has stored. Throws if it is invalid. */
-export const readStoredMetadata = (bytes: Uint8Array): Metainfo =>
-  readTorrent(bytes, STORED_TORRENT_PARSE_LIMITS).file!.contents
+export function readStoredMetadata(bytes: Uint8Array): Metainfo {
+  return readTorrent(bytes, STORED_TORRENT_PARSE_LIMITS).file!.contents
+}
 
 type AddCommandSource = Extract<Command, { command: 'add' }>['source']
 

@@ -58,19 +58,22 @@ export function bytesLeftToAnnounce({ torrent }: TorrentRun): number {
  * Returns the total size of `count` pieces. `withLast` is true if they include the torrent's last piece,
  * which can be shorter.
  */
-const totalBytesOfPieces = (contents: Contents, count: number, withLast: boolean): number =>
-  withLast
+function totalBytesOfPieces(contents: Contents, count: number, withLast: boolean): number {
+  return withLast
     ? contents.lengthBytes - (contents.piecesCount - count) * contents.pieceLengthBytes
     : count * contents.pieceLengthBytes
+}
 
 /** Returns the bytes downloaded and uploaded since the torrent was added, including the current run. */
-export const transferTotalsOf = (
+export function transferTotalsOf(
   { downloadedBytes, uploadedBytes }: TorrentRecord,
   run: TorrentRun | null,
-): Pick<TorrentRecord, 'downloadedBytes' | 'uploadedBytes'> => ({
-  downloadedBytes: downloadedBytes + (run?.torrent.downloadedBytes ?? 0),
-  uploadedBytes: uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
-})
+): Pick<TorrentRecord, 'downloadedBytes' | 'uploadedBytes'> {
+  return {
+    downloadedBytes: downloadedBytes + (run?.torrent.downloadedBytes ?? 0),
+    uploadedBytes: uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
+  }
+}
 
 type TorrentRowInput = Pick<
   TorrentRow,
@@ -158,10 +161,11 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
 }
 
 /** Returns null if the download has stalled. Its average rate then approaches 0 without reaching it. */
-export const estimateSecondsLeft = (bytesLeft: number, bytesPerSecond: number): number | null =>
-  bytesPerSecond >= 1 && bytesLeft / bytesPerSecond <= MAX_SECONDS_LEFT
+export function estimateSecondsLeft(bytesLeft: number, bytesPerSecond: number): number | null {
+  return bytesPerSecond >= 1 && bytesLeft / bytesPerSecond <= MAX_SECONDS_LEFT
     ? Math.ceil(bytesLeft / bytesPerSecond)
     : null
+}
 
 /** Returns the total size of the pieces that are wanted but not yet downloaded, without their padding. */
 function missingWantedBytes(
@@ -191,16 +195,18 @@ function missingWantedBytes(
   return count === 0 ? 0 : dataBytesOf(count, isMissing)
 }
 
-export const pathPrefixOf = ({ folder, name }: Contents): string => (folder ? `${name}/` : '')
+export function pathPrefixOf({ folder, name }: Contents): string {
+  return folder ? `${name}/` : ''
+}
 
 /** Returns a row for each file except pad files. A null `have` means that nothing is downloaded. */
-export const fileRows = (
+export function fileRows(
   contents: Contents,
   have: Uint8Array | null,
   record: TorrentRecord,
   savedPath: (file: number) => string,
-): FileRow[] =>
-  nonPadFileIndexes(contents).map((at, file) => {
+): FileRow[] {
+  return nonPadFileIndexes(contents).map((at, file) => {
     const { path, lengthBytes, offsetBytes } = contents.files[at]!
     const progress = have === null ? 0 : verifiedBytes(contents, have, offsetBytes, offsetBytes + lengthBytes)
     const savedAs = savedPath(at).replaceAll(sep, '/')
@@ -214,17 +220,23 @@ export const fileRows = (
       ...(savedAs !== originalPath && { savedAs }),
     }
   })
+}
 
 /** Maximum number of files listed as left in place after a torrent is moved or removed. */
 const MAX_LISTED_KEPT_FILES = 100
 
-export const summarizeKeptFiles = (files: readonly KeptFile[]): KeptFiles => ({
-  kept: files.slice(0, MAX_LISTED_KEPT_FILES),
-  keptCount: files.length,
-})
+export function summarizeKeptFiles(files: readonly KeptFile[]): KeptFiles {
+  return {
+    kept: files.slice(0, MAX_LISTED_KEPT_FILES),
+    keptCount: files.length,
+  }
+}
 
-export const peerRows = ({ torrent, connections }: TorrentRun, record: TorrentRecord): PeerRow[] =>
-  [...torrent.peers.values()].map((peer) => peerRow(peer, connections.get(peer.peerNumber), torrent, record))
+export function peerRows({ torrent, connections }: TorrentRun, record: TorrentRecord): PeerRow[] {
+  return [...torrent.peers.values()].map((peer) =>
+    peerRow(peer, connections.get(peer.peerNumber), torrent, record),
+  )
+}
 
 /**
  * Returns why a peer is unchoked, or null if it is not being served. Mirrors the logic of
@@ -306,15 +318,18 @@ const CONTROL_STATE_BY_TRACKER_STATE = {
 } as const
 
 /** Converts tracker states to rows of the control protocol. `nowMs` is Unix time in milliseconds. */
-export const trackerRows = (views: readonly TrackerStatus[], nowMs: number): TrackerRow[] =>
-  views.map(({ tracker, tier, state, message, lastEndpoint, seeders, leechers, msUntilNextAnnounce }) => ({
-    url: tracker,
-    tier,
-    state: CONTROL_STATE_BY_TRACKER_STATE[state],
-    seeders,
-    leechers,
-    problem: message === '' ? null : message,
-    lastEndpoint: lastEndpoint === '' ? null : lastEndpoint,
-    // Round the next announce time to seconds, so that clock jitter does not send updates to control clients.
-    nextAt: msUntilNextAnnounce === null ? null : Math.round((nowMs + msUntilNextAnnounce) / 1000) * 1000,
-  }))
+export function trackerRows(views: readonly TrackerStatus[], nowMs: number): TrackerRow[] {
+  return views.map(
+    ({ tracker, tier, state, message, lastEndpoint, seeders, leechers, msUntilNextAnnounce }) => ({
+      url: tracker,
+      tier,
+      state: CONTROL_STATE_BY_TRACKER_STATE[state],
+      seeders,
+      leechers,
+      problem: message === '' ? null : message,
+      lastEndpoint: lastEndpoint === '' ? null : lastEndpoint,
+      // Round the next announce time to seconds, so that clock jitter does not send updates to control clients.
+      nextAt: msUntilNextAnnounce === null ? null : Math.round((nowMs + msUntilNextAnnounce) / 1000) * 1000,
+    }),
+  )
+}

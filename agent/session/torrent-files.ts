@@ -62,8 +62,9 @@ export type FileOperationControls = Pick<TorrentFilesOptions, 'signal' | 'progre
 /** Waking reads the metadata of every file while a peer waits, so a torrent with more files stays open. */
 const MAX_FILES_OF_DORMANT_TORRENT = 1000
 
-const describeFile = (file: FileState | null): string | null =>
-  file && `${file.fileId} ${file.sizeBytes} ${file.ctimeNs}`
+function describeFile(file: FileState | null): string | null {
+  return file && `${file.fileId} ${file.sizeBytes} ${file.ctimeNs}`
+}
 
 export class TorrentFiles {
   readonly ledger: OwnershipLedger

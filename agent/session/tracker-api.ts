@@ -99,8 +99,9 @@ export function startReportingAgentName(
   return () => ended.abort()
 }
 
-const isActivePublicTorrent = (row: TorrentRow): boolean =>
-  !row.private && (row.state === 'downloading' || row.state === 'stalled' || row.state === 'seeding')
+function isActivePublicTorrent(row: TorrentRow): boolean {
+  return !row.private && (row.state === 'downloading' || row.state === 'stalled' || row.state === 'seeding')
+}
 
 /** Calls an API method. Resolves to the HTTP status, or to an error message if there was no response. */
 async function callTrackerApi(

@@ -100,5 +100,6 @@ const IGNORED_EFFECTS: readonly (keyof TorrentEffects)[] = [
   'onComplete',
 ]
 
-const totalAllocatedBytes = (): number =>
-  (getHeapStatistics() as { total_allocated_bytes?: number }).total_allocated_bytes ?? 0
+function totalAllocatedBytes(): number {
+  return (getHeapStatistics() as { total_allocated_bytes?: number }).total_allocated_bytes ?? 0
+}

@@ -33,7 +33,7 @@ function newWorld(isPrivate = false): {
   return { world, join }
 }
 
-const bytesDownloadedIn = (world: SimulatedPeerNetwork, member: SimulatedAgent, ms: number): number => {
+function bytesDownloadedIn(world: SimulatedPeerNetwork, member: SimulatedAgent, ms: number): number {
   const before = member.torrent.downloadedBytes
   world.clock.advance(ms)
   return member.torrent.downloadedBytes - before

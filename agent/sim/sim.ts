@@ -13,10 +13,13 @@ const DEFAULT_FLAG_VALUES = {
   pieces: `${DEFAULT_SWARM_OPTIONS.pieceCount}`,
   liars: '0',
 }
-const stringOption = (value: string): { type: 'string'; default: string } => ({
-  type: 'string',
-  default: value,
-})
+
+function stringOption(value: string): { type: 'string'; default: string } {
+  return {
+    type: 'string',
+    default: value,
+  }
+}
 
 function main(): number {
   const { values } = parseArgs({
@@ -67,8 +70,8 @@ function main(): number {
   return failed === 0 ? 0 : 1
 }
 
-const formatOutcome = (o: SwarmOutcome): string =>
-  [
+function formatOutcome(o: SwarmOutcome): string {
+  return [
     `${o.secondsUntilAllComplete === null ? 'not all finished' : `all finished after ${o.secondsUntilAllComplete} s`}`,
     o.rarestCopiesWhenSeederLeft === null
       ? 'the seeder stayed'
@@ -77,5 +80,6 @@ const formatOutcome = (o: SwarmOutcome): string =>
     `${(100 * o.wastedByteFraction).toFixed(2)} % wasted`,
     `${o.crashCount} crashes`,
   ].join(', ')
+}
 
 process.exitCode = main()

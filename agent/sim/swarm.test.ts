@@ -8,19 +8,21 @@ import type { SimulatedAgentOptions } from './member.ts'
 import { DEFAULT_SWARM_OPTIONS, SwarmSimulation } from './swarm.ts'
 import { SimulatedPeerNetwork } from './world.ts'
 
-const makeMemberOptions = (
+function makeMemberOptions(
   name: string,
   address: string,
   initialBitfield: Uint8Array | null,
-): SimulatedAgentOptions => ({
-  name,
-  address,
-  upBytesPerSecond: 10e6,
-  downBytesPerSecond: 20e6,
-  latencyMs: 10,
-  maxPieceBuffers: 8,
-  initialBitfield,
-})
+): SimulatedAgentOptions {
+  return {
+    name,
+    address,
+    upBytesPerSecond: 10e6,
+    downBytesPerSecond: 20e6,
+    latencyMs: 10,
+    maxPieceBuffers: 8,
+    initialBitfield,
+  }
+}
 
 test('a leecher downloads every block once, at link speed', () => {
   const world = new SimulatedPeerNetwork(new Random(1), 64, 256 * 1024)

@@ -148,7 +148,7 @@ export class SimulatedPeerNetwork {
   }
 }
 
-export const makeFakeTorrentContents = (piecesCount: number, pieceLengthBytes: number): Contents => {
+export function makeFakeTorrentContents(piecesCount: number, pieceLengthBytes: number): Contents {
   // Make the last piece and its last block shorter than the others, to exercise that edge case.
   const lengthBytes = (piecesCount - 1) * pieceLengthBytes + Math.min(pieceLengthBytes, BLOCK_BYTES + 1000)
   const file = { path: ['swarm'], lengthBytes, offsetBytes: 0 }

@@ -196,17 +196,19 @@ async function openCommandHandler(
   return commands
 }
 
-const allowedDirectories = ({
+function allowedDirectories({
   downloadDir,
   shareDirs,
   publishDir,
   incompleteDir,
   datasetDir,
-}: AgentConfig): string[] => [
-  downloadDir,
-  ...shareDirs,
-  ...[publishDir, incompleteDir, datasetDir].filter((path) => path !== null),
-]
+}: AgentConfig): string[] {
+  return [
+    downloadDir,
+    ...shareDirs,
+    ...[publishDir, incompleteDir, datasetDir].filter((path) => path !== null),
+  ]
+}
 
 /**
  * Creates --publish-dir and returns its resolved path. Rejects with a `UsageError` if it contains the data,

@@ -466,25 +466,28 @@ export const AGENT_OPTION_TABLE: OptionTable<AgentConfig> = {
  * Returns the announce URLs of the tracker that `skep start` runs alongside this agent. They are passed in an
  * environment variable, which leaves `--tracker` to the user.
  */
-export const colocatedAnnounceUrls = ({ SKEP_AGENT_BESIDE = '' }: NodeJS.ProcessEnv): readonly string[] =>
-  SKEP_AGENT_BESIDE === '' ? [] : SKEP_AGENT_BESIDE.split(',')
+export function colocatedAnnounceUrls({ SKEP_AGENT_BESIDE = '' }: NodeJS.ProcessEnv): readonly string[] {
+  return SKEP_AGENT_BESIDE === '' ? [] : SKEP_AGENT_BESIDE.split(',')
+}
 
 /**
  * Returns the Connect API URL of the tracker that `skep start` runs alongside this agent, such as
  * `http://127.0.0.1:8168`.
  */
-export const colocatedTrackerApiUrls = ({ SKEP_AGENT_SERVICE = '' }: NodeJS.ProcessEnv): readonly string[] =>
-  SKEP_AGENT_SERVICE === '' ? [] : [SKEP_AGENT_SERVICE]
+export function colocatedTrackerApiUrls({ SKEP_AGENT_SERVICE = '' }: NodeJS.ProcessEnv): readonly string[] {
+  return SKEP_AGENT_SERVICE === '' ? [] : [SKEP_AGENT_SERVICE]
+}
 
 /**
  * Returns the HTTP origins of the tracker replicas that `skep start` runs alongside this agent and the token
  * file for the web UI, or null if they are not set.
  */
-export const colocatedClusterFromEnv = ({
+export function colocatedClusterFromEnv({
   SKEP_AGENT_CLUSTER: origins = '',
   SKEP_AGENT_CLUSTER_TOKEN_FILE: tokenFile = '',
-}: NodeJS.ProcessEnv): { readonly origins: readonly string[]; readonly tokenFile: string } | null =>
-  origins === '' || tokenFile === '' ? null : { origins: origins.split(','), tokenFile }
+}: NodeJS.ProcessEnv): { readonly origins: readonly string[]; readonly tokenFile: string } | null {
+  return origins === '' || tokenFile === '' ? null : { origins: origins.split(','), tokenFile }
+}
 
 /** All flag names, for shell completion. */
 export const AGENT_FLAG_NAMES = optionKeys(AGENT_OPTION_TABLE).map((key) => `--${OPTIONS[key].flag}`)

@@ -36,7 +36,8 @@ export function webUiOrigins({
 /**
  * True if the certificate lists `name`. IPv6 addresses never match, because OpenSSL formats them differently.
  */
-const certificateCovers = (subjectAltNames: string, name: string): boolean =>
-  subjectAltNames
+function certificateCovers(subjectAltNames: string, name: string): boolean {
+  return subjectAltNames
     .split(', ')
     .some((one) => one.slice(one.indexOf(':') + 1).toLowerCase() === name.toLowerCase())
+}

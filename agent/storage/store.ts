@@ -53,7 +53,9 @@ function throwUnlessReadOnlyError(error: NodeJS.ErrnoException): void {
 }
 
 /** Returns the path of the resume data that outlives the removal of an unfinished download. */
-export const leftoverPathOf = (resumeDataPath: string): string => `${resumeDataPath}-leftover`
+export function leftoverPathOf(resumeDataPath: string): string {
+  return `${resumeDataPath}-leftover`
+}
 
 /** Returns the stored resume data, or null if it is missing or invalid. */
 export async function loadResumeData(contents: Contents, stateFile: string): Promise<ResumeData | null> {

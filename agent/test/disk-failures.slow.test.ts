@@ -21,7 +21,9 @@ import {
 } from './ownership.case.ts'
 import { testTorrent } from './seeder.case.ts'
 
-const isDiskFull = ({ problem }: TorrentRow): boolean => /^the disk is full/.test(problem ?? '')
+function isDiskFull({ problem }: TorrentRow): boolean {
+  return /^the disk is full/.test(problem ?? '')
+}
 
 const CASES: Record<string, (t: TestContext, mountDisk: typeof mountMergerfs) => Promise<void>> = {
   async 'starts, seeds and deletes when the disk with its state is full'(t, mountDisk) {

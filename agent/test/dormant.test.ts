@@ -57,10 +57,12 @@ async function startLeecher(t: TestContext, seed: Seed, config: Partial<AgentCon
 
 type Seed = Awaited<ReturnType<typeof startDormantSeed>>
 
-const endpointOf = ({ session }: { session: Session }) => ({
-  address: '127.0.0.1',
-  port: session.context.peerManager.listenPort,
-})
+function endpointOf({ session }: { session: Session }) {
+  return {
+    address: '127.0.0.1',
+    port: session.context.peerManager.listenPort,
+  }
+}
 
 for (const [name, encryption, seedDials] of [
   ['a handshake', 'allow', false],
@@ -278,8 +280,9 @@ async function startLibrary(t: TestContext, count: number) {
   return { ...started, dir, folder }
 }
 
-const untilAllAreDormant = ({ indexes }: Session) =>
-  until('all torrents are dormant', TIMEOUT_MS, () => indexes.awake.size === 0)
+function untilAllAreDormant({ indexes }: Session) {
+  return until('all torrents are dormant', TIMEOUT_MS, () => indexes.awake.size === 0)
+}
 
 for (const version of ['v2', 'hybrid'] as const)
   test(`a dormant ${version} torrent responds to a handshake with its v2 info-hash`, async (t) => {

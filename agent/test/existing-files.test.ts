@@ -15,8 +15,9 @@ import {
 } from './ownership.case.ts'
 import { PIECE_BYTES, type TestTorrent, testTorrent } from './seeder.case.ts'
 
-const torrentWithPaths = (name: string, paths: readonly string[]): TestTorrent =>
-  testTorrent(name, Object.fromEntries(paths.map((path) => [path, randomBytes(9000)])))
+function torrentWithPaths(name: string, paths: readonly string[]): TestTorrent {
+  return testTorrent(name, Object.fromEntries(paths.map((path) => [path, randomBytes(9000)])))
+}
 
 describe('file names', {
   ...CONCURRENT_TEST_OPTIONS,

@@ -24,11 +24,17 @@ const INFO_DICTIONARY = {
   pieces: hash('sha1', FILE_CONTENT),
 }
 
-const addTorrentFile = (client: AgentClient, bytes: Uint8Array) =>
-  client.request({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() } })
-const exportTorrentBytes = async (client: AgentClient, torrent: string): Promise<Buffer> =>
-  Buffer.from((await client.request({ command: 'export', torrent })).torrent, 'base64')
-const nestedList = (depth: number): Encodable => (depth === 0 ? 0 : [nestedList(depth - 1)])
+function addTorrentFile(client: AgentClient, bytes: Uint8Array) {
+  return client.request({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() } })
+}
+
+async function exportTorrentBytes(client: AgentClient, torrent: string): Promise<Buffer> {
+  return Buffer.from((await client.request({ command: 'export', torrent })).torrent, 'base64')
+}
+
+function nestedList(depth: number): Encodable {
+  return depth === 0 ? 0 : [nestedList(depth - 1)]
+}
 
 test('a .torrent file of 32 MiB is added and exported; one more byte is rejected', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))

@@ -45,8 +45,9 @@ async function startWithPublishedTorrent(t: TestContext) {
   return { ...opened, open, torrent: infoHash, files, other }
 }
 
-const countFilesInFilmDir = (path: string): number =>
-  existsSync(path) ? readdirSync(join(path, 'film')).length : 0
+function countFilesInFilmDir(path: string): number {
+  return existsSync(path) ? readdirSync(join(path, 'film')).length : 0
+}
 
 /** Resolves when the copy into `path` has started. */
 async function waitForCopyStart(path: string): Promise<void> {

@@ -28,11 +28,14 @@ export const SKIP_WITHOUT_SECOND_FS = {
 }
 
 /** Returns a single-file torrent of three pieces with random content. */
-export const singleFileTorrent = (name = 'film.mkv'): TestTorrent => testTorrent(name, randomBytes(40_000))
+export function singleFileTorrent(name = 'film.mkv'): TestTorrent {
+  return testTorrent(name, randomBytes(40_000))
+}
 
 /** Returns a multi-file torrent with random content, whose files share pieces. */
-export const twoFileTorrent = (): TestTorrent =>
-  testTorrent('album', { 'one.flac': randomBytes(40_000), 'cd2/two.flac': randomBytes(50_000) })
+export function twoFileTorrent(): TestTorrent {
+  return testTorrent('album', { 'one.flac': randomBytes(40_000), 'cd2/two.flac': randomBytes(50_000) })
+}
 
 /** Returns a torrent of `count` files with 1,000 random bytes each, in directories of 100 files. */
 export function manyFilesTorrent(count: number, pieceBytes = PIECE_BYTES): TestTorrent {
@@ -50,12 +53,14 @@ export function makeCrossSeedTorrent({ name, files, data }: TestTorrent): TestTo
 }
 
 /** Returns a torrent's files by path, optionally below a directory. */
-export const fileContentsByPath = ({ files }: TestTorrent, directory = ''): Record<string, Buffer> =>
-  Object.fromEntries(files.map(({ path, data }) => [join(directory, path), data]))
+export function fileContentsByPath({ files }: TestTorrent, directory = ''): Record<string, Buffer> {
+  return Object.fromEntries(files.map(({ path, data }) => [join(directory, path), data]))
+}
 
 /** Simulates a user's edit: returns a copy of `data` in which 12 bytes at `offset` are overwritten. */
-export const copyWithUserEdit = (data: Buffer, offset = 100): Buffer =>
-  Buffer.from(data).fill('user edit 12', offset, offset + 12)
+export function copyWithUserEdit(data: Buffer, offset = 100): Buffer {
+  return Buffer.from(data).fill('user edit 12', offset, offset + 12)
+}
 
 type TorrentRef = { readonly infoHash: string }
 type CommandOptions<C> = Partial<Omit<Extract<AgentRequest, { command: C }>, 'command'>>

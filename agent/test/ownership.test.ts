@@ -20,7 +20,8 @@ import {
 import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
 
 const USER_BYTES = randomBytes(100_000)
-const ignoreError = (): void => {}
+
+function ignoreError(): void {}
 
 /** Ways in which a user changes a file. Each returns the new content. */
 const USER_FILE_EDITS: Record<string, (path: string, data: Buffer) => Buffer> = {

@@ -80,4 +80,6 @@ export async function waitForTorrent(
   return found!
 }
 
-export const isSeeding = ({ state }: TorrentRow): boolean => state === 'seeding'
+export function isSeeding({ state }: TorrentRow): boolean {
+  return state === 'seeding'
+}

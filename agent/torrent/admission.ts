@@ -64,8 +64,9 @@ function rejectionReason(t: Torrent, peer: Peer, effects: TorrentEffects): strin
   return null
 }
 
-const connectionsWithSamePeerId = (t: Torrent, { peerId }: Peer): Peer[] =>
-  [...t.peers.values()].filter((other) => other.peerId === peerId)
+function connectionsWithSamePeerId(t: Torrent, { peerId }: Peer): Peer[] {
+  return [...t.peers.values()].filter((other) => other.peerId === peerId)
+}
 
 /**
  * True if the newer of two duplicate connections should survive. After a simultaneous open, the one initiated
@@ -108,8 +109,9 @@ function worstIdlePeer(t: Torrent): Peer | null {
 }
 
 /** Scores how likely an idle peer is to transfer data later. */
-const mutualInterestScore = (peer: Peer): number =>
-  Number(peer.amInterested && !peer.isSnubbed) + Number(peer.peerInterested)
+function mutualInterestScore(peer: Peer): number {
+  return Number(peer.amInterested && !peer.isSnubbed) + Number(peer.peerInterested)
+}
 
 /**
  * Shares slots fairly between addresses. Returns the slowest peer of the address with the most connections,

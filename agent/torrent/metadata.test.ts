@@ -12,7 +12,10 @@ import { Torrent } from './state/torrent.ts'
 
 const METADATA_PART_BYTES = 16 * 1024
 const INFO_DICTIONARY_BYTES = new Random(1).bytes(5 * METADATA_PART_BYTES + 100)
-const bytesEqual = (a: Uint8Array, b: Uint8Array): boolean => Buffer.from(a).equals(b)
+
+function bytesEqual(a: Uint8Array, b: Uint8Array): boolean {
+  return Buffer.from(a).equals(b)
+}
 
 /**
  * A fake peer: the metadata size that it claims, and its response to each metadata request (null for none).
@@ -235,12 +238,14 @@ test("copies a peer's bitfield out of the reused read buffer", () => {
 })
 
 const MIB = 1024 * 1024
-const makeMetadataPartEvent = (peer: PeerNumber, part: number, totalBytes: number) =>
-  ({
+
+function makeMetadataPartEvent(peer: PeerNumber, part: number, totalBytes: number) {
+  return {
     kind: 'metadata',
     peer,
     message: { kind: 'data', part, totalBytes, bytes: new Uint8Array(METADATA_PART_BYTES) },
-  }) as const
+  } as const
+}
 
 test('a peer that claims the maximum metadata size and stalls does not hold up an honest peer', () => {
   const {

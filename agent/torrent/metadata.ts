@@ -182,7 +182,9 @@ function onPeerEvent(
   }
 }
 
-const endpointOf = ({ handshakeInfo }: MetadataPeer) => ({ ...handshakeInfo, peerNumber: handshakeInfo.peer })
+function endpointOf({ handshakeInfo }: MetadataPeer) {
+  return { ...handshakeInfo, peerNumber: handshakeInfo.peer }
+}
 
 function onHave(peer: MetadataPeer, piece: number): void {
   if (peer.bitfield === null || piece >= MAX_PIECES_BEFORE_METADATA) return
@@ -194,8 +196,13 @@ function onHave(peer: MetadataPeer, piece: number): void {
   setBit(peer.bitfield, piece)
 }
 
-const claimedMetadataBytes = (peer: MetadataPeer): number => peer.extendedHandshake?.metadataBytes ?? 0
-const claimedPartCount = (peer: MetadataPeer): number => Math.ceil(claimedMetadataBytes(peer) / PART_BYTES)
+function claimedMetadataBytes(peer: MetadataPeer): number {
+  return peer.extendedHandshake?.metadataBytes ?? 0
+}
+
+function claimedPartCount(peer: MetadataPeer): number {
+  return Math.ceil(claimedMetadataBytes(peer) / PART_BYTES)
+}
 
 /**
  * Starts metadata downloads from peers. Peers that claim the smallest size go first, because a false claim is

@@ -53,8 +53,9 @@ export function measurePeerRates(t: Torrent, effects: TorrentEffects): void {
   }
 }
 
-const smoothRate = (before: number, now: number): number =>
-  before === 0 ? now : before + RATE_SMOOTHING_WEIGHT * (now - before)
+function smoothRate(before: number, now: number): number {
+  return before === 0 ? now : before + RATE_SMOOTHING_WEIGHT * (now - before)
+}
 
 /**
  * Sets the peer's target number of outstanding requests from its rate, ignoring its first, partial second.

@@ -29,11 +29,13 @@ function connectPeer({ isSeeder = false } = {}) {
   return { t, peer: t.peers.get(1)!, calls, send, waitSeconds, connect }
 }
 
-const bitfield = (...bytes: number[]): TorrentEvent => ({
-  kind: 'bitfield',
-  peer: 1,
-  bitfield: Uint8Array.from(bytes),
-})
+function bitfield(...bytes: number[]): TorrentEvent {
+  return {
+    kind: 'bitfield',
+    peer: 1,
+    bitfield: Uint8Array.from(bytes),
+  }
+}
 
 test('merges the further `bitfield` and `have_all` by which aria2 1.36 announces a burst of pieces', () => {
   const { t, peer, calls, send } = connectPeer()

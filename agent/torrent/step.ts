@@ -55,13 +55,15 @@ const PIECE_SCAN_PENALTY_POINTS = 50
  * Call this again for each further chunk of the block. Copy a staged block only if the result is still 2 when
  * it is complete.
  */
-export const blockReceiveMode = (
+export function blockReceiveMode(
   t: Torrent,
   peer: PeerNumber,
   piece: number,
   begin: number,
   length: number,
-): 0 | 1 | 2 => t.inFlightPieces.get(piece)?.receiveModeFor(peer, begin, length) ?? 0
+): 0 | 1 | 2 {
+  return t.inFlightPieces.get(piece)?.receiveModeFor(peer, begin, length) ?? 0
+}
 
 /** Processes one event. `nowMs` must be monotonic. */
 export function step(t: Torrent, event: TorrentEvent, nowMs: number, effects: TorrentEffects): void {

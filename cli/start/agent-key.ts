@@ -55,30 +55,33 @@ const ADMIN_TOKEN_OPERATIONS: CredentialOperations = {
  * Returns the credential's name. A long replica name is cut to its end, which is the part that distinguishes
  * replicas.
  */
-const agentCredentialNameOf = ({ replicaName }: AgentCredentialOptions): string =>
-  `agent of ${replicaName.slice(-20)}`
+function agentCredentialNameOf({ replicaName }: AgentCredentialOptions): string {
+  return `agent of ${replicaName.slice(-20)}`
+}
 
 /**
  * Returns the path of the client key file, creating the key if needed. Returns null on failure, which is
  * reported only if passkeys are enabled.
  */
-export const ensureAgentKeyFile = (
+export function ensureAgentKeyFile(
   options: AgentCredentialOptions,
   report: (text: string) => void,
-): Promise<string | null> =>
-  ensureCredentialFile(CLIENT_KEY_OPERATIONS, options, (reason) => {
+): Promise<string | null> {
+  return ensureCredentialFile(CLIENT_KEY_OPERATIONS, options, (reason) => {
     if (options.passkeys !== 'off')
       report(`this tracker uses passkeys, but creating a client key for the agent failed: ${reason}`)
   })
+}
 
 /** Returns the path of the token file, creating the token if needed. Reports a failure and returns null. */
-export const ensureAgentTokenFile = (
+export function ensureAgentTokenFile(
   options: AgentCredentialOptions,
   report: (text: string) => void,
-): Promise<string | null> =>
-  ensureCredentialFile(ADMIN_TOKEN_OPERATIONS, options, (reason) =>
+): Promise<string | null> {
+  return ensureCredentialFile(ADMIN_TOKEN_OPERATIONS, options, (reason) =>
     report(`the agent's web UI cannot show the cluster, because creating its token failed: ${reason}`),
   )
+}
 
 async function ensureCredentialFile(
   kind: CredentialOperations,

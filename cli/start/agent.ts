@@ -83,7 +83,9 @@ type AgentReadyMessage = {
   readonly invitation: string
 }
 
-const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
+function print(text: string): void {
+  STANDARD_OUTPUT.write(`skep: ${text}\n`)
+}
 
 /**
  * Starts the agent. `replicas` are all local replicas, `replica` is the one that issues the agent's
@@ -195,17 +197,20 @@ function endpointVariables(replicas: readonly ServingReplica[]): NodeJS.ProcessE
   }
 }
 
-const keyVariables = ({ passkeys }: AgentCredentialOptions, keyFile: string | null): NodeJS.ProcessEnv =>
-  keyFile === null
+function keyVariables({ passkeys }: AgentCredentialOptions, keyFile: string | null): NodeJS.ProcessEnv {
+  return keyFile === null
     ? {}
     : passkeys === 'off'
       ? { SKEP_AGENT_BESIDE_KEY_FILE: keyFile }
       : // A key file that the user configured takes precedence.
         { SKEP_AGENT_CLIENT_KEY_FILE: keyFile, ...pickClientKeyFileVariable(process.env) }
+}
 
-const pickClientKeyFileVariable = ({
+function pickClientKeyFileVariable({
   SKEP_AGENT_CLIENT_KEY_FILE: path,
-}: NodeJS.ProcessEnv): NodeJS.ProcessEnv => (path === undefined ? {} : { SKEP_AGENT_CLIENT_KEY_FILE: path })
+}: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
+  return path === undefined ? {} : { SKEP_AGENT_CLIENT_KEY_FILE: path }
+}
 
 function agentBanner(
   { control, listenPort, downloadDir, invitation }: AgentReadyMessage,

@@ -95,10 +95,11 @@ function multicastSidecarCommand(
 }
 
 /** Returns the message printed before startup, since the first start in a directory takes a moment. */
-export const startingMessage = (config: TrackerConfig): string =>
-  existsSync(join(config.dataDir, 'replica'))
+export function startingMessage(config: TrackerConfig): string {
+  return existsSync(join(config.dataDir, 'replica'))
     ? `skep: starting ${config.name} with the existing data in ${config.dataDir}\n`
     : `skep: starting ${config.name} as a new single-replica tracker in ${config.dataDir}${config.restoreFrom === null ? '' : `, restored from ${config.restoreFrom}`}\n`
+}
 
 /** Returns the lines with the announce URLs that follow from `--public-url`, or null if it is not set. */
 function publicUrlLines(
@@ -112,19 +113,22 @@ function publicUrlLines(
     .join('\n')
 }
 
-const announceUrlLine = (
+function announceUrlLine(
   kind: string,
   host: string,
   port: number,
   allowPrivate: Settings['allowPrivate'],
-): string => `    ${kind}://${host}:${port}/announce${addressRejectionNote(host, allowPrivate)}`
+): string {
+  return `    ${kind}://${host}:${port}/announce${addressRejectionNote(host, allowPrivate)}`
+}
 
 /**
  * Formats the WebSocket announce URL. It never warns about private IPs, because WebTorrent peers are stored
  * without an address.
  */
-const webSocketUrlLine = (tlsSuffix: string, host: string, port: number): string =>
-  `    ws${tlsSuffix}://${host}:${port}/announce   (browsers: WebTorrent)`
+function webSocketUrlLine(tlsSuffix: string, host: string, port: number): string {
+  return `    ws${tlsSuffix}://${host}:${port}/announce   (browsers: WebTorrent)`
+}
 
 /** Returns a warning if announces from this address would be rejected, or '' otherwise. */
 export function addressRejectionNote(host: string, allowPrivate: Settings['allowPrivate']): string {
@@ -216,8 +220,9 @@ function extraListenAddressesNote(names: readonly string[], allowPrivate: Settin
 }
 
 /** Returns the `skep open` command line for the Skep with this data directory. */
-export const openCommandLine = (dataDir: string): string =>
-  `${skepCommand()} ${quoteShellWords(['open', ...(dataDir === OPTIONS.dataDir.default ? [] : ['--data-dir', dataDir])])}`
+export function openCommandLine(dataDir: string): string {
+  return `${skepCommand()} ${quoteShellWords(['open', ...(dataDir === OPTIONS.dataDir.default ? [] : ['--data-dir', dataDir])])}`
+}
 
 /** Returns the `skep ctl` command line for the replica at this control port. */
 function ctlCommandLine(
@@ -231,9 +236,10 @@ function ctlCommandLine(
 }
 
 /** Returns the flags that locate the network key. */
-const networkKeyFlags = ({ networkKeyFile, dataDir }: TrackerConfig, keyFile?: string): string[] =>
-  networkKeyFile !== null
+function networkKeyFlags({ networkKeyFile, dataDir }: TrackerConfig, keyFile?: string): string[] {
+  return networkKeyFile !== null
     ? ['--network-key-file', keyFile ?? networkKeyFile]
     : dataDir === OPTIONS.dataDir.default
       ? []
       : ['--data-dir', dataDir]
+}

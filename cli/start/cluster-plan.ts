@@ -132,23 +132,31 @@ function assertLocalOptions({ config, sources }: ResolvedTrackerConfig, shards: 
   if (config.replicaPort === 0) throw new UsageError(`${flag} needs a --replica-port that is not 0`)
 }
 
-const portsOfReplica = (config: TrackerConfig, i: number) => ({
-  udpPort: portOfReplica(config.udpPort, i),
-  proxiedUdpPort: portOfReplica(config.proxiedUdpPort, i),
-  httpPort: portOfReplica(config.httpPort, i),
-  healthPort: portOfReplica(config.healthPort, i),
-  controlPort: portOfReplica(config.controlPort, i),
-  replicaPort: portOfReplica(config.replicaPort, i),
-})
+function portsOfReplica(config: TrackerConfig, i: number) {
+  return {
+    udpPort: portOfReplica(config.udpPort, i),
+    proxiedUdpPort: portOfReplica(config.proxiedUdpPort, i),
+    httpPort: portOfReplica(config.httpPort, i),
+    healthPort: portOfReplica(config.healthPort, i),
+    controlPort: portOfReplica(config.controlPort, i),
+    replicaPort: portOfReplica(config.replicaPort, i),
+  }
+}
 
-const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(host)
+function isLoopback(host: string): boolean {
+  return /^(localhost|::1|127\..*)$/.test(host)
+}
 
 /** Returns replica `i`'s port. Port 0 stays 0, so that the system picks one for each replica. */
-const portOfReplica = (first: number, i: number): number =>
-  first === 0 ? 0 : first + PORT_OFFSET_PER_REPLICA * i
+function portOfReplica(first: number, i: number): number {
+  return first === 0 ? 0 : first + PORT_OFFSET_PER_REPLICA * i
+}
 
-const argsForOption = (key: ConfigKey, value: unknown): string[] =>
-  value === null ? [] : [`--${OPTIONS[key].flag}=${Array.isArray(value) ? value.join(',') : String(value)}`]
+function argsForOption(key: ConfigKey, value: unknown): string[] {
+  return value === null
+    ? []
+    : [`--${OPTIONS[key].flag}=${Array.isArray(value) ? value.join(',') : String(value)}`]
+}
 
 function assertNoPortCollisions(config: TrackerConfig, numbers: readonly number[]): void {
   assertPortsDistinct(config, numbers, ['httpPort', 'healthPort', 'controlPort', 'replicaPort'])

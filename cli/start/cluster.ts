@@ -35,8 +35,8 @@ type ReplicaProcess = {
   readonly exited: Promise<ExitStatus>
 }
 
-export const addReplicasFlag = (command: Command): Command =>
-  command
+export function addReplicasFlag(command: Command): Command {
+  return command
     .addOption(
       new Flag(
         '--replicas <number>',
@@ -49,12 +49,17 @@ export const addReplicasFlag = (command: Command): Command =>
         `Partition the torrents over this many local clusters of --replicas replicas each. From 1 to ${MAX_COUNT}. Default: 1.`,
       ).helpGroup('Names and addresses:'),
     )
+}
 
 /** Returns the value of `--replicas`. Throws `UsageError`. */
-export const replicaCountOf = (command: Command): number => countOf(command, 'replicas')
+export function replicaCountOf(command: Command): number {
+  return countOf(command, 'replicas')
+}
 
 /** Returns the value of `--shards`. Throws `UsageError`. */
-export const shardCountOf = (command: Command): number => countOf(command, 'shards')
+export function shardCountOf(command: Command): number {
+  return countOf(command, 'shards')
+}
 
 function countOf(command: Command, option: string): number {
   const raw = (command.getOptionValue(option) as string | undefined) ?? '1'
@@ -64,7 +69,9 @@ function countOf(command: Command, option: string): number {
   return count
 }
 
-const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
+function print(text: string): void {
+  STANDARD_OUTPUT.write(`skep: ${text}\n`)
+}
 
 /**
  * Runs the cluster until a signal arrives or all replicas have exited, and returns the exit code. `agent` is
@@ -215,8 +222,9 @@ async function bannerRowOf({
   return { ...plan, ...(await ready), pid: pid ?? 0 }
 }
 
-const formatExit = ({ code, signal }: ExitStatus): string =>
-  signal === null ? `exit code ${code}` : `${signal}`
+function formatExit({ code, signal }: ExitStatus): string {
+  return signal === null ? `exit code ${code}` : `${signal}`
+}
 
 function describeUnexpectedExit(child: ReplicaProcess, end: ExitStatus): string {
   reportedExits.add(child)

@@ -9,11 +9,12 @@ import { ShardPhase } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 const POLL_INTERVAL_MS = 200
 const REGISTRATION_TIMEOUT_MS = 60_000
 
-const localClientOf = async (controlPort: number, keyFile: string): Promise<ClusterClient> =>
-  clusterClient(
+async function localClientOf(controlPort: number, keyFile: string): Promise<ClusterClient> {
+  return clusterClient(
     `http://127.0.0.1:${controlPort}`,
     (await readNetworkKeys(keyFile)).keys.map(deriveControlApiToken),
   )
+}
 
 /** Returns the numbers of the removed shards, or none if the replica cannot list them. */
 export async function listRemovedShards(controlPort: number, keyFile: string): Promise<number[]> {

@@ -68,8 +68,9 @@ function findLaneCounts(): typeof SEQUENTIAL {
   }
 }
 
-const isWorthBatching = (inputs: readonly HashInputChunks[]): boolean =>
-  optimalLaneCount() > 1 && inputs.length >= laneCounts!.minLanes
+function isWorthBatching(inputs: readonly HashInputChunks[]): boolean {
+  return optimalLaneCount() > 1 && inputs.length >= laneCounts!.minLanes
+}
 
 /** Hashes up to eight inputs of equal length with the fastest available method. */
 export function hashMany(name: Algorithm, inputs: readonly HashInputChunks[]): Uint8Array[] {
@@ -189,8 +190,9 @@ class MultiBufferHash {
   }
 }
 
-export const totalBytesOf = (parts: HashInputChunks): number =>
-  parts.reduce((sum, part) => sum + part.length, 0)
+export function totalBytesOf(parts: HashInputChunks): number {
+  return parts.reduce((sum, part) => sum + part.length, 0)
+}
 
 /** Iterates over the memory addresses of an input's parts. */
 class LaneReader {

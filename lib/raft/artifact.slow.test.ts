@@ -12,16 +12,17 @@ import { readWasmBytes } from './artifact.ts'
 const goModuleDir = fileURLToPath(new URL('./core/', import.meta.url))
 const requiredGoVersion = `go${/^go (\S+)$/m.exec(readFileSync(join(goModuleDir, 'go.mod'), 'utf8'))![1]}`
 
-const runGo = (args: string[]): string =>
-  execFileSync('go', args, {
+function runGo(args: string[]): string {
+  return execFileSync('go', args, {
     cwd: goModuleDir,
     encoding: 'utf8',
     stdio: 'pipe',
     env: { ...process.env, GOTOOLCHAIN: requiredGoVersion },
   })
+}
 
 /** Returns the reason why this machine cannot build the core, or false if it can. */
-const skipReason = (): string | false => {
+function skipReason(): string | false {
   try {
     runGo(['mod', 'download'])
     return false

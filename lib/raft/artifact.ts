@@ -8,15 +8,16 @@ import { type WasmModule, webAssembly } from './webassembly.ts'
 const OUTPUT_BUFFER_BYTES = 12 * 1024 * 1024
 
 /** Returns the decompressed WebAssembly module. */
-export const readWasmBytes = (): Uint8Array =>
-  zstdDecompressSync(readFileSync(new URL('./raft.wasm.zst', import.meta.url)), {
+export function readWasmBytes(): Uint8Array {
+  return zstdDecompressSync(readFileSync(new URL('./raft.wasm.zst', import.meta.url)), {
     chunkSize: OUTPUT_BUFFER_BYTES,
   })
+}
 
 let compiledModule: Promise<WasmModule> | null = null
 
 /** Compiles the module, once per thread. */
-export const compileCore = (): Promise<WasmModule> => {
+export function compileCore(): Promise<WasmModule> {
   compiledModule ??= webAssembly.compile(readWasmBytes())
   return compiledModule
 }

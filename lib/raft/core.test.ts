@@ -19,34 +19,38 @@ for (const file of readdirSync(testdata)) {
 }
 
 const EMPTY_BYTES = new Uint8Array()
-const makeGroupOptions = (id: number, voters: number[], more: Partial<GroupOptions> = {}): GroupOptions => ({
-  id,
-  electionTicks: 10,
-  heartbeatTicks: 1,
-  maxSizePerMessageBytes: 1 << 16,
-  maxUncommittedBytes: 1 << 24,
-  maxInflightMessages: 64,
-  maxInflightBytes: 1 << 22,
-  hardState: null,
-  snapshot: {
-    index: 1,
-    term: 1,
-    confState: { voters, learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false },
-    data: EMPTY_BYTES,
-  },
-  entries: [],
-  applied: 1,
-  ...more,
-})
 
-const loadSmallCore = (random: () => number = Math.random): Promise<Core> =>
-  loadCore({ random, reserveBytes: 0 })
+function makeGroupOptions(id: number, voters: number[], more: Partial<GroupOptions> = {}): GroupOptions {
+  return {
+    id,
+    electionTicks: 10,
+    heartbeatTicks: 1,
+    maxSizePerMessageBytes: 1 << 16,
+    maxUncommittedBytes: 1 << 24,
+    maxInflightMessages: 64,
+    maxInflightBytes: 1 << 22,
+    hardState: null,
+    snapshot: {
+      index: 1,
+      term: 1,
+      confState: { voters, learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false },
+      data: EMPTY_BYTES,
+    },
+    entries: [],
+    applied: 1,
+    ...more,
+  }
+}
+
+function loadSmallCore(random: () => number = Math.random): Promise<Core> {
+  return loadCore({ random, reserveBytes: 0 })
+}
 
 /**
  * Delivers messages between groups of one instance until none has work left. Passes committed entries to
  * `apply`.
  */
-const deliverUntilIdle = (core: Core, handles: readonly number[], apply?: (h: number, e: string) => void) => {
+function deliverUntilIdle(core: Core, handles: readonly number[], apply?: (h: number, e: string) => void) {
   const queue: [number, Uint8Array][] = []
   for (let busy = true; busy; ) {
     busy = false
@@ -66,7 +70,7 @@ const deliverUntilIdle = (core: Core, handles: readonly number[], apply?: (h: nu
  * Runs three members with ticks and proposals, using a seeded generator. Returns the entries that each member
  * applied.
  */
-const runSeeded = async (seed: number): Promise<string[]> => {
+async function runSeeded(seed: number): Promise<string[]> {
   const rng = new Random(seed)
   const core = await loadSmallCore(() => rng.nextFraction())
   const handles = [1, 2, 3].map((id) => core.create(makeGroupOptions(id, [1, 2, 3])))

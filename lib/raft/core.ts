@@ -33,7 +33,7 @@ const ROLES: readonly Role[] = ['follower', 'candidate', 'leader', 'pre-candidat
 const OK: Result = { ok: true }
 
 /** Creates an instance. The first call in a thread takes about 50 ms. */
-export const loadCore = async (options: CoreOptions = {}): Promise<Core> => {
+export async function loadCore(options: CoreOptions = {}): Promise<Core> {
   const limit = options.memoryLimitBytes ?? DEFAULT_MEMORY_LIMIT_BYTES
   const environment = {
     random: options.random ?? createSecureRandom(),
@@ -55,7 +55,7 @@ export const loadCore = async (options: CoreOptions = {}): Promise<Core> => {
   return core
 }
 
-const createSecureRandom = (): (() => number) => {
+function createSecureRandom(): () => number {
   const pool = new Uint32Array(256)
   let left = 0
   return () => {
@@ -84,7 +84,7 @@ type Binding = Instance & {
   readonly outputNumber: (k: number) => number
 }
 
-const bindInstance = (instance: Instance): Binding => {
+function bindInstance(instance: Instance): Binding {
   const { call, linear } = instance
   const liveHandles = new Set<number>()
   const numbersAt = call('output_numbers') >>> 0
@@ -119,7 +119,7 @@ const bindInstance = (instance: Instance): Binding => {
   }
 }
 
-const createGroupMethods = ({
+function createGroupMethods({
   call,
   checkHandle,
   result,
@@ -127,7 +127,7 @@ const createGroupMethods = ({
   liveHandles,
   readers,
   lastError,
-}: Binding) => {
+}: Binding) {
   let last = 0
   return {
     create: (options) => {
@@ -154,7 +154,7 @@ const createGroupMethods = ({
   } satisfies Partial<Core>
 }
 
-const inputTooLargeResult = (code: RaftErrorCode, data: Uint8Array): Result => {
+function inputTooLargeResult(code: RaftErrorCode, data: Uint8Array): Result {
   return {
     ok: false,
     code,
@@ -162,8 +162,8 @@ const inputTooLargeResult = (code: RaftErrorCode, data: Uint8Array): Result => {
   }
 }
 
-const createLogMethods = ({ call, checkHandle, result, writeInput, encodeInput, output, linear }: Binding) =>
-  ({
+function createLogMethods({ call, checkHandle, result, writeInput, encodeInput, output, linear }: Binding) {
+  return {
     propose: (handle, data) => {
       if (data.length > MAX_INPUT_BYTES) return inputTooLargeResult('proposal-dropped', data)
       checkHandle(handle)
@@ -198,10 +198,11 @@ const createLogMethods = ({ call, checkHandle, result, writeInput, encodeInput, 
       encodeInput((w) => putSnapshotDescriptor(w, confState, descriptor))
       return result(call('create_snapshot', handle, index))
     },
-  }) satisfies Partial<Core>
+  } satisfies Partial<Core>
+}
 
-const createReadyMethods = ({ call, checkHandle, output, linear }: Binding) =>
-  ({
+function createReadyMethods({ call, checkHandle, output, linear }: Binding) {
+  return {
     ready: (handle) => {
       // The last argument makes the core encode the messages.
       if (call('ready', checkHandle(handle)) === 0) return null
@@ -209,10 +210,11 @@ const createReadyMethods = ({ call, checkHandle, output, linear }: Binding) =>
       return readReady(linear(), at)
     },
     advance: (handle) => void call('advance', checkHandle(handle)),
-  }) satisfies Partial<Core>
+  } satisfies Partial<Core>
+}
 
-const createLeaderMethods = ({ call, checkHandle, writeInput }: Binding) =>
-  ({
+function createLeaderMethods({ call, checkHandle, writeInput }: Binding) {
+  return {
     transferLeadership: (handle, to) => void call('transfer_leadership', checkHandle(handle), to),
     forgetLeader: (handle) => void call('forget_leader', checkHandle(handle)),
     readIndex: (handle, context) => {
@@ -221,9 +223,10 @@ const createLeaderMethods = ({ call, checkHandle, writeInput }: Binding) =>
       call('read_index', handle)
     },
     reportSnapshot: (handle, id, ok) => void call('report_snapshot', checkHandle(handle), id, ok ? 1 : 0),
-  }) satisfies Partial<Core>
+  } satisfies Partial<Core>
+}
 
-const createStatusMethods = ({ call, checkHandle, output, linear, outputNumber }: Binding) => {
+function createStatusMethods({ call, checkHandle, output, linear, outputNumber }: Binding) {
   const size = (): number => linear().buffer.byteLength
   return {
     status: (handle) => {
@@ -268,7 +271,7 @@ const createStatusMethods = ({ call, checkHandle, output, linear, outputNumber }
   } satisfies Partial<Core>
 }
 
-const warmUp = (core: Core, proposals: number): void => {
+function warmUp(core: Core, proposals: number): void {
   const confState = { voters: [1], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false }
   const handle = core.create({
     id: 1,

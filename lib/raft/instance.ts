@@ -23,7 +23,7 @@ const WASI_MODULE_NAME = 'wasi_snapshot_preview1'
 const REENTRY_MESSAGE = 'readEntries must not call the core'
 
 /** Starts the Go runtime, with room for a heap of `reserveBytes` in the linear memory. */
-export const startInstance = (module: WasmModule, world: WasiEnvironment, reserveBytes = 0): Instance => {
+export function startInstance(module: WasmModule, world: WasiEnvironment, reserveBytes = 0): Instance {
   const needed = webAssembly.Module.imports(module).filter((i) => i.module === WASI_MODULE_NAME)
   const wasi = makeWasi(
     world,
@@ -63,13 +63,15 @@ export const startInstance = (module: WasmModule, world: WasiEnvironment, reserv
   return { call, linear, readers }
 }
 
-const createMemoryViews = (buffer: ArrayBuffer): MemoryViews => ({
-  buffer,
-  bytes: new Uint8Array(buffer),
-  view: new DataView(buffer),
-})
+function createMemoryViews(buffer: ArrayBuffer): MemoryViews {
+  return {
+    buffer,
+    bytes: new Uint8Array(buffer),
+    view: new DataView(buffer),
+  }
+}
 
-const describePanic = (thrown: unknown, printed: string): RaftPanic => {
+function describePanic(thrown: unknown, printed: string): RaftPanic {
   // Go prints "panic: text", possibly further panics, an empty line and the stack. Then it traps or exits.
   const panicMessage = /(?:panic|fatal error): ([\s\S]*?)(?:\n\n|\n?$)/.exec(printed)?.[1]
   if (panicMessage !== undefined) return new RaftPanic(panicMessage, printed)
@@ -82,7 +84,7 @@ const describePanic = (thrown: unknown, printed: string): RaftPanic => {
  * Creates the `read_entries` import. It returns the number of bytes written, 0 if the entries are gone, or
  * the negated required size if the buffer is too small.
  */
-const makeReadEntriesImport = (readers: Instance['readers'], linear: () => MemoryViews): WasmFunction => {
+function makeReadEntriesImport(readers: Instance['readers'], linear: () => MemoryViews): WasmFunction {
   let waiting: Writer | null = null
   return (handle, from, to, maxBytes, at, size) => {
     if (waiting === null) {

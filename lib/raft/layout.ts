@@ -29,17 +29,20 @@ export const ERROR_CODES: readonly RaftErrorCode[] = [
 ]
 
 const DEFAULT_KEEP_BYTES = 16 * 1024 * 1024
-const roundUpToEight = (n: number): number => (n + 7) & ~7
+
+function roundUpToEight(n: number): number {
+  return (n + 7) & ~7
+}
 
 /** Growable buffer for one request to the core. */
 export type Writer = { view: DataView; bytes: Uint8Array; length: number }
 
-export const makeWriter = (size = 1024): Writer => {
+export function makeWriter(size = 1024): Writer {
   const bytes = new Uint8Array(size)
   return { bytes, view: new DataView(bytes.buffer), length: 0 }
 }
 
-const ensureCapacity = (w: Writer, n: number): void => {
+function ensureCapacity(w: Writer, n: number): void {
   if (w.length + n <= w.bytes.length) return
   const bytes = new Uint8Array(Math.max(2 * w.bytes.length, w.length + n))
   bytes.set(w.bytes.subarray(0, w.length))
@@ -47,13 +50,13 @@ const ensureCapacity = (w: Writer, n: number): void => {
   w.view = new DataView(bytes.buffer)
 }
 
-const putNumber = (w: Writer, n: number): void => {
+function putNumber(w: Writer, n: number): void {
   ensureCapacity(w, 8)
   w.view.setFloat64(w.length, n, true)
   w.length += 8
 }
 
-const putBytes = (w: Writer, data: Uint8Array): void => {
+function putBytes(w: Writer, data: Uint8Array): void {
   putNumber(w, data.length)
   ensureCapacity(w, roundUpToEight(data.length))
   w.bytes.set(data, w.length)
@@ -61,7 +64,7 @@ const putBytes = (w: Writer, data: Uint8Array): void => {
   w.length += roundUpToEight(data.length)
 }
 
-const putConfState = (w: Writer, cs: ConfState): void => {
+function putConfState(w: Writer, cs: ConfState): void {
   const lists = [cs.voters, cs.learners, cs.votersOutgoing, cs.learnersNext]
   putNumber(w, cs.autoLeave ? 1 : 0)
   for (const ids of lists) putNumber(w, ids.length)
@@ -69,7 +72,7 @@ const putConfState = (w: Writer, cs: ConfState): void => {
 }
 
 /** Encodes a list of entries: the result of `readEntries`, or a group's initial log. */
-export const putEntries = (w: Writer, entries: readonly Entry[]): void => {
+export function putEntries(w: Writer, entries: readonly Entry[]): void {
   putNumber(w, entries.length)
   for (const e of entries) {
     putNumber(w, e.term)
@@ -79,12 +82,12 @@ export const putEntries = (w: Writer, entries: readonly Entry[]): void => {
   }
 }
 
-const putHardState = (w: Writer, hs: HardState | null): void => {
+function putHardState(w: Writer, hs: HardState | null): void {
   putNumber(w, hs === null ? 0 : 1)
   if (hs !== null) for (const n of [hs.term, hs.vote, hs.commit]) putNumber(w, n)
 }
 
-export const putOptions = (w: Writer, o: GroupOptions): void => {
+export function putOptions(w: Writer, o: GroupOptions): void {
   const numbers = [
     o.id,
     o.electionTicks,
@@ -117,7 +120,7 @@ const CONF_CHANGE_TRANSITIONS = ['auto', 'joint-implicit', 'joint-explicit'] as 
 /** raftpb.ConfChangeType. */
 const CONF_CHANGE_STEP_TYPES = { 'add-voter': 0, remove: 1, 'add-learner': 3 } as const
 
-export const putConfChange = (w: Writer, change: ConfChange): void => {
+export function putConfChange(w: Writer, change: ConfChange): void {
   putNumber(w, CONF_CHANGE_TRANSITIONS.indexOf(change.transition))
   putNumber(w, change.steps.length)
   for (const step of change.steps) {
@@ -127,7 +130,7 @@ export const putConfChange = (w: Writer, change: ConfChange): void => {
   putBytes(w, change.context)
 }
 
-export const putSnapshotDescriptor = (w: Writer, confState: ConfState, data: Uint8Array): void => {
+export function putSnapshotDescriptor(w: Writer, confState: ConfState, data: Uint8Array): void {
   putConfState(w, confState)
   putBytes(w, data)
 }
@@ -138,21 +141,21 @@ export type MemoryViews = { buffer: ArrayBuffer; bytes: Uint8Array; view: DataVi
 /** Read position in the linear memory, advanced by the decoders. */
 type Cursor = { at: number }
 
-const decodeNumber = (m: MemoryViews, c: Cursor): number => {
+function decodeNumber(m: MemoryViews, c: Cursor): number {
   const n = m.view.getFloat64(c.at, true)
   c.at += 8
   return n
 }
 
 /** Reads an address word and a length word, and returns a view of the bytes that they point to. */
-const decodeIndirectBytes = (m: MemoryViews, c: Cursor): Uint8Array => {
+function decodeIndirectBytes(m: MemoryViews, c: Cursor): Uint8Array {
   const from = m.view.getUint32(c.at, true)
   const length = m.view.getUint32(c.at + 4, true)
   c.at += 8
   return new Uint8Array(m.buffer, length === 0 ? 0 : from, length)
 }
 
-const decodeEntry = (m: MemoryViews, c: Cursor): Entry => {
+function decodeEntry(m: MemoryViews, c: Cursor): Entry {
   const term = decodeNumber(m, c)
   const index = decodeNumber(m, c)
   const type = m.view.getUint32(c.at, true)
@@ -162,7 +165,7 @@ const decodeEntry = (m: MemoryViews, c: Cursor): Entry => {
   return { index, term, type, data }
 }
 
-const decodeConfState = (m: MemoryViews, c: Cursor): ConfState => {
+function decodeConfState(m: MemoryViews, c: Cursor): ConfState {
   const autoLeave = decodeNumber(m, c) !== 0
   const lengths = [decodeNumber(m, c), decodeNumber(m, c), decodeNumber(m, c), decodeNumber(m, c)]
   const [voters, learners, votersOutgoing, learnersNext] = lengths.map((n) =>
@@ -177,9 +180,11 @@ const decodeConfState = (m: MemoryViews, c: Cursor): ConfState => {
   }
 }
 
-export const readConfState = (m: MemoryViews, at: number): ConfState => decodeConfState(m, { at })
+export function readConfState(m: MemoryViews, at: number): ConfState {
+  return decodeConfState(m, { at })
+}
 
-const decodeMessage = (m: MemoryViews, c: Cursor): Message => {
+function decodeMessage(m: MemoryViews, c: Cursor): Message {
   const at = c.at
   const length = m.view.getUint32(at + 20, true)
   c.at = at + 24 + roundUpToEight(length)
@@ -191,18 +196,20 @@ const decodeMessage = (m: MemoryViews, c: Cursor): Message => {
   }
 }
 
-const decodeList = <T>(n: number, one: (m: MemoryViews, c: Cursor) => T, m: MemoryViews, c: Cursor): T[] => {
+function decodeList<T>(n: number, one: (m: MemoryViews, c: Cursor) => T, m: MemoryViews, c: Cursor): T[] {
   const items: T[] = []
   for (let i = 0; i < n; i++) items.push(one(m, c))
   return items
 }
 
-const decodeReadState = (m: MemoryViews, c: Cursor): ReadState => ({
-  index: decodeNumber(m, c),
-  context: decodeIndirectBytes(m, c),
-})
+function decodeReadState(m: MemoryViews, c: Cursor): ReadState {
+  return {
+    index: decodeNumber(m, c),
+    context: decodeIndirectBytes(m, c),
+  }
+}
 
-const decodeSnapshot = (m: MemoryViews, c: Cursor): Snapshot => {
+function decodeSnapshot(m: MemoryViews, c: Cursor): Snapshot {
   const index = decodeNumber(m, c)
   const term = decodeNumber(m, c)
   const data = decodeIndirectBytes(m, c)
@@ -210,7 +217,7 @@ const decodeSnapshot = (m: MemoryViews, c: Cursor): Snapshot => {
 }
 
 /** Decodes a Ready. The layout is documented at `ready` in core/ready.go. */
-export const readReady = (m: MemoryViews, at: number): Ready => {
+export function readReady(m: MemoryViews, at: number): Ready {
   const c: Cursor = { at: at + 64 }
   const head = (k: number): number => m.view.getFloat64(at + 8 * k, true)
   const flags = head(4)
@@ -232,7 +239,7 @@ export const readReady = (m: MemoryViews, at: number): Ready => {
 
 const PROGRESS_STATES = ['probe', 'replicate', 'snapshot'] as const
 
-export const readProgress = (m: MemoryViews, at: number): Progress[] => {
+export function readProgress(m: MemoryViews, at: number): Progress[] {
   const c: Cursor = { at }
   return decodeList(
     decodeNumber(m, c),

@@ -15,7 +15,7 @@ const confState = {
   autoLeave: false,
 }
 
-const startLeader = async () => {
+async function startLeader() {
   const core = await loadCore({ reserveBytes: 0 })
   const [first, second] = [nodeIds[0], nodeIds[1]].map((id) =>
     core.create({

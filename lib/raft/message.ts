@@ -68,13 +68,13 @@ type FieldScanner = {
   readonly field: ProtobufField
 }
 
-const createScanner = (bytes: Uint8Array, from = 0, end = bytes.length): FieldScanner => {
+function createScanner(bytes: Uint8Array, from = 0, end = bytes.length): FieldScanner {
   return { bytes, at: from, end, field: { number: 0, value: 0, from: 0, to: 0 } }
 }
 
 class MalformedMessageError extends Error {}
 
-const readVarint = (s: FieldScanner): number => {
+function readVarint(s: FieldScanner): number {
   let n = 0
   let unit = 1
   for (let i = 0; i < 10; i++) {
@@ -91,7 +91,7 @@ const readVarint = (s: FieldScanner): number => {
 }
 
 /** Advances to the next field. Returns false at the end of the message. */
-const nextField = (s: FieldScanner): boolean => {
+function nextField(s: FieldScanner): boolean {
   if (s.at === s.end) return false
   const key = readVarint(s)
   const f = s.field
@@ -113,9 +113,11 @@ const nextField = (s: FieldScanner): boolean => {
   return true
 }
 
-const scanNestedMessage = (s: FieldScanner): FieldScanner => createScanner(s.bytes, s.field.from, s.field.to)
+function scanNestedMessage(s: FieldScanner): FieldScanner {
+  return createScanner(s.bytes, s.field.from, s.field.to)
+}
 
-const nullIfMalformed = <T>(read: () => T): T | null => {
+function nullIfMalformed<T>(read: () => T): T | null {
   try {
     return read()
   } catch (e) {
@@ -125,10 +127,11 @@ const nullIfMalformed = <T>(read: () => T): T | null => {
 }
 
 /** Decodes the header fields of a raftpb.Message, in about a microsecond. Returns null if it is malformed. */
-export const messageInfo = (bytes: Uint8Array): MessageInfo | null =>
-  nullIfMalformed(() => readMessage(bytes))
+export function messageInfo(bytes: Uint8Array): MessageInfo | null {
+  return nullIfMalformed(() => readMessage(bytes))
+}
 
-const readMessage = (bytes: Uint8Array): MessageInfo => {
+function readMessage(bytes: Uint8Array): MessageInfo {
   const numbers = new Array<number>(14).fill(0)
   let entries = 0
   let entryBytes = 0
@@ -157,13 +160,13 @@ const readMessage = (bytes: Uint8Array): MessageInfo => {
   }
 }
 
-const readEntryDataLength = (s: FieldScanner): number => {
+function readEntryDataLength(s: FieldScanner): number {
   let length = 0
   while (nextField(s)) if (s.field.number === 4) length = s.field.to - s.field.from
   return length
 }
 
-const readSnapshot = (s: FieldScanner): Snapshot => {
+function readSnapshot(s: FieldScanner): Snapshot {
   let data: Uint8Array = new Uint8Array()
   let meta: Omit<Snapshot, 'data'> = { index: 0, term: 0, confState: readConfState(createScanner(data)) }
   while (nextField(s)) {
@@ -173,7 +176,7 @@ const readSnapshot = (s: FieldScanner): Snapshot => {
   return { ...meta, data }
 }
 
-const readSnapshotMetadata = (s: FieldScanner): Omit<Snapshot, 'data'> => {
+function readSnapshotMetadata(s: FieldScanner): Omit<Snapshot, 'data'> {
   let confState = readConfState(createScanner(new Uint8Array()))
   let index = 0
   let term = 0
@@ -185,7 +188,7 @@ const readSnapshotMetadata = (s: FieldScanner): Omit<Snapshot, 'data'> => {
   return { index, term, confState }
 }
 
-const readConfState = (s: FieldScanner): ConfState => {
+function readConfState(s: FieldScanner): ConfState {
   const lists: number[][] = [[], [], [], []]
   let autoLeave = false
   while (nextField(s)) {
@@ -207,19 +210,20 @@ const CONF_CHANGE_STEP_TYPES = ['add-voter', 'remove', null, 'add-learner'] as c
  * Decodes a configuration change entry. Returns null if it is malformed. A change without steps leaves a
  * joint configuration. The context is a view of the entry's data.
  */
-export const confChangeOf = (entry: Entry): ConfChange | null =>
-  nullIfMalformed(() =>
+export function confChangeOf(entry: Entry): ConfChange | null {
+  return nullIfMalformed(() =>
     entry.type === ENTRY_CONF_CHANGE ? readConfChangeV1(entry.data) : readConfChangeV2(entry.data),
   )
+}
 
-const pushConfChangeStep = (steps: ConfChangeStep[], type: number, id: number): void => {
+function pushConfChangeStep(steps: ConfChangeStep[], type: number, id: number): void {
   const name = CONF_CHANGE_STEP_TYPES[type]
   if (name === undefined) throw new MalformedMessageError()
   if (name !== null) steps.push({ type: name, id })
 }
 
 /** Decodes a raftpb.ConfChange (v1), which has exactly one step. */
-const readConfChangeV1 = (bytes: Uint8Array): ConfChange => {
+function readConfChangeV1(bytes: Uint8Array): ConfChange {
   let [type, id] = [0, 0]
   let context: Uint8Array = new Uint8Array()
   for (const s = createScanner(bytes); nextField(s); ) {
@@ -232,7 +236,7 @@ const readConfChangeV1 = (bytes: Uint8Array): ConfChange => {
   return { steps, transition: 'auto', context }
 }
 
-const readConfChangeV2 = (bytes: Uint8Array): ConfChange => {
+function readConfChangeV2(bytes: Uint8Array): ConfChange {
   const steps: ConfChangeStep[] = []
   let transition = 0
   let context: Uint8Array = new Uint8Array()

@@ -26,7 +26,7 @@ const ENOSYS = 52
 const EBADF = 8
 const MAX_OUTPUT_CHARACTERS = 64 * 1024
 
-export const makeWasi = (environment: WasiEnvironment, names: readonly string[]): Wasi => {
+export function makeWasi(environment: WasiEnvironment, names: readonly string[]): Wasi {
   let memory: WasmMemory
   let text = ''
   /** Milliseconds that Go asked to sleep (`poll_oneoff`). The clock jumps ahead instead of blocking. */

@@ -16,18 +16,21 @@ export function addressesForHost(host: string): string[] {
 }
 
 /** True for a URL host that is a loopback address. */
-export const isLoopbackHost = (hostname: string): boolean =>
-  /^(127(\.\d+){3}|localhost|\[::1\])$/.test(hostname)
+export function isLoopbackHost(hostname: string): boolean {
+  return /^(127(\.\d+){3}|localhost|\[::1\])$/.test(hostname)
+}
 
 /** Returns the address at which this machine reaches a listener that is bound to `host`. */
-export const connectAddressOf = (host: string): string =>
-  host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host
+export function connectAddressOf(host: string): string {
+  return host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host
+}
 
 /** Replaces each wildcard host in `urls` with this machine's addresses, and drops the loopback URLs. */
-export const urlsForOtherMachines = (urls: readonly string[]): string[] =>
-  urls.flatMap((url) => {
+export function urlsForOtherMachines(urls: readonly string[]): string[] {
+  return urls.flatMap((url) => {
     const { hostname } = new URL(url)
     return addressesForHost(hostname.replace(/^\[|\]$/g, ''))
       .filter((address) => !isLoopbackHost(address))
       .map((address) => url.replace(hostname, address))
   })
+}

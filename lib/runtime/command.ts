@@ -68,12 +68,12 @@ export function rewriteHelpCommand(args: readonly string[], groups: readonly str
 }
 
 /** Returns a commander parser for an integer in a range. It accepts `1000` and `1_000`. */
-export const integerArgumentParser =
-  (min: number, max = Number.MAX_SAFE_INTEGER) =>
-  (text: string): number => {
+export function integerArgumentParser(min: number, max = Number.MAX_SAFE_INTEGER) {
+  return (text: string): number => {
     const digits = text.replaceAll('_', '')
     const value = Number(digits)
     if (/^\d{1,16}$/.test(digits) && value >= min && value <= max) return value
     const limits = max === Number.MAX_SAFE_INTEGER ? `from ${min}` : `from ${min} to ${max}`
     throw new InvalidArgumentError(`a whole number ${limits}`)
   }
+}

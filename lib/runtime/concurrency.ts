@@ -55,8 +55,9 @@ export class TaskQueues<K> {
  * Resolves to true after `ms`, or to false if `signal` aborts first. The timer does not keep the process
  * alive.
  */
-export const sleepUnlessAborted = (ms: number, signal: AbortSignal): Promise<boolean> =>
-  sleep(ms, true, { signal, ref: false }).catch(() => false)
+export function sleepUnlessAborted(ms: number, signal: AbortSignal): Promise<boolean> {
+  return sleep(ms, true, { signal, ref: false }).catch(() => false)
+}
 
 /** Resolves to the promise's value, or to undefined after `ms` milliseconds. */
 export function awaitOrTimeOut<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {

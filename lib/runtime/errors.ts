@@ -50,8 +50,9 @@ function formatUsageError({ message }: Error): string {
   return [first.replace(/\.$/, ''), ...more.map((line) => line.replace(/^\(Did/, '(did'))].join(' ').trim()
 }
 
-const isParseArgsError = (error: unknown): boolean =>
-  String((error as NodeJS.ErrnoException | null)?.code).startsWith('ERR_PARSE_ARGS')
+function isParseArgsError(error: unknown): boolean {
+  return String((error as NodeJS.ErrnoException | null)?.code).startsWith('ERR_PARSE_ARGS')
+}
 
 /** Returns a user-facing description of a file read error. */
 export function describeFileError(error: unknown): string {

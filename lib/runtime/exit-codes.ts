@@ -47,5 +47,6 @@ const EXIT_CODES: readonly (readonly [number, string])[] = [
 ]
 
 /** Returns the exit code section for help texts. */
-export const exitCodesText = (): string =>
-  `\nExit codes:\n${EXIT_CODES.map(([code, text]) => `  ${String(code).padEnd(4)}${text}`).join('\n')}`
+export function exitCodesText(): string {
+  return `\nExit codes:\n${EXIT_CODES.map(([code, text]) => `  ${String(code).padEnd(4)}${text}`).join('\n')}`
+}

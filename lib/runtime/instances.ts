@@ -33,8 +33,9 @@ const PART_DIR_PATTERN = /[\\/]((s\d+-)?r\d+|agent)$/
 const WRITABLE_BY_OTHERS = 0o022
 
 /** Returns the user's registry. It ignores `HOME`, which `sudo` may leave at another user's directory. */
-export const registryDir = (environment = process.env): string =>
-  join(environment.XDG_STATE_HOME || join(userInfo().homedir, '.local', 'state'), 'skep')
+export function registryDir(environment = process.env): string {
+  return join(environment.XDG_STATE_HOME || join(userInfo().homedir, '.local', 'state'), 'skep')
+}
 
 /** Registers this process until it exits, or updates its entry. A failure is only logged. */
 export function registerInstance(instance: Instance, log: { debug(message: string): void }): void {
@@ -84,11 +85,12 @@ export function findInstance(
 }
 
 /** Returns the error for a command that found no instance. `alternative` names the flags for a remote one. */
-export const notRunningError = (what: string, alternative: string): ExitError =>
-  new ExitError(
+export function notRunningError(what: string, alternative: string): ExitError {
+  return new ExitError(
     `found no running ${what} of this user; start one with skep start, or select one with --data-dir${alternative}`,
     UNAVAILABLE,
   )
+}
 
 /**
  * Returns the UDP and HTTP announce URLs of the user's running trackers and of the systemd service, with the
@@ -100,17 +102,20 @@ export function runningTrackerAnnounceUrls(environment = process.env): string[] 
 }
 
 /** Returns the directory that was given to `skep start`, or else the instance's own. */
-export const startDirOf = ({ dataDir }: Instance): string => dataDir.replace(PART_DIR_PATTERN, '')
+export function startDirOf({ dataDir }: Instance): string {
+  return dataDir.replace(PART_DIR_PATTERN, '')
+}
 
 /** Returns the running instances, with agents before replicas and otherwise ordered by directory. */
-const listInstances = (environment: NodeJS.ProcessEnv): Instance[] =>
-  [
+function listInstances(environment: NodeJS.ProcessEnv): Instance[] {
+  return [
     ...(attempt(() => readRegistry(registryDir(environment), true)) ?? []),
     // The service runs as another user, so it must not make a command read any secret but its own.
     ...(attempt(() => readRegistry(SERVICE_REGISTRY, false)) ?? []).filter(
       ({ secretFile }) => secretFile === SERVICE_KEY_FILE,
     ),
   ].sort((a, b) => (a.kind + a.dataDir < b.kind + b.dataDir ? -1 : 1))
+}
 
 /** Returns the entries of running processes, and deletes those that ended processes of this machine left. */
 function readRegistry(dir: string, mustBeOwn: boolean): Entry[] {
@@ -142,7 +147,9 @@ function startIdOf(pid: number): string | null {
   return fields[0] === 'Z' ? null : fs.readFileSync('/proc/sys/kernel/random/boot_id', 'utf8') + fields[19]
 }
 
-const realPathOf = (path: string): string => attempt(() => fs.realpathSync(path)) ?? resolve(path)
+function realPathOf(path: string): string {
+  return attempt(() => fs.realpathSync(path)) ?? resolve(path)
+}
 
 function attempt<T>(action: () => T): T | undefined {
   try {

@@ -89,5 +89,6 @@ function traceLinesOf(error: unknown): string[] {
 }
 
 /** Escapes control and bidirectional characters. Values such as a torrent's name are untrusted. */
-const escapeControlCharacters = (text: string): string =>
-  text.replaceAll(/[\p{Cc}\p{Bidi_Control}]/gu, (char) => `\\u{${char.charCodeAt(0).toString(16)}}`)
+function escapeControlCharacters(text: string): string {
+  return text.replaceAll(/[\p{Cc}\p{Bidi_Control}]/gu, (char) => `\\u{${char.charCodeAt(0).toString(16)}}`)
+}

@@ -48,7 +48,7 @@ export class Output {
   }
 }
 
-const describeWriteError = (error: unknown): string => {
+function describeWriteError(error: unknown): string {
   const { code, message } = error as NodeJS.ErrnoException
   return code === 'EPIPE' ? 'the reader of standard output has exited (EPIPE)' : (code ?? message)
 }

@@ -17,7 +17,7 @@ export type ProbeHandlers = {
 }
 
 /** Resolves once the server is listening, or rejects if binding fails. */
-export const startProbeServer = (host: string, port: number, handlers: ProbeHandlers): Promise<Server> => {
+export function startProbeServer(host: string, port: number, handlers: ProbeHandlers): Promise<Server> {
   const server = createServer((request, response) => {
     const respond = (code: number, text: string, type = 'text/plain; charset=utf-8'): void => {
       response.writeHead(code, { 'content-type': type })

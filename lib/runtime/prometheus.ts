@@ -15,14 +15,15 @@ type Samples = number | { readonly [labelValue: string]: Samples }
 /** The media type of the text that `renderMetrics` returns. */
 export const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
-const definitionOf =
-  (kind: Metric<unknown>['kind']) =>
-  <Source>(
+function definitionOf(kind: Metric<unknown>['kind']) {
+  return <Source>(
     name: string,
     help: string,
     read: Metric<Source>['read'],
     ...labelNames: string[]
   ): Metric<Source> => ({ name, kind, help, read, labelNames })
+}
+
 export const defineCounter = definitionOf('counter')
 export const defineGauge = definitionOf('gauge')
 

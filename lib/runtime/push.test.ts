@@ -21,11 +21,13 @@ async function startFakePushService(t: TestContext, status: number, responseBody
   return started
 }
 
-const permissivePushOptions = (): PushOptions => ({
-  keys: newPushKeys(),
-  contact: 'mailto:admin@skep.example',
-  checkAddress: () => null,
-})
+function permissivePushOptions(): PushOptions {
+  return {
+    keys: newPushKeys(),
+    contact: 'mailto:admin@skep.example',
+    checkAddress: () => null,
+  }
+}
 
 test('sends a message that the browser can decrypt, with a valid VAPID signature', async (t) => {
   const { messages, subscription, port } = await startFakePushService(t, 201)

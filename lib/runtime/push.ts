@@ -47,9 +47,13 @@ const EXPIRED_STATUSES = [404, 410]
 class ForbiddenAddressError extends Error {}
 
 /** Loads web-push and its 40 modules on demand, because most agents have no subscribers. */
-const loadWebPush = (): typeof import('web-push') => createRequire(import.meta.url)('web-push')
+function loadWebPush(): typeof import('web-push') {
+  return createRequire(import.meta.url)('web-push')
+}
 
-export const newPushKeys = (): PushKeys => loadWebPush().generateVAPIDKeys()
+export function newPushKeys(): PushKeys {
+  return loadWebPush().generateVAPIDKeys()
+}
 
 /**
  * Sends one message. Never rejects. `topic` has at most 32 base64url characters, and a message replaces
@@ -101,7 +105,9 @@ export async function sendPushMessage(
   }
 }
 
-const failureResult = (reason: string): PushResult => ({ kind: 'failed', reason })
+function failureResult(reason: string): PushResult {
+  return { kind: 'failed', reason }
+}
 
 type PushRequest = {
   readonly headers: Record<string, string>

@@ -9,8 +9,9 @@ const DUPLICATE_WINDOW_MS = 1000
 const TERMINAL_DUPLICATE_WINDOW_MS = 150
 
 /** True if a signal that arrives `sinceMs` after the first should force an exit. */
-export const forcesExit = (signal: string, sinceMs: number, terminal: boolean): boolean =>
-  sinceMs >= (signal === 'SIGINT' && terminal ? TERMINAL_DUPLICATE_WINDOW_MS : DUPLICATE_WINDOW_MS)
+export function forcesExit(signal: string, sinceMs: number, terminal: boolean): boolean {
+  return sinceMs >= (signal === 'SIGINT' && terminal ? TERMINAL_DUPLICATE_WINDOW_MS : DUPLICATE_WINDOW_MS)
+}
 
 export type Signals = {
   readonly first: Promise<string>

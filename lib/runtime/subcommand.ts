@@ -93,4 +93,6 @@ function addSubcommand(
   return command
 }
 
-export const appendValue = (value: string, before: string[] = []): string[] => [...before, value]
+export function appendValue(value: string, before: string[] = []): string[] {
+  return [...before, value]
+}

@@ -21,7 +21,9 @@ export function findClosestName(name: string, known: readonly string[]): string 
   return best
 }
 
-const normalizeName = (name: string): string => name.toLowerCase().replaceAll(/[-_]/g, '')
+function normalizeName(name: string): string {
+  return name.toLowerCase().replaceAll(/[-_]/g, '')
+}
 
 /** Counts insertions, deletions, substitutions and adjacent transpositions. */
 function editDistance(a: string, b: string): number {

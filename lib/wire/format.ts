@@ -3,20 +3,23 @@
 /**
  * Formats a number with thousands separators. Integers avoid `toLocaleString`, whose first call takes 30 ms.
  */
-export const formatNumber = (n: number | bigint): string =>
-  typeof n === 'bigint' || Number.isSafeInteger(n)
+export function formatNumber(n: number | bigint): string {
+  return typeof n === 'bigint' || Number.isSafeInteger(n)
     ? String(n).replace(/\B(?=(\d{3})+$)/g, ',')
     : n.toLocaleString('en')
+}
 
 /** Formats a count with its noun: `1 entry`, `2,000 entries`. */
-export const formatCount = (n: number | bigint, singular: string, plural = `${singular}s`): string =>
-  `${formatNumber(n)} ${Number(n) === 1 ? singular : plural}`
+export function formatCount(n: number | bigint, singular: string, plural = `${singular}s`): string {
+  return `${formatNumber(n)} ${Number(n) === 1 ? singular : plural}`
+}
 
 /** Rounds to an integer from 100 upward, and to one decimal below that. */
-export const formatRounded = (n: number): string =>
-  Number.isInteger(n)
+export function formatRounded(n: number): string {
+  return Number.isInteger(n)
     ? formatNumber(n)
     : n.toLocaleString('en', { maximumFractionDigits: Math.abs(n) >= 100 ? 0 : 1 })
+}
 
 /** Formats a size in binary units with one decimal, such as `1.5 MiB`. */
 export function formatSize(bytes: number | bigint): string {

@@ -19,8 +19,9 @@ const MIN_ROUNDS_FOR_INTERVAL = 6
 
 const savedPaths = new Set<string>()
 
-export const describeMachine = (): string =>
-  `${cpus()[0]?.model.trim()}, ${cpus().length} cores, ${Math.round(totalmem() / 2 ** 30)} GiB, Linux ${release()}, Node.js ${process.version}`
+export function describeMachine(): string {
+  return `${cpus()[0]?.model.trim()}, ${cpus().length} cores, ${Math.round(totalmem() / 2 ** 30)} GiB, Linux ${release()}, Node.js ${process.version}`
+}
 
 export class Report {
   /** Warnings, and the reasons for missing results. */
@@ -84,9 +85,12 @@ function formatRows(quantity: string, values: Values): string[][] {
   })
 }
 
-const formatNumber = (value: number): string =>
-  Number.isNaN(value)
+function formatNumber(value: number): string {
+  return Number.isNaN(value)
     ? ''
     : value.toLocaleString('en', value < 100 ? { maximumSignificantDigits: 3 } : { maximumFractionDigits: 0 })
+}
 
-const formatRange = (range: readonly number[]): string => range.map(formatNumber).join(' to ')
+function formatRange(range: readonly number[]): string {
+  return range.map(formatNumber).join(' to ')
+}

@@ -202,7 +202,9 @@ async function runScenario(
     )
 }
 
-const groupOf = ({ name }: Scenario): string => name.split('/')[0]!
+function groupOf({ name }: Scenario): string {
+  return name.split('/')[0]!
+}
 
 /**
  * Checkouts that pin the same Node.js version share one executable. The placement of two identical copies in

@@ -39,11 +39,14 @@ export const JOINS: Workload = {
   timeoutMs: 5000,
 }
 
-export const atRate = (work: Workload, rate: number): Workload => ({ ...work, rate, window: 512, burst: 8 })
+export function atRate(work: Workload, rate: number): Workload {
+  return { ...work, rate, window: 512, burst: 8 }
+}
 
 /** Returns a population with a few large swarms and many small ones. */
-export const populationOf = (torrents: number, peers: number, seed = 1): PeerPopulation =>
-  buildModel({ torrents, peers, skew: 3, seeders: 0.75, seed })
+export function populationOf(torrents: number, peers: number, seed = 1): PeerPopulation {
+  return buildModel({ torrents, peers, skew: 3, seeders: 0.75, seed })
+}
 
 export type LoadTarget = {
   readonly generators: readonly Generator[]

@@ -56,21 +56,29 @@ export type Options = {
   iOwnThisTracker?: boolean
 }
 
-const numberInRange = (min: number, max: number) => (text: string) => {
-  const value = Number(text)
-  if (!(value >= min && value <= max))
-    throw new InvalidArgumentError(`It must be a number from ${min} to ${max}`)
-  return value
+function numberInRange(min: number, max: number) {
+  return (text: string) => {
+    const value = Number(text)
+    if (!(value >= min && value <= max))
+      throw new InvalidArgumentError(`It must be a number from ${min} to ${max}`)
+    return value
+  }
 }
-const parseRequestMix = (text: string): readonly [number, number, number] => {
+
+function parseRequestMix(text: string): readonly [number, number, number] {
   const parts = text.split(':').map(Number)
   if (parts.length !== 3 || parts.some((part) => !(part >= 0)) || parts.every((part) => part === 0))
     throw new InvalidArgumentError('It must have the form announces:scrapes:connects, such as 1000:10:1')
   return parts as unknown as readonly [number, number, number]
 }
-const parseJoinsPermille = (text: string): number =>
-  text === 'all' ? 1000 : integerArgumentParser(0, 1000)(text)
-const parseCommaList = (text: string): string[] => text.split(',').filter((part) => part !== '')
+
+function parseJoinsPermille(text: string): number {
+  return text === 'all' ? 1000 : integerArgumentParser(0, 1000)(text)
+}
+
+function parseCommaList(text: string): string[] {
+  return text.split(',').filter((part) => part !== '')
+}
 
 /** Adds the options that describe the peer population and its requests. */
 function addWorkloadOptions(base: Command): Command {
@@ -270,19 +278,22 @@ async function runLoad(text: string, options: Options): Promise<Report> {
   }
 }
 
-const workloadFromOptions = (options: Options): Workload => ({
-  mix: options.mix,
-  joinsPermille: options.joins,
-  numwant: options.numwant,
-  window: options.rate > 0 ? Math.max(options.window, 512) : options.window,
-  rate: options.rate,
-  burst: options.burst,
-  timeoutMs: options.timeout * 1000,
-  verify: options.verify,
-})
+function workloadFromOptions(options: Options): Workload {
+  return {
+    mix: options.mix,
+    joinsPermille: options.joins,
+    numwant: options.numwant,
+    window: options.rate > 0 ? Math.max(options.window, 512) : options.window,
+    rate: options.rate,
+    burst: options.burst,
+    timeoutMs: options.timeout * 1000,
+    verify: options.verify,
+  }
+}
 
-const progressLine = (live: Progress, seconds: number): string =>
-  `${formatFixed(live.elapsedMs / 1000, 1)}/${seconds} s  ${formatWithSuffix(live.responsesPerSecond)} responses/s  p99 ${formatFixed(live.p99Ms)} ms  lost ${live.lost}  faults ${live.faults}`
+function progressLine(live: Progress, seconds: number): string {
+  return `${formatFixed(live.elapsedMs / 1000, 1)}/${seconds} s  ${formatWithSuffix(live.responsesPerSecond)} responses/s  p99 ${formatFixed(live.p99Ms)} ms  lost ${live.lost}  faults ${live.faults}`
+}
 
 function formatReport(report: Report): string {
   const { measured: m, shape } = report

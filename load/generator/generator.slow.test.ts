@@ -74,7 +74,9 @@ async function runAgainst(
   }
 }
 
-const detectedFaults = (tally: ViolationTally): string[] => FAULT_KINDS.filter((kind) => tally[kind] > 0)
+function detectedFaults(tally: ViolationTally): string[] {
+  return FAULT_KINDS.filter((kind) => tally[kind] > 0)
+}
 
 for (const [host, engine] of [
   ['127.0.0.1', 'auto'],

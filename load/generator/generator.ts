@@ -34,18 +34,20 @@ export type Counts = {
   bytes: number
 }
 
-const newCounts = (): Counts => ({
-  sent: 0,
-  lost: 0,
-  throttled: 0,
-  announces: 0,
-  joins: 0,
-  scrapes: 0,
-  connects: 0,
-  errors: 0,
-  peers: 0,
-  bytes: 0,
-})
+function newCounts(): Counts {
+  return {
+    sent: 0,
+    lost: 0,
+    throttled: 0,
+    announces: 0,
+    joins: 0,
+    scrapes: 0,
+    connects: 0,
+    errors: 0,
+    peers: 0,
+    bytes: 0,
+  }
+}
 
 /**
  * Length of a busy-polling slice. Between slices the generator checks for timeouts and yields to the event
@@ -365,4 +367,6 @@ export class Generator {
   }
 }
 
-const yieldToEventLoop = (): Promise<void> => new Promise((done) => setImmediate(done))
+function yieldToEventLoop(): Promise<void> {
+  return new Promise((done) => setImmediate(done))
+}

@@ -50,8 +50,9 @@ export type Measurement = {
   readonly threads: Record<string, number>
 }
 
-export const responseCount = (counts: Counts): number =>
-  counts.announces + counts.scrapes + counts.connects + counts.errors
+export function responseCount(counts: Counts): number {
+  return counts.announces + counts.scrapes + counts.connects + counts.errors
+}
 
 export async function measureWorkload(
   generator: Generator,

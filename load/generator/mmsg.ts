@@ -82,8 +82,9 @@ export function openMmsg({ target, sourceAddresses, maxResponseBytes }: SocketOp
   }
 }
 
-const allocateBatch = (count: number, strideBytes: number): DatagramBatch =>
-  new DatagramBatch({ count, strideBytes, bytes: new Uint8Array(count * strideBytes) })
+function allocateBatch(count: number, strideBytes: number): DatagramBatch {
+  return new DatagramBatch({ count, strideBytes, bytes: new Uint8Array(count * strideBytes) })
+}
 
 function openSocket(source: string, target: SocketOptions['target']): number {
   try {

@@ -65,17 +65,22 @@ export function buildModel(shape: PopulationShape): PeerPopulation {
   return { shape, infoHashes, firstPeerIndexByTorrent, torrentByPeer, seeders, largestTorrentIndex }
 }
 
-export const pickTorrent = (unit: number, torrents: number, skew: number): number =>
-  Math.min(torrents - 1, Math.floor(torrents * unit ** skew))
+export function pickTorrent(unit: number, torrents: number, skew: number): number {
+  return Math.min(torrents - 1, Math.floor(torrents * unit ** skew))
+}
 
 /** Returns a 32-bit hash of (torrent, rank), used in the peer ID and key. */
-export const peerWord = (torrent: number, rank: number): number => hashWordPair(torrent, rank)
+export function peerWord(torrent: number, rank: number): number {
+  return hashWordPair(torrent, rank)
+}
 
-export const isSeeder = (shape: PopulationShape, torrent: number, rank: number): boolean =>
-  (hashWordPair(rank, torrent ^ 0x5bd1e995) >>> 0) / 4294967296 < shape.seeders
+export function isSeeder(shape: PopulationShape, torrent: number, rank: number): boolean {
+  return (hashWordPair(rank, torrent ^ 0x5bd1e995) >>> 0) / 4294967296 < shape.seeders
+}
 
-export const swarmSizeOf = (model: PeerPopulation, torrent: number): number =>
-  model.firstPeerIndexByTorrent[torrent + 1]! - model.firstPeerIndexByTorrent[torrent]!
+export function swarmSizeOf(model: PeerPopulation, torrent: number): number {
+  return model.firstPeerIndexByTorrent[torrent + 1]! - model.firstPeerIndexByTorrent[torrent]!
+}
 
 /**
  * The layout of the sources: the number of distinct addresses, and the number of sockets, which is a multiple
@@ -84,11 +89,13 @@ export const swarmSizeOf = (model: PeerPopulation, torrent: number): number =>
 export type SourceLayout = { readonly addressCount: number; readonly socketCount: number }
 
 /** Returns the maximum swarm size before addresses and ports repeat. */
-export const maxSwarmSize = (sourceLayout: SourceLayout): number =>
-  sourceLayout.addressCount * PORT_RANGE_SIZE
+export function maxSwarmSize(sourceLayout: SourceLayout): number {
+  return sourceLayout.addressCount * PORT_RANGE_SIZE
+}
 
-export const addressIndexOf = (sourceLayout: SourceLayout, torrent: number, rank: number): number =>
-  (rank + (torrent % sourceLayout.addressCount)) % sourceLayout.addressCount
+export function addressIndexOf(sourceLayout: SourceLayout, torrent: number, rank: number): number {
+  return (rank + (torrent % sourceLayout.addressCount)) % sourceLayout.addressCount
+}
 
 export function socketOf(sourceLayout: SourceLayout, torrent: number, rank: number): number {
   const perAddress = sourceLayout.socketCount / sourceLayout.addressCount
@@ -96,9 +103,12 @@ export function socketOf(sourceLayout: SourceLayout, torrent: number, rank: numb
   return address * perAddress + (Math.floor(rank / sourceLayout.addressCount) % perAddress)
 }
 
-export const portOf = (sourceLayout: SourceLayout, torrent: number, rank: number): number =>
-  FIRST_PORT +
-  (((hashWordPair(torrent, 77) >>> 8) + Math.floor(rank / sourceLayout.addressCount)) % PORT_RANGE_SIZE)
+export function portOf(sourceLayout: SourceLayout, torrent: number, rank: number): number {
+  return (
+    FIRST_PORT +
+    (((hashWordPair(torrent, 77) >>> 8) + Math.floor(rank / sourceLayout.addressCount)) % PORT_RANGE_SIZE)
+  )
+}
 
 /**
  * Returns the rank of the peer at this address index and port. A rank beyond the swarm's size means that no

@@ -19,7 +19,7 @@ export type Announce = {
   connectionIdLow: number
 }
 
-export const writeUint32 = (out: Uint8Array, at: number, value: number): void => {
+export function writeUint32(out: Uint8Array, at: number, value: number): void {
   out[at] = value >>> 24
   out[at + 1] = value >>> 16
   out[at + 2] = value >>> 8

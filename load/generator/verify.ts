@@ -25,10 +25,13 @@ export const WARNING_KINDS = [
 export type ViolationKind = (typeof FAULT_KINDS)[number] | (typeof WARNING_KINDS)[number]
 export type ViolationTally = Record<ViolationKind, number>
 
-export const newTally = (): ViolationTally =>
-  Object.fromEntries([...FAULT_KINDS, ...WARNING_KINDS].map((kind) => [kind, 0])) as ViolationTally
-export const countFaults = (tally: ViolationTally): number =>
-  FAULT_KINDS.reduce((sum, kind) => sum + tally[kind], 0)
+export function newTally(): ViolationTally {
+  return Object.fromEntries([...FAULT_KINDS, ...WARNING_KINDS].map((kind) => [kind, 0])) as ViolationTally
+}
+
+export function countFaults(tally: ViolationTally): number {
+  return FAULT_KINDS.reduce((sum, kind) => sum + tally[kind], 0)
+}
 
 /**
  * The expected state of the swarms: the model's population plus the peers that have joined since. A new peer
@@ -236,5 +239,6 @@ export function matchResponse(
   return slot
 }
 
-export const read32 = (bytes: Uint8Array, at: number): number =>
-  (bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!
+export function read32(bytes: Uint8Array, at: number): number {
+  return (bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!
+}

@@ -2,7 +2,7 @@
 
 import { readdirSync, readFileSync } from 'node:fs'
 
-const readFileOrEmpty = (path: string): string => {
+function readFileOrEmpty(path: string): string {
   try {
     return readFileSync(path, 'utf8')
   } catch {
@@ -11,22 +11,25 @@ const readFileOrEmpty = (path: string): string => {
 }
 
 /** Returns the /proc directories of all live threads of the processes. */
-const threadPaths = (pids: readonly number[]): string[] =>
-  pids.flatMap((pid) => {
+function threadPaths(pids: readonly number[]): string[] {
+  return pids.flatMap((pid) => {
     try {
       return readdirSync(`/proc/${pid}/task`).map((thread) => `/proc/${pid}/task/${thread}`)
     } catch {
       return []
     }
   })
+}
 
 /** schedstat reports nanoseconds. */
-const threadMicroseconds = (path: string): number =>
-  Number(readFileOrEmpty(`${path}/schedstat`).split(' ', 1)[0]) / 1000
+function threadMicroseconds(path: string): number {
+  return Number(readFileOrEmpty(`${path}/schedstat`).split(' ', 1)[0]) / 1000
+}
 
 /** Returns the CPU microseconds used by all live threads of the processes. */
-export const cpuMicroseconds = (pids: readonly number[]): number =>
-  threadPaths(pids).reduce((sum, path) => sum + threadMicroseconds(path), 0)
+export function cpuMicroseconds(pids: readonly number[]): number {
+  return threadPaths(pids).reduce((sum, path) => sum + threadMicroseconds(path), 0)
+}
 
 /** Returns the CPU microseconds used, by thread name. */
 export function cpuByThread(pids: readonly number[]): Map<string, number> {
@@ -56,9 +59,11 @@ export function processCpuSeconds(pid: number): number {
 }
 
 /** Returns a process's resident anonymous (not file-backed) memory, in bytes. */
-export const anonymousBytes = (pid: number): number =>
-  Number(/RssAnon:\s+(\d+)/.exec(readFileOrEmpty(`/proc/${pid}/status`))?.[1] ?? 0) * 1024
+export function anonymousBytes(pid: number): number {
+  return Number(/RssAnon:\s+(\d+)/.exec(readFileOrEmpty(`/proc/${pid}/status`))?.[1] ?? 0) * 1024
+}
 
 /** Returns the hypervisor's steal time in milliseconds, summed over all cores. */
-export const cpuStealMs = (): number =>
-  (Number(readFileOrEmpty('/proc/stat').split(/\s+/)[8] ?? 0) * 1000) / CLOCK_TICKS_PER_SECOND
+export function cpuStealMs(): number {
+  return (Number(readFileOrEmpty('/proc/stat').split(/\s+/)[8] ?? 0) * 1000) / CLOCK_TICKS_PER_SECOND
+}

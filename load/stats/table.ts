@@ -21,8 +21,9 @@ export function formatTable(
   return [line(head), widths.map((width) => '-'.repeat(width)).join('  '), ...rows.map(line)].join('\n')
 }
 
-export const formatFixed = (value: number, digits = 2): string =>
-  Number.isFinite(value) ? value.toFixed(digits) : '-'
+export function formatFixed(value: number, digits = 2): string {
+  return Number.isFinite(value) ? value.toFixed(digits) : '-'
+}
 
 /** Formats a number with a suffix, for example 253,000 as `253k`. */
 export function formatWithSuffix(value: number): string {

@@ -189,5 +189,6 @@ export interface ReplicaControlApi {
 }
 
 /** True for a write conflict, which is routine and resolved by the next reconcile. */
-export const isWriteConflict = (error: unknown): boolean =>
-  error instanceof ApiError && error.code === HTTP_CONFLICT
+export function isWriteConflict(error: unknown): boolean {
+  return error instanceof ApiError && error.code === HTTP_CONFLICT
+}

@@ -31,22 +31,24 @@ const SPREAD_POLICY_SCHEMA = v.picklist(['Required', 'Preferred', 'Off'])
 /** Schema of an arbitrary object, such as a toleration, that is copied to the pod spec unvalidated. */
 const ANY_OBJECT_SCHEMA = v.record(STRING_SCHEMA, v.unknown())
 
-const cidrSchema = (example: string, isValid?: (range: string) => boolean) =>
-  stringMatching(
+function cidrSchema(example: string, isValid?: (range: string) => boolean) {
+  return stringMatching(
     /^([0-9.]+\/[0-9]{1,2}|[0-9a-fA-F:.]+\/[0-9]{1,3})$/,
     50,
     (range) => `"${range}" is not a CIDR range such as ${example}`,
     isValid,
   )
+}
 
-const byteQuantityAtLeast = (path: string, min: string, example: string) =>
-  withCelRules(
+function byteQuantityAtLeast(path: string, min: string, example: string) {
+  return withCelRules(
     byteQuantitySchema(
       (size) => `must be a quantity of at least ${min}, such as ${example}, not "${size}"`,
       (size) => parseByteQuantity(size)! >= parseByteQuantity(min)!,
     ),
     { rule: `quantity(self).compareTo(quantity('${min}')) >= 0`, message: `${path} must be at least ${min}` },
   )
+}
 
 const LOOPBACK_REJECTED_MESSAGE = 'cannot be lo: other hosts cannot reach the loopback interface'
 
@@ -64,7 +66,7 @@ const INTERFACE_NAME_SCHEMA = withCelRules(
   { rule: "self != 'lo'", message: `spec.multicast.interface ${LOOPBACK_REJECTED_MESSAGE}` },
 )
 
-const containerResourcesSchema = (requests: string, limits: string) => {
+function containerResourcesSchema(requests: string, limits: string) {
   const quantities = v.record(STRING_SCHEMA, v.union([STRING_SCHEMA, v.number()]))
   return v.object({
     requests: optionalField(quantities, requests),
@@ -113,8 +115,8 @@ const STORAGE_SCHEMA = v.object({
   ),
 })
 
-const serviceSchema = <Entries extends v.ObjectEntries>(name: 'udp' | 'http', entries: Entries) =>
-  withCelRules(
+function serviceSchema<Entries extends v.ObjectEntries>(name: 'udp' | 'http', entries: Entries) {
+  return withCelRules(
     v.object({
       type: fieldWithCrdDefault(
         v.picklist(['ClusterIP', 'NodePort', 'LoadBalancer']),
@@ -162,6 +164,7 @@ const serviceSchema = <Entries extends v.ObjectEntries>(name: 'udp' | 'http', en
       fieldPath: '.nodePort',
     },
   )
+}
 
 const SERVICE_PORT_DESCRIPTION = 'Port of the Service, and of the node if hostNetwork is set.'
 const HTTP_PORT_SCHEMA = withCelRules(PORT_SCHEMA, {

@@ -16,19 +16,20 @@ export type SpecWithDefaults = DefaultedValueOf<typeof CLUSTER_SPEC_SCHEMA> & {
 export type ServiceSpecWithDefaults = SpecWithDefaults['services']['udp']
 
 /** Returns the resource with `repository`, the operator's own, as its image repository if it sets none. */
-export const withDefaultImageRepository = <R extends Pick<TrackerCluster, 'spec'>>(
+export function withDefaultImageRepository<R extends Pick<TrackerCluster, 'spec'>>(
   resource: R,
   repository: string,
-): R =>
-  repository === '' || (resource.spec.image?.repository ?? '') !== ''
+): R {
+  return repository === '' || (resource.spec.image?.repository ?? '') !== ''
     ? resource
     : { ...resource, spec: { ...resource.spec, image: { ...resource.spec.image, repository } } }
+}
 
 /**
  * Returns the spec with all defaults applied. `version` is the operator's version and the default image tag.
  * Callers that do not read the image omit it.
  */
-export const withSpecDefaults = (spec: TrackerClusterSpec, version = ''): SpecWithDefaults => {
+export function withSpecDefaults(spec: TrackerClusterSpec, version = ''): SpecWithDefaults {
   const s = applyDefaults(CLUSTER_SPEC_SCHEMA, spec)
   return {
     ...s,
@@ -37,18 +38,19 @@ export const withSpecDefaults = (spec: TrackerClusterSpec, version = ''): SpecWi
   }
 }
 
-const tlsModeOrDefault = ({ mode, secretName }: NonNullable<TrackerClusterSpec['tls']>): TlsMode =>
-  mode ?? (secretName === undefined ? 'off' : 'optional')
+function tlsModeOrDefault({ mode, secretName }: NonNullable<TrackerClusterSpec['tls']>): TlsMode {
+  return mode ?? (secretName === undefined ? 'off' : 'optional')
+}
 
 /**
  * Returns the spec that pods are built from, with the planner's decisions on TLS and multicast
  * applied. Multicast forces host networking and one replica per node. If multicast was rejected
  * (plan/multicast.ts) or a certificate is missing (plan/certificates.ts), the rest of the spec still applies.
  */
-export const specWithDecisionsApplied = (
+export function specWithDecisionsApplied(
   requested: SpecWithDefaults,
   { hasMulticastSidecar, clientTlsMode }: OwnedObjectDecisions,
-): SpecWithDefaults => {
+): SpecWithDefaults {
   const s = {
     ...requested,
     tls: { ...requested.tls, mode: clientTlsMode },

@@ -26,8 +26,12 @@ export const DATA_LOSS_CONFIRMATION_TEXT = 'I accept losing what only the lost r
 export const OPERATOR_ANNOTATION = 'skep.dev/operator'
 /** TrackerCluster annotation with a hash of the spec that a Helm 3 release applied. */
 export const RELEASE_SPEC_ANNOTATION = 'skep.dev/release-spec'
+
 /** Returns the TrackerCluster annotation for the TorrentPolicy that last wrote a list: `CLUSTER_UID/NAME`. */
-export const policyAnnotationOf = (list: string): string => `skep.dev/${list.toLowerCase()}-policy`
+export function policyAnnotationOf(list: string): string {
+  return `skep.dev/${list.toLowerCase()}-policy`
+}
+
 export const CLUSTER_FINALIZER = 'skep.dev/cluster'
 
 /**
@@ -77,55 +81,64 @@ export type ClusterComponent =
   'replica' | 'peers' | 'udp' | 'http' | 'replica-udp' | 'replica-http' | 'job' | 'backup'
 
 /** Returns the labels that never change during a cluster's lifetime, for use in selectors. */
-export const selectorLabels = (cluster: string, part: ClusterComponent): Record<string, string> => ({
-  [CLUSTER_NAME_LABEL]: cluster,
-  [COMPONENT_LABEL]: part,
-})
+export function selectorLabels(cluster: string, part: ClusterComponent): Record<string, string> {
+  return {
+    [CLUSTER_NAME_LABEL]: cluster,
+    [COMPONENT_LABEL]: part,
+  }
+}
 
-export const standardLabels = (cluster: string, part: ClusterComponent): Record<string, string> => ({
-  'app.kubernetes.io/name': 'skep',
-  'app.kubernetes.io/instance': cluster,
-  'app.kubernetes.io/component': part,
-  'app.kubernetes.io/managed-by': 'skep-operator',
-  ...selectorLabels(cluster, part),
-})
+export function standardLabels(cluster: string, part: ClusterComponent): Record<string, string> {
+  return {
+    'app.kubernetes.io/name': 'skep',
+    'app.kubernetes.io/instance': cluster,
+    'app.kubernetes.io/component': part,
+    'app.kubernetes.io/managed-by': 'skep-operator',
+    ...selectorLabels(cluster, part),
+  }
+}
 
 /**
  * Returns the owner reference by which an object is garbage collected with its owner. blockOwnerDeletion is
  * omitted because it requires permission to update the owner's finalizers.
  */
-export const ownerReferencesTo = (owner: {
+export function ownerReferencesTo(owner: {
   readonly kind: string
   readonly metadata: { readonly name: string; readonly uid: string }
-}): NonNullable<KubeObject['metadata']['ownerReferences']> => [
-  {
-    apiVersion: `${API_GROUP}/${API_VERSION}`,
-    kind: owner.kind,
-    name: owner.metadata.name,
-    uid: owner.metadata.uid,
-    controller: true,
-  },
-]
+}): NonNullable<KubeObject['metadata']['ownerReferences']> {
+  return [
+    {
+      apiVersion: `${API_GROUP}/${API_VERSION}`,
+      kind: owner.kind,
+      name: owner.metadata.name,
+      uid: owner.metadata.uid,
+      controller: true,
+    },
+  ]
+}
 
 /** Returns the metadata for an object owned by the cluster. */
-export const ownedObjectMetadata = (
+export function ownedObjectMetadata(
   { kind, metadata }: Pick<TrackerCluster, 'kind' | 'metadata'>,
   name: string,
   part: ClusterComponent,
   annotations: Readonly<Record<string, string>> = {},
-): KubeObject['metadata'] => ({
-  name,
-  namespace: metadata.namespace,
-  labels: standardLabels(metadata.name, part),
-  ...(Object.keys(annotations).length === 0 ? {} : { annotations }),
-  ownerReferences: ownerReferencesTo({ kind, metadata }),
-})
+): KubeObject['metadata'] {
+  return {
+    name,
+    namespace: metadata.namespace,
+    labels: standardLabels(metadata.name, part),
+    ...(Object.keys(annotations).length === 0 ? {} : { annotations }),
+    ownerReferences: ownerReferencesTo({ kind, metadata }),
+  }
+}
 
 /** Returns the label selector for all replica pods, regardless of template revision. */
-export const replicaPodLabelSelector = (cluster: string): string =>
-  Object.entries(selectorLabels(cluster, 'replica'))
+export function replicaPodLabelSelector(cluster: string): string {
+  return Object.entries(selectorLabels(cluster, 'replica'))
     .map(([key, value]) => `${key}=${value}`)
     .join(',')
+}
 
 /**
  * Labels of the TrackerCluster of a shard other than 0: the name of the TrackerCluster that is shard 0 and
@@ -141,15 +154,18 @@ export const INSTANCE_LABEL = 'app.kubernetes.io/instance'
 type Labeled = { readonly metadata: Pick<KubeObject['metadata'], 'name' | 'labels'> }
 
 /** Returns the shard number of a TrackerCluster, which is 0 for one that a user created. */
-export const shardNumberOf = ({ metadata }: Labeled): number =>
-  metadata.labels?.[SHARD_OF_LABEL] === undefined ? 0 : Number(metadata.labels[SHARD_NUMBER_LABEL])
+export function shardNumberOf({ metadata }: Labeled): number {
+  return metadata.labels?.[SHARD_OF_LABEL] === undefined ? 0 : Number(metadata.labels[SHARD_NUMBER_LABEL])
+}
 
 /** Returns the name of shard 0's TrackerCluster, which owns the objects that all shards share. */
-export const rootClusterNameOf = ({ metadata }: Labeled): string =>
-  metadata.labels?.[SHARD_OF_LABEL] ?? metadata.name
+export function rootClusterNameOf({ metadata }: Labeled): string {
+  return metadata.labels?.[SHARD_OF_LABEL] ?? metadata.name
+}
 
 /** Returns the selector of a cluster's shared Services. */
-export const serviceSelectorOf = (cluster: string, shardCount: number): Record<string, string> =>
-  shardCount === 1
+export function serviceSelectorOf(cluster: string, shardCount: number): Record<string, string> {
+  return shardCount === 1
     ? selectorLabels(cluster, 'replica')
     : { [INSTANCE_LABEL]: cluster, 'app.kubernetes.io/name': 'skep', [COMPONENT_LABEL]: 'replica' }
+}

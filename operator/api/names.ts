@@ -1,33 +1,69 @@
 // Names and ports of a cluster's objects. Kubernetes objects cannot be renamed, so a name must not depend on
 // any mutable field of the spec.
 
-export const replicaPodName = (cluster: string, ordinal: number): string => `${cluster}-${ordinal}`
+export function replicaPodName(cluster: string, ordinal: number): string {
+  return `${cluster}-${ordinal}`
+}
+
 /** Returns the name that the StatefulSet gives to the PersistentVolumeClaim of a replica. */
-export const replicaClaimName = (cluster: string, ordinal: number): string => `data-${cluster}-${ordinal}`
+export function replicaClaimName(cluster: string, ordinal: number): string {
+  return `data-${cluster}-${ordinal}`
+}
+
 /** Name of the headless Service through which replicas find each other. */
-export const headlessServiceName = (cluster: string): string => `${cluster}-replicas`
-export const udpServiceName = (cluster: string): string => `${cluster}-udp`
-export const httpServiceName = (cluster: string): string => `${cluster}-http`
+export function headlessServiceName(cluster: string): string {
+  return `${cluster}-replicas`
+}
+
+export function udpServiceName(cluster: string): string {
+  return `${cluster}-udp`
+}
+
+export function httpServiceName(cluster: string): string {
+  return `${cluster}-http`
+}
+
 /**
  * Name of a per-replica Service. It ends in a number and other Service names end in a word, so they cannot
  * collide across clusters.
  */
-export const perReplicaServiceName = (cluster: string, part: 'udp' | 'http', ordinal: number): string =>
-  `${cluster}-${part}-${ordinal}`
+export function perReplicaServiceName(cluster: string, part: 'udp' | 'http', ordinal: number): string {
+  return `${cluster}-${part}-${ordinal}`
+}
+
 /** Name of the ConfigMap that holds one options file per pod. */
-export const configMapName = (cluster: string): string => `${cluster}-config`
+export function configMapName(cluster: string): string {
+  return `${cluster}-config`
+}
+
 /** Name of the pods' ServiceAccount. It has a suffix because a cluster may be named "default". */
-export const serviceAccountName = (cluster: string): string => `${cluster}-replica`
+export function serviceAccountName(cluster: string): string {
+  return `${cluster}-replica`
+}
+
 /** Name of an operator-generated certificate Secret. */
-export const certificateSecretName = (cluster: string): string => `${cluster}-tls`
+export function certificateSecretName(cluster: string): string {
+  return `${cluster}-tls`
+}
+
 /** Name of the operator-generated network key Secret. */
-export const networkKeySecretName = (cluster: string): string => `${cluster}-network-key`
+export function networkKeySecretName(cluster: string): string {
+  return `${cluster}-network-key`
+}
+
 /** Name of the Secret with the token that the cluster's agents share. */
-export const agentsTokenSecretName = (cluster: string): string => `${cluster}-agents-token`
+export function agentsTokenSecretName(cluster: string): string {
+  return `${cluster}-agents-token`
+}
+
 /** Name of the TrackerCluster of a shard other than 0. */
-export const shardClusterName = (cluster: string, shard: number): string => `${cluster}-s${shard}`
-export const jobName = (cluster: string, purpose: string, ordinal: number): string =>
-  `${cluster}-${purpose}-${ordinal}`
+export function shardClusterName(cluster: string, shard: number): string {
+  return `${cluster}-s${shard}`
+}
+
+export function jobName(cluster: string, purpose: string, ordinal: number): string {
+  return `${cluster}-${purpose}-${ordinal}`
+}
 
 export const REPLICA_TO_REPLICA_PORT = 5560
 export const CONTROL_API_PORT = 8169
@@ -42,16 +78,17 @@ export const SIDECAR_HEALTH_PORT = 8170
  * Returns the address at which other replicas reach the replica with this ordinal. All shards use the
  * headless Service of shard 0, which is named `root`.
  */
-export const replicaDnsNameAndPort = (
+export function replicaDnsNameAndPort(
   cluster: string,
   namespace: string,
   ordinal: number,
   root = cluster,
-): string =>
-  `${replicaPodName(cluster, ordinal)}.${headlessServiceName(root)}.${namespace}.svc:${REPLICA_TO_REPLICA_PORT}`
+): string {
+  return `${replicaPodName(cluster, ordinal)}.${headlessServiceName(root)}.${namespace}.svc:${REPLICA_TO_REPLICA_PORT}`
+}
 
 /** Returns the ordinal at the end of a pod or claim name, or null if the name is not `<prefix>-<ordinal>`. */
-export const parseOrdinalSuffix = (prefix: string, name: string): number | null => {
+export function parseOrdinalSuffix(prefix: string, name: string): number | null {
   const rest = name.startsWith(`${prefix}-`) ? name.slice(prefix.length + 1) : ''
   return /^(0|[1-9]\d{0,3})$/.test(rest) ? Number(rest) : null
 }

@@ -15,22 +15,24 @@ export type DefaultedValueOf<S extends Schema> = DeepReadonly<v.InferOutput<S>>
 /**
  * Returns the schema of a required CRD field. `kubectl explain` and the CRD reference show the description.
  */
-export const requiredField = <S extends Schema>(schema: S, description: string): S =>
-  v.pipe(schema, v.description(description)) as Schema as S
+export function requiredField<S extends Schema>(schema: S, description: string): S {
+  return v.pipe(schema, v.description(description)) as Schema as S
+}
 
 /** Returns the schema of an optional CRD field that has no default. */
-export const optionalField = <S extends Schema>(schema: S, description: string) =>
-  v.exactOptional(requiredField(schema, description))
+export function optionalField<S extends Schema>(schema: S, description: string) {
+  return v.exactOptional(requiredField(schema, description))
+}
 
 /**
  * A field whose default the API server writes into the object. A scalar default is appended to the
  * description, unless the description already states it.
  */
-export const fieldWithCrdDefault = <S extends Schema>(
+export function fieldWithCrdDefault<S extends Schema>(
   schema: S,
   value: v.InferInput<S>,
   description: string,
-) => {
+) {
   const isStated = typeof value === 'object' || description.includes('Defaults to')
   const text = isStated ? description : `${description} Defaults to ${value}.`
   return v.exactOptional(requiredField(schema, text), value as NonNullable<v.InferInput<S>>)
@@ -40,11 +42,13 @@ export const fieldWithCrdDefault = <S extends Schema>(
  * A field that stays unset in the stored object, and for which the operator assumes `value`. The default is a
  * function, which tells the CRD generator to omit it.
  */
-export const fieldWithOperatorDefault = <S extends Schema>(
+export function fieldWithOperatorDefault<S extends Schema>(
   schema: S,
   value: v.InferInput<S>,
   description: string,
-) => v.exactOptional(requiredField(schema, description), () => value as NonNullable<v.InferInput<S>>)
+) {
+  return v.exactOptional(requiredField(schema, description), () => value as NonNullable<v.InferInput<S>>)
+}
 
 /** A CEL validation rule, which only the API server evaluates. */
 type CelValidationRule = {
@@ -56,22 +60,29 @@ type CelValidationRule = {
 }
 
 /** Adds CEL rules to a schema. */
-export const withCelRules = <S extends Schema>(schema: S, ...rules: readonly CelValidationRule[]): S =>
-  v.pipe(schema, v.metadata({ 'x-kubernetes-validations': rules })) as Schema as S
+export function withCelRules<S extends Schema>(schema: S, ...rules: readonly CelValidationRule[]): S {
+  return v.pipe(schema, v.metadata({ 'x-kubernetes-validations': rules })) as Schema as S
+}
 
 /** Adds a CEL rule that forbids changing the field. `path` names the field in the error message. */
-export const immutableField = <S extends Schema>(schema: S, path: string): S =>
-  withCelRules(schema, { rule: 'self == oldSelf', message: `${path} is immutable` })
+export function immutableField<S extends Schema>(schema: S, path: string): S {
+  return withCelRules(schema, { rule: 'self == oldSelf', message: `${path} is immutable` })
+}
 
 /** Returns the schema of a Kubernetes map list, whose items are identified by their field `key`. */
-export const listKeyedByField = <S extends Schema>(item: S, key: string) =>
-  v.pipe(v.array(item), v.metadata({ 'x-kubernetes-list-type': 'map', 'x-kubernetes-list-map-keys': [key] }))
+export function listKeyedByField<S extends Schema>(item: S, key: string) {
+  return v.pipe(
+    v.array(item),
+    v.metadata({ 'x-kubernetes-list-type': 'map', 'x-kubernetes-list-map-keys': [key] }),
+  )
+}
 
-export const listWithMaxItems = <S extends Schema>(item: S, maxItems: number) =>
-  v.pipe(v.array(item), v.maxLength(maxItems, `must have at most ${maxItems} entries`))
+export function listWithMaxItems<S extends Schema>(item: S, maxItems: number) {
+  return v.pipe(v.array(item), v.maxLength(maxItems, `must have at most ${maxItems} entries`))
+}
 
 /** Returns the schema of an integer from `min` to `max` inclusive. */
-export const integerInRange = (min: number, max: number) => {
+export function integerInRange(min: number, max: number) {
   const message = ({ received }: v.BaseIssue<unknown>): string =>
     `must be an integer from ${min} to ${max}, not ${received}`
   return v.pipe(
@@ -87,12 +98,12 @@ export const integerInRange = (min: number, max: number) => {
  * A string that matches `pattern`. `isValid` is an additional check that only the operator runs. `message`
  * returns the error for a value that fails any of the checks.
  */
-export const stringMatching = (
+export function stringMatching(
   pattern: RegExp,
   maxLength: number,
   message: (value: string) => string,
   isValid: (value: string) => boolean = () => true,
-) => {
+) {
   const report = ({ input }: v.BaseIssue<unknown>): string => message(String(input))
   return v.pipe(
     v.string(report),
@@ -103,14 +114,18 @@ export const stringMatching = (
 }
 
 /** Returns the schema for the name of a Kubernetes object of the given kind. */
-export const objectNameSchema = (kind: string) =>
-  stringMatching(/^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/, 253, (name) => `"${name}" is not a valid ${kind} name`)
+export function objectNameSchema(kind: string) {
+  return stringMatching(
+    /^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/,
+    253,
+    (name) => `"${name}" is not a valid ${kind} name`,
+  )
+}
 
 /** Returns the schema of a Kubernetes quantity of bytes, such as 512Mi. */
-export const byteQuantitySchema = (
-  message: (value: string) => string,
-  isValid?: (value: string) => boolean,
-) => stringMatching(/^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$/, 32, message, isValid)
+export function byteQuantitySchema(message: (value: string) => string, isValid?: (value: string) => boolean) {
+  return stringMatching(/^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$/, 32, message, isValid)
+}
 
 export const STRING_SCHEMA = v.string()
 export const BOOLEAN_SCHEMA = v.boolean()

@@ -429,11 +429,9 @@ export const CONDITION_TYPES = [
 export type ConditionType = (typeof CONDITION_TYPES)[number]
 export type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
 
-export const conditionState = (
-  status: Condition['status'],
-  reason: string,
-  message: string,
-): ConditionState => ({ status, reason, message })
+export function conditionState(status: Condition['status'], reason: string, message: string): ConditionState {
+  return { status, reason, message }
+}
 
 type ResourceWithConditions = {
   readonly metadata: { readonly generation: number }
@@ -441,16 +439,18 @@ type ResourceWithConditions = {
 }
 
 /** Returns the resource's next condition of this type. Only a new status changes its transition time. */
-export const nextCondition = (
+export function nextCondition(
   { metadata, status }: ResourceWithConditions,
   type: string,
   state: ConditionState,
   nowMs: number,
-): Condition => ({
-  type,
-  ...state,
-  observedGeneration: metadata.generation,
-  lastTransitionTime:
-    status?.conditions?.find((c) => c.type === type && c.status === state.status)?.lastTransitionTime ??
-    formatRfc3339(nowMs),
-})
+): Condition {
+  return {
+    type,
+    ...state,
+    observedGeneration: metadata.generation,
+    lastTransitionTime:
+      status?.conditions?.find((c) => c.type === type && c.status === state.status)?.lastTransitionTime ??
+      formatRfc3339(nowMs),
+  }
+}

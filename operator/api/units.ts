@@ -10,7 +10,7 @@ const MS_PER_UNIT: Readonly<Record<string, number>> = {
 }
 
 /** Parses a duration such as `500ms`, `1s` or `1h30m` into milliseconds. Returns null if it is invalid. */
-export const parseDurationToMs = (text: string): number | null => {
+export function parseDurationToMs(text: string): number | null {
   if (!/^(\d+(ms|s|m|h|d))+$/.test(text)) return null
   let sum = 0
   for (const [, n, unit] of text.matchAll(/(\d+)(ms|s|m|h|d)/g)) sum += Number(n) * MS_PER_UNIT[unit!]!
@@ -37,34 +37,44 @@ const MULTIPLIER_BY_QUANTITY_SUFFIX: Readonly<Record<string, number>> = {
 }
 
 /** Parses any Kubernetes quantity, such as 100m or 2Gi. Returns null if it is invalid. */
-export const parseQuantity = (text: string): number | null => {
+export function parseQuantity(text: string): number | null {
   const m = /^([+-]?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?)(n|u|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$/.exec(text)
   return m === null ? null : Number(m[1]) * MULTIPLIER_BY_QUANTITY_SUFFIX[m[2] ?? '']!
 }
 
 /** Parses a Kubernetes quantity such as 512Mi, 2Gi or 1.5G into bytes. Returns null if it is invalid. */
-export const parseByteQuantity = (text: string): number | null =>
-  /^\d+(\.\d+)?([KMGT]i|[kMGT])?$/.test(text) ? Math.floor(parseQuantity(text)!) : null
+export function parseByteQuantity(text: string): number | null {
+  return /^\d+(\.\d+)?([KMGT]i|[kMGT])?$/.test(text) ? Math.floor(parseQuantity(text)!) : null
+}
 
-export const formatMebibytes = (bytes: number): string => `${Math.ceil(bytes / 2 ** 20)}Mi`
+export function formatMebibytes(bytes: number): string {
+  return `${Math.ceil(bytes / 2 ** 20)}Mi`
+}
 
 /** Formats milliseconds since the epoch as RFC 3339 in whole seconds, as Kubernetes does. */
-export const formatRfc3339 = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19)}Z`
+export function formatRfc3339(ms: number): string {
+  return `${new Date(ms).toISOString().slice(0, 19)}Z`
+}
 
 /** Parses a timestamp into milliseconds since the epoch. Returns NaN if it is missing or invalid. */
-export const parseTimestampMs = (text: string | undefined): number =>
-  text === undefined ? Number.NaN : Date.parse(text)
+export function parseTimestampMs(text: string | undefined): number {
+  return text === undefined ? Number.NaN : Date.parse(text)
+}
 
 /** Returns the largest odd number that does not exceed `n`, and at least 1. */
-export const largestOddAtMost = (n: number): number => Math.max(1, n % 2 === 1 ? n : n - 1)
+export function largestOddAtMost(n: number): number {
+  return Math.max(1, n % 2 === 1 ? n : n - 1)
+}
 
-export const majorityOf = (voters: number): number => Math.floor(voters / 2) + 1
+export function majorityOf(voters: number): number {
+  return Math.floor(voters / 2) + 1
+}
 
 /**
  * Returns a non-cryptographic 64-bit hash in hexadecimal, for change detection. It concatenates two 32-bit
  * FNV-1a hashes, of the text and of its reverse.
  */
-export const nonCryptoHashHex = (text: string): string => {
+export function nonCryptoHashHex(text: string): string {
   let a = 0x811c9dc5
   let b = 0xcbf29ce4
   for (let i = 0; i < text.length; i++) {
@@ -78,7 +88,7 @@ export const nonCryptoHashHex = (text: string): string => {
  * Returns the port of an IPv4 multicast endpoint such as `239.192.69.69:5556`, or null if the address or port
  * is invalid.
  */
-export const multicastGroupPort = (text: string): number | null => {
+export function multicastGroupPort(text: string): number | null {
   const [, first, ...rest] = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3}):(\d{1,5})$/.exec(text) ?? []
   const port = Number(rest.pop())
   const fits = Number(first) >= 224 && Number(first) <= 239 && rest.every((byte) => Number(byte) <= 255)

@@ -8,14 +8,18 @@ import type { TrackerCluster, TrackerClusterSpec } from './types.ts'
 import { parseByteQuantity, parseDurationToMs } from './units.ts'
 import { validateCluster } from './validate.ts'
 
-const clusterWithoutDefaults = (spec: TrackerClusterSpec, name = 'public'): TrackerCluster => ({
-  apiVersion: 'skep.dev/v1alpha1',
-  kind: 'TrackerCluster',
-  metadata: { name, namespace: 'n', uid: 'u', generation: 1, resourceVersion: '1' },
-  spec,
-})
-const clusterWithImageRepository = (spec: TrackerClusterSpec, name?: string): TrackerCluster =>
-  withDefaultImageRepository(clusterWithoutDefaults(spec, name), 'registry.example/skep')
+function clusterWithoutDefaults(spec: TrackerClusterSpec, name = 'public'): TrackerCluster {
+  return {
+    apiVersion: 'skep.dev/v1alpha1',
+    kind: 'TrackerCluster',
+    metadata: { name, namespace: 'n', uid: 'u', generation: 1, resourceVersion: '1' },
+    spec,
+  }
+}
+
+function clusterWithImageRepository(spec: TrackerClusterSpec, name?: string): TrackerCluster {
+  return withDefaultImageRepository(clusterWithoutDefaults(spec, name), 'registry.example/skep')
+}
 
 test('the image repository defaults to that of the operator, and validation fails if there is neither', () => {
   const own = { image: { repository: 'a.example/skep', tag: '2' } }

@@ -23,7 +23,7 @@ export type FieldError = { readonly fieldPath: string; readonly message: string 
 const REPLICA_MEMORY_OVERHEAD_BYTES = 256 * 2 ** 20
 const DNS_LABEL_PATTERN = /^[a-z]([a-z0-9-]*[a-z0-9])?$/
 
-export const validateCluster = (resource: TrackerCluster): readonly FieldError[] => {
+export function validateCluster(resource: TrackerCluster): readonly FieldError[] {
   const errors: FieldError[] = []
   const report: ReportFieldError = (fieldPath, message) => void errors.push({ fieldPath, message })
   checkClusterName(resource, report)
@@ -45,12 +45,13 @@ export const validateCluster = (resource: TrackerCluster): readonly FieldError[]
 }
 
 /** Joins validation errors into one message. */
-export const formatFieldErrors = (errors: readonly FieldError[]): string =>
-  errors.map((f) => `${f.fieldPath}: ${f.message}`).join('; ')
+export function formatFieldErrors(errors: readonly FieldError[]): string {
+  return errors.map((f) => `${f.fieldPath}: ${f.message}`).join('; ')
+}
 
 type ReportFieldError = (path: string, message: string) => void
 
-const checkClusterName = ({ metadata, spec }: TrackerCluster, report: ReportFieldError): void => {
+function checkClusterName({ metadata, spec }: TrackerCluster, report: ReportFieldError): void {
   const lastShardName = shardClusterName(metadata.name, (spec.shards ?? 1) - 1)
   if ((spec.shards ?? 1) > 1 && lastShardName.length > MAX_CLUSTER_NAME_LENGTH)
     report(
@@ -64,7 +65,7 @@ const checkClusterName = ({ metadata, spec }: TrackerCluster, report: ReportFiel
     )
 }
 
-const checkFieldsAgainstSchema = ({ spec }: TrackerCluster, report: ReportFieldError): void => {
+function checkFieldsAgainstSchema({ spec }: TrackerCluster, report: ReportFieldError): void {
   for (const { path = [], message } of v.safeParse(CLUSTER_SPEC_SCHEMA, spec, { abortPipeEarly: true })
     .issues ?? []) {
     const keys = path.filter(({ type }) => type !== 'array').map(({ key }) => key)
@@ -72,7 +73,7 @@ const checkFieldsAgainstSchema = ({ spec }: TrackerCluster, report: ReportFieldE
   }
 }
 
-const checkReplicaAndVoterCounts = (s: SpecWithDefaults, report: ReportFieldError): void => {
+function checkReplicaAndVoterCounts(s: SpecWithDefaults, report: ReportFieldError): void {
   const { autoscaling: a, tolerateFailures: f } = s
   if (a !== undefined && a.min > a.max)
     report('spec.autoscaling.min', `${a.min} exceeds spec.autoscaling.max (${a.max})`)
@@ -84,7 +85,7 @@ const checkReplicaAndVoterCounts = (s: SpecWithDefaults, report: ReportFieldErro
     report('spec.maxVoters', `must be at least ${required}, because spec.tolerateFailures is ${f}`)
 }
 
-const checkMemoryLimit = (s: SpecWithDefaults, report: ReportFieldError): void => {
+function checkMemoryLimit(s: SpecWithDefaults, report: ReportFieldError): void {
   const memory = parseByteQuantity(s.memory)
   const limit = s.resources?.limits?.memory
   const limitBytes = limit === undefined ? null : parseByteQuantity(String(limit))
@@ -97,7 +98,7 @@ const checkMemoryLimit = (s: SpecWithDefaults, report: ReportFieldError): void =
     )
 }
 
-const checkServicePorts = (s: SpecWithDefaults, report: ReportFieldError): void => {
+function checkServicePorts(s: SpecWithDefaults, report: ReportFieldError): void {
   const { udp, http } = s.services
   for (const field of ['udp', 'http'] as const)
     if (s.services[field].nodePort !== undefined && s.services[field].type === 'ClusterIP')
@@ -120,10 +121,10 @@ const checkServicePorts = (s: SpecWithDefaults, report: ReportFieldError): void 
     )
 }
 
-const checkMulticastSettings = (
+function checkMulticastSettings(
   { multicast: m, services: { udp }, topologySpread, options }: SpecWithDefaults,
   report: ReportFieldError,
-): void => {
+): void {
   if (!m.enabled) return
   const port = multicastGroupPort(m.group)
   if (port === udp.port || port === SIDECAR_TO_REPLICA_UDP_PORT)
@@ -138,7 +139,7 @@ const checkMulticastSettings = (
       report(`spec.options.${option}`, 'cannot be set with spec.multicast: the sidecar depends on it')
 }
 
-const checkTlsSettings = ({ tls }: SpecWithDefaults, report: ReportFieldError): void => {
+function checkTlsSettings({ tls }: SpecWithDefaults, report: ReportFieldError): void {
   if (tls.secretName !== undefined && tls.dnsNames.length > 0)
     report(
       'spec.tls.dnsNames',
@@ -148,7 +149,7 @@ const checkTlsSettings = ({ tls }: SpecWithDefaults, report: ReportFieldError): 
     report('spec.tls.hsts', 'requires TLS: it would lock browsers out while spec.tls.mode is off')
 }
 
-const checkTrackerOptionNames = (s: SpecWithDefaults, report: ReportFieldError): void => {
+function checkTrackerOptionNames(s: SpecWithDefaults, report: ReportFieldError): void {
   for (const name of Object.keys(s.options)) {
     const path = `spec.options.${name}`
     const instead = SPEC_FIELD_BY_RESERVED_OPTION[name]
@@ -165,7 +166,7 @@ const checkTrackerOptionNames = (s: SpecWithDefaults, report: ReportFieldError):
   }
 }
 
-const checkImageRepositoryIsSet = (s: SpecWithDefaults, report: ReportFieldError): void => {
+function checkImageRepositoryIsSet(s: SpecWithDefaults, report: ReportFieldError): void {
   if (s.image.repository === '')
     report(
       'spec.image.repository',
@@ -173,7 +174,7 @@ const checkImageRepositoryIsSet = (s: SpecWithDefaults, report: ReportFieldError
     )
 }
 
-const checkGracePeriodAndSpread = (s: SpecWithDefaults, report: ReportFieldError): void => {
+function checkGracePeriodAndSpread(s: SpecWithDefaults, report: ReportFieldError): void {
   const { pod } = s
   const min = pod.drainSeconds + 10
   if (pod.terminationGracePeriodSeconds < min)
@@ -188,7 +189,7 @@ const checkGracePeriodAndSpread = (s: SpecWithDefaults, report: ReportFieldError
     )
 }
 
-const checkRestoreSource = ({ restoreFrom: r }: SpecWithDefaults, report: ReportFieldError): void => {
+function checkRestoreSource({ restoreFrom: r }: SpecWithDefaults, report: ReportFieldError): void {
   if (r !== undefined && (r.backup === undefined) === (r.claimName === undefined))
     report('spec.restoreFrom', 'requires exactly one of backup and claimName')
 }

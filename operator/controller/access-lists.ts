@@ -59,7 +59,7 @@ const PASSKEY_MODE_ENUM_BY_NAME = {
 } as const
 const CALL_OPTIONS = { timeoutMs: 10_000 }
 
-export const createAccessListClient = (clients: ControlClientFactory): AccessListClient => {
+export function createAccessListClient(clients: ControlClientFactory): AccessListClient {
   return {
     async readList(at, list) {
       const {
@@ -107,5 +107,6 @@ export const createAccessListClient = (clients: ControlClientFactory): AccessLis
 }
 
 /** Returns the name of the protobuf enum `value`, or undefined if it is unknown or missing. */
-const enumName = <K extends string>(names: Record<K, number>, value?: number): K | undefined =>
-  (Object.keys(names) as K[]).find((name) => names[name] === value)
+function enumName<K extends string>(names: Record<K, number>, value?: number): K | undefined {
+  return (Object.keys(names) as K[]).find((name) => names[name] === value)
+}

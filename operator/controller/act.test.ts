@@ -16,21 +16,25 @@ import {
 } from './context.case.ts'
 import { observeCluster } from './observe.ts'
 
-const observeAndExecuteStep = async (
+async function observeAndExecuteStep(
   w: TestContext,
   chosen: (seen: Awaited<ReturnType<typeof observeCluster>>) => ReconcileStep,
-): Promise<void> => {
+): Promise<void> {
   const seen = await observeCluster(w, w.apiServer.get('TrackerCluster', 'ns', 'demo')!)
   await executeStep(w, seen, chosen(seen))
 }
-const applyAllDriftedObjects = (w: TestContext): Promise<void> =>
-  observeAndExecuteStep(w, (seen) => ({
+
+function applyAllDriftedObjects(w: TestContext): Promise<void> {
+  return observeAndExecuteStep(w, (seen) => ({
     kind: 'apply',
     objects: seen.driftedObjects.map(({ kind, name }) => ({ kind, name })),
     objectDecisions: decideOwnedObjects(seen),
   }))
-const networkKeysInSecret = (w: TestContext): readonly string[] =>
-  readNetworkKeys(w.apiServer.get('Secret', 'ns', 'demo-network-key')!, 'network.key').keysActiveFirst
+}
+
+function networkKeysInSecret(w: TestContext): readonly string[] {
+  return readNetworkKeys(w.apiServer.get('Secret', 'ns', 'demo-network-key')!, 'network.key').keysActiveFirst
+}
 
 test('the apply step creates each owned object once, in order, and afterwards none differs from the spec', async () => {
   const w = createTestContext()

@@ -41,11 +41,11 @@ class StepFailedError extends Error {
 type StepOfKind<K extends ReconcileStep['kind']> = Extract<ReconcileStep, { kind: K }>
 
 /** Executes `step` and returns the resulting TrackerCluster. Rejects with `ApiError` or `StepFailedError`. */
-export const executeStep = async (
+export async function executeStep(
   context: ReconcileContext,
   observed: ObservedCluster,
   step: ReconcileStep,
-): Promise<TrackerCluster> => {
+): Promise<TrackerCluster> {
   const writer = createWriter(context, observed.trackerCluster)
   switch (step.kind) {
     case 'none':
@@ -127,7 +127,7 @@ type Writer = {
   deleteObject(kind: WatchedKind, name: string, uid?: string, options?: DeleteOptions): Promise<void>
 }
 
-const createWriter = (context: ReconcileContext, trackerCluster: TrackerCluster): Writer => {
+function createWriter(context: ReconcileContext, trackerCluster: TrackerCluster): Writer {
   const { api } = context
   const { name, namespace } = trackerCluster.metadata
   const { recentWrites } = clusterState(context, trackerCluster)
@@ -155,18 +155,18 @@ const createWriter = (context: ReconcileContext, trackerCluster: TrackerCluster)
   }
 }
 
-const addOrRemoveFinalizer = (
+function addOrRemoveFinalizer(
   { trackerCluster, patchClusterMetadata }: Writer,
   desired: boolean,
-): Promise<TrackerCluster> => {
+): Promise<TrackerCluster> {
   const others = (trackerCluster.metadata.finalizers ?? []).filter((f) => f !== CLUSTER_FINALIZER)
   return patchClusterMetadata({ finalizers: desired ? [...others, CLUSTER_FINALIZER] : others })
 }
 
-const desiredObjectsOf = (
+function desiredObjectsOf(
   { context, trackerCluster }: Writer,
   decisions: OwnedObjectDecisions,
-): readonly KubeObject[] => {
+): readonly KubeObject[] {
   const s = withSpecDefaults(trackerCluster.spec, context.operatorVersion)
   return buildDesiredObjects(
     trackerCluster,
@@ -177,10 +177,10 @@ const desiredObjectsOf = (
   )
 }
 
-const applyObjects = async (
+async function applyObjects(
   writer: Writer,
   { objects, objectDecisions }: StepOfKind<'apply'>,
-): Promise<void> => {
+): Promise<void> {
   const { api } = writer.context
   const { certificate } = existingStateToPreserve(api, writer.trackerCluster)
   for (const object of desiredObjectsOf(writer, objectDecisions)) {
@@ -199,7 +199,7 @@ const applyObjects = async (
   }
 }
 
-const resizeStatefulSet = async (writer: Writer, step: StepOfKind<'set-size'>): Promise<void> => {
+async function resizeStatefulSet(writer: Writer, step: StepOfKind<'set-size'>): Promise<void> {
   const { name, namespace } = writer.trackerCluster.metadata
   const existing = await writer.context.api.getFromServer('StatefulSet', namespace, name)
   const now = existing?.spec?.replicas
@@ -222,11 +222,11 @@ const resizeStatefulSet = async (writer: Writer, step: StepOfKind<'set-size'>): 
     await writer.apply(object)
 }
 
-const evictOrDeletePod = async (
+async function evictOrDeletePod(
   writer: Writer,
   observed: ObservedCluster,
   step: StepOfKind<'delete-pod'>,
-): Promise<void> => {
+): Promise<void> {
   const { namespace } = writer.trackerCluster.metadata
   // Evict a serving pod so that the disruption budget applies, since a node drain may be in progress.
   if (step.cause === 'rollout' && observed.pods.some((p) => p.uid === step.uid && p.isReady)) {
@@ -241,10 +241,10 @@ const evictOrDeletePod = async (
   } else await writer.deleteObject('Pod', step.podName, step.uid, { force: step.force })
 }
 
-const setClaimOwner = async (
+async function setClaimOwner(
   { context, trackerCluster }: Writer,
   { claimNames, isOwned }: StepOfKind<'set-claim-owner'>,
-): Promise<void> => {
+): Promise<void> {
   const { api } = context
   const { namespace } = trackerCluster.metadata
   // The StatefulSet controller reports a conflict for a claim that has another controller.
@@ -265,7 +265,7 @@ const setClaimOwner = async (
 /**
  * Expands a claim. Only the requested size changes; the storage class is reapplied with its current value.
  */
-const expandVolumeClaim = async (writer: Writer, step: StepOfKind<'grow-claim'>): Promise<void> => {
+async function expandVolumeClaim(writer: Writer, step: StepOfKind<'grow-claim'>): Promise<void> {
   const { name, namespace } = writer.trackerCluster.metadata
   const existing = await writer.context.api.getFromServer('PersistentVolumeClaim', namespace, step.claimName)
   if (existing === null || existing.metadata.uid !== step.uid)
@@ -282,12 +282,12 @@ const expandVolumeClaim = async (writer: Writer, step: StepOfKind<'grow-claim'>)
  * Deletes a claim and the finished Jobs that used it. PVC protection would otherwise wait forever for the
  * pods of those Jobs.
  */
-const deleteClaimAndFinishedJobs = async (
+async function deleteClaimAndFinishedJobs(
   writer: Writer,
   observed: ObservedCluster,
   claim: string,
   uid: string,
-): Promise<void> => {
+): Promise<void> {
   const { ordinal, neverBound } = observed.volumeClaims.find((c) => c.name === claim) ?? {}
   for (const ended of observed.jobs.filter((j) => j.ordinal === ordinal && j.state !== 'running'))
     await writer.deleteObject('Job', ended.name)
@@ -297,11 +297,11 @@ const deleteClaimAndFinishedJobs = async (
   })
 }
 
-const deleteLostMemberClaimAndPod = async (
+async function deleteLostMemberClaimAndPod(
   writer: Writer,
   observed: ObservedCluster,
   step: StepOfKind<'replace-member'>,
-): Promise<void> => {
+): Promise<void> {
   // Delete the PersistentVolumeClaim before the pod, so that the recreated pod cannot reuse the old volume.
   // Kubernetes removes the claim once the old pod is gone.
   if (step.claimUid !== null)
@@ -309,10 +309,10 @@ const deleteLostMemberClaimAndPod = async (
   if (step.podUid !== null) await writer.deleteObject('Pod', step.podName, step.podUid, { force: true })
 }
 
-const sendControlApiRequest = async (
+async function sendControlApiRequest(
   writer: Writer,
   step: StepOfKind<'promote' | 'demote' | 'remove-member' | 'transfer' | 'drain'>,
-): Promise<void> => {
+): Promise<void> {
   const { replicaControl } = writer.context
   const at = controlApiAddressOfPod(writer, step.requestPodName)
   const response = await (step.kind === 'promote'
@@ -327,10 +327,10 @@ const sendControlApiRequest = async (
   throwUnlessRequestSucceeded(step.requestPodName, response)
 }
 
-const executeShardStep = async (
+async function executeShardStep(
   writer: Writer,
   step: StepOfKind<'apply-shard' | 'stop-shard' | 'change-shards'>,
-): Promise<void> => {
+): Promise<void> {
   const { context, trackerCluster: root } = writer
   if (step.kind === 'change-shards') {
     const at = controlApiAddressOfPod(writer, step.requestPodName)
@@ -354,7 +354,7 @@ const executeShardStep = async (
   await writer.apply(desired)
 }
 
-const throwUnlessRequestSucceeded = (pod: string, response: MembershipRequestOutcome): void => {
+function throwUnlessRequestSucceeded(pod: string, response: MembershipRequestOutcome): void {
   if (response.kind === 'done') return
   const how = { retry: 'temporarily unavailable', rejected: 'rejected', unknown: 'no response' }[
     response.kind
@@ -362,7 +362,7 @@ const throwUnlessRequestSucceeded = (pod: string, response: MembershipRequestOut
   throw new StepFailedError(`control API request to ${pod} failed (${how}): ${response.message}`)
 }
 
-const controlApiAddressOfPod = ({ context, trackerCluster }: Writer, pod: string): ControlApiAddress => {
+function controlApiAddressOfPod({ context, trackerCluster }: Writer, pod: string): ControlApiAddress {
   const object = context.api.getCached('Pod', trackerCluster.metadata.namespace, pod)
   const address = object === null ? null : controlApiAddressOf(trackerCluster, object)
   if (address === null)
@@ -372,7 +372,7 @@ const controlApiAddressOfPod = ({ context, trackerCluster }: Writer, pod: string
   return address
 }
 
-const executeKeyRotationPhase = async (writer: Writer, step: StepOfKind<'rotate-key'>): Promise<void> => {
+async function executeKeyRotationPhase(writer: Writer, step: StepOfKind<'rotate-key'>): Promise<void> {
   const { context, trackerCluster } = writer
   const { namespace } = trackerCluster.metadata
   const secret = await context.api.getFromServer('Secret', namespace, step.secretName)
@@ -405,10 +405,10 @@ const executeKeyRotationPhase = async (writer: Writer, step: StepOfKind<'rotate-
   clusterState(context, trackerCluster).networkKeys = next[step.phase].keysActiveFirst
 }
 
-const createJobIfMissing = async (
+async function createJobIfMissing(
   writer: Writer,
   { purpose, ordinal }: StepOfKind<'run-job'>,
-): Promise<void> => {
+): Promise<void> {
   const { context, trackerCluster } = writer
   const { name, namespace } = trackerCluster.metadata
   const s = withSpecDefaults(trackerCluster.spec, context.operatorVersion)
@@ -424,7 +424,7 @@ const createJobIfMissing = async (
   await writer.apply(buildReplicaVolumeJob(trackerCluster, s, purpose, ordinal, source))
 }
 
-const resolveRestoreSource = ({ context, trackerCluster }: Writer): BackupToRestore => {
+function resolveRestoreSource({ context, trackerCluster }: Writer): BackupToRestore {
   const { backup, claimName: claim, file } = trackerCluster.spec.restoreFrom ?? {}
   if (claim !== undefined) return { claimName: claim, file }
   if (backup === undefined) throw new StepFailedError('spec.restoreFrom sets neither backup nor claimName')

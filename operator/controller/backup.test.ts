@@ -11,7 +11,7 @@ import { runPurgeJob } from '../jobs/purge.ts'
 import { reconcileBackup } from './backup.ts'
 import { createDemoCluster, createTestContext, type TestContext } from './context.case.ts'
 
-const createTrackerBackup = ({ apiServer }: TestContext, spec: Partial<TrackerBackup['spec']> = {}): void => {
+function createTrackerBackup({ apiServer }: TestContext, spec: Partial<TrackerBackup['spec']> = {}): void {
   apiServer.create({
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TrackerBackup',
@@ -19,21 +19,24 @@ const createTrackerBackup = ({ apiServer }: TestContext, spec: Partial<TrackerBa
     spec: { clusterName: 'demo', storage: {}, ...spec },
   })
 }
-const backupStatus = ({ apiServer }: TestContext): NonNullable<TrackerBackup['status']> =>
-  apiServer.get('TrackerBackup', 'ns', 'b')!.status!
-const formatReadyCondition = (w: TestContext): string => {
+
+function backupStatus({ apiServer }: TestContext): NonNullable<TrackerBackup['status']> {
+  return apiServer.get('TrackerBackup', 'ns', 'b')!.status!
+}
+
+function formatReadyCondition(w: TestContext): string {
   const [c] = backupStatus(w).conditions ?? []
   return `${c?.status} ${c?.reason}: ${c?.message}`
 }
 
 /** Marks the named Job as finished and creates its pod with the given termination message. */
-const markJobFinished = (
+function markJobFinished(
   { apiServer }: TestContext,
   name: string,
   type: 'Complete' | 'Failed',
   at: string,
   message: string,
-): void => {
+): void {
   const job = apiServer.get('Job', 'ns', name)!
   apiServer.updateObject(job, {
     status: {

@@ -22,11 +22,11 @@ const REQUEUE_WHILE_JOB_RUNS_MS = 10_000
 const REQUEUE_WHEN_IDLE_MS = 60_000
 
 /** Reconciles one TrackerBackup. Returns the requeue delay in milliseconds, or null if it was deleted. */
-export const reconcileBackup = async (
+export async function reconcileBackup(
   context: ReconcileContext,
   namespace: string,
   name: string,
-): Promise<number | null> => {
+): Promise<number | null> {
   const backup = context.api.getCached('TrackerBackup', namespace, name)
   if (backup === null || backup.metadata.deletionTimestamp !== undefined) return null
   const cluster = context.api.getCached('TrackerCluster', namespace, backup.spec.clusterName)
@@ -49,11 +49,11 @@ export const reconcileBackup = async (
   return runs.some((r) => r.state === 'running') ? REQUEUE_WHILE_JOB_RUNS_MS : REQUEUE_WHEN_IDLE_MS
 }
 
-const applyBackupClaimAndJob = async (
+async function applyBackupClaimAndJob(
   { api, operatorVersion }: ReconcileContext,
   backup: TrackerBackup,
   cluster: TrackerCluster,
-): Promise<void> => {
+): Promise<void> {
   const { namespace } = backup.metadata
   const volume = buildBackupVolumeClaim(backup)
   if (volume !== null) await applyBackupClaim(api, volume)
@@ -79,7 +79,7 @@ const applyBackupClaimAndJob = async (
 }
 
 /** Creates the claim. One that requests other storage and was never bound is deleted first. */
-const applyBackupClaim = async (api: KubernetesApi, desired: KubeObject): Promise<void> => {
+async function applyBackupClaim(api: KubernetesApi, desired: KubeObject): Promise<void> {
   const { name, namespace } = desired.metadata
   const existing = api.getCached('PersistentVolumeClaim', namespace!, name)
   if (existing === null) return void (await api.serverSideApply(desired))
@@ -109,7 +109,7 @@ type JobStatus = {
 }
 
 /** Returns the state of each Job of the TrackerBackup, newest first. */
-const backupRunsOf = ({ api }: ReconcileContext, { metadata }: TrackerBackup): BackupJobRun[] => {
+function backupRunsOf({ api }: ReconcileContext, { metadata }: TrackerBackup): BackupJobRun[] {
   const selector = { [BACKUP_NAME_LABEL]: metadata.name }
   const pods = api.listCached('Pod', metadata.namespace, selector)
   const runs = api.listCached('Job', metadata.namespace, selector).map((job): BackupJobRun => {
@@ -145,7 +145,7 @@ type ContainerTerminationStatus = {
 }
 
 /** Returns the last line of the termination message of a Job's most recently finished pod. */
-const latestTerminationMessage = (pods: readonly KubeObject[]): string => {
+function latestTerminationMessage(pods: readonly KubeObject[]): string {
   const messages = pods.flatMap((pod) => {
     const statuses = (pod.status as { containerStatuses?: readonly ContainerTerminationStatus[] } | undefined)
       ?.containerStatuses
@@ -162,7 +162,7 @@ const latestTerminationMessage = (pods: readonly KubeObject[]): string => {
   )
 }
 
-const parseBackupResult = (message: string): { file: string | null; bytes: number | null } => {
+function parseBackupResult(message: string): { file: string | null; bytes: number | null } {
   try {
     const { file, bytes } = JSON.parse(message) as { file?: unknown; bytes?: unknown }
     return {
@@ -176,13 +176,13 @@ const parseBackupResult = (message: string): { file: string | null; bytes: numbe
 
 type BackupStatus = NonNullable<TrackerBackup['status']> & { readonly conditions: readonly Condition[] }
 
-const backupStatusOf = (
+function backupStatusOf(
   context: ReconcileContext,
   backup: TrackerBackup,
   orphan: boolean,
   runs: readonly BackupJobRun[],
   creationError: string,
-): BackupStatus => {
+): BackupStatus {
   const good = runs.find((r) => r.state === 'succeeded')
   const bad = runs.find((r) => r.state === 'failed')
   const before = backup.status ?? {}

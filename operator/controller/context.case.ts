@@ -26,7 +26,7 @@ export type TestContext = ReconcileContext & {
   currentTimeMs: number
 }
 
-export const createTestContext = (): TestContext => {
+export function createTestContext(): TestContext {
   const writeAndEventLog: string[] = []
   const apiServer = new ApiServer(() => new Date(context.currentTimeMs).toISOString())
   const api: KubernetesApi = {
@@ -101,11 +101,11 @@ export const createTestContext = (): TestContext => {
 }
 
 /** Creates the TrackerCluster ns/demo and returns the stored object. */
-export const createDemoCluster = (
+export function createDemoCluster(
   { apiServer }: TestContext,
   spec: object = {},
   status?: object,
-): KubeObject => {
+): KubeObject {
   apiServer.create({
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TrackerCluster',
@@ -117,7 +117,7 @@ export const createDemoCluster = (
 }
 
 /** Creates `n` running pods with IP addresses for the demo cluster. */
-export const createRunningDemoPods = ({ apiServer }: TestContext, n: number): void => {
+export function createRunningDemoPods({ apiServer }: TestContext, n: number): void {
   for (let i = 0; i < n; i++)
     apiServer.create({
       apiVersion: 'v1',

@@ -57,18 +57,21 @@ export type ClusterReconcileState = {
 }
 
 /** Returns a cluster's replica pods from the cache. */
-export const replicaPodsOf = (
+export function replicaPodsOf(
   api: Pick<KubernetesApi, 'listCached'>,
   { metadata }: Pick<TrackerCluster, 'metadata'>,
-): readonly KubeObject[] =>
-  api.listCached('Pod', metadata.namespace, selectorLabels(metadata.name, 'replica'))
+): readonly KubeObject[] {
+  return api.listCached('Pod', metadata.namespace, selectorLabels(metadata.name, 'replica'))
+}
 
-export const clusterKey = (namespace: string, name: string): string => `${namespace}/${name}`
+export function clusterKey(namespace: string, name: string): string {
+  return `${namespace}/${name}`
+}
 
-export const clusterState = (
+export function clusterState(
   context: ReconcileContext,
   { metadata }: Pick<TrackerCluster, 'metadata'>,
-): ClusterReconcileState => {
+): ClusterReconcileState {
   const key = clusterKey(metadata.namespace, metadata.name)
   const state = context.clusterStates.get(key) ?? {
     recentWrites: createRecentWriteTracker(),

@@ -23,7 +23,7 @@ export const issueCertificate: IssueCertificate = (names, existing) => {
  * Loads the CA from the existing Secret. Returns null if there is none or it is invalid, in which case a new
  * CA is created.
  */
-const loadCa = (existing: Parameters<IssueCertificate>[1]): CertificateAuthority | null => {
+function loadCa(existing: Parameters<IssueCertificate>[1]): CertificateAuthority | null {
   if (existing === null) return null
   try {
     return new CertificateAuthority({ cert: existing.caCertPem, key: existing.caKeyPem })

@@ -47,9 +47,9 @@ export type ControlCredentials = {
   readonly pinnedCertificates: readonly string[]
 }
 
-export const createControlClientFactory = (
+export function createControlClientFactory(
   credentialsOf: (at: ControlApiAddress) => ControlCredentials,
-): ControlClientFactory => {
+): ControlClientFactory {
   const clients = new Map<string, ControlClient>()
   const plain = new Agent(HTTP_AGENT_OPTIONS)
   return (at) => {
@@ -79,7 +79,7 @@ export const createControlClientFactory = (
  * Returns an interceptor that adds a bearer token to each request, trying the token of each network key in
  * turn. During a key rotation a replica may accept only the old key or only the new one.
  */
-const bearerTokenInterceptor = (tokens: () => readonly string[]): Interceptor => {
+function bearerTokenInterceptor(tokens: () => readonly string[]): Interceptor {
   let inUse = 0
   return (next) => async (request) => {
     const all = tokens()
@@ -97,7 +97,7 @@ const bearerTokenInterceptor = (tokens: () => readonly string[]): Interceptor =>
   }
 }
 
-export const createReplicaControlApi = (clients: ControlClientFactory): ReplicaControlApi => {
+export function createReplicaControlApi(clients: ControlClientFactory): ReplicaControlApi {
   const change = async (
     at: ControlApiAddress,
     call: (client: ControlClient) => Promise<{ readonly message: string }>,
@@ -157,7 +157,7 @@ export const createReplicaControlApi = (clients: ControlClientFactory): ReplicaC
 /** Maximum length of a message from a sidecar or replica that is copied into status. */
 const MAX_REPORTED_ERROR_LENGTH = 300
 
-const fetchSidecarReadinessError = async ({ podIp }: ControlApiAddress): Promise<string> => {
+async function fetchSidecarReadinessError({ podIp }: ControlApiAddress): Promise<string> {
   const url = `http://${isIPv6(podIp) ? `[${podIp}]` : podIp}:${SIDECAR_HEALTH_PORT}/readyz`
   try {
     const response = await fetch(url, { signal: AbortSignal.timeout(STATUS_REQUEST_TIMEOUT_MS) })
@@ -179,11 +179,11 @@ export type AnnounceRateSample = {
 const MIN_ANNOUNCE_RATE_WINDOW_MS = 5000
 
 /** Updates the announce rate from a new counter sample. A lower count means that the replica restarted. */
-export const updateAnnounceRate = (
+export function updateAnnounceRate(
   before: AnnounceRateSample | undefined,
   announceCount: number,
   nowMs: number,
-): AnnounceRateSample => {
+): AnnounceRateSample {
   if (before === undefined || announceCount < before.announceCount)
     return { announceCount, sampledAtMs: nowMs, announcesPerSecond: 0 }
   const ms = nowMs - before.sampledAtMs
@@ -195,7 +195,7 @@ export const updateAnnounceRate = (
   }
 }
 
-const outcomeOfRequestError = (error: unknown): MembershipRequestOutcome => {
+function outcomeOfRequestError(error: unknown): MembershipRequestOutcome {
   const { code, rawMessage: message } = ConnectError.from(error)
   switch (code) {
     case Code.FailedPrecondition:
@@ -216,9 +216,11 @@ const outcomeOfRequestError = (error: unknown): MembershipRequestOutcome => {
 }
 
 /** Converts a protobuf uint64 to a number, or to 0 if it is absent. The values stay below 2^53. */
-const bigintToNumber = (n: bigint | undefined): number => Number(n ?? 0n)
+function bigintToNumber(n: bigint | undefined): number {
+  return Number(n ?? 0n)
+}
 
-const toStatusReport = (s: StatusResponse): ReplicaStatusReport => {
+function toStatusReport(s: StatusResponse): ReplicaStatusReport {
   const { raft, table, load, disk } = s
   const receivingSnapshot = new Set((raft?.transfers ?? []).filter((t) => t.outgoing).map((t) => t.memberId))
   return {
@@ -267,7 +269,7 @@ const toStatusReport = (s: StatusResponse): ReplicaStatusReport => {
 }
 
 /** Returns the higher of the torrent and peer table utilizations, from 0 to 1. */
-const swarmTableUtilizationOf = (table: StatusResponse['table']): number => {
+function swarmTableUtilizationOf(table: StatusResponse['table']): number {
   if (table === undefined) return 0
   const share = (used: bigint, capacity: bigint): number =>
     capacity === 0n ? 0 : Number(used) / Number(capacity)

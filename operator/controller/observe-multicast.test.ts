@@ -10,26 +10,33 @@ import { createTestContext, type TestContext } from './context.case.ts'
 import { observeMulticast } from './observe-multicast.ts'
 import { toObservedPod } from './observe-objects.ts'
 
-const fakeNode = (name: string, spec: object = {}, labels: Record<string, string> = {}): KubeObject => ({
-  apiVersion: 'v1',
-  kind: 'Node',
-  metadata: { name, labels },
-  spec: spec as Record<string, unknown>,
-})
-const nodeSpecWithTaint = (key: string, effect = 'NoSchedule') => ({ taints: [{ key, effect }] })
+function fakeNode(name: string, spec: object = {}, labels: Record<string, string> = {}): KubeObject {
+  return {
+    apiVersion: 'v1',
+    kind: 'Node',
+    metadata: { name, labels },
+    spec: spec as Record<string, unknown>,
+  }
+}
 
-const fakeHostNetworkReplicaPod = (
+function nodeSpecWithTaint(key: string, effect = 'NoSchedule') {
+  return { taints: [{ key, effect }] }
+}
+
+function fakeHostNetworkReplicaPod(
   name: string,
   cluster: string,
   nodeName: string,
   containers: readonly string[],
-): KubeObject => ({
-  apiVersion: 'v1',
-  kind: 'Pod',
-  metadata: { name, namespace: 'ns', labels: { 'skep.dev/cluster': cluster, 'skep.dev/part': 'replica' } },
-  spec: { nodeName, hostNetwork: true, containers: containers.map((one) => ({ name: one })) },
-  status: { podIP: '10.0.0.1' },
-})
+): KubeObject {
+  return {
+    apiVersion: 'v1',
+    kind: 'Pod',
+    metadata: { name, namespace: 'ns', labels: { 'skep.dev/cluster': cluster, 'skep.dev/part': 'replica' } },
+    spec: { nodeName, hostNetwork: true, containers: containers.map((one) => ({ name: one })) },
+    status: { podIP: '10.0.0.1' },
+  }
+}
 
 const OBSERVED_STATEFUL_SET = {
   uid: 's',
@@ -39,12 +46,12 @@ const OBSERVED_STATEFUL_SET = {
   storage: undefined,
 } as const
 
-const observeMulticastFor = async (
+async function observeMulticastFor(
   w: TestContext,
   spec: TrackerClusterSpec,
   set: ObservedStatefulSet | null = null,
   own: readonly KubeObject[] = [],
-): Promise<ObservedMulticast | null> => {
+): Promise<ObservedMulticast | null> {
   const resource: TrackerCluster = {
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TrackerCluster',
@@ -73,6 +80,7 @@ const observeMulticastFor = async (
   }))
   return observeMulticast(w, resource, set, pods)
 }
+
 const MULTICAST_ENABLED_SPEC = { multicast: { enabled: true } } as const
 
 test('node eligibility considers cordons, taints, the node selector and ports used by other clusters', async () => {

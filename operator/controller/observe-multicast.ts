@@ -18,7 +18,7 @@ const NODE_AND_NAMESPACE_CACHE_MS = 15_000
  * Returns the observed multicast state, or null if multicast is disabled. `pods` are this cluster's pods with
  * their addresses.
  */
-export const observeMulticast = async (
+export async function observeMulticast(
   context: ReconcileContext,
   resource: TrackerCluster,
   set: ObservedStatefulSet | null,
@@ -27,7 +27,7 @@ export const observeMulticast = async (
     readonly podObject: KubeObject
     readonly controlApiAddress: ControlApiAddress | null
   }[],
-): Promise<ObservedMulticast | null> => {
+): Promise<ObservedMulticast | null> {
   const spec = withSpecDefaults(resource.spec)
   if (!spec.multicast.enabled) return null
   const maxReplicas = spec.autoscaling?.max ?? spec.replicas
@@ -67,10 +67,10 @@ type MulticastEnvironment = {
   readonly podSecurityLevel: string
 }
 
-const readMulticastEnvironment = async (
+async function readMulticastEnvironment(
   context: ReconcileContext,
   resource: TrackerCluster,
-): Promise<MulticastEnvironment> => {
+): Promise<MulticastEnvironment> {
   const state = clusterState(context, resource)
   if (
     state.multicastCache !== null &&
@@ -93,11 +93,11 @@ type HostNetworkReplica = { readonly namespacedClusterName: string; readonly nod
  * Returns the replicas of other clusters that use host networking. They need the same ports as this cluster's
  * replicas.
  */
-const otherClustersHostNetworkPods = (
+function otherClustersHostNetworkPods(
   { api }: ReconcileContext,
   { metadata }: TrackerCluster,
-): HostNetworkReplica[] =>
-  api.listCached('Pod', null, { [COMPONENT_LABEL]: 'replica' }).flatMap((pod) => {
+): HostNetworkReplica[] {
+  return api.listCached('Pod', null, { [COMPONENT_LABEL]: 'replica' }).flatMap((pod) => {
     const { hostNetwork, nodeName = '' } = (pod.spec ?? {}) as { hostNetwork?: boolean; nodeName?: string }
     const cluster = pod.metadata.labels?.[CLUSTER_NAME_LABEL] ?? ''
     const ours = cluster === metadata.name && pod.metadata.namespace === metadata.namespace
@@ -105,16 +105,17 @@ const otherClustersHostNetworkPods = (
       ? []
       : [{ namespacedClusterName: `${pod.metadata.namespace}/${cluster}`, node: nodeName }]
   })
+}
 
 /**
  * Returns `namespace/name` of an older TrackerCluster that uses the same multicast group, or '' if there is
  * none. Equal creation times are ordered by name.
  */
-const findOlderClusterUsingGroup = (
+function findOlderClusterUsingGroup(
   { api }: ReconcileContext,
   { metadata }: TrackerCluster,
   group: string,
-): string => {
+): string {
   const rank = (m: KubeObject['metadata']): string => `${m.creationTimestamp} ${m.namespace}/${m.name}`
   const older = api.listCached('TrackerCluster', null).find((other) => {
     const { multicast } = withSpecDefaults(other.spec)
@@ -134,13 +135,13 @@ const TRANSIENT_TAINT_PATTERN = /^node\.kubernetes\.io\/(not-ready|unreachable|\
  * Returns the nodes that can run a replica. A node that already runs one of this cluster's replicas counts
  * regardless of cordons and taints.
  */
-const nodesThatCanRunReplica = (
+function nodesThatCanRunReplica(
   nodes: readonly KubeObject[],
   { pod }: Pick<SpecWithDefaults, 'pod'>,
   own: readonly { readonly observed: Pick<ObservedPod, 'nodeName'> }[],
   others: readonly HostNetworkReplica[],
-): KubeObject[] =>
-  nodes.filter(({ metadata, spec = {} }) => {
+): KubeObject[] {
+  return nodes.filter(({ metadata, spec = {} }) => {
     if (others.some((o) => o.node === metadata.name)) return false
     if (own.some(({ observed }) => observed.nodeName === metadata.name)) return true
     const { unschedulable = false, taints = [] } = spec as NodeSpec
@@ -154,11 +155,15 @@ const nodesThatCanRunReplica = (
       excluded.every((t) => pod.tolerations.some((one) => toleratesTaint(one, t)))
     )
   })
+}
 
-const toleratesTaint = (
+function toleratesTaint(
   { key, operator = 'Equal', value = '', effect = '' }: Toleration,
   taint: Taint,
-): boolean =>
-  (effect === '' || effect === taint.effect) &&
-  (key === undefined || key === '' ? operator === 'Exists' : key === taint.key) &&
-  (operator === 'Exists' || value === (taint.value ?? ''))
+): boolean {
+  return (
+    (effect === '' || effect === taint.effect) &&
+    (key === undefined || key === '' ? operator === 'Exists' : key === taint.key) &&
+    (operator === 'Exists' || value === (taint.value ?? ''))
+  )
+}

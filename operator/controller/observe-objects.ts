@@ -33,7 +33,7 @@ type KubeCondition = {
   readonly lastTransitionTime?: string
 }
 
-export const toObservedStatefulSet = (object: KubeObject): ObservedStatefulSet => {
+export function toObservedStatefulSet(object: KubeObject): ObservedStatefulSet {
   const spec = object.spec as {
     replicas?: number
     template?: {
@@ -79,7 +79,7 @@ type PodStatus = {
 const NORMAL_STARTUP_WAIT_REASONS = ['ContainerCreating', 'PodInitializing']
 
 /** Converts a Pod to its observed state. Returns null if its name is not `<cluster>-<ordinal>`. */
-export const toObservedPod = (cluster: string, object: KubeObject): ObservedPod | null => {
+export function toObservedPod(cluster: string, object: KubeObject): ObservedPod | null {
   const ordinal = parseOrdinalSuffix(cluster, object.metadata.name)
   if (ordinal === null) return null
   const status = (object.status ?? {}) as PodStatus
@@ -101,9 +101,9 @@ export const toObservedPod = (cluster: string, object: KubeObject): ObservedPod 
   }
 }
 
-const containerWaitingStateOf = (
+function containerWaitingStateOf(
   status: PodStatus,
-): Pick<ObservedPod, 'waitingReason' | 'waitingMessage' | 'lastExitCode' | 'lastExitAtMs'> => {
+): Pick<ObservedPod, 'waitingReason' | 'waitingMessage' | 'lastExitCode' | 'lastExitAtMs'> {
   const scheduled = status.conditions?.find((c) => c.type === 'PodScheduled')
   const tracker = status.containerStatuses?.find((c) => c.name === 'tracker')
   const ended = tracker?.state?.terminated ?? tracker?.lastState?.terminated
@@ -123,10 +123,10 @@ const containerWaitingStateOf = (
 }
 
 /** Converts a PersistentVolumeClaim to its observed state. Returns null unless it is a replica's volume. */
-export const toObservedVolumeClaim = (
+export function toObservedVolumeClaim(
   cluster: { readonly name: string; readonly uid: string },
   object: KubeObject,
-): ObservedVolumeClaim | null => {
+): ObservedVolumeClaim | null {
   const owner = object.metadata.ownerReferences?.find((o) => o.kind === 'TrackerCluster')
   const ordinal = parseOrdinalSuffix(`data-${cluster.name}`, object.metadata.name)
   if (ordinal === null) return null
@@ -145,14 +145,14 @@ export const toObservedVolumeClaim = (
   }
 }
 
-export const neverBoundStateOf = ({ metadata, spec }: KubeObject): ObservedVolumeClaim['neverBound'] => {
+export function neverBoundStateOf({ metadata, spec }: KubeObject): ObservedVolumeClaim['neverBound'] {
   const storage = metadata.annotations?.[REQUESTED_STORAGE_ANNOTATION]
   // Binding sets `volumeName` for good. A claim with a data source is a copy that a backup tool restores.
   const mayHoldData = storage === undefined || spec?.volumeName || spec?.dataSourceRef
   return mayHoldData ? undefined : { storage, resourceVersion: metadata.resourceVersion }
 }
 
-export const toObservedService = (object: KubeObject, protocol: 'udp' | 'http'): ObservedService => {
+export function toObservedService(object: KubeObject, protocol: 'udp' | 'http'): ObservedService {
   const spec = (object.spec ?? {}) as {
     type?: string
     externalTrafficPolicy?: string
@@ -172,10 +172,10 @@ export const toObservedService = (object: KubeObject, protocol: 'udp' | 'http'):
 }
 
 /** Converts a per-replica Service to its observed state. Returns null for other or terminating Services. */
-export const toObservedPerReplicaService = (
+export function toObservedPerReplicaService(
   cluster: string,
   object: KubeObject,
-): ObservedPerReplicaService | null => {
+): ObservedPerReplicaService | null {
   const ordinal = Number(object.metadata.labels?.[REPLICA_ORDINAL_LABEL] ?? Number.NaN)
   if (!Number.isSafeInteger(ordinal) || object.metadata.deletionTimestamp !== undefined) return null
   const { selector = {} } = (object.spec ?? {}) as { selector?: Readonly<Record<string, string>> }
@@ -194,7 +194,7 @@ export const toObservedPerReplicaService = (
 const JOB_PURPOSES: readonly string[] = ['restore', 'recover', 'purge'] satisfies JobPurpose[]
 
 /** Converts a restore, recover or purge Job to its observed state. Returns null for any other Job. */
-export const toObservedJob = (object: KubeObject): ObservedJob | null => {
+export function toObservedJob(object: KubeObject): ObservedJob | null {
   const purpose = object.metadata.labels?.[JOB_PURPOSE_LABEL] ?? ''
   const ordinal = Number(object.metadata.labels?.[REPLICA_ORDINAL_LABEL])
   if (!JOB_PURPOSES.includes(purpose) || !Number.isSafeInteger(ordinal)) return null
@@ -213,7 +213,7 @@ export const toObservedJob = (object: KubeObject): ObservedJob | null => {
 }
 
 /** True if a Job is unfinished but has no pod, which may mean that its pod was rejected. */
-export const isJobWithoutPod = ({ status }: KubeObject): boolean => {
+export function isJobWithoutPod({ status }: KubeObject): boolean {
   const { active = 0, conditions = [] } = (status ?? {}) as {
     active?: number
     conditions?: readonly KubeCondition[]
@@ -226,7 +226,8 @@ type EndpointSlice = {
 }
 
 /** Counts the ready endpoints. An EndpointSlice has them at the top level, not in spec or status. */
-export const countReadyEndpoints = (slices: readonly KubeObject[]): number =>
-  slices
+export function countReadyEndpoints(slices: readonly KubeObject[]): number {
+  return slices
     .flatMap((slice) => (slice as unknown as EndpointSlice).endpoints ?? [])
     .filter((e) => e.conditions?.ready !== false).length
+}

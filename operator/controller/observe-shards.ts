@@ -10,8 +10,8 @@ import { buildShardCluster, shardSpecOf } from '../resources/shard.ts'
 import { clusterState, type ReconcileContext } from './context.ts'
 
 /** Returns the TrackerClusters of the other shards, in order. */
-export const observeShardClusters = (api: KubernetesApi, root: TrackerCluster): ObservedShard[] =>
-  api
+export function observeShardClusters(api: KubernetesApi, root: TrackerCluster): ObservedShard[] {
+  return api
     .listCached('TrackerCluster', root.metadata.namespace, { [SHARD_OF_LABEL]: root.metadata.name })
     .filter(({ metadata }) => metadata.labels?.[SHARD_REMOVED_LABEL] === undefined)
     .map((cluster) => {
@@ -21,26 +21,24 @@ export const observeShardClusters = (api: KubernetesApi, root: TrackerCluster): 
       return { id, cluster, isOutdated }
     })
     .sort((a, b) => a.id - b.id)
+}
 
 /**
  * Returns the resource with a `spec.shards` that includes draining shards, which the Services must select.
  */
-export const withDrainingShards = (
-  root: TrackerCluster,
-  shards: readonly ObservedShard[],
-): TrackerCluster => {
+export function withDrainingShards(root: TrackerCluster, shards: readonly ObservedShard[]): TrackerCluster {
   const count = (shards.at(-1)?.id ?? 0) + 1
   return count > (root.spec.shards ?? 1) ? { ...root, spec: { ...root.spec, shards: count } } : root
 }
 
 /** Returns nothing for a cluster that has one shard and needs no more, or that is not shard 0. */
-export const observeSharding = async (
+export async function observeSharding(
   context: ReconcileContext,
   root: TrackerCluster,
   shards: readonly ObservedShard[],
   members: readonly ObservedReplicaStatus[],
   pods: readonly { readonly controlApiAddress: ControlApiAddress | null }[],
-): Promise<{ sharding?: ObservedSharding }> => {
+): Promise<{ sharding?: ObservedSharding }> {
   const desiredCount = root.spec.shards ?? 1
   const leader = members.find(({ report, error }) => report?.isLeader === true && error === '')
   const isSharded = desiredCount > 1 || shards.length > 0 || (leader?.report?.shard?.shardCount ?? 1) > 1

@@ -43,10 +43,10 @@ import { observeShardClusters, observeSharding, withDrainingShards } from './obs
 
 export const SERVICE_NAME_LABEL = 'kubernetes.io/service-name'
 
-export const observeCluster = async (
+export async function observeCluster(
   context: ReconcileContext,
   cluster: TrackerCluster,
-): Promise<ObservedCluster> => {
+): Promise<ObservedCluster> {
   const { api, operatorVersion, defaultImageRepository } = context
   const requested = withDefaultImageRepository(cluster, defaultImageRepository)
   const shards = observeShardClusters(api, requested)
@@ -110,11 +110,11 @@ export const observeCluster = async (
   return { ...seen, driftedObjects: findDriftedObjects(context, trackerCluster, decideOwnedObjects(seen)) }
 }
 
-const observeVolumeClaims = (
+function observeVolumeClaims(
   api: KubernetesApi,
   { metadata }: TrackerCluster,
-): Promise<ObservedVolumeClaim[]> =>
-  Promise.all(
+): Promise<ObservedVolumeClaim[]> {
+  return Promise.all(
     api
       .listCached('PersistentVolumeClaim', metadata.namespace, selectorLabels(metadata.name, 'replica'))
       .flatMap((object) => {
@@ -123,29 +123,31 @@ const observeVolumeClaims = (
         return api.readCreationError(object).then((bindingError) => ({ ...claim, bindingError }))
       }),
   )
+}
 
-const udpEndpointSlicesOf = (api: KubernetesApi, { metadata }: TrackerCluster): readonly KubeObject[] =>
-  api.listCached('EndpointSlice', metadata.namespace, {
+function udpEndpointSlicesOf(api: KubernetesApi, { metadata }: TrackerCluster): readonly KubeObject[] {
+  return api.listCached('EndpointSlice', metadata.namespace, {
     [CLUSTER_NAME_LABEL]: metadata.name,
     [SERVICE_NAME_LABEL]: udpServiceName(metadata.name),
   })
+}
 
 /** Returns why a Job of the cluster, or else the StatefulSet that lacks pods, cannot create one. */
-const readPodCreationError = async (
+async function readPodCreationError(
   api: KubernetesApi,
   { metadata }: TrackerCluster,
   incompleteSet: KubeObject | null,
-): Promise<string> => {
+): Promise<string> {
   const jobs = api.listCached('Job', metadata.namespace, selectorLabels(metadata.name, 'job'))
   const controller = jobs.find(isJobWithoutPod) ?? incompleteSet
   return controller === null ? '' : await api.readCreationError(controller)
 }
 
-const staleCacheReason = (
+function staleCacheReason(
   context: ReconcileContext,
   { metadata }: TrackerCluster,
   state: ClusterReconcileState,
-): string | null => {
+): string | null {
   if (
     context.api
       .getCached('StatefulSet', metadata.namespace, metadata.name)
@@ -161,23 +163,23 @@ const staleCacheReason = (
  * Returns an owned object from the cache. An object that is terminating, or that belongs to an earlier
  * resource of the same name, is treated as absent.
  */
-const getOwnedObject = (
+function getOwnedObject(
   api: KubernetesApi,
   { metadata }: TrackerCluster,
   kind: OwnedObjectKind,
   name: string,
-): KubeObject | null => {
+): KubeObject | null {
   const object = api.getCached(kind, metadata.namespace, name)
   if (object === null || object.metadata.deletionTimestamp !== undefined) return null
   return isControlledBy(object, metadata.uid) ? object : null
 }
 
 /** Reads an owned Secret by name, which also caches it. The operator has no permission to list Secrets. */
-const getOwnedSecret = async (
+async function getOwnedSecret(
   api: KubernetesApi,
   resource: TrackerCluster,
   name: string,
-): Promise<KubeObject | null> => {
+): Promise<KubeObject | null> {
   await api.getFromServer('Secret', resource.metadata.namespace, name)
   return getOwnedObject(api, resource, 'Secret', name)
 }
@@ -185,7 +187,7 @@ const getOwnedSecret = async (
 /**
  * True if the object's controller has this UID. An object without a controller also counts, and is adopted.
  */
-const isControlledBy = (object: KubeObject, uid: string | null): boolean => {
+function isControlledBy(object: KubeObject, uid: string | null): boolean {
   const owner = object.metadata.ownerReferences?.find((o) => o.controller === true)
   return owner === undefined || owner.uid === uid
 }
@@ -194,7 +196,7 @@ const isControlledBy = (object: KubeObject, uid: string | null): boolean => {
  * Returns the values that must be preserved when the cluster's objects are rebuilt: the volume claim
  * template, the network keys and the generated certificate.
  */
-export const existingStateToPreserve = (api: KubernetesApi, resource: TrackerCluster): StateToPreserve => {
+export function existingStateToPreserve(api: KubernetesApi, resource: TrackerCluster): StateToPreserve {
   const { name } = resource.metadata
   const set = getOwnedObject(api, resource, 'StatefulSet', name)
   const secret = getOwnedObject(api, resource, 'Secret', networkKeySecretName(name))
@@ -216,11 +218,11 @@ const EMPTY_SECRET_GENERATORS: Pick<SecretGenerators, 'generateNetworkKey' | 'is
   issueCertificate: () => ({ caCertPem: '', caKeyPem: '', cert: '', key: '', renewAtMs: 0 }),
 }
 
-const findDriftedObjects = (
+function findDriftedObjects(
   { api, operatorVersion, nowMs }: ReconcileContext,
   resource: TrackerCluster,
   decisions: OwnedObjectDecisions,
-): DriftedObject[] => {
+): DriftedObject[] {
   const desired = buildDesiredObjects(
     resource,
     withSpecDefaults(resource.spec, operatorVersion),
@@ -244,11 +246,11 @@ const findDriftedObjects = (
   })
 }
 
-const readNetworkKeySecret = async (
+async function readNetworkKeySecret(
   api: KubernetesApi,
   resource: TrackerCluster,
   state: ClusterReconcileState,
-): Promise<ObservedNetworkKey | null> => {
+): Promise<ObservedNetworkKey | null> {
   const { name, namespace } = resource.metadata
   const { secretName, key } = withSpecDefaults(resource.spec).networkKey
   const isOperatorGenerated = secretName === undefined
@@ -267,11 +269,11 @@ const readNetworkKeySecret = async (
   }
 }
 
-const readCertificateSecret = async (
+async function readCertificateSecret(
   api: KubernetesApi,
   resource: TrackerCluster,
   state: ClusterReconcileState,
-): Promise<ObservedCertificate | null> => {
+): Promise<ObservedCertificate | null> {
   const { name, namespace } = resource.metadata
   const desired = requiredCertificate(name, withSpecDefaults(resource.spec))
   if (desired === null) return null
@@ -290,20 +292,20 @@ const readCertificateSecret = async (
  * Pins the Secret's certificate for connections to replicas. The previous two stay pinned, because a pod may
  * still present one of them.
  */
-const pinReplicaCertificate = (state: ClusterReconcileState, encoded: string | undefined): void => {
+function pinReplicaCertificate(state: ClusterReconcileState, encoded: string | undefined): void {
   if (encoded === undefined || encoded === '') return
   const [leaf = ''] = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/.exec(atob(encoded)) ?? []
   if (leaf !== '' && state.pinnedCertificates[0] !== leaf)
     state.pinnedCertificates = [leaf, ...state.pinnedCertificates.filter((c) => c !== leaf)].slice(0, 3)
 }
 
-const fetchAllReplicaStatuses = async (
+async function fetchAllReplicaStatuses(
   context: ReconcileContext,
   resource: TrackerCluster,
   pods: readonly KubeObject[],
   observedPods: readonly ObservedPod[],
   state: ClusterReconcileState,
-): Promise<ObservedReplicaStatus[]> => {
+): Promise<ObservedReplicaStatus[]> {
   const names = new Set(observedPods.map((p) => p.name))
   for (const name of state.lastReports.keys()) if (!names.has(name)) state.lastReports.delete(name)
   const queries = observedPods.map(async (pod): Promise<ObservedReplicaStatus> => {
@@ -325,11 +327,11 @@ const fetchAllReplicaStatuses = async (
   return Promise.all(queries)
 }
 
-const fetchAndCacheReplicaStatus = async (
+async function fetchAndCacheReplicaStatus(
   context: ReconcileContext,
   address: ControlApiAddress,
   state: ClusterReconcileState,
-): Promise<void> => {
+): Promise<void> {
   try {
     const statusReport = await context.replicaControl.status(address)
     state.lastReports.set(address.podName, {
@@ -351,7 +353,7 @@ const fetchAndCacheReplicaStatus = async (
 }
 
 /** Returns the address of a pod's control API, or null if the pod has no IP yet. */
-export const controlApiAddressOf = (resource: TrackerCluster, pod: KubeObject): ControlApiAddress | null => {
+export function controlApiAddressOf(resource: TrackerCluster, pod: KubeObject): ControlApiAddress | null {
   const podIp = String(pod.status?.podIP ?? '')
   const { name, namespace } = resource.metadata
   if (podIp === '') return null

@@ -16,10 +16,10 @@ export type DesiredAccessListOrError =
  * Returns the policy's list or a validation error. `texts` holds the entries of the referenced ConfigMap by
  * key.
  */
-export const buildDesiredAccessList = (
+export function buildDesiredAccessList(
   { infoHashes = [], list }: TorrentPolicy['spec'],
   texts: Readonly<Record<string, string>>,
-): DesiredAccessListOrError => {
+): DesiredAccessListOrError {
   const found = new Set<string>()
   const errors: string[] = []
   const take = (entry: string, where: string): void => {
@@ -54,10 +54,10 @@ export const buildDesiredAccessList = (
  * Returns the older policy for the same list and cluster that takes precedence over this one, or null if
  * there is none. Ties are broken by name.
  */
-export const olderConflictingPolicy = (
+export function olderConflictingPolicy(
   policy: TorrentPolicy,
   all: readonly TorrentPolicy[],
-): TorrentPolicy | null => {
+): TorrentPolicy | null {
   const age = (p: TorrentPolicy): string => `${p.metadata.creationTimestamp ?? ''} ${p.metadata.name}`
   const conflicting = all.filter(
     (p) =>

@@ -20,7 +20,7 @@ const INFO_HASH_A = 'a'.repeat(40)
 const INFO_HASH_B = 'b'.repeat(40)
 
 /** Fakes the replicas' lists. A write to the leader is replicated to the pods that `linked` returns. */
-const fakeReplicatedAccessLists = (linked: () => readonly string[], expectedList = 'Deny') => {
+function fakeReplicatedAccessLists(linked: () => readonly string[], expectedList = 'Deny') {
   const off: ObservedAccessList = { isEnabled: false, revision: 0, hexEntries: [] }
   const at = new Map<string, ObservedAccessList>()
   const requests: string[] = []
@@ -49,11 +49,11 @@ const fakeReplicatedAccessLists = (linked: () => readonly string[], expectedList
   return { lists, requests, at }
 }
 
-const createTorrentPolicy = (
+function createTorrentPolicy(
   { apiServer }: TestContext,
   name: string,
   spec: Partial<TorrentPolicy['spec']>,
-): void => {
+): void {
   apiServer.create({
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TorrentPolicy',
@@ -61,9 +61,12 @@ const createTorrentPolicy = (
     spec: { clusterName: 'demo', list: 'Deny', ...spec },
   })
 }
-const policyStatusOf = ({ apiServer }: TestContext, name: string): NonNullable<TorrentPolicy['status']> =>
-  apiServer.get('TorrentPolicy', 'ns', name)!.status!
-const formatReadyCondition = (w: TestContext, name: string): string => {
+
+function policyStatusOf({ apiServer }: TestContext, name: string): NonNullable<TorrentPolicy['status']> {
+  return apiServer.get('TorrentPolicy', 'ns', name)!.status!
+}
+
+function formatReadyCondition(w: TestContext, name: string): string {
   const [c] = policyStatusOf(w, name).conditions ?? []
   return `${c?.status} ${c?.reason}: ${c?.message}`
 }

@@ -27,12 +27,12 @@ type PolicyOutcome = {
 }
 
 /** Reconciles one TorrentPolicy. Returns the requeue delay in milliseconds, or null to wait for a change. */
-export const reconcilePolicy = async (
+export async function reconcilePolicy(
   context: ReconcileContext,
   lists: AccessListClient,
   namespace: string,
   name: string,
-): Promise<number | null> => {
+): Promise<number | null> {
   const policy = context.api.getCached('TorrentPolicy', namespace, name)
   if (policy === null) return null
   const cluster = context.api.getCached('TrackerCluster', namespace, policy.spec.clusterName)
@@ -56,12 +56,12 @@ export const reconcilePolicy = async (
   return requeueAfterMs
 }
 
-const applyPolicyToCluster = async (
+async function applyPolicyToCluster(
   context: ReconcileContext,
   lists: AccessListClient,
   policy: TorrentPolicy,
   cluster: TrackerCluster | null,
-): Promise<PolicyOutcome> => {
+): Promise<PolicyOutcome> {
   const { namespace, name } = policy.metadata
   const notReady = (
     reason: string,
@@ -121,10 +121,7 @@ const applyPolicyToCluster = async (
 }
 
 /** Returns the secret swarm IDs of the Torrents on the cluster's agents, which a user cannot list. */
-const datasetSwarmIdsOf = async (
-  { api }: ReconcileContext,
-  { metadata }: TrackerCluster,
-): Promise<string[]> => {
+async function datasetSwarmIdsOf({ api }: ReconcileContext, { metadata }: TrackerCluster): Promise<string[]> {
   const { namespace, name } = metadata
   const infoHashes = api
     .listCached('Torrent', null)
@@ -138,15 +135,18 @@ const datasetSwarmIdsOf = async (
     : infoHashes.map((infoHash) => datasetSwarmId(createHmac, token, infoHash).toHex())
 }
 
-const matchesDesiredList = (current: ObservedAccessList, desired: readonly string[]): boolean =>
-  current.isEnabled &&
-  current.hexEntries.length === desired.length &&
-  current.hexEntries.every((h, i) => h === desired[i])
+function matchesDesiredList(current: ObservedAccessList, desired: readonly string[]): boolean {
+  return (
+    current.isEnabled &&
+    current.hexEntries.length === desired.length &&
+    current.hexEntries.every((h, i) => h === desired[i])
+  )
+}
 
-const readInfoHashConfigMap = async (
+async function readInfoHashConfigMap(
   { api }: ReconcileContext,
   { metadata, spec }: TorrentPolicy,
-): Promise<Readonly<Record<string, string>> | null> => {
+): Promise<Readonly<Record<string, string>> | null> {
   const from = spec.infoHashesFrom
   if (from === undefined) return {}
   // Read the user's ConfigMap from the API server. It lacks the skep.dev/cluster label, so it is not cached.
@@ -157,11 +157,13 @@ const readInfoHashConfigMap = async (
   return data[from.key] === undefined ? null : { [from.key]: data[from.key]! }
 }
 
-const controlApiAddressesOf = ({ api }: ReconcileContext, cluster: TrackerCluster): ControlApiAddress[] =>
-  replicaPodsOf(api, cluster).flatMap((pod) => controlApiAddressOf(cluster, pod) ?? [])
+function controlApiAddressesOf({ api }: ReconcileContext, cluster: TrackerCluster): ControlApiAddress[] {
+  return replicaPodsOf(api, cluster).flatMap((pod) => controlApiAddressOf(cluster, pod) ?? [])
+}
 
-const leaderOf = (context: ReconcileContext, cluster: TrackerCluster): ControlApiAddress | undefined =>
-  controlApiAddressesOf(context, cluster).find((at) => at.podName === cluster.status?.leader)
+function leaderOf(context: ReconcileContext, cluster: TrackerCluster): ControlApiAddress | undefined {
+  return controlApiAddressesOf(context, cluster).find((at) => at.podName === cluster.status?.leader)
+}
 
 /** Sets the cluster's annotation for a list, or removes it if `policyName` is null. */
 async function recordPolicyOfList(

@@ -17,12 +17,12 @@ export type ReconcileResult = { readonly plan: ReconcilePlan; readonly wroteStat
  * Reconciles one TrackerCluster. Rejects if the step or the status write fails, so that the work queue
  * retries with backoff. `onStep` is called with the result of the step, if there is one.
  */
-export const reconcileCluster = async (
+export async function reconcileCluster(
   context: ReconcileContext,
   namespace: string,
   name: string,
   onStep: (step: string, result: 'done' | 'failed') => void = () => {},
-): Promise<ReconcileResult> => {
+): Promise<ReconcileResult> {
   const found = context.api.getCached('TrackerCluster', namespace, name)
   if (found === null) {
     context.clusterStates.delete(clusterKey(namespace, name))
@@ -58,15 +58,16 @@ export const reconcileCluster = async (
   return { plan: planned, wroteStatus }
 }
 
-export const errorMessageOf = (error: unknown): string =>
-  error instanceof Error ? error.message : String(error)
+export function errorMessageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error)
+}
 
 /** Writes the status if it changed, and returns whether it did. */
-const writeClusterStatusIfChanged = async (
+async function writeClusterStatusIfChanged(
   context: ReconcileContext,
   resource: TrackerCluster,
   status: TrackerClusterStatus,
-): Promise<boolean> => {
+): Promise<boolean> {
   // Skip the status write if a deleted resource has no finalizers left, because it no longer exists.
   const { deletionTimestamp, finalizers = [] } = resource.metadata
   if (deletionTimestamp !== undefined && finalizers.length === 0) return false

@@ -7,7 +7,7 @@ import type { AccessListClient, ManagedSettings, ObservedAccessList } from './ac
 import { createDemoCluster, createRunningDemoPods, createTestContext } from './context.case.ts'
 import { syncSettings } from './settings.ts'
 
-const fakeLeaderSettingsClient = () => {
+function fakeLeaderSettingsClient() {
   const settings: ManagedSettings = { allowPrivate: 'auto', passkeys: 'optional' }
   const requests: string[] = []
   let networks: ObservedAccessList = { isEnabled: true, revision: 7, hexEntries: ['00'.repeat(20)] }

@@ -14,12 +14,12 @@ import { controlApiAddressOf } from './observe.ts'
 /** How often the spec's settings are reapplied, which reverts changes made with `skep ctl settings`. */
 const SETTINGS_RESYNC_INTERVAL_MS = 60_000
 
-export const syncSettings = async (
+export async function syncSettings(
   context: ReconcileContext,
   lists: Pick<AccessListClient, 'getSettings' | 'setSettings' | 'readList' | 'replaceList'>,
   namespace: string,
   name: string,
-): Promise<void> => {
+): Promise<void> {
   const resource = context.api.getCached('TrackerCluster', namespace, name)
   // The other shards take their settings from shard 0.
   if (resource === null || resource.metadata.deletionTimestamp !== undefined || shardNumberOf(resource) !== 0)
@@ -61,13 +61,13 @@ export const syncSettings = async (
  * Replaces the cluster's denied client networks with spec.denyNetworks. If the spec omits that field, the
  * list that was set with `skep ctl access networks` is kept.
  */
-const syncDeniedNetworks = async (
+async function syncDeniedNetworks(
   context: ReconcileContext,
   lists: Pick<AccessListClient, 'readList' | 'replaceList'>,
   at: ControlApiAddress,
   regarding: KubeObject,
   networks: readonly string[] | undefined,
-): Promise<void> => {
+): Promise<void> {
   if (networks === undefined) return
   const desired = networks.map((text) => Buffer.from(parseNetwork(text) ?? []).toString('hex'))
   const hashes = [...new Set(desired)].filter((entry) => entry !== '').sort()

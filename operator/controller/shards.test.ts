@@ -11,7 +11,9 @@ import { observedClusterFromCase, parseCaseLinesByKeyword } from '../plan/case-f
 import { createDemoCluster, createTestContext, type TestContext } from './context.case.ts'
 import { reconcileCluster } from './reconcile.ts'
 
-const clusterIdOf = (shard: number): string => String(shard + 1).repeat(32)
+function clusterIdOf(shard: number): string {
+  return String(shard + 1).repeat(32)
+}
 
 /** Returns a control API whose routing table completes every change at once. */
 function createControlApi(root: string): ReplicaControlApi {

@@ -5,27 +5,31 @@ import type { KubeObject, KubernetesApi } from '../api/clients.ts'
 import type { Condition } from '../api/types.ts'
 
 /** Writes the status if it changed. Returns the updated object, or null if nothing was written. */
-export const writeStatusIfChanged = async (
+export async function writeStatusIfChanged(
   { api }: { readonly api: Pick<KubernetesApi, 'putStatus'> },
   object: KubeObject,
   status: object,
-): Promise<KubeObject | null> =>
-  canonicalJson(object.status ?? {}) === canonicalJson(status) ? null : await api.putStatus(object, status)
+): Promise<KubeObject | null> {
+  return canonicalJson(object.status ?? {}) === canonicalJson(status)
+    ? null
+    : await api.putStatus(object, status)
+}
 
 /** Records an event if the only condition of a resource gets another reason. */
-export const recordChangeOfReason = async (
+export async function recordChangeOfReason(
   { api }: { readonly api: KubernetesApi },
   regarding: KubeObject,
   { status, reason, message }: Condition,
-): Promise<void> => {
+): Promise<void> {
   if ((regarding.status?.conditions as Condition[] | undefined)?.[0]?.reason !== reason)
     await api.recordEvent({ regarding, type: status === 'False' ? 'Warning' : 'Normal', reason, message })
 }
 
 /** Serializes to JSON with sorted keys, because the API server does not preserve key order. */
-const canonicalJson = (value: unknown): string =>
-  JSON.stringify(value, (_, v: unknown) =>
+function canonicalJson(value: unknown): string {
+  return JSON.stringify(value, (_, v: unknown) =>
     typeof v === 'object' && v !== null && !Array.isArray(v)
       ? Object.fromEntries(Object.entries(v).sort(([a], [b]) => (a < b ? -1 : 1)))
       : v,
   )
+}

@@ -6,16 +6,21 @@ import type { KubeObject } from '../api/clients.ts'
 import { createWorkQueue } from '../kube/queue.ts'
 import { keysToReconcile, runReconcileWorkers } from './workers.ts'
 
-const fakeTrackerCluster = (more: object = {}): KubeObject => ({
-  apiVersion: 'skep.dev/v1alpha1',
-  kind: 'TrackerCluster',
-  metadata: { name: 'demo', namespace: 'ns', uid: 'u', generation: 1, ...more },
-})
-const fakePodWithLabels = (labels: Record<string, string>): KubeObject => ({
-  apiVersion: 'v1',
-  kind: 'Pod',
-  metadata: { name: 'x', namespace: 'ns', labels },
-})
+function fakeTrackerCluster(more: object = {}): KubeObject {
+  return {
+    apiVersion: 'skep.dev/v1alpha1',
+    kind: 'TrackerCluster',
+    metadata: { name: 'demo', namespace: 'ns', uid: 'u', generation: 1, ...more },
+  }
+}
+
+function fakePodWithLabels(labels: Record<string, string>): KubeObject {
+  return {
+    apiVersion: 'v1',
+    kind: 'Pod',
+    metadata: { name: 'x', namespace: 'ns', labels },
+  }
+}
 
 test('a change to the spec or metadata triggers a reconcile, and a status change does not', () => {
   const fingerprints = new Map<string, string>()

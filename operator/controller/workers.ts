@@ -13,13 +13,14 @@ import type { CacheChange } from '../kube/watch.ts'
 export type QueueKey =
   `${'TrackerCluster' | 'TorrentPolicy' | 'TrackerBackup' | 'Torrent'}/${string}/${string}`
 
-export const queueKeyOf = (kind: string, namespace: string, name: string): QueueKey =>
-  `${kind}/${namespace}/${name}` as QueueKey
+export function queueKeyOf(kind: string, namespace: string, name: string): QueueKey {
+  return `${kind}/${namespace}/${name}` as QueueKey
+}
 
 /** The one key under which all Torrents are reconciled together. */
 const TORRENTS_QUEUE_KEY: QueueKey = 'Torrent/*/*'
 
-export const parseQueueKey = (key: string): { kind: string; namespace: string; name: string } => {
+export function parseQueueKey(key: string): { kind: string; namespace: string; name: string } {
   const [kind = '', namespace = '', name = ''] = key.split('/')
   return { kind, namespace, name }
 }
@@ -30,12 +31,12 @@ export const parseQueueKey = (key: string): { kind: string; namespace: string; n
  * of each resource's last seen metadata. A Torrent's new info-hash does count, because an Allow list in the
  * namespace of its agents must include it.
  */
-export const keysToReconcile = (
+export function keysToReconcile(
   kind: WatchedKind,
   { type, object }: CacheChange,
   fingerprints: Map<string, string>,
   policyNamesIn: (namespace: string) => readonly string[] = () => [],
-): QueueKey[] => {
+): QueueKey[] {
   const { namespace = '', name, labels = {} } = object.metadata
   if (CUSTOM_RESOURCE_KINDS.includes(kind)) {
     const key = queueKeyOf(kind, namespace, name)
@@ -62,7 +63,7 @@ export const keysToReconcile = (
   return keys
 }
 
-const serializeWatchedMetadata = ({ metadata, status }: KubeObject): string => {
+function serializeWatchedMetadata({ metadata, status }: KubeObject): string {
   const { uid, generation, annotations, finalizers, deletionTimestamp } = metadata
   return JSON.stringify([uid, generation, annotations, finalizers, deletionTimestamp, status?.infoHash])
 }
@@ -71,14 +72,14 @@ const serializeWatchedMetadata = ({ metadata, status }: KubeObject): string => {
  * Runs reconciles until the signal is aborted and the running ones have finished. `reconcile` reconciles one
  * key and returns the requeue delay, or null to wait for the next event.
  */
-export const runReconcileWorkers = async (
+export async function runReconcileWorkers(
   queue: WorkQueue,
   workers: number,
   clock: Clock,
   signal: AbortSignal,
   reconcile: (key: string) => Promise<number | null>,
   onFailure: (key: string, error: unknown, waitMs: number) => void,
-): Promise<void> => {
+): Promise<void> {
   let sleeping = new AbortController()
   const running = new Set<Promise<void>>()
   const wakeWorkers = (): void => sleeping.abort()

@@ -28,7 +28,9 @@ import { ExitError } from '@skep/runtime/command.ts'
 /** Holds a volume while it is being created or deleted. */
 const INCOMPLETE_DIR = 'incomplete'
 
-const removeTree = (path: string): void => rmSync(path, { recursive: true, force: true })
+function removeTree(path: string): void {
+  rmSync(path, { recursive: true, force: true })
+}
 
 /** Makes HOST-PATH/volumes the working directory. Call it before the other functions. */
 export function enterVolumesDir(hostPath: string): void {

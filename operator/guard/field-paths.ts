@@ -15,15 +15,18 @@ type ValibotSchema = {
 }
 
 /** Returns the path of every field, such as `spec.pod.labels`. The fields of list items have no index. */
-export const openApiFieldPaths = ({ properties = {}, items }: OpenApiSchema): string[] =>
-  items === undefined ? pathsBelow(properties, openApiFieldPaths) : openApiFieldPaths(items)
+export function openApiFieldPaths({ properties = {}, items }: OpenApiSchema): string[] {
+  return items === undefined ? pathsBelow(properties, openApiFieldPaths) : openApiFieldPaths(items)
+}
 
 /** Returns the same paths as `openApiFieldPaths` does for the CRD that is generated from `schema`. */
-export const valibotFieldPaths = ({ entries = {}, wrapped, item = wrapped }: ValibotSchema): string[] =>
-  item === undefined ? pathsBelow(entries, valibotFieldPaths) : valibotFieldPaths(item)
+export function valibotFieldPaths({ entries = {}, wrapped, item = wrapped }: ValibotSchema): string[] {
+  return item === undefined ? pathsBelow(entries, valibotFieldPaths) : valibotFieldPaths(item)
+}
 
-const pathsBelow = <S>(fields: Readonly<Record<string, S>>, pathsOf: (schema: S) => string[]): string[] =>
-  Object.entries(fields).flatMap(([name, field]) => [
+function pathsBelow<S>(fields: Readonly<Record<string, S>>, pathsOf: (schema: S) => string[]): string[] {
+  return Object.entries(fields).flatMap(([name, field]) => [
     name,
     ...pathsOf(field).map((path) => `${name}.${path}`),
   ])
+}

@@ -24,5 +24,6 @@ export function ownershipAction(
 }
 
 /** True if an operator has stopped. `renewTime` is from its Lease, and undefined if there is no Lease. */
-export const isOperatorGone = (renewTime: string | undefined, nowMs: number): boolean =>
-  renewTime === undefined || nowMs - Date.parse(renewTime) > TAKEOVER_AFTER_MS
+export function isOperatorGone(renewTime: string | undefined, nowMs: number): boolean {
+  return renewTime === undefined || nowMs - Date.parse(renewTime) > TAKEOVER_AFTER_MS
+}

@@ -16,20 +16,24 @@ const TERMINATION_LOG_PATH = '/dev/termination-log'
 const BACKUP_FILE_EXTENSION = '.skep'
 
 /** Returns a file name that sorts by time, such as `demo-20261121T140501Z.skep`. */
-export const backupFileName = (cluster: string, nowMs: number): string =>
-  `${cluster}-${new Date(nowMs).toISOString().slice(0, 19).replaceAll(/[-:]/g, '')}Z${BACKUP_FILE_EXTENSION}`
+export function backupFileName(cluster: string, nowMs: number): string {
+  return `${cluster}-${new Date(nowMs).toISOString().slice(0, 19).replaceAll(/[-:]/g, '')}Z${BACKUP_FILE_EXTENSION}`
+}
 
 /**
  * Returns the names of a cluster's complete backup files, newest first. If `cluster` is null, files of all
  * clusters match.
  */
-export const backupsNewestFirst = (names: readonly string[], cluster: string | null): string[] =>
-  names
+export function backupsNewestFirst(names: readonly string[], cluster: string | null): string[] {
+  return names
     .filter((name) => name.endsWith(BACKUP_FILE_EXTENSION) && /-\d{8}T\d{6}Z\.skep$/.test(name))
     .filter((name) => cluster === null || name.slice(0, -'-20261121T140501Z.skep'.length) === cluster)
     .sort((a, b) => (timestampSuffixOf(a) < timestampSuffixOf(b) ? 1 : -1))
+}
 
-const timestampSuffixOf = (name: string): string => name.slice(-'20261121T140501Z.skep'.length)
+function timestampSuffixOf(name: string): string {
+  return name.slice(-'20261121T140501Z.skep'.length)
+}
 
 export async function runBackupJob(args: string[]): Promise<number> {
   const { values } = parseArgs({
@@ -90,7 +94,7 @@ export async function runBackupJob(args: string[]): Promise<number> {
   return FAILURE
 }
 
-const pruneBackups = (folder: string, cluster: string, keep: number): void => {
+function pruneBackups(folder: string, cluster: string, keep: number): void {
   for (const name of backupsNewestFirst(readdirSync(folder), cluster).slice(keep)) {
     rmSync(join(folder, name), { force: true })
     process.stdout.write(`deleted ${name}: keeping the newest ${keep}\n`)
@@ -132,8 +136,8 @@ export async function runRestoreJob(args: string[]): Promise<number> {
  * Runs a skep subcommand, echoes its output, and returns its exit code and the last 4,096 characters of
  * output.
  */
-const runSkepSubcommand = (args: readonly string[]): Promise<{ code: number; text: string }> =>
-  new Promise((resolve, reject) => {
+function runSkepSubcommand(args: readonly string[]): Promise<{ code: number; text: string }> {
+  return new Promise((resolve, reject) => {
     const child = spawn(process.execPath, [SKEP_CLI_PATH, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
     let text = ''
     for (const stream of [child.stdout, child.stderr])
@@ -144,8 +148,9 @@ const runSkepSubcommand = (args: readonly string[]): Promise<{ code: number; tex
     child.on('error', reject)
     child.on('close', (code) => resolve({ code: code ?? FAILURE, text }))
   })
+}
 
-const writeTerminationMessage = (text: string): void => {
+function writeTerminationMessage(text: string): void {
   process.stdout.write(`${text}\n`)
   try {
     writeFileSync(TERMINATION_LOG_PATH, text)
@@ -154,7 +159,7 @@ const writeTerminationMessage = (text: string): void => {
   }
 }
 
-const reportUsageError = (command: string, text: string): number => {
+function reportUsageError(command: string, text: string): number {
   printErrorLines(`operator ${command}: ${text}`)
   return USAGE
 }

@@ -13,7 +13,10 @@ import {
   whyRolloutIsPending,
 } from './hooks.ts'
 
-const crdNamed = (name: string): CrdManifest => ({ kind: 'CustomResourceDefinition', metadata: { name } })
+function crdNamed(name: string): CrdManifest {
+  return { kind: 'CustomResourceDefinition', metadata: { name } }
+}
+
 const establishedCrd = { status: { conditions: [{ type: 'Established', status: 'True' }] } }
 
 /**

@@ -30,11 +30,13 @@ export type HelmHookDependencies = {
   readonly sleep: (ms: number) => Promise<void>
 }
 
-const defaultDependencies = (): HelmHookDependencies => ({
-  kubeClient: createKubeClient(),
-  printLine: (line) => void process.stdout.write(`${line}\n`),
-  sleep: (ms) => sleep(ms),
-})
+function defaultDependencies(): HelmHookDependencies {
+  return {
+    kubeClient: createKubeClient(),
+    printLine: (line) => void process.stdout.write(`${line}\n`),
+    sleep: (ms) => sleep(ms),
+  }
+}
 
 export async function applyCrdsCommand(args: string[]): Promise<number> {
   const { values } = parseArgs({ args, options: { folder: { type: 'string' } } })
@@ -101,10 +103,13 @@ export async function applyCrds(
   return OK
 }
 
-const isCrdEstablished = (definition: unknown): boolean =>
-  (definition as CrdManifest).status?.conditions?.some(
-    (c) => c.type === 'Established' && c.status === 'True',
-  ) === true
+function isCrdEstablished(definition: unknown): boolean {
+  return (
+    (definition as CrdManifest).status?.conditions?.some(
+      (c) => c.type === 'Established' && c.status === 'True',
+    ) === true
+  )
+}
 
 /**
  * True if `installed` has all fields of `own` and more. Replacing it would remove them from every resource.

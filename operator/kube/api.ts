@@ -64,11 +64,11 @@ export type CachingApiOptions = {
   readonly onWatchError: (message: string) => void
 }
 
-export const createCachingKubernetesApi = (
+export function createCachingKubernetesApi(
   kube: KubeClient,
   clock: Clock,
   options: CachingApiOptions,
-): CachingKubernetesApi => {
+): CachingKubernetesApi {
   const scopes = options.watchedNamespaces.length === 0 ? [null] : options.watchedNamespaces
   const watchCaches = [...CUSTOM_RESOURCE_KINDS, ...KINDS_WATCHED_BY_LABEL].flatMap((kind) =>
     scopes.map(
@@ -116,9 +116,9 @@ export const createCachingKubernetesApi = (
   })
 }
 
-const createApiWriteMethods = (
+function createApiWriteMethods(
   kube: KubeClient,
-): Pick<KubernetesApi, 'serverSideApply' | 'patchMetadata' | 'putStatus' | 'delete' | 'evictPod'> => {
+): Pick<KubernetesApi, 'serverSideApply' | 'patchMetadata' | 'putStatus' | 'delete' | 'evictPod'> {
   const write = async (
     method: KubeRequest['method'],
     path: string,
@@ -177,7 +177,7 @@ const createApiWriteMethods = (
  * Adds a cache of the Secrets last read or written. Secrets are not watched, because permission to list them
  * would allow reading all of them.
  */
-const withSecretCache = (api: CachingKubernetesApi): CachingKubernetesApi => {
+function withSecretCache(api: CachingKubernetesApi): CachingKubernetesApi {
   const secrets = new Map<string, KubeObject>()
   const keep = <O extends KubeObject | null>(id: string, object: O): O => {
     if (object === null) secrets.delete(id)
@@ -203,11 +203,11 @@ const withSecretCache = (api: CachingKubernetesApi): CachingKubernetesApi => {
 }
 
 /** A null `namespace` matches all namespaces. */
-const listCachedObjects = (
+function listCachedObjects(
   caches: readonly (WatchCache | undefined)[],
   namespace: string | null,
   labels: Readonly<Record<string, string>>,
-): KubeObject[] => {
+): KubeObject[] {
   const selector = Object.entries(labels)
   const found: KubeObject[] = []
   for (const cache of caches)
@@ -220,7 +220,7 @@ const listCachedObjects = (
   return found
 }
 
-const ignoreNotFound = async (done: Promise<unknown>): Promise<void> => {
+async function ignoreNotFound(done: Promise<unknown>): Promise<void> {
   try {
     await done
   } catch (error) {
@@ -231,11 +231,11 @@ const ignoreNotFound = async (done: Promise<unknown>): Promise<void> => {
 /** Maximum number of cluster-scoped objects, such as Nodes, that the operator lists in its one request. */
 const MAX_CLUSTER_SCOPED_OBJECTS = 200
 
-const readClusterScoped = async (
+async function readClusterScoped(
   kube: Pick<KubeClient, 'request'>,
   kind: ClusterScopedKind,
   name: string | undefined,
-): Promise<readonly KubeObject[] | null> => {
+): Promise<readonly KubeObject[] | null> {
   try {
     const path = apiPathOf(kind, null, name)
     if (name !== undefined) return [(await kube.request({ method: 'GET', path })) as KubeObject]
@@ -252,10 +252,10 @@ const readClusterScoped = async (
 }
 
 /** Returns the object at `path`, or null if it does not exist. Its type `O` is not checked. */
-export const getObjectOrNull = async <O = KubeObject>(
+export async function getObjectOrNull<O = KubeObject>(
   kube: Pick<KubeClient, 'request'>,
   path: string,
-): Promise<O | null> => {
+): Promise<O | null> {
   try {
     return (await kube.request({ method: 'GET', path })) as O
   } catch (error) {

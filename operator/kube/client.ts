@@ -73,7 +73,7 @@ class Http1OnlyKubeConfig extends KubeConfig {
  * Creates a client from $KUBECONFIG, ~/.kube/config or the pod's service account. The library rereads a
  * rotated token. Throws if no cluster is configured.
  */
-export const createKubeClient = (): KubeClient => {
+export function createKubeClient(): KubeClient {
   const config = new Http1OnlyKubeConfig()
   try {
     config.loadFromDefault()
@@ -132,7 +132,7 @@ export const createKubeClient = (): KubeClient => {
   }
 }
 
-const readOwnNamespace = (config: KubeConfig): string => {
+function readOwnNamespace(config: KubeConfig): string {
   try {
     return readFileSync(POD_NAMESPACE_FILE_PATH, 'utf8').trim()
   } catch {
@@ -154,8 +154,9 @@ async function withTimeout<T>(request: KubeRequest, run: (timeout: AbortSignal) 
   }
 }
 
-const bodyTextChunksOf = (response: ResponseContext): AsyncIterable<string> | [] =>
-  (response.body.stream() as ReadableStream | null)?.pipeThrough(new TextDecoderStream()) ?? []
+function bodyTextChunksOf(response: ResponseContext): AsyncIterable<string> | [] {
+  return (response.body.stream() as ReadableStream | null)?.pipeThrough(new TextDecoderStream()) ?? []
+}
 
 async function readResponseText(response: ResponseContext): Promise<string> {
   let text = ''
@@ -178,9 +179,11 @@ async function readLines(response: ResponseContext, onLine: (line: string) => vo
   }
 }
 
-const describeRequest = ({ method, path }: KubeRequest): string => `${method} ${path.split('?')[0]}`
+function describeRequest({ method, path }: KubeRequest): string {
+  return `${method} ${path.split('?')[0]}`
+}
 
-const asApiError = (request: KubeRequest, error: unknown): ApiError => {
+function asApiError(request: KubeRequest, error: unknown): ApiError {
   if (error instanceof ApiError) return error
   // Prefer the message of the error's cause, because a network error itself only says "fetch failed".
   const { message, cause } = error as Error & { cause?: Error }
@@ -188,7 +191,7 @@ const asApiError = (request: KubeRequest, error: unknown): ApiError => {
 }
 
 /** Returns the message of a Status object, or the start of any other error body. */
-const errorMessageOf = (text: string): string => {
+function errorMessageOf(text: string): string {
   try {
     const { message } = JSON.parse(text) as { message?: unknown }
     if (typeof message === 'string') return message

@@ -14,7 +14,7 @@ type FakeLeaseRequest = {
   body?: { metadata: { resourceVersion?: string }; spec: object }
 }
 
-const fakeLeaseServer = () => {
+function fakeLeaseServer() {
   let lease: { metadata: { resourceVersion: string }; spec: Record<string, unknown> } | null = null
   let version = 0
   const cut = new Set<string>()
@@ -45,7 +45,7 @@ const fakeLeaseServer = () => {
   }
 }
 
-const fakeClock = () => {
+function fakeClock() {
   let now = 0
   const waits: { at: number; done: () => void }[] = []
   const clock: Clock = {
@@ -70,7 +70,7 @@ const fakeClock = () => {
   return { clock, run, now: () => now }
 }
 
-const setUpTwoOperatorElection = () => {
+function setUpTwoOperatorElection() {
   const api = fakeLeaseServer()
   const time = fakeClock()
   const isLeader = new Map<string, boolean>()

@@ -22,23 +22,24 @@ export const LEASE_RETRY_INTERVAL_MS = 2000
 /** The last observed Lease and the time when that version was first seen. */
 export type ObservedLease = { readonly lease: Lease | null; readonly versionFirstSeenAtMs: number }
 
-export const updateObservedLease = (
+export function updateObservedLease(
   before: ObservedLease | null,
   lease: Lease | null,
   nowMs: number,
-): ObservedLease =>
-  before !== null && before.lease?.resourceVersion === lease?.resourceVersion
+): ObservedLease {
+  return before !== null && before.lease?.resourceVersion === lease?.resourceVersion
     ? before
     : { lease, versionFirstSeenAtMs: nowMs }
+}
 
 /** `renew`: this process already holds the Lease. `take`: the Lease has no holder or has expired. */
 export type ElectionAction = 'create' | 'renew' | 'take' | 'wait'
 
-export const nextElectionAction = (
+export function nextElectionAction(
   { lease, versionFirstSeenAtMs }: ObservedLease,
   own: string,
   nowMs: number,
-): ElectionAction => {
+): ElectionAction {
   if (lease === null) return 'create'
   if (lease.holderIdentity === own) return 'renew'
   if (lease.holderIdentity === '' || nowMs - versionFirstSeenAtMs > lease.durationSeconds * 1000)

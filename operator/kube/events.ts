@@ -32,11 +32,11 @@ export type EventRecorder = {
   readonly writeCounts: { failed: number }
 }
 
-export const createEventRecorder = (
+export function createEventRecorder(
   kube: Pick<KubeClient, 'request'>,
   instance: string,
   clock: Pick<Clock, 'nowMs' | 'random'>,
-): EventRecorder => {
+): EventRecorder {
   const recorded = new Map<string, RecordedEvent>()
   const writeCounts = { failed: 0 }
   const time = (): string => `${new Date().toISOString().slice(0, 23)}000Z`
@@ -109,10 +109,11 @@ export const createEventRecorder = (
   }
 }
 
-const truncateEventMessage = (text: string): string =>
-  Buffer.byteLength(text) <= MAX_EVENT_MESSAGE_BYTES
+function truncateEventMessage(text: string): string {
+  return Buffer.byteLength(text) <= MAX_EVENT_MESSAGE_BYTES
     ? text
     : `${text.slice(0, MAX_EVENT_MESSAGE_BYTES / 4 - 3)}...`
+}
 
 type CreationEvent = {
   readonly reason?: string

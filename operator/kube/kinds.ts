@@ -5,13 +5,16 @@ import { API_GROUP, API_VERSION } from '../api/types.ts'
 
 export type Kind = WatchedKind | ClusterScopedKind | 'Lease' | 'Event'
 
-const apiPathAndPlural = (
+function apiPathAndPlural(
   apiGroupPath: string,
   pluralName: string,
-): { readonly apiGroupPath: string; readonly pluralName: string } => ({
-  apiGroupPath,
-  pluralName,
-})
+): { readonly apiGroupPath: string; readonly pluralName: string } {
+  return {
+    apiGroupPath,
+    pluralName,
+  }
+}
+
 const SKEP_API_PATH = `/apis/${API_GROUP}/${API_VERSION}`
 
 const API_PATHS_BY_KIND: Readonly<
@@ -42,7 +45,7 @@ const API_PATHS_BY_KIND: Readonly<
  * Returns the API path of an object, or of the collection if `name` is omitted. A null `namespace` means
  * cluster scope. `part` is a subresource.
  */
-export const apiPathOf = (kind: Kind, namespace: string | null, name?: string, part?: string): string => {
+export function apiPathOf(kind: Kind, namespace: string | null, name?: string, part?: string): string {
   const { apiGroupPath, pluralName } = API_PATHS_BY_KIND[kind]
   const prefix =
     namespace === null ? apiGroupPath : `${apiGroupPath}/namespaces/${encodeURIComponent(namespace)}`
@@ -51,5 +54,6 @@ export const apiPathOf = (kind: Kind, namespace: string | null, name?: string, p
     .join('/')
 }
 
-export const apiVersionOf = (kind: Kind): string =>
-  API_PATHS_BY_KIND[kind].apiGroupPath.replace(/^\/apis?\//, '')
+export function apiVersionOf(kind: Kind): string {
+  return API_PATHS_BY_KIND[kind].apiGroupPath.replace(/^\/apis?\//, '')
+}

@@ -39,13 +39,13 @@ type LeaseObject = {
  * over immediately. Calls `onChange` whenever the holder changes. Resolves with `lost` if a held Lease could
  * not be renewed; the process must then exit.
  */
-export const runLeaderElection = async (
+export async function runLeaderElection(
   kube: Pick<KubeClient, 'request'>,
   election: ElectionOptions,
   clock: Clock,
   signal: AbortSignal,
   onChange: (isLeader: boolean, holder: string) => void,
-): Promise<'stopped' | 'lost'> => {
+): Promise<'stopped' | 'lost'> {
   let watching: ObservedLease | null = null
   let renewedMs: number | null = null
   let lastHolder = ''
@@ -81,10 +81,10 @@ export const runLeaderElection = async (
  */
 const LEASE_REQUEST_TIMEOUT_MS = 4000
 
-const readLease = async (
+async function readLease(
   kube: Pick<KubeClient, 'request'>,
   { namespace, leaseName }: ElectionOptions,
-): Promise<Lease | null> => {
+): Promise<Lease | null> {
   const object = await getObjectOrNull<LeaseObject>(
     { request: (request) => kube.request({ ...request, timeoutMs: LEASE_REQUEST_TIMEOUT_MS }) },
     apiPathOf('Lease', namespace, leaseName),
@@ -92,20 +92,22 @@ const readLease = async (
   return object === null ? null : parseLeaseObject(object)
 }
 
-const parseLeaseObject = ({ metadata, spec = {} }: LeaseObject): Lease => ({
-  holderIdentity: spec.holderIdentity ?? '',
-  renewTime: spec.renewTime ?? '',
-  durationSeconds: spec.leaseDurationSeconds ?? LEASE_DURATION_SECONDS,
-  leaderTransitionCount: spec.leaseTransitions ?? 0,
-  resourceVersion: metadata.resourceVersion,
-})
+function parseLeaseObject({ metadata, spec = {} }: LeaseObject): Lease {
+  return {
+    holderIdentity: spec.holderIdentity ?? '',
+    renewTime: spec.renewTime ?? '',
+    durationSeconds: spec.leaseDurationSeconds ?? LEASE_DURATION_SECONDS,
+    leaderTransitionCount: spec.leaseTransitions ?? 0,
+    resourceVersion: metadata.resourceVersion,
+  }
+}
 
-const writeLease = async (
+async function writeLease(
   kube: Pick<KubeClient, 'request'>,
   { namespace, leaseName, holderIdentity }: ElectionOptions,
   before: Lease | null,
   acquired: boolean,
-): Promise<Lease> => {
+): Promise<Lease> {
   const now = `${new Date().toISOString().slice(0, 23)}000Z`
   const transitions = (before?.leaderTransitionCount ?? -1) + (acquired ? 1 : 0)
   const spec = {
@@ -136,7 +138,7 @@ const writeLease = async (
   return parseLeaseObject(done as LeaseObject)
 }
 
-const releaseLease = async (kube: Pick<KubeClient, 'request'>, election: ElectionOptions): Promise<void> => {
+async function releaseLease(kube: Pick<KubeClient, 'request'>, election: ElectionOptions): Promise<void> {
   const lease = await readLease(kube, election)
   if (lease?.holderIdentity !== election.holderIdentity) return
   try {

@@ -31,7 +31,7 @@ export type WorkQueue = {
   size(): number
 }
 
-export const createWorkQueue = ({ initialDelayMs = 500, maxDelayMs = 60_000 } = {}): WorkQueue => {
+export function createWorkQueue({ initialDelayMs = 500, maxDelayMs = 60_000 } = {}): WorkQueue {
   const due = new Map<string, number>()
   /** Keys being reconciled, mapped to the time at which they are due again, or to null if they are not. */
   const running = new Map<string, number | null>()

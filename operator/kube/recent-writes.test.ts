@@ -6,14 +6,19 @@ import { test } from 'node:test'
 import type { KubeObject, KubernetesApi } from '../api/clients.ts'
 import { createRecentWriteTracker } from './recent-writes.ts'
 
-const statefulSetWithVersion = (version: string, more: object = {}): KubeObject => ({
-  apiVersion: 'apps/v1',
-  kind: 'StatefulSet',
-  metadata: { name: 'demo', namespace: 'ns', uid: 'u-1', resourceVersion: version, ...more },
-})
-const cacheContaining = (object: KubeObject | null): Pick<KubernetesApi, 'getCached'> => ({
-  getCached: () => object as never,
-})
+function statefulSetWithVersion(version: string, more: object = {}): KubeObject {
+  return {
+    apiVersion: 'apps/v1',
+    kind: 'StatefulSet',
+    metadata: { name: 'demo', namespace: 'ns', uid: 'u-1', resourceVersion: version, ...more },
+  }
+}
+
+function cacheContaining(object: KubeObject | null): Pick<KubernetesApi, 'getCached'> {
+  return {
+    getCached: () => object as never,
+  }
+}
 
 test('after a write, the cache counts as stale until it has that resourceVersion or a newer one', () => {
   const written = createRecentWriteTracker()

@@ -28,7 +28,7 @@ type WriteAwaitedInCache = {
   readonly writtenAtMs: number
 }
 
-export const createRecentWriteTracker = (): RecentWriteTracker => {
+export function createRecentWriteTracker(): RecentWriteTracker {
   const notes = new Map<string, WriteAwaitedInCache>()
   const put = (note: WriteAwaitedInCache): void =>
     void notes.set(`${note.kind}/${note.namespace}/${note.name}`, note)
@@ -56,7 +56,7 @@ export const createRecentWriteTracker = (): RecentWriteTracker => {
   }
 }
 
-const isWriteInCache = (note: WriteAwaitedInCache, cached: KubeObject | null): boolean => {
+function isWriteInCache(note: WriteAwaitedInCache, cached: KubeObject | null): boolean {
   if (note.resourceVersion === null)
     return (
       cached === null || cached.metadata.uid !== note.uid || cached.metadata.deletionTimestamp !== undefined
@@ -70,5 +70,6 @@ const isWriteInCache = (note: WriteAwaitedInCache, cached: KubeObject | null): b
  * Parses a resource version as a number. Kubernetes guarantees that they are comparable as of 1.35, and etcd
  * revisions always were.
  */
-const parseResourceVersion = (text: string | undefined): bigint | null =>
-  text !== undefined && /^\d+$/.test(text) ? BigInt(text) : null
+function parseResourceVersion(text: string | undefined): bigint | null {
+  return text !== undefined && /^\d+$/.test(text) ? BigInt(text) : null
+}

@@ -7,14 +7,16 @@ import { ApiError, type KubeObject } from '../api/clients.ts'
 import type { Clock } from './clock.ts'
 import { CACHE_STALE_AFTER_MS, type CacheChange, WatchCache } from './watch.ts'
 
-const fakePodWithResourceVersion = (name: string, version: number): KubeObject => ({
-  apiVersion: 'v1',
-  kind: 'Pod',
-  metadata: { name, namespace: 'ns', uid: `u-${name}`, resourceVersion: String(version) },
-})
+function fakePodWithResourceVersion(name: string, version: number): KubeObject {
+  return {
+    apiVersion: 'v1',
+    kind: 'Pod',
+    metadata: { name, namespace: 'ns', uid: `u-${name}`, resourceVersion: String(version) },
+  }
+}
 
 /** Returns a virtual clock that moves only when `advance` is called. */
-const virtualClock = (): Clock & { advance(ms: number): void } => {
+function virtualClock(): Clock & { advance(ms: number): void } {
   let now = 0
   const waits = new Set<{ at: number; done: () => void }>()
   return {
@@ -41,11 +43,11 @@ const virtualClock = (): Clock & { advance(ms: number): void } => {
 }
 
 /** Waits until pending asynchronous work has run. */
-const flushPendingAsyncWork = async (): Promise<void> => {
+async function flushPendingAsyncWork(): Promise<void> {
   for (let i = 0; i < 20; i++) await new Promise((resolve) => setImmediate(resolve))
 }
 
-const startCacheWithFakeServer = () => {
+function startCacheWithFakeServer() {
   const clock = virtualClock()
   const requests: string[] = []
   const changes: string[] = []

@@ -37,7 +37,9 @@ type ListPage = {
   readonly items: readonly KubeObject[]
 }
 
-const namespacedNameOf = ({ metadata }: KubeObject): string => `${metadata.namespace ?? ''}/${metadata.name}`
+function namespacedNameOf({ metadata }: KubeObject): string {
+  return `${metadata.namespace ?? ''}/${metadata.name}`
+}
 
 export class WatchCache {
   readonly target: WatchTarget

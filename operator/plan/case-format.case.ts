@@ -50,37 +50,40 @@ const TEST_NAMESPACE = 'n'
 export const CASE_START_EPOCH_MS = Date.parse('2026-01-03T12:00:00Z')
 
 type KeyValueToken = { readonly key: string; readonly value: string }
+
 /** Parses tokens such as `a`, `a=b`, `a(b)` and `a=(b c)` into keys and values. */
-const parseTokens = (line: string): KeyValueToken[] =>
-  (line.match(/[^\s(]*\([^)]*\)|\S+/g) ?? []).map((text) => {
+function parseTokens(line: string): KeyValueToken[] {
+  return (line.match(/[^\s(]*\([^)]*\)|\S+/g) ?? []).map((text) => {
     const m = /^([^=(]+)(?:=?\((.*)\)|=(.*))?$/.exec(text)
     if (m === null) throw new Error(`invalid token "${text}"`)
     return { key: m[1]!, value: m[2] ?? m[3] ?? '' }
   })
+}
 
 /** Parses a line such as `0:ready,old 1:lost(12m)` into tokens by ordinal. */
-const parseTokensByPodOrdinal = (line: string): Map<number, KeyValueToken[]> =>
-  new Map(
+function parseTokensByPodOrdinal(line: string): Map<number, KeyValueToken[]> {
+  return new Map(
     (line.match(/\d+(?::(?:[^\s(]|\([^)]*\))+)?/g) ?? []).map((text) => {
       const [, ordinal, rest] = /^(\d+):?(.*)$/.exec(text)!
       return [Number(ordinal), parseTokens((rest ?? '').replace(/,(?![^(]*\))/g, ' '))]
     }),
   )
+}
 
-const parseDurationMs = (text: string): number => {
+function parseDurationMs(text: string): number {
   const n = parseDurationToMs(text)
   if (n === null) throw new Error(`invalid duration "${text}"`)
   return n
 }
 
-const parseNumberBooleanOrString = (text: string): unknown => {
+function parseNumberBooleanOrString(text: string): unknown {
   if (/^-?\d+(\.\d+)?$/.test(text)) return Number(text)
   return text === 'true' ? true : text === 'false' ? false : text
 }
 
 export type CaseLinesByKeyword = ReadonlyMap<string, string>
 
-export const parseCaseLinesByKeyword = (input: string): Map<string, string> => {
+export function parseCaseLinesByKeyword(input: string): Map<string, string> {
   const known =
     /^(spec|meta|pods|raft|reports|claims|sts|status|config|drift|jobs|key|load|private|services|endpoints|multicast|certificates|targets|version|stale|table|failure|rejected)$/
   return new Map(
@@ -93,11 +96,11 @@ export const parseCaseLinesByKeyword = (input: string): Map<string, string> => {
 }
 
 /** Builds the observed state. `before` is the status that the previous planner run returned, if any. */
-export const observedClusterFromCase = (
+export function observedClusterFromCase(
   lines: CaseLinesByKeyword,
   nowMs: number,
   before: TrackerClusterStatus | null,
-): ObservedCluster => {
+): ObservedCluster {
   const pods = parsePodsLine(lines, nowMs)
   const raft = parseRaftLine(lines)
   const status = before ?? parseStatusLine(lines, pods, raft, nowMs)
@@ -160,7 +163,7 @@ export const observedClusterFromCase = (
   }
 }
 
-const parseSpecLine = (line: string): TrackerClusterSpec => {
+function parseSpecLine(line: string): TrackerClusterSpec {
   const spec: Record<string, unknown> = {
     image: { repository: 'registry.example/skep', tag: '1.2.0' },
   }
@@ -173,8 +176,8 @@ const parseSpecLine = (line: string): TrackerClusterSpec => {
   return spec
 }
 
-const parsePodsLine = (lines: CaseLinesByKeyword, nowMs: number): ObservedPod[] =>
-  [...parseTokensByPodOrdinal(lines.get('pods') ?? '')].map(([ordinal, flags]) => {
+function parsePodsLine(lines: CaseLinesByKeyword, nowMs: number): ObservedPod[] {
+  return [...parseTokensByPodOrdinal(lines.get('pods') ?? '')].map(([ordinal, flags]) => {
     const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
     for (const { key } of flags)
       if (!/^(ready|unready|pending|deleting|old|waiting|exit|exited|young|created|lost|uid|node)$/.test(key))
@@ -196,11 +199,12 @@ const parsePodsLine = (lines: CaseLinesByKeyword, nowMs: number): ObservedPod[] 
       lastExitAtMs: of('exited') === undefined ? null : nowMs - parseDurationMs(of('exited')!),
     }
   })
+}
 
 type CaseRaftMember = RaftMember & { readonly isLeader: boolean; readonly ordinal: number }
 
-const parseRaftLine = (lines: CaseLinesByKeyword): CaseRaftMember[] =>
-  (lines.get('raft') ?? '').split(/\s+(?![^(]*\))/).flatMap((text) =>
+function parseRaftLine(lines: CaseLinesByKeyword): CaseRaftMember[] {
+  return (lines.get('raft') ?? '').split(/\s+(?![^(]*\))/).flatMap((text) =>
     [...parseTokensByPodOrdinal(text)].map(([ordinal, flags]) => {
       const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
       for (const { key } of flags)
@@ -225,12 +229,13 @@ const parseRaftLine = (lines: CaseLinesByKeyword): CaseRaftMember[] =>
       }
     }),
   )
+}
 
-const replicaStatusesFromCase = (
+function replicaStatusesFromCase(
   lines: CaseLinesByKeyword,
   pods: readonly ObservedPod[],
   raft: readonly CaseRaftMember[],
-): ObservedReplicaStatus[] => {
+): ObservedReplicaStatus[] {
   const overrides = parseTokensByPodOrdinal(lines.get('reports') ?? '')
   return pods.map((pod) => {
     const { ordinal } = pod
@@ -250,15 +255,16 @@ const replicaStatusesFromCase = (
   })
 }
 
-const podFlagsTextOf = (lines: CaseLinesByKeyword, ordinal: number): string =>
-  new RegExp(`(?:^|\\s)${ordinal}:(\\S*)`).exec(lines.get('pods') ?? '')?.[1] ?? ''
+function podFlagsTextOf(lines: CaseLinesByKeyword, ordinal: number): string {
+  return new RegExp(`(?:^|\\s)${ordinal}:(\\S*)`).exec(lines.get('pods') ?? '')?.[1] ?? ''
+}
 
-const statusReportFromCase = (
+function statusReportFromCase(
   lines: CaseLinesByKeyword,
   ordinal: number,
   flags: readonly KeyValueToken[],
   raft: readonly CaseRaftMember[],
-): ReplicaStatusReport => {
+): ReplicaStatusReport {
   const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
   for (const { key } of flags)
     if (
@@ -319,12 +325,12 @@ const DEFAULT_RAFT_VOTER: RaftMember = {
   isDraining: false,
 }
 
-const parseStatusLine = (
+function parseStatusLine(
   lines: CaseLinesByKeyword,
   pods: readonly ObservedPod[],
   raft: readonly CaseRaftMember[],
   nowMs: number,
-): TrackerClusterStatus => {
+): TrackerClusterStatus {
   const members: MemberStatusEntry[] = pods.flatMap((p) => {
     const lost = /lost\(([^)]*)\)/.exec(podFlagsTextOf(lines, p.ordinal))
     const unreachableSince = lost === null ? undefined : formatRfc3339(nowMs - parseDurationMs(lost[1]!))
@@ -357,23 +363,23 @@ const parseStatusLine = (
 }
 
 /** Parses a recovery status such as `Stopping survivor=1 size=3`. */
-const parseRecoveryStatus = (text: string): object => {
+function parseRecoveryStatus(text: string): object {
   const [phase, ...rest] = text.split(' ')
   const fields = Object.fromEntries(rest.map((part) => part.split('=')).map(([k, n]) => [k, Number(n)]))
   return { phase, accepted: 'x', message: '', ...fields }
 }
 
-const parseBootstrapConfigLine = (
+function parseBootstrapConfigLine(
   lines: CaseLinesByKeyword,
   status: TrackerClusterStatus,
-): ObservedCluster['bootstrapConfig'] => {
+): ObservedCluster['bootstrapConfig'] {
   const [mode, id] = (lines.get('config') ?? '').split(' ')
   if (mode === 'none') return null
   if (mode === 'create') return { bootstrapMode: 'create', clusterID: null }
   return { bootstrapMode: 'join', clusterID: id ?? status.clusterID ?? null }
 }
 
-const parseNetworkKeyLine = (lines: CaseLinesByKeyword): ObservedCluster['networkKey'] => {
+function parseNetworkKeyLine(lines: CaseLinesByKeyword): ObservedCluster['networkKey'] {
   const line = lines.get('key')
   if (line === 'none') return null
   const all = parseTokens(line ?? '')
@@ -387,10 +393,10 @@ const parseNetworkKeyLine = (lines: CaseLinesByKeyword): ObservedCluster['networ
   }
 }
 
-const parseStatefulSetLine = (
+function parseStatefulSetLine(
   lines: CaseLinesByKeyword,
   pods: readonly ObservedPod[],
-): ObservedCluster['statefulSet'] => {
+): ObservedCluster['statefulSet'] {
   const line = lines.get('sts')
   if (line === 'none') return null
   const all = parseTokens(line ?? '')
@@ -408,13 +414,14 @@ const parseStatefulSetLine = (
   }
 }
 
-const requestedStorageOf = (lines: CaseLinesByKeyword): string =>
-  describeStorage(withSpecDefaults(parseSpecLine(lines.get('spec') ?? '')).storage)
+function requestedStorageOf(lines: CaseLinesByKeyword): string {
+  return describeStorage(withSpecDefaults(parseSpecLine(lines.get('spec') ?? '')).storage)
+}
 
-const parseVolumeClaimsLine = (
+function parseVolumeClaimsLine(
   lines: CaseLinesByKeyword,
   pods: readonly ObservedPod[],
-): ObservedVolumeClaim[] => {
+): ObservedVolumeClaim[] {
   const line = lines.get('claims')
   const spec = lines.get('spec') ?? ''
   const ownsClaims = spec.includes('storage.retention=Delete') && !spec.includes('purgeOnDelete=true')
@@ -441,7 +448,7 @@ const parseVolumeClaimsLine = (
 }
 
 /** Parses a test case's `multicast` line. Returns null unless the case's spec enables multicast. */
-const parseMulticastLine = (lines: CaseLinesByKeyword): ObservedCluster['multicast'] => {
+function parseMulticastLine(lines: CaseLinesByKeyword): ObservedCluster['multicast'] {
   if (!/\bmulticast\.enabled=true/.test(lines.get('spec') ?? '')) return null
   const all = parseTokens(lines.get('multicast') ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
@@ -457,7 +464,7 @@ const parseMulticastLine = (lines: CaseLinesByKeyword): ObservedCluster['multica
   }
 }
 
-const observedCertificateFromCase = (lines: CaseLinesByKeyword): ObservedCluster['certificate'] => {
+function observedCertificateFromCase(lines: CaseLinesByKeyword): ObservedCluster['certificate'] {
   const spec = withSpecDefaults(parseSpecLine(lines.get('spec') ?? ''))
   const all = parseTokens(lines.get('certificates') ?? '')
   const required = requiredCertificate(TEST_CLUSTER_NAME, spec)
@@ -465,7 +472,7 @@ const observedCertificateFromCase = (lines: CaseLinesByKeyword): ObservedCluster
 }
 
 /** Parses a test case's `certificates` line into the certificate state that every replica reports. */
-const loadedCertificateFromCase = (lines: CaseLinesByKeyword): ReplicaStatusReport['certificate'] => {
+function loadedCertificateFromCase(lines: CaseLinesByKeyword): ReplicaStatusReport['certificate'] {
   const all = parseTokens(lines.get('certificates') ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   const expires = of('expires')
@@ -477,8 +484,8 @@ const loadedCertificateFromCase = (lines: CaseLinesByKeyword): ReplicaStatusRepo
  * Parses per-replica Service targets. `1:2` means that replica 1's Services select pod 2, and `1:-` that they
  * select something else.
  */
-const parseServiceTargetsLine = (line: string): ObservedPerReplicaService[] =>
-  [...parseTokensByPodOrdinal(line)].flatMap(([ordinal, [target]]) =>
+function parseServiceTargetsLine(line: string): ObservedPerReplicaService[] {
+  return [...parseTokensByPodOrdinal(line)].flatMap(([ordinal, [target]]) =>
     (['udp', 'http'] as const).map((part) => ({
       name: perReplicaServiceName(TEST_CLUSTER_NAME, part, ordinal),
       uid: `${part}${ordinal}`,
@@ -486,21 +493,25 @@ const parseServiceTargetsLine = (line: string): ObservedPerReplicaService[] =>
       selectedPodOrdinal: target?.key === '-' ? null : Number(target?.key),
     })),
   )
+}
 
-const parseJobsLine = (lines: CaseLinesByKeyword): ObservedJob[] =>
-  (lines.get('jobs') ?? '').match(/\w+:\d+=\w+(\([^)]*\))?/g)?.map((text) => {
-    const [, purpose, ordinal, state, message] = /^(\w+):(\d+)=(\w+)(?:\((.*)\))?$/.exec(text)!
-    return {
-      name: `${TEST_CLUSTER_NAME}-${purpose}-${ordinal}`,
-      purpose: purpose as ObservedJob['purpose'],
-      ordinal: Number(ordinal),
-      state: state as ObservedJob['state'],
-      failureMessage: message ?? '',
-    }
-  }) ?? []
+function parseJobsLine(lines: CaseLinesByKeyword): ObservedJob[] {
+  return (
+    (lines.get('jobs') ?? '').match(/\w+:\d+=\w+(\([^)]*\))?/g)?.map((text) => {
+      const [, purpose, ordinal, state, message] = /^(\w+):(\d+)=(\w+)(?:\((.*)\))?$/.exec(text)!
+      return {
+        name: `${TEST_CLUSTER_NAME}-${purpose}-${ordinal}`,
+        purpose: purpose as ObservedJob['purpose'],
+        ordinal: Number(ordinal),
+        state: state as ObservedJob['state'],
+        failureMessage: message ?? '',
+      }
+    }) ?? []
+  )
+}
 
 /** Formats a plan as the expected output of a test case. Most healthy conditions are omitted. */
-export const formatPlan = (p: ReconcilePlan, withEvents: boolean): string => {
+export function formatPlan(p: ReconcilePlan, withEvents: boolean): string {
   const normalStatus: Readonly<Record<string, string>> = {
     Degraded: 'False',
     QuorumAtRisk: 'False',
@@ -524,7 +535,7 @@ export const formatPlan = (p: ReconcilePlan, withEvents: boolean): string => {
   ].join('\n')
 }
 
-const formatStep = (step: ReconcileStep): string => {
+function formatStep(step: ReconcileStep): string {
   const { kind, ...rest } = step as ReconcileStep & Record<string, unknown>
   const parts = Object.entries(rest).map(([key, v]) => {
     if (key === 'objectDecisions') {

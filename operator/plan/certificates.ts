@@ -17,7 +17,7 @@ const EXPIRY_WARNING_PERIOD_MS = 14 * 86_400_000
  * Returns the TLS mode for the pod template. TLS that is already enabled stays enabled if its Secret
  * disappears, because the replicas have loaded the certificate.
  */
-export const decideTlsMode = (observed: ObservedInputs): TlsMode => {
+export function decideTlsMode(observed: ObservedInputs): TlsMode {
   const { trackerCluster, certificate, statefulSet } = observed
   if (certificate === null) return 'off'
   // An operator-generated Secret is always created before the pods.
@@ -30,7 +30,7 @@ export const decideTlsMode = (observed: ObservedInputs): TlsMode => {
  * Returns a False CertificatesReady condition if the pods cannot be given a certificate that the spec
  * requires, and otherwise null.
  */
-const missingCertificateCondition = (observed: ObservedInputs): ConditionState | null => {
+function missingCertificateCondition(observed: ObservedInputs): ConditionState | null {
   if (observed.certificate === null || decideTlsMode(observed) !== 'off') return null
   const { secretName, error } = observed.certificate
   return {
@@ -41,10 +41,11 @@ const missingCertificateCondition = (observed: ObservedInputs): ConditionState |
 }
 
 /** True unless a missing certificate blocks the creation of the StatefulSet. */
-export const certificatesAllowPodStart = (observed: ObservedInputs): boolean =>
-  observed.statefulSet !== null || missingCertificateCondition(observed) === null
+export function certificatesAllowPodStart(observed: ObservedInputs): boolean {
+  return observed.statefulSet !== null || missingCertificateCondition(observed) === null
+}
 
-export const waitForCertificate = (v: PlannerView): PlannerDecision | null => {
+export function waitForCertificate(v: PlannerView): PlannerDecision | null {
   const missing = v.observed.statefulSet === null ? missingCertificateCondition(v.observed) : null
   if (missing === null) return null
   const message = `waiting for a certificate before starting the cluster: ${missing.message}`
@@ -55,7 +56,7 @@ export const waitForCertificate = (v: PlannerView): PlannerDecision | null => {
  * Returns the CertificatesReady condition, based on the Secrets and the replicas' reports. Returns null if
  * TLS is not used.
  */
-export const certificatesReadyCondition = (v: PlannerView): ConditionState | null => {
+export function certificatesReadyCondition(v: PlannerView): ConditionState | null {
   const { certificate } = v.observed
   if (certificate === null) return null
   const lost = missingCertificateCondition(v.observed)
@@ -82,11 +83,11 @@ export const certificatesReadyCondition = (v: PlannerView): ConditionState | nul
   return certificateExpiryCondition(v, certificate, first)
 }
 
-const certificateExpiryCondition = (
+function certificateExpiryCondition(
   v: PlannerView,
   { secretName, isOperatorGenerated }: ObservedCertificate,
   { expiresAtMs }: LoadedCertificateStatus,
-): ConditionState => {
+): ConditionState {
   const verb = expiresAtMs <= v.nowMs ? 'expired' : 'expires'
   const until = `the certificate in Secret ${secretName} ${verb} at ${formatRfc3339(expiresAtMs)}`
   const hint = isOperatorGenerated

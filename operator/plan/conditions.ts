@@ -47,12 +47,12 @@ const ONCE_READY_REASON_PATTERN =
 const DEGRADED_REASON_PATTERN =
   /^(InvalidSpec|ForeignCluster|NoLeader|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
 
-export const computeClusterConditions = (
+export function computeClusterConditions(
   v: PlannerView,
   decision: PlannerDecision,
   settled: boolean,
   repeated: number,
-): Condition[] => {
+): Condition[] {
   const health = clusterHealthOf(v, { members: memberStatusEntriesOf(v), voters: countKnownVoters(v) })
   const formed = ONCE_READY_REASON_PATTERN.test(
     v.status.conditions?.find((c) => c.type === 'Ready')?.reason ?? '',
@@ -95,18 +95,15 @@ export const computeClusterConditions = (
 }
 
 /** True if the operator has nothing more to do for the current spec. */
-const isAtRest = ({ reason }: PlannerDecision, settled: boolean): boolean =>
-  settled || reason === 'Paused' || reason === 'Hibernated'
+function isAtRest({ reason }: PlannerDecision, settled: boolean): boolean {
+  return settled || reason === 'Paused' || reason === 'Hibernated'
+}
 
 /**
  * Computes the Ready condition: clients are being served. A new cluster becomes ready once all replicas are
  * up. After that, losing a replica does not make it unready.
  */
-const readyCondition = (
-  v: PlannerView,
-  { outage, message }: ClusterHealth,
-  formed: boolean,
-): ConditionState => {
+function readyCondition(v: PlannerView, { outage, message }: ClusterHealth, formed: boolean): ConditionState {
   const readyCount = countReadyPods(v)
   if (v.clusterID === null)
     return conditionState('False', 'Bootstrapping', 'the cluster has not bootstrapped yet')
@@ -150,14 +147,17 @@ const readyCondition = (
 }
 
 /** Adds the extent of an outage to the `cause` that the operator found, which also says what to do. */
-const degradedInOutage = (cause: ConditionState, outage: ConditionState, summary: string): ConditionState =>
-  cause.status === 'True' ? { ...cause, message: summary + cause.message.replace(summary, '') } : outage
+function degradedInOutage(cause: ConditionState, outage: ConditionState, summary: string): ConditionState {
+  return cause.status === 'True'
+    ? { ...cause, message: summary + cause.message.replace(summary, '') }
+    : outage
+}
 
-const degradedCondition = (
+function degradedCondition(
   v: PlannerView,
   decision: PlannerDecision,
   fault: ConditionState | null,
-): ConditionState => {
+): ConditionState {
   if (v.observed.podCreationError !== '')
     return conditionState('True', 'PodCreationFailed', v.observed.podCreationError)
   if (DEGRADED_REASON_PATTERN.test(decision.reason))
@@ -204,7 +204,7 @@ const degradedCondition = (
 }
 
 /** Computes the Degraded condition of a cluster whose replicas all run. */
-const capacityCondition = (v: PlannerView): ConditionState => {
+function capacityCondition(v: PlannerView): ConditionState {
   if (v.desiredScale.tableFullWarning !== '')
     return conditionState('True', 'TableNearlyFull', v.desiredScale.tableFullWarning)
   const maxReplicas = maxSchedulableReplicas(v.observed, v.spec)
@@ -225,7 +225,7 @@ const capacityCondition = (v: PlannerView): ConditionState => {
 }
 
 /** Computes the QuorumAtRisk condition from what the health does not cover: the spec and the nodes. */
-const quorumAtRiskCondition = (v: PlannerView): ConditionState => {
+function quorumAtRiskCondition(v: PlannerView): ConditionState {
   if (v.pods.size === 0) return conditionState('Unknown', 'Stopped', 'no replicas are running')
   if (v.leader === null)
     return conditionState('Unknown', 'NoLeader', 'quorum health is unknown without a leader')
@@ -260,12 +260,12 @@ const quorumAtRiskCondition = (v: PlannerView): ConditionState => {
   )
 }
 
-const stalledCondition = (
+function stalledCondition(
   v: PlannerView,
   decision: PlannerDecision,
   settled: boolean,
   repeated: number,
-): ConditionState => {
+): ConditionState {
   const { lastStepError } = v.observed
   if (repeated >= STALLED_AFTER_FAILED_STEPS && lastStepError !== '')
     return conditionState(
@@ -285,7 +285,7 @@ const stalledCondition = (
   return conditionState('False', 'NotStalled', 'reconciliation is not stalled')
 }
 
-const waitStartTimeMs = (v: PlannerView, decision: PlannerDecision, settled: boolean): number | null => {
+function waitStartTimeMs(v: PlannerView, decision: PlannerDecision, settled: boolean): number | null {
   if (settled || decision.step.kind !== 'none') return null
   const { waiting } = v.status
   // A long migration is not stalled as long as slots move.
@@ -299,7 +299,7 @@ const waitStartTimeMs = (v: PlannerView, decision: PlannerDecision, settled: boo
  * Computes the ClientIPPreserved condition. The tracker returns the source addresses it sees as peers, so
  * with source NAT it would return the address of a node or gateway.
  */
-const clientIPPreservedCondition = (v: PlannerView): ConditionState => {
+function clientIPPreservedCondition(v: PlannerView): ConditionState {
   const hidden = v.observed.services.find(
     (s) => s.externalTrafficPolicy === 'Cluster' && (s.type === 'NodePort' || s.type === 'LoadBalancer'),
   )
@@ -331,12 +331,12 @@ const clientIPPreservedCondition = (v: PlannerView): ConditionState => {
 }
 
 /** Returns the TrackerCluster's new status, except for `lastStep`, which plan.ts adds. */
-export const computeClusterStatus = (
+export function computeClusterStatus(
   v: PlannerView,
   decision: PlannerDecision,
   settled: boolean,
   conditions: readonly Condition[],
-): TrackerClusterStatus => {
+): TrackerClusterStatus {
   const before = v.status
   const { leader, observed } = v
   const reports = [...v.reports.values()]
@@ -388,11 +388,11 @@ export const computeClusterStatus = (
   }
 }
 
-const waitingStatusOf = (
+function waitingStatusOf(
   v: PlannerView,
   decision: PlannerDecision,
   settled: boolean,
-): Pick<TrackerClusterStatus, 'waiting'> => {
+): Pick<TrackerClusterStatus, 'waiting'> {
   const since = waitStartTimeMs(v, decision, settled)
   return since === null ? {} : { waiting: { reason: decision.reason, since: formatRfc3339(since) } }
 }
@@ -401,20 +401,23 @@ const waitingStatusOf = (
  * Rounds a status number to two significant digits, and keeps the previous value if it is within 10%. This
  * avoids a status write for every small change.
  */
-const roundOrKeepPreviousValue = (before: number | undefined, now: number): number => {
+function roundOrKeepPreviousValue(before: number | undefined, now: number): number {
   if (before !== undefined && Math.abs(now - before) <= Math.max(before, now) * 0.1) return before
   return now === 0 ? 0 : Number(now.toPrecision(2))
 }
 
 const VERSION_COLLATOR = new Intl.Collator('en', { numeric: true })
-const compareVersions = (a: string, b: string): number => VERSION_COLLATOR.compare(a, b)
 
-const memberStatusEntriesOf = (v: PlannerView): MemberStatusEntry[] => {
+function compareVersions(a: string, b: string): number {
+  return VERSION_COLLATOR.compare(a, b)
+}
+
+function memberStatusEntriesOf(v: PlannerView): MemberStatusEntry[] {
   const n = Math.max(v.observed.statefulSet?.replicas ?? 0, ...[...v.pods.keys()].map((i) => i + 1))
   return Array.from({ length: n }, (_, i) => memberStatusEntryOf(v, i))
 }
 
-const memberStatusEntryOf = (v: PlannerView, ordinal: number): MemberStatusEntry => {
+function memberStatusEntryOf(v: PlannerView, ordinal: number): MemberStatusEntry {
   const pod = v.pods.get(ordinal)
   const report = v.reports.get(ordinal)
   const member = memberOfPod(v, ordinal)
@@ -443,10 +446,11 @@ const memberStatusEntryOf = (v: PlannerView, ordinal: number): MemberStatusEntry
 }
 
 /** Rounds the lag up to a power of two, or returns 0 if the member is caught up. */
-const roundLagToPowerOfTwo = (lag: number, caughtUp: boolean): number =>
-  caughtUp ? 0 : 2 ** Math.ceil(Math.log2(Math.max(1, lag)))
+function roundLagToPowerOfTwo(lag: number, caughtUp: boolean): number {
+  return caughtUp ? 0 : 2 ** Math.ceil(Math.log2(Math.max(1, lag)))
+}
 
-const raftRoleOfReplica = (v: PlannerView, ordinal: number): MemberStatusEntry['role'] => {
+function raftRoleOfReplica(v: PlannerView, ordinal: number): MemberStatusEntry['role'] {
   const report = v.reports.get(ordinal)
   const member = memberOfPod(v, ordinal)
   if (report !== undefined && report.removalReason !== '') return 'Removed'

@@ -11,7 +11,7 @@ import { certificatesAllowPodStart, decideTlsMode } from './certificates.ts'
 import { shouldAddMulticastSidecar } from './multicast.ts'
 
 /** Returns the recorded cluster ID, or else one that a replica reports. Returns null if there is neither. */
-export const recordedOrReportedClusterId = (observed: ObservedInputs): string | null => {
+export function recordedOrReportedClusterId(observed: ObservedInputs): string | null {
   const recorded = recordedClusterId(observed)
   if (recorded !== null) return recorded
   const reported = observed.members.map((m) => m.report?.clusterID ?? '').filter((id) => id !== '')
@@ -19,13 +19,13 @@ export const recordedOrReportedClusterId = (observed: ObservedInputs): string | 
 }
 
 /** Returns the cluster ID from the status or, if the status was lost, from the ConfigMap. */
-export const recordedClusterId = (observed: ObservedInputs): string | null => {
+export function recordedClusterId(observed: ObservedInputs): string | null {
   const inStatus = observed.trackerCluster.status?.clusterID ?? ''
   if (inStatus !== '') return inStatus
   return observed.bootstrapConfig?.clusterID ?? null
 }
 
-export const decideOwnedObjects = (observed: ObservedInputs): OwnedObjectDecisions => {
+export function decideOwnedObjects(observed: ObservedInputs): OwnedObjectDecisions {
   const { statefulSet, volumeClaims } = observed
   const highest = Math.max(-1, ...volumeClaims.map((c) => c.ordinal))
   // Retained claims may belong to removed replicas, so the ConfigMap is the better record of the size.
@@ -47,7 +47,7 @@ export const decideOwnedObjects = (observed: ObservedInputs): OwnedObjectDecisio
  * Returns the number of replicas that get per-replica Services. Replicas above the autoscaling minimum get
  * none, because an address published in torrents must be permanent.
  */
-export const countReplicasWithOwnServices = (spec: TrackerClusterSpec): number => {
+export function countReplicasWithOwnServices(spec: TrackerClusterSpec): number {
   const { services, replicas, autoscaling } = withSpecDefaults(spec)
   return services.perReplica.enabled ? (autoscaling?.min ?? replicas) : 0
 }
@@ -56,17 +56,18 @@ export const countReplicasWithOwnServices = (spec: TrackerClusterSpec): number =
  * Returns, for each replica, the ordinal of the pod that its per-replica Services currently select. A Service
  * that does not exist yet selects its own replica.
  */
-const currentServiceTargetOrdinals = ({ trackerCluster, perReplicaServices }: ObservedInputs): number[] =>
-  Array.from({ length: countReplicasWithOwnServices(trackerCluster.spec) }, (_, i) => {
+function currentServiceTargetOrdinals({ trackerCluster, perReplicaServices }: ObservedInputs): number[] {
+  return Array.from({ length: countReplicasWithOwnServices(trackerCluster.spec) }, (_, i) => {
     const existing = perReplicaServices.find((s) => s.ordinal === i && s.selectedPodOrdinal !== null)
     return existing?.selectedPodOrdinal ?? i
   })
+}
 
 /**
  * Returns the bootstrap mode, which never changes from `join` back to `create`. `create` is chosen only if no
  * prior state exists, because existing claims or a restored volume may already hold a cluster.
  */
-const chooseBootstrapMode = (observed: ObservedInputs): BootstrapMode => {
+function chooseBootstrapMode(observed: ObservedInputs): BootstrapMode {
   if (recordedClusterId(observed) !== null) return 'join'
   if (observed.bootstrapConfig !== null) return observed.bootstrapConfig.bootstrapMode
   if (observed.trackerCluster.spec.restoreFrom !== undefined) return 'join'
@@ -75,7 +76,7 @@ const chooseBootstrapMode = (observed: ObservedInputs): BootstrapMode => {
 }
 
 /** True unless a backup still has to be restored to the volume of pod 0. */
-const isRestoreDoneOrNotNeeded = (observed: ObservedInputs): boolean => {
+function isRestoreDoneOrNotNeeded(observed: ObservedInputs): boolean {
   if (observed.statefulSet !== null || recordedClusterId(observed) !== null) return true
   if (observed.trackerCluster.spec.restoreFrom === undefined) return true
   return observed.jobs.some((j) => j.purpose === 'restore' && j.state === 'succeeded')

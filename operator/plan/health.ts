@@ -9,7 +9,7 @@ import { type PlannerView, podAndNodeOf } from './view.ts'
 export type ClusterHealth = ReturnType<typeof clusterHealthOf>
 
 /** `own` has the current members and voters of this cluster. They are used only if it has no leader. */
-export const clusterHealthOf = (v: PlannerView, own: TrackerClusterStatus) => {
+export function clusterHealthOf(v: PlannerView, own: TrackerClusterStatus) {
   const health = v.observed.sharding?.list?.health ?? observedHealthOf(v, own)
   const [sentence, ...problems] = describeHealth(health)
   // The sentence describes all shards, which only shard 0 sees.
@@ -39,7 +39,7 @@ export const clusterHealthOf = (v: PlannerView, own: TrackerClusterStatus) => {
  * Returns the health as the operator sees it, for a cluster without a list of shards: it has one shard, is
  * not shard 0, or has no leader to ask.
  */
-const observedHealthOf = (v: PlannerView, own: TrackerClusterStatus) => {
+function observedHealthOf(v: PlannerView, own: TrackerClusterStatus) {
   const others = (v.observed.sharding?.shards ?? []).map(({ id, cluster }) => ({
     id,
     slots: v.status.shards?.find((shard) => shard.id === id)?.slots ?? 0,
@@ -60,8 +60,8 @@ const observedHealthOf = (v: PlannerView, own: TrackerClusterStatus) => {
  * Returns the voters among the members. A status does not say whether an unreachable replica votes, so those
  * with the lowest ordinals count as the missing voters.
  */
-const votersInStatus = ({ members = [], voters }: TrackerClusterStatus = {}): ReplicaState[] =>
-  members
+function votersInStatus({ members = [], voters }: TrackerClusterStatus = {}): ReplicaState[] {
+  return members
     .filter(({ role }) => role !== 'Learner')
     .map(({ name, node, role, ready }) => ({
       name: node ? `${name} on ${node}` : name,
@@ -72,3 +72,4 @@ const votersInStatus = ({ members = [], voters }: TrackerClusterStatus = {}): Re
     }))
     .sort((a, b) => Number(b.reachable) - Number(a.reachable))
     .slice(0, voters || undefined)
+}

@@ -8,7 +8,7 @@ import { joinNames, type PlannerView } from './view.ts'
 const ENDPOINT_GRACE_MS = 30_000
 
 /** Returns the ServicesReady condition, or null if the cluster has no Services of its own. */
-export const servicesReadyCondition = (v: PlannerView): ConditionState | null => {
+export function servicesReadyCondition(v: PlannerView): ConditionState | null {
   const { services, perReplicaServices, pods, readyUdpEndpointCount } = v.observed
   if (services.length === 0) return null
   const pending = [...services, ...perReplicaServices.flatMap(({ exposure }) => exposure ?? [])].filter(

@@ -7,7 +7,7 @@ import { USER_ACTION_ANNOTATIONS } from '../api/labels.ts'
 import { networkKeySecretName } from '../api/names.ts'
 import { isUnavailableOptionalReplica, type PlannerDecision, type PlannerView, waitDecision } from './view.ts'
 
-export const waitIfNetworkKeyMissing = (v: PlannerView): PlannerDecision | null => {
+export function waitIfNetworkKeyMissing(v: PlannerView): PlannerDecision | null {
   const { secretName, key } = v.spec.networkKey
   const observed = v.observed.networkKey
   if (secretName === undefined || (observed !== null && observed.keyIds.length > 0)) return null
@@ -19,7 +19,7 @@ export const waitIfNetworkKeyMissing = (v: PlannerView): PlannerDecision | null 
   )
 }
 
-export const planNextKeyRotationStep = (v: PlannerView): PlannerDecision | null => {
+export function planNextKeyRotationStep(v: PlannerView): PlannerDecision | null {
   const key = v.observed.networkKey
   if (key === null || !key.isOperatorGenerated) return null
   const requested =
@@ -56,12 +56,13 @@ export const planNextKeyRotationStep = (v: PlannerView): PlannerDecision | null 
  * Returns what a rotation in progress is waiting for, or null if there is none. A rotation does not block
  * other steps.
  */
-export const keyRotationWaitReason = (v: PlannerView): string | null =>
-  v.observed.networkKey === null || v.observed.networkKey.phase === 'Done'
+export function keyRotationWaitReason(v: PlannerView): string | null {
+  return v.observed.networkKey === null || v.observed.networkKey.phase === 'Done'
     ? null
     : `rotating the network key (${v.observed.networkKey.phase}): waiting for every replica to load the updated Secret, which takes a minute or two`
+}
 
-const keysMatchOnAllReplicas = (v: PlannerView, fits: (known: readonly string[]) => boolean): boolean => {
+function keysMatchOnAllReplicas(v: PlannerView, fits: (known: readonly string[]) => boolean): boolean {
   const n = v.observed.statefulSet?.replicas ?? 0
   if (n === 0) return false
   for (let i = 0; i < n; i++) {

@@ -10,7 +10,7 @@ import { formatFieldErrors, validateCluster } from '../api/validate.ts'
 import { recordedOrReportedClusterId } from './decisions.ts'
 import { type PlannerDecision, type PlannerView, podNameOf, resizeStep, waitDecision } from './view.ts'
 
-export const planClusterDeletion = (v: PlannerView): PlannerDecision | null => {
+export function planClusterDeletion(v: PlannerView): PlannerDecision | null {
   const { metadata } = v.observed.trackerCluster
   if (metadata.deletionTimestamp === undefined) return null
   if (!(metadata.finalizers ?? []).includes(CLUSTER_FINALIZER))
@@ -34,7 +34,7 @@ export const planClusterDeletion = (v: PlannerView): PlannerDecision | null => {
 }
 
 /** Runs a purge Job for each volume. Returns null when all have succeeded. */
-const planVolumePurge = (v: PlannerView): PlannerDecision | null => {
+function planVolumePurge(v: PlannerView): PlannerDecision | null {
   if (!v.spec.purgeOnDelete) return null
   // Skip terminating claims: their volumes are already purged, and their purge Jobs were deleted with them.
   // A claim that was never bound has no volume, and its Job could not start.
@@ -58,7 +58,7 @@ const planVolumePurge = (v: PlannerView): PlannerDecision | null => {
   return null
 }
 
-const planVolumeClaimDeletion = (v: PlannerView): PlannerDecision | null => {
+function planVolumeClaimDeletion(v: PlannerView): PlannerDecision | null {
   if (v.spec.storage.retention !== 'Delete') return null
   const claim = [...v.claims.values()].find((c) => !c.isTerminating)
   if (claim !== undefined)
@@ -70,13 +70,15 @@ const planVolumeClaimDeletion = (v: PlannerView): PlannerDecision | null => {
   return v.claims.size > 0 ? waitDecision('Deleting', 'waiting for volumes to be deleted') : null
 }
 
-const deletionFinishedDecision = (): PlannerDecision => ({
-  step: { kind: 'remove-finalizer' },
-  reason: 'Deleted',
-  message: 'cleanup is complete',
-})
+function deletionFinishedDecision(): PlannerDecision {
+  return {
+    step: { kind: 'remove-finalizer' },
+    reason: 'Deleted',
+    message: 'cleanup is complete',
+  }
+}
 
-export const waitIfSpecInvalid = (v: PlannerView): PlannerDecision | null => {
+export function waitIfSpecInvalid(v: PlannerView): PlannerDecision | null {
   const errors = validateCluster(v.observed.trackerCluster)
   if (errors.length === 0) return null
   return waitDecision(
@@ -85,30 +87,37 @@ export const waitIfSpecInvalid = (v: PlannerView): PlannerDecision | null => {
   )
 }
 
-export const waitWhilePaused = (v: PlannerView): PlannerDecision | null =>
-  v.spec.paused ? waitDecision('Paused', 'spec.paused is set: the operator only updates the status') : null
+export function waitWhilePaused(v: PlannerView): PlannerDecision | null {
+  return v.spec.paused
+    ? waitDecision('Paused', 'spec.paused is set: the operator only updates the status')
+    : null
+}
 
-export const waitForFreshCache = (v: PlannerView): PlannerDecision | null =>
-  v.observed.staleCacheReason === null
+export function waitForFreshCache(v: PlannerView): PlannerDecision | null {
+  return v.observed.staleCacheReason === null
     ? null
     : waitDecision('StaleCache', `waiting for the cache to catch up: ${v.observed.staleCacheReason}`, 200)
+}
 
 /**
  * True if Kubernetes should delete the claims with the cluster, even if no operator is running. Claims that
  * must be purged have no owner, because a foreground deletion would remove them before the purge.
  */
-const shouldOwnClaims = ({ spec }: PlannerView): boolean =>
-  spec.storage.retention === 'Delete' && !spec.purgeOnDelete
+function shouldOwnClaims({ spec }: PlannerView): boolean {
+  return spec.storage.retention === 'Delete' && !spec.purgeOnDelete
+}
 
 /** Makes the cluster own its claims, if it should. */
-export const planClaimAdoption = (v: PlannerView): PlannerDecision | null =>
-  shouldOwnClaims(v) ? planClaimOwnerChange(v, true) : null
+export function planClaimAdoption(v: PlannerView): PlannerDecision | null {
+  return shouldOwnClaims(v) ? planClaimOwnerChange(v, true) : null
+}
 
 /** Removes the cluster's ownership of its claims, if it should not own them. */
-export const planClaimRelease = (v: PlannerView): PlannerDecision | null =>
-  shouldOwnClaims(v) ? null : planClaimOwnerChange(v, false)
+export function planClaimRelease(v: PlannerView): PlannerDecision | null {
+  return shouldOwnClaims(v) ? null : planClaimOwnerChange(v, false)
+}
 
-const planClaimOwnerChange = (v: PlannerView, isOwned: boolean): PlannerDecision | null => {
+function planClaimOwnerChange(v: PlannerView, isOwned: boolean): PlannerDecision | null {
   const claimNames = v.observed.volumeClaims
     .filter((claim) => !claim.isTerminating && claim.isOwnedByCluster !== isOwned)
     .map((claim) => claim.name)
@@ -124,7 +133,7 @@ const planClaimOwnerChange = (v: PlannerView, isOwned: boolean): PlannerDecision
 }
 
 /** A finalizer is needed only to purge the volumes, because that takes a running operator. */
-export const planFinalizerChange = (v: PlannerView): PlannerDecision | null => {
+export function planFinalizerChange(v: PlannerView): PlannerDecision | null {
   const has = (v.observed.trackerCluster.metadata.finalizers ?? []).includes(CLUSTER_FINALIZER)
   if (v.spec.purgeOnDelete === has) return null
   return has
@@ -143,13 +152,13 @@ export const planFinalizerChange = (v: PlannerView): PlannerDecision | null => {
 /**
  * Delays a new cluster while the volumes of its predecessor are deleted, because it would try to join them.
  */
-export const waitForOldVolumeDeletion = (v: PlannerView): PlannerDecision | null => {
+export function waitForOldVolumeDeletion(v: PlannerView): PlannerDecision | null {
   const claim = v.observed.volumeClaims.find((c) => c.isTerminating)
   if (claim === undefined || v.clusterID !== null || v.observed.bootstrapConfig !== null) return null
   return waitDecision('WaitingForOldVolumes', `waiting for ${claim.name} of an earlier cluster to be deleted`)
 }
 
-export const planApplyOfDriftedObjects = (v: PlannerView): PlannerDecision | null => {
+export function planApplyOfDriftedObjects(v: PlannerView): PlannerDecision | null {
   const { objectDecisions, observed } = v
   const objects = observed.driftedObjects.filter(
     (d) => d.kind !== 'StatefulSet' || objectDecisions.mayStartPods,
@@ -167,7 +176,7 @@ export const planApplyOfDriftedObjects = (v: PlannerView): PlannerDecision | nul
  * Halts the planner if a replica reports a different cluster ID, because any step could destroy one of the
  * two clusters.
  */
-export const waitIfClusterIdMismatch = (v: PlannerView): PlannerDecision | null => {
+export function waitIfClusterIdMismatch(v: PlannerView): PlannerDecision | null {
   if (v.clusterID === null) return null
   for (const [ordinal, r] of v.reports)
     if (r.clusterID !== '' && r.clusterID !== v.clusterID)
@@ -179,7 +188,7 @@ export const waitIfClusterIdMismatch = (v: PlannerView): PlannerDecision | null 
   return null
 }
 
-export const planBootstrap = (v: PlannerView): PlannerDecision | null => {
+export function planBootstrap(v: PlannerView): PlannerDecision | null {
   if (v.clusterID !== null) return null
   const id = recordedOrReportedClusterId(v.observed)
   if (id !== null)
@@ -203,7 +212,7 @@ export const planBootstrap = (v: PlannerView): PlannerDecision | null => {
 }
 
 /** Returns why a pod cannot start, or null if it is running or starting normally. */
-export const whyPodCannotStart = (v: PlannerView, ordinal: number): string | null => {
+export function whyPodCannotStart(v: PlannerView, ordinal: number): string | null {
   const pod = v.pods.get(ordinal)
   const { podCreationError, statefulSet } = v.observed
   const claim = v.claims.get(ordinal)
@@ -216,7 +225,7 @@ export const whyPodCannotStart = (v: PlannerView, ordinal: number): string | nul
   return `${pod.name} is not running: ${pod.waitingReason}${code}${message}`
 }
 
-const planRestoreFromBackup = (v: PlannerView): PlannerDecision | null => {
+function planRestoreFromBackup(v: PlannerView): PlannerDecision | null {
   if (v.spec.restoreFrom === undefined || v.objectDecisions.mayStartPods) return null
   const job = v.observed.jobs.find((j) => j.purpose === 'restore')
   if (job === undefined)
@@ -236,7 +245,7 @@ const planRestoreFromBackup = (v: PlannerView): PlannerDecision | null => {
   )
 }
 
-export const planHibernation = (v: PlannerView): PlannerDecision | null => {
+export function planHibernation(v: PlannerView): PlannerDecision | null {
   const { statefulSet } = v.observed
   if (statefulSet === null) return null
   if (!v.spec.hibernated)
@@ -260,11 +269,7 @@ export const planHibernation = (v: PlannerView): PlannerDecision | null => {
  * Restores the StatefulSet's size after hibernation. This also undoes an external scale-down, which would not
  * have removed the Raft members.
  */
-const planResumeFromHibernation = (
-  v: PlannerView,
-  replicas: number,
-  size: number,
-): PlannerDecision | null => {
+function planResumeFromHibernation(v: PlannerView, replicas: number, size: number): PlannerDecision | null {
   if (replicas >= size) return null
   const before =
     replicas === 0 ? 'is resuming from hibernation' : `was scaled down to ${replicas} outside the operator`
@@ -276,7 +281,7 @@ const planResumeFromHibernation = (
 }
 
 /** Deletes the volume claims of replicas removed by a scale-down, if spec.storage.retention is Delete. */
-export const planUnusedClaimDeletion = (v: PlannerView): PlannerDecision | null => {
+export function planUnusedClaimDeletion(v: PlannerView): PlannerDecision | null {
   const { statefulSet } = v.observed
   if (statefulSet === null || v.leader === null || v.spec.storage.retention !== 'Delete') return null
   const claim = [...v.claims.values()].find(
@@ -301,7 +306,7 @@ export const planUnusedClaimDeletion = (v: PlannerView): PlannerDecision | null 
  * Expands claims that are smaller than `spec.storage.size`. The CRD schema rejects a decrease. Claims that no
  * replica uses are left unchanged.
  */
-export const planVolumeExpansion = (v: PlannerView): PlannerDecision | null => {
+export function planVolumeExpansion(v: PlannerView): PlannerDecision | null {
   const { statefulSet } = v.observed
   const { size } = v.spec.storage
   const bytes = parseByteQuantity(size) ?? 0

@@ -45,7 +45,7 @@ const CRASH_LOOP_RESET_MS = 600_000
 /**
  * Waits while there is no leader. Membership cannot change then, and any other step could make things worse.
  */
-export const waitForLeader = (v: PlannerView): PlannerDecision | null => {
+export function waitForLeader(v: PlannerView): PlannerDecision | null {
   if (v.leader !== null) return null
   const reached = countReachableVoters(v)
   const known = countKnownVoters(v)
@@ -68,11 +68,12 @@ export const waitForLeader = (v: PlannerView): PlannerDecision | null => {
   )
 }
 
-const reportWithHighestCommitIndex = (v: PlannerView): ReplicaStatusReport | null =>
-  [...v.reports.values()].sort((a, b) => b.commitIndex - a.commitIndex)[0] ?? null
+function reportWithHighestCommitIndex(v: PlannerView): ReplicaStatusReport | null {
+  return [...v.reports.values()].sort((a, b) => b.commitIndex - a.commitIndex)[0] ?? null
+}
 
 /** Returns the number of voters in the most up-to-date report, or else in the last status. */
-export const countKnownVoters = (v: PlannerView): number => {
+export function countKnownVoters(v: PlannerView): number {
   const reported = reportWithHighestCommitIndex(v)?.members.filter((m) => m.isVoter).length ?? 0
   return reported > 0 ? reported : (v.status.voters ?? 0)
 }
@@ -81,23 +82,24 @@ export const countKnownVoters = (v: PlannerView): number => {
  * Returns the number of voters that respond to the operator. Learners and empty replicas do not count toward
  * a quorum.
  */
-export const countReachableVoters = (v: PlannerView): number => {
+export function countReachableVoters(v: PlannerView): number {
   const reported = reportWithHighestCommitIndex(v)?.members.filter((m) => m.isVoter) ?? []
   const ours = [...v.reports.values()].filter((r) => r.clusterID === v.clusterID && r.removalReason === '')
   if (reported.length === 0) return ours.length
   return ours.filter((r) => reported.some((m) => m.id === r.memberID)).length
 }
 
-export const waitForMembershipChange = (v: PlannerView): PlannerDecision | null =>
-  v.leader?.statusReport.isMembershipChanging === true
+export function waitForMembershipChange(v: PlannerView): PlannerDecision | null {
+  return v.leader?.statusReport.isMembershipChanging === true
     ? waitDecision('MembershipChanging', 'waiting for a Raft membership change to commit', 500)
     : null
+}
 
 /**
  * Replaces a replica that reports it was removed, or that has long been unknown to the leader. It could never
  * rejoin with its current volume.
  */
-export const planRemovedMemberReplacement = (v: PlannerView): PlannerDecision | null => {
+export function planRemovedMemberReplacement(v: PlannerView): PlannerDecision | null {
   for (const [ordinal, r] of v.reports) {
     const pod = v.pods.get(ordinal)
     if (pod === undefined || pod.isTerminating || ordinal >= desiredPodCount(v)) continue
@@ -120,7 +122,7 @@ export const planRemovedMemberReplacement = (v: PlannerView): PlannerDecision | 
  * Replaces a replica that has been unreachable from both the operator and the leader for longer than the
  * grace period.
  */
-export const planLostMemberReplacement = (v: PlannerView): PlannerDecision | null => {
+export function planLostMemberReplacement(v: PlannerView): PlannerDecision | null {
   const graceMs = v.spec.replaceAfterSeconds * 1000
   for (const [ordinal, since] of [...v.unreachableSinceMs].sort(([a], [b]) => a - b)) {
     if (ordinal >= desiredPodCount(v)) continue
@@ -150,30 +152,32 @@ export const planLostMemberReplacement = (v: PlannerView): PlannerDecision | nul
   return null
 }
 
-export const replaceMemberDecision = (
+export function replaceMemberDecision(
   v: PlannerView,
   ordinal: number,
   reason: string,
   why: string,
-): PlannerDecision => ({
-  step: {
-    kind: 'replace-member',
-    ordinal,
-    podName: podNameOf(v, ordinal),
-    podUid: v.pods.get(ordinal)?.uid ?? null,
-    claimName: claimNameOf(v, ordinal),
-    claimUid: v.claims.get(ordinal)?.uid ?? null,
-    memberID: memberOfPod(v, ordinal)?.id ?? null,
-  },
-  reason,
-  message: `${why}: replacing it with a new member on an empty volume`,
-})
+): PlannerDecision {
+  return {
+    step: {
+      kind: 'replace-member',
+      ordinal,
+      podName: podNameOf(v, ordinal),
+      podUid: v.pods.get(ordinal)?.uid ?? null,
+      claimName: claimNameOf(v, ordinal),
+      claimUid: v.claims.get(ordinal)?.uid ?? null,
+      memberID: memberOfPod(v, ordinal)?.id ?? null,
+    },
+    reason,
+    message: `${why}: replacing it with a new member on an empty volume`,
+  }
+}
 
 /**
  * Waits while a new member catches up to replace a lost voter. The Raft leader then replaces the voter
  * without the operator.
  */
-export const waitForReplacementToCatchUp = (v: PlannerView): PlannerDecision | null => {
+export function waitForReplacementToCatchUp(v: PlannerView): PlannerDecision | null {
   const replacement = v.raftMembers.find((m) => m.replacedMemberID !== '0' && m.isReachableFromLeader)
   return replacement === undefined
     ? null
@@ -187,7 +191,7 @@ export const waitForReplacementToCatchUp = (v: PlannerView): PlannerDecision | n
 /**
  * Removes unreachable members that have no desired pod, such as those left by manual changes or a recovery.
  */
-export const planRemovalOfMemberWithoutPod = (v: PlannerView): PlannerDecision | null => {
+export function planRemovalOfMemberWithoutPod(v: PlannerView): PlannerDecision | null {
   const leader = v.leader!
   const limit = Math.max(desiredPodCount(v), v.observed.statefulSet?.replicas ?? 0)
   const orphan = v.raftMembers.find(
@@ -203,8 +207,9 @@ export const planRemovalOfMemberWithoutPod = (v: PlannerView): PlannerDecision |
 }
 
 /** True if a majority of the remaining voters is alive after removing this member. */
-const removalKeepsQuorum = (v: PlannerView, m: RaftMemberWithHealth): boolean =>
-  !m.isVoter || tolerableVoterFailures(votersOf(v).filter((o) => o.id !== m.id)) >= 0
+function removalKeepsQuorum(v: PlannerView, m: RaftMemberWithHealth): boolean {
+  return !m.isVoter || tolerableVoterFailures(votersOf(v).filter((o) => o.id !== m.id)) >= 0
+}
 
 /**
  * Delay until the next reconcile after a Raft member is removed. It is short because, until the pod leaves
@@ -213,23 +218,25 @@ const removalKeepsQuorum = (v: PlannerView, m: RaftMemberWithHealth): boolean =>
 const REQUEUE_AFTER_MEMBER_REMOVAL_MS = 100
 const REQUEUE_WHILE_DRAINING_MS = 250
 
-const removeMemberDecision = (
+function removeMemberDecision(
   leader: RaftLeader,
   m: RaftMemberWithHealth,
   reason: string,
   why: string,
-): PlannerDecision => ({
-  step: { kind: 'remove-member', requestPodName: leader.podName, memberID: m.id, memberName: m.name },
-  requeueAfterMs: REQUEUE_AFTER_MEMBER_REMOVAL_MS,
-  reason,
-  message: `${why}: removing it from the cluster`,
-})
+): PlannerDecision {
+  return {
+    step: { kind: 'remove-member', requestPodName: leader.podName, memberID: m.id, memberName: m.name },
+    requeueAfterMs: REQUEUE_AFTER_MEMBER_REMOVAL_MS,
+    reason,
+    message: `${why}: removing it from the cluster`,
+  }
+}
 
 /**
  * Adjusts the voters to the desired odd number. Promotes learners that have caught up, or demotes excess
  * voters.
  */
-export const planPromotionOrDemotion = (v: PlannerView): PlannerDecision | null => {
+export function planPromotionOrDemotion(v: PlannerView): PlannerDecision | null {
   const leader = v.leader!
   const now = votersOf(v)
   if (leaderRemovedByScaleDown(v) !== null) return null
@@ -268,12 +275,12 @@ export const planPromotionOrDemotion = (v: PlannerView): PlannerDecision | null 
  * Returns `fixed` and then the best `candidates`, `count` members in all. The best candidate is reachable, is
  * not being scaled away, shares its node with the fewest voters, and has the lowest ordinal, in that order.
  */
-const chooseSpreadVoters = (
+function chooseSpreadVoters(
   v: PlannerView,
   fixed: readonly RaftMemberWithHealth[],
   candidates: readonly RaftMemberWithHealth[],
   count: number,
-): readonly RaftMemberWithHealth[] => {
+): readonly RaftMemberWithHealth[] {
   if (fixed.length >= count) return fixed
   const isLeaving = (m: RaftMemberWithHealth) => Number(ordinalSortKey(m) >= v.desiredScale.replicas)
   const neighbors = (m: RaftMemberWithHealth) =>
@@ -290,16 +297,19 @@ const chooseSpreadVoters = (
   return chooseSpreadVoters(v, [...fixed, best!], candidates, count)
 }
 
-const ordinalSortKey = (m: RaftMemberWithHealth): number => m.podOrdinal ?? Number.MAX_SAFE_INTEGER
+function ordinalSortKey(m: RaftMemberWithHealth): number {
+  return m.podOrdinal ?? Number.MAX_SAFE_INTEGER
+}
 
-const learnersReadyForPromotion = (v: PlannerView): RaftMemberWithHealth[] =>
-  v.raftMembers
+function learnersReadyForPromotion(v: PlannerView): RaftMemberWithHealth[] {
+  return v.raftMembers
     .filter(
       (m) => !m.isVoter && m.isCaughtUp && m.replacedMemberID === '0' && !m.isDiskFailing && !m.isDraining,
     )
     .filter((m) => m.podOrdinal !== null && m.podOrdinal < v.desiredScale.replicas)
+}
 
-export const planScaleUp = (v: PlannerView): PlannerDecision | null => {
+export function planScaleUp(v: PlannerView): PlannerDecision | null {
   const { statefulSet } = v.observed
   const targetSize = desiredPodCount(v)
   if (statefulSet === null || statefulSet.replicas >= targetSize) return null
@@ -328,7 +338,7 @@ export const planScaleUp = (v: PlannerView): PlannerDecision | null => {
 }
 
 /** Deletes a leftover claim. A replica with the data of a removed member could never join. */
-const planOldClaimDeletion = (v: PlannerView, ordinal: number): PlannerDecision => {
+function planOldClaimDeletion(v: PlannerView, ordinal: number): PlannerDecision {
   const [claim, pod] = [v.claims.get(ordinal)!, v.pods.get(ordinal)]
   // A pod on a lost node never finishes terminating.
   if (
@@ -361,11 +371,11 @@ const planOldClaimDeletion = (v: PlannerView, ordinal: number): PlannerDecision 
  * Drains a replica before its removal. Otherwise its clients would get no response until the load balancers
  * notice.
  */
-const planDrainBeforeRemoval = (
+function planDrainBeforeRemoval(
   v: PlannerView,
   m: RaftMemberWithHealth,
   ordinal: number,
-): PlannerDecision | null => {
+): PlannerDecision | null {
   const [report, pod] = [v.reports.get(ordinal), v.pods.get(ordinal)]
   if (m.isLeader || report === undefined || pod === undefined || pod.isTerminating || !pod.isReady)
     return null
@@ -384,7 +394,7 @@ const planDrainBeforeRemoval = (
 }
 
 /** Undoes the drain of a replica whose scale-down was canceled. */
-export const planDrainCancellation = (v: PlannerView): PlannerDecision | null => {
+export function planDrainCancellation(v: PlannerView): PlannerDecision | null {
   for (const [ordinal, report] of v.reports) {
     const pod = v.pods.get(ordinal)
     if (!report.isDraining || ordinal >= desiredPodCount(v) || pod === undefined || pod.isTerminating)
@@ -401,14 +411,17 @@ export const planDrainCancellation = (v: PlannerView): PlannerDecision | null =>
 /**
  * Returns the leader if its pod will be removed and leadership must be transferred first, or null otherwise.
  */
-const leaderRemovedByScaleDown = (v: PlannerView): RaftLeader | null =>
-  v.leader !== null && v.leader.podOrdinal >= desiredPodCount(v) && votersOf(v).length > 1 ? v.leader : null
+function leaderRemovedByScaleDown(v: PlannerView): RaftLeader | null {
+  return v.leader !== null && v.leader.podOrdinal >= desiredPodCount(v) && votersOf(v).length > 1
+    ? v.leader
+    : null
+}
 
 /**
  * Scales down by one replica: transfers leadership if needed, drains the highest ordinal, removes its Raft
  * member, and then shrinks the StatefulSet. The volume is handled afterwards.
  */
-export const planScaleDown = (v: PlannerView): PlannerDecision | null => {
+export function planScaleDown(v: PlannerView): PlannerDecision | null {
   const { statefulSet } = v.observed
   const targetSize = desiredPodCount(v)
   if (statefulSet === null || statefulSet.replicas <= targetSize) return null

@@ -13,7 +13,7 @@ type MulticastRejection = { readonly reason: string; readonly message: string }
 /**
  * True if pods get the multicast sidecar. Once enabled, the sidecar stays as long as the spec requests it.
  */
-export const shouldAddMulticastSidecar = (observed: ObservedInputs): boolean => {
+export function shouldAddMulticastSidecar(observed: ObservedInputs): boolean {
   if (observed.multicast === null) return false
   return (
     observed.statefulSet?.hasMulticastSidecar === true ||
@@ -22,10 +22,10 @@ export const shouldAddMulticastSidecar = (observed: ObservedInputs): boolean => 
 }
 
 /** Returns why multicast cannot work, or null if no obstacle is known. */
-const findMulticastRejection = (
+function findMulticastRejection(
   observed: ObservedInputs,
   environment: ObservedMulticast,
-): MulticastRejection | null => {
+): MulticastRejection | null {
   const spec = withSpecDefaults(observed.trackerCluster.spec)
   const { eligibleNodeCount, clustersUsingHostPorts, olderClusterUsingSameGroup, podSecurityLevel } =
     environment
@@ -54,14 +54,15 @@ const findMulticastRejection = (
   }
 }
 
-const countNodesNeeded = (spec: SpecWithDefaults, size: number): number =>
-  Math.max(size, spec.autoscaling?.min ?? spec.replicas) + (spec.rollout.surge ? 1 : 0)
+function countNodesNeeded(spec: SpecWithDefaults, size: number): number {
+  return Math.max(size, spec.autoscaling?.min ?? spec.replicas) + (spec.rollout.surge ? 1 : 0)
+}
 
 /**
  * Returns the maximum number of replicas that the eligible nodes can hold, and at least the current size.
  * Returns Infinity if it is unknown or multicast is off.
  */
-export const maxSchedulableReplicas = (observed: ObservedInputs, spec: SpecWithDefaults): number => {
+export function maxSchedulableReplicas(observed: ObservedInputs, spec: SpecWithDefaults): number {
   const nodes = observed.multicast?.eligibleNodeCount ?? null
   if (nodes === null || observed.statefulSet?.hasMulticastSidecar !== true) return Number.POSITIVE_INFINITY
   return Math.max(observed.statefulSet.replicasWhenNotHibernated, nodes - (spec.rollout.surge ? 1 : 0))
@@ -71,7 +72,7 @@ export const maxSchedulableReplicas = (observed: ObservedInputs, spec: SpecWithD
  * Returns the MulticastReady condition, or null if multicast is disabled. Only the leader's sidecar responds
  * to requests.
  */
-export const multicastReadyCondition = (v: PlannerView): ConditionState | null => {
+export function multicastReadyCondition(v: PlannerView): ConditionState | null {
   const { multicast: environment, statefulSet } = v.observed
   if (environment === null) return null
   const rejection = findMulticastRejection(v.observed, environment)

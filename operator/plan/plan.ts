@@ -104,7 +104,7 @@ const REQUEUE_WHILE_WAITING_MS = 2000
 const REQUEUE_WHEN_IDLE_MS = 10_000
 
 /** Returns the plan for a cluster. `nowMs` is in milliseconds since the epoch. */
-export const planReconcile = (observed: ObservedCluster, nowMs: number): ReconcilePlan => {
+export function planReconcile(observed: ObservedCluster, nowMs: number): ReconcilePlan {
   const v = buildPlannerView(observed, nowMs)
   const found = decisionOfFirstMatchingCheck(v)
   const settled = found === null
@@ -140,7 +140,7 @@ export const planReconcile = (observed: ObservedCluster, nowMs: number): Reconci
   }
 }
 
-const decisionOfFirstMatchingCheck = (v: PlannerView): PlannerDecision | null => {
+function decisionOfFirstMatchingCheck(v: PlannerView): PlannerDecision | null {
   for (const check of PLANNER_CHECKS_BY_PRIORITY) {
     const decision = check.findDecision(v)
     if (decision !== null) return decision
@@ -149,7 +149,7 @@ const decisionOfFirstMatchingCheck = (v: PlannerView): PlannerDecision | null =>
 }
 
 /** Waits for pods, members or a key rotation when there is no step to take. */
-const waitForPodsOrKeyRotation = (v: PlannerView): PlannerDecision | null => {
+function waitForPodsOrKeyRotation(v: PlannerView): PlannerDecision | null {
   if (v.observed.statefulSet?.podTemplateRevision === '')
     return waitDecision(
       'RollingOut',
@@ -191,7 +191,7 @@ const waitForPodsOrKeyRotation = (v: PlannerView): PlannerDecision | null => {
 type StepBackoff = { readonly remainingDelayMs: number; readonly lastStep: LastOperatorStep | null }
 
 /** Applies exponential backoff if the same step is chosen again for the same observed state. */
-const repeatedStepBackoff = (v: PlannerView, decision: PlannerDecision): StepBackoff => {
+function repeatedStepBackoff(v: PlannerView, decision: PlannerDecision): StepBackoff {
   const before = v.status.lastStep ?? null
   if (decision.step.kind === 'none') return { remainingDelayMs: 0, lastStep: before }
   const stepFingerprint = nonCryptoHashHex(JSON.stringify([decision.step, stateHashedToDetectRepeats(v)]))
@@ -217,32 +217,36 @@ const repeatedStepBackoff = (v: PlannerView, decision: PlannerDecision): StepBac
  * Returns the parts of the observed state that are hashed to detect a step that repeats without effect.
  * Constantly changing values are excluded.
  */
-const stateHashedToDetectRepeats = (v: PlannerView): unknown => [
-  v.observed.trackerCluster.metadata.generation,
-  v.observed.statefulSet,
-  v.observed.bootstrapConfig,
-  v.observed.networkKey,
-  v.observed.driftedObjects,
-  v.observed.jobs.map((j) => [j.name, j.state]),
-  v.observed.perReplicaServices,
-  v.observed.pods.map((p) => [p.uid, p.isReady, p.isTerminating, p.podTemplateRevision, p.waitingReason]),
-  v.observed.volumeClaims.map((c) => [c.uid, c.isTerminating, c.isOwnedByCluster]),
-  v.leader?.memberID,
-  v.raftMembers.map((m) => [m.id, m.isVoter, m.isReachableFromLeader, m.isCaughtUp]),
-  ...(v.observed.sharding?.shards.map(({ cluster }) => [cluster.metadata.uid, cluster.metadata.generation]) ??
-    []),
-]
+function stateHashedToDetectRepeats(v: PlannerView): unknown {
+  return [
+    v.observed.trackerCluster.metadata.generation,
+    v.observed.statefulSet,
+    v.observed.bootstrapConfig,
+    v.observed.networkKey,
+    v.observed.driftedObjects,
+    v.observed.jobs.map((j) => [j.name, j.state]),
+    v.observed.perReplicaServices,
+    v.observed.pods.map((p) => [p.uid, p.isReady, p.isTerminating, p.podTemplateRevision, p.waitingReason]),
+    v.observed.volumeClaims.map((c) => [c.uid, c.isTerminating, c.isOwnedByCluster]),
+    v.leader?.memberID,
+    v.raftMembers.map((m) => [m.id, m.isVoter, m.isReachableFromLeader, m.isCaughtUp]),
+    ...(v.observed.sharding?.shards.map(({ cluster }) => [
+      cluster.metadata.uid,
+      cluster.metadata.generation,
+    ]) ?? []),
+  ]
+}
 
 const HEALTHY_WHEN_TRUE_TYPE_PATTERN = /^(\w*Ready|ClientIPPreserved)$/
 /** Reasons that every new cluster passes through, and that cause no warning. */
 const STARTUP_REASON_PATTERN = /^(Bootstrapping|Forming|LoadBalancerPending)$/
 
-const kubeEventsToRecord = (
+function kubeEventsToRecord(
   v: PlannerView,
   decision: PlannerDecision,
   again: boolean,
   conditions: readonly Condition[],
-): PlannedKubeEvent[] => {
+): PlannedKubeEvent[] {
   const events: PlannedKubeEvent[] = []
   if (decision.step.kind !== 'none' && !again)
     events.push({ type: 'Normal', reason: decision.reason, message: decision.message })

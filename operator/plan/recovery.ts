@@ -21,10 +21,11 @@ import {
 /** How long the lost replicas must have been unreachable before a recovery from quorum loss starts. */
 const UNREACHABLE_BEFORE_RECOVERY_MS = 30_000
 
-const isRecoveryActive = (r: QuorumRecoveryStatus | undefined): r is QuorumRecoveryStatus =>
-  r !== undefined && r.phase !== 'Done' && r.phase !== 'Refused'
+function isRecoveryActive(r: QuorumRecoveryStatus | undefined): r is QuorumRecoveryStatus {
+  return r !== undefined && r.phase !== 'Done' && r.phase !== 'Refused'
+}
 
-export const continueQuorumRecovery = (v: PlannerView): PlannerDecision | null => {
+export function continueQuorumRecovery(v: PlannerView): PlannerDecision | null {
   const r = v.status.recovery
   return isRecoveryActive(r) ? planCurrentRecoveryPhase(v, r) : null
 }
@@ -33,13 +34,13 @@ export const continueQuorumRecovery = (v: PlannerView): PlannerDecision | null =
  * Starts a recovery if the skep.dev/recover annotation is set. This runs after the checks that start pods,
  * because any pod may hold the most up-to-date Raft log.
  */
-export const startRecoveryIfAnnotated = (v: PlannerView): PlannerDecision | null => {
+export function startRecoveryIfAnnotated(v: PlannerView): PlannerDecision | null {
   const annotation = v.observed.trackerCluster.metadata.annotations?.[USER_ACTION_ANNOTATIONS.recoverQuorum]
   if (annotation === undefined || v.clusterID === null) return null
   return validateAndBeginRecovery(v, annotation)
 }
 
-const validateAndBeginRecovery = (v: PlannerView, annotation: string): PlannerDecision | null => {
+function validateAndBeginRecovery(v: PlannerView, annotation: string): PlannerDecision | null {
   if (v.leader !== null)
     return {
       step: { kind: 'clear-recover' },
@@ -100,7 +101,7 @@ const validateAndBeginRecovery = (v: PlannerView, annotation: string): PlannerDe
  * Returns the ordinal of the replica to recover the cluster from: highest commit index, then highest term,
  * then longest log.
  */
-const mostUpToDateReplicaOrdinal = (v: PlannerView): number | null => {
+function mostUpToDateReplicaOrdinal(v: PlannerView): number | null {
   const candidates = [...v.reports].filter(
     ([, r]) => r.clusterID === v.clusterID && r.removalReason === '' && r.bootstrapPendingReason === '',
   )
@@ -111,7 +112,7 @@ const mostUpToDateReplicaOrdinal = (v: PlannerView): number | null => {
   return candidates[0]?.[0] ?? null
 }
 
-const refusedRecoveryDecision = (v: PlannerView, accepted: string, message: string): PlannerDecision => {
+function refusedRecoveryDecision(v: PlannerView, accepted: string, message: string): PlannerDecision {
   const size = v.observed.statefulSet?.replicasWhenNotHibernated ?? 0
   return {
     ...waitDecision('RecoverRefused', message),
@@ -119,14 +120,16 @@ const refusedRecoveryDecision = (v: PlannerView, accepted: string, message: stri
   }
 }
 
-const recordRecoveryPhaseDecision = (r: QuorumRecoveryStatus, message: string): PlannerDecision => ({
-  step: { kind: 'record-recovery', phase: r.phase },
-  reason: 'Recovering',
-  message,
-  quorumRecoveryStatus: { ...r, message },
-})
+function recordRecoveryPhaseDecision(r: QuorumRecoveryStatus, message: string): PlannerDecision {
+  return {
+    step: { kind: 'record-recovery', phase: r.phase },
+    reason: 'Recovering',
+    message,
+    quorumRecoveryStatus: { ...r, message },
+  }
+}
 
-const planCurrentRecoveryPhase = (v: PlannerView, r: QuorumRecoveryStatus): PlannerDecision => {
+function planCurrentRecoveryPhase(v: PlannerView, r: QuorumRecoveryStatus): PlannerDecision {
   const survivor = r.survivor ?? 0
   switch (r.phase) {
     case 'Stopping':
@@ -142,7 +145,7 @@ const planCurrentRecoveryPhase = (v: PlannerView, r: QuorumRecoveryStatus): Plan
   }
 }
 
-const planStoppingAllPods = (v: PlannerView, r: QuorumRecoveryStatus, survivor: number): PlannerDecision => {
+function planStoppingAllPods(v: PlannerView, r: QuorumRecoveryStatus, survivor: number): PlannerDecision {
   if ((v.observed.statefulSet?.replicas ?? 0) > 0)
     return {
       step: resizeStep(v, 0, 'recover'),
@@ -168,11 +171,7 @@ const planStoppingAllPods = (v: PlannerView, r: QuorumRecoveryStatus, survivor: 
   )
 }
 
-const planSurvivorLogRewrite = (
-  v: PlannerView,
-  r: QuorumRecoveryStatus,
-  survivor: number,
-): PlannerDecision => {
+function planSurvivorLogRewrite(v: PlannerView, r: QuorumRecoveryStatus, survivor: number): PlannerDecision {
   const job = v.observed.jobs.find((j) => j.purpose === 'recover')
   if (job === undefined)
     return {
@@ -192,11 +191,11 @@ const planSurvivorLogRewrite = (
   )
 }
 
-const planDeletionOfOtherVolumes = (
+function planDeletionOfOtherVolumes(
   v: PlannerView,
   r: QuorumRecoveryStatus,
   survivor: number,
-): PlannerDecision => {
+): PlannerDecision {
   const job = v.observed.jobs.find((j) => j.purpose === 'recover')
   if (job !== undefined)
     return {
@@ -220,7 +219,7 @@ const planDeletionOfOtherVolumes = (
   )
 }
 
-const planRestartAfterRecovery = (v: PlannerView, r: QuorumRecoveryStatus): PlannerDecision => {
+function planRestartAfterRecovery(v: PlannerView, r: QuorumRecoveryStatus): PlannerDecision {
   if ((v.observed.statefulSet?.replicas ?? 0) === 0)
     return {
       step: resizeStep(v, r.size, 'recover'),

@@ -21,7 +21,7 @@ import {
 /** Matches waiting reasons that mean no process is running, so the pod can be deleted safely. */
 const NOT_RUNNING_REASON_PATTERN = /Image|Config|CrashLoop|RunContainer|CreateContainer|Invalid|Unschedulable/
 
-const podsWithOutdatedTemplate = (v: PlannerView): ObservedPod[] => {
+function podsWithOutdatedTemplate(v: PlannerView): ObservedPod[] {
   const revision = v.observed.statefulSet?.podTemplateRevision ?? ''
   return revision === '' ? [] : [...v.pods.values()].filter((p) => p.podTemplateRevision !== revision)
 }
@@ -30,7 +30,7 @@ const podsWithOutdatedTemplate = (v: PlannerView): ObservedPod[] => {
  * Recreates an outdated pod that cannot start, which would otherwise block the template that fixes it. This
  * needs no leader and keeps the volume.
  */
-export const planUnstartablePodRecreation = (v: PlannerView): PlannerDecision | null => {
+export function planUnstartablePodRecreation(v: PlannerView): PlannerDecision | null {
   const pod = podsWithOutdatedTemplate(v).find(
     (p) =>
       !p.isTerminating &&
@@ -50,7 +50,7 @@ export const planUnstartablePodRecreation = (v: PlannerView): PlannerDecision | 
  * Frees the node of a restarted voter. A pending optional replica is ahead of the voter's new pod in the
  * scheduler's queue, so it takes that place. Its own new pod is behind the voter's.
  */
-export const planReturnOfNodeToVoter = (v: PlannerView): PlannerDecision | null => {
+export function planReturnOfNodeToVoter(v: PlannerView): PlannerDecision | null {
   const { pods } = v.observed
   const voter = pods.find((p) => p.waitingReason === 'Unschedulable' && oneIfVoterElseZero(v, p))
   if (voter === undefined) return null
@@ -70,7 +70,7 @@ export const planReturnOfNodeToVoter = (v: PlannerView): PlannerDecision | null 
   }
 }
 
-export const planRollout = (v: PlannerView): PlannerDecision | null => {
+export function planRollout(v: PlannerView): PlannerDecision | null {
   const old = podsWithOutdatedTemplate(v).filter(
     // A pod on a lost node terminates until its replica is replaced.
     (p) => p.ordinal < desiredPodCount(v) && !(p.isTerminating && isUnavailableOptionalReplica(v, p.ordinal)),
@@ -116,28 +116,32 @@ export const planRollout = (v: PlannerView): PlannerDecision | null => {
 }
 
 /** True if the pod is at least a minute old and the operator has no recent status report from it. */
-const isPodPastResponseDeadline = (v: PlannerView, pod: ObservedPod): boolean =>
-  v.nowMs - pod.createdAtMs >= POD_RESTART_DEADLINE_MS && !v.reports.has(pod.ordinal)
+function isPodPastResponseDeadline(v: PlannerView, pod: ObservedPod): boolean {
+  return v.nowMs - pod.createdAtMs >= POD_RESTART_DEADLINE_MS && !v.reports.has(pod.ordinal)
+}
 
 /** True if the pod is about to be created, or was created or began to terminate less than a minute ago. */
-export const isPodRestarting = (v: PlannerView, ordinal: number): boolean => {
+export function isPodRestarting(v: PlannerView, ordinal: number): boolean {
   const pod = v.pods.get(ordinal)
   if (pod === undefined) return true
   const sinceMs = pod.isTerminating ? (v.unreachableSinceMs.get(ordinal) ?? v.nowMs) : pod.createdAtMs
   return v.nowMs - sinceMs < POD_RESTART_DEADLINE_MS
 }
 
-const oneIfVoterElseZero = (v: PlannerView, pod: ObservedPod): number =>
-  memberOfPod(v, pod.ordinal)?.isVoter === true ? 1 : 0
+function oneIfVoterElseZero(v: PlannerView, pod: ObservedPod): number {
+  return memberOfPod(v, pod.ordinal)?.isVoter === true ? 1 : 0
+}
 
-const replacePodDecision = (pod: ObservedPod, left: number, what: string): PlannerDecision => ({
-  step: { kind: 'delete-pod', podName: pod.name, uid: pod.uid, force: false, cause: 'rollout' },
-  reason: 'RollingOut',
-  message: `updating ${pod.name} (${what}), ${left - 1} remaining`,
-})
+function replacePodDecision(pod: ObservedPod, left: number, what: string): PlannerDecision {
+  return {
+    step: { kind: 'delete-pod', podName: pod.name, uid: pod.uid, force: false, cause: 'rollout' },
+    reason: 'RollingOut',
+    message: `updating ${pod.name} (${what}), ${left - 1} remaining`,
+  }
+}
 
 /** Returns why no pod may be taken down now, or null if one may. */
-const whyRolloutMustWait = (v: PlannerView): string | null => {
+function whyRolloutMustWait(v: PlannerView): string | null {
   const { statefulSet } = v.observed
   for (let i = 0; i < (statefulSet?.replicas ?? 0); i++) {
     if (isUnavailableOptionalReplica(v, i)) continue
@@ -163,7 +167,8 @@ const whyRolloutMustWait = (v: PlannerView): string | null => {
 }
 
 type MajorMinorVersion = readonly [major: number, minor: number]
-const parseMajorMinorVersion = (text: string): MajorMinorVersion | null => {
+
+function parseMajorMinorVersion(text: string): MajorMinorVersion | null {
   const m = /^v?(\d+)\.(\d+)\.\d+/.exec(text)
   return m === null ? null : [Number(m[1]), Number(m[2])]
 }
@@ -172,7 +177,7 @@ const parseMajorMinorVersion = (text: string): MajorMinorVersion | null => {
  * Allows upgrades and downgrades of one minor version at a time. Tags that are not versions are not checked.
  * This runs before the template is updated, because any recreated pod would use the new template.
  */
-export const waitIfVersionSkewTooLarge = (v: PlannerView): PlannerDecision | null => {
+export function waitIfVersionSkewTooLarge(v: PlannerView): PlannerDecision | null {
   if (v.observed.bootstrapConfig?.isOfOldRelease)
     return waitDecision(
       'VersionSkew',

@@ -26,7 +26,7 @@ export type DesiredScale = {
 const MAX_REPLICAS = 32
 
 /** Returns the spec with more replicas. With autoscaling, its minimum rises and its maximum still applies. */
-export const withReadReplicas = (spec: SpecWithDefaults, count: number): SpecWithDefaults => {
+export function withReadReplicas(spec: SpecWithDefaults, count: number): SpecWithDefaults {
   const a = spec.autoscaling
   if (count === 0) return spec
   return a === undefined
@@ -34,7 +34,7 @@ export const withReadReplicas = (spec: SpecWithDefaults, count: number): SpecWit
     : { ...spec, autoscaling: { ...a, min: Math.min(a.max, a.min + count) } }
 }
 
-export const computeDesiredScale = (
+export function computeDesiredScale(
   spec: SpecWithDefaults,
   status: TrackerClusterStatus,
   reports: readonly ReplicaStatusReport[],
@@ -44,7 +44,7 @@ export const computeDesiredScale = (
    */
   size: number | null,
   nowMs: number,
-): DesiredScale => {
+): DesiredScale {
   const a = spec.autoscaling
   const fixed = {
     autoscalingState: null,
@@ -107,15 +107,17 @@ export const computeDesiredScale = (
  * Returns a new replica count and restarts the timers for high and low load, so that the effect is observed
  * before the next change.
  */
-const scaleWithNewReplicaCount = (
+function scaleWithNewReplicaCount(
   replicas: number,
   tableFullWarning: string,
   nowMs: number,
   why: string,
-): DesiredScale => ({
-  replicas,
-  tableFullWarning,
-  msUntilNextScalingDecision: Number.POSITIVE_INFINITY,
-  autoscalingState: { lastChange: formatRfc3339(nowMs) },
-  autoscaleChangeReason: why,
-})
+): DesiredScale {
+  return {
+    replicas,
+    tableFullWarning,
+    msUntilNextScalingDecision: Number.POSITIVE_INFINITY,
+    autoscalingState: { lastChange: formatRfc3339(nowMs) },
+    autoscaleChangeReason: why,
+  }
+}

@@ -13,7 +13,7 @@ export const FAILOVER_POLL_INTERVAL_MS = 2000
 /** How long a recovered replica must be ready before its Services fail back. */
 const FAILBACK_DELAY_MS = 5000
 
-export const planServiceFailover = (v: PlannerView): PlannerDecision | null => {
+export function planServiceFailover(v: PlannerView): PlannerDecision | null {
   const desired = desiredServiceTargetOrdinals(v)
   const changed = v.observed.perReplicaServices.filter(
     (s) => s.ordinal < desired.length && s.selectedPodOrdinal !== desired[s.ordinal],
@@ -42,7 +42,7 @@ export const planServiceFailover = (v: PlannerView): PlannerDecision | null => {
   }
 }
 
-const desiredServiceTargetOrdinals = (v: PlannerView): number[] => {
+function desiredServiceTargetOrdinals(v: PlannerView): number[] {
   const { serviceTargets } = v.objectDecisions
   const healthy = [...v.pods.keys()].filter((i) => canReplicaServeClients(v, i)).sort((a, b) => a - b)
   return serviceTargets.map((now, i) => {
@@ -53,7 +53,7 @@ const desiredServiceTargetOrdinals = (v: PlannerView): number[] => {
   })
 }
 
-const isPastFailbackDelay = (v: PlannerView, ordinal: number): boolean => {
+function isPastFailbackDelay(v: PlannerView, ordinal: number): boolean {
   const since = v.pods.get(ordinal)?.readinessChangedAtMs ?? null
   return since === null || v.nowMs - since >= FAILBACK_DELAY_MS
 }
@@ -62,7 +62,7 @@ const isPastFailbackDelay = (v: PlannerView, ordinal: number): boolean => {
  * True if the replica can serve clients. The leader's view is used because it detects a lost node within
  * seconds from missed heartbeats, while Kubernetes takes most of a minute.
  */
-const canReplicaServeClients = (v: PlannerView, ordinal: number): boolean => {
+function canReplicaServeClients(v: PlannerView, ordinal: number): boolean {
   const pod = v.pods.get(ordinal)
   if (pod === undefined || !pod.isReady || pod.isTerminating) return false
   if (v.reports.get(ordinal)?.isDraining === true) return false
@@ -79,7 +79,7 @@ const canReplicaServeClients = (v: PlannerView, ordinal: number): boolean => {
  * Deletes per-replica Services that are no longer desired, after a scale-down or when the feature is
  * disabled.
  */
-export const planUnusedServiceDeletion = (v: PlannerView): PlannerDecision | null => {
+export function planUnusedServiceDeletion(v: PlannerView): PlannerDecision | null {
   const last = countReplicasWithOwnServices(v.observed.trackerCluster.spec)
   const left = v.observed.perReplicaServices.find((s) => s.ordinal >= last)
   if (left === undefined) return null

@@ -9,12 +9,13 @@ import { planReconcile } from './plan.ts'
 
 const HEALTHY = ['pods 0:ready 1:ready 2:ready', 'raft 0:voter,leader 1:voter 2:voter']
 
-const observe = (...lines: string[]): ObservedCluster =>
-  observedClusterFromCase(
+function observe(...lines: string[]): ObservedCluster {
+  return observedClusterFromCase(
     parseCaseLinesByKeyword([...HEALTHY, ...lines].join('\n')),
     CASE_START_EPOCH_MS,
     null,
   )
+}
 
 test('Reconciling is True until the cluster matches its spec, is paused or is hibernated', () => {
   for (const [expected, ...lines] of [

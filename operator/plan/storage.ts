@@ -5,7 +5,7 @@ import { describeStorage } from '../resources/statefulset.ts'
 import { replaceMemberDecision } from './membership.ts'
 import { type PlannerDecision, type PlannerView, waitDecision } from './view.ts'
 
-export const planStorageChange = (v: PlannerView): PlannerDecision | null => {
+export function planStorageChange(v: PlannerView): PlannerDecision | null {
   const { statefulSet, volumeClaims, jobs } = v.observed
   const [storage, reason] = [describeStorage(v.spec.storage), 'ChangingStorage']
   if (statefulSet !== null && statefulSet.storage !== storage)

@@ -86,7 +86,7 @@ export type PlannerView = {
   readonly unreachableSinceMs: ReadonlyMap<number, number>
 }
 
-export const buildPlannerView = (observed: ObservedCluster, nowMs: number): PlannerView => {
+export function buildPlannerView(observed: ObservedCluster, nowMs: number): PlannerView {
   const { metadata } = observed.trackerCluster
   const status = observed.trackerCluster.status ?? {}
   const spec = withSpecDefaults(observed.trackerCluster.spec, observed.operatorVersion)
@@ -132,13 +132,14 @@ export const buildPlannerView = (observed: ObservedCluster, nowMs: number): Plan
 }
 
 /** Limits the desired count to the number of replicas that can be scheduled. */
-const capDesiredReplicas = (w: DesiredScale, limit: number): DesiredScale =>
-  w.replicas <= limit ? w : { ...w, replicas: limit, autoscaleChangeReason: '' }
+function capDesiredReplicas(w: DesiredScale, limit: number): DesiredScale {
+  return w.replicas <= limit ? w : { ...w, replicas: limit, autoscaleChangeReason: '' }
+}
 
-const recentReportsByOrdinal = (
+function recentReportsByOrdinal(
   observed: ObservedCluster,
   pods: ReadonlyMap<number, ObservedPod>,
-): Map<number, ReplicaStatusReport> => {
+): Map<number, ReplicaStatusReport> {
   const reports = new Map<number, ReplicaStatusReport>()
   for (const m of observed.members)
     if (
@@ -154,11 +155,11 @@ const recentReportsByOrdinal = (
  * Returns the replica that leads in the highest reported term. A replica that claims leadership in an older
  * term is stale.
  */
-const findRaftLeader = (
+function findRaftLeader(
   observed: ObservedCluster,
   reports: ReadonlyMap<number, ReplicaStatusReport>,
   clusterID: string | null,
-): RaftLeader | null => {
+): RaftLeader | null {
   const ours = [...reports].filter(
     ([, r]) => r.clusterID !== '' && (clusterID ?? r.clusterID) === r.clusterID,
   )
@@ -177,14 +178,15 @@ const findRaftLeader = (
   }
 }
 
-const statusReportAgeMs = (observed: ObservedCluster, ordinal: number): number =>
-  observed.members.find((m) => m.ordinal === ordinal)?.reportAgeMs ?? Number.POSITIVE_INFINITY
+function statusReportAgeMs(observed: ObservedCluster, ordinal: number): number {
+  return observed.members.find((m) => m.ordinal === ordinal)?.reportAgeMs ?? Number.POSITIVE_INFINITY
+}
 
-const membersSeenByLeader = (
+function membersSeenByLeader(
   cluster: string,
   spec: SpecWithDefaults,
   { memberID, statusReport }: RaftLeader,
-): RaftMemberWithHealth[] => {
+): RaftMemberWithHealth[] {
   const deadAfterMs =
     (parseDurationToMs(spec.keepalive) ?? 1000) * MAX_MISSED_KEEPALIVES + HEARTBEAT_TIMEOUT_MARGIN_MS
   return statusReport.members.map((m) => {
@@ -204,12 +206,12 @@ const membersSeenByLeader = (
   })
 }
 
-const findUnreachableSinceTimes = (
+function findUnreachableSinceTimes(
   observed: ObservedCluster,
   reports: ReadonlyMap<number, ReplicaStatusReport>,
   members: readonly RaftMemberWithHealth[],
   nowMs: number,
-): Map<number, number> => {
+): Map<number, number> {
   const silent = new Map<number, number>()
   const cluster = observed.trackerCluster.metadata.name
   const size = observed.statefulSet?.replicas ?? 0
@@ -226,43 +228,53 @@ const findUnreachableSinceTimes = (
   return silent
 }
 
-export const votersOf = (v: PlannerView): RaftMemberWithHealth[] => v.raftMembers.filter((m) => m.isVoter)
+export function votersOf(v: PlannerView): RaftMemberWithHealth[] {
+  return v.raftMembers.filter((m) => m.isVoter)
+}
 
 /** Returns the Raft member of the pod with this ordinal. If two have its name, the live one is preferred. */
-export const memberOfPod = (v: PlannerView, ordinal: number): RaftMemberWithHealth | null => {
+export function memberOfPod(v: PlannerView, ordinal: number): RaftMemberWithHealth | null {
   const named = v.raftMembers.filter((m) => m.podOrdinal === ordinal)
   return named.find((m) => m.isReachableFromLeader) ?? named[0] ?? null
 }
 
-export const countReadyPods = (v: PlannerView): number =>
-  v.observed.pods.filter((p) => p.isReady && !p.isTerminating).length
+export function countReadyPods(v: PlannerView): number {
+  return v.observed.pods.filter((p) => p.isReady && !p.isTerminating).length
+}
 
 /** Returns how many more of these voters can fail. A negative value means that there is no quorum. */
-export const tolerableVoterFailures = (vs: readonly RaftMemberWithHealth[]): number =>
-  vs.filter((m) => m.isReachableFromLeader).length - majorityOf(vs.length)
+export function tolerableVoterFailures(vs: readonly RaftMemberWithHealth[]): number {
+  return vs.filter((m) => m.isReachableFromLeader).length - majorityOf(vs.length)
+}
 
 /** Returns the node of the pod with this ordinal, or '' if there is none. */
-export const nodeOf = (v: PlannerView, ordinal: number | null): string =>
-  v.pods.get(ordinal ?? -1)?.nodeName ?? ''
+export function nodeOf(v: PlannerView, ordinal: number | null): string {
+  return v.pods.get(ordinal ?? -1)?.nodeName ?? ''
+}
 
-export const podAndNodeOf = (v: PlannerView, ordinal: number): string =>
-  `${podNameOf(v, ordinal)}${nodeOf(v, ordinal) && ` on ${nodeOf(v, ordinal)}`}`
+export function podAndNodeOf(v: PlannerView, ordinal: number): string {
+  return `${podNameOf(v, ordinal)}${nodeOf(v, ordinal) && ` on ${nodeOf(v, ordinal)}`}`
+}
 
 /** Returns the most of these members that run on the same node. */
-export const largestGroupOnOneNode = (
+export function largestGroupOnOneNode(
   v: PlannerView,
   members: readonly RaftMemberWithHealth[],
-): RaftMemberWithHealth[] =>
-  [...Map.groupBy(members, (m) => nodeOf(v, m.podOrdinal) || m).values()].sort(
-    (a, b) => b.length - a.length,
-  )[0] ?? []
+): RaftMemberWithHealth[] {
+  return (
+    [...Map.groupBy(members, (m) => nodeOf(v, m.podOrdinal) || m).values()].sort(
+      (a, b) => b.length - a.length,
+    )[0] ?? []
+  )
+}
 
 /**
  * Returns the desired number of pods, including the extra pod that spec.rollout.surge adds during a rolling
  * update.
  */
-export const desiredPodCount = (v: PlannerView): number =>
-  v.desiredScale.replicas + (needsSurgePod(v) ? 1 : 0)
+export function desiredPodCount(v: PlannerView): number {
+  return v.desiredScale.replicas + (needsSurgePod(v) ? 1 : 0)
+}
 
 /** Time that a pod gets to restart before the planner treats it as failed. */
 export const POD_RESTART_DEADLINE_MS = 60_000
@@ -271,7 +283,7 @@ export const POD_RESTART_DEADLINE_MS = 60_000
  * True if the replica does not vote, is not needed to reach `minVoters`, and does not serve although it had
  * time to restart. The planner does not wait for such a replica, whatever the cause.
  */
-export const isUnavailableOptionalReplica = (v: PlannerView, ordinal: number, minVoters = 3): boolean => {
+export function isUnavailableOptionalReplica(v: PlannerView, ordinal: number, minVoters = 3): boolean {
   const [pod, member] = [v.pods.get(ordinal), memberOfPod(v, ordinal)]
   const liveSinceMs = pod?.isTerminating === false ? pod.createdAtMs : null
   const downSinceMs = Math.min(v.unreachableSinceMs.get(ordinal) ?? v.nowMs, liveSinceMs ?? v.nowMs)
@@ -284,7 +296,7 @@ export const isUnavailableOptionalReplica = (v: PlannerView, ordinal: number, mi
 }
 
 /** True if spec.rollout.surge requires an extra pod because some pods still have an outdated template. */
-export const needsSurgePod = (v: PlannerView): boolean => {
+export function needsSurgePod(v: PlannerView): boolean {
   if (!v.spec.rollout.surge) return false
   const { statefulSet } = v.observed
   if (statefulSet === null) return false
@@ -298,10 +310,10 @@ export const needsSurgePod = (v: PlannerView): boolean => {
  * Returns a voter to transfer leadership to: caught up, with a working disk and not draining. Prefers the
  * lowest ordinal, which is the last to be scaled away.
  */
-export const chooseNextLeader = (
+export function chooseNextLeader(
   v: PlannerView,
   fits: (m: RaftMemberWithHealth, ordinal: number) => boolean,
-): RaftMemberWithHealth | null => {
+): RaftMemberWithHealth | null {
   const candidates = votersOf(v).filter(
     (m) =>
       !m.isLeader &&
@@ -314,37 +326,46 @@ export const chooseNextLeader = (
   return candidates.sort((a, b) => a.podOrdinal! - b.podOrdinal!)[0] ?? null
 }
 
-export const podNameOf = (v: PlannerView, ordinal: number): string => replicaPodName(v.clusterName, ordinal)
-export const claimNameOf = (v: PlannerView, ordinal: number): string =>
-  replicaClaimName(v.clusterName, ordinal)
+export function podNameOf(v: PlannerView, ordinal: number): string {
+  return replicaPodName(v.clusterName, ordinal)
+}
 
-export const waitDecision = (reason: string, message: string, requeueAfterMs?: number): PlannerDecision => ({
-  step: { kind: 'none' },
-  reason,
-  message,
-  requeueAfterMs,
-})
+export function claimNameOf(v: PlannerView, ordinal: number): string {
+  return replicaClaimName(v.clusterName, ordinal)
+}
+
+export function waitDecision(reason: string, message: string, requeueAfterMs?: number): PlannerDecision {
+  return {
+    step: { kind: 'none' },
+    reason,
+    message,
+    requeueAfterMs,
+  }
+}
 
 /** Returns a step that resizes the StatefulSet to `to` replicas, with the desired object state to match. */
-export const resizeStep = (
+export function resizeStep(
   v: PlannerView,
   toReplicas: number,
   cause: Extract<ReconcileStep, { kind: 'set-size' }>['cause'],
-): Extract<ReconcileStep, { kind: 'set-size' }> => ({
-  kind: 'set-size',
-  fromReplicas: v.observed.statefulSet?.replicas ?? 0,
-  toReplicas,
-  cause,
-  // Only scaling changes the skep.dev/size annotation. Stopping all pods, as in hibernation, keeps it so that
-  // the same number of pods can be started again.
-  objectDecisions: {
-    ...v.objectDecisions,
-    statefulSetReplicas: toReplicas,
-    replicasWhenNotHibernated: ['grow', 'shrink', 'surge'].includes(cause)
-      ? toReplicas
-      : v.objectDecisions.replicasWhenNotHibernated,
-  },
-})
+): Extract<ReconcileStep, { kind: 'set-size' }> {
+  return {
+    kind: 'set-size',
+    fromReplicas: v.observed.statefulSet?.replicas ?? 0,
+    toReplicas,
+    cause,
+    // Only scaling changes the skep.dev/size annotation. Stopping all pods, as in hibernation, keeps it so that
+    // the same number of pods can be started again.
+    objectDecisions: {
+      ...v.objectDecisions,
+      statefulSetReplicas: toReplicas,
+      replicasWhenNotHibernated: ['grow', 'shrink', 'surge'].includes(cause)
+        ? toReplicas
+        : v.objectDecisions.replicasWhenNotHibernated,
+    },
+  }
+}
 
-export const joinNames = (ms: readonly { readonly name: string }[]): string =>
-  ms.map((m) => m.name).join(', ')
+export function joinNames(ms: readonly { readonly name: string }[]): string {
+  return ms.map((m) => m.name).join(', ')
+}

@@ -18,16 +18,19 @@ import { buildVolumeClaim } from './statefulset.ts'
 /** Time limit for a backup Job. */
 const BACKUP_JOB_DEADLINE_SECONDS = 3600
 
-export const backupClaimName = ({ metadata, spec }: TrackerBackup): string =>
-  spec.storage?.claimName ?? `${metadata.name}-backup`
+export function backupClaimName({ metadata, spec }: TrackerBackup): string {
+  return spec.storage?.claimName ?? `${metadata.name}-backup`
+}
 
-const backupLabels = ({ metadata, spec }: TrackerBackup): Record<string, string> => ({
-  ...standardLabels(spec.clusterName, 'backup'),
-  [BACKUP_NAME_LABEL]: metadata.name,
-})
+function backupLabels({ metadata, spec }: TrackerBackup): Record<string, string> {
+  return {
+    ...standardLabels(spec.clusterName, 'backup'),
+    [BACKUP_NAME_LABEL]: metadata.name,
+  }
+}
 
 /** Returns the PersistentVolumeClaim for the backup files, or null if the spec names an existing one. */
-export const buildBackupVolumeClaim = (backup: TrackerBackup): KubeObject | null => {
+export function buildBackupVolumeClaim(backup: TrackerBackup): KubeObject | null {
   const { storage } = applyDefaults(BACKUP_SPEC_SCHEMA, backup.spec)
   if (storage.claimName !== undefined) return null
   const metadata = {
@@ -39,11 +42,11 @@ export const buildBackupVolumeClaim = (backup: TrackerBackup): KubeObject | null
 }
 
 /** Returns the backup Job or CronJob. It tries the `size` replicas in turn until one returns a snapshot. */
-export const buildBackupJobOrCronJob = (
+export function buildBackupJobOrCronJob(
   backup: TrackerBackup,
   s: SpecWithDefaults,
   size: number,
-): KubeObject => {
+): KubeObject {
   const { name, namespace } = backup.metadata
   const metadata = {
     name: `${name}-backup`,
@@ -84,7 +87,7 @@ export const buildBackupJobOrCronJob = (
   }
 }
 
-const backupArgsOf = (backup: TrackerBackup, s: SpecWithDefaults, size: number): readonly string[] => {
+function backupArgsOf(backup: TrackerBackup, s: SpecWithDefaults, size: number): readonly string[] {
   const { clusterName: cluster, keep, withCredentials } = applyDefaults(BACKUP_SPEC_SCHEMA, backup.spec)
   const { namespace } = backup.metadata
   const hosts = Array.from(

@@ -45,15 +45,16 @@ const MOUNT = { name: 'tls', mountPath: '/etc/skep-tls', readOnly: true }
 export const TLS_SECRET_ENTRIES = ['tls.crt', 'tls.key']
 
 /** Returns the certificate's Secret and whether the operator generates it, or null if TLS is off. */
-export const requiredCertificate = (cluster: string, { tls: { mode, secretName } }: SpecWithDefaults) =>
-  mode === 'off'
+export function requiredCertificate(cluster: string, { tls: { mode, secretName } }: SpecWithDefaults) {
+  return mode === 'off'
     ? null
     : {
         secretName: secretName ?? certificateSecretName(cluster),
         isOperatorGenerated: secretName === undefined,
       }
+}
 
-const subjectNamesOf = ({ metadata }: TrackerCluster, s: SpecWithDefaults): string[] => {
+function subjectNamesOf({ metadata }: TrackerCluster, s: SpecWithDefaults): string[] {
   const { name, namespace } = metadata
   // This wildcard covers the DNS names of all pods, which replicas use to reach each other.
   const pods = `*.${headlessServiceName(name)}.${namespace}.svc`
@@ -72,13 +73,13 @@ const subjectNamesOf = ({ metadata }: TrackerCluster, s: SpecWithDefaults): stri
  * Returns the certificate Secret if the operator generates one. An existing certificate is reused unless its
  * host names changed or it is due for renewal.
  */
-export const buildCertificateSecrets = (
+export function buildCertificateSecrets(
   resource: TrackerCluster,
   s: SpecWithDefaults,
   existing: StoredCertificateSecret | null,
   nowMs: number,
   generate: IssueCertificate,
-): KubeObject[] => {
+): KubeObject[] {
   const required = requiredCertificate(resource.metadata.name, s)
   if (!required?.isOperatorGenerated) return []
   const { secretName } = required
@@ -104,32 +105,37 @@ export const buildCertificateSecrets = (
   ]
 }
 
-const isCertificateCurrent = (
+function isCertificateCurrent(
   { metadata: { annotations = {} } }: KubeObject,
   namesHash: string,
   nowMs: number,
-): boolean =>
-  annotations[CERT_HOSTS_HASH_ANNOTATION] === namesHash &&
-  parseTimestampMs(annotations[CERT_RENEWAL_TIME_ANNOTATION]) > nowMs
+): boolean {
+  return (
+    annotations[CERT_HOSTS_HASH_ANNOTATION] === namesHash &&
+    parseTimestampMs(annotations[CERT_RENEWAL_TIME_ANNOTATION]) > nowMs
+  )
+}
 
-const buildTlsSecret = (
+function buildTlsSecret(
   resource: TrackerCluster,
   name: string,
   annotations: Readonly<Record<string, string>>,
   data: Readonly<Record<string, string>>,
-): KubeObject => ({
-  apiVersion: 'v1',
-  kind: 'Secret',
-  metadata: ownedObjectMetadata(resource, name, 'replica', {
-    [CERT_HOSTS_HASH_ANNOTATION]: annotations[CERT_HOSTS_HASH_ANNOTATION]!,
-    [CERT_RENEWAL_TIME_ANNOTATION]: annotations[CERT_RENEWAL_TIME_ANNOTATION]!,
-  }),
-  type: 'kubernetes.io/tls',
-  data,
-})
+): KubeObject {
+  return {
+    apiVersion: 'v1',
+    kind: 'Secret',
+    metadata: ownedObjectMetadata(resource, name, 'replica', {
+      [CERT_HOSTS_HASH_ANNOTATION]: annotations[CERT_HOSTS_HASH_ANNOTATION]!,
+      [CERT_RENEWAL_TIME_ANNOTATION]: annotations[CERT_RENEWAL_TIME_ANNOTATION]!,
+    }),
+    type: 'kubernetes.io/tls',
+    data,
+  }
+}
 
 /** Reads the CA from a Secret. Returns null if the Secret lacks the CA certificate or key. */
-export const readCaFromSecret = (secretObject: KubeObject): StoredCertificateSecret | null => {
+export function readCaFromSecret(secretObject: KubeObject): StoredCertificateSecret | null {
   const [ca, caKey] = [secretObject.data?.['ca.crt'], secretObject.data?.['ca.key']]
   return ca === undefined || caKey === undefined
     ? null
@@ -140,7 +146,7 @@ export const readCaFromSecret = (secretObject: KubeObject): StoredCertificateSec
  * Returns the tracker's TLS flags. They belong in the pod template, not the ConfigMap: a restarted container
  * from an older template must not look for files that it has no volume for.
  */
-export const trackerTlsFlags = (s: SpecWithDefaults): string[] => {
+export function trackerTlsFlags(s: SpecWithDefaults): string[] {
   const { mode, hsts } = s.tls
   if (mode === 'off') return []
   return [
@@ -154,15 +160,16 @@ export const trackerTlsFlags = (s: SpecWithDefaults): string[] => {
 const TLS_MODE_FLAG_PREFIX = '--tls='
 
 /** Returns the TLS mode set by a pod template's arguments. */
-export const parseTlsModeFromArgs = (args: readonly string[]): TlsMode =>
-  (args.find((arg) => arg.startsWith(TLS_MODE_FLAG_PREFIX))?.slice(TLS_MODE_FLAG_PREFIX.length) ??
+export function parseTlsModeFromArgs(args: readonly string[]): TlsMode {
+  return (args.find((arg) => arg.startsWith(TLS_MODE_FLAG_PREFIX))?.slice(TLS_MODE_FLAG_PREFIX.length) ??
     'off') as TlsMode
+}
 
-export const certificateVolumes = (
+export function certificateVolumes(
   cluster: string,
   s: SpecWithDefaults,
   entries = TLS_SECRET_ENTRIES,
-): object[] => {
+): object[] {
   const required = requiredCertificate(cluster, s)
   if (required === null) return []
   const items = entries.map((entry) => ({ key: entry, path: entry }))
@@ -170,7 +177,9 @@ export const certificateVolumes = (
   return [{ name: MOUNT.name, secret: { secretName: required.secretName, defaultMode: 0o440, items } }]
 }
 
-export const certificateMounts = (s: SpecWithDefaults): object[] => (s.tls.mode === 'off' ? [] : [MOUNT])
+export function certificateMounts(s: SpecWithDefaults): object[] {
+  return s.tls.mode === 'off' ? [] : [MOUNT]
+}
 
 /** A volume and its mount. */
 export type VolumeAndMount = { readonly volume: object; readonly mount: object }
@@ -181,7 +190,7 @@ export const SERVER_CERTIFICATE_PATH = `${MOUNT.mountPath}/tls.crt`
  * Returns a volume with the server certificate but not its key, for clients of the replicas. Returns null if
  * TLS is off.
  */
-export const serverCertificateOnlyVolume = (cluster: string, s: SpecWithDefaults): VolumeAndMount | null => {
+export function serverCertificateOnlyVolume(cluster: string, s: SpecWithDefaults): VolumeAndMount | null {
   const [volume] = certificateVolumes(cluster, s, ['tls.crt'])
   return volume === undefined ? null : { volume, mount: MOUNT }
 }

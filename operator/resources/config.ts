@@ -32,19 +32,20 @@ const CLUSTER_ID_CONFIG_MAP_KEY = 'cluster-id'
  * Returns the container ports. With hostNetwork they are the client-facing ports; otherwise the Services map
  * to fixed ports.
  */
-export const containerPorts = (s: SpecWithDefaults): { udp: number; http: number } =>
-  s.hostNetwork
+export function containerPorts(s: SpecWithDefaults): { udp: number; http: number } {
+  return s.hostNetwork
     ? {
         udp: s.services.udp.port ?? DEFAULT_TRACKER_UDP_PORT,
         http: s.services.http.port ?? DEFAULT_TRACKER_HTTP_PORT,
       }
     : { udp: DEFAULT_TRACKER_UDP_PORT, http: DEFAULT_TRACKER_HTTP_PORT }
+}
 
-export const buildReplicaConfigMap = (
+export function buildReplicaConfigMap(
   resource: TrackerCluster,
   s: SpecWithDefaults,
   decisions: OwnedObjectDecisions,
-): KubeObject => {
+): KubeObject {
   const { name } = resource.metadata
   const data: Record<string, string> = { [BOOTSTRAP_MODE_CONFIG_MAP_KEY]: decisions.bootstrapMode }
   if (decisions.clusterID !== null) data[CLUSTER_ID_CONFIG_MAP_KEY] = decisions.clusterID
@@ -65,55 +66,60 @@ export const buildReplicaConfigMap = (
  * Reads the bootstrap mode and cluster ID from the ConfigMap. An unrecognized mode is treated as `join`, so
  * it never bootstraps a cluster.
  */
-export const readBootstrapConfig = (object: KubeObject): ObservedBootstrapConfig => ({
-  bootstrapMode: object.data?.[BOOTSTRAP_MODE_CONFIG_MAP_KEY] === 'create' ? 'create' : 'join',
-  clusterID: object.data?.[CLUSTER_ID_CONFIG_MAP_KEY] ?? null,
-  replicas: Object.keys(object.data ?? {}).filter((key) => key.endsWith('.json')).length,
-  // The chart checks this key too.
-  ...(object.data?.birth === undefined ? {} : { isOfOldRelease: true }),
-})
+export function readBootstrapConfig(object: KubeObject): ObservedBootstrapConfig {
+  return {
+    bootstrapMode: object.data?.[BOOTSTRAP_MODE_CONFIG_MAP_KEY] === 'create' ? 'create' : 'join',
+    clusterID: object.data?.[CLUSTER_ID_CONFIG_MAP_KEY] ?? null,
+    replicas: Object.keys(object.data ?? {}).filter((key) => key.endsWith('.json')).length,
+    // The chart checks this key too.
+    ...(object.data?.birth === undefined ? {} : { isOfOldRelease: true }),
+  }
+}
 
 /** Returns a hash of the options that require a restart when they change. Join addresses are excluded. */
-export const hashOptionsNeedingRestart = (s: SpecWithDefaults): string => {
+export function hashOptionsNeedingRestart(s: SpecWithDefaults): string {
   // The operator changes these cluster-wide settings without a restart.
   const { 'allow-private-ips': _, passkeys: __, ...rest } = sharedTrackerOptions(s)
   return nonCryptoHashHex(formatConfigJson(rest))
 }
 
-const formatConfigJson = (options: Readonly<Record<string, unknown>>): string =>
-  `${JSON.stringify(options, null, 2)}\n`
+function formatConfigJson(options: Readonly<Record<string, unknown>>): string {
+  return `${JSON.stringify(options, null, 2)}\n`
+}
 
-const sharedTrackerOptions = (s: SpecWithDefaults): Record<string, unknown> => ({
-  ...s.options,
-  'udp-port': containerPorts(s).udp,
-  'http-port': containerPorts(s).http,
-  'health-port': HEALTH_PROBE_PORT,
-  // The control API listens on all IPv4 addresses, because the operator connects from outside the pod. The
-  // bearer token and the NetworkPolicy protect the port.
-  'control-host': '0.0.0.0',
-  'control-port': CONTROL_API_PORT,
-  'replica-port': REPLICA_TO_REPLICA_PORT,
-  // Setting `max-voters` to 1 keeps replicas from promoting learners, because the operator chooses the voters
-  // (plan/membership.ts). The replicas still swap a lost voter for its replacement on their own.
-  'max-voters': 1,
-  'prefer-highest': s.preferHighest ? 'on' : 'off',
-  keepalive: s.keepalive,
-  consistency: s.consistency,
-  'data-dir': DATA_MOUNT_PATH,
-  'network-key-file': `${NETWORK_KEY_MOUNT_PATH}/network.key`,
-  memory: s.memory,
-  'allow-private-ips': s.allowPrivate,
-  passkeys: s.passkeys,
-  ...(s.services.http.trustedProxies.length === 0
-    ? {}
-    : { 'trusted-proxies': s.services.http.trustedProxies }),
-})
+function sharedTrackerOptions(s: SpecWithDefaults): Record<string, unknown> {
+  return {
+    ...s.options,
+    'udp-port': containerPorts(s).udp,
+    'http-port': containerPorts(s).http,
+    'health-port': HEALTH_PROBE_PORT,
+    // The control API listens on all IPv4 addresses, because the operator connects from outside the pod. The
+    // bearer token and the NetworkPolicy protect the port.
+    'control-host': '0.0.0.0',
+    'control-port': CONTROL_API_PORT,
+    'replica-port': REPLICA_TO_REPLICA_PORT,
+    // Setting `max-voters` to 1 keeps replicas from promoting learners, because the operator chooses the voters
+    // (plan/membership.ts). The replicas still swap a lost voter for its replacement on their own.
+    'max-voters': 1,
+    'prefer-highest': s.preferHighest ? 'on' : 'off',
+    keepalive: s.keepalive,
+    consistency: s.consistency,
+    'data-dir': DATA_MOUNT_PATH,
+    'network-key-file': `${NETWORK_KEY_MOUNT_PATH}/network.key`,
+    memory: s.memory,
+    'allow-private-ips': s.allowPrivate,
+    passkeys: s.passkeys,
+    ...(s.services.http.trustedProxies.length === 0
+      ? {}
+      : { 'trusted-proxies': s.services.http.trustedProxies }),
+  }
+}
 
-const identityAndJoinOptions = (
+function identityAndJoinOptions(
   resource: TrackerCluster,
   ordinal: number,
   decisions: OwnedObjectDecisions,
-): object => {
+): object {
   const { name, namespace } = resource.metadata
   const [root, shard] = [rootClusterNameOf(resource), shardNumberOf(resource)]
   const addressOf = (i: number): string => replicaDnsNameAndPort(name, namespace, i, root)

@@ -9,7 +9,7 @@ import type { KubeObject } from '../api/clients.ts'
 import { ownedObjectMetadata, POD_NAME_LABEL, selectorLabels } from '../api/labels.ts'
 import type { TrackerCluster } from '../api/types.ts'
 
-export const buildPodDisruptionBudget = (resource: TrackerCluster): KubeObject => {
+export function buildPodDisruptionBudget(resource: TrackerCluster): KubeObject {
   const { members = [] } = resource.status ?? {}
   const values = members.filter((m) => m.skipped).map((m) => m.name)
   const selector = { matchLabels: selectorLabels(resource.metadata.name, 'replica') }

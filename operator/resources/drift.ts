@@ -7,7 +7,7 @@ import { DESIRED_STATE_HASH_ANNOTATION } from '../api/labels.ts'
 import { parseQuantity } from '../api/units.ts'
 
 /** Returns the path of the first field that differs, or null if there is no drift. */
-export const firstDriftedFieldPath = (desired: KubeObject, actual: KubeObject): string | null => {
+export function firstDriftedFieldPath(desired: KubeObject, actual: KubeObject): string | null {
   if (
     actual.metadata.annotations?.[DESIRED_STATE_HASH_ANNOTATION] !==
     desired.metadata.annotations?.[DESIRED_STATE_HASH_ANNOTATION]
@@ -17,7 +17,7 @@ export const firstDriftedFieldPath = (desired: KubeObject, actual: KubeObject): 
   return findMismatchPath(rest, actual, '')
 }
 
-const findMismatchPath = (desired: unknown, actual: unknown, path: string): string | null => {
+function findMismatchPath(desired: unknown, actual: unknown, path: string): string | null {
   if (isEmptyValue(desired)) return isEmptyValue(actual) ? null : path
   if (typeof desired !== 'object') return isSameScalarOrQuantity(desired, actual, path) ? null : path
   const isList = Array.isArray(desired)
@@ -32,12 +32,15 @@ const findMismatchPath = (desired: unknown, actual: unknown, path: string): stri
 }
 
 /** True for empty values. The API server omits them, so they are equivalent to absent fields. */
-const isEmptyValue = (value: unknown): boolean =>
-  value === undefined ||
-  value === null ||
-  value === '' ||
-  (Array.isArray(value) && value.length === 0) ||
-  (typeof value === 'object' && Object.keys(value as object).length === 0)
+function isEmptyValue(value: unknown): boolean {
+  return (
+    value === undefined ||
+    value === null ||
+    value === '' ||
+    (Array.isArray(value) && value.length === 0) ||
+    (typeof value === 'object' && Object.keys(value as object).length === 0)
+  )
+}
 
 const QUANTITY_FIELD_PATH_PATTERN = /\.(requests|limits)\.[^.]+$|\.sizeLimit$/
 
@@ -45,7 +48,7 @@ const QUANTITY_FIELD_PATH_PATTERN = /\.(requests|limits)\.[^.]+$|\.sizeLimit$/
  * Compares scalars. Quantities are compared by value because the API server normalizes them (1000m to 1,
  * 1024Mi to 1Gi).
  */
-const isSameScalarOrQuantity = (desired: unknown, actual: unknown, path: string): boolean => {
+function isSameScalarOrQuantity(desired: unknown, actual: unknown, path: string): boolean {
   if (desired === actual) return true
   if (!QUANTITY_FIELD_PATH_PATTERN.test(path)) return false
   const [a, b] = [parseQuantity(String(desired)), parseQuantity(String(actual))]

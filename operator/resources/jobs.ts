@@ -22,13 +22,13 @@ const JOB_RESOURCE_REQUESTS = { cpu: '20m', memory: '128Mi' } as const
 /** The claim and file to restore from. Without `file`, the newest backup is used. */
 export type BackupToRestore = { readonly claimName: string; readonly file?: string | undefined }
 
-export const buildReplicaVolumeJob = (
+export function buildReplicaVolumeJob(
   resource: TrackerCluster,
   s: SpecWithDefaults,
   purpose: JobPurpose,
   ordinal: number,
   source: BackupToRestore | null,
-): KubeObject => {
+): KubeObject {
   const { name, namespace } = resource.metadata
   const metadata = ownedObjectMetadata(resource, jobName(name, purpose, ordinal), 'job')
   const jobLabels = {
@@ -55,13 +55,13 @@ export const buildReplicaVolumeJob = (
   }
 }
 
-const jobArgsOf = (
+function jobArgsOf(
   cluster: string,
   namespace: string,
   purpose: JobPurpose,
   ordinal: number,
   source: BackupToRestore | null,
-): readonly string[] => {
+): readonly string[] {
   switch (purpose) {
     case 'restore':
       return [
@@ -85,37 +85,41 @@ const jobArgsOf = (
 }
 
 /** Returns a Job's pod spec, with the same security restrictions as a replica. */
-export const buildJobPodSpec = (
+export function buildJobPodSpec(
   cluster: string,
   s: SpecWithDefaults,
   args: readonly string[],
   volumes: readonly VolumeAndMount[],
-): object => ({
-  restartPolicy: 'Never',
-  ...sharedPodFields(cluster, s),
-  containers: [
-    {
-      name: 'job',
-      image: imageReferenceOf(s),
-      imagePullPolicy: s.image.pullPolicy,
-      command: [...SKEP_COMMAND],
-      args,
-      resources: {
-        requests: JOB_RESOURCE_REQUESTS,
-        ...(s.resources?.limits === undefined ? {} : { limits: s.resources.limits }),
+): object {
+  return {
+    restartPolicy: 'Never',
+    ...sharedPodFields(cluster, s),
+    containers: [
+      {
+        name: 'job',
+        image: imageReferenceOf(s),
+        imagePullPolicy: s.image.pullPolicy,
+        command: [...SKEP_COMMAND],
+        args,
+        resources: {
+          requests: JOB_RESOURCE_REQUESTS,
+          ...(s.resources?.limits === undefined ? {} : { limits: s.resources.limits }),
+        },
+        securityContext: containerSecurityContextOf(s),
+        terminationMessagePolicy: 'FallbackToLogsOnError',
+        volumeMounts: [...volumes.map(({ mount }) => mount), { name: 'tmp', mountPath: '/tmp' }],
       },
-      securityContext: containerSecurityContextOf(s),
-      terminationMessagePolicy: 'FallbackToLogsOnError',
-      volumeMounts: [...volumes.map(({ mount }) => mount), { name: 'tmp', mountPath: '/tmp' }],
-    },
-  ],
-  volumes: [
-    ...volumes.map(({ volume }) => volume),
-    { name: 'tmp', emptyDir: { medium: 'Memory', sizeLimit: '16Mi' } },
-  ],
-})
+    ],
+    volumes: [
+      ...volumes.map(({ volume }) => volume),
+      { name: 'tmp', emptyDir: { medium: 'Memory', sizeLimit: '16Mi' } },
+    ],
+  }
+}
 
-export const claimVolume = (name: string, claimName: string, mountPath: string): VolumeAndMount => ({
-  volume: { name, persistentVolumeClaim: { claimName } },
-  mount: { name, mountPath },
-})
+export function claimVolume(name: string, claimName: string, mountPath: string): VolumeAndMount {
+  return {
+    volume: { name, persistentVolumeClaim: { claimName } },
+    mount: { name, mountPath },
+  }
+}

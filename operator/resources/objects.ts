@@ -45,13 +45,13 @@ export type SecretGenerators = {
   nowMs(): number
 }
 
-export const buildDesiredObjects = (
+export function buildDesiredObjects(
   resource: TrackerCluster,
   requested: SpecWithDefaults,
   decisions: OwnedObjectDecisions,
   existing: StateToPreserve,
   generate: SecretGenerators,
-): readonly KubeObject[] => {
+): readonly KubeObject[] {
   const s = specWithDecisionsApplied(requested, decisions)
   const keys = (): StoredNetworkKeys =>
     existing.networkKeys ?? {
@@ -90,7 +90,7 @@ export const buildDesiredObjects = (
  * annotations are not confidential. It also excludes volume claim templates, which are immutable and are
  * copied from the server's normalized form after the first reconcile.
  */
-export const withHashAnnotation = (object: KubeObject): KubeObject => {
+export function withHashAnnotation(object: KubeObject): KubeObject {
   const { data, spec, ...rest } = object
   const { volumeClaimTemplates: _, ...mutable } = spec ?? {}
   const hashInput = { ...rest, spec: mutable }

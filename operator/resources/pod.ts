@@ -54,22 +54,26 @@ const POD_SECURITY_CONTEXT = {
   seccompProfile: { type: 'RuntimeDefault' },
 } as const
 
-const podSecurityContextOf = ({ pod }: SpecWithDefaults): object =>
-  pod.securityContext ?? POD_SECURITY_CONTEXT
+function podSecurityContextOf({ pod }: SpecWithDefaults): object {
+  return pod.securityContext ?? POD_SECURITY_CONTEXT
+}
 
-export const containerSecurityContextOf = ({ pod }: SpecWithDefaults): object =>
-  pod.containerSecurityContext ?? CONTAINER_SECURITY_CONTEXT
+export function containerSecurityContextOf({ pod }: SpecWithDefaults): object {
+  return pod.containerSecurityContext ?? CONTAINER_SECURITY_CONTEXT
+}
 
 const DEFAULT_CPU_REQUEST = '100m'
 
-export const imageReferenceOf = ({ image }: SpecWithDefaults): string => `${image.repository}:${image.tag}`
+export function imageReferenceOf({ image }: SpecWithDefaults): string {
+  return `${image.repository}:${image.tag}`
+}
 
 /** Returns the StatefulSet's pod template, with `sidecars` as additional containers. */
-export const buildPodTemplate = (
+export function buildPodTemplate(
   resource: TrackerCluster,
   s: SpecWithDefaults,
   sidecars: readonly object[],
-): object => {
+): object {
   const { name, annotations } = resource.metadata
   const restart = annotations?.[USER_ACTION_ANNOTATIONS.rollingRestart]
   // By default, /stats and /metrics move to the health port, which no Service exposes.
@@ -115,32 +119,36 @@ export const buildPodTemplate = (
 }
 
 /** Returns the fields that the pods of replicas and of Jobs have in common. */
-export const sharedPodFields = (cluster: string, s: SpecWithDefaults): object => ({
-  serviceAccountName: s.pod.serviceAccountName ?? serviceAccountName(cluster),
-  automountServiceAccountToken: false,
-  // Kubernetes' Service environment variables could be mistaken for Skep options.
-  enableServiceLinks: false,
-  securityContext: podSecurityContextOf(s),
-  ...(s.image.pullSecrets.length === 0
-    ? {}
-    : { imagePullSecrets: s.image.pullSecrets.map((name) => ({ name })) }),
-  ...(Object.keys(s.pod.nodeSelector).length === 0 ? {} : { nodeSelector: s.pod.nodeSelector }),
-  ...(s.pod.tolerations.length === 0 ? {} : { tolerations: s.pod.tolerations }),
-})
+export function sharedPodFields(cluster: string, s: SpecWithDefaults): object {
+  return {
+    serviceAccountName: s.pod.serviceAccountName ?? serviceAccountName(cluster),
+    automountServiceAccountToken: false,
+    // Kubernetes' Service environment variables could be mistaken for Skep options.
+    enableServiceLinks: false,
+    securityContext: podSecurityContextOf(s),
+    ...(s.image.pullSecrets.length === 0
+      ? {}
+      : { imagePullSecrets: s.image.pullSecrets.map((name) => ({ name })) }),
+    ...(Object.keys(s.pod.nodeSelector).length === 0 ? {} : { nodeSelector: s.pod.nodeSelector }),
+    ...(s.pod.tolerations.length === 0 ? {} : { tolerations: s.pod.tolerations }),
+  }
+}
 
 export const NETWORK_KEY_MOUNT = { name: 'key', mountPath: NETWORK_KEY_MOUNT_PATH, readOnly: true }
 
-export const networkKeyVolume = (cluster: string, { networkKey }: SpecWithDefaults): object => ({
-  name: 'key',
-  secret: {
-    secretName: networkKey.secretName ?? networkKeySecretName(cluster),
-    // Make the Secret's files readable only by their owner and the pod's fsGroup.
-    defaultMode: 0o440,
-    items: [{ key: networkKey.key, path: 'network.key' }],
-  },
-})
+export function networkKeyVolume(cluster: string, { networkKey }: SpecWithDefaults): object {
+  return {
+    name: 'key',
+    secret: {
+      secretName: networkKey.secretName ?? networkKeySecretName(cluster),
+      // Make the Secret's files readable only by their owner and the pod's fsGroup.
+      defaultMode: 0o440,
+      items: [{ key: networkKey.key, path: 'network.key' }],
+    },
+  }
+}
 
-const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object => {
+function buildTrackerContainer(s: SpecWithDefaults, hidesStats: boolean): object {
   const { udp, http } = containerPorts(s)
   return {
     name: 'tracker',
@@ -196,10 +204,12 @@ const buildTrackerContainer = (s: SpecWithDefaults, hidesStats: boolean): object
   }
 }
 
-const httpProbe = (path: string, times: object): object => ({
-  httpGet: { path, port: 'health' },
-  ...times,
-})
+function httpProbe(path: string, times: object): object {
+  return {
+    httpGet: { path, port: 'health' },
+    ...times,
+  }
+}
 
 /** Memory requested for the process, beside the swarm table (docs/performance/sizing.md). */
 const PROCESS_MEMORY_REQUEST_BYTES = 192 * 2 ** 20
@@ -209,7 +219,7 @@ const PROCESS_MEMORY_REQUEST_BYTES = 192 * 2 ** 20
  * maximum size. CPU is requested too, because a container without a request is starved on a busy node and
  * misses heartbeats.
  */
-const containerResources = (s: SpecWithDefaults): object => {
+function containerResources(s: SpecWithDefaults): object {
   const memory = formatMebibytes((parseByteQuantity(s.memory) ?? 0) + PROCESS_MEMORY_REQUEST_BYTES)
   return {
     requests: { cpu: DEFAULT_CPU_REQUEST, memory, ...s.resources?.requests },
@@ -217,7 +227,7 @@ const containerResources = (s: SpecWithDefaults): object => {
   }
 }
 
-const schedulingConstraints = (cluster: string, s: SpecWithDefaults): object => {
+function schedulingConstraints(cluster: string, s: SpecWithDefaults): object {
   const labelSelector = { matchLabels: selectorLabels(cluster, 'replica') }
   const { nodes, zones } = s.topologySpread
   const zoneSpread = {
@@ -242,7 +252,7 @@ const schedulingConstraints = (cluster: string, s: SpecWithDefaults): object => 
  * Returns the rules that keep replicas on different nodes. A topology spread constraint cannot do this beside
  * the one for zones: the scheduler would ignore both on nodes without a zone label.
  */
-const nodeAntiAffinity = (isRequired: boolean, labelSelector: object): object => {
+function nodeAntiAffinity(isRequired: boolean, labelSelector: object): object {
   const anyReplica = { topologyKey: 'kubernetes.io/hostname', labelSelector }
   if (isRequired) return { requiredDuringSchedulingIgnoredDuringExecution: [anyReplica] }
   // The first three replicas normally vote, so a restarted voter rather shares a node with a learner.

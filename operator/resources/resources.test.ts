@@ -45,19 +45,23 @@ const FAKE_SECRET_GENERATORS: SecretGenerators = {
   nowMs: () => NOW_MS,
 }
 
-const fakeTrackerCluster = (
+function fakeTrackerCluster(
   spec: TrackerClusterSpec,
   annotations: Record<string, string> = {},
-): TrackerCluster => ({
-  apiVersion: 'skep.dev/v1alpha1',
-  kind: 'TrackerCluster',
-  metadata: { name: 'demo', namespace: 'ns', uid: 'u-1', generation: 1, resourceVersion: '1', annotations },
-  spec,
-})
+): TrackerCluster {
+  return {
+    apiVersion: 'skep.dev/v1alpha1',
+    kind: 'TrackerCluster',
+    metadata: { name: 'demo', namespace: 'ns', uid: 'u-1', generation: 1, resourceVersion: '1', annotations },
+    spec,
+  }
+}
 
-const specFromTestCase = (c: Case): TrackerClusterSpec => JSON.parse(c.input === '' ? '{}' : c.input)
+function specFromTestCase(c: Case): TrackerClusterSpec {
+  return JSON.parse(c.input === '' ? '{}' : c.input)
+}
 
-const objectDecisionsFromTestCase = (c: Case): OwnedObjectDecisions => {
+function objectDecisionsFromTestCase(c: Case): OwnedObjectDecisions {
   const replicasWhenNotHibernated = Number(c.options.get('size') ?? 3)
   return {
     bootstrapMode: c.options.get('bootstrap') === 'create' ? 'create' : 'join',
@@ -75,7 +79,7 @@ const objectDecisionsFromTestCase = (c: Case): OwnedObjectDecisions => {
 }
 
 /** Flattens an object to one line per leaf, such as `spec.ports[0].name udp`. */
-const flattenToPathValueLines = (value: unknown, path = ''): string[] => {
+function flattenToPathValueLines(value: unknown, path = ''): string[] {
   if (Array.isArray(value) && value.every((v) => typeof v !== 'object'))
     return [`${path} [${value.map((v) => JSON.stringify(v)).join(' ')}]`]
   if (Array.isArray(value)) return value.flatMap((v, i) => flattenToPathValueLines(v, `${path}[${i}]`))
@@ -90,8 +94,8 @@ const flattenToPathValueLines = (value: unknown, path = ''): string[] => {
   return text.startsWith('{') ? flattenToPathValueLines(JSON.parse(text), path) : [`${path} ${text}`]
 }
 
-const formatFieldsUnderPath = (object: KubeObject, under: string): string =>
-  flattenToPathValueLines(object)
+function formatFieldsUnderPath(object: KubeObject, under: string): string {
+  return flattenToPathValueLines(object)
     .filter(
       (line) =>
         !line.includes(DESIRED_STATE_HASH_ANNOTATION) &&
@@ -99,6 +103,7 @@ const formatFieldsUnderPath = (object: KubeObject, under: string): string =>
     )
     .map((line) => line.slice(under.length).replace(/^\./, ''))
     .join('\n')
+}
 
 test('each spec in testdata/objects.txt produces its expected Kubernetes objects', async () => {
   await runCases(new URL('./testdata/objects.txt', import.meta.url), (c) => {

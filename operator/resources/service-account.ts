@@ -6,11 +6,13 @@ import { ownedObjectMetadata } from '../api/labels.ts'
 import { serviceAccountName } from '../api/names.ts'
 import type { TrackerCluster } from '../api/types.ts'
 
-export const buildServiceAccount = (
+export function buildServiceAccount(
   resource: TrackerCluster,
-): KubeObject & { automountServiceAccountToken: false } => ({
-  apiVersion: 'v1',
-  kind: 'ServiceAccount',
-  metadata: ownedObjectMetadata(resource, serviceAccountName(resource.metadata.name), 'replica'),
-  automountServiceAccountToken: false,
-})
+): KubeObject & { automountServiceAccountToken: false } {
+  return {
+    apiVersion: 'v1',
+    kind: 'ServiceAccount',
+    metadata: ownedObjectMetadata(resource, serviceAccountName(resource.metadata.name), 'replica'),
+    automountServiceAccountToken: false,
+  }
+}

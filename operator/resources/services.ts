@@ -33,7 +33,7 @@ import { DEFAULT_TRACKER_HTTP_PORT, DEFAULT_TRACKER_UDP_PORT } from './config.ts
  * Returns the headless Service that gives the pods DNS names. It includes unready pods, because replicas must
  * reach each other to become ready.
  */
-export const buildHeadlessService = (resource: TrackerCluster): KubeObject => {
+export function buildHeadlessService(resource: TrackerCluster): KubeObject {
   const { name } = resource.metadata
   return {
     apiVersion: 'v1',
@@ -51,16 +51,17 @@ export const buildHeadlessService = (resource: TrackerCluster): KubeObject => {
   }
 }
 
-export const buildUdpService = (resource: TrackerCluster, s: SpecWithDefaults): KubeObject =>
-  buildClientFacingService(
+export function buildUdpService(resource: TrackerCluster, s: SpecWithDefaults): KubeObject {
+  return buildClientFacingService(
     resource,
     udpServiceName(resource.metadata.name),
     'udp',
     s.services.udp,
     DEFAULT_TRACKER_UDP_PORT,
   )
+}
 
-export const buildHttpService = (resource: TrackerCluster, s: SpecWithDefaults): KubeObject => {
+export function buildHttpService(resource: TrackerCluster, s: SpecWithDefaults): KubeObject {
   const base = buildClientFacingService(
     resource,
     httpServiceName(resource.metadata.name),
@@ -75,20 +76,21 @@ export const buildHttpService = (resource: TrackerCluster, s: SpecWithDefaults):
 /**
  * Returns the label that tells metrics scrapers and URL printers to use HTTPS when plain HTTP is not served.
  */
-const httpsLabelIfTlsRequired = (s: SpecWithDefaults, part: 'udp' | 'http'): Record<string, string> =>
-  part === 'http' && s.tls.mode === 'required' ? { [URL_SCHEME_LABEL]: 'https' } : {}
+function httpsLabelIfTlsRequired(s: SpecWithDefaults, part: 'udp' | 'http'): Record<string, string> {
+  return part === 'http' && s.tls.mode === 'required' ? { [URL_SCHEME_LABEL]: 'https' } : {}
+}
 
 /**
  * Returns the UDP and HTTP Services of one replica. They select pod `target`, which is the replica itself or
  * its failover target.
  */
-export const buildPerReplicaServices = (
+export function buildPerReplicaServices(
   resource: TrackerCluster,
   s: SpecWithDefaults,
   ordinal: number,
   target: number,
-): KubeObject[] =>
-  (['udp', 'http'] as const).map((part) => {
+): KubeObject[] {
+  return (['udp', 'http'] as const).map((part) => {
     const { name } = resource.metadata
     // Do not inherit the shared Service's node port and annotations. A duplicate node port is rejected, and
     // duplicate annotations could take over its host name.
@@ -120,62 +122,68 @@ export const buildPerReplicaServices = (
       spec: { ...base.spec, selector },
     }
   })
+}
 
-const withOrdinalSubstituted = (
+function withOrdinalSubstituted(
   annotations: Readonly<Record<string, string>>,
   ordinal: number,
-): Record<string, string> =>
-  Object.fromEntries(
+): Record<string, string> {
+  return Object.fromEntries(
     Object.entries(annotations).map(([key, value]) => [key, value.replaceAll('$(ORDINAL)', String(ordinal))]),
   )
+}
 
-const buildClientFacingService = (
+function buildClientFacingService(
   resource: TrackerCluster,
   name: string,
   part: 'udp' | 'http',
   service: ServiceSpecWithDefaults,
   defaultPort: number,
-): KubeObject => ({
-  apiVersion: 'v1',
-  kind: 'Service',
-  metadata: serviceMetadata(resource, name, part, service),
-  spec: {
-    type: service.type,
-    ...(service.ipFamilyPolicy === undefined ? {} : { ipFamilyPolicy: service.ipFamilyPolicy }),
-    selector: serviceSelectorOf(resource.metadata.name, resource.spec.shards ?? 1),
-    ports: [
-      {
-        name: part,
-        protocol: part === 'udp' ? 'UDP' : 'TCP',
-        port: service.port ?? defaultPort,
-        targetPort: part,
-        ...(service.nodePort === undefined || service.type === 'ClusterIP'
-          ? {}
-          : { nodePort: service.nodePort }),
-      },
-    ],
-    // `Local` preserves the client's source address. The tracker returns the addresses it sees as peers, so
-    // with source NAT it would return the load balancer's address. Nodes without a ready replica fail the
-    // load balancer's health check and get no traffic.
-    ...(service.type === 'ClusterIP' ? {} : { externalTrafficPolicy: service.externalTrafficPolicy }),
-    ...(service.type === 'LoadBalancer' ? loadBalancerFields(service) : {}),
-  },
-})
+): KubeObject {
+  return {
+    apiVersion: 'v1',
+    kind: 'Service',
+    metadata: serviceMetadata(resource, name, part, service),
+    spec: {
+      type: service.type,
+      ...(service.ipFamilyPolicy === undefined ? {} : { ipFamilyPolicy: service.ipFamilyPolicy }),
+      selector: serviceSelectorOf(resource.metadata.name, resource.spec.shards ?? 1),
+      ports: [
+        {
+          name: part,
+          protocol: part === 'udp' ? 'UDP' : 'TCP',
+          port: service.port ?? defaultPort,
+          targetPort: part,
+          ...(service.nodePort === undefined || service.type === 'ClusterIP'
+            ? {}
+            : { nodePort: service.nodePort }),
+        },
+      ],
+      // `Local` preserves the client's source address. The tracker returns the addresses it sees as peers, so
+      // with source NAT it would return the load balancer's address. Nodes without a ready replica fail the
+      // load balancer's health check and get no traffic.
+      ...(service.type === 'ClusterIP' ? {} : { externalTrafficPolicy: service.externalTrafficPolicy }),
+      ...(service.type === 'LoadBalancer' ? loadBalancerFields(service) : {}),
+    },
+  }
+}
 
 /** The operator's labels come last, so that user labels cannot hide a Service from it. */
-const serviceMetadata = (
+function serviceMetadata(
   resource: TrackerCluster,
   name: string,
   part: ClusterComponent,
   { labels, annotations }: ServiceSpecWithDefaults,
-): KubeObject['metadata'] => {
+): KubeObject['metadata'] {
   const metadata = ownedObjectMetadata(resource, name, part, annotations)
   return { ...metadata, labels: { ...labels, ...metadata.labels } }
 }
 
-const loadBalancerFields = (service: ServiceSpecWithDefaults): object => ({
-  ...(service.loadBalancerClass === undefined ? {} : { loadBalancerClass: service.loadBalancerClass }),
-  ...(service.loadBalancerSourceRanges === undefined
-    ? {}
-    : { loadBalancerSourceRanges: service.loadBalancerSourceRanges }),
-})
+function loadBalancerFields(service: ServiceSpecWithDefaults): object {
+  return {
+    ...(service.loadBalancerClass === undefined ? {} : { loadBalancerClass: service.loadBalancerClass }),
+    ...(service.loadBalancerSourceRanges === undefined
+      ? {}
+      : { loadBalancerSourceRanges: service.loadBalancerSourceRanges }),
+  }
+}

@@ -24,7 +24,7 @@ const INHERITED_ANNOTATIONS: readonly string[] = [
 ]
 
 /** Returns the spec of the other shards: that of shard 0, with its Secrets and without its own addresses. */
-export const shardSpecOf = ({ metadata, spec }: TrackerCluster): TrackerClusterSpec => {
+export function shardSpecOf({ metadata, spec }: TrackerCluster): TrackerClusterSpec {
   const s = withSpecDefaults(spec)
   const { shards: _shards, restoreFrom: _restoreFrom, ...inherited } = spec
   const secretName = requiredCertificate(metadata.name, s)?.secretName
@@ -39,12 +39,12 @@ export const shardSpecOf = ({ metadata, spec }: TrackerCluster): TrackerClusterS
   }
 }
 
-export const buildShardCluster = (
+export function buildShardCluster(
   root: TrackerCluster,
   shard: number,
   spec: TrackerClusterSpec,
   isRemoved = false,
-): KubeObject => {
+): KubeObject {
   const { name, namespace, annotations = {} } = root.metadata
   return withHashAnnotation({
     apiVersion: root.apiVersion,

@@ -20,13 +20,13 @@ const SIDECAR_RESOURCE_REQUESTS = { cpu: '20m', memory: '96Mi' } as const
  * Derives the IPv6 group by appending the IPv4 group's four bytes to ff15::, as the default groups do.
  * Clusters with different IPv4 groups thus have different IPv6 groups.
  */
-const ipv6MulticastGroupOf = (group: string): string => {
+function ipv6MulticastGroupOf(group: string): string {
   const [address = '', port] = group.split(':')
   const [a = 0, b = 0, c = 0, d = 0] = address.split('.').map(Number)
   return `[ff15::${(a * 256 + b).toString(16)}:${(c * 256 + d).toString(16)}]:${port}`
 }
 
-export const buildMulticastSidecar = (s: SpecWithDefaults): object => {
+export function buildMulticastSidecar(s: SpecWithDefaults): object {
   const { interface: name, group, resources } = s.multicast
   return {
     name: SIDECAR_CONTAINER_NAME,

@@ -22,12 +22,12 @@ import { buildMulticastSidecar } from './sidecar.ts'
 type VolumeSizeAndClass = { readonly size: string; readonly className?: string | undefined }
 
 /** `existingClaimTemplate` is kept, because only a new StatefulSet can have another. */
-export const buildStatefulSet = (
+export function buildStatefulSet(
   resource: TrackerCluster,
   s: SpecWithDefaults,
   decisions: OwnedObjectDecisions,
   existingClaimTemplate: KubeObject | null,
-): KubeObject => {
+): KubeObject {
   const { name } = resource.metadata
   return {
     apiVersion: 'apps/v1',
@@ -52,29 +52,33 @@ export const buildStatefulSet = (
 }
 
 /** Returns the claim of one of the cluster's replicas, or the template for them. */
-export const buildVolumeClaim = (
+export function buildVolumeClaim(
   cluster: string,
   metadata: KubeObject['metadata'],
   volume: VolumeSizeAndClass,
-): KubeObject => ({
-  apiVersion: 'v1',
-  kind: 'PersistentVolumeClaim',
-  metadata: {
-    labels: standardLabels(cluster, 'replica'),
-    annotations: { [REQUESTED_STORAGE_ANNOTATION]: describeStorage(volume) },
-    ...metadata,
-  },
-  spec: {
-    accessModes: ['ReadWriteOnce'],
-    volumeMode: 'Filesystem',
-    ...(volume.className === undefined ? {} : { storageClassName: volume.className }),
-    resources: { requests: { storage: volume.size } },
-  },
-})
+): KubeObject {
+  return {
+    apiVersion: 'v1',
+    kind: 'PersistentVolumeClaim',
+    metadata: {
+      labels: standardLabels(cluster, 'replica'),
+      annotations: { [REQUESTED_STORAGE_ANNOTATION]: describeStorage(volume) },
+      ...metadata,
+    },
+    spec: {
+      accessModes: ['ReadWriteOnce'],
+      volumeMode: 'Filesystem',
+      ...(volume.className === undefined ? {} : { storageClassName: volume.className }),
+      resources: { requests: { storage: volume.size } },
+    },
+  }
+}
 
 /** Returns the value of the skep.dev/storage annotation, such as "2Gi of StorageClass fast". */
-export const describeStorage = ({ size, className }: VolumeSizeAndClass): string =>
-  `${size} of ${className === undefined ? 'the default StorageClass' : `StorageClass ${className}`}`
+export function describeStorage({ size, className }: VolumeSizeAndClass): string {
+  return `${size} of ${className === undefined ? 'the default StorageClass' : `StorageClass ${className}`}`
+}
 
-export const claimTemplateOf = (statefulSet: KubeObject | null): KubeObject | null =>
-  (statefulSet?.spec?.volumeClaimTemplates as readonly KubeObject[] | undefined)?.[0] ?? null
+export function claimTemplateOf(statefulSet: KubeObject | null): KubeObject | null {
+  return (statefulSet?.spec?.volumeClaimTemplates as readonly KubeObject[] | undefined)?.[0] ?? null
+}

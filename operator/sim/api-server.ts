@@ -21,7 +21,9 @@ type Stored<K> = StoredObject & ObjectOfKind<K>
 
 export type ChangeLogEntry = { readonly type: 'put' | 'gone'; readonly object: StoredObject }
 
-const objectKeyOf = (kind: string, namespace: string, name: string): string => `${kind}/${namespace}/${name}`
+function objectKeyOf(kind: string, namespace: string, name: string): string {
+  return `${kind}/${namespace}/${name}`
+}
 
 /** Kinds with graceful deletion: pods wait for their kubelet, and claims for their pods. */
 const GRACEFULLY_DELETED_KINDS: readonly string[] = ['Pod', 'PersistentVolumeClaim']

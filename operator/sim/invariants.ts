@@ -20,10 +20,13 @@ const MAX_SERVICE_FAILOVER_MS = 20_000
 /** Planner reason codes under which the operator is not expected to fail over per-replica Services. */
 const REASONS_WITHOUT_FAILOVER = ['Paused', 'InvalidSpec', 'VersionSkew', 'StaleCache', 'Deleting']
 
-export const isPodReady = (pod: KubeObject): boolean =>
-  (pod.status as { conditions?: { type: string; status: string }[] }).conditions?.some(
-    (c) => c.type === 'Ready' && c.status === 'True',
-  ) ?? false
+export function isPodReady(pod: KubeObject): boolean {
+  return (
+    (pod.status as { conditions?: { type: string; status: string }[] }).conditions?.some(
+      (c) => c.type === 'Ready' && c.status === 'True',
+    ) ?? false
+  )
+}
 
 export class InvariantChecker {
   private readonly apiServer: ApiServer

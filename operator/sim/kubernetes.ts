@@ -446,5 +446,6 @@ export class SimulatedKubernetes {
   }
 }
 
-export const nodeNameOf = (pod: StoredObject): string =>
-  (pod.spec as { nodeName?: string } | undefined)?.nodeName ?? ''
+export function nodeNameOf(pod: StoredObject): string {
+  return (pod.spec as { nodeName?: string } | undefined)?.nodeName ?? ''
+}

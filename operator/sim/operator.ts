@@ -110,7 +110,7 @@ export class SimulatedOperator {
   }
 }
 
-const faultInjectingKubernetesApi = (s: SimEnvironment, cache: OperatorWatchCache): KubernetesApi => {
+function faultInjectingKubernetesApi(s: SimEnvironment, cache: OperatorWatchCache): KubernetesApi {
   /** Wraps a write with fault injection: it may fail or crash before or after taking effect. */
   const writing = async <T>(what: string, write: () => T): Promise<T> => {
     const { faultInjection, random } = s
@@ -166,7 +166,7 @@ type BudgetSpec = {
 }
 
 /** Decides as Kubernetes does, whose `maxUnavailable` is relative to the size of the StatefulSet. */
-const budgetAllowsEviction = ({ apiServer, kubernetes }: SimEnvironment, pod: string): boolean => {
+function budgetAllowsEviction({ apiServer, kubernetes }: SimEnvironment, pod: string): boolean {
   const budget = apiServer.get('PodDisruptionBudget', 'n', 't')?.spec as BudgetSpec | undefined
   const excluded = budget?.selector.matchExpressions?.[0]?.values ?? []
   if (budget === undefined || excluded.includes(pod)) return true
@@ -177,7 +177,7 @@ const budgetAllowsEviction = ({ apiServer, kubernetes }: SimEnvironment, pod: st
   return remaining.length >= (budget.minAvailable ?? size - budget.maxUnavailable!)
 }
 
-const faultInjectingControlApi = (s: SimEnvironment): ReplicaControlApi => {
+function faultInjectingControlApi(s: SimEnvironment): ReplicaControlApi {
   const { raftGroup, faultInjection, random } = s
   const reached = (at: ControlApiAddress): ReplicaProcess => {
     const p = raftGroup.processesByPodUid.get(at.podUid)

@@ -16,12 +16,15 @@ async function simulate(options: Omit<SimOptions, 'seed'>): Promise<Simulation> 
   return sim
 }
 
-const claimClassesOf = ({ apiServer }: Simulation) =>
-  apiServer.list('PersistentVolumeClaim').map((claim) => claim.spec!.storageClassName)
+function claimClassesOf({ apiServer }: Simulation) {
+  return apiServer.list('PersistentVolumeClaim').map((claim) => claim.spec!.storageClassName)
+}
 
-const failToStart = (reason: 'Unschedulable' | 'CrashLoopBackOff') => (sim: Simulation) => {
-  sim.kubernetes.startFailures.set('t-3', reason)
-  sim.apiServer.delete('Pod', 'n', 't-3', {})
+function failToStart(reason: 'Unschedulable' | 'CrashLoopBackOff') {
+  return (sim: Simulation) => {
+    sim.kubernetes.startFailures.set('t-3', reason)
+    sim.apiServer.delete('Pod', 'n', 't-3', {})
+  }
 }
 
 const LEARNER_FAULTS: Record<string, (sim: Simulation) => void> = {

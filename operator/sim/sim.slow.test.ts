@@ -4,7 +4,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { LIFECYCLE_DURATION_SECONDS, LIFECYCLE_SPEC_CHANGES, runSimulation } from './simulation.ts'
 
-const reproCommand = (seed: number): string => `npm run sim -- operator --seeds 1 --from ${seed} --trace`
+function reproCommand(seed: number): string {
+  return `npm run sim -- operator --seeds 1 --from ${seed} --trace`
+}
 
 // Random seeds whose simulations once exposed a bug in the operator.
 for (const [seed, what] of [

@@ -16,7 +16,10 @@ const SEED_COUNT = 2
  * The test crashes the operator at every Nth crash point. Each write has a crash point before and after it.
  */
 const CRASH_POINT_STRIDE = 200
-const reproCommand = (seed: number): string => `npm run sim -- operator --seeds 1 --from ${seed} --trace`
+
+function reproCommand(seed: number): string {
+  return `npm run sim -- operator --seeds 1 --from ${seed} --trace`
+}
 
 test(`${SEED_COUNT} random simulations violate no invariant, reach the spec and then make no more API writes`, async () => {
   for (let seed = 1; seed <= SEED_COUNT; seed++) {
@@ -52,7 +55,7 @@ test('two simulations with the same random seed produce the same trace', async (
 })
 
 // Tests the invariant checks themselves by violating each one in a healthy three-replica cluster.
-const healthySimulation = async (): Promise<Simulation> => {
+async function healthySimulation(): Promise<Simulation> {
   const sim = new Simulation({
     seed: 3,
     disableRandomFaults: true,

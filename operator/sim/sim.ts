@@ -18,7 +18,7 @@ const USAGE_TEXT = `npm run sim -- operator [--seeds 1000] [--from 1] [--fault-s
 --crashes            run a scripted lifecycle repeatedly, crashing the operator at each write in turn
 `
 
-const main = async (): Promise<number> => {
+async function main(): Promise<number> {
   const { values } = parseArgs({
     options: {
       seeds: { type: 'string', default: '1000' },
@@ -63,7 +63,7 @@ const main = async (): Promise<number> => {
 /**
  * Runs the scripted lifecycle once per crash point, until a run finishes without reaching its crash point.
  */
-const simulateEveryCrashPoint = async (print: (text: string) => void): Promise<number> => {
+async function simulateEveryCrashPoint(print: (text: string) => void): Promise<number> {
   let failed = 0
   for (let at = 1; ; at++) {
     const o = await runSimulation({
@@ -83,7 +83,7 @@ const simulateEveryCrashPoint = async (print: (text: string) => void): Promise<n
   }
 }
 
-const summarizeOutcomes = (all: readonly SimulationOutcome[]): string[] => {
+function summarizeOutcomes(all: readonly SimulationOutcome[]): string[] {
   const total = (of: (o: SimulationOutcome) => number): number => all.reduce((n, o) => n + of(o), 0)
   const merged = (of: (o: SimulationOutcome) => ReadonlyMap<string, number>): string => {
     const counts = new Map<string, number>()

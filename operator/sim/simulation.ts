@@ -68,12 +68,15 @@ const QUIET_TICKS_BEFORE_IDLE_CHECK = 20
 const MAX_TICKS_BEFORE_IDLE_CHECK = 200
 /** How long the simulation checks that the operator writes nothing after the cluster has converged. */
 const IDLE_CHECK_DURATION_MS = 120_000
+
 /**
  * Returns the maximum number of reconciles allowed while a converged cluster is idle: one every ten seconds,
  * or every two seconds with per-replica Services, plus a margin of six.
  */
-const maxIdleReconciles = (hasPerReplicaServices: boolean): number =>
-  IDLE_CHECK_DURATION_MS / (hasPerReplicaServices ? 2000 : 10_000) + 6
+function maxIdleReconciles(hasPerReplicaServices: boolean): number {
+  return IDLE_CHECK_DURATION_MS / (hasPerReplicaServices ? 2000 : 10_000) + 6
+}
+
 /** Maximum average write rate per simulated second. A higher rate indicates a hot loop. */
 const MAX_API_WRITES_PER_SECOND = 6
 
@@ -564,8 +567,9 @@ export class Simulation {
   }
 }
 
-const selectedPodOf = (service: StoredObject): string =>
-  (service.spec as { selector: Record<string, string> }).selector[POD_NAME_LABEL] ?? '-'
+function selectedPodOf(service: StoredObject): string {
+  return (service.spec as { selector: Record<string, string> }).selector[POD_NAME_LABEL] ?? '-'
+}
 
 /** Timed spec changes (scale, upgrade, rotate the key, hibernate) during which tests crash the operator. */
 export const LIFECYCLE_SPEC_CHANGES: NonNullable<SimOptions['scriptedSpecChanges']> = [
@@ -588,4 +592,6 @@ export const LIFECYCLE_SPEC_CHANGES: NonNullable<SimOptions['scriptedSpecChanges
 ]
 export const LIFECYCLE_DURATION_SECONDS = 190
 
-export const runSimulation = (o: SimOptions): Promise<SimulationOutcome> => new Simulation(o).run()
+export function runSimulation(o: SimOptions): Promise<SimulationOutcome> {
+  return new Simulation(o).run()
+}

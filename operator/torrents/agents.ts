@@ -44,7 +44,9 @@ export type AgentGroup = {
   readonly agents: readonly Agent[]
 }
 
-export const keyOfGroup = ({ namespace, cluster }: AgentGroup): string => `${namespace}/${cluster}`
+export function keyOfGroup({ namespace, cluster }: AgentGroup): string {
+  return `${namespace}/${cluster}`
+}
 
 type AgentPod = KubeObject & {
   readonly spec?: {
@@ -139,21 +141,28 @@ async function pollPod(
   }
 }
 
-const createdAtMsOf = ({ metadata }: AgentPod): number => Date.parse(metadata.creationTimestamp ?? '') || 0
+function createdAtMsOf({ metadata }: AgentPod): number {
+  return Date.parse(metadata.creationTimestamp ?? '') || 0
+}
 
 /** A pod that has ended still lists its addresses, which another pod may have by now. */
-const addressesOf = ({ status }: AgentPod): string[] =>
-  status?.phase === 'Running' ? (status.podIPs ?? []).map(({ ip }) => ip) : []
+function addressesOf({ status }: AgentPod): string[] {
+  return status?.phase === 'Running' ? (status.podIPs ?? []).map(({ ip }) => ip) : []
+}
 
 /** Until it is scheduled, the pod of a DaemonSet names its node only in its affinity. */
-const nodeNameOf = ({ spec }: AgentPod): string =>
-  spec?.nodeName ??
-  spec?.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms[0]
-    ?.matchFields?.[0]?.values?.[0] ??
-  ''
+function nodeNameOf({ spec }: AgentPod): string {
+  return (
+    spec?.nodeName ??
+    spec?.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms[0]
+      ?.matchFields?.[0]?.values?.[0] ??
+    ''
+  )
+}
 
-const agentNameOf = (pod: AgentPod): string =>
-  (pod.metadata.ownerReferences?.[0]?.kind === 'DaemonSet' && nodeNameOf(pod)) || pod.metadata.name
+function agentNameOf(pod: AgentPod): string {
+  return (pod.metadata.ownerReferences?.[0]?.kind === 'DaemonSet' && nodeNameOf(pod)) || pod.metadata.name
+}
 
 /** Returns the agents' token. Their pods wait for its Secret, which is deleted with the TrackerCluster. */
 async function readOrCreateToken(api: TorrentsApi, namespace: string, cluster: string): Promise<string> {

@@ -49,11 +49,12 @@ let tracker: Tracker
 let trackerControl: { endpoint: string; token: string }
 
 /** Returns a path on a node. `NAME/current` stands for the published version of a Torrent. */
-const pathOn = (node: string, ...below: string[]): string =>
-  join(folder, node, 'datasets/ml', ...below).replace(
+function pathOn(node: string, ...below: string[]): string {
+  return join(folder, node, 'datasets/ml', ...below).replace(
     /([^/]+)\/current\b/,
     (_, name) => `${name}/${cluster.getTorrent(name)!.status!.infoHash}`,
   )
+}
 
 async function startNode(node: string, labels: Record<string, string> = {}, extraFlags = {}): Promise<void> {
   const flags = {
@@ -75,16 +76,18 @@ async function killNode(node: string): Promise<void> {
   await agents.get(node)!.program.exited
 }
 
-const reconcileUntil = <T>(what: string, poll: () => T | undefined | false): Promise<T> =>
-  until(what, TIMEOUT_MS, () => cluster.reconcile().then(poll))
+function reconcileUntil<T>(what: string, poll: () => T | undefined | false): Promise<T> {
+  return until(what, TIMEOUT_MS, () => cluster.reconcile().then(poll))
+}
 
-const waitForReason = (name: string, reason: string): Promise<TorrentStatus> =>
-  reconcileUntil(`${name} is ${reason}`, () => {
+function waitForReason(name: string, reason: string): Promise<TorrentStatus> {
+  return reconcileUntil(`${name} is ${reason}`, () => {
     const { status } = cluster.getTorrent(name)!
     return status?.conditions?.[0]?.reason === reason && status
   }).catch((error: Error) =>
     assert.fail(`${error.message}: ${JSON.stringify(cluster.getTorrent(name)!.status)}`),
   )
+}
 
 function distribute(name: string, spec: Torrent['spec']): Promise<TorrentStatus> {
   cluster.putTorrent(name, spec)
@@ -108,8 +111,10 @@ function assertFiles(nodes: Iterable<string>, directory: string, files: Record<s
   }
 }
 
-const downloadedBytesOn = async (node: string, infoHash: string): Promise<number> =>
-  (await agents.get(node)!.client.list()).torrents.find((row) => row.infoHash === infoHash)!.downloadedBytes
+async function downloadedBytesOn(node: string, infoHash: string): Promise<number> {
+  return (await agents.get(node)!.client.list()).torrents.find((row) => row.infoHash === infoHash)!
+    .downloadedBytes
+}
 
 before(async () => {
   writeFileSync(join(folder, 'token'), AGENTS_TOKEN)

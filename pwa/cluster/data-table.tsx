@@ -15,29 +15,31 @@ type Props<Row> = {
   readonly keyOf: (row: Row) => string
 }
 
-export const DataTable = <Row,>({ label, columns, rows, keyOf }: Props<Row>) => (
-  <div class="table-scroller data-table">
-    <table aria-label={label}>
-      <thead {...RESIZE_HANDLERS}>
-        <tr>
-          {Object.entries(columns).map(([column, [title, kind]]) => (
-            <Heading key={column} column={column} kind={kind} rem={kind === 'text' ? 12 : 6}>
-              {title}
-            </Heading>
-          ))}
-        </tr>
-      </thead>
-      <tbody>
-        {rows.map((row) => (
-          <tr key={keyOf(row)}>
-            {Object.entries(columns).map(([column, [, kind, cell]]) => (
-              <td key={column} class={kind} data-column={column} style={widthStyle(column)}>
-                {cell(row)}
-              </td>
+export function DataTable<Row>({ label, columns, rows, keyOf }: Props<Row>) {
+  return (
+    <div class="table-scroller data-table">
+      <table aria-label={label}>
+        <thead {...RESIZE_HANDLERS}>
+          <tr>
+            {Object.entries(columns).map(([column, [title, kind]]) => (
+              <Heading key={column} column={column} kind={kind} rem={kind === 'text' ? 12 : 6}>
+                {title}
+              </Heading>
             ))}
           </tr>
-        ))}
-      </tbody>
-    </table>
-  </div>
-)
+        </thead>
+        <tbody>
+          {rows.map((row) => (
+            <tr key={keyOf(row)}>
+              {Object.entries(columns).map(([column, [, kind, cell]]) => (
+                <td key={column} class={kind} data-column={column} style={widthStyle(column)}>
+                  {cell(row)}
+                </td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </div>
+  )
+}

@@ -7,7 +7,7 @@ import { route } from '../state/store.ts'
 import { read, write } from '../storage/indexed-db.ts'
 
 /** Updates the route. Any route outside the cluster screens falls back to the replica list. */
-const updateRoute = (): void => {
+function updateRoute(): void {
   const at = parseRoute(location.hash)
   route.value = at.screen === 'cluster' ? at : { screen: 'cluster', part: 'replicas', selected: '' }
 }

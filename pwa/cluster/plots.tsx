@@ -92,8 +92,9 @@ function Plot({ line, marks, replicas }: Props) {
   return <div ref={container} aria-hidden="true" />
 }
 
-const metricValueAt = (point: PlotPoint | undefined, line: PlottedMetric): number | null =>
-  point?.[line] ?? null
+function metricValueAt(point: PlotPoint | undefined, line: PlottedMetric): number | null {
+  return point?.[line] ?? null
+}
 
 /** Returns the uPlot options. Colors are read from CSS at draw time, so they follow the theme. */
 function buildPlotOptions(

@@ -11,9 +11,14 @@ import './ring.css'
 
 const SLOT_COUNT = 1024
 
-const ringMessages = () => (language.value === 'es' ? ringEs : ringEn)
+function ringMessages() {
+  return language.value === 'es' ? ringEs : ringEn
+}
+
 /** Steps of the golden angle keep the hues of neighboring shard numbers far apart. */
-const colorOf = (shard: number) => ({ '--hue': (70 + shard * 137.5) % 360 })
+function colorOf(shard: number) {
+  return { '--hue': (70 + shard * 137.5) % 360 }
+}
 
 export function Ring() {
   const list = shardList.value

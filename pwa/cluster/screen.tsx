@@ -77,8 +77,13 @@ function Configuration({ selected }: { selected: string }) {
   )
 }
 
-const loadPasskeys = () => import('./passkeys.tsx').then(({ Passkeys }) => Passkeys)
-const loadPlots = () => import('./plots.tsx').then(({ Plots }) => Plots)
+function loadPasskeys() {
+  return import('./passkeys.tsx').then(({ Passkeys }) => Passkeys)
+}
+
+function loadPlots() {
+  return import('./plots.tsx').then(({ Plots }) => Plots)
+}
 
 function Replicas() {
   // Render everything together, because replicas that appear later would shift the layout.
@@ -108,7 +113,9 @@ function Replicas() {
   )
 }
 
-const loadRing = () => import('./ring.tsx').then(({ Ring }) => Ring)
+function loadRing() {
+  return import('./ring.tsx').then(({ Ring }) => Ring)
+}
 
 function OtherShard({ id = 0, replicas = [], leader }: Shard) {
   const t = clusterMessages.value
@@ -159,9 +166,11 @@ function ReplicaCard({ one }: { one: Instance }) {
   )
 }
 
-const Stat = ({ name, value }: { name: string; value: string | null }) => (
-  <div>
-    <dt>{name}</dt>
-    <dd>{value || '–'}</dd>
-  </div>
-)
+function Stat({ name, value }: { name: string; value: string | null }) {
+  return (
+    <div>
+      <dt>{name}</dt>
+      <dd>{value || '–'}</dd>
+    </div>
+  )
+}

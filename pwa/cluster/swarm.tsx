@@ -60,16 +60,29 @@ export function Swarm({ infoHash }: { infoHash: string }) {
   )
 }
 
-const endpointOf = ({ address, port }: SwarmPeer): string =>
-  address === ''
+function endpointOf({ address, port }: SwarmPeer): string {
+  return address === ''
     ? clusterMessages.value.browser
     : address.includes(':')
       ? `[${address}]:${port}`
       : `${address}:${port}`
-const keyOf = (peer: SwarmPeer): string => endpointOf(peer) + peer.peerId
-const clientOf = ({ peerId }: SwarmPeer) => peerId && <b>{clientNameOf(atob(peerId))}</b>
-const idOf = ({ peerId }: SwarmPeer) => peerId && <code>{formatPeerId(atob(peerId))}</code>
-const amount = (bytes: string): string => formatBytes(Number(bytes), language.value)
+}
+
+function keyOf(peer: SwarmPeer): string {
+  return endpointOf(peer) + peer.peerId
+}
+
+function clientOf({ peerId }: SwarmPeer) {
+  return peerId && <b>{clientNameOf(atob(peerId))}</b>
+}
+
+function idOf({ peerId }: SwarmPeer) {
+  return peerId && <code>{formatPeerId(atob(peerId))}</code>
+}
+
+function amount(bytes: string): string {
+  return formatBytes(Number(bytes), language.value)
+}
 
 function Peers({ peers }: { peers: readonly SwarmPeer[] }) {
   const t = clusterMessages.value

@@ -197,16 +197,22 @@ export function SwarmFacts({ swarm }: { swarm: NamedSwarm }) {
   )
 }
 
-const linkTo = ({ hex, name }: NamedSwarm) => (
-  <a class="name" title={name} href={routeToFragment({ screen: 'cluster', part: 'swarms', selected: hex })}>
-    <bdi>{name || hex}</bdi>
-  </a>
-)
+function linkTo({ hex, name }: NamedSwarm) {
+  return (
+    <a class="name" title={name} href={routeToFragment({ screen: 'cluster', part: 'swarms', selected: hex })}>
+      <bdi>{name || hex}</bdi>
+    </a>
+  )
+}
 
-const sizeOf = ({ sizeBytes }: NamedSwarm) => sizeBytes !== null && formatBytes(sizeBytes, language.value)
+function sizeOf({ sizeBytes }: NamedSwarm) {
+  return sizeBytes !== null && formatBytes(sizeBytes, language.value)
+}
 
-const hashOf = ({ hex, hybridVersion }: NamedSwarm) => (
-  <span class="swarm-hash">
-    <code>{hex}</code> {hybridVersion > 0 && <b>{clusterMessages.value.hybrid(hybridVersion)}</b>}
-  </span>
-)
+function hashOf({ hex, hybridVersion }: NamedSwarm) {
+  return (
+    <span class="swarm-hash">
+      <code>{hex}</code> {hybridVersion > 0 && <b>{clusterMessages.value.hybrid(hybridVersion)}</b>}
+    </span>
+  )
+}

@@ -6,11 +6,13 @@ import { Icon } from './icon.tsx'
 
 type Props = { readonly torrents: readonly string[] }
 
-export const ActionButton = ({ action, torrents }: Props & { readonly action: 'resume' | 'pause' }) => (
-  <button type="button" disabled={torrents.length === 0} onClick={() => runAction(action, torrents)}>
-    <Icon name={action} /> {messages.value[action]}
-  </button>
-)
+export function ActionButton({ action, torrents }: Props & { readonly action: 'resume' | 'pause' }) {
+  return (
+    <button type="button" disabled={torrents.length === 0} onClick={() => runAction(action, torrents)}>
+      <Icon name={action} /> {messages.value[action]}
+    </button>
+  )
+}
 
 export function DialogButton({ kind, torrents }: Props & { readonly kind: 'share' | 'remove' | 'menu' }) {
   const name = kind === 'menu' ? 'more' : kind

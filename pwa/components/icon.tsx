@@ -32,8 +32,10 @@ const SHAPES = {
 } as const
 export type IconName = keyof typeof SHAPES
 
-export const Icon = ({ name }: { name: IconName }) => (
-  <svg class="icon" viewBox="0 0 24 24" aria-hidden="true">
-    <path d={SHAPES[name]} />
-  </svg>
-)
+export function Icon({ name }: { name: IconName }) {
+  return (
+    <svg class="icon" viewBox="0 0 24 24" aria-hidden="true">
+      <path d={SHAPES[name]} />
+    </svg>
+  )
+}

@@ -9,8 +9,11 @@ import { agentOrigin } from '../state/store.ts'
 import { Icon } from './icon.tsx'
 
 const PLAYABLE_EXTENSIONS = /\.(mp4|m4v|webm|mkv|mov|mp3|m4a|ogg|oga|opus|flac|wav)$/i
+
 /** True if the file can be streamed while it downloads. */
-export const isPlayable = (path: string): boolean => PLAYABLE_EXTENSIONS.test(path)
+export function isPlayable(path: string): boolean {
+  return PLAYABLE_EXTENSIONS.test(path)
+}
 
 const AUDIO_EXTENSIONS = /\.(mp3|m4a|ogg|oga|opus|flac|wav)$/i
 
@@ -57,4 +60,6 @@ export function Play({ infoHash, file, path }: Props) {
 }
 
 /** Returns the attributes of a link that saves a media URL. The agent supplies the file name. */
-const downloadLink = (url: string) => ({ href: `${url}?download`, download: '' })
+function downloadLink(url: string) {
+  return { href: `${url}?download`, download: '' }
+}

@@ -6,24 +6,28 @@ import { Icon } from './icon.tsx'
 
 type Props = { value: string; onText(text: string): void; maxLength?: number; title?: string }
 
-export const Search = ({ onText, ...attributes }: Props) => (
-  <label class="search">
-    <Icon name="search" />
-    <input
-      type="search"
-      placeholder={messages.value.search}
-      aria-label={messages.value.search}
-      onInput={({ currentTarget }) => onText(currentTarget.value)}
-      {...attributes}
-    />
-  </label>
-)
+export function Search({ onText, ...attributes }: Props) {
+  return (
+    <label class="search">
+      <Icon name="search" />
+      <input
+        type="search"
+        placeholder={messages.value.search}
+        aria-label={messages.value.search}
+        onInput={({ currentTarget }) => onText(currentTarget.value)}
+        {...attributes}
+      />
+    </label>
+  )
+}
 
-export const SearchField = () => (
-  <Search
-    value={selection.value.search}
-    aria-keyshortcuts="Control+K"
-    title="Ctrl K"
-    onText={(search) => changeSelection({ search })}
-  />
-)
+export function SearchField() {
+  return (
+    <Search
+      value={selection.value.search}
+      aria-keyshortcuts="Control+K"
+      title="Ctrl K"
+      onText={(search) => changeSelection({ search })}
+    />
+  )
+}

@@ -2,9 +2,11 @@
 
 type Props = { readonly name: string; readonly on: boolean; readonly onChange: (on: boolean) => void }
 
-export const Switch = ({ name, on, onChange }: Props) => (
-  <label class="switch">
-    <input type="checkbox" checked={on} onChange={({ currentTarget }) => onChange(currentTarget.checked)} />
-    {name}
-  </label>
-)
+export function Switch({ name, on, onChange }: Props) {
+  return (
+    <label class="switch">
+      <input type="checkbox" checked={on} onChange={({ currentTarget }) => onChange(currentTarget.checked)} />
+      {name}
+    </label>
+  )
+}

@@ -3,7 +3,7 @@
 import { messages } from '../state/preferences.ts'
 import { toast } from '../state/toast.ts'
 
-export const ToastBar = () => {
+export function ToastBar() {
   const now = toast.value
   return (
     <div class="toast" role="status" data-open={now !== null}>

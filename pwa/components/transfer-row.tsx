@@ -62,7 +62,7 @@ export const STATE_ICONS = {
 } as const
 
 /** A button that shows a torrent's state, and pauses or resumes it. */
-export const StateButton = ({ row, tabIndex }: { row: TorrentRow; tabIndex?: number }) => {
+export function StateButton({ row, tabIndex }: { row: TorrentRow; tabIndex?: number }) {
   const action = isStopped(row) ? 'resume' : 'pause'
   return (
     <button

@@ -19,14 +19,16 @@ const INFO_HASH = '0123456789abcdef0123456789abcdef01234567'
 /** A BEP 15 connect request: protocol ID, action and transaction ID. */
 const UDP_CONNECT_REQUEST = Buffer.from('0000041727101980000000000000002a', 'hex')
 
-const fetchHttpStatus = async (http: number, path: string): Promise<number> =>
-  (await fetch(`http://127.0.0.1:${http}${path}`)).status
+async function fetchHttpStatus(http: number, path: string): Promise<number> {
+  return (await fetch(`http://127.0.0.1:${http}${path}`)).status
+}
 
-const announce = (http: number, port: number, infoHash = INFO_HASH): Promise<unknown> =>
-  fetch(
+function announce(http: number, port: number, infoHash = INFO_HASH): Promise<unknown> {
+  return fetch(
     `http://127.0.0.1:${http}/announce?info_hash=${infoHash.replace(/../g, '%$&')}&event=started&left=5000000` +
       `&peer_id=-qB5140-${String(port).padStart(12, '0')}&port=${port}&downloaded=1000000&compact=1`,
   ).then((response) => response.text())
+}
 
 /** Sends a BEP 15 connect request and returns the length of the response. */
 async function udpConnectResponseLength(port: number): Promise<number> {
@@ -47,10 +49,13 @@ async function confirmAction(page: Page, action: string, choice: string): Promis
 }
 
 /** Publishes a new file. Returns its decoded magnet link, or the error while the agent restarts. */
-const linkOfNewTorrent = (agent: Agent): Promise<string> =>
-  agent.publishRandom(`${Date.now()}.bin`, 1024).then(decodeURIComponent, String)
+function linkOfNewTorrent(agent: Agent): Promise<string> {
+  return agent.publishRandom(`${Date.now()}.bin`, 1024).then(decodeURIComponent, String)
+}
 
-const degradedWithout = (name: string): string => `not serving: ${name}`
+function degradedWithout(name: string): string {
+  return `not serving: ${name}`
+}
 
 test('shows the failover after the leader is killed, and warns before the quorum is lost', async ({
   testbed,

@@ -13,7 +13,8 @@ import { PHONE, type Testbed } from './support/testbed.ts'
 /**
  * Returns a script that stubs `PushManager`, because Chromium would contact a push service on the Internet.
  */
-const pushManagerStub = (subscription: object): string => `
+function pushManagerStub(subscription: object): string {
+  return `
   const json = ${JSON.stringify(subscription)}
   let subscription = null
   PushManager.prototype.subscribe = async (options) => {
@@ -21,6 +22,7 @@ const pushManagerStub = (subscription: object): string => `
     return (subscription = { endpoint: json.endpoint, toJSON: () => json, unsubscribe: async () => { subscription = null } })
   }
   PushManager.prototype.getSubscription = async () => subscription`
+}
 
 /** Makes the web UI detect itself as an installed app, which Chromium cannot emulate. */
 const INSTALLED_APP_STUB = `{
@@ -76,11 +78,12 @@ async function createPushSender(
 }
 
 /** Waits for a notification with this title, and returns its body. */
-const notificationBody = (page: Page, title: string): Promise<string> =>
-  until(`a notification "${title}"`, 20_000, () =>
+function notificationBody(page: Page, title: string): Promise<string> {
+  return until(`a notification "${title}"`, 20_000, () =>
     page.evaluate<string | undefined>(`navigator.serviceWorker.ready.then(async (registration) =>
       (await registration.getNotifications()).find((each) => each.title === ${JSON.stringify(title)})?.body)`),
   )
+}
 
 test('notifies of a completed download, opens the torrent on a click and deletes an expired subscription', async ({
   testbed,

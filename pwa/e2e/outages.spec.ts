@@ -19,8 +19,9 @@ import { DESKTOP, PHONE } from './support/testbed.ts'
 /** The metrics that the alerts for outages read. */
 const ALERT_METRIC_PATTERN = /^(skep_(?:serving|health|unavailable_slots|disk_full))(?:\{(.*)\})? (\d+)$/gm
 
-const metricsOf = async ({ httpPort, program }: Replica): Promise<string> =>
-  (program.ended() === undefined && (await httpGet(`http://127.0.0.1:${httpPort}/metrics`))) || ''
+async function metricsOf({ httpPort, program }: Replica): Promise<string> {
+  return (program.ended() === undefined && (await httpGet(`http://127.0.0.1:${httpPort}/metrics`))) || ''
+}
 
 /** Returns the alerts that fire if the replicas export their current metrics for six minutes. */
 async function alertsOf(replicas: readonly Replica[]): Promise<string> {

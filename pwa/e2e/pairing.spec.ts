@@ -10,8 +10,11 @@ import { DESKTOP, PHONE } from './support/testbed.ts'
 import { uploadLargeTorrent } from './support/upload.ts'
 
 /** Returns a pairing link with the host name `localhost`, which is another site than 127.0.0.1. */
-const createCrossSiteOffer = async (agent: Agent): Promise<{ address: string; code: string }> =>
-  JSON.parse(await agent.run('pair', '--json', '--url', agent.origin.replace('127.0.0.1', 'localhost')))
+async function createCrossSiteOffer(agent: Agent): Promise<{ address: string; code: string }> {
+  return JSON.parse(
+    await agent.run('pair', '--json', '--url', agent.origin.replace('127.0.0.1', 'localhost')),
+  )
+}
 
 async function addAgent(page: Page, url: string, code?: string): Promise<void> {
   await openSettings(page, 'Devices')

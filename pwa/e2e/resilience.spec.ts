@@ -17,11 +17,12 @@ async function firstTorrentState(agent: Agent): Promise<string> {
   return row?.state ?? 'gone'
 }
 
-const setVisibility = (page: Page, state: 'hidden' | 'visible'): Promise<void> =>
-  page.evaluate(`{
+function setVisibility(page: Page, state: 'hidden' | 'visible'): Promise<void> {
+  return page.evaluate(`{
     Object.defineProperty(document, 'visibilityState', { value: '${state}', configurable: true })
     document.dispatchEvent(new Event('visibilitychange'))
   }`)
+}
 
 /** Copies the built web UI with a different title, to simulate a new version. */
 function copyAsNewerVersion(testbed: Testbed): string {

@@ -159,8 +159,9 @@ async function openScreen(page: Page, screen: Screen): Promise<void> {
   await page.waitForTimeout(700)
 }
 
-const click = (page: Page, name: string): Promise<void> =>
-  page.getByRole('button', { name }).filter({ visible: true }).last().click()
+function click(page: Page, name: string): Promise<void> {
+  return page.getByRole('button', { name }).filter({ visible: true }).last().click()
+}
 
 async function chooseFromMenu(page: Page, name: string): Promise<void> {
   await click(page, 'More')

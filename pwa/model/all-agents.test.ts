@@ -5,10 +5,11 @@ import { test } from 'node:test'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { selectAcrossAgents } from './all-agents.ts'
 
-const makeTorrentRows = (...names: string[]): Map<string, TorrentRow> =>
-  new Map(
+function makeTorrentRows(...names: string[]): Map<string, TorrentRow> {
+  return new Map(
     names.map((name, i) => [name, { infoHash: name, name, addedAt: i, state: 'seeding' } as TorrentRow]),
   )
+}
 
 test('a torrent on two agents yields two rows in a stable order', () => {
   const agents = new Map([

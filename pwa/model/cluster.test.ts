@@ -5,13 +5,15 @@ import { test } from 'node:test'
 import { instancesFromStatuses, memberNameAtEndpoint, type Status } from './cluster.ts'
 import { type ClusterEvent, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from './elections.ts'
 
-const makeMember = (i: number, more: object = {}) => ({
-  id: `${i}00`,
-  name: `r${i}`,
-  number: i + 1,
-  voter: true,
-  ...more,
-})
+function makeMember(i: number, more: object = {}) {
+  return {
+    id: `${i}00`,
+    name: `r${i}`,
+    number: i + 1,
+    voter: true,
+    ...more,
+  }
+}
 
 test('marks an unresponsive replica as lost and takes lag from the leader', () => {
   const r0: Status = {
@@ -69,20 +71,22 @@ test('identifies a member by address and port, and returns null if that is ambig
   assert.equal(memberNameAtEndpoint('[::1]:7000', here), null)
 })
 
-const makeEvent = (
+function makeEvent(
   seconds: number,
   kind: string,
   memberName: string,
   term: number,
   detail = '',
-): ClusterEvent => ({
-  number: '1',
-  at: new Date(seconds * 1000).toISOString(),
-  kind,
-  memberName,
-  term: String(term),
-  detail,
-})
+): ClusterEvent {
+  return {
+    number: '1',
+    at: new Date(seconds * 1000).toISOString(),
+    kind,
+    memberName,
+    term: String(term),
+    detail,
+  }
+}
 
 test("measures a leaderless gap from the lost leader's last message", () => {
   const terms = leaderTermsOf([

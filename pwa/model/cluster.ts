@@ -126,13 +126,15 @@ export function instancesFromStatuses(
 }
 
 /** Returns what is still known about a replica when no replica responds. */
-export const asUnreachable = (instance: Instance): Instance => ({
-  ...instance,
-  role: 'lost',
-  status: null,
-  lag: null,
-  lastContactSeconds: null,
-})
+export function asUnreachable(instance: Instance): Instance {
+  return {
+    ...instance,
+    role: 'lost',
+    status: null,
+    lag: null,
+    lastContactSeconds: null,
+  }
+}
 
 /** Returns the HTTP announce URL for a passkey. `hostname` is used if the replica has no `--public-url`. */
 export function announceUrlWithPasskey(
@@ -163,15 +165,22 @@ export function memberNameAtEndpoint(endpoint: string, views: Iterable<Status | 
 
 /** States in which a replica does not take part in Raft. */
 const INACTIVE_STATES = /^STATE_(STOPPED|STARTING)$/
-const inactiveRole = ({ state }: Status): Role => (state === 'STATE_STOPPED' ? 'stopped' : 'starting')
+
+function inactiveRole({ state }: Status): Role {
+  return state === 'STATE_STOPPED' ? 'stopped' : 'starting'
+}
 
 /** A partitioned leader may still claim leadership briefly, so use the highest term. */
-const leaderOf = (views: readonly Status[]): Status | undefined =>
-  views
+function leaderOf(views: readonly Status[]): Status | undefined {
+  return views
     .filter(({ raft }) => raft?.role === 'ROLE_LEADER')
     .sort((a, b) => Number(b.raft?.term) - Number(a.raft?.term))[0]
+}
 
-const parseOptionalNumber = (text: string | undefined): number | null =>
-  text === undefined ? null : Number(text)
+function parseOptionalNumber(text: string | undefined): number | null {
+  return text === undefined ? null : Number(text)
+}
 
-const roleOf = ({ raft }: Status): Role => (raft?.role === 'ROLE_FOLLOWER' ? 'follower' : 'candidate')
+function roleOf({ raft }: Status): Role {
+  return raft?.role === 'ROLE_FOLLOWER' ? 'follower' : 'candidate'
+}

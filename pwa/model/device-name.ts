@@ -20,7 +20,8 @@ const BROWSERS = [
 ] as const
 
 /** Returns the OS and browser, or an empty string if neither is recognized. */
-export const deviceName = (userAgent: string): string =>
-  [OPERATING_SYSTEMS, BROWSERS]
+export function deviceName(userAgent: string): string {
+  return [OPERATING_SYSTEMS, BROWSERS]
     .flatMap((names) => names.find(([sign]) => sign.test(userAgent))?.[1] ?? [])
     .join(', ')
+}

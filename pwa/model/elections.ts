@@ -73,5 +73,6 @@ export function mergeLeaderTerms(seen: readonly (readonly LeaderTerm[])[]): Lead
 }
 
 /** Returns the term that covers the given time, or null if no leader is known for it. */
-export const leaderTermAt = (terms: readonly LeaderTerm[], ms: number): LeaderTerm | null =>
-  terms.findLast(({ from, to }) => from <= ms && (to === null || ms < to)) ?? null
+export function leaderTermAt(terms: readonly LeaderTerm[], ms: number): LeaderTerm | null {
+  return terms.findLast(({ from, to }) => from <= ms && (to === null || ms < to)) ?? null
+}

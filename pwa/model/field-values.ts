@@ -28,10 +28,13 @@ const SECONDS_PER_UNIT = new Map(Object.entries({ s: 1, m: 60, min: 60, h: 3600,
 /**
  * Accepts a decimal point or comma. Rejects `1,000`, which means different numbers in different languages.
  */
-const parseDecimal = (text: string): number | undefined =>
-  /^\d{1,12}(\.\d+|,\d{1,2})?$/.test(text) ? Number(text.replace(',', '.')) : undefined
+function parseDecimal(text: string): number | undefined {
+  return /^\d{1,12}(\.\d+|,\d{1,2})?$/.test(text) ? Number(text.replace(',', '.')) : undefined
+}
 
-const parseCount = (text: string): number | undefined => (/^\d{1,9}$/.test(text) ? Number(text) : undefined)
+function parseCount(text: string): number | undefined {
+  return /^\d{1,9}$/.test(text) ? Number(text) : undefined
+}
 
 /** Returns bytes per second for `750`, `1.5 MiB/s` or `100kB`. */
 function parseRate(text: string): number | undefined {

@@ -42,8 +42,8 @@ export function buildFileTree(files: readonly FileRow[]): FileNode {
 const nameCollator = new Intl.Collator(undefined, { numeric: true })
 
 /** Returns the rows to show below `folder`: folders before files, each sorted by name. */
-export const visibleNodes = (folder: FileNode, isExpanded: (folder: FileNode) => boolean): FileNode[] =>
-  [...folder.children!.values()]
+export function visibleNodes(folder: FileNode, isExpanded: (folder: FileNode) => boolean): FileNode[] {
+  return [...folder.children!.values()]
     .sort(
       (a, b) =>
         Number(a.children === null) - Number(b.children === null) || nameCollator.compare(a.name, b.name),
@@ -51,6 +51,7 @@ export const visibleNodes = (folder: FileNode, isExpanded: (folder: FileNode) =>
     .flatMap((node) =>
       node.children !== null && isExpanded(node) ? [node, ...visibleNodes(node, isExpanded)] : [node],
     )
+}
 
 /** Sums up the selected files, or all files if none is selected. */
 export function summarizeFiles(files: readonly FileRow[]) {

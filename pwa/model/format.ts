@@ -8,8 +8,9 @@ export function formatBytes(amount: number, language?: string): string {
   return `${formatNumber(amount / 1024 ** power, power === 0 ? 0 : 1, language)} ${BYTE_UNITS[power]}`
 }
 
-export const formatRate = (bytesPerSecond: number, language?: string): string =>
-  `${formatBytes(bytesPerSecond, language)}/s`
+export function formatRate(bytesPerSecond: number, language?: string): string {
+  return `${formatBytes(bytesPerSecond, language)}/s`
+}
 
 /** Formats a fraction as a percentage. It rounds down, so an incomplete torrent never shows 100 %. */
 export function formatPercent(share: number, language?: string): string {
@@ -36,8 +37,9 @@ export function formatDuration(seconds: number): string {
 }
 
 /** Formats a share ratio. It rounds down, so a ratio never appears to be reached before it is. */
-export const formatRatio = (ratio: number, language?: string): string =>
-  formatNumber(Math.floor(ratio * 100) / 100, 2, language)
+export function formatRatio(ratio: number, language?: string): string {
+  return formatNumber(Math.floor(ratio * 100) / 100, 2, language)
+}
 
 const dateFormatCache = new Map<string | undefined, Intl.DateTimeFormat>()
 

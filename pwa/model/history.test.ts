@@ -20,32 +20,35 @@ type StatusFields = {
 
 const MEMBERS = [0, 1].map((i) => ({ id: `${i}00`, name: `r${i}`, number: i + 1, voter: true, lag: '5' }))
 
-const makeStatus = (name: string, fields: StatusFields): Status => ({
-  name,
-  uptimeSeconds: fields.up ?? 10,
-  state: fields.state ?? 'STATE_SERVING',
-  raft: {
-    role: fields.isLeader ? 'ROLE_LEADER' : 'ROLE_FOLLOWER',
-    term: '7',
-    members: MEMBERS,
-    commitIndex: String(fields.commit ?? 1),
-    appliedIndex: String(fields.applied ?? 1),
-  },
-  table: { torrents: '1', peers: String(fields.peers ?? 3) },
-  load: {
-    announces: String(fields.announces ?? 0),
-    committedBatches: String(fields.waited?.[0] ?? 0),
-    commitWaitSeconds: fields.waited?.[1] ?? 0,
-  },
-})
+function makeStatus(name: string, fields: StatusFields): Status {
+  return {
+    name,
+    uptimeSeconds: fields.up ?? 10,
+    state: fields.state ?? 'STATE_SERVING',
+    raft: {
+      role: fields.isLeader ? 'ROLE_LEADER' : 'ROLE_FOLLOWER',
+      term: '7',
+      members: MEMBERS,
+      commitIndex: String(fields.commit ?? 1),
+      appliedIndex: String(fields.applied ?? 1),
+    },
+    table: { torrents: '1', peers: String(fields.peers ?? 3) },
+    load: {
+      announces: String(fields.announces ?? 0),
+      committedBatches: String(fields.waited?.[0] ?? 0),
+      commitWaitSeconds: fields.waited?.[1] ?? 0,
+    },
+  }
+}
 
-const makePoll = (r0: StatusFields, r1: StatusFields | null) =>
-  instancesFromStatuses(
+function makePoll(r0: StatusFields, r1: StatusFields | null) {
+  return instancesFromStatuses(
     new Map([
       ['r0', makeStatus('r0', r0)],
       ['r1', r1 === null ? null : makeStatus('r1', r1)],
     ]),
   )
+}
 
 test('computes rates from counter differences and leaves a gap after a restart', () => {
   const first = makePoll({ isLeader: true, announces: 100 }, { announces: 50 })

@@ -53,14 +53,16 @@ function computePlotPoint(
 export type MarkedPeriod = { readonly fromMs: number; readonly toMs: number }
 
 /** Returns marks for leaderless periods and for `InjectFault` and `Stop` calls. */
-export const markedPeriodsOf = (
+export function markedPeriodsOf(
   terms: readonly LeaderTerm[],
   events: readonly ClusterEvent[],
-): MarkedPeriod[] => [
-  ...terms
-    .filter(({ gapMs }) => gapMs !== null)
-    .map(({ from, gapMs }) => ({ fromMs: from - gapMs!, toMs: from })),
-  ...events
-    .filter(({ kind, detail = '' }) => kind === 'audit' && /: (InjectFault|Stop)\b/.test(detail))
-    .map(({ at }) => ({ fromMs: Date.parse(at), toMs: Date.parse(at) })),
-]
+): MarkedPeriod[] {
+  return [
+    ...terms
+      .filter(({ gapMs }) => gapMs !== null)
+      .map(({ from, gapMs }) => ({ fromMs: from - gapMs!, toMs: from })),
+    ...events
+      .filter(({ kind, detail = '' }) => kind === 'audit' && /: (InjectFault|Stop)\b/.test(detail))
+      .map(({ at }) => ({ fromMs: Date.parse(at), toMs: Date.parse(at) })),
+  ]
+}

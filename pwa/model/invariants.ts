@@ -54,17 +54,19 @@ function checkOneLeader(instances: readonly Instance[], terms: readonly (readonl
   return leaders.size === 0 ? 'unknown' : 'passed'
 }
 
-const raftIndexOf = ({ status }: Instance, name: 'commitIndex' | 'appliedIndex'): number =>
-  Number(status?.raft?.[name] ?? 0)
+function raftIndexOf({ status }: Instance, name: 'commitIndex' | 'appliedIndex'): number {
+  return Number(status?.raft?.[name] ?? 0)
+}
 
 /** Returns the same replica from the previous poll, unless it has restarted since. */
-const previousInstance = (all: readonly Instance[], one: Instance): Instance | undefined =>
-  all.find(
+function previousInstance(all: readonly Instance[], one: Instance): Instance | undefined {
+  return all.find(
     ({ name, status }) =>
       name === one.name &&
       status?.raft?.commitIndex !== undefined &&
       (status.uptimeSeconds ?? 0) <= (one.status?.uptimeSeconds ?? -1),
   )
+}
 
 function checkMonotonicCommit(last: readonly Instance[], instances: readonly Instance[]): Verdict {
   const pairs = instances

@@ -6,14 +6,15 @@ import type { FilePriority } from '@skep/wire/agent/control.ts'
 import { FIELD_TYPES } from './field-values.ts'
 import { buildFileTree, priorityChanges, summarizeFiles, visibleNodes } from './file-tree.ts'
 
-const filesOf = (priorities: Record<string, FilePriority>) =>
-  Object.entries(priorities).map(([path, priority], file) => ({
+function filesOf(priorities: Record<string, FilePriority>) {
+  return Object.entries(priorities).map(([path, priority], file) => ({
     file,
     path,
     priority,
     sizeBytes: 10,
     progress: file % 2,
   }))
+}
 
 test('lists folders before files in natural order, and hides the entries of collapsed folders', () => {
   const root = buildFileTree(filesOf({ a: 'low', 'S10/x': 'low', 'S2/E10': 'low', 'S2/E9': 'low' }))

@@ -73,8 +73,9 @@ test('every route round-trips through its URL fragment', () => {
   assert.deepEqual(parseRoute('#/add/%E0%A4%A'), { screen: 'add', prefill: '' })
 })
 
-const makeTorrentRow = (infoHash: string, more: Partial<TorrentRow>): TorrentRow =>
-  ({ infoHash, name: infoHash, state: 'seeding', problem: null, addedAt: 0, ...more }) as TorrentRow
+function makeTorrentRow(infoHash: string, more: Partial<TorrentRow>): TorrentRow {
+  return { infoHash, name: infoHash, state: 'seeding', problem: null, addedAt: 0, ...more } as TorrentRow
+}
 
 test('filters, searches and sorts rows, with a stable order for ties', () => {
   const rows = [

@@ -35,4 +35,6 @@ export function groupPiecesIntoColumns({ count, have, partial, peers }: PieceMap
   })
 }
 
-const decodeBase64 = (base64: string): Uint8Array => Uint8Array.from(atob(base64), (c) => c.charCodeAt(0))
+function decodeBase64(base64: string): Uint8Array {
+  return Uint8Array.from(atob(base64), (c) => c.charCodeAt(0))
+}

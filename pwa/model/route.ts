@@ -33,8 +33,9 @@ export function parseRoute(fragment: string): Route {
 }
 
 /** Returns the pairing code from `#pair=CODE`, or null if there is none. */
-export const pairingCodeIn = (fragment: string): string | null =>
-  /^#pair=([\w-]+)$/.exec(fragment)?.[1] ?? null
+export function pairingCodeIn(fragment: string): string | null {
+  return /^#pair=([\w-]+)$/.exec(fragment)?.[1] ?? null
+}
 
 export function routeToFragment(route: Route): string {
   if (route.screen === 'torrent') return `#/torrent/${route.infoHash}/${route.tab}`

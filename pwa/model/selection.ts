@@ -33,22 +33,33 @@ export type Selection = {
   readonly search: string
 } & { readonly [grouping in Grouping]?: string | null }
 
-export const isStopped = ({ state }: TorrentRow): boolean => state === 'paused' || state === 'failed'
+export function isStopped({ state }: TorrentRow): boolean {
+  return state === 'paused' || state === 'failed'
+}
 
-const isActive = (row: TorrentRow): boolean => row.downBytesPerSecond + row.upBytesPerSecond > 0
+function isActive(row: TorrentRow): boolean {
+  return row.downBytesPerSecond + row.upBytesPerSecond > 0
+}
 
 /** Returns the host name of a torrent's first tracker, or the empty string. */
-export const trackerHostOf = ({ tracker }: TorrentRow): string =>
-  tracker?.replace(/^\w+:\/\/|:\d+$/g, '') ?? ''
+export function trackerHostOf({ tracker }: TorrentRow): string {
+  return tracker?.replace(/^\w+:\/\/|:\d+$/g, '') ?? ''
+}
 
-const groupsOf = (row: TorrentRow, grouping: Grouping): readonly string[] =>
-  grouping === 'label' ? row.labels : [grouping === 'tracker' ? trackerHostOf(row) : (row.category ?? '')]
+function groupsOf(row: TorrentRow, grouping: Grouping): readonly string[] {
+  return grouping === 'label'
+    ? row.labels
+    : [grouping === 'tracker' ? trackerHostOf(row) : (row.category ?? '')]
+}
 
-export const hasProblem = (row: TorrentRow): boolean => row.state === 'failed' || row.problem !== null
+export function hasProblem(row: TorrentRow): boolean {
+  return row.state === 'failed' || row.problem !== null
+}
 
 /** True for a magnet link whose metadata is still unknown. False for a torrent with no files selected. */
-export const isSizeUnknown = ({ sizeBytes, progress }: TorrentRow): boolean =>
-  sizeBytes === 0 && progress === 0
+export function isSizeUnknown({ sizeBytes, progress }: TorrentRow): boolean {
+  return sizeBytes === 0 && progress === 0
+}
 
 function matchesFilter(row: TorrentRow, filter: Filter): boolean {
   switch (filter) {
@@ -93,16 +104,19 @@ const SORT_KEYS = {
 } satisfies Record<string, (row: TorrentRow) => number | string>
 
 /** True if a change may affect the torrent's position in the list or the filters that it passes. */
-export const affectsOrder = (before: TorrentRow, after: TorrentRow, order: Order): boolean =>
-  before.name !== after.name ||
-  before.state !== after.state ||
-  before.category !== after.category ||
-  before.tracker !== after.tracker ||
-  before.queuePosition !== after.queuePosition ||
-  String(before.labels) !== String(after.labels) ||
-  hasProblem(before) !== hasProblem(after) ||
-  isActive(before) !== isActive(after) ||
-  SORT_KEYS[order](before) !== SORT_KEYS[order](after)
+export function affectsOrder(before: TorrentRow, after: TorrentRow, order: Order): boolean {
+  return (
+    before.name !== after.name ||
+    before.state !== after.state ||
+    before.category !== after.category ||
+    before.tracker !== after.tracker ||
+    before.queuePosition !== after.queuePosition ||
+    String(before.labels) !== String(after.labels) ||
+    hasProblem(before) !== hasProblem(after) ||
+    isActive(before) !== isActive(after) ||
+    SORT_KEYS[order](before) !== SORT_KEYS[order](after)
+  )
+}
 
 /** Returns the infohashes of the visible torrents, in order. */
 export function filterAndSortTorrents(torrents: Iterable<TorrentRow>, selection: Selection): string[] {
@@ -122,11 +136,13 @@ export function filterAndSortTorrents(torrents: Iterable<TorrentRow>, selection:
     .map(({ infoHash }) => infoHash)
 }
 
-const compareKeys = (a: number | string, b: number | string): number =>
-  typeof a === 'string' ? nameCollator.compare(a, b as string) : a - (b as number)
+function compareKeys(a: number | string, b: number | string): number {
+  return typeof a === 'string' ? nameCollator.compare(a, b as string) : a - (b as number)
+}
 
-const matchesQuery = (row: TorrentRow, query: string): boolean =>
-  row.name.toLocaleLowerCase().includes(query) || row.infoHash.startsWith(query)
+function matchesQuery(row: TorrentRow, query: string): boolean {
+  return row.name.toLocaleLowerCase().includes(query) || row.infoHash.startsWith(query)
+}
 
 /** Returns the number of torrents that pass each filter. */
 export function countByFilter(torrents: Iterable<TorrentRow>): Record<Filter, number> {

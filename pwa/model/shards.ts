@@ -22,5 +22,14 @@ export type Shard = ShardState & {
 }
 
 /** Returns the role of a replica of a shard whose status the web UI does not poll. */
-export const listedRoleOf = ({ name, voter, reachable, serving }: ReplicaState, leader = '') =>
-  !reachable ? 'lost' : !serving ? 'waiting' : name === leader ? 'leader' : voter ? 'follower' : 'learner'
+export function listedRoleOf({ name, voter, reachable, serving }: ReplicaState, leader = '') {
+  return !reachable
+    ? 'lost'
+    : !serving
+      ? 'waiting'
+      : name === leader
+        ? 'leader'
+        : voter
+          ? 'follower'
+          : 'learner'
+}

@@ -28,9 +28,9 @@ export type NamedSwarm = ListedSwarm & {
 }
 
 /** Returns the info-hashes under which a tracker sees a torrent: v1 first, and v2 truncated (BEP 52). */
-export const swarmHashesOf = ({ infoHash, infoHashV2 }: KnownTorrent): string[] => [
-  ...new Set([infoHash, infoHashV2?.slice(0, 40) ?? infoHash]),
-]
+export function swarmHashesOf({ infoHash, infoHashV2 }: KnownTorrent): string[] {
+  return [...new Set([infoHash, infoHashV2?.slice(0, 40) ?? infoHash])]
+}
 
 export function nameSwarms(swarms: readonly ListedSwarm[], torrents: readonly KnownTorrent[]): NamedSwarm[] {
   const known = new Map(torrents.flatMap((row) => swarmHashesOf(row).map((hex) => [hex, row] as const)))
@@ -53,11 +53,14 @@ export function nameSwarms(swarms: readonly ListedSwarm[], torrents: readonly Kn
 }
 
 /** True if the tracker's own search finds the swarm. `text` is in lower case. */
-export const matchesOnTracker = ({ infoHash, publication }: ListedSwarm, text: string): boolean =>
-  base64ToHex(infoHash).startsWith(text) || (publication?.name ?? '').toLowerCase().includes(text)
+export function matchesOnTracker({ infoHash, publication }: ListedSwarm, text: string): boolean {
+  return base64ToHex(infoHash).startsWith(text) || (publication?.name ?? '').toLowerCase().includes(text)
+}
 
-const base64ToHex = (base64: string): string =>
-  Array.from(atob(base64), (one) => one.charCodeAt(0).toString(16).padStart(2, '0')).join('')
+function base64ToHex(base64: string): string {
+  return Array.from(atob(base64), (one) => one.charCodeAt(0).toString(16).padStart(2, '0')).join('')
+}
 
-export const hexToBase64 = (hex: string): string =>
-  btoa(String.fromCharCode(...(hex.match(/../g) ?? []).map((byte) => Number.parseInt(byte, 16))))
+export function hexToBase64(hex: string): string {
+  return btoa(String.fromCharCode(...(hex.match(/../g) ?? []).map((byte) => Number.parseInt(byte, 16))))
+}

@@ -6,8 +6,10 @@ import type { AgentRow, TorrentRow } from '@skep/wire/agent/control.ts'
 import { Transfers } from './transfers.ts'
 
 const agent = { name: 'home', upLimit: null } as AgentRow
-const makeTorrentRow = (infoHash: string, progress = 0): TorrentRow =>
-  ({ infoHash, progress, name: infoHash }) as TorrentRow
+
+function makeTorrentRow(infoHash: string, progress = 0): TorrentRow {
+  return { infoHash, progress, name: infoHash } as TorrentRow
+}
 
 test('a patch changes only the fields and torrents that it names', () => {
   const transfers = new Transfers()

@@ -12,10 +12,11 @@ export const lazyMessages = computed(() => ({
 }))
 
 /** Under `skep start`, the agent's options in a hint are environment variables instead of flags. */
-export const withAgentOptionNames = (hint: string): string =>
-  agent.value?.cluster
+export function withAgentOptionNames(hint: string): string {
+  return agent.value?.cluster
     ? hint.replace(
         /--([a-z-]+)/g,
         (_, flag: string) => `SKEP_AGENT_${flag.toUpperCase().replaceAll('-', '_')}`,
       )
     : hint
+}

@@ -54,7 +54,10 @@ function acquireInUseLock(): NonNullable<typeof heldLock> {
   return { release, done: navigator.locks.request(IN_USE_LOCK_NAME, { mode: 'shared' }, () => until) }
 }
 
-const isInUse = (): boolean =>
-  document.visibilityState === 'visible' ||
-  document.querySelector(UNFINISHED_SELECTOR) !== null ||
-  [...document.querySelectorAll<HTMLInputElement>(TEXT_INPUT_SELECTOR)].some(({ value }) => value !== '')
+function isInUse(): boolean {
+  return (
+    document.visibilityState === 'visible' ||
+    document.querySelector(UNFINISHED_SELECTOR) !== null ||
+    [...document.querySelectorAll<HTMLInputElement>(TEXT_INPUT_SELECTOR)].some(({ value }) => value !== '')
+  )
+}

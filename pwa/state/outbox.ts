@@ -18,8 +18,9 @@ type Result = Results[keyof Results] | null
  * Shows a command error in the notification bar, for commands whose screen may have closed by the time of the
  * reply.
  */
-export const showCommandError = ({ message }: Error): void =>
+export function showCommandError({ message }: Error): void {
   showToast({ text: messages.value.commandFailed(message) })
+}
 
 type PendingCommand = { readonly waiting: OutboxEntry; settle(reply: Reply): void }
 
@@ -102,8 +103,9 @@ function sendWhenDue(id: number, isStillWanted: () => Promise<boolean>): void {
 }
 
 /** Converts an error reply. The error for an unknown torrent gets a translated message. */
-const toError = ({ message }: { readonly message: string }): Error =>
-  new Error(message.startsWith('unknown torrent') ? messages.value.torrentNotFound : message)
+function toError({ message }: { readonly message: string }): Error {
+  return new Error(message.startsWith('unknown torrent') ? messages.value.torrentNotFound : message)
+}
 
 /** Resends the pending commands in order after a reconnect. */
 export function resendPendingCommands(): void {
@@ -129,10 +131,11 @@ export function handleReply(reply: Reply): void {
  * Generates an idempotency key. `crypto.randomUUID` needs a secure context, which an agent on plain HTTP
  * lacks.
  */
-const newIdempotencyKey = (): string =>
-  Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join(
-    '',
-  )
+function newIdempotencyKey(): string {
+  return Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) =>
+    byte.toString(16).padStart(2, '0'),
+  ).join('')
+}
 
 function updatePending(): void {
   const found = new Set<string>()

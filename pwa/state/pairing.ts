@@ -63,9 +63,10 @@ export async function forgetAgent(id: string): Promise<void> {
   await remove('agents', id)
 }
 
-const postPairingRequest = (origin: string, request: object): Promise<Response> =>
-  fetch(`${origin}${PAIRING_PATH}`, {
+function postPairingRequest(origin: string, request: object): Promise<Response> {
+  return fetch(`${origin}${PAIRING_PATH}`, {
     method: 'POST',
     body: JSON.stringify(request),
     signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
   })
+}

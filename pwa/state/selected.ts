@@ -25,8 +25,9 @@ export function toggleSelected(infoHash: string, selectRange = false): void {
 }
 
 /** Returns the selected torrents that the filters show. An action never applies to a hidden torrent. */
-export const visibleSelectedTorrents = (): string[] =>
-  visibleTorrents.value.filter((infoHash) => selectedTorrents.value?.has(infoHash))
+export function visibleSelectedTorrents(): string[] {
+  return visibleTorrents.value.filter((infoHash) => selectedTorrents.value?.has(infoHash))
+}
 
 const ACTION_COMMANDS = {
   resume: { command: 'resume' },

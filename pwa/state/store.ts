@@ -82,7 +82,9 @@ export const hasQueue = computed(() => {
 })
 
 /** Returns all torrents, whatever the filters show. */
-export const allTorrents = (): TorrentRow[] => [...transfers.torrents.values()]
+export function allTorrents(): TorrentRow[] {
+  return [...transfers.torrents.values()]
+}
 
 export function changeSelection(change: Partial<Selection>): void {
   selection.value = { ...selection.value, ...change }
@@ -94,15 +96,20 @@ export const filterCounts = computed(() => {
 })
 
 /** Returns a torrent's own signal, which updates without re-rendering the list. */
-export const rowOf = (infoHash: string): Signal<TorrentRow> | undefined => rowSignals.get(infoHash)
+export function rowOf(infoHash: string): Signal<TorrentRow> | undefined {
+  return rowSignals.get(infoHash)
+}
 
 /** Returns the origin of the agent with this ID, or of the current agent. */
-export const agentOrigin = (id = currentPairedAgent.value?.id ?? 'own'): string =>
-  id === 'own' ? location.origin : id
+export function agentOrigin(id = currentPairedAgent.value?.id ?? 'own'): string {
+  return id === 'own' ? location.origin : id
+}
 
 /** Returns an agent's name, or its host and port if it has the default name. */
-export const agentDisplayName = ({ id, name }: PairedAgent): string =>
-  name && name !== 'agent' ? name : agentOrigin(id).replace(/.*\//, '')
+export function agentDisplayName({ id, name }: PairedAgent): string {
+  return name && name !== 'agent' ? name : agentOrigin(id).replace(/.*\//, '')
+}
+
 /** True if more than one agent is paired. */
 export const hasSeveralAgents = signal(false)
 

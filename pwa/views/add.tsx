@@ -123,10 +123,13 @@ function AddOptionFields({
   )
 }
 
-const linkOf = (source: LinkSource): string => (source.kind === 'url' ? source.url : source.magnet)
+function linkOf(source: LinkSource): string {
+  return source.kind === 'url' ? source.url : source.magnet
+}
 
-const describeFailure = ({ input, reason }: Failure): string =>
-  `${input instanceof File ? input.name : linkLabel(linkOf(input))}: ${reason}`
+function describeFailure({ input, reason }: Failure): string {
+  return `${input instanceof File ? input.name : linkLabel(linkOf(input))}: ${reason}`
+}
 
 /**
  * Adds every input, also after a failure, and returns the failures. Without failures, it leaves the screen.

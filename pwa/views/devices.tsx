@@ -51,12 +51,14 @@ export function Devices() {
   )
 }
 
-const formatDate = (at: number): string =>
-  new Date(at).toLocaleString(language.value, { dateStyle: 'medium', timeStyle: 'short' })
+function formatDate(at: number): string {
+  return new Date(at).toLocaleString(language.value, { dateStyle: 'medium', timeStyle: 'short' })
+}
 
 /** Returns the origin for another device: the current one, unless it is loopback. */
-const originFor = ({ origins }: PairingOffer): string =>
-  /^(localhost|127\..*|\[::1\])$/.test(new URL(agentOrigin()).hostname) ? origins[0]! : agentOrigin()
+function originFor({ origins }: PairingOffer): string {
+  return /^(localhost|127\..*|\[::1\])$/.test(new URL(agentOrigin()).hostname) ? origins[0]! : agentOrigin()
+}
 
 function PairDevice({ onDone }: { onDone: () => void }) {
   const t = lazyMessages.value

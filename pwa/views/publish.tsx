@@ -47,7 +47,10 @@ type CreateFormProps = {
 
 /** The labels of the piece sizes, by their length in bytes. */
 const PIECE_SIZES = { 262144: '256 KiB', 1048576: '1 MiB', 4194304: '4 MiB', 16777216: '16 MiB' }
-const splitOnWhitespace = (text: string): string[] => text.split(/\s+/).filter((line) => line !== '')
+
+function splitOnWhitespace(text: string): string[] {
+  return text.split(/\s+/).filter((line) => line !== '')
+}
 
 function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
   const t = lazyMessages.value

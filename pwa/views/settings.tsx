@@ -34,8 +34,13 @@ import '../styles/screens.css'
 import { lazyMessages, withAgentOptionNames } from '../state/lazy-messages.ts'
 import { Notifications } from './notifications.tsx'
 
-const loadAgents = async () => (await import('./agents.tsx')).Agents
-const loadDevices = async () => (await import('./devices.tsx')).Devices
+async function loadAgents() {
+  return (await import('./agents.tsx')).Agents
+}
+
+async function loadDevices() {
+  return (await import('./devices.tsx')).Devices
+}
 
 const SECTION_ICONS = {
   limits: 'slower',

@@ -19,10 +19,21 @@ import { Conflict } from './details/conflict.tsx'
 import { Files } from './details/files.tsx'
 import '../styles/screens.css'
 
-const loadTrackers = async () => (await import('./details/trackers.tsx')).Trackers
-const loadLog = async () => (await import('./details/log.tsx')).Log
-const loadInfo = async () => (await import('./details/info.tsx')).Info
-const loadOptions = async () => (await import('./details/options.tsx')).Options
+async function loadTrackers() {
+  return (await import('./details/trackers.tsx')).Trackers
+}
+
+async function loadLog() {
+  return (await import('./details/log.tsx')).Log
+}
+
+async function loadInfo() {
+  return (await import('./details/info.tsx')).Info
+}
+
+async function loadOptions() {
+  return (await import('./details/options.tsx')).Options
+}
 
 export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
   visibleTorrents.value
@@ -122,12 +133,14 @@ function goBack(event: MouseEvent): void {
 type Speeds = { readonly downBytesPerSecond: number; readonly upBytesPerSecond: number }
 
 /** Shows the transfer rates that are not zero. */
-const Rates = ({ rates: { downBytesPerSecond: down, upBytesPerSecond: up } }: { rates: Speeds }) => (
-  <>
-    {down === 0 ? null : <span>↓ {formatRate(down, language.value)}</span>}
-    {up === 0 ? null : <span>↑ {formatRate(up, language.value)}</span>}
-  </>
-)
+function Rates({ rates: { downBytesPerSecond: down, upBytesPerSecond: up } }: { rates: Speeds }) {
+  return (
+    <>
+      {down === 0 ? null : <span>↓ {formatRate(down, language.value)}</span>}
+      {up === 0 ? null : <span>↑ {formatRate(up, language.value)}</span>}
+    </>
+  )
+}
 
 function TabContent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
   switch (tab) {

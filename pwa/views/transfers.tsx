@@ -20,7 +20,10 @@ import {
 
 /** Must match `--row-height` in the styles. */
 const ROW_HEIGHT_REM = 5.25
-const loadBulkActions = async () => (await import('./bulk-actions.tsx')).BulkActions
+
+async function loadBulkActions() {
+  return (await import('./bulk-actions.tsx')).BulkActions
+}
 
 /** `children` appear above the list. */
 export function Transfers({ children }: { children: ComponentChildren }) {
@@ -126,16 +129,18 @@ function FilterChips() {
 }
 
 /** Placeholder rows shown until the first state arrives. */
-const LoadingSkeleton = () => (
-  <div class="skeleton" aria-busy="true">
-    {[62, 48, 71, 39, 55].map((width) => (
-      <div key={width}>
-        <i style={{ width: `${width}%` }} />
-        <i />
-      </div>
-    ))}
-  </div>
-)
+function LoadingSkeleton() {
+  return (
+    <div class="skeleton" aria-busy="true">
+      {[62, 48, 71, 39, 55].map((width) => (
+        <div key={width}>
+          <i style={{ width: `${width}%` }} />
+          <i />
+        </div>
+      ))}
+    </div>
+  )
+}
 
 function EmptyListMessage() {
   const t = messages.value

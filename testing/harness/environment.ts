@@ -9,19 +9,21 @@ const { NODE_COMPILE_CACHE } = process.env
  * `SKEP_AGENT=off` by default, so that `skep start` runs no agent. If a test enables the agent, it does not
  * map ports on the real router.
  */
-export const bareEnvironment = (
-  overrides: Readonly<Record<string, string>> = {},
-): Record<string, string> => ({
-  PATH: process.env.PATH!,
-  ...NO_REGISTRY,
-  SKEP_AGENT: 'off',
-  SKEP_AGENT_PORT_MAPPING: 'off',
-  ...(NODE_COMPILE_CACHE === undefined ? {} : { NODE_COMPILE_CACHE }),
-  ...overrides,
-})
+export function bareEnvironment(overrides: Readonly<Record<string, string>> = {}): Record<string, string> {
+  return {
+    PATH: process.env.PATH!,
+    ...NO_REGISTRY,
+    SKEP_AGENT: 'off',
+    SKEP_AGENT_PORT_MAPPING: 'off',
+    ...(NODE_COMPILE_CACHE === undefined ? {} : { NODE_COMPILE_CACHE }),
+    ...overrides,
+  }
+}
 
 /** Returns this process's environment without the SKEP_* variables, which would configure a child. */
-export const environmentWithoutSkepVariables = (): NodeJS.ProcessEnv => ({
-  ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_'))),
-  ...NO_REGISTRY,
-})
+export function environmentWithoutSkepVariables(): NodeJS.ProcessEnv {
+  return {
+    ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_'))),
+    ...NO_REGISTRY,
+  }
+}

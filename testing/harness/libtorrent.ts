@@ -119,15 +119,17 @@ export class Libtorrent {
   }
 }
 
-const driverCommand = (
+function driverCommand(
   action: string,
   options: object,
   packageFolder = process.env[PACKAGE_VARIABLE],
-): string[] => [
-  'env',
-  `PYTHONPATH=${packageFolder ?? ''}`,
-  'python3',
-  join(import.meta.dirname, 'libtorrent-driver.py'),
-  action,
-  JSON.stringify(options),
-]
+): string[] {
+  return [
+    'env',
+    `PYTHONPATH=${packageFolder ?? ''}`,
+    'python3',
+    join(import.meta.dirname, 'libtorrent-driver.py'),
+    action,
+    JSON.stringify(options),
+  ]
+}

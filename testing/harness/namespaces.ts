@@ -4,10 +4,13 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 
-export const canCreateNamespaces = (): boolean =>
-  process.platform === 'linux' &&
-  process.getuid?.() === 0 &&
-  spawnSync('unshare', ['--net', 'ip', 'link', 'set', 'lo', 'up'], { stdio: 'ignore' }).status === 0
+export function canCreateNamespaces(): boolean {
+  return (
+    process.platform === 'linux' &&
+    process.getuid?.() === 0 &&
+    spawnSync('unshare', ['--net', 'ip', 'link', 'set', 'lo', 'up'], { stdio: 'ignore' }).status === 0
+  )
+}
 
 /**
  * Runs `program` with Node.js in new network, PID and mount namespaces. However it ends, the kernel kills its

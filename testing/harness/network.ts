@@ -67,10 +67,14 @@ async function addHost(name: string, number: number, seconds: number): Promise<H
   return host
 }
 
-const bridgePortName = (host: Host): string => `port${host.address4.split('.')[3]}`
+function bridgePortName(host: Host): string {
+  return `port${host.address4.split('.')[3]}`
+}
 
 /** Deletes the host's interface, with its addresses and routes. */
-export const disconnectHost = (host: Host): void => runIpCommand('link', 'del', bridgePortName(host))
+export function disconnectHost(host: Host): void {
+  runIpCommand('link', 'del', bridgePortName(host))
+}
 
 /** Creates the host's interface, addresses and default routes. */
 export function connectHost(host: Host): void {

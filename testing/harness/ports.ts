@@ -42,11 +42,16 @@ async function freePortWithOffsets(offsets: readonly number[]): Promise<number> 
   return (await reserve(offsets.map((offset) => port + offset))) ? port : freePortWithOffsets(offsets)
 }
 
-export const freePort = (): Promise<number> => freePortWithOffsets([0])
+export function freePort(): Promise<number> {
+  return freePortWithOffsets([0])
+}
 
 /** Returns `count` different ports. */
-export const freePorts = (count: number): Promise<number[]> =>
-  Promise.all(Array.from({ length: count }, freePort))
+export function freePorts(count: number): Promise<number[]> {
+  return Promise.all(Array.from({ length: count }, freePort))
+}
 
 /** Returns a port P for which P + 10 and P + 20 are also free, as `skep start --replicas 3` needs. */
-export const freePortSeries = (): Promise<number> => freePortWithOffsets([0, 10, 20])
+export function freePortSeries(): Promise<number> {
+  return freePortWithOffsets([0, 10, 20])
+}

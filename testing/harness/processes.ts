@@ -55,7 +55,9 @@ export function exitOnSignals(): void {
     if (!process.listeners(signal).includes(exitInterrupted)) process.on(signal, exitInterrupted)
 }
 
-const exitInterrupted = (): never => process.exit(130)
+function exitInterrupted(): never {
+  return process.exit(130)
+}
 
 /** Starts a program in the background. It is killed when this process exits. */
 export function startProgram([file, ...args]: readonly string[], options: ProgramOptions): Program {
@@ -173,13 +175,14 @@ export function watchProcess(child: ChildProcess): WatchedProcess {
 type CommandOptions = { readonly env?: NodeJS.ProcessEnv; readonly cwd?: string }
 
 /** Starts a command with piped input and output. The caller must end it. */
-export const spawnProgram = (
+export function spawnProgram(
   [file, ...args]: readonly string[],
   options: CommandOptions = {},
-): WatchedProcess =>
-  watchProcess(
+): WatchedProcess {
+  return watchProcess(
     spawn(file!, args, { env: options.env ?? environmentWithoutSkepVariables(), cwd: options.cwd }),
   )
+}
 
 /** Runs a command to completion, or kills it after `timeoutMs` (default: two minutes). Never rejects. */
 export function runProgram(
@@ -223,11 +226,16 @@ export function startJsonProcess<Response>(
 export type Flags = Readonly<Record<string, string | number | undefined>>
 
 /** Turns `{ port: 1 }` into `['--port', '1']`. Undefined values are left out. */
-export const toFlags = (flags: Flags): string[] =>
-  Object.entries(flags).flatMap(([name, value]) => (value === undefined ? [] : [`--${name}`, String(value)]))
+export function toFlags(flags: Flags): string[] {
+  return Object.entries(flags).flatMap(([name, value]) =>
+    value === undefined ? [] : [`--${name}`, String(value)],
+  )
+}
 
-export const hasProgram = (program: string): boolean =>
-  spawnSync('sh', ['-c', `command -v ${program}`], { stdio: 'ignore' }).status === 0
+export function hasProgram(program: string): boolean {
+  return spawnSync('sh', ['-c', `command -v ${program}`], { stdio: 'ignore' }).status === 0
+}
 
-export const logTail = (path: string, lines = 6): string =>
-  existsSync(path) ? readFileSync(path, 'utf8').trim().split('\n').slice(-lines).join('\n') : ''
+export function logTail(path: string, lines = 6): string {
+  return existsSync(path) ? readFileSync(path, 'utf8').trim().split('\n').slice(-lines).join('\n') : ''
+}

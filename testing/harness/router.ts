@@ -33,8 +33,9 @@ export type MiniupnpdOptions = NatOptions & {
  * Unpacks miniupnpd into the tool cache. Installing the package would start a service on this machine. Call
  * it outside the test's namespaces, because it may download.
  */
-export const installMiniupnpd = (): Promise<string> =>
-  unpackDebianPackages(CACHE_ENTRY, ['miniupnpd-nftables'])
+export function installMiniupnpd(): Promise<string> {
+  return unpackDebianPackages(CACHE_ENTRY, ['miniupnpd-nftables'])
+}
 
 /**
  * Replaces the namespace's firewall with that of a NAT router, which also deletes all port mappings.

@@ -13,10 +13,12 @@ export type SkepOptions = {
   readonly tree?: Tree | undefined
 }
 
-export const skepCommand = (
+export function skepCommand(
   args: readonly string[],
   { commandPrefix = [], tree = THIS_TREE }: SkepOptions = {},
-): string[] => [...commandPrefix, tree.node, join(tree.root, 'skep.ts'), ...args]
+): string[] {
+  return [...commandPrefix, tree.node, join(tree.root, 'skep.ts'), ...args]
+}
 
 /** Runs `skep` and returns its standard output. Rejects with all output unless the exit code is 0. */
 export async function runSkep(args: readonly string[], options: SkepOptions = {}): Promise<string> {

@@ -19,45 +19,49 @@ import { exitOnSignals } from './processes.ts'
 /** Exit code of a run that was interrupted by a signal. */
 const EXIT_CODE_INTERRUPTED = 130
 
-export const print = (line: string): void => void process.stdout.write(`${line}\n`)
+export function print(line: string): void {
+  process.stdout.write(`${line}\n`)
+}
 
 /** Returns the command `npm run e2e -- NAME` with the options that every suite has. */
-export const suiteCommand = (name: string, description: string, folder = tmpdir()): Command =>
-  newCommand(`npm run e2e -- ${name}`, description)
+export function suiteCommand(name: string, description: string, folder = tmpdir()): Command {
+  return newCommand(`npm run e2e -- ${name}`, description)
     .option('--folder <path>', 'Parent of the temporary directory for data and logs.', folder)
     .option('--keep', 'Keep data and logs even if everything passes.')
     .addOption(new Flag('--inside <directory>').hideHelp())
     .addHelpText('after', '\nExit codes: 0 passed or skipped, 1 failed, 64 usage error.')
+}
 
-export const seedOption = (): Flag =>
-  new Flag('--seed <n>', 'Seed for all random choices. Timing still varies between runs.')
+export function seedOption(): Flag {
+  return new Flag('--seed <n>', 'Seed for all random choices. Timing still varies between runs.')
     .argParser(integerArgumentParser(0, 2 ** 32 - 1))
     .default(Date.now() % 1_000_000, 'random')
+}
 
 /** Returns an option parser for a decimal number in a range. */
-export const numberRangeParser =
-  (min: number, max: number) =>
-  (text: string): number => {
+export function numberRangeParser(min: number, max: number) {
+  return (text: string): number => {
     if (Number(text) >= min && Number(text) <= max) return Number(text)
     throw new InvalidArgumentError(`It must be a number from ${min} to ${max}`)
   }
+}
 
 /** Returns an option parser for a comma-separated list of some of `names`. */
-export const nameListParser =
-  (names: readonly string[]) =>
-  (text: string): string[] => {
+export function nameListParser(names: readonly string[]) {
+  return (text: string): string[] => {
     const unknown = text.split(',').find((name) => !names.includes(name))
     if (unknown === undefined) return text.split(',')
     throw new InvalidArgumentError(`Unknown name "${unknown}" (available: ${names.join(', ')})`)
   }
+}
 
 /** Returns an option parser for a text that occurs in at least one of `names`. */
-export const nameSubstringParser =
-  (names: readonly string[]) =>
-  (text: string): string => {
+export function nameSubstringParser(names: readonly string[]) {
+  return (text: string): string => {
     if (names.some((name) => name.includes(text))) return text
     throw new InvalidArgumentError(`No name contains "${text}"`)
   }
+}
 
 /** The state of one run. */
 export class Suite {

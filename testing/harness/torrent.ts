@@ -62,16 +62,18 @@ export async function makeContent(path: string, name: string, bytes: number, see
 }
 
 /** Writes a .torrent file with one tier per URL (BEP 12). The URLs do not affect the info hash. */
-export const writeTorrent = (
+export function writeTorrent(
   path: string,
   content: Pick<Content, 'info'>,
   tiers: readonly [string, ...string[]],
-): void => {
+): void {
   const list = tiers.length > 1 ? { 'announce-list': tiers.map((url) => [url]) } : {}
   writeFileSync(path, encode({ announce: tiers[0], ...list, 'creation date': 1, info: content.info }))
 }
 
-const sha1 = (bytes: Uint8Array): Uint8Array => new Uint8Array(createHash('sha1').update(bytes).digest())
+function sha1(bytes: Uint8Array): Uint8Array {
+  return new Uint8Array(createHash('sha1').update(bytes).digest())
+}
 
 export async function sha256Of(path: string): Promise<string> {
   const hash = createHash('sha256')

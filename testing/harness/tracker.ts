@@ -45,11 +45,13 @@ export function trackerCommand(options: TrackerOptions): string[] {
   return skepCommand(['tracker', ...flags, ...extraFlags], options)
 }
 
-export const startTracker = (options: TrackerOptions): Tracker => ({
-  program: startProgram(trackerCommand(options), options),
-  udpPort: options.udpPort,
-  httpPort: options.httpPort,
-})
+export function startTracker(options: TrackerOptions): Tracker {
+  return {
+    program: startProgram(trackerCommand(options), options),
+    udpPort: options.udpPort,
+    httpPort: options.httpPort,
+  }
+}
 
 /** Returns the body of a successful GET request, or undefined for any failure. */
 export async function httpGet(url: string): Promise<string | undefined> {

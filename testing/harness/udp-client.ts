@@ -21,8 +21,9 @@ const SCRAPE_TIMEOUT_MS = 500
 export type AnnounceFields = Partial<Omit<AnnounceRequest, 'kind'>> & { readonly infoHash: Uint8Array }
 
 /** Returns a deterministic info_hash or peer_id for a number. */
-export const hashFromNumber = (n: number): Uint8Array =>
-  new Uint8Array(20).map((_, i) => (i < 4 ? n >>> (8 * i) : n * 31 + i * 7))
+export function hashFromNumber(n: number): Uint8Array {
+  return new Uint8Array(20).map((_, i) => (i < 4 ? n >>> (8 * i) : n * 31 + i * 7))
+}
 
 const DEFAULT_ANNOUNCE = {
   kind: 'announce',
@@ -41,10 +42,12 @@ const DEFAULT_ANNOUNCE = {
 } as const
 
 /** Returns the announce of a new leecher, with `fields` replacing the defaults. */
-export const announceRequest = (fields: AnnounceFields): AnnounceRequest => ({
-  ...DEFAULT_ANNOUNCE,
-  ...fields,
-})
+export function announceRequest(fields: AnnounceFields): AnnounceRequest {
+  return {
+    ...DEFAULT_ANNOUNCE,
+    ...fields,
+  }
+}
 
 export class UdpClient {
   readonly family: 4 | 6
@@ -178,8 +181,9 @@ export class UdpClient {
   }
 }
 
-const undefinedOnTimeout = <T>(promise: Promise<T>, timeoutMs: number): Promise<T | undefined> =>
-  withTimeout('UDP request', timeoutMs, promise).catch(() => undefined)
+function undefinedOnTimeout<T>(promise: Promise<T>, timeoutMs: number): Promise<T | undefined> {
+  return withTimeout('UDP request', timeoutMs, promise).catch(() => undefined)
+}
 
 /** Returns the counts of one swarm, or undefined if the tracker does not respond with them. */
 export async function scrape(

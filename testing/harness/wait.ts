@@ -27,7 +27,9 @@ export function withTimeout<T>(what: string, timeoutMs: number, promise: Promise
   return Promise.race([promise, timeout.promise]).finally(() => clearTimeout(timer))
 }
 
-const timeoutError = (what: string, ms: number): Error => new Error(`${what}: timed out after ${ms / 1000} s`)
+function timeoutError(what: string, ms: number): Error {
+  return new Error(`${what}: timed out after ${ms / 1000} s`)
+}
 
 /** Calls `each` for every item, with at most `limit` calls at a time. `worker` is from 0 to `limit` - 1. */
 export async function forEachConcurrent<T>(

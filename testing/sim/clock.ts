@@ -108,7 +108,9 @@ export class VirtualClock implements Ticker {
   }
 }
 
-const isDueBefore = (a: Event, b: Event): boolean => a.at < b.at || (a.at === b.at && a.order < b.order)
+function isDueBefore(a: Event, b: Event): boolean {
+  return a.at < b.at || (a.at === b.at && a.order < b.order)
+}
 
 /** Resolution of a member's clock, in steps per millisecond. */
 const STEPS_PER_MS = 1024

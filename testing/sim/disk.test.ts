@@ -8,10 +8,18 @@ import { type Crash, SECTOR_BYTES, VirtualDisk } from './disk.ts'
 import { Random } from './random.ts'
 
 const SYNC_LATENCY = { syncMs: 5, syncJitterMs: 0 }
-const instantDisk = (seed: number): VirtualDisk => new VirtualDisk(null, new Random(seed), SYNC_LATENCY)
-const filledSectors = (value: number, sectors = 1): Uint8Array =>
-  new Uint8Array(sectors * SECTOR_BYTES).fill(value)
-const decodeText = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
+
+function instantDisk(seed: number): VirtualDisk {
+  return new VirtualDisk(null, new Random(seed), SYNC_LATENCY)
+}
+
+function filledSectors(value: number, sectors = 1): Uint8Array {
+  return new Uint8Array(sectors * SECTOR_BYTES).fill(value)
+}
+
+function decodeText(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString()
+}
 
 test('a sync takes simulated time and covers only earlier writes', async () => {
   const clock = new VirtualClock()

@@ -178,16 +178,24 @@ export class VirtualDisk {
 }
 
 /** Returns an error with an errno `code`, like those of Node.js file system calls. */
-export const diskError = (code: string, what: string): Error =>
-  Object.assign(new Error(`${code}: ${what}`), { code })
+export function diskError(code: string, what: string): Error {
+  return Object.assign(new Error(`${code}: ${what}`), { code })
+}
 
-const neverResolves = (): Promise<never> => new Promise(() => {})
+function neverResolves(): Promise<never> {
+  return new Promise(() => {})
+}
 
-const emptyContent = (): FileContent => ({ data: new Uint8Array(0), size: 0 })
-const copyOf = ({ data, size }: FileContent): FileContent => ({ data: data.slice(0, size), size })
+function emptyContent(): FileContent {
+  return { data: new Uint8Array(0), size: 0 }
+}
+
+function copyOf({ data, size }: FileContent): FileContent {
+  return { data: data.slice(0, size), size }
+}
 
 /** Applies a write. A gap between the current end and the write's offset is filled with zeros. */
-const applyWrite = (to: FileContent, { offset, bytes }: Write): void => {
+function applyWrite(to: FileContent, { offset, bytes }: Write): void {
   const end = offset + bytes.length
   if (end > to.data.length) {
     const larger = new Uint8Array(Math.max(end, 2 * to.data.length, 1024))

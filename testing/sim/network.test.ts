@@ -6,7 +6,7 @@ import { VirtualClock } from './clock.ts'
 import { type DeliveryEvent, Network, type NetworkConditions, RELIABLE_CONDITIONS } from './network.ts'
 import { Random } from './random.ts'
 
-const setUp = (seed: number, weather: Partial<NetworkConditions> = {}) => {
+function setUp(seed: number, weather: Partial<NetworkConditions> = {}) {
   const clock = new VirtualClock()
   const got: string[] = []
   const events: DeliveryEvent[] = []
@@ -20,7 +20,10 @@ const setUp = (seed: number, weather: Partial<NetworkConditions> = {}) => {
   const count = (result: DeliveryEvent): number => events.filter((f) => f === result).length
   return { clock, network, got, events, broken, count }
 }
-const integersBelow = (n: number): number[] => Array.from({ length: n }, (_, i) => i)
+
+function integersBelow(n: number): number[] {
+  return Array.from({ length: n }, (_, i) => i)
+}
 
 test('delivers every message once and in order when no faults are configured', () => {
   const w = setUp(1, { jitterMs: 50 })

@@ -191,7 +191,7 @@ export class Network<T> {
   }
 }
 
-const channelStateOf = (link: Link, channel: number): ChannelState => {
+function channelStateOf(link: Link, channel: number): ChannelState {
   let lane = link.lanes.get(channel)
   if (lane === undefined) link.lanes.set(channel, (lane = { lastMs: 0, connection: 0 }))
   return lane

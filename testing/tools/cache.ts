@@ -6,8 +6,9 @@ import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 
-export const cacheFolder = (): string =>
-  join(process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache'), 'skep-kube')
+export function cacheFolder(): string {
+  return join(process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache'), 'skep-kube')
+}
 
 /** Returns a short hash of `parts`, for use in an entry name. */
 export function keyOf(parts: readonly (string | Uint8Array)[]): string {

@@ -12,12 +12,17 @@ const VERSION = 'v1.8.1'
 /** Timeout for building k6 with Go. */
 const BUILD_TIMEOUT_MS = 20 * 60_000
 
-const k6CacheFolder = (): string =>
-  join(process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache'), 'skep-bench', 'k6')
-const cachedK6Path = (): string => join(k6CacheFolder(), 'bin', 'k6')
+function k6CacheFolder(): string {
+  return join(process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache'), 'skep-bench', 'k6')
+}
 
-const isRunnable = (program: string): boolean =>
-  spawnSync(program, ['version'], { stdio: 'ignore' }).status === 0
+function cachedK6Path(): string {
+  return join(k6CacheFolder(), 'bin', 'k6')
+}
+
+function isRunnable(program: string): boolean {
+  return spawnSync(program, ['version'], { stdio: 'ignore' }).status === 0
+}
 
 /**
  * Returns the program in `K6`, else k6 on the PATH, else a previously installed copy. Returns undefined if

@@ -116,8 +116,8 @@ export function installPackages(packages: readonly string[], print: (line: strin
  * Downloads Debian packages and unpacks them into the cache entry `name`, so that none of their services
  * starts. Returns the folder. Their dependencies are not downloaded.
  */
-export const unpackDebianPackages = (name: string, packages: readonly string[]): Promise<string> =>
-  getOrCreateCachedFolder(name, async (folder) => {
+export function unpackDebianPackages(name: string, packages: readonly string[]): Promise<string> {
+  return getOrCreateCachedFolder(name, async (folder) => {
     const run = (file: string, ...args: string[]) => execFileSync(file, args, { cwd: folder, stdio: 'pipe' })
     try {
       run('apt-get', 'download', ...packages)
@@ -127,6 +127,7 @@ export const unpackDebianPackages = (name: string, packages: readonly string[]):
     }
     for (const file of readdirSync(folder)) run('dpkg-deb', '--extract', file, '.')
   })
+}
 
 function findDebianMirror(): string {
   const format = ['indextargets', '--no-release-info', '--format', '$(REPO_URI)']
@@ -136,14 +137,15 @@ function findDebianMirror(): string {
 }
 
 /** Installs a minimal Debian 12 with the libraries that Node.js needs, and returns its root. */
-export const bootstrapDebian = (): Promise<string> =>
-  getOrCreateCachedFolder('debian-12-root', async (folder) => {
+export function bootstrapDebian(): Promise<string> {
+  return getOrCreateCachedFolder('debian-12-root', async (folder) => {
     runBuildTool(
       'debootstrap',
       ['--variant=minbase', '--include=libatomic1', 'bookworm', folder, findDebianMirror()],
       {},
     )
   })
+}
 
 /**
  * Unpacks Transmission 4 and all its libraries from Debian 13, so that it also runs on an older Debian.

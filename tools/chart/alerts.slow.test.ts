@@ -11,15 +11,20 @@ import { ROOT } from './generate.ts'
 
 /** Each failure starts after minute 2, and the alerts are read six minutes later. */
 const READ_AT_MINUTE = 9
-const changesTo = (before: number, after: number | 'stale'): string =>
-  `${before}+0x2 ${after === 'stale' ? after : `${after}+0x10`}`
+
+function changesTo(before: number, after: number | 'stale'): string {
+  return `${before}+0x2 ${after === 'stale' ? after : `${after}+0x10`}`
+}
 
 /** What a replica exports after the failure. `up` is 0 for a dead one, and `gone` without a target. */
 type Replica = { up?: 0 | 1 | 'gone'; serving?: number; healthy?: number; slots?: number; diskFull?: number }
 const DEGRADED = { healthy: 0 }
 const DEAD = { up: 0 } as const
 const GONE = { up: 'gone' } as const
-const outage = (slots: number, more: Replica = {}): Replica => ({ healthy: 0, slots, ...more })
+
+function outage(slots: number, more: Replica = {}): Replica {
+  return { healthy: 0, slots, ...more }
+}
 
 function seriesOf(labelsOf: (i: number) => string, replicas: readonly Replica[]): Series {
   const entries = replicas.flatMap(({ up, serving = 1, healthy = 1, slots = 0, diskFull = 0 }, i) => {
@@ -37,7 +42,11 @@ function seriesOf(labelsOf: (i: number) => string, replicas: readonly Replica[])
 }
 
 const OPERATOR = { 'skep_operator_leader{namespace="ops"}': changesTo(1, 1) }
-const inPod = (i: number) => `job="t-http",instance="h${i}",namespace="ns",pod="t-${i}",skep_cluster="t"`
+
+function inPod(i: number) {
+  return `job="t-http",instance="h${i}",namespace="ns",pod="t-${i}",skep_cluster="t"`
+}
+
 const SETUPS: Record<string, (replicas: readonly Replica[]) => Series> = {
   'as the VPS guide sets it up': (all) =>
     seriesOf((i) => `job="skep",instance="h${i}",skep_cluster="t"`, all),
@@ -69,8 +78,9 @@ const FAILURES: Record<string, [readonly Replica[], string]> = {
   'the death of all replicas': [[DEAD, DEAD, DEAD], 'SkepDown'],
 }
 
-const assertFires = async (series: Series, expected: string): Promise<void> =>
-  assert.equal((await firingAlerts(series, READ_AT_MINUTE)).join(' '), expected)
+async function assertFires(series: Series, expected: string): Promise<void> {
+  return assert.equal((await firingAlerts(series, READ_AT_MINUTE)).join(' '), expected)
+}
 
 for (const [setup, seriesFor] of Object.entries(SETUPS))
   for (const [failure, [replicas, expected]] of Object.entries(FAILURES))

@@ -115,13 +115,21 @@ function formatDefault({ schema, required }: Field): string {
   return typeof schema.default === 'object' ? '' : inlineCode(schema.default)
 }
 
-const formatFieldDescription = (field: Field): string => escapeMarkdown(field.schema.description ?? '')
+function formatFieldDescription(field: Field): string {
+  return escapeMarkdown(field.schema.description ?? '')
+}
 
-const inlineCode = (value: unknown): string => `\`${value}\``
+function inlineCode(value: unknown): string {
+  return `\`${value}\``
+}
 
 /** Escapes table separators, and HTML and emphasis characters outside code spans. */
-const escapeMarkdown = (text: string): string =>
-  text.replace(/`[^`]*`|[<*]/g, (match) => (match.length > 1 ? match : `\\${match}`)).replaceAll('|', '\\|')
+function escapeMarkdown(text: string): string {
+  return text
+    .replace(/`[^`]*`|[<*]/g, (match) => (match.length > 1 ? match : `\\${match}`))
+    .replaceAll('|', '\\|')
+}
 
-const markdownTable = (header: readonly string[], rows: readonly string[][]): string[] =>
-  [header, header.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`)
+function markdownTable(header: readonly string[], rows: readonly string[][]): string[] {
+  return [header, header.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`)
+}

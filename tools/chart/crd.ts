@@ -10,8 +10,10 @@ export type Crd = { readonly file: string; readonly object: Record<string, unkno
 
 type PrinterColumn = { name: string; type: string; jsonPath: string; description: string; priority?: number }
 
-const conditionJsonPath = (type: string, part = 'status'): string =>
-  `.status.conditions[?(@.type=="${type}")].${part}`
+function conditionJsonPath(type: string, part = 'status'): string {
+  return `.status.conditions[?(@.type=="${type}")].${part}`
+}
+
 const AGE_COLUMN: PrinterColumn = {
   name: 'Age',
   type: 'date',
@@ -165,8 +167,8 @@ function rootSchema(kind: keyof typeof SCHEMAS_BY_RESOURCE_KIND): Schema {
  * Converts a valibot schema to a structural schema, the subset of OpenAPI 3.0 that Kubernetes accepts. Checks
  * that are functions are left to the operator. Throws if a field has no description.
  */
-export const structuralSchema = (schema: GenericSchema): Schema =>
-  sortKeywords(
+export function structuralSchema(schema: GenericSchema): Schema {
+  return sortKeywords(
     toJsonSchema(schema, {
       target: 'openapi-3.0',
       ignoreActions: ['check'],
@@ -178,6 +180,7 @@ export const structuralSchema = (schema: GenericSchema): Schema =>
           : undefined,
     }) as Schema,
   )
+}
 
 function toKubernetesSchema({ valibotSchema, jsonSchema }: OverrideSchemaContext): Schema | undefined {
   switch (valibotSchema.type) {
@@ -213,9 +216,13 @@ function toKubernetesSchema({ valibotSchema, jsonSchema }: OverrideSchemaContext
   }
 }
 
-const fieldsOf = ({ properties = {} }: JsonSchema) => Object.entries(properties) as [string, JsonSchema][]
+function fieldsOf({ properties = {} }: JsonSchema) {
+  return Object.entries(properties) as [string, JsonSchema][]
+}
 
-const isEmptyObject = (value: unknown): boolean => JSON.stringify(value) === '{}'
+function isEmptyObject(value: unknown): boolean {
+  return JSON.stringify(value) === '{}'
+}
 
 /** Puts the description and type of each field first, for readers of the YAML files. */
 function sortKeywords({ description, type, required, ...rest }: Schema): Schema {

@@ -11,19 +11,27 @@ type Panel = {
 }
 
 const LABEL_SELECTOR = 'namespace=~"$namespace",skep_cluster=~"$cluster"'
-const rateQuery = (metric: string, labels = ''): string =>
-  `rate(${metric}{${LABEL_SELECTOR}${labels === '' ? '' : `,${labels}`}}[$__rate_interval])`
-const timeSeriesPanel = (title: string, unit: string, description: string, ...queries: Query[]): Panel => ({
-  title,
-  description,
-  unit,
-  kind: 'timeseries',
-  queries,
-})
-const statPanel = (title: string, unit: string, description: string, ...queries: Query[]): Panel => ({
-  ...timeSeriesPanel(title, unit, description, ...queries),
-  kind: 'stat',
-})
+
+function rateQuery(metric: string, labels = ''): string {
+  return `rate(${metric}{${LABEL_SELECTOR}${labels === '' ? '' : `,${labels}`}}[$__rate_interval])`
+}
+
+function timeSeriesPanel(title: string, unit: string, description: string, ...queries: Query[]): Panel {
+  return {
+    title,
+    description,
+    unit,
+    kind: 'timeseries',
+    queries,
+  }
+}
+
+function statPanel(title: string, unit: string, description: string, ...queries: Query[]): Panel {
+  return {
+    ...timeSeriesPanel(title, unit, description, ...queries),
+    kind: 'stat',
+  }
+}
 
 const DASHBOARD_ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
   {
@@ -243,29 +251,33 @@ export function buildDashboard(): Record<string, unknown> {
 
 const DATA_SOURCE = { type: 'prometheus', uid: '$' + '{datasource}' }
 
-const templateVariable = (name: string, query: string): object => ({
-  name,
-  type: 'query',
-  datasource: DATA_SOURCE,
-  query: { query, refId: name },
-  refresh: 2,
-  multi: true,
-  includeAll: true,
-  current: { text: 'All', value: '$__all' },
-})
-
-const toGrafanaPanel = (panel: Panel, id: number, gridPos: object): Record<string, unknown> => ({
-  id,
-  type: panel.kind,
-  title: panel.title,
-  description: panel.description,
-  gridPos,
-  datasource: DATA_SOURCE,
-  fieldConfig: { defaults: { unit: panel.unit, min: 0 }, overrides: [] },
-  targets: panel.queries.map(([expr, legendFormat], i) => ({
-    refId: String.fromCharCode(65 + i),
+function templateVariable(name: string, query: string): object {
+  return {
+    name,
+    type: 'query',
     datasource: DATA_SOURCE,
-    expr,
-    legendFormat,
-  })),
-})
+    query: { query, refId: name },
+    refresh: 2,
+    multi: true,
+    includeAll: true,
+    current: { text: 'All', value: '$__all' },
+  }
+}
+
+function toGrafanaPanel(panel: Panel, id: number, gridPos: object): Record<string, unknown> {
+  return {
+    id,
+    type: panel.kind,
+    title: panel.title,
+    description: panel.description,
+    gridPos,
+    datasource: DATA_SOURCE,
+    fieldConfig: { defaults: { unit: panel.unit, min: 0 }, overrides: [] },
+    targets: panel.queries.map(([expr, legendFormat], i) => ({
+      refId: String.fromCharCode(65 + i),
+      datasource: DATA_SOURCE,
+      expr,
+      legendFormat,
+    })),
+  }
+}

@@ -99,8 +99,11 @@ const SAMPLE_RESOURCES: Readonly<Record<string, object>> = {
   },
 }
 
-const kustomization = (resources: readonly string[]): string =>
-  toYamlDocuments([{ apiVersion: 'kustomize.config.k8s.io/v1beta1', kind: 'Kustomization', resources }])
+function kustomization(resources: readonly string[]): string {
+  return toYamlDocuments([
+    { apiVersion: 'kustomize.config.k8s.io/v1beta1', kind: 'Kustomization', resources },
+  ])
+}
 
 function stripHelmMetadata(object: Manifest): Manifest {
   const strip = (value: unknown): unknown => {

@@ -10,7 +10,9 @@ import { buildDashboard } from './dashboard.ts'
 import { CHART_DIR, ROOT } from './generate.ts'
 import { readValues } from './values.ts'
 
-const read = (...path: string[]): string => readFileSync(join(...path), 'utf8')
+function read(...path: string[]): string {
+  return readFileSync(join(...path), 'utf8')
+}
 
 test('every value has a description, and an undocumented value is rejected', () => {
   const values = readValues(read(CHART_DIR, 'values.yaml'))

@@ -73,13 +73,18 @@ export function readValues(text: string): ChartValue[] {
   return values
 }
 
-const hasNestedValues = (defaultValue: unknown): boolean =>
-  isObject(defaultValue) && Object.keys(defaultValue).length > 0
-const isObject = (x: unknown): x is Record<string, unknown> =>
-  typeof x === 'object' && x !== null && !Array.isArray(x)
+function hasNestedValues(defaultValue: unknown): boolean {
+  return isObject(defaultValue) && Object.keys(defaultValue).length > 0
+}
+
+function isObject(x: unknown): x is Record<string, unknown> {
+  return typeof x === 'object' && x !== null && !Array.isArray(x)
+}
+
 /** True if `path` is nested in a value that is documented as a whole, such as `resources`. */
-const isNestedInValue = (values: readonly ChartValue[], path: readonly string[]): boolean =>
-  values.some((v) => v.path.length < path.length && v.path.every((name, i) => name === path[i]))
+function isNestedInValue(values: readonly ChartValue[], path: readonly string[]): boolean {
+  return values.some((v) => v.path.length < path.length && v.path.every((name, i) => name === path[i]))
+}
 
 export function valuesSchema(chart: string, text: string, crd: Record<string, unknown>): Schema {
   const root: Schema = {
@@ -97,11 +102,13 @@ export function valuesSchema(chart: string, text: string, crd: Record<string, un
   return root
 }
 
-const closedObjectSchema = (properties: Schema): Schema => ({
-  type: 'object',
-  additionalProperties: false,
-  properties,
-})
+function closedObjectSchema(properties: Schema): Schema {
+  return {
+    type: 'object',
+    additionalProperties: false,
+    properties,
+  }
+}
 
 function setSchemaAtPath(root: Schema, path: readonly string[], schema: Schema): void {
   let at = root
@@ -142,11 +149,13 @@ function specProperties(crd: Record<string, unknown>): Schema {
   return spec
 }
 
-const schemaOrFalse = (schema: Schema): Schema => ({
-  ...schema,
-  type: ['string', 'boolean', 'null'],
-  enum: [...(schema.enum as unknown[]), false],
-})
+function schemaOrFalse(schema: Schema): Schema {
+  return {
+    ...schema,
+    type: ['string', 'boolean', 'null'],
+    enum: [...(schema.enum as unknown[]), false],
+  }
+}
 
 function toJsonSchema(schema: Schema): Schema {
   const { type, description, minimum, maximum, minLength, maxLength, pattern, maxItems } = schema

@@ -8,11 +8,14 @@ const GENERATED_FILE_HEADER = '# Generated: npm run generate -- manifests\n'
  * Serializes objects as YAML documents. Quotes on, off, yes and no, which Kubernetes (YAML 1.1) would read as
  * booleans.
  */
-export const toYamlDocuments = (objects: readonly unknown[]): string =>
-  GENERATED_FILE_HEADER +
-  objects
-    .map((o) => stringify(o, { lineWidth: 110, aliasDuplicateObjects: false, compat: 'yaml-1.1' }))
-    .join('---\n')
+export function toYamlDocuments(objects: readonly unknown[]): string {
+  return (
+    GENERATED_FILE_HEADER +
+    objects
+      .map((o) => stringify(o, { lineWidth: 110, aliasDuplicateObjects: false, compat: 'yaml-1.1' }))
+      .join('---\n')
+  )
+}
 
 export type Manifest = {
   apiVersion: string

@@ -22,9 +22,17 @@ type Manifest = {
   optionalDependencies?: Record<string, string>
 }
 
-const readText = (path: string): string => readFileSync(path, 'utf8').trim()
-const readManifest = (folder: string): Manifest => JSON.parse(readText(join(folder, 'package.json')))
-const installedDirOf = (name: string): string => join(ROOT, 'node_modules', name)
+function readText(path: string): string {
+  return readFileSync(path, 'utf8').trim()
+}
+
+function readManifest(folder: string): Manifest {
+  return JSON.parse(readText(join(folder, 'package.json')))
+}
+
+function installedDirOf(name: string): string {
+  return join(ROOT, 'node_modules', name)
+}
 
 /** A script that checks the version of Node.js and then starts Skep. Old versions can parse it. */
 const LAUNCHER_SCRIPT = `#!/usr/bin/env node

@@ -112,31 +112,37 @@ export async function writeImage(
 }
 
 /** Returns an entry for a file, with mode 0755 if the source is executable and 0644 otherwise. */
-export const fileEntry = (path: string, from: string): Entry => ({
-  kind: 'file',
-  path,
-  from,
-  mode: (statSync(from).mode & 0o111) === 0 ? 0o644 : 0o755,
-})
+export function fileEntry(path: string, from: string): Entry {
+  return {
+    kind: 'file',
+    path,
+    from,
+    mode: (statSync(from).mode & 0o111) === 0 ? 0o644 : 0o755,
+  }
+}
 
-export const textEntry = (path: string, text: string, mode = 0o644): Entry => ({
-  kind: 'bytes',
-  path,
-  mode,
-  bytes: Buffer.from(text),
-})
+export function textEntry(path: string, text: string, mode = 0o644): Entry {
+  return {
+    kind: 'bytes',
+    path,
+    mode,
+    bytes: Buffer.from(text),
+  }
+}
 
 /** Returns entries for the file or all files at `root`/`path`, sorted, with paths relative to `root`. */
-export const fileEntriesAt = (root: string, path: string): Entry[] =>
-  statSync(join(root, path)).isDirectory()
+export function fileEntriesAt(root: string, path: string): Entry[] {
+  return statSync(join(root, path)).isDirectory()
     ? readdirSync(join(root, path))
         .filter((name) => name !== 'node_modules' && !name.startsWith('.'))
         .sort()
         .flatMap((name) => fileEntriesAt(root, join(path, name)))
     : [fileEntry(path, join(root, path))]
+}
 
-export const inFolder = (folder: string, entries: readonly Entry[]): Entry[] =>
-  entries.map((entry) => ({ ...entry, path: join(folder, entry.path) }))
+export function inFolder(folder: string, entries: readonly Entry[]): Entry[] {
+  return entries.map((entry) => ({ ...entry, path: join(folder, entry.path) }))
+}
 
 /** Returns the entries without duplicates, each preceded by the entries of its parent folders. */
 export function withParentFolders(entries: readonly Entry[]): Entry[] {

@@ -35,45 +35,51 @@ export type ReleaseBundle = {
   readonly modulesByPackage: ReadonlyMap<string, readonly string[]>
 }
 
-const lazyFileNameOf = (specifier: string): string => specifier.replace(/\W+/g, '-')
+function lazyFileNameOf(specifier: string): string {
+  return specifier.replace(/\W+/g, '-')
+}
 
 /**
  * Returns a plugin that removes the modules' references to sources and packages. It records the data files in
  * `dataPaths`, and the main file of each package that is loaded on demand in `lazyModules`.
  */
-const withoutSources = (dataPaths: Set<string>, lazyModules: Map<string, string>): Plugin => ({
-  name: 'without-sources',
-  transform: {
-    filter: { code: 'import.meta.', id: { exclude: /node_modules/ } },
-    handler(source, path) {
-      const code = source
-        // Node.js does not strip types below node_modules, where npm installs the release.
-        .replace(/\/skep\.ts(?=', import\.meta\.url)/g, '/skep.js')
-        .replaceAll('import.meta.main', 'false')
-      for (const [, url, name] of code.matchAll(RELATIVE_PATH_PATTERN)) {
-        const dataPath = relative(ROOT, join(dirname(path), url ?? name!))
-        if (!UNCOPIED_PATH_PATTERN.test(dataPath)) dataPaths.add(dataPath)
-      }
-      const rewritten = code.replace(LAZY_REQUIRE_PATTERN, (call, space: string, specifier: string) => {
-        if (EXTERNAL_PACKAGES.includes(specifier)) return call
-        lazyModules.set(lazyFileNameOf(specifier), createRequire(path).resolve(specifier))
-        // The brackets keep `sourceLocations` from replacing the bundle's URL with that of the source file.
-        return `createRequire(import.meta['url'])(${space}'./${lazyFileNameOf(specifier)}.cjs'`
-      })
-      return withSameLines(source, rewritten)
+function withoutSources(dataPaths: Set<string>, lazyModules: Map<string, string>): Plugin {
+  return {
+    name: 'without-sources',
+    transform: {
+      filter: { code: 'import.meta.', id: { exclude: /node_modules/ } },
+      handler(source, path) {
+        const code = source
+          // Node.js does not strip types below node_modules, where npm installs the release.
+          .replace(/\/skep\.ts(?=', import\.meta\.url)/g, '/skep.js')
+          .replaceAll('import.meta.main', 'false')
+        for (const [, url, name] of code.matchAll(RELATIVE_PATH_PATTERN)) {
+          const dataPath = relative(ROOT, join(dirname(path), url ?? name!))
+          if (!UNCOPIED_PATH_PATTERN.test(dataPath)) dataPaths.add(dataPath)
+        }
+        const rewritten = code.replace(LAZY_REQUIRE_PATTERN, (call, space: string, specifier: string) => {
+          if (EXTERNAL_PACKAGES.includes(specifier)) return call
+          lazyModules.set(lazyFileNameOf(specifier), createRequire(path).resolve(specifier))
+          // The brackets keep `sourceLocations` from replacing the bundle's URL with that of the source file.
+          return `createRequire(import.meta['url'])(${space}'./${lazyFileNameOf(specifier)}.cjs'`
+        })
+        return withSameLines(source, rewritten)
+      },
     },
-  },
-})
+  }
+}
 
 /** Returns a plugin that provides a CommonJS entry point `lazy:NAME` for each of the `lazyModules`. */
-const lazyEntryPoints = (lazyModules: ReadonlyMap<string, string>): Plugin => ({
-  name: 'lazy-entry-points',
-  resolveId: (id) => (id.startsWith('lazy:') ? id : null),
-  load: (id) =>
-    id.startsWith('lazy:')
-      ? `module.exports = require(${JSON.stringify(lazyModules.get(id.slice(5)))})`
-      : null,
-})
+function lazyEntryPoints(lazyModules: ReadonlyMap<string, string>): Plugin {
+  return {
+    name: 'lazy-entry-points',
+    resolveId: (id) => (id.startsWith('lazy:') ? id : null),
+    load: (id) =>
+      id.startsWith('lazy:')
+        ? `module.exports = require(${JSON.stringify(lazyModules.get(id.slice(5)))})`
+        : null,
+  }
+}
 
 async function generateChunks(input: InputOptions, output: OutputOptions) {
   await using bundle = await rolldown({

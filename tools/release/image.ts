@@ -37,33 +37,35 @@ const RESOLVER_LIBRARIES = ['libnss_files.so.2', 'libnss_dns.so.2', 'libresolv.s
 /** Where Debian and Ubuntu keep the licenses of the shared libraries. */
 const LIBRARY_LICENSES = ['libc6', 'libstdc++6'].map((name) => `/usr/share/doc/${name}/copyright`)
 
-export const imageConfig = (version: string, revision: string): ImageConfig => ({
-  Entrypoint: ['node', 'skep.ts'],
-  Env: [
-    'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin',
-    'NODE_ENV=production',
-    `SKEP_DATA_DIR=${DATA_DIR}`,
-  ],
-  WorkingDir: APP_DIR,
-  User: `${USER_ID}:${USER_ID}`,
-  Labels: {
-    'org.opencontainers.image.title': 'skep',
-    'org.opencontainers.image.description': 'A highly available BitTorrent tracker, replicated with Raft',
-    'org.opencontainers.image.licenses': 'MIT',
-    'org.opencontainers.image.version': version,
-    'org.opencontainers.image.revision': revision,
-  },
-  ExposedPorts: {
-    '6969/udp': {},
-    '8167/tcp': {},
-    '8168/tcp': {},
-    '8169/tcp': {},
-    '5560/tcp': {},
-    '5556/udp': {},
-    '8170/tcp': {},
-  },
-  Volumes: { [DATA_DIR]: {} },
-})
+export function imageConfig(version: string, revision: string): ImageConfig {
+  return {
+    Entrypoint: ['node', 'skep.ts'],
+    Env: [
+      'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin',
+      'NODE_ENV=production',
+      `SKEP_DATA_DIR=${DATA_DIR}`,
+    ],
+    WorkingDir: APP_DIR,
+    User: `${USER_ID}:${USER_ID}`,
+    Labels: {
+      'org.opencontainers.image.title': 'skep',
+      'org.opencontainers.image.description': 'A highly available BitTorrent tracker, replicated with Raft',
+      'org.opencontainers.image.licenses': 'MIT',
+      'org.opencontainers.image.version': version,
+      'org.opencontainers.image.revision': revision,
+    },
+    ExposedPorts: {
+      '6969/udp': {},
+      '8167/tcp': {},
+      '8168/tcp': {},
+      '8169/tcp': {},
+      '5560/tcp': {},
+      '5556/udp': {},
+      '8170/tcp': {},
+    },
+    Volumes: { [DATA_DIR]: {} },
+  }
+}
 
 /** Returns a program's shared libraries, as a map from the path that the loader uses to the real path. */
 export function findSharedLibraries(node: string): Map<string, string> {
@@ -78,26 +80,30 @@ export function findSharedLibraries(node: string): Map<string, string> {
 }
 
 /** Returns the base layer: Node.js, its libraries and the files in /etc that it reads. */
-const baseLayer = (): Entry[] => [
-  ...nodeFiles('usr/local/bin/node', 'usr/local/LICENSE'),
-  ...[...findSharedLibraries(process.execPath)].map(
-    ([path, from]): Entry => ({ kind: 'file', path: path.slice(1), from, mode: 0o755 }),
-  ),
-  ...LIBRARY_LICENSES.filter(existsSync).map((path) => fileEntry(path.slice(1), path)),
-  textEntry(
-    'etc/passwd',
-    `root:x:0:0::/:/sbin/nologin\nskep:x:${USER_ID}:${USER_ID}::${APP_DIR}:/sbin/nologin\n`,
-  ),
-  textEntry('etc/group', `root:x:0:\nskep:x:${USER_ID}:\n`),
-  textEntry('etc/nsswitch.conf', 'hosts: files dns\n'),
-  { kind: 'folder', path: 'tmp', mode: 0o1777 },
-]
+function baseLayer(): Entry[] {
+  return [
+    ...nodeFiles('usr/local/bin/node', 'usr/local/LICENSE'),
+    ...[...findSharedLibraries(process.execPath)].map(
+      ([path, from]): Entry => ({ kind: 'file', path: path.slice(1), from, mode: 0o755 }),
+    ),
+    ...LIBRARY_LICENSES.filter(existsSync).map((path) => fileEntry(path.slice(1), path)),
+    textEntry(
+      'etc/passwd',
+      `root:x:0:0::/:/sbin/nologin\nskep:x:${USER_ID}:${USER_ID}::${APP_DIR}:/sbin/nologin\n`,
+    ),
+    textEntry('etc/group', `root:x:0:\nskep:x:${USER_ID}:\n`),
+    textEntry('etc/nsswitch.conf', 'hosts: files dns\n'),
+    { kind: 'folder', path: 'tmp', mode: 0o1777 },
+  ]
+}
 
 /** Returns the application layer, with the data directory. */
-const applicationLayer = async (version: string, bundle: ImageOptions['bundle']): Promise<Entry[]> => [
-  ...inFolder(APP_DIR.slice(1), [...(await applicationFiles(version, bundle)), ...standaloneFiles()]),
-  { kind: 'folder', path: DATA_DIR.slice(1), mode: 0o755, owner: USER_ID },
-]
+async function applicationLayer(version: string, bundle: ImageOptions['bundle']): Promise<Entry[]> {
+  return [
+    ...inFolder(APP_DIR.slice(1), [...(await applicationFiles(version, bundle)), ...standaloneFiles()]),
+    { kind: 'folder', path: DATA_DIR.slice(1), mode: 0o755, owner: USER_ID },
+  ]
+}
 
 export type ImageOptions = {
   readonly output: string

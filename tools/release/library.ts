@@ -28,11 +28,13 @@ export function libraryFiles(exportNames: readonly string[]): { files: Entry[]; 
 }
 
 /** An `import` would fail on the bundle's syntax before the check could run, so this uses `require`. */
-const entryScript = (exportNames: readonly string[]): string => `import { createRequire } from 'node:module'
+function entryScript(exportNames: readonly string[]): string {
+  return `import { createRequire } from 'node:module'
 if (Number.parseInt(process.versions.node, 10) < ${MIN_NODE_MAJOR})
   throw new Error(\`skep needs Node.js ${MIN_NODE_MAJOR} or later, but this is \${process.version}; upgrade Node.js\`)
 export const { ${exportNames.join(', ')} } = createRequire(import.meta.url)('./${BUNDLE_DIR}/index.mjs')
 `
+}
 
 /** Compiles index.ts, and keeps the declarations that its own declarations import, directly or not. */
 function declarations(): { files: Entry[]; packages: string[] } {

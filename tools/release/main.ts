@@ -43,11 +43,13 @@ const ARCHIVE_PATHS = [
 ]
 
 /** Returns the files that the archive has in addition to the application. */
-const archiveExtras = (): Entry[] => [
-  ...nodeFiles('node_modules/.bin/node', 'NODE-LICENSE'),
-  ...ARCHIVE_PATHS.flatMap((path) => fileEntriesAt(ROOT, path)),
-  ...fileEntriesAt(ROOT, 'docs').filter(({ path }) => path.endsWith('.md')),
-]
+function archiveExtras(): Entry[] {
+  return [
+    ...nodeFiles('node_modules/.bin/node', 'NODE-LICENSE'),
+    ...ARCHIVE_PATHS.flatMap((path) => fileEntriesAt(ROOT, path)),
+    ...fileEntriesAt(ROOT, 'docs').filter(({ path }) => path.endsWith('.md')),
+  ]
+}
 
 function writeFolder(folder: string, entries: readonly Entry[]): void {
   for (const entry of withParentFolders(entries)) {

@@ -33,11 +33,9 @@ function assertFrame(output: string, root: string, path: string, code: string): 
   assert.doesNotMatch(output, /at [^\n\\]*\.mjs:\d/)
 }
 
-const trackerArgs = (): string[] => [
-  'tracker',
-  `--data-dir=${mkdtempSync(`${tempDir}/data`)}`,
-  ...LOCAL_FLAGS,
-]
+function trackerArgs(): string[] {
+  return ['tracker', `--data-dir=${mkdtempSync(`${tempDir}/data`)}`, ...LOCAL_FLAGS]
+}
 
 before(() => buildRelease(tempDir, ['folder']))
 

@@ -5,8 +5,11 @@ import type { OutcomeName } from './outcomes.ts'
 
 type Counted = { readonly requestCounts: RequestCounts | readonly RequestCounts[] }
 
-export const requestCountsOf = ({ requestCounts }: Counted) => sumRequestCounts([requestCounts].flat())
+export function requestCountsOf({ requestCounts }: Counted) {
+  return sumRequestCounts([requestCounts].flat())
+}
 
 /** Returns the number of announces with this outcome, or with any. */
-export const announceCount = (counted: Counted, outcome?: OutcomeName): number =>
-  totalOf(requestCountsOf(counted).announces, outcome && [outcome])
+export function announceCount(counted: Counted, outcome?: OutcomeName): number {
+  return totalOf(requestCountsOf(counted).announces, outcome && [outcome])
+}

@@ -59,5 +59,6 @@ export function sumRequestCounts(all: readonly RequestCounts[]) {
 }
 
 /** Returns the number of requests over all protocols that had one of `outcomes`. */
-export const totalOf = (counts: CountsByProtocol, outcomes = OUTCOME_NAMES): number =>
-  Object.values(counts).reduce((sum, each) => outcomes.reduce((n, name) => n + each[name], sum), 0)
+export function totalOf(counts: CountsByProtocol, outcomes = OUTCOME_NAMES): number {
+  return Object.values(counts).reduce((sum, each) => outcomes.reduce((n, name) => n + each[name], sum), 0)
+}

@@ -60,10 +60,18 @@ export const FORWARD = 35
 export const RETRY_READ = 36
 
 /** True if the client gets counts and peers. */
-export const isSuccess = (result: number): boolean => result <= SHED
-export const isOutcome = (result: number): boolean => result < ADMITTED
+export function isSuccess(result: number): boolean {
+  return result <= SHED
+}
+
+export function isOutcome(result: number): boolean {
+  return result < ADMITTED
+}
+
 /** True if the same request may succeed soon. */
-export const isTemporaryFailure = (outcome: number): boolean => outcome >= RATE_LIMITED
+export function isTemporaryFailure(outcome: number): boolean {
+  return outcome >= RATE_LIMITED
+}
 
 /** The failure messages that need no details of the request. */
 export const FAILURE_MESSAGES: Readonly<Record<number, string>> = {

@@ -346,7 +346,8 @@ export class AnnouncePipeline {
   }
 }
 
-const addressClassOf = ({ address, addressAt: at, isIpv6 }: AnnounceRequest): number =>
-  isIpv6
+function addressClassOf({ address, addressAt: at, isIpv6 }: AnnounceRequest): number {
+  return isIpv6
     ? classifyIpv6Address(address[at]!, address[at + 1]!, address[at + 2]!, address[at + 3]!)
     : classifyIpv4Address(address[at]!)
+}

@@ -27,23 +27,30 @@ import { OPTIONS } from './options.ts'
 import { addConfigFlags, CONFIG_KEYS, OPTION_TABLE, resolveTrackerConfig } from './table.ts'
 import { advertisedReplicaAddressOf, isMultiReplica } from './validation.ts'
 
-const completionScriptFor = (shell: string): string =>
-  completionOf(shell, {
+function completionScriptFor(shell: string): string {
+  return completionOf(shell, {
     commands: [['tracker', 'run one']],
     commandsWithOptions: ['start', 'tracker'],
     table: OPTION_TABLE,
     extraFlags: { start: [{ flag: 'replicas', description: "a cluster's [size]" }] },
     subcommands: { ctl: ['status', '--json'] },
   })
+}
 
 type TrackerConfigInputs = AnyGiven<TrackerConfig>
-const configInputsWith = (some: Partial<TrackerConfigInputs>): TrackerConfigInputs => ({
-  flags: new Map(),
-  environment: {},
-  file: null,
-  ...some,
-})
-const yamlFile = (text: string): TrackerConfigInputs['file'] => ({ path: 'skep.yaml', text })
+
+function configInputsWith(some: Partial<TrackerConfigInputs>): TrackerConfigInputs {
+  return {
+    flags: new Map(),
+    environment: {},
+    file: null,
+    ...some,
+  }
+}
+
+function yamlFile(text: string): TrackerConfigInputs['file'] {
+  return { path: 'skep.yaml', text }
+}
 
 function configFrom(some: Partial<TrackerConfigInputs>): TrackerConfig {
   const layered = mergeLayers(OPTION_TABLE, configInputsWith(some))

@@ -45,7 +45,9 @@ const MIB = 1024 * KIB
 const GIB = 1024 * MIB
 
 /** Returns the default number of UDP workers. One core is reserved for the replica and main threads. */
-const defaultUdpWorkerCount = (): number => Math.max(1, Math.min(8, availableParallelism() - 1))
+function defaultUdpWorkerCount(): number {
+  return Math.max(1, Math.min(8, availableParallelism() - 1))
+}
 
 export const OPTIONS = {
   name: {

@@ -43,15 +43,18 @@ export type ResolvedTrackerConfig = flags.ResolvedConfig<TrackerConfig>
 export type ConfigValueSources = layers.Sources<TrackerConfig>
 
 /** Adds the flags for `keys`. If all keys are included, also adds `--config` and `--print-config`. */
-export const addConfigFlags = (command: Command, keys: readonly ConfigKey[] = CONFIG_KEYS): Command =>
-  flags.addFlags(command, OPTION_TABLE, keys)
+export function addConfigFlags(command: Command, keys: readonly ConfigKey[] = CONFIG_KEYS): Command {
+  return flags.addFlags(command, OPTION_TABLE, keys)
+}
 
 /**
  * Returns the configuration of a parsed command. Throws a `UsageError` that lists every problem. The optional
  * third argument reads the overrides saved in the data directory.
  */
-export const resolveTrackerConfig = (
+export function resolveTrackerConfig(
   command: Command,
   environment: NodeJS.ProcessEnv,
   overridesOf?: (config: TrackerConfig) => layers.ConfigFileText | null,
-): ResolvedTrackerConfig => flags.resolveConfig(command, OPTION_TABLE, environment, overridesOf)
+): ResolvedTrackerConfig {
+  return flags.resolveConfig(command, OPTION_TABLE, environment, overridesOf)
+}

@@ -54,8 +54,9 @@ export function advertisedReplicaAddressOf(config: TrackerConfig): string | null
 }
 
 /** True if the replica is configured to be part of a multi-replica cluster. */
-export const isMultiReplica = ({ initialMembers, join, peersFile }: TrackerConfig): boolean =>
-  initialMembers.length > 0 || join.length > 0 || peersFile !== null
+export function isMultiReplica({ initialMembers, join, peersFile }: TrackerConfig): boolean {
+  return initialMembers.length > 0 || join.length > 0 || peersFile !== null
+}
 
 function membershipOptionsError(config: TrackerConfig): string | null {
   const { name, initialMembers, join, networkKeyFile } = config

@@ -20,5 +20,6 @@ export const HELP_TEXT_BY_COUNTER = {
 
 export type SidecarEventCounts = { -readonly [K in keyof typeof HELP_TEXT_BY_COUNTER]: number }
 
-export const newSidecarEventCounts = (): SidecarEventCounts =>
-  Object.fromEntries(Object.keys(HELP_TEXT_BY_COUNTER).map((name) => [name, 0])) as SidecarEventCounts
+export function newSidecarEventCounts(): SidecarEventCounts {
+  return Object.fromEntries(Object.keys(HELP_TEXT_BY_COUNTER).map((name) => [name, 0])) as SidecarEventCounts
+}

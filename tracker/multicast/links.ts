@@ -55,38 +55,44 @@ function defaultInterface(): string | null {
 }
 
 type Route = { readonly name: string; readonly metric: number }
-const interfaceWithLowestMetric = (routes: readonly Route[]): string | null =>
-  routes.toSorted((a, b) => a.metric - b.metric)[0]?.name ?? null
 
-const splitTableRows = (text: string): string[][] => text.split('\n').map((line) => line.trim().split(/\s+/))
+function interfaceWithLowestMetric(routes: readonly Route[]): string | null {
+  return routes.toSorted((a, b) => a.metric - b.metric)[0]?.name ?? null
+}
+
+function splitTableRows(text: string): string[][] {
+  return text.split('\n').map((line) => line.trim().split(/\s+/))
+}
 
 /**
  * Finds the default interface in /proc/net/route. Columns: interface, destination, gateway, flags, two
  * counts, metric, mask.
  */
-export const parseIpv4DefaultInterface = (text: string): string | null =>
-  interfaceWithLowestMetric(
+export function parseIpv4DefaultInterface(text: string): string | null {
+  return interfaceWithLowestMetric(
     splitTableRows(text)
       .filter((row) => row[1] === '00000000' && row[7] === '00000000')
       .map((row) => ({ name: row[0]!, metric: Number(row[6]) })),
   )
+}
 
 /**
  * Finds the default interface in /proc/net/ipv6_route. Columns: destination, prefix length, source, prefix
  * length, next hop, metric, two counts, flags, interface.
  */
-export const parseIpv6DefaultInterface = (text: string): string | null =>
-  interfaceWithLowestMetric(
+export function parseIpv6DefaultInterface(text: string): string | null {
+  return interfaceWithLowestMetric(
     splitTableRows(text)
       .filter((row) => /^0+$/.test(row[0]!) && row[1] === '00' && row[9] !== 'lo')
       .map((row) => ({ name: row[9] ?? '', metric: Number.parseInt(row[5] ?? '', 16) })),
   )
+}
 
 /** Returns the multicast groups of the IP families for which the network interface has addresses. */
-export const groupsForInterfaceFamilies = (
+export function groupsForInterfaceFamilies(
   { addresses }: NetworkInterface,
   { group, group6 }: { readonly group: Endpoint | null; readonly group6: Endpoint | null },
-): readonly Endpoint[] => {
+): readonly Endpoint[] {
   const hasFamily = (v6: boolean): boolean => addresses.some(({ address }) => address.includes(':') === v6)
   return [hasFamily(false) ? group : null, hasFamily(true) ? group6 : null].filter((item) => item !== null)
 }

@@ -14,8 +14,9 @@ import {
 import { LoopbackProxy, type OutgoingDatagram } from './loopback-proxy.ts'
 
 const infoHash = new Uint8Array(20).fill(7)
-const encodeAnnounce = (transactionId: number, connectionId = 5n): Uint8Array =>
-  encodeRequest({
+
+function encodeAnnounce(transactionId: number, connectionId = 5n): Uint8Array {
+  return encodeRequest({
     kind: 'announce',
     connectionId,
     transactionId,
@@ -31,7 +32,11 @@ const encodeAnnounce = (transactionId: number, connectionId = 5n): Uint8Array =>
     port: 6881,
     urlData: new Uint8Array(0),
   })
-const encodeConnect = (transactionId: number): Uint8Array => encodeRequest({ kind: 'connect', transactionId })
+}
+
+function encodeConnect(transactionId: number): Uint8Array {
+  return encodeRequest({ kind: 'connect', transactionId })
+}
 
 /**
  * Creates a proxy and a fake cluster that accepts one connection ID at a time and can be made unresponsive.
@@ -159,5 +164,6 @@ test('malformed requests and responses are ignored', () => {
   assert.equal(w.proxy.pendingRequestCount, 1)
 })
 
-const readTransactionId = ({ bytes }: OutgoingDatagram): number =>
-  new DataView(bytes.buffer, bytes.byteOffset).getUint32(12)
+function readTransactionId({ bytes }: OutgoingDatagram): number {
+  return new DataView(bytes.buffer, bytes.byteOffset).getUint32(12)
+}

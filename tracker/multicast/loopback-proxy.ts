@@ -206,8 +206,10 @@ export class LoopbackProxy {
   }
 }
 
-const retryDelayMs = (tries: number): number =>
-  Math.min(INITIAL_RETRY_DELAY_MS * 2 ** (tries - 1), MAX_RETRY_DELAY_MS)
+function retryDelayMs(tries: number): number {
+  return Math.min(INITIAL_RETRY_DELAY_MS * 2 ** (tries - 1), MAX_RETRY_DELAY_MS)
+}
 
-const dataViewOf = (bytes: Uint8Array): DataView =>
-  new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+function dataViewOf(bytes: Uint8Array): DataView {
+  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+}

@@ -5,15 +5,18 @@ import { test } from 'node:test'
 import type { Neighbor, NeighborMessage } from '@skep/wire/tracker/neighbor.ts'
 import { NEIGHBOR_TIMEOUT_MS, NeighborTable } from './neighbors.ts'
 
-const neighborNamed = (name: string): Neighbor => ({
-  name,
-  addresses: ['192.0.2.1'],
-  udpPort: 1,
-  httpPort: 2,
-})
+function neighborNamed(name: string): Neighbor {
+  return {
+    name,
+    addresses: ['192.0.2.1'],
+    udpPort: 1,
+    httpPort: 2,
+  }
+}
 
 let lastSessionNumber = 0
-const createSidecar = (name: string) => {
+
+function createSidecar(name: string) {
   const core = new NeighborTable(() => (++lastSessionNumber).toString(16).padStart(16, '0'))
   const message = (nowMs: number): NeighborMessage => ({
     neighbor: neighborNamed(name),

@@ -158,8 +158,9 @@ export const OPTION_TABLE: OptionTable<MulticastConfig> = {
     group === null && group6 === null ? '--group and --group6 cannot both be off' : null,
 }
 
-const flagsOf = (keys: readonly (keyof MulticastConfig)[]): string[] =>
-  keys.map((key) => `--${OPTIONS[key].flag}`)
+function flagsOf(keys: readonly (keyof MulticastConfig)[]): string[] {
+  return keys.map((key) => `--${OPTIONS[key].flag}`)
+}
 
 /** The flags of `skep multicast`, for shell completion. */
 export const MULTICAST_SHELL_COMPLETIONS = flagsOf(optionKeys(OPTION_TABLE))
@@ -167,7 +168,7 @@ export const DISCOVER_COMMAND_OPTION_KEYS = ['interfaces', 'group', 'group6'] as
 export const DISCOVER_SHELL_COMPLETIONS = [...flagsOf(DISCOVER_COMMAND_OPTION_KEYS), '--timeout', '--json']
 
 /** Uses the replica's SKEP_DATA_DIR and SKEP_NETWORK_KEY_FILE as defaults for the sidecar's own variables. */
-export const inheritReplicaEnvironment = (environment: NodeJS.ProcessEnv): NodeJS.ProcessEnv => {
+export function inheritReplicaEnvironment(environment: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
   const { SKEP_DATA_DIR, SKEP_NETWORK_KEY_FILE } = environment
   return {
     ...(SKEP_DATA_DIR !== undefined && { SKEP_MULTICAST_DATA_DIR: SKEP_DATA_DIR }),

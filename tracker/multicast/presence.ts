@@ -102,14 +102,15 @@ export class ClusterMessageBuilder {
 }
 
 /** Returns the link's addresses on which the replica listens, excluding IPv6 link-local ones. */
-const replicaAddressesOn = ({ listenAddresses }: ReplicaState, link: NetworkInterface): string[] =>
-  link.addresses
+function replicaAddressesOn({ listenAddresses }: ReplicaState, link: NetworkInterface): string[] {
+  return link.addresses
     .map(({ address }) => address)
     .filter((item) => !item.startsWith('fe80:'))
     .filter(
       (item) =>
         listenAddresses.includes(item) || listenAddresses.includes(item.includes(':') ? '::' : '0.0.0.0'),
     )
+}
 
 /**
  * Returns one announce URL per tier, UDP first, so that clients fail over in order. Uses the client's IP

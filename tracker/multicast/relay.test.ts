@@ -106,7 +106,7 @@ async function startRelayWithFakeReplica(replica: (forwarded: ForwardedRequest) 
   return { clientSocket, send, eventCounts, relay, end }
 }
 
-const connectResponse = (request: Uint8Array): Uint8Array => {
+function connectResponse(request: Uint8Array): Uint8Array {
   const { transactionId } = decodeRequest(request) as { transactionId: number }
   return encodeUdpResponse({ kind: 'connect', transactionId, connectionId: 5n }, 4)
 }

@@ -301,7 +301,7 @@ export class Relay {
   }
 }
 
-const readSockaddrPort = (from: Int32Array, at: number): number => {
+function readSockaddrPort(from: Int32Array, at: number): number {
   const word = from[at]!
   return ((word >>> 16) & 0xff) * 256 + (word >>> 24)
 }

@@ -19,7 +19,9 @@ const DATAGRAMS_PER_SYSCALL = 32
 /** A socket could not be opened. The message names the failed step and the errno. */
 export class SocketError extends Error {}
 
-const parseIP = (host: string): Uint8Array => parseIPv4(host) ?? parseIPv6(host)!
+function parseIP(host: string): Uint8Array {
+  return parseIPv4(host) ?? parseIPv6(host)!
+}
 
 /** Opens a UDP socket, or throws a `SocketError` that starts with `label`. */
 function openSocket(family: 4 | 6, label: string, configure: (fd: number) => void): number {

@@ -22,7 +22,6 @@ export async function recordAuditEvent(
     addLocalAuditEvent(member, record)
 }
 
-export const addLocalAuditEvent = (
-  { term, events }: MemberWithEventLog,
-  { atMs, detail }: AuditEvent,
-): void => events.add(atMs - Date.now() + monotonicMs(), 'audit', term, 0, detail)
+export function addLocalAuditEvent({ term, events }: MemberWithEventLog, { atMs, detail }: AuditEvent): void {
+  events.add(atMs - Date.now() + monotonicMs(), 'audit', term, 0, detail)
+}

@@ -9,7 +9,8 @@ import { HAS_PEER_DETAILS_FLAG, IPV6_FLAG, KIND_PUT_PEER, KIND_REMOVE_PEER } fro
 import { findBatchFormatError } from './batch-section.ts'
 
 const MEMBER_ID = 2 ** 45 + 77
-const encodeTestBatch = (changes: number, refreshes: number): Uint8Array => {
+
+function encodeTestBatch(changes: number, refreshes: number): Uint8Array {
   const writer = new BatchWriter(1 << 16)
   const words = new Int32Array(24 * 64)
   for (let i = 0; i < 64; i++)

@@ -17,12 +17,12 @@ import { publicationRecordWordCount } from '../swarm/table/publications.ts'
  * Validates a member's encoded batch of changes (`section`), and that it has the given member ID, incarnation
  * (process start count) and batch number. Returns the problem, or null if there is none.
  */
-export const findBatchFormatError = (
+export function findBatchFormatError(
   section: Uint8Array,
   member: number,
   incarnation: number,
   number: number,
-): string | null => {
+): string | null {
   const words = section.length >>> 2
   if (section.length % 4 !== 0 || words < MEMBER_BATCH_HEADER_WORDS)
     return 'the batch is shorter than its header, or its length is not a multiple of 4 bytes'
@@ -48,12 +48,12 @@ export const findBatchFormatError = (
  * Validates one part of a batch, in the 32-bit words [part, end): a header, then peer refreshes, swarm table
  * changes or torrent publications. Returns the problem, or null if there is none.
  */
-const findBatchPartError = (
+function findBatchPartError(
   section: Uint8Array,
   word: (at: number) => number,
   part: number,
   end: number,
-): string | null => {
+): string | null {
   const what = word(part) >>> 16
   const count = word(part + 2)
   let at = part + BATCH_PART_HEADER_WORDS

@@ -106,8 +106,9 @@ export async function proposeEntry(
   return outcome
 }
 
-const refusesChanges = ({ log, member }: ReplicaComponents, shutdown: ReplicaShutdown): boolean =>
-  log.writeFailure !== null || member.lacksWritableMajority || shutdown.isShuttingDown
+function refusesChanges({ log, member }: ReplicaComponents, shutdown: ReplicaShutdown): boolean {
+  return log.writeFailure !== null || member.lacksWritableMajority || shutdown.isShuttingDown
+}
 
 /** Injects a slow disk or a thread pause. The pause starts only after the command's response is sent. */
 function injectLocalFault(

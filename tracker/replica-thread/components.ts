@@ -207,11 +207,11 @@ function createRaftMember(base: StateComponents) {
  * Creates the registry that detects copied data directories, from this start's details and the stored starts
  * of the other members.
  */
-const createIncarnationRegistry = (
+function createIncarnationRegistry(
   { identity, log, randomBytes }: ReplicaStartupResources,
   incarnation: number,
-): IncarnationRegistry =>
-  new IncarnationRegistry(
+): IncarnationRegistry {
+  return new IncarnationRegistry(
     identity.memberId,
     {
       nonce: randomBytes(8).toString('hex'),
@@ -221,13 +221,14 @@ const createIncarnationRegistry = (
     },
     log.encodedMemberStarts,
   )
+}
 
-const createStatusReports = (
+function createStatusReports(
   { options, identity, log, network, clock, startedAtMs, maxClusterVersion }: ReplicaStartupResources,
   incarnations: IncarnationRegistry,
   member: () => Member<PendingRingBatch>,
-): MemberReports =>
-  new MemberReports({
+): MemberReports {
+  return new MemberReports({
     memberId: identity.memberId,
     otherMemberIds: () => member().otherMemberIds,
     send: (to, body) => network?.transport.sendKeepalive(to, body),
@@ -246,6 +247,7 @@ const createStatusReports = (
       incarnations: incarnations.incarnationsToReport(log.lastSyncedWriteBatch),
     }),
   })
+}
 
 function createMembershipController(parts: MemberComponents): MembershipController {
   const { identity, clock, swarmTable, member, statusReports } = parts
@@ -264,11 +266,11 @@ function createMembershipController(parts: MemberComponents): MembershipControll
   })
 }
 
-const createSnapshotTransfers = (
+function createSnapshotTransfers(
   { options, clock, log, mainLoopCallbacks: loop }: StateComponents,
   network: Network,
   member: Member<PendingRingBatch>,
-): SnapshotTransfers => {
+): SnapshotTransfers {
   const { replica } = member
   return new SnapshotTransfers({
     log,

@@ -21,13 +21,13 @@ const KEEPALIVE_OPTIONS = { keepaliveMs: 1000 }
 const TEST_TIMEOUT_OPTIONS = { timeout: 120_000 }
 const REPLICA_INDEXES = [0, 1, 2]
 
-const startThreeReplicas = async (group: TestCluster): Promise<TestReplica[]> => {
+async function startThreeReplicas(group: TestCluster): Promise<TestReplica[]> {
   const some = await Promise.all(REPLICA_INDEXES.map((i) => group.startReplica(i, 3, KEEPALIVE_OPTIONS)))
   await Promise.all(some.map((one) => one.handle.whenFirstServing))
   return some
 }
 
-const waitForServingLeader = async (some: readonly TestReplica[]): Promise<TestReplica> => {
+async function waitForServingLeader(some: readonly TestReplica[]): Promise<TestReplica> {
   for (;;) {
     const statuses = await Promise.all(some.map((one) => one.handle.status()))
     const found = some[statuses.findIndex((s) => s.role === 'leader' && s.serving)]
@@ -36,7 +36,7 @@ const waitForServingLeader = async (some: readonly TestReplica[]): Promise<TestR
 }
 
 /** Resolves once replica `one` has recorded the latest process start of replica `other`. */
-const waitUntilReplicaKnowsOfRestart = async (one: TestReplica, other: TestReplica): Promise<void> => {
+async function waitUntilReplicaKnowsOfRestart(one: TestReplica, other: TestReplica): Promise<void> {
   const { id, incarnation } = await other.handle.status()
   for (;;) {
     const { members } = await one.handle.status()
@@ -48,7 +48,7 @@ const waitUntilReplicaKnowsOfRestart = async (one: TestReplica, other: TestRepli
  * Asserts that the replica exits with the expected message and exit code, and that a restart fails with the
  * same message.
  */
-const assertRejectedAsCopy = async (start: () => Promise<TestReplica>, message: RegExp): Promise<void> => {
+async function assertRejectedAsCopy(start: () => Promise<TestReplica>, message: RegExp): Promise<void> {
   const failure = await start().then(
     (one) => one.handle.whenFailed,
     (error: unknown) => error,
@@ -60,7 +60,9 @@ const assertRejectedAsCopy = async (start: () => Promise<TestReplica>, message: 
   await assert.rejects(start(), (error: ReplicaFailed) => error.message === failure.message)
 }
 
-const replicaIndexFromName = (one: TestReplica): number => Number(one.name.slice(1))
+function replicaIndexFromName(one: TestReplica): number {
+  return Number(one.name.slice(1))
+}
 
 for (const moved of [false, true])
   test(

@@ -10,7 +10,7 @@ import { APPLIED, REFUSED } from '../threads/outcome.ts'
 import { countSeeders, startTestReplica } from './front-end.case.ts'
 
 /** Mounts a 4 MiB tmpfs. Returns null if mounting is not permitted. */
-const mountSmallDisk = (): { dir: string; remove(): void } | null => {
+function mountSmallDisk(): { dir: string; remove(): void } | null {
   const dir = mkdtempSync(join(tmpdir(), 'skep-small-'))
   try {
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=4m', 'tmpfs', dir], { stdio: 'ignore' })
@@ -27,7 +27,7 @@ const mountSmallDisk = (): { dir: string; remove(): void } | null => {
   }
 }
 
-const fillDisk = (ballast: string): void => {
+function fillDisk(ballast: string): void {
   const { bavail, bsize } = statfsSync(dirname(ballast))
   writeFileSync(ballast, Buffer.alloc(bavail * bsize))
 }

@@ -66,16 +66,16 @@ export class FakeFrontEnd {
   }
 }
 
-export const countSeeders = (handle: ReplicaHandle, hash: number): number => {
+export function countSeeders(handle: ReplicaHandle, hash: number): number {
   const announcer = new Announcer(new Store(handle.swarmTableBuffers), 1)
   announcer.scrape(new Int32Array(5).fill(hash), 0)
   return announcer.seeders
 }
 
-export const startTestReplica = async (
+export async function startTestReplica(
   dir: string,
   change: Partial<ReplicaOptions> = {},
-): Promise<{ handle: ReplicaHandle; frontEnd: FakeFrontEnd; control: SharedReplicaState }> => {
+): Promise<{ handle: ReplicaHandle; frontEnd: FakeFrontEnd; control: SharedReplicaState }> {
   const buffer = allocateSharedStateBuffer()
   const frontEnd = new FakeFrontEnd(buffer)
   const handle = await openReplica({
@@ -96,7 +96,7 @@ export const startTestReplica = async (
   return { handle, frontEnd, control: new SharedReplicaState(buffer) }
 }
 
-export const withTempDirectory = async (body: (dir: string) => Promise<void>): Promise<void> => {
+export async function withTempDirectory(body: (dir: string) => Promise<void>): Promise<void> {
   const dir = await mkdtemp(join(tmpdir(), 'skep-replica-'))
   try {
     await body(dir)

@@ -81,23 +81,24 @@ export class TestCluster {
   }
 }
 
-export const withTestCluster = (
+export function withTestCluster(
   ports: number,
   run: (group: TestCluster, dir: string) => Promise<void>,
-): Promise<void> =>
-  withTempDirectory(async (dir) => {
+): Promise<void> {
+  return withTempDirectory(async (dir) => {
     const group = await TestCluster.createInDirectory(dir, ports)
     await run(group, dir).catch((error: unknown) => {
       group.stopAllReplicas()
       throw error
     })
   })
+}
 
-export const addPeersAndAssertApplied = async (
+export async function addPeersAndAssertApplied(
   one: TestReplica,
   hash: number,
   first: number,
   count: number,
-): Promise<void> => {
+): Promise<void> {
   for (const [, , outcome] of await one.frontEnd.addPeers(hash, first, count)) assert.equal(outcome, APPLIED)
 }

@@ -102,7 +102,7 @@ test('proposed settings survive a restart', () =>
     await handle.stop({ purge: false })
   }))
 
-const expectStartupFailure = async (dir: string, change: Partial<ReplicaOptions>): Promise<ReplicaFailed> => {
+async function expectStartupFailure(dir: string, change: Partial<ReplicaOptions>): Promise<ReplicaFailed> {
   try {
     const { handle } = await startTestReplica(dir, change)
     await handle.stop({ purge: false })

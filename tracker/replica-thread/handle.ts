@@ -83,14 +83,14 @@ type PendingCommand = { readonly resolve: (value: never) => void; readonly rejec
  * Starts the replica thread. Resolves when its swarm table is readable, which may be before there is a
  * leader. Rejects with ReplicaFailed.
  */
-export const openReplica = async ({
+export async function openReplica({
   onStatusMessage,
   onWarning,
   networkKeyUpdates,
   seedAddressUpdates,
   signal,
   ...options
-}: OpenReplicaOptions) => {
+}: OpenReplicaOptions) {
   const worker = startThread(options)
   const control = new SharedReplicaState(options.servingStateBuffer)
   const pending = new Map<number, PendingCommand>()
@@ -171,37 +171,39 @@ export const openReplica = async ({
   }
 }
 
-const remoteOver =
-  (send: Send): Remote =>
-  (name) =>
-  (...args) =>
-    send({ kind: 'call', name, args })
+function remoteOver(send: Send): Remote {
+  return (name) =>
+    (...args) =>
+      send({ kind: 'call', name, args })
+}
 
 /** Returns the handle's methods that run on the replica thread. commands.ts describes them. */
-const createCommandMethods = (remote: Remote, control: SharedReplicaState) => ({
-  status: remote('status'),
-  propose: remote('propose'),
-  publishTorrent: remote('publishTorrent'),
-  takeSnapshot: remote('takeSnapshot'),
-  changeMembership: remote('changeMembership'),
-  clusterEventsAfter: remote('clusterEventsAfter'),
-  injectNetworkFault: remote('injectNetworkFault'),
-  setDraining: remote('setDraining'),
-  recordAuditEvent: (detail: string, replicate: boolean): void =>
-    void remote('recordAuditEvent')(detail, replicate).catch(() => {}),
-  injectLocalFault(fault: InjectedReplicaFault) {
-    control.unblockReplicaThread()
-    return remote('injectLocalFault')(fault)
-  },
-  /**
-   * Takes a snapshot and streams it in chunks as a backup file, without secrets other than the requested
-   * credentials.
-   */
-  async startBackup(includeCredentials = false) {
-    const { id, totalBytes } = await remote('startBackup')(includeCredentials)
-    return { totalBytes, chunks: pullBackupChunks(remote, id) }
-  },
-})
+function createCommandMethods(remote: Remote, control: SharedReplicaState) {
+  return {
+    status: remote('status'),
+    propose: remote('propose'),
+    publishTorrent: remote('publishTorrent'),
+    takeSnapshot: remote('takeSnapshot'),
+    changeMembership: remote('changeMembership'),
+    clusterEventsAfter: remote('clusterEventsAfter'),
+    injectNetworkFault: remote('injectNetworkFault'),
+    setDraining: remote('setDraining'),
+    recordAuditEvent: (detail: string, replicate: boolean): void =>
+      void remote('recordAuditEvent')(detail, replicate).catch(() => {}),
+    injectLocalFault(fault: InjectedReplicaFault) {
+      control.unblockReplicaThread()
+      return remote('injectLocalFault')(fault)
+    },
+    /**
+     * Takes a snapshot and streams it in chunks as a backup file, without secrets other than the requested
+     * credentials.
+     */
+    async startBackup(includeCredentials = false) {
+      const { id, totalBytes } = await remote('startBackup')(includeCredentials)
+      return { totalBytes, chunks: pullBackupChunks(remote, id) }
+    },
+  }
+}
 
 /** Keeps the used parts of the swarm table in huge pages, if available, until the replica ends. */
 function useHugePages(buffers: StoreBuffers, ended: Promise<void>): void {
@@ -228,8 +230,8 @@ async function* pullBackupChunks(remote: Remote, id: string): AsyncGenerator<Uin
   }
 }
 
-const startThread = (options: ReplicaOptions): Worker =>
-  new Worker(new URL('./thread.ts', import.meta.url), {
+function startThread(options: ReplicaOptions): Worker {
+  return new Worker(new URL('./thread.ts', import.meta.url), {
     ...WORKER_FLAGS,
     name: 'replica',
     workerData: options,
@@ -238,3 +240,4 @@ const startThread = (options: ReplicaOptions): Worker =>
     ),
     resourceLimits: { maxYoungGenerationSizeMb: V8_YOUNG_GENERATION_MIB },
   })
+}

@@ -11,10 +11,10 @@ import { withTempDirectory } from './front-end.case.ts'
  * Runs the child process and kills it after `lines` rounds. Returns the number of peers that it found at
  * startup and the number that it acknowledged.
  */
-const runUntilKilled = async (
+async function runUntilKilled(
   dir: string,
   lines: number,
-): Promise<{ peersFoundAtStartup: number; peersAcknowledged: number }> => {
+): Promise<{ peersFoundAtStartup: number; peersAcknowledged: number }> {
   const child = spawn(process.execPath, [join(import.meta.dirname, 'kill.case.ts'), dir], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })

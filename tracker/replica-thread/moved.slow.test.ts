@@ -20,11 +20,11 @@ type TestReplica = {
 
 const NETWORK_KEY = 'a network key that is long enough for tests'
 
-const startNamedReplica = async (
+async function startNamedReplica(
   dir: string,
   name: string,
   named: ReadonlyMap<string, number>,
-): Promise<TestReplica> => {
+): Promise<TestReplica> {
   const servingStateBuffer = allocateSharedStateBuffer()
   const frontEnd = new FakeFrontEnd(servingStateBuffer)
   const statusMessages: string[] = []
@@ -61,10 +61,10 @@ const startNamedReplica = async (
 }
 
 /** Starts three replicas, calls `run`, and stops those in `all`, where `run` may put restarted ones. */
-const withThreeReplicas = (
+function withThreeReplicas(
   run: (all: Map<string, TestReplica>, dir: string, ports: Map<string, number>) => Promise<void>,
-) =>
-  withTempDirectory(async (dir) => {
+) {
+  return withTempDirectory(async (dir) => {
     const ports = new Map<string, number>()
     for (const name of ['r0', 'r1', 'r2']) ports.set(name, await freePort())
     const all = new Map<string, TestReplica>()
@@ -78,14 +78,16 @@ const withThreeReplicas = (
       await Promise.all([...all.values()].map((one) => one.handle.stop({ purge: false }).catch(() => {})))
     }
   })
+}
 
-const waitForLeader = async (all: ReadonlyMap<string, TestReplica>): Promise<TestReplica> => {
+async function waitForLeader(all: ReadonlyMap<string, TestReplica>): Promise<TestReplica> {
   for (;;) for (const one of all.values()) if ((await one.handle.status()).role === 'leader') return one
 }
 
 let nextInfoHash = 1
+
 /** Waits until every replica commits changes and is connected to all members at their current addresses. */
-const waitUntilHealthy = async (all: ReadonlyMap<string, TestReplica>): Promise<void> => {
+async function waitUntilHealthy(all: ReadonlyMap<string, TestReplica>): Promise<void> {
   await Promise.all([...all.values()].map((one) => one.handle.whenFirstServing))
   const h = ++nextInfoHash
   await Promise.all(

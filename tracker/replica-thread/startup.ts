@@ -108,16 +108,17 @@ function createBootstrap(
 }
 
 /** Returns an error message if the cluster was bootstrapped as another shard than `--shard`, or null. */
-const findShardMismatch = ({ shard = 0 }: BootstrapRecord, ownShard: number): string | null =>
-  shard === ownShard
+function findShardMismatch({ shard = 0 }: BootstrapRecord, ownShard: number): string | null {
+  return shard === ownShard
     ? null
     : `this cluster is shard ${shard}, but --shard is ${ownShard}: use --shard ${shard}, or start a new cluster in an empty data directory`
+}
 
 /**
  * Returns an error message if `--memory` is too small for the cluster's bootstrap limits, or null. All
  * members apply the same entries, so all need that capacity.
  */
-const findCapacityError = (required: TableLimits, memoryBytes: number): string | null => {
+function findCapacityError(required: TableLimits, memoryBytes: number): string | null {
   const available = tableLimitsForMemory(memoryBytes, required.details)
   for (const name of ['torrents', 'pages4', 'pages6'] as const)
     if (available[name] < required[name])

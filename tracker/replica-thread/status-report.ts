@@ -41,28 +41,27 @@ export type MemberReport = {
 }
 
 /** Encodes a report as the body of a KEEPALIVE frame. */
-const encodeReport = (report: MemberReport): Uint8Array =>
-  new TextEncoder().encode(
+function encodeReport(report: MemberReport): Uint8Array {
+  return new TextEncoder().encode(
     JSON.stringify({ v: 1, ...report, incarnations: report.incarnations.map(encodeIncarnation) }),
   )
+}
 
 /**
  * Encodes the record of a member's incarnation (one start of its replica). An array saves space, because
  * every report lists every member.
  */
-const encodeIncarnation = ({ id, nonce, incarnation, batch }: KnownIncarnation): unknown => [
-  id,
-  nonce,
-  incarnation,
-  batch,
-]
-const decodeIncarnation = (value: unknown): unknown => {
+function encodeIncarnation({ id, nonce, incarnation, batch }: KnownIncarnation): unknown {
+  return [id, nonce, incarnation, batch]
+}
+
+function decodeIncarnation(value: unknown): unknown {
   const [id, nonce, incarnation, batch] = Array.isArray(value) ? value : []
   return { id, nonce, incarnation, batch }
 }
 
 /** Decodes a report. Returns null if the body is empty or malformed. */
-const decodeReport = (body: Uint8Array): MemberReport | null => {
+function decodeReport(body: Uint8Array): MemberReport | null {
   if (body.length === 0 || body.length > MAX_REPORT_BYTES) return null
   try {
     const n = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body)) as Record<string, unknown>
@@ -93,8 +92,8 @@ const decodeReport = (body: Uint8Array): MemberReport | null => {
   }
 }
 
-const parseAddresses = (value: unknown): AdvertisedAddress[] =>
-  (Array.isArray(value) ? value.slice(0, MAX_ADDRESSES_PER_REPORT) : []).flatMap(
+function parseAddresses(value: unknown): AdvertisedAddress[] {
+  return (Array.isArray(value) ? value.slice(0, MAX_ADDRESSES_PER_REPORT) : []).flatMap(
     (m: Partial<AdvertisedAddress> | null) => {
       const { id, address, incarnation, nonce } = m ?? {}
       const hasIntegers = Number.isSafeInteger(id) && Number.isSafeInteger(incarnation)
@@ -103,6 +102,7 @@ const parseAddresses = (value: unknown): AdvertisedAddress[] =>
       return [{ id: id!, address, incarnation: incarnation!, ...start }]
     },
   )
+}
 
 export type MemberReportsOptions = {
   readonly memberId: number

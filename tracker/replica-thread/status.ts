@@ -22,7 +22,7 @@ export type MainLoopState = {
 export type ReplicaStatus = ReturnType<typeof collectReplicaStatus>
 export type MemberStatus = ReplicaStatus['members'][number]
 
-export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLoopState) => {
+export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLoopState) {
   const { options, log, identity, member, servingState, membershipController, changeFeed } = parts
   const { diskError, removalReason, loopStats } = loopState
   const { replica } = member
@@ -82,16 +82,12 @@ export const collectReplicaStatus = (parts: ReplicaComponents, loopState: MainLo
   }
 }
 
-export const isServing = ({ servingState, member }: ReplicaComponents, nowMs: number): boolean =>
-  servingState.state === SERVING && member.canServeReads(nowMs)
+export function isServing({ servingState, member }: ReplicaComponents, nowMs: number): boolean {
+  return servingState.state === SERVING && member.canServeReads(nowMs)
+}
 
 /** Returns the reason why this replica does not have the number requested with `--id`, or ''. */
-const describeShortIdConflict = ({
-  options,
-  identity,
-  membersMachine,
-  roster,
-}: ReplicaComponents): string => {
+function describeShortIdConflict({ options, identity, membersMachine, roster }: ReplicaComponents): string {
   const number = roster.shortIdOf(identity.memberId)
   const desired = options.id ?? 0
   if (desired === 0 || desired === number) return ''
@@ -101,7 +97,7 @@ const describeShortIdConflict = ({
     : `${numberTakenMessage(desired, holder.name, identity.name)}; until then this replica keeps ID ${number}`
 }
 
-const nextClusterVersionUpgrade = (
+function nextClusterVersionUpgrade(
   {
     swarmTable,
     member,
@@ -112,7 +108,7 @@ const nextClusterVersionUpgrade = (
     maxClusterVersion,
   }: ReplicaComponents,
   nowMs: number,
-): VersionUpgrade => {
+): VersionUpgrade {
   const { peers } = member
   const others = member.otherMemberIds.map((id) => {
     const peerState = peers.contactOf(id)
@@ -137,7 +133,7 @@ const nextClusterVersionUpgrade = (
   )
 }
 
-export const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: number) => {
+export function memberStatusesOf(parts: ReplicaComponents, diskError: string, nowMs: number) {
   const { identity, network, statusReports, roster, membersMachine } = parts
   const { replica, peers } = parts.member
   const { voters, votersOutgoing, learners, learnersNext } = replica.confState
@@ -205,10 +201,7 @@ export const memberStatusesOf = (parts: ReplicaComponents, diskError: string, no
  * Returns the voter with the same name as learner `id`, or 0 if there is none. A joint configuration change
  * swaps the two once the learner has caught up.
  */
-const replacedVoterOf = (
-  { member, membersMachine: { directory } }: ReplicaComponents,
-  id: number,
-): number => {
+function replacedVoterOf({ member, membersMachine: { directory } }: ReplicaComponents, id: number): number {
   const { confState } = member.replica
   const { members } = directory
   if (confState.voters.includes(id)) return 0

@@ -24,12 +24,15 @@ import { startReplica } from './startup.ts'
 
 const options = workerData as ReplicaOptions
 const mainThreadPort = parentPort!
-const emitToMainThread = (event: ReplicaThreadEvent): void => mainThreadPort.postMessage(event)
+
+function emitToMainThread(event: ReplicaThreadEvent): void {
+  mainThreadPort.postMessage(event)
+}
 
 /** Memory limit of the Raft core (Go compiled to WebAssembly), at which it collects garbage. */
 const RAFT_CORE_MEMORY_LIMIT_BYTES = 32 * 1024 * 1024
 
-const main = async (): Promise<void> => {
+async function main(): Promise<void> {
   try {
     writeFileSync('/proc/thread-self/comm', 'replica')
   } catch {
@@ -51,10 +54,11 @@ const main = async (): Promise<void> => {
   mainThreadPort.close()
 }
 
-const dataDirError = (error: unknown): DataDirError =>
-  toDataDirError(options.dataDir, join(options.dataDir, 'replica'), error)
+function dataDirError(error: unknown): DataDirError {
+  return toDataDirError(options.dataDir, join(options.dataDir, 'replica'), error)
+}
 
-const failureKindOf = (error: unknown): ReplicaFailureKind => {
+function failureKindOf(error: unknown): ReplicaFailureKind {
   if (error instanceof LogDamaged) return 'damaged'
   if (error instanceof LogLocked) return 'locked'
   if (error instanceof LogFormatUnsupported) return 'format'
@@ -74,7 +78,7 @@ const failureKindOf = (error: unknown): ReplicaFailureKind => {
   return exitCode === TEMPORARY ? 'full' : exitCode === NO_PERMISSION ? 'forbidden' : 'disk'
 }
 
-const reportFailure = (error: unknown): void => {
+function reportFailure(error: unknown): void {
   const { message: originalMessage, stack } = error instanceof Error ? error : new Error(String(error))
   const failureKind = failureKindOf(error)
   const message =

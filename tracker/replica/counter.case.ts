@@ -64,9 +64,11 @@ export class NumberEntrySource implements EntrySource {
 }
 
 let sharedCore: Promise<Core> | null = null
+
 /** Returns a core shared by all tests of a file. Its groups are independent. */
-export const sharedTestCore = (): Promise<Core> =>
-  (sharedCore ??= loadCore({ random: () => 0.5, now: () => 1 }))
+export function sharedTestCore(): Promise<Core> {
+  return (sharedCore ??= loadCore({ random: () => 0.5, now: () => 1 }))
+}
 
 export type ReplicaFixture = {
   replica: Replica
@@ -75,10 +77,10 @@ export type ReplicaFixture = {
   nowMs: number
 }
 
-export const startReplica = async (
+export async function startReplica(
   log: LogStore,
   options: Partial<ReplicaOptions> = {},
-): Promise<ReplicaFixture> => {
+): Promise<ReplicaFixture> {
   await initializeLog(log, [1])
   const counter = new CounterMachine()
   await restoreSnapshot(log, counter)
@@ -104,7 +106,7 @@ export const startReplica = async (
 }
 
 /** Runs the loop until it is idle. */
-export const runReplicaUntilIdle = async (w: ReplicaFixture): Promise<void> => {
+export async function runReplicaUntilIdle(w: ReplicaFixture): Promise<void> {
   for (;;) {
     const what = w.replica.runOnce(w.nowMs)
     if (what === ITERATION_IDLE) return

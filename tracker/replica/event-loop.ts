@@ -42,7 +42,7 @@ export type EventLoopStats = { totalSyncMs: number }
  * Runs the loop until `shouldExit` returns true, updating the statistics in `loopStats`. Throws any error
  * other than a failed log write.
  */
-export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStats): Promise<void> => {
+export async function runEventLoop(s: EventLoopOptions, loopStats: EventLoopStats): Promise<void> {
   const { member } = s
   while (!s.shouldExit()) {
     // A write outside the loop (snapshot, compaction) has failed. The log accepts nothing until it recovers,
@@ -64,11 +64,11 @@ export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStat
 }
 
 /** Awaits the current write, recovering the log if it fails. Returns false if the loop was stopped first. */
-const awaitLogWrite = async (
+async function awaitLogWrite(
   s: EventLoopOptions,
   startMs: number,
   loopStats: EventLoopStats,
-): Promise<boolean> => {
+): Promise<boolean> {
   try {
     await s.member.pendingLogWrite
     loopStats.totalSyncMs += s.now() - startMs
@@ -83,7 +83,7 @@ const awaitLogWrite = async (
  * Blocks the loop until the log has recovered, because Raft entries and votes must be on disk before they are
  * acknowledged. Returns false if the loop was stopped first.
  */
-const recoverLog = async (s: EventLoopOptions): Promise<boolean> => {
+async function recoverLog(s: EventLoopOptions): Promise<boolean> {
   for (
     let wait = INITIAL_LOG_RECOVERY_DELAY_MS;
     s.log.writeFailure !== null;

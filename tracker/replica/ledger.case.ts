@@ -7,8 +7,13 @@ import type { MachineSnapshot, StateMachine } from './ready-loop/state-machine.t
 type EncodedBatch = { member: number; incarnation: number; number: number; values: number[] }
 type Batch = { readonly values: number[]; outcomeAlreadyReported: boolean }
 
-const encodeJson = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value))
-const decodeJson = <T>(bytes: Uint8Array): T => JSON.parse(Buffer.from(bytes).toString()) as T
+function encodeJson(value: unknown): Uint8Array {
+  return Buffer.from(JSON.stringify(value))
+}
+
+function decodeJson<T>(bytes: Uint8Array): T {
+  return JSON.parse(Buffer.from(bytes).toString()) as T
+}
 
 /** State machine that holds all applied values in order, and each member's last batch. */
 export class LedgerMachine implements StateMachine {

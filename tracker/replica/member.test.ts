@@ -8,15 +8,17 @@ import { BATCH_REJECT_FRAME, RAFT_MESSAGE_FRAME } from './transport/frames/frame
 const THREE_MEMBER_IDS = [11, 12, 13]
 const FIVE_MEMBER_IDS = [11, 12, 13, 14, 15]
 
-const waitForLeader = async (c: Cluster): Promise<void> => {
+async function waitForLeader(c: Cluster): Promise<void> {
   assert.ok(await c.runUntil(() => c.leader !== null, 5000), 'no leader was elected')
 }
+
 /** Runs until every live member holds a lease. */
-const waitForLeases = async (c: Cluster): Promise<void> => {
+async function waitForLeases(c: Cluster): Promise<void> {
   const all = (): boolean => c.liveNodes.every((l) => l.member.canServeReads(l.localNowMs))
   assert.ok(await c.runUntil(all, 10_000), 'not every member holds a lease')
 }
-const submitTraffic = async (c: Cluster, rounds: number, everyMs = 3): Promise<void> => {
+
+async function submitTraffic(c: Cluster, rounds: number, everyMs = 3): Promise<void> {
   for (let i = 0; i < rounds; i++) {
     for (const l of c.liveNodes) c.submitChange(l.id)
     await c.runFor(everyMs)

@@ -96,27 +96,29 @@ export function listenHostsOf(
   return config.hosts.filter((host) => hasIpv6 || !host.includes(':'))
 }
 
-export const udpOptionsOf = (
+export function udpOptionsOf(
   config: TrackerConfig,
   sources: ReadonlyMap<ConfigKey, Source>,
   ringBuffersByWorker: readonly FrontEndRingBuffers[],
-) => ({
-  ringBuffersByWorker,
-  port: config.udpPort,
-  proxied: proxyPortOf(config, sources),
-  limits: {
-    requestTimeoutMs: requestTimeoutMsOf(config),
-    maxResponseBytes: config.udpMaxResponseBytes,
-    floodThreshold: config.floodThreshold / ringBuffersByWorker.length,
-  },
-})
+) {
+  return {
+    ringBuffersByWorker,
+    port: config.udpPort,
+    proxied: proxyPortOf(config, sources),
+    limits: {
+      requestTimeoutMs: requestTimeoutMsOf(config),
+      maxResponseBytes: config.udpMaxResponseBytes,
+      floodThreshold: config.floodThreshold / ringBuffersByWorker.length,
+    },
+  }
+}
 
 /**
  * Returns the UDP endpoint for proxies, or null if it is disabled. Startup continues if its port is in use,
  * unless it was configured explicitly.
  */
-const proxyPortOf = (config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>) =>
-  config.proxiedUdpPort === 0
+function proxyPortOf(config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>) {
+  return config.proxiedUdpPort === 0
     ? null
     : {
         host: config.proxiedUdpHost,
@@ -125,30 +127,34 @@ const proxyPortOf = (config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Sour
         skipIfUnavailable:
           sources.get('proxiedUdpPort') === 'default' && sources.get('proxiedUdpHost') === 'default',
       }
+}
 
-export const udpWarnings = (
+export function udpWarnings(
   config: TrackerConfig,
   udp: Pick<UdpWorkers, 'receiveBufferBytes'> & { readonly ports: { readonly proxiedUdp: number } },
-): string[] => [
-  ...receiveBufferWarnings(udp.receiveBufferBytes),
-  ...proxiedUdpPortWarnings(config, udp.ports.proxiedUdp),
-]
+): string[] {
+  return [
+    ...receiveBufferWarnings(udp.receiveBufferBytes),
+    ...proxiedUdpPortWarnings(config, udp.ports.proxiedUdp),
+  ]
+}
 
-const proxiedUdpPortWarnings = (config: TrackerConfig, port: number): string[] =>
-  config.proxiedUdpPort === port
+function proxiedUdpPortWarnings(config: TrackerConfig, port: number): string[] {
+  return config.proxiedUdpPort === port
     ? []
     : [
         `the proxied UDP port ${config.proxiedUdpPort} is already in use, so proxies and the multicast sidecar are not served; ` +
           'free the port and restart this replica, or choose another port with --proxied-udp-port',
       ]
+}
 
 /** Returns the cluster options, or null for a standalone replica, which opens no replica port. */
-export const clusterOptionsOf = (
+export function clusterOptionsOf(
   config: TrackerConfig,
   networkKeys: readonly string[],
   seedAddresses: readonly string[] | null,
-): ClusterOptions | null =>
-  !isMultiReplica(config)
+): ClusterOptions | null {
+  return !isMultiReplica(config)
     ? null
     : {
         ...config,
@@ -159,14 +165,17 @@ export const clusterOptionsOf = (
         seedAddresses,
         autoPromote: true,
       }
+}
 
 /** Returns the host names that the control API accepts in addition to the machine's own. */
-export const controlApiHostNamesOf = (config: TrackerConfig): string[] => {
+export function controlApiHostNamesOf(config: TrackerConfig): string[] {
   const address = parseMemberAddress(advertisedReplicaAddressOf(config) ?? '')
   return [config.name, ...config.controlNames, ...(address === null ? [] : [address.host])]
 }
 
-export const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(host)
+export function isLoopback(host: string): boolean {
+  return /^(localhost|::1|127\..*)$/.test(host)
+}
 
 /**
  * Returns the control API's advertised host:port. Returns '' if the host is unknown, or if the API listens on
@@ -200,21 +209,25 @@ export async function runAbortableDuringStartup<T>(
   }
 }
 
-export const httpLimitsOf = (config: TrackerConfig) => ({
-  requestTimeoutMs: requestTimeoutMsOf(config),
-  maxAwaitingLeader: MAX_HTTP_WAITING_FOR_LEADER,
-  maxConnections: Math.min(config.maxHttpConnections, httpConnectionsWithinFileLimit()),
-  minIntervalSeconds: config.intervalMinSeconds,
-})
+export function httpLimitsOf(config: TrackerConfig) {
+  return {
+    requestTimeoutMs: requestTimeoutMsOf(config),
+    maxAwaitingLeader: MAX_HTTP_WAITING_FOR_LEADER,
+    maxConnections: Math.min(config.maxHttpConnections, httpConnectionsWithinFileLimit()),
+    minIntervalSeconds: config.intervalMinSeconds,
+  }
+}
 
 /** Returns the cluster settings that the options supply at bootstrap. */
-export const bootstrapSettingsOf = (config: TrackerConfig) => ({
-  intervalSeconds: config.intervalSeconds,
-  intervalMaxSeconds: config.intervalMaxSeconds,
-  allowPrivate: config.allowPrivate,
-  publish: config.publish,
-  passkeys: config.passkeys,
-})
+export function bootstrapSettingsOf(config: TrackerConfig) {
+  return {
+    intervalSeconds: config.intervalSeconds,
+    intervalMaxSeconds: config.intervalMaxSeconds,
+    allowPrivate: config.allowPrivate,
+    publish: config.publish,
+    passkeys: config.passkeys,
+  }
+}
 
 /**
  * Returns warnings about options that differ from the replicated settings, which take precedence, and about a

@@ -61,10 +61,12 @@ export function startBrowsers({ clock, sharedServingState, ringBuffers, ...optio
   clock.after(ROUND_INTERVAL_MS, () => runRound(1))
 }
 
-const connect = (): Client => ({
-  from: { v6: false, words: Int32Array.of(0x01010101, 0, 0, 0) },
-  isClosed: false,
-  credential: new PresentedCredential(),
-  announcedPeers: new Set(),
-  send: () => true,
-})
+function connect(): Client {
+  return {
+    from: { v6: false, words: Int32Array.of(0x01010101, 0, 0, 0) },
+    isClosed: false,
+    credential: new PresentedCredential(),
+    announcedPeers: new Set(),
+    send: () => true,
+  }
+}

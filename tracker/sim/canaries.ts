@@ -54,8 +54,9 @@ export function plantBugInLog(bug: InjectedBug | null, log: LogStore): void {
     )
 }
 
-export const plantBugInComponents = (bug: InjectedBug | null, components: ReplicaComponents): void =>
-  void (bug && COMPONENT_BUGS[bug]?.(components))
+export function plantBugInComponents(bug: InjectedBug | null, components: ReplicaComponents): void {
+  bug && COMPONENT_BUGS[bug]?.(components)
+}
 
 const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents) => unknown>> = {
   'acks-before-commit': ({ changeFeed }) =>
@@ -130,12 +131,11 @@ function grantEndlessLease({ member }: ReplicaComponents, asLeader: boolean): vo
   member.canServeReads = (nowMs) => nowMs < member.leaseUntilMs
 }
 
-export const announcerWithInjectedBug = (
-  canary: InjectedBug | null,
-  store: Store,
-  seed: number,
-): Announcer =>
-  canary === 'skips-event-commit' ? new CommitSkippingAnnouncer(store, seed) : new Announcer(store, seed)
+export function announcerWithInjectedBug(canary: InjectedBug | null, store: Store, seed: number): Announcer {
+  return canary === 'skips-event-commit'
+    ? new CommitSkippingAnnouncer(store, seed)
+    : new Announcer(store, seed)
+}
 
 /**
  * Injects the `skips-event-commit` bug: an announce event that looks redundant in the local table is not

@@ -622,7 +622,7 @@ export class InvariantCheckers {
 }
 
 /** Describes the first difference between two tables. */
-const describeStoreDifference = (a: Store, b: Store): string => {
+function describeStoreDifference(a: Store, b: Store): string {
   const [usedA, usedB] = [usedBytesPerBuffer(a), usedBytesPerBuffer(b)]
   for (const [i, name] of BUFFER_NAMES.entries()) {
     if (usedA[i] !== usedB[i]) return `use ${usedA[i]} and ${usedB[i]} bytes of ${name}`
@@ -638,19 +638,21 @@ const describeStoreDifference = (a: Store, b: Store): string => {
   return 'nowhere'
 }
 
-const decodeIpv4PeerKeys = (halves: Uint16Array, at: number, count: number): string[] =>
-  Array.from({ length: count }, (_, i) => {
+function decodeIpv4PeerKeys(halves: Uint16Array, at: number, count: number): string[] {
+  return Array.from({ length: count }, (_, i) => {
     const o = at + 3 * i
     return peerAddressKeyOf(false, [halves[o]! | (halves[o + 1]! << 16)], 0, halves[o + 2]!)
   })
+}
 
-const decodeIpv6PeerKeys = (
+function decodeIpv6PeerKeys(
   halves: Uint16Array,
   at: number,
   { ipv6PeersWritten }: { ipv6PeersWritten: number },
-): string[] =>
-  Array.from({ length: ipv6PeersWritten }, (_, i) => {
+): string[] {
+  return Array.from({ length: ipv6PeersWritten }, (_, i) => {
     const o = at + 9 * i
     const address = [0, 2, 4, 6].map((w) => halves[o + w]! | (halves[o + w + 1]! << 16))
     return peerAddressKeyOf(true, address, 0, halves[o + 8]!)
   })
+}

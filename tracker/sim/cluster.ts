@@ -557,6 +557,10 @@ export class Cluster {
   }
 }
 
-const isLiveDuplicateNode = (s: SimulatedNode): boolean =>
-  s.copiedFromNodeNumber !== 0 && !s.isPermanentlyGone
-const replicaNameOfNode = (number: number): string => `r${number}`
+function isLiveDuplicateNode(s: SimulatedNode): boolean {
+  return s.copiedFromNodeNumber !== 0 && !s.isPermanentlyGone
+}
+
+function replicaNameOfNode(number: number): string {
+  return `r${number}`
+}

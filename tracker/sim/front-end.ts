@@ -212,5 +212,6 @@ export class FrontEnd {
   }
 }
 
-const toBigEndian = (raw: number): number =>
-  (((raw & 0xff) << 24) | ((raw & 0xff00) << 8) | ((raw >>> 8) & 0xff00) | (raw >>> 24)) >>> 0
+function toBigEndian(raw: number): number {
+  return (((raw & 0xff) << 24) | ((raw & 0xff00) << 8) | ((raw >>> 8) & 0xff00) | (raw >>> 24)) >>> 0
+}

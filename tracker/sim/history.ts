@@ -71,17 +71,13 @@ export type RestoreChunk = {
   readonly words: Int32Array | null
 }
 
-export const peerAddressKeyOf = (
-  v6: boolean,
-  address: ArrayLike<number>,
-  at: number,
-  port: number,
-): string =>
-  v6
+export function peerAddressKeyOf(v6: boolean, address: ArrayLike<number>, at: number, port: number): string {
+  return v6
     ? `6:${address[at]}.${address[at + 1]}.${address[at + 2]}.${address[at + 3]}:${port}`
     : `4:${address[at]}:${port}`
+}
 
-export const decodeHistoryEntry = (index: number, term: number, data: Uint8Array): HistoryEntry => {
+export function decodeHistoryEntry(index: number, term: number, data: Uint8Array): HistoryEntry {
   const words = new Int32Array(data.slice().buffer, 0, data.length >>> 2)
   const clusterTimeMs = (words[1]! >>> 0) + words[2]! * 2 ** 32
   const memberBatches: DecodedMemberBatch[] = []
@@ -107,7 +103,7 @@ export const decodeHistoryEntry = (index: number, term: number, data: Uint8Array
   }
 }
 
-const decodeMemberBatch = (words: Int32Array, at: number): DecodedMemberBatch => {
+function decodeMemberBatch(words: Int32Array, at: number): DecodedMemberBatch {
   const changes: DecodedPeerChange[] = []
   let o = at + MEMBER_BATCH_HEADER_WORDS
   for (let part = 0; part < words[at + 5]!; part++) {
@@ -127,10 +123,11 @@ const decodeMemberBatch = (words: Int32Array, at: number): DecodedMemberBatch =>
 /**
  * Returns true for a browser peer's change. These are not modeled, and are checked only by comparing tables.
  */
-const isBrowserChange = (word0: number): boolean =>
-  (word0 & WEBSOCKET_PEER_FLAG) !== 0 || (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_MEMBER_WEB_PEERS
+function isBrowserChange(word0: number): boolean {
+  return (word0 & WEBSOCKET_PEER_FLAG) !== 0 || (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_MEMBER_WEB_PEERS
+}
 
-const decodeChange = (words: Int32Array, at: number, ringSequenceNumber: number): DecodedPeerChange => {
+function decodeChange(words: Int32Array, at: number, ringSequenceNumber: number): DecodedPeerChange {
   const word0 = words[at]!
   const isIpv6 = (word0 & IPV6_FLAG) !== 0
   const hash = at + (isIpv6 ? 5 : 2)
@@ -150,7 +147,7 @@ const decodeChange = (words: Int32Array, at: number, ringSequenceNumber: number)
   }
 }
 
-const decodeReportedTotals = (words: Int32Array, hash: number, isStartedEvent: boolean): ReportedTotals => {
+function decodeReportedTotals(words: Int32Array, hash: number, isStartedEvent: boolean): ReportedTotals {
   const view = new DataView(words.buffer, words.byteOffset + hash * 4)
   const clientKey = `${words[hash]} ${words.subarray(hash + 6, hash + 11).join()}`
   return {

@@ -115,6 +115,10 @@ export type Leader = Pick<NodeEnvironment, 'random' | 'recordTraceEvent'> & {
   propose(entry: Uint8Array): Promise<ProposalOutcome>
 }
 
-export const addressOfNode = (number: number): string => `h${number}:5560`
+export function addressOfNode(number: number): string {
+  return `h${number}:5560`
+}
 
-export const nodeNumberOfAddress = (address: string): number => Number(/^h(\d+):/.exec(address)?.[1] ?? 0)
+export function nodeNumberOfAddress(address: string): number {
+  return Number(/^h(\d+):/.exec(address)?.[1] ?? 0)
+}

@@ -72,31 +72,33 @@ const TABLE_LIMITS: TableLimits = {
 const REQUESTED_ID_BY_NAME: Readonly<Record<string, number>> = { r2: 18, r4: 18, r5: 2 }
 
 /** Returns the options with which a node's replica starts, apart from the settings and shared buffers. */
-export const replicaOptionsOf = (
+export function replicaOptionsOf(
   { name, joinsExistingCluster }: SimulatedNode,
   { snapshotLogBytes, maxVoters, preferHighest }: ClusterOptions,
   addresses: Pick<NonNullable<ReplicaOptions['cluster']>, 'address' | 'initialMembers' | 'joinAddresses'>,
-) => ({
-  name,
-  id: joinsExistingCluster ? null : (REQUESTED_ID_BY_NAME[name] ?? null),
-  dataDir: '',
-  memoryBytes: 2 ** 20,
-  peerDetails: false,
-  bootstrapLimits: TABLE_LIMITS,
-  snapshotLogBytes,
-  snapshotPartBytes: 2048,
-  requestTimeoutMs: REQUEST_TIMEOUT_MS,
-  raiseClusterVersionAfterMs: 0,
-  cluster: {
-    ...addresses,
-    replicaHost: '',
-    replicaPort: 0,
-    networkKeys: ['the simulated network has no authentication'],
-    learner: false,
-    autoPromote: true,
-    allowFaults: false,
-    keepaliveMs: KEEPALIVE_INTERVAL_MS,
-    maxVoters,
-    preferHighest,
-  },
-})
+) {
+  return {
+    name,
+    id: joinsExistingCluster ? null : (REQUESTED_ID_BY_NAME[name] ?? null),
+    dataDir: '',
+    memoryBytes: 2 ** 20,
+    peerDetails: false,
+    bootstrapLimits: TABLE_LIMITS,
+    snapshotLogBytes,
+    snapshotPartBytes: 2048,
+    requestTimeoutMs: REQUEST_TIMEOUT_MS,
+    raiseClusterVersionAfterMs: 0,
+    cluster: {
+      ...addresses,
+      replicaHost: '',
+      replicaPort: 0,
+      networkKeys: ['the simulated network has no authentication'],
+      learner: false,
+      autoPromote: true,
+      allowFaults: false,
+      keepaliveMs: KEEPALIVE_INTERVAL_MS,
+      maxVoters,
+      preferHighest,
+    },
+  }
+}

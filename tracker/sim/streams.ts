@@ -33,11 +33,14 @@ export type SnapshotStreamsOptions = {
   readonly onIncomingStream: (begin: StreamBegin) => StreamSink | Rejection
 }
 
-export const isStreamFrameKind = (kind: number): boolean =>
-  kind === STREAM_BEGIN_FRAME ||
-  kind === STREAM_CHUNK_FRAME ||
-  kind === STREAM_END_FRAME ||
-  kind === STREAM_ACK_FRAME
+export function isStreamFrameKind(kind: number): boolean {
+  return (
+    kind === STREAM_BEGIN_FRAME ||
+    kind === STREAM_CHUNK_FRAME ||
+    kind === STREAM_END_FRAME ||
+    kind === STREAM_ACK_FRAME
+  )
+}
 
 /** Incoming and outgoing streams by member ID. */
 export class SimulatedSnapshotStreams {

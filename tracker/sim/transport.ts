@@ -414,16 +414,18 @@ export class SimulatedTransport implements ReplicaTransport {
   }
 }
 
-const nodeAt = (address: Address | undefined): number => nodeNumberOfAddress(`${address?.host}:`)
+function nodeAt(address: Address | undefined): number {
+  return nodeNumberOfAddress(`${address?.host}:`)
+}
 
 const EMPTY_BYTES = new Uint8Array(0)
 
-const encodeFrame = (
+function encodeFrame(
   head: BaseHeaderFields,
   stamp: RaftHeaderFields,
   body: Uint8Array,
   prefix: Uint8Array,
-): Uint8Array => {
+): Uint8Array {
   const bytes = new Uint8Array(HEADER_BYTES + prefix.length + body.length)
   writeHeader(new DataView(bytes.buffer), 0, head, stamp, prefix.length + body.length)
   bytes.set(prefix, HEADER_BYTES)
@@ -431,12 +433,12 @@ const encodeFrame = (
   return bytes
 }
 
-const traceFieldsOfFrame = (
+function traceFieldsOfFrame(
   kind: number,
   term: number,
   body: Uint8Array,
   prefix: Uint8Array,
-): Frame['traceFields'] => {
+): Frame['traceFields'] {
   if (kind === BATCH_FRAME) return [BATCH_TRACE_TYPE, term, prefix.length + body.length, 0]
   if (kind === BATCH_REJECT_FRAME) return [BATCH_NOTICE_TRACE_TYPE, term, 0, 0]
   if (kind === KEEPALIVE_FRAME) return [KEEPALIVE_TRACE_TYPE, term, 0, 0]

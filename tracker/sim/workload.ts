@@ -45,10 +45,14 @@ export interface SimulatedClient {
 
 /** Client n's transaction IDs are n * 2^20 plus a counter. */
 const TRANSACTION_ID_COUNTER_BITS = 20
-export const makeTransactionId = (client: number, count: number): number =>
-  client * 2 ** TRANSACTION_ID_COUNTER_BITS + count
-export const clientNumberOfTransactionId = (transaction: number): number =>
-  transaction >>> TRANSACTION_ID_COUNTER_BITS
+
+export function makeTransactionId(client: number, count: number): number {
+  return client * 2 ** TRANSACTION_ID_COUNTER_BITS + count
+}
+
+export function clientNumberOfTransactionId(transaction: number): number {
+  return transaction >>> TRANSACTION_ID_COUNTER_BITS
+}
 
 type PeerState = 'absent' | 'leecher' | 'seeder' | 'unknown'
 /** The client's next announce, with the state that the client is in once it is acknowledged. */
@@ -308,5 +312,6 @@ export class Client implements SimulatedClient {
   }
 }
 
-export const firstInt32OfInfoHash = (hash: Uint8Array): number =>
-  new DataView(hash.buffer, hash.byteOffset).getInt32(0, true)
+export function firstInt32OfInfoHash(hash: Uint8Array): number {
+  return new DataView(hash.buffer, hash.byteOffset).getInt32(0, true)
+}

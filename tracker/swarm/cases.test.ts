@@ -67,8 +67,9 @@ type PeerCommandLine = {
   readonly optionArgs: readonly string[]
 }
 
-const optionOf = (rest: readonly string[], key: string): string | undefined =>
-  rest.find((r) => r.startsWith(`${key}=`))?.slice(key.length + 1)
+function optionOf(rest: readonly string[], key: string): string | undefined {
+  return rest.find((r) => r.startsWith(`${key}=`))?.slice(key.length + 1)
+}
 
 /** Writes an address such as `10.0.0.1:6881` or `[fd00::1]:6881` into a record. */
 function writeEndpointToRecord(text: string, words: Int32Array): void {
@@ -80,10 +81,14 @@ function writeEndpointToRecord(text: string, words: Int32Array): void {
   words[0]! |= (bytes.length === 16 ? IPV6_FLAG : 0) | ((((n & 0xff) << 8) | (n >>> 8)) << 16)
 }
 
-const infoHashOfSwarmName = (swarm: string): Int32Array => new Int32Array(5).fill(swarm.charCodeAt(0))
+function infoHashOfSwarmName(swarm: string): Int32Array {
+  return new Int32Array(5).fill(swarm.charCodeAt(0))
+}
 
 /** Returns the peer_id for a browser @NAME: "-NAME" padded with zeros. */
-const browserPeerId = (address: string): Uint8Array => Buffer.from(`-${address.slice(1)}`.padEnd(20, '\0'))
+function browserPeerId(address: string): Uint8Array {
+  return Buffer.from(`-${address.slice(1)}`.padEnd(20, '\0'))
+}
 
 function buildChangeRecord(kind: number, line: PeerCommandLine): Int32Array {
   const words = new Int32Array(RECORD_WORDS)
@@ -108,8 +113,9 @@ function buildChangeRecord(kind: number, line: PeerCommandLine): Int32Array {
   return words
 }
 
-const formatPasskeyTotals = (c: Credential): string =>
-  `${c.name} peers=${c.peers} announces=${c.announces} down=${c.downloadedBytes} up=${c.uploadedBytes}`
+function formatPasskeyTotals(c: Credential): string {
+  return `${c.name} peers=${c.peers} announces=${c.announces} down=${c.downloadedBytes} up=${c.uploadedBytes}`
+}
 
 class CaseRunner {
   private store!: Store

@@ -156,5 +156,10 @@ export class SwarmReferenceModel {
   }
 }
 
-const hostOf = (address: string): string => address.slice(0, address.lastIndexOf(':'))
-const portOf = (address: string): string => address.slice(address.lastIndexOf(':') + 1)
+function hostOf(address: string): string {
+  return address.slice(0, address.lastIndexOf(':'))
+}
+
+function portOf(address: string): string {
+  return address.slice(address.lastIndexOf(':') + 1)
+}

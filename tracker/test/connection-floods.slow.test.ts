@@ -23,8 +23,9 @@ async function assertControlApiResponds(dataDir: string, port: unknown): Promise
   assert.equal(code, 0, text)
 }
 
-const announces = async (port: number, peerPort: number): Promise<boolean> =>
-  (await httpGet(`http://127.0.0.1:${port}${announcePath(peerPort)}`))?.includes('8:complete') === true
+async function announces(port: number, peerPort: number): Promise<boolean> {
+  return (await httpGet(`http://127.0.0.1:${port}${announcePath(peerPort)}`))?.includes('8:complete') === true
+}
 
 test('more connections than file descriptors stop neither the replica nor later clients', async (t) => {
   const dataDir = createTempDir(t)

@@ -40,7 +40,7 @@ async function eventually(
   d.succeededCommands.push(line.split(' '))
 }
 
-const followerOf = async ({ lastShard }: TestDeployment): Promise<Replica> => {
+async function followerOf({ lastShard }: TestDeployment): Promise<Replica> {
   const leader = await lastShard.waitForLeader()
   return lastShard.all.findLast((replica) => replica !== leader)!
 }

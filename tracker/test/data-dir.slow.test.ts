@@ -30,14 +30,16 @@ const POSIX_ONLY = isWindows ? { skip: 'posix: Windows has no file modes' } : {}
 const NEEDS_MOUNT =
   isRoot && process.platform === 'linux' ? {} : { skip: 'root: needed to mount a file system' }
 
-const listRecursively = (path: string): string[] =>
-  lstatSync(path).isDirectory()
+function listRecursively(path: string): string[] {
+  return lstatSync(path).isDirectory()
     ? [path, ...readdirSync(path).flatMap((n) => listRecursively(join(path, n)))]
     : [path]
+}
 
 /** Returns the paths under `path` that are accessible to the group or others. */
-const pathsOpenToOthers = (path: string): string[] =>
-  listRecursively(path).filter((p) => (lstatSync(p).mode & 0o077) !== 0)
+function pathsOpenToOthers(path: string): string[] {
+  return listRecursively(path).filter((p) => (lstatSync(p).mode & 0o077) !== 0)
+}
 
 test(
   'a new data directory is private, and one that others can read is made private at startup with a log message',

@@ -18,7 +18,7 @@ const LINUX_ONLY = existsSync('/proc/self/status') ? {} : { skip: 'linux: needs 
 /** SIGHUP's bit in the caught-signals mask. Skep installs that handler last, and Node installs none. */
 const SIGHUP_MASK_BIT = 1n
 
-const readProcFile = (pid: number, path: string): string => {
+function readProcFile(pid: number, path: string): string {
   try {
     return readFileSync(`/proc/${pid}/${path}`, 'utf8')
   } catch {

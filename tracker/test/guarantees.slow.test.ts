@@ -8,12 +8,17 @@ import { test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
 import { type TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './shard-counts.case.ts'
 
-const portsIn = (response: string): number[] =>
-  Array.from(response.matchAll(/4:porti(\d+)e/g), ([, port]) => Number(port)).sort((a, b) => a - b)
+function portsIn(response: string): number[] {
+  return Array.from(response.matchAll(/4:porti(\d+)e/g), ([, port]) => Number(port)).sort((a, b) => a - b)
+}
 
-const range = (first: number, count: number): number[] => Array.from({ length: count }, (_, i) => first + i)
+function range(first: number, count: number): number[] {
+  return Array.from({ length: count }, (_, i) => first + i)
+}
 
-const newTorrent = async (d: TestDeployment): Promise<string> => (await d.newTorrents()).at(-1)!
+async function newTorrent(d: TestDeployment): Promise<string> {
+  return (await d.newTorrents()).at(-1)!
+}
 
 const GUARANTEES = {
   async "The leader's responses reflect all acknowledged changes"(d: TestDeployment) {

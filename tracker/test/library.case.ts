@@ -7,14 +7,17 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { mock } from 'node:test'
 
-const processState = () => ({
-  Headers,
-  http: Object.getOwnPropertyNames(process.getBuiltinModule('node:http')),
-  listeners: process.eventNames().filter((name) => /^SIG|^un|exit/.test(String(name))),
-  umask: process.umask(),
-  title: process.title,
-  exitCode: process.exitCode,
-})
+function processState() {
+  return {
+    Headers,
+    http: Object.getOwnPropertyNames(process.getBuiltinModule('node:http')),
+    listeners: process.eventNames().filter((name) => /^SIG|^un|exit/.test(String(name))),
+    umask: process.umask(),
+    title: process.title,
+    exitCode: process.exitCode,
+  }
+}
+
 const before = processState()
 const { connectTracker, startTracker } = await import('../library.ts')
 const LOCAL = { hosts: ['127.0.0.1'], udpPort: 0, httpPort: 0 }

@@ -23,9 +23,12 @@ export function createTempDir(t: TestContext): string {
   return path
 }
 
-export const announcePath = (port: number, more = '', hash = INFO_HASH_HEX): string =>
-  `/announce?info_hash=${hash.replace(/../g, '%$&')}&peer_id=-TS0000-${String(port).padStart(12, '0')}` +
-  `&port=${port}&left=0&event=started&compact=1${more}`
+export function announcePath(port: number, more = '', hash = INFO_HASH_HEX): string {
+  return (
+    `/announce?info_hash=${hash.replace(/../g, '%$&')}&peer_id=-TS0000-${String(port).padStart(12, '0')}` +
+    `&port=${port}&left=0&event=started&compact=1${more}`
+  )
+}
 
 export type LogLine = Readonly<Record<string, unknown>> & { readonly msg: string }
 
@@ -110,5 +113,6 @@ export async function startTrackerUntilLogged(
 }
 
 /** Starts a tracker on free ports and resolves once it is serving. */
-export const startServingTracker = (t: TestContext, dataDir: string, ...more: string[]) =>
-  startTrackerUntilLogged(t, /^serving$/, dataDir, ...more)
+export function startServingTracker(t: TestContext, dataDir: string, ...more: string[]) {
+  return startTrackerUntilLogged(t, /^serving$/, dataDir, ...more)
+}

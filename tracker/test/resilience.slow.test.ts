@@ -39,8 +39,11 @@ async function readLogPipeUntil(path: string, pattern: RegExp): Promise<LogLine>
   throw new Error(`the log ended without ${pattern}`)
 }
 
-const lostLogLineCount = async (http: unknown): Promise<number> =>
-  Number(/^skep_lost_log_lines_total (\d+)$/m.exec((await httpGet(http, '/metrics')).text)?.[1] ?? 'NaN')
+async function lostLogLineCount(http: unknown): Promise<number> {
+  return Number(
+    /^skep_lost_log_lines_total (\d+)$/m.exec((await httpGet(http, '/metrics')).text)?.[1] ?? 'NaN',
+  )
+}
 
 test(
   'when the log reader disconnects, the tracker keeps serving and reports the lost lines to the next reader',

@@ -58,7 +58,9 @@ async function writeBackupOf(file: string, torrents: number): Promise<string> {
 /** A shard with these flags holds 56,623 torrents. */
 const flags = ['--memory=16MiB', '--peer-details=off']
 
-const restore = async (d: TestDeployment, file: string) => await d.succeeds(await d.restoreCommand(file))
+async function restore(d: TestDeployment, file: string) {
+  return await d.succeeds(await d.restoreCommand(file))
+}
 
 /** Asserts that `attempt` leaves the 100 torrents that were restored before it. */
 async function assertChangesNothing(d: TestDeployment, attempt: () => Promise<void>): Promise<void> {

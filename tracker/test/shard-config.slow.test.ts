@@ -19,8 +19,10 @@ const LONG_LIST_LENGTH = Number(process.env.LONG_LIST_LENGTH ?? 400_000)
 
 const folder = mkdtempSync(join(tmpdir(), 'skep-shard-config-'))
 const cluster = new ShardedCluster(folder, { extraFlags: ['--memory=4GiB'] })
-const replicaOf = (shard: number): Replica =>
-  cluster.shards.get(shard)!.all.find(({ fault }) => fault !== 'killed')!
+
+function replicaOf(shard: number): Replica {
+  return cluster.shards.get(shard)!.all.find(({ fault }) => fault !== 'killed')!
+}
 
 before(async () => {
   await cluster.startShard(0, 3)
@@ -36,11 +38,13 @@ after(async () => {
   rmSync(folder, { recursive: true, force: true })
 })
 
-const flagsFor = ({ controlPort }: Replica): string[] => [
-  `--control-port=${controlPort}`,
-  `--network-key-file=${cluster.shards.get(0)!.keyFile}`,
-]
-const ctlAt = (replica: Replica, ...args: string[]) => ctl(...args, ...flagsFor(replica))
+function flagsFor({ controlPort }: Replica): string[] {
+  return [`--control-port=${controlPort}`, `--network-key-file=${cluster.shards.get(0)!.keyFile}`]
+}
+
+function ctlAt(replica: Replica, ...args: string[]) {
+  return ctl(...args, ...flagsFor(replica))
+}
 
 async function succeed(...args: string[]): Promise<string> {
   const { code, out, err } = await ctlAt(replicaOf(0), ...args)
@@ -48,8 +52,9 @@ async function succeed(...args: string[]): Promise<string> {
   return out
 }
 
-const addPasskey = async (name: string): Promise<string> =>
-  JSON.parse(await succeed('passkeys', 'add', name, '--json')).passkey
+async function addPasskey(name: string): Promise<string> {
+  return JSON.parse(await succeed('passkeys', 'add', name, '--json')).passkey
+}
 
 async function torrentOf(shard: number): Promise<string> {
   for (;;) {
@@ -66,18 +71,19 @@ async function announce(shard: number, infoHash: string, passkey = '') {
 }
 
 /** Repeats an announce until it is served or rejected. */
-const verdictOf = (shard: number, infoHash: string, passkey = '') =>
-  until('a verdict', WAIT_MS, async () => {
+function verdictOf(shard: number, infoHash: string, passkey = '') {
+  return until('a verdict', WAIT_MS, async () => {
     const result = await announce(shard, infoHash, passkey)
     return result !== 'temporary failure' && result
   })
+}
 
 async function shardsBehind(): Promise<number[]> {
   const { shards } = await cluster.control<{ shards: { id: number; configBehind?: true }[] }>('ListShards')
   return shards.filter(({ configBehind }) => configBehind).map(({ id }) => id)
 }
 
-const signal = (shard: number, name: 'SIGSTOP' | 'SIGCONT'): void => {
+function signal(shard: number, name: 'SIGSTOP' | 'SIGCONT'): void {
   for (const { program } of cluster.shards.get(shard)!.all) program.kill(name)
 }
 

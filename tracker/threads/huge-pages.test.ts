@@ -12,14 +12,19 @@ import { hugePageBytes, keepInHugePages } from './huge-pages.ts'
 
 const MIB = 1024 * 1024
 const [major = 0, minor = 0] = release().split('.').map(Number)
-const readHugePageSetting = () => readFileSync('/sys/kernel/mm/transparent_hugepage/enabled', 'utf8')
+
+function readHugePageSetting() {
+  return readFileSync('/sys/kernel/mm/transparent_hugepage/enabled', 'utf8')
+}
+
 const supportsCollapse = hasNativeCalls() && hugePageBytes() === 2 * MIB && major * 100 + minor >= 601
 const skip =
   !(supportsCollapse && readHugePageSetting().includes('[madvise]')) &&
   'huge-pages: needs Linux 6.1 in madvise mode'
 
-const hugePageUsageMib = (): number =>
-  Number(/AnonHugePages: +(\d+)/.exec(readFileSync('/proc/self/smaps_rollup', 'utf8'))![1]) / 1024
+function hugePageUsageMib(): number {
+  return Number(/AnonHugePages: +(\d+)/.exec(readFileSync('/proc/self/smaps_rollup', 'utf8'))![1]) / 1024
+}
 
 test('moves only the written part of a buffer into transparent huge pages', { skip }, async (t) => {
   const bytes = new Uint8Array(new SharedArrayBuffer(64 * MIB))

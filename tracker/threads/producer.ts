@@ -17,13 +17,15 @@ export type FrontEndRingBuffers = {
  * Allocates a front end's rings. The first two arguments are the maximum numbers of pending changes and
  * of queued peer refreshes. Both must be powers of two.
  */
-export const allocateFrontEndRings = (
+export function allocateFrontEndRings(
   maxPending: number,
   maxRefreshes: number,
   wakeupEventFd = -1,
-): FrontEndRingBuffers => ({
-  changeRingBuffer: allocateChangeRingBuffer(maxPending),
-  peerRefreshRingBuffer: allocateWordRingBuffer(maxRefreshes),
-  commitResultRingBuffer: allocateWordRingBuffer(Math.max(4096, maxPending * 4)),
-  wakeupEventFd,
-})
+): FrontEndRingBuffers {
+  return {
+    changeRingBuffer: allocateChangeRingBuffer(maxPending),
+    peerRefreshRingBuffer: allocateWordRingBuffer(maxRefreshes),
+    commitResultRingBuffer: allocateWordRingBuffer(Math.max(4096, maxPending * 4)),
+    wakeupEventFd,
+  }
+}

@@ -16,7 +16,7 @@ export const WORDS_PER_CHANGE_RECORD = 24
 /** Bytes per slot of a `ChangeRing`: its record, and the time at which it was queued (a float64). */
 const BYTES_PER_CHANGE_SLOT = WORDS_PER_CHANGE_RECORD * 4 + 8
 
-export const allocateWordRingBuffer = (words: number): SharedArrayBuffer => {
+export function allocateWordRingBuffer(words: number): SharedArrayBuffer {
   if ((words & (words - 1)) !== 0)
     throw new RangeError(`the ring size must be a power of two, got ${words} words`)
   return new SharedArrayBuffer(CONTROL_BLOCK_BYTES + words * 4)
@@ -188,5 +188,6 @@ export class ChangeRing {
 }
 
 /** Allocates the buffer of a `ChangeRing`. `slots` must be a power of two. */
-export const allocateChangeRingBuffer = (slots: number): SharedArrayBuffer =>
-  new SharedArrayBuffer(CONTROL_BLOCK_BYTES + slots * BYTES_PER_CHANGE_SLOT)
+export function allocateChangeRingBuffer(slots: number): SharedArrayBuffer {
+  return new SharedArrayBuffer(CONTROL_BLOCK_BYTES + slots * BYTES_PER_CHANGE_SLOT)
+}

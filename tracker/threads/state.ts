@@ -29,7 +29,9 @@ const BUDGET_CLOCK_WORD_INDEX = 49
 const BUDGET_EXHAUSTED_SECONDS_WORD_INDEX = 50
 const MIN_INTERVAL_WORD_INDEX = 51
 
-export const allocateSharedStateBuffer = (): SharedArrayBuffer => new SharedArrayBuffer(1024)
+export function allocateSharedStateBuffer(): SharedArrayBuffer {
+  return new SharedArrayBuffer(1024)
+}
 
 /** Returns the machine's monotonic clock in milliseconds. It is the same in all threads. */
 export function monotonicMs(): number {
@@ -38,8 +40,9 @@ export function monotonicMs(): number {
 }
 
 /** Returns the float64 index at which a leadership period's start time and lease expiry are stored. */
-const leadershipTimesFloatIndex = (tenure: number): number =>
-  LEADERSHIP_TIMES_WORD_INDEX / 2 + (tenure % RECENT_LEADERSHIP_PERIODS_KEPT) * 2
+function leadershipTimesFloatIndex(tenure: number): number {
+  return LEADERSHIP_TIMES_WORD_INDEX / 2 + (tenure % RECENT_LEADERSHIP_PERIODS_KEPT) * 2
+}
 
 export class SharedReplicaState {
   private readonly int32View: Int32Array<SharedArrayBuffer>

@@ -10,5 +10,6 @@ const MAX_REQUEST_TIMEOUT_MS = 60_000
  * Returns how long a request waits for a leader or for its change to commit. A request that waited longer in
  * a buffer is dropped.
  */
-export const requestTimeoutMsOf = ({ keepaliveMs }: { readonly keepaliveMs: number }): number =>
-  Math.min(MAX_REQUEST_TIMEOUT_MS, keepaliveMs * MAX_MISSED_KEEPALIVES + ELECTION_ALLOWANCE_MS)
+export function requestTimeoutMsOf({ keepaliveMs }: { readonly keepaliveMs: number }): number {
+  return Math.min(MAX_REQUEST_TIMEOUT_MS, keepaliveMs * MAX_MISSED_KEEPALIVES + ELECTION_ALLOWANCE_MS)
+}

@@ -35,11 +35,13 @@ export type Principal = {
 }
 
 /** Returns the client that a principal's connections are charged to. The local user is the administrator. */
-export const slotOwnerOf = ({ deviceName }: Principal): SlotOwner => ({
-  identity: deviceName === null ? 'local user' : `device ${deviceName}`,
-  network: '',
-  isAdmin: deviceName === null,
-})
+export function slotOwnerOf({ deviceName }: Principal): SlotOwner {
+  return {
+    identity: deviceName === null ? 'local user' : `device ${deviceName}`,
+    network: '',
+    isAdmin: deviceName === null,
+  }
+}
 
 export type DeviceRegistryOptions = {
   readonly stored: readonly StoredDevice[]

@@ -24,7 +24,9 @@ const FORWARDED_REQUEST_HEADERS = [
 /** Response timeout in milliseconds. A suspended replica accepts connections but never responds. */
 const RESPONSE_TIMEOUT_MS = 15_000
 
-export const isClusterApiPath = (path: string): boolean => PROXIED_PATH_PATTERN.test(path)
+export function isClusterApiPath(path: string): boolean {
+  return PROXIED_PATH_PATTERN.test(path)
+}
 
 export class ClusterProxy {
   private readonly replicaOrigins: readonly string[]

@@ -31,8 +31,9 @@ class FakeSubscriber implements FeedSubscriber {
   }
 }
 
-const makeTorrentRow = (infoHash: string, peers: number): TorrentRow =>
-  ({ infoHash, name: infoHash, peers }) as TorrentRow
+function makeTorrentRow(infoHash: string, peers: number): TorrentRow {
+  return { infoHash, name: infoHash, peers } as TorrentRow
+}
 
 test('a slow subscriber that missed patches gets a new snapshot and ends with the current torrent list', (t) => {
   t.mock.timers.enable({ apis: ['setInterval'] })

@@ -178,7 +178,7 @@ export class MediaServer {
   }
 }
 
-const mediaTypeOf = (name: string): string | null => {
+function mediaTypeOf(name: string): string | null {
   const end = name.slice(name.lastIndexOf('.') + 1).toLowerCase()
   return Object.hasOwn(MEDIA_TYPES_BY_EXTENSION, end) ? MEDIA_TYPES_BY_EXTENSION[end]! : null
 }

@@ -99,8 +99,9 @@ async function startControlServer(t: TestContext, enableTls: ControlServerOption
   return { agent, bugs, clock, saved, port }
 }
 
-const openControlSocket = (port: number, token = CONTROL_TOKEN): WebSocket =>
-  new WebSocket(`ws://127.0.0.1:${port}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(token)])
+function openControlSocket(port: number, token = CONTROL_TOKEN): WebSocket {
+  return new WebSocket(`ws://127.0.0.1:${port}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(token)])
+}
 
 /** Returns a function that resolves to the socket's next message on each call. */
 function createMessageReader(socket: WebSocket): () => Promise<MessageFromAgent> {
@@ -258,8 +259,9 @@ async function sendCommandForTestTorrent(
   return reply.result
 }
 
-const requestMediaUrl = async (port: number, file: number, token = CONTROL_TOKEN): Promise<Media> =>
-  (await sendCommandForTestTorrent(port, { command: 'media', file }, token)) as Media
+async function requestMediaUrl(port: number, file: number, token = CONTROL_TOKEN): Promise<Media> {
+  return (await sendCommandForTestTorrent(port, { command: 'media', file }, token)) as Media
+}
 
 test('serves byte ranges for a signed media URL until it expires', async (t) => {
   const { port, clock } = await startControlServer(t)
@@ -313,8 +315,9 @@ async function sendCommand<T>(port: number, command: object, token = CONTROL_TOK
   return reply.result as T
 }
 
-const requestPairingCode = async (port: number, token = CONTROL_TOKEN): Promise<string> =>
-  (await sendCommand<PairingOffer>(port, { command: 'pair' }, token)).code
+async function requestPairingCode(port: number, token = CONTROL_TOKEN): Promise<string> {
+  return (await sendCommand<PairingOffer>(port, { command: 'pair' }, token)).code
+}
 
 async function redeemPairingCode(port: number, code: string, more: object = {}): Promise<PairingReply> {
   const body = JSON.stringify({ code, name: 'Phone', ...more })
@@ -322,14 +325,15 @@ async function redeemPairingCode(port: number, code: string, more: object = {}):
   return (await response.json()) as PairingReply
 }
 
-const pairDevice = async (
+async function pairDevice(
   port: number,
   issuerToken = CONTROL_TOKEN,
-): Promise<{ token: string; name: string }> =>
-  (await redeemPairingCode(port, await requestPairingCode(port, issuerToken))) as {
+): Promise<{ token: string; name: string }> {
+  return (await redeemPairingCode(port, await requestPairingCode(port, issuerToken))) as {
     token: string
     name: string
   }
+}
 
 test('a pairing code pairs one device once, and the device token is not stored in plaintext', async (t) => {
   const { port, saved } = await startControlServer(t)

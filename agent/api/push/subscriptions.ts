@@ -150,8 +150,10 @@ export class PushNotifier {
  * Returns the push topic, so that a torrent's newer notification replaces an undelivered one. It is hashed to
  * hide the infohash from the push service.
  */
-const pushTopicOf = (notification: AgentNotification): string =>
-  hash('sha256', 'infoHash' in notification ? notification.infoHash : notification.kind, 'base64url').slice(
-    0,
-    32,
-  )
+function pushTopicOf(notification: AgentNotification): string {
+  return hash(
+    'sha256',
+    'infoHash' in notification ? notification.infoHash : notification.kind,
+    'base64url',
+  ).slice(0, 32)
+}

@@ -27,7 +27,9 @@ async function startApi(t: TestContext, qbittorrentApi = true, baseDir?: string)
   return { ...agent, token, bearer, send, status, json }
 }
 
-const magnet = (digit: string): string => `magnet:?xt=urn:btih:${digit.repeat(40)}&dn=${digit}`
+function magnet(digit: string): string {
+  return `magnet:?xt=urn:btih:${digit.repeat(40)}&dn=${digit}`
+}
 
 test('is off by default', async (t) => {
   assert.equal(await (await startApi(t, false)).status('app/version'), 404)

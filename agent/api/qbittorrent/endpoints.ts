@@ -40,9 +40,17 @@ export type ApiResponse = { readonly type: string; readonly body: string | Uint8
 type Endpoints = Record<string, (form: Form) => unknown>
 export type Endpoint = { readonly needsPost: boolean; respond(form: Form): Promise<ApiResponse> }
 
-export const text = (body: string): ApiResponse => ({ type: 'text/plain; charset=UTF-8', body })
-const jsonText = (body: string): ApiResponse => ({ type: 'application/json', body })
-const json = (value: unknown): ApiResponse => jsonText(JSON.stringify(value))
+export function text(body: string): ApiResponse {
+  return { type: 'text/plain; charset=UTF-8', body }
+}
+
+function jsonText(body: string): ApiResponse {
+  return { type: 'application/json', body }
+}
+
+function json(value: unknown): ApiResponse {
+  return jsonText(JSON.stringify(value))
+}
 
 /** `usesLsd` is true if Local Service Discovery is on. */
 export function createEndpoints(backend: Backend, usesLsd: boolean): ReadonlyMap<string, Endpoint> {
@@ -325,8 +333,9 @@ function requiredRateLimit(form: Form): number | null {
 /**
  * Returns null for an empty path. The agent would resolve a relative path against `--download-dir` instead.
  */
-const resolveFolder = ({ agent }: Backend, path: string | undefined): string | null =>
-  !path ? null : isAbsolute(path) ? path : join(agent.getSettings().downloadDir, path)
+function resolveFolder({ agent }: Backend, path: string | undefined): string | null {
+  return !path ? null : isAbsolute(path) ? path : join(agent.getSettings().downloadDir, path)
+}
 
 /** Returns the share limits that a form has. A limit that follows the global one is undefined. */
 function parseShareLimits(form: Form): GoalOverrides {

@@ -28,8 +28,14 @@ type Removal = {
   readonly removedAt: number
 }
 
-const isActive = ({ dlspeed, upspeed }: TorrentFields): boolean => dlspeed + upspeed > 0
-const inState = (pattern: RegExp) => (fields: TorrentFields) => pattern.test(fields.state)
+function isActive({ dlspeed, upspeed }: TorrentFields): boolean {
+  return dlspeed + upspeed > 0
+}
+
+function inState(pattern: RegExp) {
+  return (fields: TorrentFields) => pattern.test(fields.state)
+}
+
 const FILTERS = new Map<string, (fields: TorrentFields) => boolean>(
   Object.entries({
     all: () => true,

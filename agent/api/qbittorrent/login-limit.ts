@@ -62,5 +62,6 @@ export class LoginRateLimit {
   }
 }
 
-const delayMsOf = ({ count, lastAtMs }: Failures): number =>
-  count < MAX_FAILURES_WITHOUT_DELAY ? 0 : lastAtMs + DELAY_MS - performance.now()
+function delayMsOf({ count, lastAtMs }: Failures): number {
+  return count < MAX_FAILURES_WITHOUT_DELAY ? 0 : lastAtMs + DELAY_MS - performance.now()
+}

@@ -17,8 +17,9 @@ const GOAL_ACTIONS = ['stop', 'remove', 'slow', 'remove-data'] as const
 const ENCRYPTION_POLICIES = ['prefer', 'require', 'allow'] as const
 
 /** Converts a rate limit in bytes per second, where 0 or less means none. */
-export const toRateLimit = (limit: number): number | null =>
-  limit <= 0 ? null : Math.max(MIN_RATE_LIMIT, Math.round(limit))
+export function toRateLimit(limit: number): number | null {
+  return limit <= 0 ? null : Math.max(MIN_RATE_LIMIT, Math.round(limit))
+}
 
 export function preferencesOf(settings: Settings): object {
   const { queue, seedingGoal: goal, alternative } = settings

@@ -128,14 +128,15 @@ export class QbittorrentApi {
 }
 
 /** A forbidden path is reported as 409, because 403 would make the tool log in again. */
-const statusOf = (error: Error): number =>
-  error instanceof ApiError
+function statusOf(error: Error): number {
+  return error instanceof ApiError
     ? error.status
     : error instanceof CommandError
       ? error.code === 'malformed'
         ? 400
         : 409
       : 500
+}
 
 function checkMethod({ method }: IncomingMessage, needsPost: boolean): void {
   if (method !== 'POST' && (needsPost || (method !== 'GET' && method !== 'HEAD')))

@@ -13,20 +13,23 @@ const UNKNOWN_ETA_SECONDS = 8_640_000
 export const GLOBAL_LIMIT = -2
 export const NO_LIMIT = -1
 
-const toSeconds = (ms: number): number => Math.floor(ms / 1000)
+function toSeconds(ms: number): number {
+  return Math.floor(ms / 1000)
+}
 
 /**
  * Converts a limit of a seeding goal. Rounding down makes a torrent that has stopped appear to have reached
  * it.
  */
-export const toShareLimit = (limit: number | null | undefined, unit = 0): number =>
-  limit === undefined
+export function toShareLimit(limit: number | null | undefined, unit = 0): number {
+  return limit === undefined
     ? GLOBAL_LIMIT
     : limit === null
       ? NO_LIMIT
       : unit === 0
         ? limit
         : Math.floor(limit / unit)
+}
 
 function stateOf(row: TorrentRow): string {
   const { state, problem, forced } = row
@@ -167,16 +170,15 @@ export function torrentProperties(agent: CommandHandler, row: TorrentRow, nowMs:
 const FILE_PRIORITY_NUMBERS = { skip: 0, low: 1, normal: 1, high: 6 } as const
 
 /** Returns a row of `torrents/files`. `prefix` is the torrent's directory with a slash, or empty. */
-export const fileFields = (
-  { file, path, savedAs, sizeBytes, progress, priority }: FileRow,
-  prefix: string,
-) => ({
-  index: file,
-  name: savedAs ?? prefix + path,
-  size: sizeBytes,
-  progress,
-  priority: FILE_PRIORITY_NUMBERS[priority],
-})
+export function fileFields({ file, path, savedAs, sizeBytes, progress, priority }: FileRow, prefix: string) {
+  return {
+    index: file,
+    name: savedAs ?? prefix + path,
+    size: sizeBytes,
+    progress,
+    priority: FILE_PRIORITY_NUMBERS[priority],
+  }
+}
 
 const TRACKER_STATUS_NUMBERS = { waiting: 1, working: 2, announcing: 3, failing: 4 } as const
 
@@ -225,8 +227,9 @@ export function peerFields(peer: PeerRow): object {
   }
 }
 
-export const categoryMap = (categories: readonly Category[] = []): object =>
-  Object.fromEntries(categories.map(({ name, folder }) => [name, { name, savePath: folder ?? '' }]))
+export function categoryMap(categories: readonly Category[] = []): object {
+  return Object.fromEntries(categories.map(({ name, folder }) => [name, { name, savePath: folder ?? '' }]))
+}
 
 /** Returns the response of `transfer/info`, which is also the `server_state` of `sync/maindata`. */
 export function serverState(agent: CommandHandler): object {

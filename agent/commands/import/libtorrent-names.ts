@@ -13,15 +13,18 @@ const bytesBeforeCut = new Uint8Array(239)
 const encoder = new TextEncoder()
 
 /** Returns the path of a file below the save path, given its components as the torrent spells them. */
-export const libtorrentPath = (components: readonly string[], isVersion21: boolean): string =>
-  components
-    .flatMap((text) => {
-      const name = text
-        .replace(isVersion21 ? DROPPED_IN_2_1 : DROPPED_IN_2_0, '')
-        .replace(isVersion21 ? REPLACED_IN_2_1 : REPLACED_IN_2_0, '_')
-      if (/^\.{0,2}$/.test(name)) return isVersion21 ? '_' : []
-      const { read } = encoder.encodeInto(name, bytesBeforeCut)
-      // An extension of up to 8 characters after the cut is kept.
-      return name.slice(0, read) + name.slice(read).replace(/^(.).*?(\.[^.]{0,8})?$/su, '$1$2')
-    })
-    .join('/') || '_'
+export function libtorrentPath(components: readonly string[], isVersion21: boolean): string {
+  return (
+    components
+      .flatMap((text) => {
+        const name = text
+          .replace(isVersion21 ? DROPPED_IN_2_1 : DROPPED_IN_2_0, '')
+          .replace(isVersion21 ? REPLACED_IN_2_1 : REPLACED_IN_2_0, '_')
+        if (/^\.{0,2}$/.test(name)) return isVersion21 ? '_' : []
+        const { read } = encoder.encodeInto(name, bytesBeforeCut)
+        // An extension of up to 8 characters after the cut is kept.
+        return name.slice(0, read) + name.slice(read).replace(/^(.).*?(\.[^.]{0,8})?$/su, '$1$2')
+      })
+      .join('/') || '_'
+  )
+}

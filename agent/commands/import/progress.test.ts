@@ -15,12 +15,17 @@ const TORRENT = testTorrent('f', Buffer.alloc(10 * PIECE_BYTES)).torrentFileByte
 const BITFIELD = Uint8Array.of(0x3f, 0xc0)
 const FOLDERS = { defaultFolder: null, folderByCategory: new Map() }
 
-const summarize = ({ pieces, trustedUntil }: ImportedTorrent): string =>
-  `${Uint8Array.fromBase64(pieces).toHex()} ${trustedUntil > 0 ? 'trusted' : 'hashed'}`
-const libtorrent = (fields: Encodable): string =>
-  summarize(parseQbittorrentTorrent(decodeResumeFile(encode(fields)), TORRENT, 1, FOLDERS))
-const transmission = (fields: Encodable): string =>
-  summarize(parseTransmissionTorrent(decodeResumeFile(encode(fields)), readTorrent(TORRENT), 1))
+function summarize({ pieces, trustedUntil }: ImportedTorrent): string {
+  return `${Uint8Array.fromBase64(pieces).toHex()} ${trustedUntil > 0 ? 'trusted' : 'hashed'}`
+}
+
+function libtorrent(fields: Encodable): string {
+  return summarize(parseQbittorrentTorrent(decodeResumeFile(encode(fields)), TORRENT, 1, FOLDERS))
+}
+
+function transmission(fields: Encodable): string {
+  return summarize(parseTransmissionTorrent(decodeResumeFile(encode(fields)), readTorrent(TORRENT), 1))
+}
 
 test('libtorrent 2.0 saves a byte per piece, and 2.1 a bit', () => {
   assert.equal(libtorrent({ 'file-version': 1, pieces: new Uint8Array(10).fill(1, 2) }), '3fc0 trusted')

@@ -90,7 +90,9 @@ export function readQbittorrentProfile(path: string): Profile | null {
   }
 }
 
-const readTextIfExists = (path: string): string => (existsSync(path) ? readFileSync(path, 'utf8') : '')
+function readTextIfExists(path: string): string {
+  return existsSync(path) ? readFileSync(path, 'utf8') : ''
+}
 
 const CategoriesFile = v.pipe(
   v.string(),
@@ -280,8 +282,9 @@ function readPieces(resume: Dictionary, { piecesCount }: Contents): PieceTest {
 }
 
 /** qBittorrent uses 0 for "do not download", 1 or 4 for normal, 6 for high and 7 for maximum. */
-const toFilePriority = (value: Bencode | undefined): FilePriority =>
-  value === 0 ? 'skip' : asCount(value) > 4 ? 'high' : 'normal'
+function toFilePriority(value: Bencode | undefined): FilePriority {
+  return value === 0 ? 'skip' : asCount(value) > 4 ? 'high' : 'normal'
+}
 
 /**
  * Returns a torrent's goal. Since qBittorrent 5.3, a mode says whether any limit (`MatchAny`) or all limits

@@ -31,8 +31,9 @@ const COMPLETION_TIME_TOLERANCE_MS = 2000
  * Returns the latest modification time of a file that the client can have written or checked. Clients do not
  * notice edits of a file that they seed, so the time at which they last saved says nothing about such a file.
  */
-export const lastKnownWriteAt = (completedAt: number | null, savedAtMs: number): number =>
-  Math.ceil(Math.min(savedAtMs, (completedAt ?? Infinity) + COMPLETION_TIME_TOLERANCE_MS))
+export function lastKnownWriteAt(completedAt: number | null, savedAtMs: number): number {
+  return Math.ceil(Math.min(savedAtMs, (completedAt ?? Infinity) + COMPLETION_TIME_TOLERANCE_MS))
+}
 
 /** Tells whether the client has a piece. Null if the format of its saved progress is unknown. */
 export type PieceTest = ((piece: number) => boolean) | null
@@ -65,8 +66,11 @@ export function progressOf(
   return { files, pieces: have.toBase64(), isComplete, isTrusted: hasPiece !== null }
 }
 
-export const commandSourceOf = ({ file, link }: TorrentSource): ImportedTorrent['source'] =>
-  file === null ? { kind: 'magnet', magnet: link! } : { kind: 'torrent', torrent: file.bytes.toBase64() }
+export function commandSourceOf({ file, link }: TorrentSource): ImportedTorrent['source'] {
+  return file === null
+    ? { kind: 'magnet', magnet: link! }
+    : { kind: 'torrent', torrent: file.bytes.toBase64() }
+}
 
 /** Decodes a resume file. Throws `ProfileError` unless it is a bencoded dictionary. */
 export function decodeResumeFile(bytes: Uint8Array): Dictionary {
@@ -78,15 +82,32 @@ export function decodeResumeFile(bytes: Uint8Array): Dictionary {
 }
 
 // Each of these functions returns an empty value if a field is missing or has another type.
-export const asList = (value: Bencode | undefined): readonly Bencode[] => (isList(value) ? value : [])
-export const asBytes = (value: Bencode | undefined): Uint8Array =>
-  value instanceof Uint8Array ? value : new Uint8Array(0)
-export const asText = (value: Bencode | undefined): string => Buffer.from(asBytes(value)).toString()
-export const asTexts = (value: Bencode | undefined): string[] => asList(value).map(asText).filter(Boolean)
-export const asCount = (value: Bencode | undefined): number =>
-  typeof value === 'number' ? Math.max(0, value) : 0
+export function asList(value: Bencode | undefined): readonly Bencode[] {
+  return isList(value) ? value : []
+}
+
+export function asBytes(value: Bencode | undefined): Uint8Array {
+  return value instanceof Uint8Array ? value : new Uint8Array(0)
+}
+
+export function asText(value: Bencode | undefined): string {
+  return Buffer.from(asBytes(value)).toString()
+}
+
+export function asTexts(value: Bencode | undefined): string[] {
+  return asList(value).map(asText).filter(Boolean)
+}
+
+export function asCount(value: Bencode | undefined): number {
+  return typeof value === 'number' ? Math.max(0, value) : 0
+}
+
 /** Converts Unix time in seconds to milliseconds. */
-export const asTime = (value: Bencode | undefined): number | null => asCount(value) * 1000 || null
+export function asTime(value: Bencode | undefined): number | null {
+  return asCount(value) * 1000 || null
+}
+
 /** Returns a rate limit in bytes per second that the agent accepts, or null for no limit. */
-export const asRateLimit = (value: Bencode | undefined): number | null =>
-  asCount(value) === 0 ? null : Math.max(1024, asCount(value))
+export function asRateLimit(value: Bencode | undefined): number | null {
+  return asCount(value) === 0 ? null : Math.max(1024, asCount(value))
+}

@@ -62,8 +62,11 @@ export function readTransmissionProfile(path: string): Profile | null {
 }
 
 /** Returns a dictionary whose keys are spelled with hyphens, even if they were stored with underscores. */
-const asFields = (value: Bencode | undefined): Dictionary =>
-  new Map(isDictionary(value) ? Array.from(value, ([key, field]) => [key.replaceAll('_', '-'), field]) : [])
+function asFields(value: Bencode | undefined): Dictionary {
+  return new Map(
+    isDictionary(value) ? Array.from(value, ([key, field]) => [key.replaceAll('_', '-'), field]) : [],
+  )
+}
 
 export function parseTransmissionTorrent(
   resumeFile: Dictionary,
@@ -129,8 +132,9 @@ function listByFile(resume: Dictionary, key: string, { files }: Contents): reado
   throw new ProfileError(`its resume file has ${list.length} entries in "${key}" for ${files.length} files`)
 }
 
-const toFilePriority = (value: Bencode | undefined): FilePriority =>
-  value === 1 ? 'high' : value === -1 ? 'low' : 'normal'
+function toFilePriority(value: Bencode | undefined): FilePriority {
+  return value === 1 ? 'high' : value === -1 ? 'low' : 'normal'
+}
 
 /**
  * Reads `blocks`, which is "all", "none" or a bitfield of 16 KiB blocks that can lack trailing zeros.

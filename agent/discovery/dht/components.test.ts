@@ -14,7 +14,10 @@ import { AnnounceTokenIssuer } from './tokens.ts'
 
 const MINUTE_MS = 60_000
 const random = new Random(1)
-const fromHex = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, 'hex'))
+
+function fromHex(text: string): Uint8Array {
+  return new Uint8Array(Buffer.from(text, 'hex'))
+}
 
 test('validates and derives node IDs as in the BEP 42 test vectors', () => {
   const examples = [
@@ -41,9 +44,12 @@ test('validates and derives node IDs as in the BEP 42 test vectors', () => {
   assert.ok(isValidNodeId('192.168.1.2', new Uint8Array(20)))
 })
 
-const newRoutingTable = () => new RoutingTable(new Uint8Array(20))
+function newRoutingTable() {
+  return new RoutingTable(new Uint8Array(20))
+}
+
 /** Returns a node in a local network, where any ID is valid under BEP 42. */
-const makeNode = (i: number, first = 0x80) => {
+function makeNode(i: number, first = 0x80) {
   const id = random.bytes(20)
   id[0] = first
   return { id, address: `10.0.${i >> 8}.${i & 255}`, port: 6881 }

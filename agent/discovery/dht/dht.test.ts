@@ -9,7 +9,7 @@ import { UdpPort } from '../../network/udp-port.ts'
 import type { Candidate } from '../../torrent/state/events.ts'
 import { Dht } from './dht.ts'
 
-const openTestDht = (t: TestContext, host: string, bootstrapHostPorts: readonly string[]): Dht => {
+function openTestDht(t: TestContext, host: string, bootstrapHostPorts: readonly string[]): Dht {
   const udpPort = new UdpPort(DIRECT_NETWORK, host, 0)
   const none = { savedState: null, readOnly: false }
   const dht = new Dht({ network: DIRECT_NETWORK, udpPort, bootstrapHostPorts, mode: 'on', ...none })

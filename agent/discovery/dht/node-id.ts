@@ -39,7 +39,9 @@ function requiredBep42Prefix(address: Uint8Array, lastIdByte: number): number {
   return (crc ^ 0xffffffff) >>> 11
 }
 
-const bep42PrefixOfId = (id: Uint8Array): number => ((id[0]! << 16) | (id[1]! << 8) | id[2]!) >>> 3
+function bep42PrefixOfId(id: Uint8Array): number {
+  return ((id[0]! << 16) | (id[1]! << 8) | id[2]!) >>> 3
+}
 
 /** True if `id` is valid for `address` under BEP 42. */
 export function isValidNodeId(address: string, id: Uint8Array): boolean {
@@ -82,12 +84,14 @@ export function isUnicast(address: string): boolean {
  * True if the address `to` may be accepted from, or sent to, the DHT node at `from`. It must be unicast, and
  * a local address is shared only with local nodes.
  */
-export const mayShareAddressWith = (from: string, to: string): boolean =>
-  isUnicast(to) && (!isLocalAddress(to) || isLocalAddress(from))
+export function mayShareAddressWith(from: string, to: string): boolean {
+  return isUnicast(to) && (!isLocalAddress(to) || isLocalAddress(from))
+}
 
 /** Returns a key for the host at an address. A public IPv6 host can use any address of its /64. */
-export const hostKeyOf = (address: string): string =>
-  address.includes(':') && !isLocalAddress(address) ? subnetOf(address) : address
+export function hostKeyOf(address: string): string {
+  return address.includes(':') && !isLocalAddress(address) ? subnetOf(address) : address
+}
 
 /**
  * Returns a key for the address's /24 (IPv4) or /64 (IPv6). Limits apply per subnet because one attacker can

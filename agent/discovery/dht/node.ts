@@ -509,5 +509,6 @@ export class DhtProtocolNode {
   }
 }
 
-const readTransactionId = (bytes: Uint8Array): number =>
-  ((bytes[0]! << 24) | (bytes[1]! << 16) | (bytes[2]! << 8) | bytes[3]!) >>> 0
+function readTransactionId(bytes: Uint8Array): number {
+  return ((bytes[0]! << 24) | (bytes[1]! << 16) | (bytes[2]! << 8) | bytes[3]!) >>> 0
+}

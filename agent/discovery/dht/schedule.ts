@@ -131,9 +131,12 @@ export class DhtLookupSchedule {
 }
 
 /** Returns the time of a torrent's next lookup. It becomes earlier when the torrent loses its peers. */
-export const nextLookupAtMs = (torrent: ScheduledTorrent): number =>
-  torrent.lookupEndedAtMs +
-  torrent.jitterFactor *
-    (torrent.announcedNodeCount === 0 || torrent.subscriber.needsPeers
-      ? torrent.retryDelayMs
-      : ANNOUNCE_INTERVAL_MS)
+export function nextLookupAtMs(torrent: ScheduledTorrent): number {
+  return (
+    torrent.lookupEndedAtMs +
+    torrent.jitterFactor *
+      (torrent.announcedNodeCount === 0 || torrent.subscriber.needsPeers
+        ? torrent.retryDelayMs
+        : ANNOUNCE_INTERVAL_MS)
+  )
+}

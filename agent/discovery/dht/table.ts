@@ -249,14 +249,19 @@ export class RoutingTable {
   }
 }
 
-const isBadNode = ({ consecutiveTimeouts }: TableNode): boolean =>
-  consecutiveTimeouts >= TIMEOUTS_UNTIL_NODE_IS_BAD
+function isBadNode({ consecutiveTimeouts }: TableNode): boolean {
+  return consecutiveTimeouts >= TIMEOUTS_UNTIL_NODE_IS_BAD
+}
 
-const isGoodNode = (node: TableNode, now: number): boolean =>
-  !isBadNode(node) && now - node.lastSeenAtMs < GOOD_NODE_MAX_AGE_MS
+function isGoodNode(node: TableNode, now: number): boolean {
+  return !isBadNode(node) && now - node.lastSeenAtMs < GOOD_NODE_MAX_AGE_MS
+}
 
 /** Returns the capacity of the bucket for the given common prefix length. */
-const bucketCapacity = (sharedPrefixBits: number): number =>
-  Math.max(K, FARTHEST_BUCKET_CAPACITY / 2 ** sharedPrefixBits)
+function bucketCapacity(sharedPrefixBits: number): number {
+  return Math.max(K, FARTHEST_BUCKET_CAPACITY / 2 ** sharedPrefixBits)
+}
 
-export const endpointKey = ({ address, port }: Endpoint): string => `${address}|${port}`
+export function endpointKey({ address, port }: Endpoint): string {
+  return `${address}|${port}`
+}

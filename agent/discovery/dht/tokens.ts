@@ -44,5 +44,9 @@ export class AnnounceTokenIssuer {
   }
 }
 
-const computeToken = (secret: Uint8Array, address: string, infoHash: Uint8Array): Uint8Array =>
-  hash('sha256', Buffer.concat([secret, addressBytes(address), infoHash]), 'buffer').subarray(0, TOKEN_BYTES)
+function computeToken(secret: Uint8Array, address: string, infoHash: Uint8Array): Uint8Array {
+  return hash('sha256', Buffer.concat([secret, addressBytes(address), infoHash]), 'buffer').subarray(
+    0,
+    TOKEN_BYTES,
+  )
+}

@@ -110,9 +110,10 @@ export function openLanTrackerDiscovery(options: LanTrackerDiscoveryOptions): La
 }
 
 /** Keeps only UDP and HTTP(S) tracker URLs on the local network. */
-const filterLocalTiers = ({ announceList }: Discovered): AnnounceTiers =>
-  announceList
+function filterLocalTiers({ announceList }: Discovered): AnnounceTiers {
+  return announceList
     .map((urls) =>
       urls.filter((url) => /^(udp|https?):/.test(url) && isOnOwnNetwork(hostPortOf(url)?.host ?? '')),
     )
     .filter((urls) => urls.length > 0)
+}

@@ -164,5 +164,6 @@ function openListeners(
 }
 
 /** Returns the `Host` header of an announce to the group (BEP 14). */
-const hostHeader = (group: MulticastGroup, family: 4 | 6): string =>
-  `${family === 6 ? `[${group[6]}]` : group[4]}:${group.port}`
+function hostHeader(group: MulticastGroup, family: 4 | 6): string {
+  return `${family === 6 ? `[${group[6]}]` : group[4]}:${group.port}`
+}

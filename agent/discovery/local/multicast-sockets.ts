@@ -32,8 +32,9 @@ export function listNetworkInterfaces(onlyName: string | null = null): NetworkIn
 }
 
 /** Returns the interface identifier that node:dgram expects. */
-export const multicastInterfaceId = ({ family, name, address }: NetworkInterface): string =>
-  family === 6 ? `::%${name}` : address
+export function multicastInterfaceId({ family, name, address }: NetworkInterface): string {
+  return family === 6 ? `::%${name}` : address
+}
 
 export class MulticastSenders {
   private readonly socketsByInterface = new Map<

@@ -78,7 +78,9 @@ export type AnnounceParams = {
   onRequestSent(ended: Promise<unknown>): void
 }
 
-export const isUdpUrl = (url: string): boolean => /^udp:/i.test(url)
+export function isUdpUrl(url: string): boolean {
+  return /^udp:/i.test(url)
+}
 
 /** Returns the reason why a tracker URL is unsupported, or null if it is supported. */
 export function trackerUrlError(url: string): string | null {
@@ -93,15 +95,16 @@ export function trackerUrlError(url: string): string | null {
  * optionally, to trackers of private torrents are signed, because an untrusted tracker could replay the
  * signature elsewhere. URLs with a passkey are never signed.
  */
-export const chooseSignerForTracker = (
+export function chooseSignerForTracker(
   { addressPolicy, signer }: AnnounceContext,
   url: string,
   isPrivate: boolean,
-): TrackerRequestSigner | null =>
-  skepPasskeyOf(url) === null &&
-  ((isPrivate && signer?.signsForPrivateTorrents) || addressPolicy.isAllowlisted(hostPortOf(url)!))
+): TrackerRequestSigner | null {
+  return skepPasskeyOf(url) === null &&
+    ((isPrivate && signer?.signsForPrivateTorrents) || addressPolicy.isAllowlisted(hostPortOf(url)!))
     ? signer
     : null
+}
 
 /**
  * Announces to a tracker, at the protocols and ports in its host's BEP 34 record if there is one. Never
@@ -372,8 +375,9 @@ function deliverPeers(
 }
 
 /** Sanitizes untrusted text for display: removes control characters and truncates it. */
-const sanitizeForDisplay = (text: string): string =>
-  text
+function sanitizeForDisplay(text: string): string {
+  return text
     .replace(/[\p{C}\p{Z}]+/gu, ' ')
     .trim()
     .slice(0, MAX_TRACKER_MESSAGE_LENGTH)
+}

@@ -42,8 +42,10 @@ function announceAndGetPeers(t: TestContext, url: string): Promise<readonly Peer
   })
 }
 
-const makeResponseBody = (ip: string): string =>
-  latin1(encode({ interval: 60, peers: [{ ip, port: PEER.port }] }))
+function makeResponseBody(ip: string): string {
+  return latin1(encode({ interval: 60, peers: [{ ip, port: PEER.port }] }))
+}
+
 const ONE_PEER_RESPONSE_BODY = makeResponseBody(PEER.address)
 const OK_STATUS_LINE = 'HTTP/1.1 200 OK\r\n'
 

@@ -11,16 +11,19 @@ import { type AnnounceOutcome, type AnnounceStats, type PendingAnnounce, Tracker
 const TESTDATA_URL = new URL('testdata/', import.meta.url)
 
 type TrackerBehavior = { reply: AnnounceOutcome; replyDelayMs: number }
-const successReply = (c?: Case): AnnounceOutcome => ({
-  kind: 'success',
-  intervalSeconds: c === undefined ? 1800 : integerOption(c, 'interval', 1800),
-  minIntervalSeconds: c?.options.has('min') ? integerOption(c, 'min') : null,
-  trackerEndpoint: '192.0.2.1:6969',
-  seeders: 0,
-  leechers: 0,
-  warning: '',
-  returnedPeerCount: c === undefined ? 3 : integerOption(c, 'peers', 3),
-})
+
+function successReply(c?: Case): AnnounceOutcome {
+  return {
+    kind: 'success',
+    intervalSeconds: c === undefined ? 1800 : integerOption(c, 'interval', 1800),
+    minIntervalSeconds: c?.options.has('min') ? integerOption(c, 'min') : null,
+    trackerEndpoint: '192.0.2.1:6969',
+    seeders: 0,
+    leechers: 0,
+    warning: '',
+    returnedPeerCount: c === undefined ? 3 : integerOption(c, 'peers', 3),
+  }
+}
 
 /** One torrent with scripted trackers and a virtual clock. */
 class TiersSimulation {
@@ -80,7 +83,7 @@ class TiersSimulation {
   }
 }
 
-const parseReplyCase = (c: Case): AnnounceOutcome => {
+function parseReplyCase(c: Case): AnnounceOutcome {
   if (c.args[1] === 'responds') return successReply(c)
   if (c.args[1] === 'unresponsive') return { kind: 'silent', reason: '' }
   const retry = c.options.get('retry')

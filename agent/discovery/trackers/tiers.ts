@@ -330,29 +330,33 @@ export class TrackerTiers {
 }
 
 /** True if the torrent wants peers, to download or to upload, and this tracker returned none. */
-const wantsPeersButGotNone = (tracker: Tracker, { peersWanted }: AnnounceStats): boolean =>
-  peersWanted > 0 && tracker.returnedPeerCount === 0
+function wantsPeersButGotNone(tracker: Tracker, { peersWanted }: AnnounceStats): boolean {
+  return peersWanted > 0 && tracker.returnedPeerCount === 0
+}
 
 /**
  * True if the torrent still downloads and this tracker returned no peers. A seeder may be alone for months,
  * so it announces neither to further tiers nor before the interval has passed.
  */
-const isDownloadWithoutPeers = (tracker: Tracker, stats: AnnounceStats): boolean =>
-  stats.left > 0 && stats.isPartialSeed !== true && wantsPeersButGotNone(tracker, stats)
+function isDownloadWithoutPeers(tracker: Tracker, stats: AnnounceStats): boolean {
+  return stats.left > 0 && stats.isPartialSeed !== true && wantsPeersButGotNone(tracker, stats)
+}
 
-const newTracker = (url: string, unsupportedReason: string | null): Tracker => ({
-  url,
-  tier: 0,
-  state: unsupportedReason === null ? 'idle' : 'unusable',
-  warningOrError: unsupportedReason ?? '',
-  lastEndpoint: '',
-  seeders: 0,
-  leechers: 0,
-  returnedPeerCount: 0,
-  consecutiveFailures: 0,
-  mayListThisPeer: false,
-  needsCompletedEvent: false,
-  announcedAtMs: INFINITE_PAST_MS,
-  nextAnnounceAtMs: INFINITE_PAST_MS,
-  earliestReannounceAtMs: INFINITE_PAST_MS,
-})
+function newTracker(url: string, unsupportedReason: string | null): Tracker {
+  return {
+    url,
+    tier: 0,
+    state: unsupportedReason === null ? 'idle' : 'unusable',
+    warningOrError: unsupportedReason ?? '',
+    lastEndpoint: '',
+    seeders: 0,
+    leechers: 0,
+    returnedPeerCount: 0,
+    consecutiveFailures: 0,
+    mayListThisPeer: false,
+    needsCompletedEvent: false,
+    announcedAtMs: INFINITE_PAST_MS,
+    nextAnnounceAtMs: INFINITE_PAST_MS,
+    earliestReannounceAtMs: INFINITE_PAST_MS,
+  }
+}

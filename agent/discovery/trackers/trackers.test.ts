@@ -48,18 +48,20 @@ function openTestTrackers(
   return trackers
 }
 
-const makeTorrentOptions = (
+function makeTorrentOptions(
   tiers: readonly (readonly string[])[],
   more: Partial<TorrentAnnounceOptions> = {},
-): TorrentAnnounceOptions => ({
-  peerId: new Uint8Array(20).fill(0x41),
-  infoHashes: [INFO_HASH],
-  tiers,
-  private: false,
-  stats: () => ({ uploaded: 0, downloaded: 0, left: 100, peersWanted: 30 }),
-  onPeers: () => {},
-  ...more,
-})
+): TorrentAnnounceOptions {
+  return {
+    peerId: new Uint8Array(20).fill(0x41),
+    infoHashes: [INFO_HASH],
+    tiers,
+    private: false,
+    stats: () => ({ uploaded: 0, downloaded: 0, left: 100, peersWanted: 30 }),
+    onPeers: () => {},
+    ...more,
+  }
+}
 
 test('two agents find each other over UDP and HTTP, and announce started, completed and stopped', async () => {
   for (const protocol of ['udpUrl', 'httpUrl'] as const) {
@@ -268,8 +270,9 @@ async function waitForEarlierAnnounces(trackers: TrackerClient, url: string): Pr
   await responded.promise
 }
 
-const announcedEvents = ({ receivedAnnounces }: FakeTracker, hash = INFO_HASH): string[] =>
-  receivedAnnounces.filter(({ infoHash }) => infoHash === hash.toHex()).map(({ event }) => event)
+function announcedEvents({ receivedAnnounces }: FakeTracker, hash = INFO_HASH): string[] {
+  return receivedAnnounces.filter(({ infoHash }) => infoHash === hash.toHex()).map(({ event }) => event)
+}
 
 /** Adds a torrent; `responded` resolves with the first response of a tracker. */
 function startAnnouncingTorrent(

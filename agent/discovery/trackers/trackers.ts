@@ -528,7 +528,7 @@ export class TorrentAnnouncer {
 }
 
 /** Returns the protocol, host and port of an announce URL. */
-export const trackerOrigin = (url: string): string => {
+export function trackerOrigin(url: string): string {
   const parsed = URL.parse(url)
   return parsed === null ? 'no URL' : `${parsed.protocol}//${parsed.host}`
 }

@@ -340,4 +340,6 @@ export class UdpRequestStateMachine {
   }
 }
 
-const endpointKey = ({ address, port }: Endpoint): string => `${address} ${port}`
+function endpointKey({ address, port }: Endpoint): string {
+  return `${address} ${port}`
+}

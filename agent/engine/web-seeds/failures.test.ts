@@ -11,8 +11,10 @@ const PIECE_BYTES = 16_384
 const files = [100, 10 * PIECE_BYTES, 100].map((length, i) => ({ length, path: [String(i)] }))
 const info = { files, name: 'a', 'piece length': PIECE_BYTES, pieces: new Uint8Array(20 * 11) }
 const { contents } = readTorrent(encode({ info })).file!
-const unavailablePieces = (failures: WebSeedFileFailures): number[] =>
-  [...failures.unavailablePieces()].sort((a, b) => a - b)
+
+function unavailablePieces(failures: WebSeedFileFailures): number[] {
+  return [...failures.unavailablePieces()].sort((a, b) => a - b)
+}
 
 test('after four corrupt pieces in a file, the web seed is asked only for its pieces that other files share', () => {
   const failures = new WebSeedFileFailures(contents, () => {})

@@ -10,8 +10,9 @@ const MIN_BACKOFF_MS = 10_000
 const MAX_BACKOFF_MS = 3_600_000
 
 /** Returns the retry delay after a failure, in milliseconds. It doubles with each previous failure. */
-export const backoffMs = (previousFailureCount: number): number =>
-  Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** previousFailureCount)
+export function backoffMs(previousFailureCount: number): number {
+  return Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** previousFailureCount)
+}
 
 type PieceRange = { readonly firstPiece: number; readonly lastPiece: number }
 

@@ -272,8 +272,9 @@ export class WebSeedReader {
   }
 }
 
-const fileTooShortError = (length: number, size: number): FileUnavailableError =>
-  new FileUnavailableError(`the server's file has ${length} bytes instead of ${size}`, length)
+function fileTooShortError(length: number, size: number): FileUnavailableError {
+  return new FileUnavailableError(`the server's file has ${length} bytes instead of ${size}`, length)
+}
 
 /** Returns the byte range of the file that a response carries, or an error if it lacks the offset `from`. */
 function responseRangeOf(

@@ -36,7 +36,9 @@ const NOOP_MESSAGE_HANDLERS: PeerMessages = {
 }
 
 /** Returns the host of a URL without brackets, as peer addresses are written. */
-export const hostOfUrl = (url: string): string => new URL(url).hostname.replace(/^\[(.*)\]$/, '$1')
+export function hostOfUrl(url: string): string {
+  return new URL(url).hostname.replace(/^\[(.*)\]$/, '$1')
+}
 
 type QueuedBlockRequest = {
   readonly piece: number

@@ -106,8 +106,9 @@ async function waitForState(run: TorrentRun, condition: () => boolean): Promise<
   run.handleEvent = handleEvent
 }
 
-const waitForProblem = (run: TorrentRun): Promise<void> =>
-  waitForState(run, () => run.webSeeds!.statusRows[0]!.problem !== null)
+function waitForProblem(run: TorrentRun): Promise<void> {
+  return waitForState(run, () => run.webSeeds!.statusRows[0]!.problem !== null)
+}
 
 async function assertDownloaded({ complete, folder }: Download): Promise<void> {
   await complete
@@ -182,7 +183,10 @@ async function waitForPiecesAndIdle(run: TorrentRun, count: number): Promise<voi
 }
 
 const PIECE_COUNT = Math.ceil(TORRENT_BYTES.length / PIECE_BYTES)
-const isRequestForSmallFile = ({ url }: IncomingMessage): boolean => url!.includes('/sub/')
+
+function isRequestForSmallFile({ url }: IncomingMessage): boolean {
+  return url!.includes('/sub/')
+}
 
 for (const [failureKind, handler, problem] of [
   ['missing', (_, response) => response.writeHead(404).end(), /^HTTP status 404$/],

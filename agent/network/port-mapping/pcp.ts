@@ -36,11 +36,13 @@ export const discoverNatPmp: DiscoverRouter = async (link, signal) => {
   return { protocol: 'NAT-PMP', map, unmap: (granted) => map(deletionOf(granted)), getExternalAddress }
 }
 
-const deletionOf = (granted: MappingRequest): MappingRequest => ({
-  ...granted,
-  externalPort: 0,
-  lifetimeSeconds: 0,
-})
+function deletionOf(granted: MappingRequest): MappingRequest {
+  return {
+    ...granted,
+    externalPort: 0,
+    lifetimeSeconds: 0,
+  }
+}
 
 /** Resolves to the successful response. For a mapping request, the response must be about that mapping. */
 async function sendRequest(

@@ -12,11 +12,13 @@ const FIRST_RETRY_DELAY_MS = 5000
 const PROOF_LIFETIME_MS = 24 * 3600_000
 
 /** Returns the time until a mapping is renewed: half of its granted lifetime (RFC 6886 section 3.3). */
-export const renewalDelayMs = (lifetimeSeconds: number): number =>
-  Math.max(MIN_REFRESH_DELAY_MS, Math.min(MAX_REFRESH_DELAY_MS, lifetimeSeconds * 500))
+export function renewalDelayMs(lifetimeSeconds: number): number {
+  return Math.max(MIN_REFRESH_DELAY_MS, Math.min(MAX_REFRESH_DELAY_MS, lifetimeSeconds * 500))
+}
 
-export const retryDelayMs = (consecutiveFailures: number): number =>
-  Math.min(MAX_REFRESH_DELAY_MS, FIRST_RETRY_DELAY_MS * 2 ** (consecutiveFailures - 1))
+export function retryDelayMs(consecutiveFailures: number): number {
+  return Math.min(MAX_REFRESH_DELAY_MS, FIRST_RETRY_DELAY_MS * 2 ** (consecutiveFailures - 1))
+}
 
 export type ReachabilityFacts = Omit<Reachability, 'state'> & {
   readonly isProxied: boolean

@@ -34,8 +34,9 @@ export async function findRoute(network: Network, listenHost: string): Promise<R
   }
 }
 
-const runNetstat = async (): Promise<string> =>
-  (await promisify(execFile)('netstat', ['-rn'], { timeout: 5000 }).catch(() => null))?.stdout ?? ''
+async function runNetstat(): Promise<string> {
+  return (await promisify(execFile)('netstat', ['-rn'], { timeout: 5000 }).catch(() => null))?.stdout ?? ''
+}
 
 /** Returns the gateway of the interface's first route to 0.0.0.0, which has the lowest metric (Linux). */
 export function gatewayInProcNetRoute(table: string, interfaceName: string): string | null {

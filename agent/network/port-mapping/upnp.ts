@@ -76,11 +76,13 @@ async function getExternalAddress(call: CallAction): Promise<string | undefined>
   return address === '0.0.0.0' ? undefined : address
 }
 
-const mappingKey = ({ externalPort, transport }: MappingRequest): SoapArguments => ({
-  NewRemoteHost: '',
-  NewExternalPort: externalPort,
-  NewProtocol: transport,
-})
+function mappingKey({ externalPort, transport }: MappingRequest): SoapArguments {
+  return {
+    NewRemoteHost: '',
+    NewExternalPort: externalPort,
+    NewProtocol: transport,
+  }
+}
 
 /** True if the router forwards the mapping's external port to its internal port on `client`. */
 async function isOwnMapping(call: CallAction, mapping: MappingRequest, client: string): Promise<boolean> {
@@ -125,9 +127,8 @@ async function addMapping(
 }
 
 /** Returns a function that calls an action of the service, and resolves to the XML of the response. */
-const actionCaller =
-  (link: RouterLink, { type, controlUrl }: ConnectionService): CallAction =>
-  async (action, args = {}) => {
+function actionCaller(link: RouterLink, { type, controlUrl }: ConnectionService): CallAction {
+  return async (action, args = {}) => {
     const { status, text } = await fetchFromRouter(link, controlUrl, {
       headers: { 'Content-Type': 'text/xml; charset="utf-8"', SOAPAction: `"${type}#${action}"` },
       postBody: encodeSoapRequest(type, action, args),
@@ -138,6 +139,7 @@ const actionCaller =
     link.onRejectedMessage()
     throw new Error(`invalid response to ${action} (HTTP status ${status})`)
   }
+}
 
 async function fetchFromRouter(
   { network, localAddress, routerAddress, signal }: RouterLink,

@@ -40,8 +40,9 @@ export type UtpEndpointOptions = {
   accept(transport: PeerTransport): void
 }
 
-const keyOf = (address: string, port: number, receiveId: number): string =>
-  `${address} ${port} ${receiveId & 0xffff}`
+function keyOf(address: string, port: number, receiveId: number): string {
+  return `${address} ${port} ${receiveId & 0xffff}`
+}
 
 /**
  * Buffers for packets of the full size. Allocating each one would cause constant major garbage collections.
@@ -49,20 +50,24 @@ const keyOf = (address: string, port: number, receiveId: number): string =>
 const freePackets: Uint8Array[] = []
 const MAX_FREE_PACKETS = 1024
 
-const allocatePacket = (length: number): Uint8Array =>
-  length === MAX_PACKET_BYTES ? (freePackets.pop() ?? new Uint8Array(length)) : Buffer.allocUnsafe(length)
+function allocatePacket(length: number): Uint8Array {
+  return length === MAX_PACKET_BYTES
+    ? (freePackets.pop() ?? new Uint8Array(length))
+    : Buffer.allocUnsafe(length)
+}
 
 function releasePacket(bytes: Uint8Array): void {
   if (bytes.length === MAX_PACKET_BYTES && freePackets.length < MAX_FREE_PACKETS) freePackets.push(bytes)
 }
 
-const maxBy = <T>(items: readonly T[], sizeOf: (item: T) => number): T => {
+function maxBy<T>(items: readonly T[], sizeOf: (item: T) => number): T {
   const sizes = items.map(sizeOf)
   return items[sizes.indexOf(Math.max(...sizes))]!
 }
 
-const asBuffer = (bytes: Uint8Array): Buffer =>
-  bytes instanceof Buffer ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+function asBuffer(bytes: Uint8Array): Buffer {
+  return bytes instanceof Buffer ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+}
 
 /** All uTP connections on one UDP port. */
 export class UtpEndpoint {

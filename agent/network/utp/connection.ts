@@ -222,4 +222,6 @@ export class UtpConnection {
   }
 }
 
-const toMicros = (ms: number): number => (ms * 1000) >>> 0
+function toMicros(ms: number): number {
+  return (ms * 1000) >>> 0
+}

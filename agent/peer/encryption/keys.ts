@@ -13,8 +13,9 @@ const DH_PRIME_HEX =
 /** The Diffie-Hellman group is created only once, because validating its prime is slow. */
 let cachedDhGroup: DiffieHellman | null = null
 
-const padToKeyLength = (key: Buffer): Buffer =>
-  Buffer.concat([Buffer.alloc(PUBLIC_KEY_BYTES - key.length), key])
+function padToKeyLength(key: Buffer): Buffer {
+  return Buffer.concat([Buffer.alloc(PUBLIC_KEY_BYTES - key.length), key])
+}
 
 /** The key pair of one connection. */
 export type DhKeyExchange = Pick<KeyPair, 'publicKey' | 'sharedSecret'>
@@ -41,11 +42,14 @@ export class KeyPair {
   }
 }
 
-export const sha1WithPrefix = (label: string, ...more: readonly Uint8Array[]): Buffer =>
-  hash('sha1', Buffer.concat([Buffer.from(label), ...more]), 'buffer')
+export function sha1WithPrefix(label: string, ...more: readonly Uint8Array[]): Buffer {
+  return hash('sha1', Buffer.concat([Buffer.from(label), ...more]), 'buffer')
+}
 
 /** Returns HASH('req2', infohash), which identifies a torrent only to peers that know its infohash. */
-export const obfuscatedInfoHash = (infoHash: Uint8Array): Buffer => sha1WithPrefix('req2', infoHash)
+export function obfuscatedInfoHash(infoHash: Uint8Array): Buffer {
+  return sha1WithPrefix('req2', infoHash)
+}
 
 /** XORs an obfuscated infohash with HASH('req3', secret). Applying it twice restores the input. */
 export function xorWithSecretHash(obfuscatedHash: Uint8Array, secret: Uint8Array): Buffer {
@@ -54,10 +58,12 @@ export function xorWithSecretHash(obfuscatedHash: Uint8Array, secret: Uint8Array
 }
 
 /** Derives the two RC4 keystreams of an MSE connection: one for the data that each side sends. */
-export const deriveRc4Streams = (
+export function deriveRc4Streams(
   secret: Uint8Array,
   infoHash: Uint8Array,
-): { initiator: Rc4; receiver: Rc4 } => ({
-  initiator: new Rc4(sha1WithPrefix('keyA', secret, infoHash)),
-  receiver: new Rc4(sha1WithPrefix('keyB', secret, infoHash)),
-})
+): { initiator: Rc4; receiver: Rc4 } {
+  return {
+    initiator: new Rc4(sha1WithPrefix('keyA', secret, infoHash)),
+    receiver: new Rc4(sha1WithPrefix('keyB', secret, infoHash)),
+  }
+}

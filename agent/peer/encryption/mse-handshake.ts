@@ -33,7 +33,9 @@ export type MseCallbacks = {
   onFailure(reason: string): void
 }
 
-const randomPadding = (): Buffer => randomBytes(randomInt(MAX_PADDING_BYTES + 1))
+function randomPadding(): Buffer {
+  return randomBytes(randomInt(MAX_PADDING_BYTES + 1))
+}
 
 /** Base class of the MSE initiator and receiver. It buffers input until the next step has enough. */
 abstract class MseHandshake implements TransportListener {
@@ -127,7 +129,7 @@ abstract class MseHandshake implements TransportListener {
   }
 }
 
-const encodeUintBE = (value: number, bytes: 2 | 4): Buffer => {
+function encodeUintBE(value: number, bytes: 2 | 4): Buffer {
   const buffer = Buffer.alloc(bytes)
   buffer.writeUIntBE(value, 0, bytes)
   return buffer

@@ -16,11 +16,12 @@ after(async () => {
   rmSync(folder, { recursive: true, force: true })
 })
 
-const writeTestFile = (path: string, lengthBytes: number): void => {
+function writeTestFile(path: string, lengthBytes: number): void {
   mkdirSync(dirname(join(folder, path)), { recursive: true })
   const bytes = Uint8Array.from({ length: lengthBytes }, (_, i) => (i * i + lengthBytes) % 251)
   writeFileSync(join(folder, path), bytes)
 }
+
 writeTestFile('made/a', 40_000)
 writeTestFile('made/b/c/y', 5)
 writeTestFile('made/b/empty', 0)

@@ -135,16 +135,18 @@ function assertPortablePath(path: readonly string[]): void {
     )
 }
 
-const formatSkippedCount = (count: number): string =>
-  count === 0 ? '' : ` (${count} hidden files or links are left out)`
+function formatSkippedCount(count: number): string {
+  return count === 0 ? '' : ` (${count} hidden files or links are left out)`
+}
 
 function hasFileChanged(folder: string, before: SourceFile): boolean {
   const now = statSourceFile(folder, before.path)
   return now.lengthBytes !== before.lengthBytes || now.mtimeNs !== before.mtimeNs
 }
 
-const fileChangedError = (path: string): InvalidSourceError =>
-  new InvalidSourceError(`${path} changed during hashing; publish it again`)
+function fileChangedError(path: string): InvalidSourceError {
+  return new InvalidSourceError(`${path} changed during hashing; publish it again`)
+}
 
 /**
  * Hashes all pieces. `sourcePaths` lists the files other than pad files, relative to the parent directory of

@@ -36,8 +36,9 @@ const SYSTEM_FILE_PATTERN =
 /** A directory with one of these files is the data directory of a tracker or an agent. */
 const SECRET_FILE_NAMES = ['network.key', 'control-token']
 
-export const isHiddenOrSystemFile = (name: string): boolean =>
-  name.startsWith('.') || SYSTEM_FILE_PATTERN.test(name)
+export function isHiddenOrSystemFile(name: string): boolean {
+  return name.startsWith('.') || SYSTEM_FILE_PATTERN.test(name)
+}
 
 /**
  * Lists the files at `path`. Hidden files, system files and Skep's data directories are included only with

@@ -138,8 +138,9 @@ export function encodeTorrentFile(
   })
 }
 
-const bep47AttributeOf = ({ executable, padding }: ContentFile): string | undefined =>
-  padding ? 'p' : executable ? 'x' : undefined
+function bep47AttributeOf({ executable, padding }: ContentFile): string | undefined {
+  return padding ? 'p' : executable ? 'x' : undefined
+}
 
 function buildV1FileFields({ files, folder }: Contents): Record<string, Encodable | undefined> {
   const encoded = files.map((file) => ({
@@ -175,7 +176,9 @@ function buildV2FileTree(contents: Contents, roots: Uint8Array, layers: Map<stri
 }
 
 /** Converts a name to a bencode key: its UTF-8 bytes, one per character. */
-const toBencodeKey = (name: string): string => latin1(new TextEncoder().encode(name))
+function toBencodeKey(name: string): string {
+  return latin1(new TextEncoder().encode(name))
+}
 
 /** Returns a file's pieces root, or undefined for an empty file. */
 function computePiecesRoot(

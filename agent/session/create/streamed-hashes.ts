@@ -22,10 +22,12 @@ type PendingPiece = {
   rest: Buffer
 }
 
-const extentsOf = ({ files, pieceLengthBytes }: Contents) => [
-  pieceLengthBytes,
-  files.map(({ path, lengthBytes }) => `${path.join('/')} ${lengthBytes}`).join('\n'),
-]
+function extentsOf({ files, pieceLengthBytes }: Contents) {
+  return [
+    pieceLengthBytes,
+    files.map(({ path, lengthBytes }) => `${path.join('/')} ${lengthBytes}`).join('\n'),
+  ]
+}
 
 export class StreamedHashes {
   private readonly version: TorrentVersion

@@ -43,8 +43,9 @@ function failureOf(error: Error): DatasetFailure {
   return { reason: /ENOSPC|EDQUOT|disk is full/.test(message) ? 'DiskFull' : 'StorageError', message }
 }
 
-const isSeeding = (torrent: TorrentHandle | undefined): torrent is TorrentHandle =>
-  torrent?.toStatusRow().state === 'seeding'
+function isSeeding(torrent: TorrentHandle | undefined): torrent is TorrentHandle {
+  return torrent?.toStatusRow().state === 'seeding'
+}
 
 export class Dataset {
   /** True once the dataset has been removed from the disk. */

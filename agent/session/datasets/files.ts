@@ -24,18 +24,22 @@ const INFO_HASH_PATTERN = /^[0-9a-f]{40}$/
 /** A file of a complete version. `path` is below the version's directory, and `storedAt` is absolute. */
 export type StoredFile = { readonly file: ContentFile; readonly path: string; readonly storedAt: string }
 
-export const removeTree = (path: string): Promise<void> => rm(path, { recursive: true, force: true })
+export function removeTree(path: string): Promise<void> {
+  return rm(path, { recursive: true, force: true })
+}
 
 /** Returns the names in a directory, or none if it does not exist. */
-export const listNames = (path: string): Promise<string[]> =>
-  readdir(path).catch((error: NodeJS.ErrnoException) => {
+export function listNames(path: string): Promise<string[]> {
+  return readdir(path).catch((error: NodeJS.ErrnoException) => {
     if (error.code === 'ENOENT') return []
     throw error
   })
+}
 
 /** Returns the path of each file below the version's directory, by file index. */
-const relativePathsOf = async (contents: Contents, root: string): Promise<string[]> =>
-  (await preferredFilePaths(contents, root)).map((path) => path.slice(path.indexOf(sep) + 1))
+async function relativePathsOf(contents: Contents, root: string): Promise<string[]> {
+  return (await preferredFilePaths(contents, root)).map((path) => path.slice(path.indexOf(sep) + 1))
+}
 
 /** Returns the files of a torrent that is seeding. */
 export async function storedFilesOf({ contents, record, fileManager }: TorrentHandle): Promise<StoredFile[]> {
@@ -47,8 +51,9 @@ export async function storedFilesOf({ contents, record, fileManager }: TorrentHa
   )
 }
 
-const contentKeyOf = ({ piecesRoot, lengthBytes, executable }: ContentFile): string =>
-  `${piecesRoot?.toHex()} ${lengthBytes} ${executable}`
+function contentKeyOf({ piecesRoot, lengthBytes, executable }: ContentFile): string {
+  return `${piecesRoot?.toHex()} ${lengthBytes} ${executable}`
+}
 
 export class DatasetFiles {
   /** The name of the dataset's torrents. It gives equal files in different datasets different info-hashes. */

@@ -194,7 +194,9 @@ export async function* readChunks(response: IncomingMessage): AsyncGenerator<Buf
 }
 
 /** Socket errors name the calls `connect`, `read` and `write` too, so `Download` marks its own. */
-const isFileSystemError = (error: object): boolean => 'isFromDisk' in error
+function isFileSystemError(error: object): boolean {
+  return 'isFromDisk' in error
+}
 
 function describeStatus({ statusCode, headers }: IncomingMessage): string {
   const region = String(headers['x-amz-bucket-region'] ?? '').slice(0, 63)

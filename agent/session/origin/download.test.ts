@@ -23,11 +23,9 @@ const WHOLE: Reply = [200, { etag: '"1"', 'content-length': 10 }, DATA]
 const BROKEN: Reply = [200, WHOLE[1], '0123!']
 const GIT_FILE = { ...FILE, sizeBytes: 10, gitSha1: hash('sha1', `blob 10\0${DATA}`) }
 
-const partial = (range: string, body: string, more = {}): Reply => [
-  206,
-  { ...CHUNKED, etag: '"1"', 'content-range': `bytes ${range}`, ...more },
-  body,
-]
+function partial(range: string, body: string, more = {}): Reply {
+  return [206, { ...CHUNKED, etag: '"1"', 'content-range': `bytes ${range}`, ...more }, body]
+}
 
 /** Returns a client that gets these replies and then repeats the last. Its delays take no real time. */
 function scriptedClient(t: TestContext, replies: readonly Reply[]) {

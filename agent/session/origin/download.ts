@@ -30,11 +30,13 @@ export type DownloadEvents = {
   readonly onWritten: (offset: number, bytes: Buffer) => void
 }
 
-export const strongEtagOf = (etag: string | undefined): string | undefined => etag?.match(STRONG_ETAG)?.[0]
+export function strongEtagOf(etag: string | undefined): string | undefined {
+  return etag?.match(STRONG_ETAG)?.[0]
+}
 
 /** Checks that a URL can be downloaded, and adds its size and entity tag. Presigned URLs can refuse HEAD. */
-export const probe = (client: OriginClient, file: OriginFile): Promise<OriginFile> =>
-  client.get(file.url, {
+export function probe(client: OriginClient, file: OriginFile): Promise<OriginFile> {
+  return client.get(file.url, {
     headers: () => ({ range: 'bytes=0-0' }),
     async read(response) {
       const { statusCode, headers } = response
@@ -46,6 +48,7 @@ export const probe = (client: OriginClient, file: OriginFile): Promise<OriginFil
       return { ...file, etag: strongEtagOf(headers.etag), sizeBytes: Number.isNaN(size) ? undefined : size }
     },
   })
+}
 
 /** The state of a download across its requests. After a failure, `run` can be called again. */
 export class Download {
@@ -194,10 +197,11 @@ export class Download {
 }
 
 /** Marks a failure as final, so that the client does not take it for a failure of the network. */
-const onDisk = <T>(operation: Promise<T>): Promise<T> =>
-  operation.catch((error: Error) => {
+function onDisk<T>(operation: Promise<T>): Promise<T> {
+  return operation.catch((error: Error) => {
     throw Object.assign(error, { isFromDisk: true })
   })
+}
 
 /** The offsets of a response's body (`end` is exclusive) and the size of the file, or NaN. */
 type ByteRange = { readonly start: number; readonly end: number; readonly size: number }

@@ -16,10 +16,12 @@ export async function startOrigin(t: TestContext): Promise<Origin> {
 }
 
 /** Returns a source with one file per URL, named after the end of its path. */
-export const sourceOf = (urls: readonly string[], sha256?: string): HttpSource => ({
-  kind: 'urls',
-  files: urls.map((url) => ({ url, path: new URL(url).pathname.slice(1), sha256 })),
-})
+export function sourceOf(urls: readonly string[], sha256?: string): HttpSource {
+  return {
+    kind: 'urls',
+    files: urls.map((url) => ({ url, path: new URL(url).pathname.slice(1), sha256 })),
+  }
+}
 
 /** Returns a fetch into a new directory. It may reach the internal addresses of `namedUrls`. */
 export async function newFetch(t: TestContext, ...namedUrls: string[]) {

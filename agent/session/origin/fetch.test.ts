@@ -21,7 +21,9 @@ import { downloadForPublishing } from './publish.ts'
 
 const BYTES = randomBytes(200_000)
 
-const isProbe = ({ headers }: IncomingMessage): boolean => headers.range === 'bytes=0-0'
+function isProbe({ headers }: IncomingMessage): boolean {
+  return headers.range === 'bytes=0-0'
+}
 
 test('a published URL is a web seed, from which another agent downloads without a peer', async (t) => {
   const [origin, folder] = [await startOrigin(t), await makeTempDir(t)]

@@ -12,7 +12,9 @@ export type Listing = { readonly commit?: string; readonly files: AsyncIterable<
 /** The limit on files that are listed, including those that the patterns leave out. */
 const MAX_LISTED_FILES = 100 * MAX_FILES_PER_SOURCE
 
-export const encodePath = (path: string): string => path.split('/').map(encodeURIComponent).join('/')
+export function encodePath(path: string): string {
+  return path.split('/').map(encodeURIComponent).join('/')
+}
 
 /**
  * True if `pattern` matches the whole path, or names a folder above it. As in `hf download` and `aws s3`, `*`

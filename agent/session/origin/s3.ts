@@ -7,10 +7,13 @@ import { type OriginClient, OriginError } from './client.ts'
 import { strongEtagOf } from './download.ts'
 import { encodePath, type Listing } from './listing.ts'
 
-const childrenOf = ({ children }: XmlElement, name: string): XmlElement[] =>
-  children.filter((child): child is XmlElement => child instanceof XmlElement && child.name === name)
+function childrenOf({ children }: XmlElement, name: string): XmlElement[] {
+  return children.filter((child): child is XmlElement => child instanceof XmlElement && child.name === name)
+}
 
-const textOf = (element: XmlElement, name: string): string => childrenOf(element, name)[0]?.text ?? ''
+function textOf(element: XmlElement, name: string): string {
+  return childrenOf(element, name)[0]?.text ?? ''
+}
 
 /** `repository` is `s3://BUCKET[/PREFIX]`. The prefix is a folder, whether or not it ends with `/`. */
 export function listBucket(

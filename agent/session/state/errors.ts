@@ -2,14 +2,17 @@
 
 import { CommandError } from './command-error.ts'
 
-export const metadataUnknownError = (): CommandError =>
-  new CommandError('impossible', 'the metadata of the torrent has not been downloaded yet')
+export function metadataUnknownError(): CommandError {
+  return new CommandError('impossible', 'the metadata of the torrent has not been downloaded yet')
+}
 
-export const notRunningError = (): CommandError =>
-  new CommandError(
+export function notRunningError(): CommandError {
+  return new CommandError(
     'impossible',
     'the torrent is not running; start it with skep agent resume, and add --force if it is queued',
   )
+}
 
-export const agentStoppingError = (): CommandError =>
-  new CommandError('impossible', 'the agent is shutting down')
+export function agentStoppingError(): CommandError {
+  return new CommandError('impossible', 'the agent is shutting down')
+}

@@ -5,16 +5,18 @@ import { test } from 'node:test'
 import type { TrackerStatus } from '../../discovery/trackers/trackers.ts'
 import { EventLog } from './event-log.ts'
 
-const makeTrackerView = (state: TrackerStatus['state'], message = ''): TrackerStatus => ({
-  tracker: 'http://tracker.example',
-  tier: 0,
-  state,
-  message,
-  lastEndpoint: '',
-  seeders: 0,
-  leechers: 0,
-  msUntilNextAnnounce: null,
-})
+function makeTrackerView(state: TrackerStatus['state'], message = ''): TrackerStatus {
+  return {
+    tracker: 'http://tracker.example',
+    tier: 0,
+    state,
+    message,
+    lastEndpoint: '',
+    seeders: 0,
+    leechers: 0,
+    msUntilNextAnnounce: null,
+  }
+}
 
 test('the event log has one entry per tracker, replaced only when its status or error changes', () => {
   const eventLog = new EventLog(() => 7)

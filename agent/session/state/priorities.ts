@@ -63,13 +63,14 @@ export function parsePeerAddress(peer: string): Candidate {
 }
 
 /** Returns each file's priority from 0 (skip) to 3 (high), or null if the user has set none. */
-export const numericFilePriorities = (
+export function numericFilePriorities(
   { files }: Contents,
   overrides: TorrentRecord['files'],
-): readonly number[] | null =>
-  Object.keys(overrides).length === 0
+): readonly number[] | null {
+  return Object.keys(overrides).length === 0
     ? null
     : files.map((_, file) => PRIORITY_VALUES[overrides[file] ?? 'normal'])
+}
 
 type FilePriorityChange = { readonly file: number; readonly priority: FilePriority }
 
@@ -96,16 +97,18 @@ export function withFilePriorityChanges(
  * Maps the file numbers that users see to indexes in the torrent. Pad files are omitted, so the numbering has
  * no gaps.
  */
-export const nonPadFileIndexes = ({ files }: Contents): readonly number[] =>
-  [...files.keys()].filter((file) => !files[file]!.padding)
+export function nonPadFileIndexes({ files }: Contents): readonly number[] {
+  return [...files.keys()].filter((file) => !files[file]!.padding)
+}
 
 /** Returns the total size of the files that are not skipped, excluding pad files. */
-export const unskippedFilesBytes = ({ files }: ContentsOutline, overrides: TorrentRecord['files']): number =>
-  files.reduce(
+export function unskippedFilesBytes({ files }: ContentsOutline, overrides: TorrentRecord['files']): number {
+  return files.reduce(
     (sum, { lengthBytes, padding }, file) =>
       padding || overrides[file] === 'skip' ? sum : sum + lengthBytes,
     0,
   )
+}
 
 /** Applies a peer's settings to a running torrent. `before` holds its previous settings. */
 export function applyPeerSettings(

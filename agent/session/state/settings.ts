@@ -35,18 +35,20 @@ const SettingsFile = v.object({
   options: v.optional(v.record(v.string(), v.unknown()), {}),
 })
 
-const defaultSettings = (options: StartupOptions): Settings => ({
-  down: options.maxDown,
-  up: options.maxUp,
-  alternative: { down: null, up: null, on: false, schedule: null },
-  seedingGoal: { ratio: null, seedingSeconds: null, idleSeconds: null, action: 'stop', up: 50 * 1024 },
-  queue: { maxDownloads: null, maxSeeds: null, stalledAfterSeconds: 120 },
-  listenPort: options.listenPort,
-  downloadDir: resolve(options.downloadDir),
-  incompleteDir: options.incompleteDir === null ? null : resolve(options.incompleteDir),
-  dht: options.dht,
-  encryption: options.encryption,
-})
+function defaultSettings(options: StartupOptions): Settings {
+  return {
+    down: options.maxDown,
+    up: options.maxUp,
+    alternative: { down: null, up: null, on: false, schedule: null },
+    seedingGoal: { ratio: null, seedingSeconds: null, idleSeconds: null, action: 'stop', up: 50 * 1024 },
+    queue: { maxDownloads: null, maxSeeds: null, stalledAfterSeconds: 120 },
+    listenPort: options.listenPort,
+    downloadDir: resolve(options.downloadDir),
+    incompleteDir: options.incompleteDir === null ? null : resolve(options.incompleteDir),
+    dht: options.dht,
+    encryption: options.encryption,
+  }
+}
 
 export class SettingsStore {
   settings: Settings

@@ -5,7 +5,10 @@ import { test } from 'node:test'
 import { activeLimitsAt, isWithinSchedule } from './speed-schedule.ts'
 
 const [SUNDAY, FRIDAY, SATURDAY] = [0, 5, 6]
-const minuteOfDay = (hour: number, minute = 0): number => hour * 60 + minute
+
+function minuteOfDay(hour: number, minute = 0): number {
+  return hour * 60 + minute
+}
 
 test('a schedule can span midnight and the end of the week', () => {
   const night = { fromMinute: minuteOfDay(22), toMinute: minuteOfDay(6, 30), days: [FRIDAY, SATURDAY] }

@@ -33,8 +33,9 @@ export type ActiveRateLimits = {
 }
 
 /** Returns the lower of two rate limits; null means unlimited. */
-const lowerLimit = (a: number | null, b: number | null): number | null =>
-  a === null || b === null ? (a ?? b) : Math.min(a, b)
+function lowerLimit(a: number | null, b: number | null): number | null {
+  return a === null || b === null ? (a ?? b) : Math.min(a, b)
+}
 
 /** Returns the active rate limits. The alternative limits can only lower the normal ones. */
 export function activeLimitsAt(

@@ -104,11 +104,12 @@ async function scanDirectory(
  * Returns a fingerprint of the names, sizes and mtimes of all files at `path`, or the error from listing
  * them.
  */
-const fingerprintFilesAt = (path: string): Promise<string | Error> =>
-  listSourceFiles(path, false).then(
+function fingerprintFilesAt(path: string): Promise<string | Error> {
+  return listSourceFiles(path, false).then(
     ({ files }) => hash('sha256', files.map((file) => [file.path, file.lengthBytes, file.mtimeNs]).join('/')),
     (error: Error) => error,
   )
+}
 
 async function unpublishChangedEntries(
   options: PublishDirWatcherOptions,
@@ -159,9 +160,10 @@ async function publishIfStable(
 }
 
 /** Returns the paths that a torrent's files have or will have, so that they are excluded from publishing. */
-const torrentFilePaths = ({
+function torrentFilePaths({
   folder,
   name,
   customPaths,
-}: Pick<TorrentRecord, 'name' | 'folder' | 'customPaths'>): string[] =>
-  [name, ...Object.values(customPaths)].map((path) => join(folder, path))
+}: Pick<TorrentRecord, 'name' | 'folder' | 'customPaths'>): string[] {
+  return [name, ...Object.values(customPaths)].map((path) => join(folder, path))
+}

@@ -6,7 +6,9 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { makeTempDir, startTestAgent, waitForTorrent } from '../../test/running-agent.case.ts'
 
-const makeMagnetLink = (name: string): string => `magnet:?xt=urn:btih:${name.repeat(40)}&dn=${name}`
+function makeMagnetLink(name: string): string {
+  return `magnet:?xt=urn:btih:${name.repeat(40)}&dn=${name}`
+}
 
 test('adds every valid file and magnet link, and never overwrites a file when renaming to .added', async (t) => {
   const baseDir = await makeTempDir(t)

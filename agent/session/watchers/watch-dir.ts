@@ -79,7 +79,9 @@ export async function startWatchDirPolling(session: Session, folder: string): Pr
   }
 }
 
-const fileFingerprint = ({ size, mtimeMs }: Stats): string => `${size} ${mtimeMs}`
+function fileFingerprint({ size, mtimeMs }: Stats): string {
+  return `${size} ${mtimeMs}`
+}
 
 async function addTorrent(session: Session, found: TorrentSource): Promise<void> {
   const { allowedPaths, settingsStore } = session

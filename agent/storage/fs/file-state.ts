@@ -123,15 +123,17 @@ export async function leadsThroughLink(path: string, link: string): Promise<bool
 }
 
 /** Returns the metadata of the regular file at each path, or null if the path is null or has no such file. */
-export const statRegularFiles = (paths: readonly (string | null)[]): Promise<(FileState | null)[]> =>
-  mapConcurrently(paths, (path) => (path === null ? null : statRegularFile(path)))
+export function statRegularFiles(paths: readonly (string | null)[]): Promise<(FileState | null)[]> {
+  return mapConcurrently(paths, (path) => (path === null ? null : statRegularFile(path)))
+}
 
 /** True if a directory entry exists at `path`, even if it is a directory or a dangling symbolic link. */
-export const exists = (path: string): Promise<boolean> =>
-  lstat(path).then(
+export function exists(path: string): Promise<boolean> {
+  return lstat(path).then(
     () => true,
     () => false,
   )
+}
 
 /**
  * Returns `DEVICE INODE` of a directory, which is the same under each of its names. Null if it is missing.
@@ -144,47 +146,61 @@ export async function directoryIdOf(path: string): Promise<string | null> {
 /** A file's metadata, if the file exists and the metadata is known. */
 export type KnownStat = FileStatSnapshot | null | undefined
 
-export const sizeAndMtimeOf = (stat: KnownStat): string => `${stat?.sizeBytes}:${stat?.mtimeNs}`
+export function sizeAndMtimeOf(stat: KnownStat): string {
+  return `${stat?.sizeBytes}:${stat?.mtimeNs}`
+}
 
-export const hasSameSize = (before: KnownStat, now: KnownStat): boolean =>
-  !!before && before.sizeBytes === now?.sizeBytes
+export function hasSameSize(before: KnownStat, now: KnownStat): boolean {
+  return !!before && before.sizeBytes === now?.sizeBytes
+}
 
 /**
  * True if the size and mtime are equal. Both survive a remount, unlike device and inode numbers. The mtime is
  * compared in microseconds, because Node.js cannot give a copy a more exact one.
  */
-export const hasSameSizeAndMtime = (before: KnownStat, now: KnownStat): boolean =>
-  hasSameSize(before, now) && before!.mtimeNs / 1000n === now!.mtimeNs / 1000n
+export function hasSameSizeAndMtime(before: KnownStat, now: KnownStat): boolean {
+  return hasSameSize(before, now) && before!.mtimeNs / 1000n === now!.mtimeNs / 1000n
+}
 
 /**
  * True if size, mtime, inode and ctime are unchanged, so that the file need not be hashed again. A ctime
  * change is ignored if the file has several hard links and their number has changed.
  */
-export const isFileStatUnchanged = (before: KnownStat, now: KnownStat): boolean =>
-  hasSameSizeAndMtime(before, now) &&
-  before!.inode === now!.inode &&
-  (before!.ctimeNs === now!.ctimeNs ||
-    (now!.hardLinkCount > 1n && now!.hardLinkCount !== before!.hardLinkCount))
+export function isFileStatUnchanged(before: KnownStat, now: KnownStat): boolean {
+  return (
+    hasSameSizeAndMtime(before, now) &&
+    before!.inode === now!.inode &&
+    (before!.ctimeNs === now!.ctimeNs ||
+      (now!.hardLinkCount > 1n && now!.hardLinkCount !== before!.hardLinkCount))
+  )
+}
 
 /** True if two paths lead to the same file right now. */
-export const sameInode = (a: FileState, b: FileState): boolean => a.device === b.device && a.inode === b.inode
+export function sameInode(a: FileState, b: FileState): boolean {
+  return a.device === b.device && a.inode === b.inode
+}
 
 /**
  * True if `now` describes the file with the stored `INODE:BTIME` ID. Only the creation time is compared,
  * because a remount can renumber inodes. If the file system has no creation times, the inode is compared.
  */
-export const matchesStoredFileId = (now: FileState, id: string | undefined): boolean =>
-  now.creationTimeNs === 0n ? id === now.fileId : id?.endsWith(`:${now.creationTimeNs}`) === true
+export function matchesStoredFileId(now: FileState, id: string | undefined): boolean {
+  return now.creationTimeNs === 0n ? id === now.fileId : id?.endsWith(`:${now.creationTimeNs}`) === true
+}
 
 /** File timestamps come from a coarse clock that lags by up to one kernel tick. */
 const FILE_CLOCK_MAX_LAG_MS = 10
 
 /** Returns the earliest timestamp, in nanoseconds, that a file changed at `epochMs` or later can have. */
-export const earliestFileTimestampNs = (epochMs: number): bigint =>
-  BigInt(Math.floor(epochMs) - FILE_CLOCK_MAX_LAG_MS) * 1_000_000n
+export function earliestFileTimestampNs(epochMs: number): bigint {
+  return BigInt(Math.floor(epochMs) - FILE_CLOCK_MAX_LAG_MS) * 1_000_000n
+}
 
 /** Resolves with the time, once `earliestFileTimestampNs` of it is later than all earlier file changes. */
-export const awaitFileClock = (): Promise<number> => sleep(FILE_CLOCK_MAX_LAG_MS + 2).then(Date.now)
+export function awaitFileClock(): Promise<number> {
+  return sleep(FILE_CLOCK_MAX_LAG_MS + 2).then(Date.now)
+}
 
-export const errnoError = (code: string, message: string): NodeJS.ErrnoException =>
-  Object.assign(new Error(message), { code })
+export function errnoError(code: string, message: string): NodeJS.ErrnoException {
+  return Object.assign(new Error(message), { code })
+}

@@ -86,7 +86,9 @@ export function createSpaceClaims(directory: string, reservePercent: number): Cl
   }
 }
 
-const isDiskFullError = ({ code }: NodeJS.ErrnoException): boolean => code === 'ENOSPC' || code === 'EDQUOT'
+function isDiskFullError({ code }: NodeJS.ErrnoException): boolean {
+  return code === 'ENOSPC' || code === 'EDQUOT'
+}
 
 export function ignoreDiskFull(error: Error): void {
   if (!isDiskFullError(error)) throw error
@@ -96,7 +98,8 @@ export function ignoreDiskFull(error: Error): void {
 export const DISK_IS_FULL = 'the disk is full'
 
 /** Returns an actionable message for a disk error. */
-export const describeDiskError = (error: NodeJS.ErrnoException): string =>
-  isDiskFullError(error)
+export function describeDiskError(error: NodeJS.ErrnoException): string {
+  return isDiskFullError(error)
     ? `${DISK_IS_FULL}${error.path ? ` at ${error.path}` : ''}; the download resumes automatically when space is available`
     : error.message
+}

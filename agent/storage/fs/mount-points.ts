@@ -15,9 +15,11 @@ export function listMountPoints(): string[] {
 }
 
 /** Returns the mount point of the file system that holds a resolved path, which need not exist. */
-export const mountPointOf = (path: string, mountPoints = listMountPoints()): string =>
-  mountPoints.findLast((mountPoint) => (path + sep).startsWith(mountPoint + sep)) ?? sep
+export function mountPointOf(path: string, mountPoints = listMountPoints()): string {
+  return mountPoints.findLast((mountPoint) => (path + sep).startsWith(mountPoint + sep)) ?? sep
+}
 
 /** True if `path` is or lies in `folder`. It compares text, and does not follow symbolic links. */
-export const isWithin = (path: string, folder: string): boolean =>
-  join(path, sep).startsWith(join(folder, sep))
+export function isWithin(path: string, folder: string): boolean {
+  return join(path, sep).startsWith(join(folder, sep))
+}

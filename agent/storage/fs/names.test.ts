@@ -18,7 +18,7 @@ import { openStore } from '../store.ts'
 import { detectFileNameRules } from './name-rules.ts'
 import { foldCase, POSIX_RULES, pathsAsInTorrent, sanitizedFilePaths } from './names.ts'
 
-const metadataWithFilePaths = (name: string, ...paths: string[][]): Contents => {
+function metadataWithFilePaths(name: string, ...paths: string[][]): Contents {
   const contents = makeTorrentMetadata(
     paths.map(() => BLOCK_BYTES),
     BLOCK_BYTES,
@@ -26,11 +26,14 @@ const metadataWithFilePaths = (name: string, ...paths: string[][]): Contents => 
   )
   return { ...contents, name, files: contents.files.map((file, i) => ({ ...file, path: paths[i]! })) }
 }
+
 const WINDOWS_RULES = { ...POSIX_RULES, hasWindowsRestrictions: true, toComparisonKey: foldCase }
-const pathsUnderWindowsRules = (...paths: string[][]): string[] =>
-  sanitizedFilePaths(metadataWithFilePaths('t', ...paths), WINDOWS_RULES).map((path) =>
+
+function pathsUnderWindowsRules(...paths: string[][]): string[] {
+  return sanitizedFilePaths(metadataWithFilePaths('t', ...paths), WINDOWS_RULES).map((path) =>
     path.slice(1).join('/'),
   )
+}
 
 test('file names stay unchanged on a POSIX file system unless they exceed its length limit', async () => {
   const paths = [

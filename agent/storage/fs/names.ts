@@ -40,10 +40,11 @@ const WINDOWS_FORBIDDEN_CHARACTERS = /[\\<>:"|?*]/g
 const WINDOWS_DEVICE_NAME = /^(con|prn|aux|nul|conin\$|conout\$|com[0-9¹²³]|lpt[0-9¹²³])\s*(\.|$)/i
 
 /** Folds case and Unicode normalization, as the most restrictive file systems do. */
-export const foldCase = (name: string): string =>
-  /^[ -~]*$/.test(name)
+export function foldCase(name: string): string {
+  return /^[ -~]*$/.test(name)
     ? name.toLowerCase()
     : name.normalize('NFKC').toUpperCase().toLowerCase().normalize('NFC')
+}
 
 /** The rules of a case-sensitive POSIX file system such as ext4. */
 export const POSIX_RULES: FileNameRules = {
@@ -64,20 +65,23 @@ export function pathAsInTorrent(
   return layout === 'subfolder' ? [splitExtension(name)[0], ...path] : path
 }
 
-export const pathsAsInTorrent = (contents: Contents, layout?: ContentLayout): (readonly string[])[] =>
-  contents.files.map((_, file) => pathAsInTorrent(contents, file, layout))
+export function pathsAsInTorrent(contents: Contents, layout?: ContentLayout): (readonly string[])[] {
+  return contents.files.map((_, file) => pathAsInTorrent(contents, file, layout))
+}
 
 /** Returns the components of each file's path below the download directory, in the torrent's order. */
-export const sanitizedFilePaths = (
+export function sanitizedFilePaths(
   contents: Contents,
   rules: FileNameRules,
   layout?: ContentLayout,
-): string[][] =>
-  uniquePaths(pathsAsInTorrent(contents, layout), rules, (name) => sanitizeFileName(name, rules))
+): string[][] {
+  return uniquePaths(pathsAsInTorrent(contents, layout), rules, (name) => sanitizeFileName(name, rules))
+}
 
 /** Adapts paths that exist on one file system to the rules of another. */
-export const adaptPathsToRules = (paths: readonly (readonly string[])[], rules: FileNameRules): string[][] =>
-  uniquePaths(paths, rules, (name) => adaptNameToRules(name, rules))
+export function adaptPathsToRules(paths: readonly (readonly string[])[], rules: FileNameRules): string[][] {
+  return uniquePaths(paths, rules, (name) => adaptNameToRules(name, rules))
+}
 
 /** Returns a name that stays inside its directory and that the file system accepts. */
 export function sanitizeFileName(text: string, rules: FileNameRules): string {
@@ -109,8 +113,9 @@ function splitExtension(name: string): [stem: string, extension: string] {
     : [name, '']
 }
 
-const shortenName = (name: string, fits: FileNameRules['isShortEnough']): string =>
-  fits(name) ? name : truncateStemToFit(...splitExtension(name), fits)
+function shortenName(name: string, fits: FileNameRules['isShortEnough']): string {
+  return fits(name) ? name : truncateStemToFit(...splitExtension(name), fits)
+}
 
 /** Returns the longest prefix of `stem` that fits together with `suffix`, followed by `suffix`. */
 function truncateStemToFit(stem: string, suffix: string, fits: FileNameRules['isShortEnough']): string {
@@ -134,13 +139,15 @@ type DirectoryNode = {
   readonly lastSuffixNumberByName: Map<string, number>
 }
 
-const newDirectoryNode = (path: readonly string[], pathBytes: number): DirectoryNode => ({
-  path,
-  pathBytes,
-  subdirectories: new Map(),
-  usedNames: new Set(),
-  lastSuffixNumberByName: new Map(),
-})
+function newDirectoryNode(path: readonly string[], pathBytes: number): DirectoryNode {
+  return {
+    path,
+    pathBytes,
+    subdirectories: new Map(),
+    usedNames: new Set(),
+    lastSuffixNumberByName: new Map(),
+  }
+}
 
 /**
  * Sanitizes each path component and merges directories with equal names. Other duplicate names get a suffix

@@ -9,17 +9,21 @@ import { replaceFileAtomically } from './atomic-write.ts'
 const OWNER_ONLY_DIR_MODE = 0o700
 
 /** Creates a directory for user data, with the permissions that the umask allows. */
-export const makeFolder = (path: string): Promise<unknown> => mkdir(path, { recursive: true })
+export function makeFolder(path: string): Promise<unknown> {
+  return mkdir(path, { recursive: true })
+}
 
 /** Creates a directory that only the agent's user can access, regardless of the umask. */
-export const makePrivateFolder = (path: string): Promise<unknown> =>
-  mkdir(path, { recursive: true, mode: OWNER_ONLY_DIR_MODE })
+export function makePrivateFolder(path: string): Promise<unknown> {
+  return mkdir(path, { recursive: true, mode: OWNER_ONLY_DIR_MODE })
+}
 
 const writesByPath = new TaskQueues<string>()
 
 /** Replaces a file atomically and resolves once it is durable. Writes to the same path run in call order. */
-export const writeFileAtomic = (path: string, bytes: string | Uint8Array): Promise<void> =>
-  writesByPath.run(path, () => replaceFileAtomically(path, bytes))
+export function writeFileAtomic(path: string, bytes: string | Uint8Array): Promise<void> {
+  return writesByPath.run(path, () => replaceFileAtomically(path, bytes))
+}
 
 /**
  * Returns a file's contents, or null if it does not exist. The read is synchronous: a restart reads several
@@ -34,4 +38,6 @@ export async function readFileIfExists(path: string): Promise<Buffer | null> {
   }
 }
 
-export const removeFile = (path: string): Promise<void> => rm(path, { force: true })
+export function removeFile(path: string): Promise<void> {
+  return rm(path, { force: true })
+}

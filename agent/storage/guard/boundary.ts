@@ -161,18 +161,22 @@ export class WriteBoundary {
   }
 }
 
-const directoryIdsOf = async (paths: readonly string[]): Promise<string[]> =>
-  (await Promise.all(paths.map(directoryIdOf))).filter((id) => id !== null)
+async function directoryIdsOf(paths: readonly string[]): Promise<string[]> {
+  return (await Promise.all(paths.map(directoryIdOf))).filter((id) => id !== null)
+}
 
 /** Returns `DEVICE INODE` of each existing directory on the path after resolving links, innermost first. */
-const ancestorIdsOf = async (path: string): Promise<string[]> =>
-  await directoryIdsOf(withAncestors(await realPathOf(path)))
+async function ancestorIdsOf(path: string): Promise<string[]> {
+  return await directoryIdsOf(withAncestors(await realPathOf(path)))
+}
 
 /** Resolves the symbolic links in the part of `path` that exists. */
-const realPathOf = (path: string): Promise<string> =>
-  realpath(path).catch(async () =>
+function realPathOf(path: string): Promise<string> {
+  return realpath(path).catch(async () =>
     dirname(path) === path ? path : join(await realPathOf(dirname(path)), basename(path)),
   )
+}
 
-const withAncestors = (path: string): string[] =>
-  dirname(path) === path ? [path] : [path, ...withAncestors(dirname(path))]
+function withAncestors(path: string): string[] {
+  return dirname(path) === path ? [path] : [path, ...withAncestors(dirname(path))]
+}

@@ -27,8 +27,9 @@ import { readFileIfExists } from '../fs/state-files.ts'
 const OwnershipRole = v.picklist(['none', 'created', 'resumed', 'overwrite', 'adopted', 'published'])
 export type OwnershipRole = v.InferOutput<typeof OwnershipRole>
 
-export const isWritableRole = (role: string): boolean =>
-  role === 'created' || role === 'resumed' || role === 'overwrite'
+export function isWritableRole(role: string): boolean {
+  return role === 'created' || role === 'resumed' || role === 'overwrite'
+}
 
 const relativePathSchema = v.pipe(
   v.string(),

@@ -178,8 +178,9 @@ export async function deletePartsFile(ledger: OwnershipLedger): Promise<void> {
 }
 
 /** False if permissions or a read-only mount forbid changes to a file or directory. */
-export const isWritablePath = (path: string): Promise<boolean> =>
-  access(path, constants.W_OK).then(
+export function isWritablePath(path: string): Promise<boolean> {
+  return access(path, constants.W_OK).then(
     () => true,
     () => false,
   )
+}

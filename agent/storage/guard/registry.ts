@@ -222,14 +222,20 @@ function wasLastChangedByOwnWrite(
   )
 }
 
-export const firstPathComponent = (path: string): string => path.split(sep, 1)[0]!
+export function firstPathComponent(path: string): string {
+  return path.split(sep, 1)[0]!
+}
 
 /**
  * Caches the case-folded first component of each path, because each new torrent is compared with all others.
  */
 const foldedFirstComponentCache = new WeakMap<FileLocation, string>()
-const caseFoldedFirstComponent = (location: FileLocation): string =>
-  foldedFirstComponentCache.getOrInsertComputed(location, ({ path }) => foldCase(firstPathComponent(path)))
+
+function caseFoldedFirstComponent(location: FileLocation): string {
+  return foldedFirstComponentCache.getOrInsertComputed(location, ({ path }) =>
+    foldCase(firstPathComponent(path)),
+  )
+}
 
 /**
  * True if two paths to the same inode also resolve to the same directory entry. It needs the metadata of both

@@ -130,13 +130,17 @@ export async function recoverInterruptedTransfers(ledger: OwnershipLedger): Prom
  * True if `target` is the copy and not the empty placeholder that reserves its name. The two can have the
  * same creation time.
  */
-const isCopyNotPlaceholder = (ledger: OwnershipLedger, file: number, target: FileState): boolean =>
-  target.sizeBytes > 0n || ledger.files[file]!.transfer!.copy!.id === target.fileId
+function isCopyNotPlaceholder(ledger: OwnershipLedger, file: number, target: FileState): boolean {
+  return target.sizeBytes > 0n || ledger.files[file]!.transfer!.copy!.id === target.fileId
+}
 
 /** True if `target` is the empty placeholder that reserved a name, rather than the moved file itself. */
-const isEmptyNamePlaceholder = ({ role, id, transfer }: FileRecord, target: FileState): boolean =>
-  target.sizeBytes === 0n &&
-  (transfer?.copy !== undefined || (role === 'created' && id !== undefined && id !== target.fileId))
+function isEmptyNamePlaceholder({ role, id, transfer }: FileRecord, target: FileState): boolean {
+  return (
+    target.sizeBytes === 0n &&
+    (transfer?.copy !== undefined || (role === 'created' && id !== undefined && id !== target.fileId))
+  )
+}
 
 async function finishCopy(ledger: OwnershipLedger, file: number): Promise<void> {
   const source = ledger.pathOf(file)
@@ -157,8 +161,12 @@ function recordNewLocation(ledger: OwnershipLedger, file: number, { root, path }
 }
 
 /** Returns the temporary path for a copy. Its name starts with `.skep-` and has a bounded length. */
-const temporaryCopyPath = (ledger: OwnershipLedger, file: number, target: FileLocation): string =>
-  join(dirname(fullPath(target)), `.skep-${basename(ledger.pathOf(ledger.partsFileIndex))}-${file}.part`)
+function temporaryCopyPath(ledger: OwnershipLedger, file: number, target: FileLocation): string {
+  return join(
+    dirname(fullPath(target)),
+    `.skep-${basename(ledger.pathOf(ledger.partsFileIndex))}-${file}.part`,
+  )
+}
 
 /**
  * Like `rename`, but throws EEXIST instead of replacing a file: it first takes the name with a placeholder.

@@ -10,8 +10,10 @@ import { FileStatSnapshot, fileStateFromStats, isFileStatUnchanged, packFileStat
 import { TEST_TORRENT_METADATA } from '../sim/restarts.ts'
 import { decodeResumeData, encodeResumeData, type ResumeData } from './resume.ts'
 
-const sampleFileStat = (inode: bigint) =>
-  new FileStatSnapshot(BigInt64Array.of(5n, 2n ** 62n, 7n, inode, 2n, 0n, 0n, 0n))
+function sampleFileStat(inode: bigint) {
+  return new FileStatSnapshot(BigInt64Array.of(5n, 2n ** 62n, 7n, inode, 2n, 0n, 0n, 0n))
+}
+
 const SAMPLE_RESUME_DATA: ResumeData = {
   have: Uint8Array.of(0xff, 0, 0b0010_0000),
   partial: new Map([[9, Uint8Array.of(0b1010_0000)]]),

@@ -97,8 +97,9 @@ export function decodeResumeData(contents: Contents, bytes: Uint8Array): ResumeD
 }
 
 /** Returns the torrent's info-hash, or the v1 and v2 hashes concatenated for a hybrid torrent. */
-const concatInfoHashes = (contents: Contents): Buffer =>
-  Buffer.concat([contents.infoHashV1 ?? Buffer.alloc(0), contents.infoHashV2 ?? Buffer.alloc(0)])
+function concatInfoHashes(contents: Contents): Buffer {
+  return Buffer.concat([contents.infoHashV1 ?? Buffer.alloc(0), contents.infoHashV2 ?? Buffer.alloc(0)])
+}
 
 /** Decodes a list of `[piece, block bitfield]` pairs. Returns null if any pair is invalid. */
 function decodePartialPieces(contents: Contents, list: Bencode | undefined): Map<number, Uint8Array> | null {
@@ -120,8 +121,9 @@ function decodeIndexSet(list: Bencode | undefined, below: number): Set<number> |
   return all.every((one) => isIndexBelow(one, below)) ? new Set(all as number[]) : null
 }
 
-const isIndexBelow = (value: Bencode, below: number): value is number =>
-  typeof value === 'number' && value >= 0 && value < below
+function isIndexBelow(value: Bencode, below: number): value is number {
+  return typeof value === 'number' && value >= 0 && value < below
+}
 
 function encodeFileStats(stats: readonly (FileStatSnapshot | null)[]): Uint8Array {
   const view = new DataView(new ArrayBuffer(stats.length * STORED_FILE_STAT_BYTES))

@@ -46,8 +46,9 @@ export type TorrentFilesContext = {
 /** The user's choice for files that differ: overwrite them in place, or continue on numbered copies. */
 export type ConflictChoice = 'repair' | 'keep-both'
 
-export const conflictChoiceOf = (flags: { overwrite?: boolean; keepBoth?: boolean }) =>
-  flags.keepBoth ? 'keep-both' : flags.overwrite ? 'repair' : undefined
+export function conflictChoiceOf(flags: { overwrite?: boolean; keepBoth?: boolean }) {
+  return flags.keepBoth ? 'keep-both' : flags.overwrite ? 'repair' : undefined
+}
 
 export type InspectOptions = {
   /** Hash all files, even those that look unchanged. */
@@ -229,8 +230,9 @@ export async function recordOwnershipInLedger(
 }
 
 /** True for a pad file, and for a skipped file that the agent has not written to. */
-const isNotStored = ({ layout, resumeData }: TorrentFilesContext, file: number) =>
-  layout.contents.files[file]?.padding || resumeData?.skippedFiles.has(file)
+function isNotStored({ layout, resumeData }: TorrentFilesContext, file: number) {
+  return layout.contents.files[file]?.padding || resumeData?.skippedFiles.has(file)
+}
 
 function ownsPartsFile({ ledger, resumeData }: TorrentFilesContext, now: FileState): boolean {
   const { role, id } = ledger.files.at(-1)!
@@ -387,6 +389,9 @@ function ownOrCoWriterFileRecord(
 }
 
 /** Returns the torrent with the same data that has written to the file since the resume data was saved. */
-const findCoWriter = ({ ledger, disk, resumeData }: TorrentFilesContext, file: number, now: FileState) =>
-  !isFileStatUnchanged(resumeData?.fileStats[file], now) &&
-  disk.registry.findOtherWriterOfFile(ledger, file, now)
+function findCoWriter({ ledger, disk, resumeData }: TorrentFilesContext, file: number, now: FileState) {
+  return (
+    !isFileStatUnchanged(resumeData?.fileStats[file], now) &&
+    disk.registry.findOtherWriterOfFile(ledger, file, now)
+  )
+}

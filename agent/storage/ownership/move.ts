@@ -277,11 +277,13 @@ function stillHasResumeDataPieces(
  * Adds the pieces that an inspection has verified to the resume data. Pieces that now fail stay listed, so
  * that the next start reports the loss.
  */
-const withVerifiedPieces = (saved: ResumeData, { have }: FileInspectionResult): ResumeData => ({
-  ...saved,
-  have: saved.have.map((byte, index) => byte | have[index]!),
-  partial: new Map(saved.partial.entries().filter(([piece]) => !hasBit(have, piece))),
-})
+function withVerifiedPieces(saved: ResumeData, { have }: FileInspectionResult): ResumeData {
+  return {
+    ...saved,
+    have: saved.have.map((byte, index) => byte | have[index]!),
+    partial: new Map(saved.partial.entries().filter(([piece]) => !hasBit(have, piece))),
+  }
+}
 
 /** Decides how each file gets to its target. Throws EEXIST, ENOENT or EACCES if a file cannot be moved. */
 async function planFileMoves(
@@ -415,14 +417,17 @@ async function throwIfTargetLacksSpace(
     )
 }
 
-const isFileComplete = (
+function isFileComplete(
   { layout, ledger }: TorrentFilesContext,
   { have }: FileInspectionResult,
   file: number,
-): boolean =>
-  file !== ledger.partsFileIndex &&
-  layout.hasAnyPieceOfFile(file, have) &&
-  layout.hasAllPiecesOfFile(file, have)
+): boolean {
+  return (
+    file !== ledger.partsFileIndex &&
+    layout.hasAnyPieceOfFile(file, have) &&
+    layout.hasAllPiecesOfFile(file, have)
+  )
+}
 
 function wasCreatedByTorrent({ ledger, file }: TorrentUsingFile, state: FileState): boolean {
   const record = ledger.files[file]

@@ -260,11 +260,12 @@ function pathsHoldUnrelatedFiles(
   })
 }
 
-const missingDirectoryError = (root: string): DataUnavailableError =>
-  new DataUnavailableError(
+function missingDirectoryError(root: string): DataUnavailableError {
+  return new DataUnavailableError(
     `the directory ${root} is missing: is its disk connected? If the files are elsewhere now, move the torrent there`,
     [root],
   )
+}
 
 /** Throws `DataUnavailableError` if files are missing or undecided, or published files have changed. */
 function throwIfFilesAreUnusable(

@@ -26,7 +26,8 @@ export const TEST_TORRENT_METADATA = makeTorrentMetadata(FILE_LENGTHS, PIECE_BYT
 export const PIECE_COUNT = TEST_TORRENT_METADATA.piecesCount
 
 export type StoragePaths = { readonly downloadDir: string; readonly resumeDataPath: string }
-export const newStoragePaths = (): StoragePaths => {
+
+export function newStoragePaths(): StoragePaths {
   const top = createTempDir()
   return { downloadDir: join(top, 'downloads'), resumeDataPath: join(top, 'state') }
 }
@@ -101,10 +102,13 @@ export async function downloadPieces(
   }
 }
 
-export const integerRange = (from: number, to: number): number[] =>
-  Array.from({ length: to - from }, (_, i) => from + i)
-export const verifiedPieces = ({ store }: OpenedStore): number[] =>
-  integerRange(0, PIECE_COUNT).filter((piece) => store.have[piece >> 3]! & (0x80 >> (piece & 7)))
+export function integerRange(from: number, to: number): number[] {
+  return Array.from({ length: to - from }, (_, i) => from + i)
+}
+
+export function verifiedPieces({ store }: OpenedStore): number[] {
+  return integerRange(0, PIECE_COUNT).filter((piece) => store.have[piece >> 3]! & (0x80 >> (piece & 7)))
+}
 
 export async function downloadAllPiecesAndClose(paths: StoragePaths, options?: StoreOptions): Promise<void> {
   const first = await openTestStore(paths, options)

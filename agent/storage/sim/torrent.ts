@@ -15,7 +15,8 @@ const tempFolders: string[] = []
 after(() => {
   for (const folder of tempFolders) rmSync(folder, { recursive: true, force: true })
 })
-export const createTempDir = (): string => {
+
+export function createTempDir(): string {
   tempFolders.push(mkdtempSync(join(tmpdir(), 'skep-store-')))
   return tempFolders.at(-1)!
 }
@@ -136,9 +137,10 @@ export async function readBlock(
   }
 }
 
-export const readConcatenatedFiles = (folder: string, contents: Contents): Buffer =>
-  Buffer.concat(
+export function readConcatenatedFiles(folder: string, contents: Contents): Buffer {
+  return Buffer.concat(
     contents.files.map((f) =>
       f.padding ? Buffer.alloc(f.lengthBytes) : readFileSync(join(folder, 'torrent', ...f.path)),
     ),
   )
+}

@@ -21,7 +21,9 @@ import {
   TIMEOUT_MS,
 } from './helpers.case.ts'
 
-const largeTorrent = (): TestTorrent => testTorrent('film.mkv', randomBytes(40 * PIECE_BYTES))
+function largeTorrent(): TestTorrent {
+  return testTorrent('film.mkv', randomBytes(40 * PIECE_BYTES))
+}
 
 /** Returns a function that counts the bytes hashed from disk since its last call. */
 function countHashedBytes(t: TestContext): () => number {

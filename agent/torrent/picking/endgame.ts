@@ -88,11 +88,14 @@ function deliversWithin(t: Torrent, number: PeerNumber, ms: number): boolean {
  * Estimates the milliseconds until the peer delivers its outstanding requests. The result is at least the
  * time since its last block.
  */
-const estimatedDeliveryMs = (
+function estimatedDeliveryMs(
   t: Torrent,
   { outstandingRequests, msPerBlock, lastProgressAtMs }: Peer,
-): number =>
-  outstandingRequests === 0 ? 0 : Math.max(t.nowMs - lastProgressAtMs, outstandingRequests * msPerBlock)
+): number {
+  return outstandingRequests === 0
+    ? 0
+    : Math.max(t.nowMs - lastProgressAtMs, outstandingRequests * msPerBlock)
+}
 
 /** Cancels a peer's request for a block that another peer has delivered or taken over. */
 export function cancelRequest(

@@ -5,7 +5,10 @@ import { hash } from 'node:crypto'
 import { test } from 'node:test'
 import { allowedFastSet } from './fast.ts'
 
-const sha1 = (bytes: Uint8Array): Uint8Array => hash('sha1', bytes, 'buffer')
+function sha1(bytes: Uint8Array): Uint8Array {
+  return hash('sha1', bytes, 'buffer')
+}
+
 const infoHash = new Uint8Array(20).fill(0xaa)
 
 test('the allowed fast set matches the example in BEP 6', () => {

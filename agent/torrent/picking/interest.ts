@@ -9,25 +9,33 @@ import { priorityOfPieces } from '../state/priorities.ts'
 import type { Torrent } from '../state/torrent.ts'
 
 /** True if the peer has a wanted piece whose download has not started yet. */
-export const hasWantedUnstartedPiece = (t: Torrent, peer: Peer): boolean =>
-  (peer.bitfield === null ? t.picker.wantedUnstartedCount : peer.wantedUnstartedPieceCount) > 0
+export function hasWantedUnstartedPiece(t: Torrent, peer: Peer): boolean {
+  return (peer.bitfield === null ? t.picker.wantedUnstartedCount : peer.wantedUnstartedPieceCount) > 0
+}
 
-export const peerHasPiece = (peer: Peer, piece: number): boolean =>
-  peer.bitfield === null || hasBit(peer.bitfield, piece)
+export function peerHasPiece(peer: Peer, piece: number): boolean {
+  return peer.bitfield === null || hasBit(peer.bitfield, piece)
+}
 
 /** True if blocks of the partial piece may be requested from the peer. */
-export const mayRequestPieceFromPeer = (peer: Peer, partial: PartialPiece): boolean =>
-  (partial.reservedForPeer === 0
-    ? !peer.isSuspectedOfCorruption
-    : partial.reservedForPeer === peer.peerNumber) && peerHasPiece(peer, partial.piece)
+export function mayRequestPieceFromPeer(peer: Peer, partial: PartialPiece): boolean {
+  return (
+    (partial.reservedForPeer === 0
+      ? !peer.isSuspectedOfCorruption
+      : partial.reservedForPeer === peer.peerNumber) && peerHasPiece(peer, partial.piece)
+  )
+}
 
 /**
  * True if the peer has a piece that we want. Rejected pieces still count, because losing interest would cost
  * us the peer's upload slot.
  */
-const hasWantedPiece = (t: Torrent, peer: Peer): boolean =>
-  (peer.bitfield === null ? t.picker.missingWantedCount : peer.wantedPieceCount) > 0 ||
-  peer.rejectedPieces.some((piece) => t.picker.isWantedAndMissing(piece))
+function hasWantedPiece(t: Torrent, peer: Peer): boolean {
+  return (
+    (peer.bitfield === null ? t.picker.missingWantedCount : peer.wantedPieceCount) > 0 ||
+    peer.rejectedPieces.some((piece) => t.picker.isWantedAndMissing(piece))
+  )
+}
 
 /** Records that the peer has a piece. Returns false if that was already known. */
 export function addPeerPiece(t: Torrent, peer: Peer, piece: number): boolean {

@@ -31,17 +31,21 @@ export function nextConsecutiveWebSeedPiece(t: Torrent, peer: Peer, best: number
 }
 
 /** True if no block of this partial piece is currently requested from any peer. */
-const hasNoOutstandingRequests = (partial: PartialPiece): boolean =>
-  partial.unrequestedCount + partial.receivedBlockCount === partial.blockCount
+function hasNoOutstandingRequests(partial: PartialPiece): boolean {
+  return partial.unrequestedCount + partial.receivedBlockCount === partial.blockCount
+}
 
 /**
  * True if pieces must be requested from the web seed in ascending order, because it ignores `Range`. Also
  * true for a new web seed while there are partial pieces without requests: if it turns out to ignore `Range`,
  * skipping them would mean reading the file twice.
  */
-export const needsInOrderPieces = (t: Torrent, peer: Peer): boolean =>
-  peer.ignoresHttpRange ||
-  (peer.lastStartedPiece < 0 && t.inFlightPieces.piecesWithUnrequestedBlocks.some(hasNoOutstandingRequests))
+export function needsInOrderPieces(t: Torrent, peer: Peer): boolean {
+  return (
+    peer.ignoresHttpRange ||
+    (peer.lastStartedPiece < 0 && t.inFlightPieces.piecesWithUnrequestedBlocks.some(hasNoOutstandingRequests))
+  )
+}
 
 /**
  * For a server that ignores `Range`, returns the next piece in the torrent's order that needs requests, or

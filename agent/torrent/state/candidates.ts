@@ -60,7 +60,9 @@ type PexStats = { storedCount: number; unreachableCount: number; connectedCount:
 
 type ConnectedPeer = Candidate & { readonly peerNumber: PeerNumber }
 
-const endpointKey = (address: string, port: number): string => `${address} ${port}`
+function endpointKey(address: string, port: number): string {
+  return `${address} ${port}`
+}
 
 export class CandidatePeerList {
   private readonly isPrivate: boolean
@@ -336,5 +338,6 @@ export class CandidatePeerList {
   }
 }
 
-const dialPriorityOf = (entry: CandidateEntry): number =>
-  TRUST_BY_SOURCE[entry.source] - 2 * entry.consecutiveFailures - (entry.seeder ? 0.5 : 0)
+function dialPriorityOf(entry: CandidateEntry): number {
+  return TRUST_BY_SOURCE[entry.source] - 2 * entry.consecutiveFailures - (entry.seeder ? 0.5 : 0)
+}

@@ -215,6 +215,9 @@ export class PiecePicker {
   }
 }
 
-const bucketOf = (t: RarityTables, piece: number): number =>
-  (HIGH_PRIORITY - t.priorityByPiece[piece]!) * BUCKETS_PER_PRIORITY +
-  Math.min(t.peerCountByPiece[piece]!, BUCKETS_PER_PRIORITY - 1)
+function bucketOf(t: RarityTables, piece: number): number {
+  return (
+    (HIGH_PRIORITY - t.priorityByPiece[piece]!) * BUCKETS_PER_PRIORITY +
+    Math.min(t.peerCountByPiece[piece]!, BUCKETS_PER_PRIORITY - 1)
+  )
+}

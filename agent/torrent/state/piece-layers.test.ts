@@ -13,12 +13,19 @@ const PIECE_BYTES = 2 * LEAF_BYTES
 /** More hashes than fit in one request. */
 const PIECE_COUNT = 1300
 
-const sha256 = (text: string) => hash('sha256', Buffer.from(text))
+function sha256(text: string) {
+  return hash('sha256', Buffer.from(text))
+}
+
 const largeFileLayer = Buffer.concat(Array.from({ length: PIECE_COUNT }, (_, i) => sha256(`piece ${i}`)))
 const largeFileMerkleRoot = merkleRoot(largeFileLayer, treeWidthFor(PIECE_COUNT), hash, 1)
 const smallFileData = Buffer.alloc(LEAF_BYTES + 1, 7)
 const smallFileMerkleRoot = merkleRoot(leavesOf(smallFileData, hash), 2, hash)
-const makeFileTreeEntry = (length: number, root: Uint8Array) => ({ '': { length, 'pieces root': root } })
+
+function makeFileTreeEntry(length: number, root: Uint8Array) {
+  return { '': { length, 'pieces root': root } }
+}
+
 const parsedContents = readContents(
   encode({
     name: 'n',

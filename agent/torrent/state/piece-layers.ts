@@ -327,4 +327,6 @@ function storeRange(layer: FilePieceLayer, index: number, hashes: Uint8Array): v
   layer.pieceHashes.set(hashes.subarray(0, count * NODE_BYTES), index * NODE_BYTES)
 }
 
-const bytesEqual = (a: Uint8Array, b: Uint8Array): boolean => a.every((byte, i) => byte === b[i])
+function bytesEqual(a: Uint8Array, b: Uint8Array): boolean {
+  return a.every((byte, i) => byte === b[i])
+}

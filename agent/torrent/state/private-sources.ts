@@ -9,5 +9,6 @@ type PeerSource = PeerDiscoverySource | 'other-trackers'
 /** A private torrent gets peers only from its own trackers, the user and incoming connections. */
 const SOURCES_ALLOWED_IF_PRIVATE: readonly PeerSource[] = ['tracker', 'manual', 'incoming']
 
-export const isSourceAllowed = (source: PeerSource, isPrivate: boolean): boolean =>
-  !isPrivate || SOURCES_ALLOWED_IF_PRIVATE.includes(source)
+export function isSourceAllowed(source: PeerSource, isPrivate: boolean): boolean {
+  return !isPrivate || SOURCES_ALLOWED_IF_PRIVATE.includes(source)
+}

@@ -55,7 +55,7 @@ type SentMessage = {
 
 export type Cluster = { readonly core: Core; readonly run: (c: Case) => string }
 
-export const makeCluster = async (seed: number, options: CoreOptions = {}): Promise<Cluster> => {
+export async function makeCluster(seed: number, options: CoreOptions = {}): Promise<Cluster> {
   let time = 0
   const rng = new Random(seed)
   const core = await loadCore({
@@ -76,17 +76,22 @@ type ClusterState = {
   limits: Partial<GroupOptions>
 }
 
-const quoteBytesAsText = (data: Uint8Array): string => JSON.stringify(new TextDecoder().decode(data))
-const formatResult = (r: Result): string => (r.ok ? 'ok' : `${r.code}: ${r.message}`)
+function quoteBytesAsText(data: Uint8Array): string {
+  return JSON.stringify(new TextDecoder().decode(data))
+}
 
-const getNode = (w: ClusterState, id: number): Node => {
+function formatResult(r: Result): string {
+  return r.ok ? 'ok' : `${r.code}: ${r.message}`
+}
+
+function getNode(w: ClusterState, id: number): Node {
   const n = w.nodes.get(id)
   if (n === undefined) throw new Error(`unknown node ${id}`)
   return n
 }
 
 /** Starts a node from its disk. Entries after the snapshot are applied again. */
-const startNode = (w: ClusterState, n: Node, kept = Number.POSITIVE_INFINITY): void => {
+function startNode(w: ClusterState, n: Node, kept = Number.POSITIVE_INFINITY): void {
   const { disk } = n
   n.applied = disk.snapshot?.index ?? 0
   n.confState = disk.snapshot?.confState ?? EMPTY_CONF_STATE
@@ -113,18 +118,20 @@ const startNode = (w: ClusterState, n: Node, kept = Number.POSITIVE_INFINITY): v
   })
 }
 
-const emptyNode = (id: number, snapshot: Snapshot | null, readBack: boolean): Node => ({
-  id,
-  handle: 0,
-  disk: { hardState: null, snapshot, entries: [], compacted: null },
-  applied: 0,
-  confState: EMPTY_CONF_STATE,
-  appliedText: '',
-  readBack,
-  reads: 0,
-})
+function emptyNode(id: number, snapshot: Snapshot | null, readBack: boolean): Node {
+  return {
+    id,
+    handle: 0,
+    disk: { hardState: null, snapshot, entries: [], compacted: null },
+    applied: 0,
+    confState: EMPTY_CONF_STATE,
+    appliedText: '',
+    readBack,
+    reads: 0,
+  }
+}
 
-const describeReady = (n: Node, r: Ready): string[] => {
+function describeReady(n: Node, r: Ready): string[] {
   const lines: string[] = []
   const { hardState: hs, snapshot } = r
   if (hs !== null) lines.push(`hard state term=${hs.term} vote=${hs.vote} commit=${hs.commit}`)
@@ -138,7 +145,7 @@ const describeReady = (n: Node, r: Ready): string[] => {
   return [`ready ${n.id}${sync}${lines.length === 0 ? ' nothing' : ''}`, ...lines.map((line) => `  ${line}`)]
 }
 
-const describeEntry = (e: Entry): string => {
+function describeEntry(e: Entry): string {
   const at = `${e.index}/${e.term}`
   if (e.type === 0) return `${at} ${e.data.length > 64 ? `${e.data.length} bytes` : quoteBytesAsText(e.data)}`
   const change = confChangeOf(e)!
@@ -146,7 +153,7 @@ const describeEntry = (e: Entry): string => {
   return `${at} ${steps === '' ? 'leave joint' : steps} ${change.transition} ${quoteBytesAsText(change.context)}`
 }
 
-const describeMessage = (data: Uint8Array): string => {
+function describeMessage(data: Uint8Array): string {
   const m = messageInfo(data)!
   const parts = [`${m.from}->${m.to} ${MESSAGE_TYPES[m.type]} term=${m.term} ${m.index}/${m.logTerm}`]
   if (m.commit > 0) parts.push(`commit=${m.commit}`)
@@ -157,7 +164,7 @@ const describeMessage = (data: Uint8Array): string => {
   return parts.join(' ')
 }
 
-const describeConf = (cs: ConfState): string => {
+function describeConf(cs: ConfState): string {
   const parts = [`voters=(${cs.voters})`]
   if (cs.learners.length > 0) parts.push(`learners=(${cs.learners})`)
   if (cs.votersOutgoing.length > 0) parts.push(`outgoing=(${cs.votersOutgoing})`)
@@ -166,7 +173,7 @@ const describeConf = (cs: ConfState): string => {
   return parts.join(' ')
 }
 
-const persistReady = (n: Node, r: Ready): void => {
+function persistReady(n: Node, r: Ready): void {
   const { disk } = n
   if (r.hardState !== null) disk.hardState = r.hardState
   if (r.snapshot !== null) {
@@ -183,7 +190,7 @@ const persistReady = (n: Node, r: Ready): void => {
 }
 
 /** Processes one Ready: persist, send, apply, advance. Returns false if there was none. */
-const processReady = (w: ClusterState, n: Node, lines: string[]): boolean => {
+function processReady(w: ClusterState, n: Node, lines: string[]): boolean {
   const r = w.core.ready(n.handle)
   if (r === null) return false
   lines.push(...describeReady(n, r))
@@ -202,11 +209,11 @@ const processReady = (w: ClusterState, n: Node, lines: string[]): boolean => {
 }
 
 /** Delivers the queued messages. Drops those from or to partitioned nodes, and those to unknown nodes. */
-const deliverMessages = (
+function deliverMessages(
   w: ClusterState,
   lines: string[],
   only: (m: SentMessage) => boolean = () => true,
-): void => {
+): void {
   const waiting = w.network
   w.network = waiting.filter((m) => !only(m))
   for (const m of waiting.filter(only)) {
@@ -219,7 +226,7 @@ const deliverMessages = (
   }
 }
 
-const runUntilIdle = (w: ClusterState, only: number[]): string[] => {
+function runUntilIdle(w: ClusterState, only: number[]): string[] {
   const lines: string[] = []
   for (let round = 0; ; round++) {
     if (round === MAX_SETTLE_ROUNDS) throw new Error(`the cluster did not become idle within ${round} rounds`)
@@ -233,7 +240,7 @@ const runUntilIdle = (w: ClusterState, only: number[]): string[] => {
   }
 }
 
-const formatNodeStatus = (w: ClusterState, n: Node): string => {
+function formatNodeStatus(w: ClusterState, n: Node): string {
   const s = w.core.status(n.handle)
   const parts = [
     `${n.id} ${s.role} term=${s.term} vote=${s.vote} leader=${s.leader} commit=${s.commit} applied=${s.applied}`,
@@ -245,7 +252,7 @@ const formatNodeStatus = (w: ClusterState, n: Node): string => {
   return `${parts.join(' ')} ${JSON.stringify(n.appliedText)}`
 }
 
-const parseConfChangeSteps = (words: readonly string[]): ConfChangeStep[] => {
+function parseConfChangeSteps(words: readonly string[]): ConfChangeStep[] {
   const types = { v: 'add-voter', l: 'add-learner', r: 'remove' } as const
   return words.map((word) => ({ type: types[word[0] as 'v' | 'l' | 'r'], id: Number(word.slice(1)) }))
 }
@@ -409,7 +416,7 @@ const clusterCommands: Record<string, (w: ClusterState, c: Case) => string> = {
   },
 }
 
-const runCommand = (w: ClusterState, c: Case): string => {
+function runCommand(w: ClusterState, c: Case): string {
   try {
     const clusterCommand = clusterCommands[c.command]
     if (clusterCommand !== undefined) return clusterCommand(w, c)

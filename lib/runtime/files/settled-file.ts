@@ -36,17 +36,22 @@ type FileOwnership = { readonly mode: number; readonly uid: number }
 type FileStamp = { readonly stamp: string; readonly mtimeMs: number; readonly ownership: FileOwnership }
 
 let hungReadTotal = 0
+
 /**
  * Returns the number of abandoned reads that are still blocked. While there are any, the process cannot exit
  * normally.
  */
-export const countHungReads = (): number => hungReadTotal
+export function countHungReads(): number {
+  return hungReadTotal
+}
 
-const errorResult = (text: string, isTransient = false): TextReadResult => ({
-  kind: 'error',
-  error: text,
-  isTransient,
-})
+function errorResult(text: string, isTransient = false): TextReadResult {
+  return {
+    kind: 'error',
+    error: text,
+    isTransient,
+  }
+}
 
 export class SettledFile {
   private readonly path: string
@@ -158,7 +163,9 @@ class UnsupportedFileError extends Error {}
 const TIMEOUT_MESSAGE = `the file system did not respond within ${READ_TIMEOUT_MS / 1000} s`
 
 /** True if the modification time is not recent. A future time indicates clock skew and also counts. */
-const isPastQuietPeriod = (mtimeMs: number): boolean => Math.abs(Date.now() - mtimeMs) >= QUIET_PERIOD_MS
+function isPastQuietPeriod(mtimeMs: number): boolean {
+  return Math.abs(Date.now() - mtimeMs) >= QUIET_PERIOD_MS
+}
 
 async function readFileStamp(path: string, maxBytes: number): Promise<FileStamp> {
   return stampFromStats(await stat(path, { bigint: true }), maxBytes)

@@ -89,11 +89,15 @@ export class HandshakeLimiter<T> {
   }
 }
 
-const networkWithMostHandshakes = (countByNetwork: ReadonlyMap<string, number>): string =>
-  [...countByNetwork].reduce((max, each) => (each[1] > max[1] ? each : max), ['', 0] as [string, number])[0]
+function networkWithMostHandshakes(countByNetwork: ReadonlyMap<string, number>): string {
+  return [...countByNetwork].reduce((max, each) => (each[1] > max[1] ? each : max), ['', 0] as [
+    string,
+    number,
+  ])[0]
+}
 
 /** Returns the key for per-network limits: the /64 of an IPv6 address, or the IPv4 address itself. */
-export const ipNetworkKeyOf = (address: string): string => {
+export function ipNetworkKeyOf(address: string): string {
   const mapped = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i.exec(address)?.[1]
   if (mapped !== undefined) return mapped
   if (!address.includes(':')) return address

@@ -9,8 +9,9 @@ import { HandshakeLimiter } from './handshake-limits.ts'
 const UNAUTHENTICATED_LIFETIME_MS = 120_000
 
 /** Identifies a connection by its addresses and ports, which a TLS socket shares with its TCP socket. */
-export const connectionKey = ({ remoteAddress, remotePort, localAddress, localPort }: Socket): string =>
-  `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`
+export function connectionKey({ remoteAddress, remotePort, localAddress, localPort }: Socket): string {
+  return `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`
+}
 
 /**
  * Limits the server to `maxConnections` unauthenticated connections. At the limit, the oldest connection of

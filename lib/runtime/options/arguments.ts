@@ -13,25 +13,29 @@ export type ArgumentType<T> = {
   parse(text: string): T | null
 }
 
-export const wholeNumberBetween = (min: number, max: number): ArgumentType<number> => ({
-  expected: `a whole number from ${min} to ${max}`,
-  parse: (text) => (/^\d+$/.test(text) && Number(text) >= min && Number(text) <= max ? Number(text) : null),
-})
+export function wholeNumberBetween(min: number, max: number): ArgumentType<number> {
+  return {
+    expected: `a whole number from ${min} to ${max}`,
+    parse: (text) => (/^\d+$/.test(text) && Number(text) >= min && Number(text) <= max ? Number(text) : null),
+  }
+}
 
 export const WHOLE_NUMBER = { ...wholeNumberBetween(0, 0xffff_ffff), expected: 'a whole number' }
 
 /** A duration in whole milliseconds. */
-export const durationBetween = (
+export function durationBetween(
   minMs: number,
   maxMs: number,
   examples = '500ms or 10s',
-): ArgumentType<number> => ({
-  expected: `a duration from ${formatMilliseconds(minMs)} to ${formatMilliseconds(maxMs)}, such as ${examples}`,
-  parse(text) {
-    const ms = parseMilliseconds(text)
-    return ms !== null && Number.isInteger(ms) && ms >= minMs && ms <= maxMs ? ms : null
-  },
-})
+): ArgumentType<number> {
+  return {
+    expected: `a duration from ${formatMilliseconds(minMs)} to ${formatMilliseconds(maxMs)}, such as ${examples}`,
+    parse(text) {
+      const ms = parseMilliseconds(text)
+      return ms !== null && Number.isInteger(ms) && ms >= minMs && ms <= maxMs ? ms : null
+    },
+  }
+}
 
 /** Returns the parsed value, or undefined if the argument is absent. `label` names it in the error. */
 export function parseArgument<T>(
@@ -46,12 +50,15 @@ export function parseArgument<T>(
 }
 
 /** Like `parseArgument`, but returns null for `none`. */
-export const parseArgumentOrNone = <T>(
+export function parseArgumentOrNone<T>(
   label: string,
   text: string | undefined,
   type: ArgumentType<T>,
-): T | null | undefined =>
-  text === 'none' ? null : parseArgument(label, text, { ...type, expected: `${type.expected}, or none` })
+): T | null | undefined {
+  return text === 'none'
+    ? null
+    : parseArgument(label, text, { ...type, expected: `${type.expected}, or none` })
+}
 
 /** Returns `text` if it is one of `choices` or absent. The error suggests the closest choice. */
 export function parseChoice<const C extends string>(
@@ -68,5 +75,6 @@ export function parseChoice<const C extends string>(
   )
 }
 
-const invalidArgument = (label: string, text: string, expected: string): UsageError =>
-  new UsageError(`${label} ${sanitizeForTerminal(text)}: expected ${expected}`)
+function invalidArgument(label: string, text: string, expected: string): UsageError {
+  return new UsageError(`${label} ${sanitizeForTerminal(text)}: expected ${expected}`)
+}

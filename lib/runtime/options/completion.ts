@@ -26,8 +26,9 @@ export type ExtraFlag = {
 }
 
 /** Returns the flags of `command`, all of which must be long flags that take a value. */
-export const extraFlags = (command: Command): readonly ExtraFlag[] =>
-  command.options.map(({ long, description }) => ({ flag: long!.slice(2), description }))
+export function extraFlags(command: Command): readonly ExtraFlag[] {
+  return command.options.map(({ long, description }) => ({ flag: long!.slice(2), description }))
+}
 
 /** Implements `skep completion SHELL`. */
 export async function completionCommand<C>(args: string[], program: CompletionSpec<C>): Promise<number> {
@@ -47,15 +48,18 @@ export function completionScript<C>(shell: string, program: CompletionSpec<C>): 
 }
 
 /** Returns the completions of the commands that do not use the option table. */
-const subcommandEntries = <C>({ subcommands }: CompletionSpec<C>): [string, readonly string[]][] =>
-  Object.entries({ ...subcommands, completion: SHELLS })
+function subcommandEntries<C>({ subcommands }: CompletionSpec<C>): [string, readonly string[]][] {
+  return Object.entries({ ...subcommands, completion: SHELLS })
+}
 
-const extraFlagEntries = <C>({ extraFlags }: CompletionSpec<C>): [string, readonly ExtraFlag[]][] =>
-  Object.entries(extraFlags ?? {})
+function extraFlagEntries<C>({ extraFlags }: CompletionSpec<C>): [string, readonly ExtraFlag[]][] {
+  return Object.entries(extraFlags ?? {})
+}
 
 /** Returns the subcommands, separated by spaces. An empty result means that files are completed. */
-const subcommandsOf = (words: readonly string[]): string =>
-  words.filter((word) => !word.startsWith('-')).join(' ')
+function subcommandsOf(words: readonly string[]): string {
+  return words.filter((word) => !word.startsWith('-')).join(' ')
+}
 
 type FlagCompletion = {
   flag: string
@@ -66,34 +70,36 @@ type FlagCompletion = {
 }
 
 /** Returns the flag, description and value kind of every option. */
-const listFlagCompletions = <C>({ table }: CompletionSpec<C>): FlagCompletion[] => [
-  ...optionKeys(table).map((key) => {
-    const { flag, type, description } = optionOf(table, key)
-    const summary = `${description} ${type.limits}; default ${formatDefaultValue(table, key)}`
-    return {
-      flag,
-      description: summary,
-      choices: type.choices ?? [],
-      path: type.path === true,
-      valueOptional: type.valueOptional === true,
-    }
-  }),
-  {
-    flag: 'config',
-    description: 'read options from a YAML or JSON file',
-    choices: [],
-    path: true,
-    valueOptional: false,
-  },
-  {
-    flag: 'print-config',
-    description: 'print all options and exit',
-    choices: [],
-    path: false,
-    valueOptional: true,
-  },
-  { flag: 'help', description: 'show the help', choices: [], path: false, valueOptional: true },
-]
+function listFlagCompletions<C>({ table }: CompletionSpec<C>): FlagCompletion[] {
+  return [
+    ...optionKeys(table).map((key) => {
+      const { flag, type, description } = optionOf(table, key)
+      const summary = `${description} ${type.limits}; default ${formatDefaultValue(table, key)}`
+      return {
+        flag,
+        description: summary,
+        choices: type.choices ?? [],
+        path: type.path === true,
+        valueOptional: type.valueOptional === true,
+      }
+    }),
+    {
+      flag: 'config',
+      description: 'read options from a YAML or JSON file',
+      choices: [],
+      path: true,
+      valueOptional: false,
+    },
+    {
+      flag: 'print-config',
+      description: 'print all options and exit',
+      choices: [],
+      path: false,
+      valueOptional: true,
+    },
+    { flag: 'help', description: 'show the help', choices: [], path: false, valueOptional: true },
+  ]
+}
 
 function bashCompletionScript<C>(program: CompletionSpec<C>): string {
   const flags = listFlagCompletions(program)
@@ -133,7 +139,9 @@ complete -F _skep skep
 }
 
 /** Escapes text for zsh's `[...]` inside single quotes. */
-const escapeForZsh = (text: string): string => text.replaceAll("'", "'\\''").replaceAll(/[[\]:]/g, '\\$&')
+function escapeForZsh(text: string): string {
+  return text.replaceAll("'", "'\\''").replaceAll(/[[\]:]/g, '\\$&')
+}
 
 function zshCompletionScript<C>(program: CompletionSpec<C>): string {
   const specs = listFlagCompletions(program).map((row) => {
@@ -177,7 +185,9 @@ compdef _skep skep
 `
 }
 
-const quoteForFish = (text: string): string => `'${text.replaceAll('\\', '\\\\').replaceAll("'", "\\'")}'`
+function quoteForFish(text: string): string {
+  return `'${text.replaceAll('\\', '\\\\').replaceAll("'", "\\'")}'`
+}
 
 function fishCompletionScript<C>(program: CompletionSpec<C>): string {
   const lines = ['# fish completion of skep: skep completion fish | source', 'complete -c skep -f']

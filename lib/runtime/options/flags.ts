@@ -53,7 +53,9 @@ export function addFlags<C>(
   return command
 }
 
-const formatLimitsSentence = (limits: string): string => `${limits[0]!.toUpperCase()}${limits.slice(1)}.`
+function formatLimitsSentence(limits: string): string {
+  return `${limits[0]!.toUpperCase()}${limits.slice(1)}.`
+}
 
 export type ResolvedConfig<C> = {
   readonly config: C
@@ -116,8 +118,9 @@ function unwrapOrThrow<C>(layered: MergedConfig<C>): Extract<MergedConfig<C>, { 
   throw new UsageError(layered.errors.join('\n'))
 }
 
-const commanderAttributeName = (flag: string): string =>
-  flag.replaceAll(/-(\w)/g, (_, letter: string) => letter.toUpperCase())
+function commanderAttributeName(flag: string): string {
+  return flag.replaceAll(/-(\w)/g, (_, letter: string) => letter.toUpperCase())
+}
 
 /** Reads a configuration file. `name` is used in error messages. Throws `UsageError`. */
 export function readConfigFile(path: string, name = path): string {

@@ -53,12 +53,15 @@ export type OptionTable<C> = {
   readonly validate: (config: C) => string | null
 }
 
-export const optionKeys = <C>(table: OptionTable<C>): readonly Key<C>[] =>
-  Object.keys(table.options) as Key<C>[]
+export function optionKeys<C>(table: OptionTable<C>): readonly Key<C>[] {
+  return Object.keys(table.options) as Key<C>[]
+}
 
-export const optionOf = <C>(table: OptionTable<C>, key: Key<C>): Option<unknown> =>
-  table.options[key] as Option<unknown>
+export function optionOf<C>(table: OptionTable<C>, key: Key<C>): Option<unknown> {
+  return table.options[key] as Option<unknown>
+}
 
 /** Returns a flag's environment variable: `udp-port` becomes `SKEP_UDP_PORT`. */
-export const environmentVariableName = (table: { readonly prefix: string }, flag: string): string =>
-  `${table.prefix}_${flag.toUpperCase().replaceAll('-', '_')}`
+export function environmentVariableName(table: { readonly prefix: string }, flag: string): string {
+  return `${table.prefix}_${flag.toUpperCase().replaceAll('-', '_')}`
+}

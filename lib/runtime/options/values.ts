@@ -28,8 +28,9 @@ export type OptionType<T> = {
   readonly secret?: boolean
 }
 
-const describeRange = (min: number, max: number, show: (n: number) => string): string =>
-  `from ${show(min)} to ${show(max)}`
+function describeRange(min: number, max: number, show: (n: number) => string): string {
+  return `from ${show(min)} to ${show(max)}`
+}
 
 /** Creates an integer type with a range. `read` parses the text and returns null if it is invalid. */
 function numericOptionType(
@@ -53,15 +54,16 @@ function numericOptionType(
 }
 
 /** An integer. `placeholder` names the unit. */
-export const countOption = (placeholder: string, min: number, max: number): OptionType<number> =>
-  numericOptionType(placeholder, 'a whole number', min, max, parseWholeNumber, (n) => n)
+export function countOption(placeholder: string, min: number, max: number): OptionType<number> {
+  return numericOptionType(placeholder, 'a whole number', min, max, parseWholeNumber, (n) => n)
+}
 
 /** An integer or null. */
-export const optionalCountOption = (
+export function optionalCountOption(
   placeholder: string,
   min: number,
   max: number,
-): OptionType<number | null> => {
+): OptionType<number | null> {
   const type = countOption(placeholder, min, max)
   return { ...type, schema: v.nullable(type.schema), format: (value) => value }
 }
@@ -77,8 +79,9 @@ export const PORT: OptionType<number> = numericOptionType(
 )
 
 /** A size such as `512MiB`, parsed to bytes. */
-export const byteSizeOption = (min: number, max: number): OptionType<number> =>
-  numericOptionType('size', 'a size such as 64KiB or 512MiB,', min, max, parseBytes, formatBytes)
+export function byteSizeOption(min: number, max: number): OptionType<number> {
+  return numericOptionType('size', 'a size such as 64KiB or 512MiB,', min, max, parseBytes, formatBytes)
+}
 
 /** A rate in bytes per second. `none` parses to null. */
 export const RATE: OptionType<number | null> = (() => {
@@ -96,8 +99,8 @@ export const RATE: OptionType<number | null> = (() => {
 })()
 
 /** A duration such as `30s` or `1h30m`, parsed to milliseconds. */
-export const millisecondsOption = (min: number, max: number): OptionType<number> =>
-  numericOptionType(
+export function millisecondsOption(min: number, max: number): OptionType<number> {
+  return numericOptionType(
     'duration',
     'a duration such as 100ms, 30s or 1h30m,',
     min,
@@ -105,6 +108,7 @@ export const millisecondsOption = (min: number, max: number): OptionType<number>
     parseMilliseconds,
     formatMilliseconds,
   )
+}
 
 /** A duration in milliseconds. `never` parses to Infinity. */
 export function millisecondsOrNever(min: number, max: number): OptionType<number> {
@@ -122,8 +126,8 @@ export function millisecondsOrNever(min: number, max: number): OptionType<number
 }
 
 /** A duration in whole seconds. */
-export const secondsOption = (min: number, max: number): OptionType<number> =>
-  numericOptionType(
+export function secondsOption(min: number, max: number): OptionType<number> {
+  return numericOptionType(
     'duration',
     'a duration such as 30s, 5m or 1h30m, in whole seconds,',
     min,
@@ -134,6 +138,7 @@ export const secondsOption = (min: number, max: number): OptionType<number> =>
     },
     (n) => formatMilliseconds(n * 1000),
   )
+}
 
 export function choiceOption<const C extends string>(...choices: readonly C[]): OptionType<C> {
   return {
@@ -226,24 +231,28 @@ export const ADDRESS: OptionType<string> = {
 }
 
 /** A comma-separated list of `min` to `max` items. */
-export const listOption = (
+export function listOption(
   placeholder: string,
   itemsLabel: string,
   min: number,
   isValid: (item: string) => boolean,
   max = 64,
-): OptionType<readonly string[]> => ({
-  placeholder,
-  limits: `${min} to ${max} ${itemsLabel}, separated by commas`,
-  schema: v.pipe(
-    v.union([v.array(v.string()), v.string()]),
-    v.transform((raw) => (typeof raw === 'string' ? raw.split(',') : raw.flatMap((item) => item.split(',')))),
-    v.transform((items) => items.map((item) => item.trim()).filter((item) => item !== '')),
-    v.check((items) => items.length >= min && items.length <= max && items.every(isValid)),
-  ),
-  format: (value) => value,
-  list: true,
-})
+): OptionType<readonly string[]> {
+  return {
+    placeholder,
+    limits: `${min} to ${max} ${itemsLabel}, separated by commas`,
+    schema: v.pipe(
+      v.union([v.array(v.string()), v.string()]),
+      v.transform((raw) =>
+        typeof raw === 'string' ? raw.split(',') : raw.flatMap((item) => item.split(',')),
+      ),
+      v.transform((items) => items.map((item) => item.trim()).filter((item) => item !== '')),
+      v.check((items) => items.length >= min && items.length <= max && items.every(isValid)),
+    ),
+    format: (value) => value,
+    list: true,
+  }
+}
 
 /** IP addresses to listen on. */
 export const ADDRESSES = listOption('address,...', 'IP addresses', 1, (item) => isIP(item) !== 0)
@@ -369,23 +378,26 @@ export function parseEndpoint(text: string): Endpoint | null {
   return isIP(host) === (v6 === undefined ? 4 : 6) ? { host, port: Number(port) } : null
 }
 
-export const formatEndpoint = ({ host, port }: Endpoint): string =>
-  host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
+export function formatEndpoint({ host, port }: Endpoint): string {
+  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
+}
 
-const endpointOption = <T extends Endpoint | null>(
+function endpointOption<T extends Endpoint | null>(
   limits: string,
   read: (text: string) => T | undefined,
-): OptionType<T> => ({
-  placeholder: 'address:port',
-  limits,
-  schema: v.pipe(
-    v.string(),
-    v.transform(read),
-    v.check((value) => value !== undefined),
-    v.transform((value) => value as T),
-  ),
-  format: (value) => (value === null ? 'off' : formatEndpoint(value)),
-})
+): OptionType<T> {
+  return {
+    placeholder: 'address:port',
+    limits,
+    schema: v.pipe(
+      v.string(),
+      v.transform(read),
+      v.check((value) => value !== undefined),
+      v.transform((value) => value as T),
+    ),
+    format: (value) => (value === null ? 'off' : formatEndpoint(value)),
+  }
+}
 
 export const ENDPOINT: OptionType<Endpoint> = endpointOption(
   'an IP address and a port, such as 127.0.0.1:5557 or [::1]:5557',
@@ -393,15 +405,16 @@ export const ENDPOINT: OptionType<Endpoint> = endpointOption(
 )
 
 /** A multicast endpoint of the given address family. `off` parses to null. */
-export const multicastGroupOption = (family: 4 | 6): OptionType<Endpoint | null> =>
-  endpointOption(`an IPv${family} multicast address and a port, or off`, (text) => {
+export function multicastGroupOption(family: 4 | 6): OptionType<Endpoint | null> {
+  return endpointOption(`an IPv${family} multicast address and a port, or off`, (text) => {
     const found = parseEndpoint(text)
     const isValid = (family === 4 ? /^(22[4-9]|23\d)\./ : /^ff/i).test(found?.host ?? '')
     return text === 'off' ? null : isValid ? found : undefined
   })
+}
 
 /** True for a valid `host:port` or `[v6]:port`. */
-const isHostPort = (text: string): boolean => {
+function isHostPort(text: string): boolean {
   const found = /^(?:\[([0-9a-f:.]+)\]|([a-z0-9][a-z0-9._-]{0,252})):(\d{1,5})$/i.exec(text)
   if (found === null || (found[1] !== undefined && isIP(found[1]) !== 6)) return false
   return Number(found[3]) >= 1 && Number(found[3]) <= 65_535
@@ -419,7 +432,7 @@ export const HOST_PORTS = listOption('host:port,...', 'hosts with ports', 0, isH
 /** A replica's name and the address at which its peers reach it. */
 export type NamedMemberAddress = { readonly name: string; readonly address: string }
 
-const isNamedMemberAddress = (text: string): boolean => {
+function isNamedMemberAddress(text: string): boolean {
   const at = text.indexOf('=')
   return v.is(NAME.schema, text.slice(0, Math.max(0, at))) && isHostPort(text.slice(at + 1))
 }

@@ -2,4 +2,6 @@
 
 import { createRequire } from 'node:module'
 
-export const loadYaml = (): typeof import('yaml') => createRequire(import.meta.url)('yaml')
+export function loadYaml(): typeof import('yaml') {
+  return createRequire(import.meta.url)('yaml')
+}

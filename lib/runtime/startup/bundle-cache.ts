@@ -54,8 +54,9 @@ export function cachedBundleUrl(root: string): string | null {
   }
 }
 
-const entryPathOf = (root: string, folder: number): string =>
-  join(root, CACHE_DIR, String(folder), 'main.mjs')
+function entryPathOf(root: string, folder: number): string {
+  return join(root, CACHE_DIR, String(folder), 'main.mjs')
+}
 
 function readManifest(root: string): Manifest | null {
   try {
@@ -123,7 +124,9 @@ function deleteUnusedBundles(root: string): number {
   return free
 }
 
-const pidNamespace = (): number => fs.statSync('/proc/self/ns/pid', { throwIfNoEntry: false })?.ino ?? 0
+function pidNamespace(): number {
+  return fs.statSync('/proc/self/ns/pid', { throwIfNoEntry: false })?.ino ?? 0
+}
 
 function isRunning(pid: number): boolean {
   try {

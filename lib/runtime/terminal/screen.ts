@@ -15,7 +15,9 @@ function stringWidth(text: string): number {
 }
 
 /** Replaces line breaks and control characters with U+FFFD. */
-export const sanitizeForTerminal = (text: string): string => text.replaceAll(UNSAFE_CHARACTERS, '\ufffd')
+export function sanitizeForTerminal(text: string): string {
+  return text.replaceAll(UNSAFE_CHARACTERS, '\ufffd')
+}
 
 /** Truncates text to `columns` terminal columns, with an ellipsis. */
 export function truncateToColumns(text: string, columns: number): string {

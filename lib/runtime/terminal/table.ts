@@ -3,8 +3,9 @@
 import { sanitizeForTerminal, truncateToColumns } from './screen.ts'
 
 /** Returns the width of standard output in columns, or Infinity if it is not a terminal. */
-export const outputWidth = (): number =>
-  process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY
+export function outputWidth(): number {
+  return process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY
+}
 
 /** Formats rows of equal length, with each column as wide as its widest cell. */
 export function formatColumns(rows: readonly (readonly string[])[]): string {

@@ -93,8 +93,9 @@ export function createCertificateAuthority(
 const HOUR_MS = 3_600_000
 const DAY_MS = 24 * HOUR_MS
 
-const newKeys = (): { publicKey: KeyObject; privateKey: KeyObject } =>
-  generateKeyPairSync('ec', { namedCurve: 'P-256' })
+function newKeys(): { publicKey: KeyObject; privateKey: KeyObject } {
+  return generateKeyPairSync('ec', { namedCurve: 'P-256' })
+}
 
 type CertificateFields = {
   readonly issuer: Buffer
@@ -157,16 +158,35 @@ function derElement(tag: number, ...parts: readonly Uint8Array[]): Buffer {
   return Buffer.concat([Buffer.of(tag, ...size), content])
 }
 
-const derSequence = (...parts: readonly Uint8Array[]): Buffer => derElement(0x30, ...parts)
-const derInteger = (bytes: Uint8Array): Buffer => derElement(0x02, bytes)
-const derOid = (hex: string): Buffer => derElement(0x06, Buffer.from(hex, 'hex'))
-const derBitString = (bytes: Uint8Array): Buffer => derElement(0x03, Buffer.of(0), bytes)
+function derSequence(...parts: readonly Uint8Array[]): Buffer {
+  return derElement(0x30, ...parts)
+}
 
-const derExtension = (id: string, critical: boolean, value: Uint8Array): Buffer =>
-  derSequence(derOid(id), ...(critical ? [derElement(0x01, Buffer.of(0xff))] : []), derElement(0x04, value))
+function derInteger(bytes: Uint8Array): Buffer {
+  return derElement(0x02, bytes)
+}
 
-const derCommonName = (name: string): Buffer =>
-  derSequence(derElement(0x31, derSequence(derOid(OID_COMMON_NAME), derElement(0x0c, Buffer.from(name)))))
+function derOid(hex: string): Buffer {
+  return derElement(0x06, Buffer.from(hex, 'hex'))
+}
+
+function derBitString(bytes: Uint8Array): Buffer {
+  return derElement(0x03, Buffer.of(0), bytes)
+}
+
+function derExtension(id: string, critical: boolean, value: Uint8Array): Buffer {
+  return derSequence(
+    derOid(id),
+    ...(critical ? [derElement(0x01, Buffer.of(0xff))] : []),
+    derElement(0x04, value),
+  )
+}
+
+function derCommonName(name: string): Buffer {
+  return derSequence(
+    derElement(0x31, derSequence(derOid(OID_COMMON_NAME), derElement(0x0c, Buffer.from(name)))),
+  )
+}
 
 /** Encodes a time as UTCTime through 2049 and as GeneralizedTime afterwards (RFC 5280). */
 function derTime(unixMs: number): Buffer {
@@ -179,10 +199,12 @@ function derTime(unixMs: number): Buffer {
  * Returns the key identifier: the SHA-1 of the public key bits (RFC 5280, section 4.2.1.2). It is not a
  * security measure.
  */
-const keyIdentifier = (key: KeyObject): Buffer =>
-  createHash('sha1')
+function keyIdentifier(key: KeyObject): Buffer {
+  return createHash('sha1')
     .update(key.export({ type: 'spki', format: 'der' }).subarray(P256_HEADER_BYTES))
     .digest()
+}
+
 /** Length of the SPKI header that precedes the point in a P-256 public key. */
 const P256_HEADER_BYTES = 26
 

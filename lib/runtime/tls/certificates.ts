@@ -85,7 +85,9 @@ export async function openCertificate(
   }
 }
 
-const pathsOf = ({ cert, key }: CertificateFiles): string[] => [cert, key]
+function pathsOf({ cert, key }: CertificateFiles): string[] {
+  return [cert, key]
+}
 
 export class WatchedCertificate {
   readonly files: CertificateFiles
@@ -182,8 +184,9 @@ export class WatchedCertificate {
   }
 }
 
-const expiryMessage = (days: number): string =>
-  `it expires in ${days < 2 ? `${Math.floor(days * 24)} hours` : `${Math.floor(days)} days`}`
+function expiryMessage(days: number): string {
+  return `it expires in ${days < 2 ? `${Math.floor(days * 24)} hours` : `${Math.floor(days)} days`}`
+}
 
 /** Returns why the certificate is not valid now, or an empty string if it is. */
 function validityError({ validFrom, expiresAt }: Certificate): string {

@@ -10,10 +10,9 @@ import { connect, type TLSSocket } from 'node:tls'
  * `pinnedCertificates` returns the pinned PEM certificates and is called for each connection. Only the first
  * certificate of a chain counts.
  */
-export const createPinnedAgent = (
-  pinnedCertificates: () => readonly string[],
-  options: AgentOptions,
-): Agent => new PinnedAgent(pinnedCertificates, options)
+export function createPinnedAgent(pinnedCertificates: () => readonly string[], options: AgentOptions): Agent {
+  return new PinnedAgent(pinnedCertificates, options)
+}
 
 class PinnedAgent extends Agent {
   private readonly pinnedCertificates: () => readonly string[]
@@ -56,7 +55,7 @@ class PinnedAgent extends Agent {
   }
 }
 
-const isSameCertificate = (pem: string, presented: X509Certificate): boolean => {
+function isSameCertificate(pem: string, presented: X509Certificate): boolean {
   try {
     return new X509Certificate(pem).raw.equals(presented.raw)
   } catch {

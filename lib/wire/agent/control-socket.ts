@@ -9,8 +9,11 @@ export const PROTOCOL = 'skep.control.v1'
 /** Path of the control WebSocket. */
 export const CONTROL_PATH = '/control'
 export const CONTROL_PORT = 5550
+
 /** Encodes a token as a subprotocol, because browsers cannot set other headers on a WebSocket. */
-export const tokenSubprotocol = (token: string): string => `skep.token.${token}`
+export function tokenSubprotocol(token: string): string {
+  return `skep.token.${token}`
+}
 
 /**
  * The agent's close codes (RFC 6455, section 7.4.2). Any other code indicates a transport or internal

@@ -5,7 +5,10 @@ import { type CommandInput, readCommand } from './control.ts'
 import { CLOSE, CONTROL_PATH, PROTOCOL, tokenSubprotocol } from './control-socket.ts'
 
 const INFO_HASH = 'a'.repeat(40)
-const readAsCommand = (command: unknown) => readCommand(JSON.stringify(command))
+
+function readAsCommand(command: unknown) {
+  return readCommand(JSON.stringify(command))
+}
 
 test('applies defaults to a command', () => {
   const add: CommandInput = {

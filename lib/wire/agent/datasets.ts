@@ -22,17 +22,22 @@ export const datasetNameSchema = v.pipe(
 )
 
 /** True if `path` is a relative path, separated by `/`, that every agent stores under exactly that name. */
-export const isValidDatasetPath = (path: string): boolean =>
-  path.length <= 1024 &&
-  path
-    .split('/')
-    .every(
-      (name) =>
-        !/^\.{0,2}$|^\.skep-|^\.pad$|[\p{C}\\]/u.test(name) && new TextEncoder().encode(name).length <= 255,
-    )
+export function isValidDatasetPath(path: string): boolean {
+  return (
+    path.length <= 1024 &&
+    path
+      .split('/')
+      .every(
+        (name) =>
+          !/^\.{0,2}$|^\.skep-|^\.pad$|[\p{C}\\]/u.test(name) && new TextEncoder().encode(name).length <= 255,
+      )
+  )
+}
 
 /** Returns the last segment of a URL's path, percent-decoded. */
-export const fileNameOfUrl = ({ pathname }: URL): string => percentDecode(pathname.split('/').at(-1)!)
+export function fileNameOfUrl({ pathname }: URL): string {
+  return percentDecode(pathname.split('/').at(-1)!)
+}
 
 /** Decodes percent-encoded UTF-8. Returns the text unchanged if it is not valid. */
 export function percentDecode(text: string): string {

@@ -15,8 +15,11 @@ export const repositorySchema = v.pipe(
   textSchema,
   v.regex(REPOSITORY_PATTERN, 'a repository must be hf://OWNER/REPO[@REVISION] or s3://BUCKET/PREFIX'),
 )
+
 /** True if the argument of `publish` names an origin instead of a path. */
-export const isOriginUrl = (text: string): boolean => /^(https?|hf|s3):\/\//i.test(text)
+export function isOriginUrl(text: string): boolean {
+  return /^(https?|hf|s3):\/\//i.test(text)
+}
 
 export const endpointSchema = v.pipe(
   textSchema,

@@ -27,8 +27,9 @@ export type PairingReply =
   { readonly token: string; readonly name: string } | { readonly refused: PairingRefusal }
 
 /** Creates a code from `PAIRING_CODE_LENGTH` random bytes. */
-export const createPairingCode = (random: Uint8Array): string =>
-  Array.from(random, (byte) => CROCKFORD_BASE32[byte % CROCKFORD_BASE32.length]).join('')
+export function createPairingCode(random: Uint8Array): string {
+  return Array.from(random, (byte) => CROCKFORD_BASE32[byte % CROCKFORD_BASE32.length]).join('')
+}
 
 /**
  * Normalizes a typed code. It ignores case, spaces and hyphens, and reads O as 0 and I or L as 1. Returns
@@ -43,10 +44,14 @@ export function readPairingCode(text: string): string | null {
 }
 
 /** Formats a code for display, in two groups. */
-export const formatPairingCode = (code: string): string => `${code.slice(0, 4)}-${code.slice(4)}`
+export function formatPairingCode(code: string): string {
+  return `${code.slice(0, 4)}-${code.slice(4)}`
+}
 
 /** Returns the pairing URL for an origin such as `http://192.0.2.1:5550`. */
-export const pairingUrl = (origin: string, code: string): string => `${origin}/#pair=${code}`
+export function pairingUrl(origin: string, code: string): string {
+  return `${origin}/#pair=${code}`
+}
 
 /** Parses a pairing request. Returns null if it is invalid, and never throws. */
 export function readPairingRequest(text: string): PairingRequest | null {

@@ -9,44 +9,53 @@ type RatioFields = Pick<TorrentRow, 'uploadedBytes' | 'downloadedBytes' | 'sizeB
  * Returns the share ratio. For data that was never downloaded, such as a published torrent, the size on disk
  * is the divisor.
  */
-export const shareRatioOf = ({ uploadedBytes, downloadedBytes, sizeBytes, progress }: RatioFields): number =>
-  uploadedBytes / Math.max(downloadedBytes, sizeBytes * progress, 1)
+export function shareRatioOf({ uploadedBytes, downloadedBytes, sizeBytes, progress }: RatioFields): number {
+  return uploadedBytes / Math.max(downloadedBytes, sizeBytes * progress, 1)
+}
 
 /** True if, according to the tracker, this is the only seeder of a swarm with leechers. */
-export const isOnlySeed = ({
+export function isOnlySeed({
   state,
   seeders,
   leechers,
-}: Pick<TorrentRow, 'state' | 'seeders' | 'leechers'>): boolean =>
-  state === 'seeding' && seeders !== null && seeders <= 1 && (leechers ?? 0) > 0
+}: Pick<TorrentRow, 'state' | 'seeders' | 'leechers'>): boolean {
+  return state === 'seeding' && seeders !== null && seeders <= 1 && (leechers ?? 0) > 0
+}
 
 /** True if the torrent has its metadata and all wanted data, whether or not it is running. */
-export const hasAllWantedData = ({ totalBytes, leftBytes }: TorrentRow): boolean =>
-  totalBytes !== null && leftBytes === 0
+export function hasAllWantedData({ totalBytes, leftBytes }: TorrentRow): boolean {
+  return totalBytes !== null && leftBytes === 0
+}
 
 /** Returns the total seeding time in whole seconds. `nowMs` is Unix time in milliseconds. */
-export const seedingSecondsOf = (
+export function seedingSecondsOf(
   { seedingSeconds, seedingSince }: Pick<TorrentRow, 'seedingSeconds' | 'seedingSince'>,
   nowMs: number,
-): number =>
-  seedingSeconds + (seedingSince === null ? 0 : Math.max(0, Math.floor((nowMs - seedingSince) / 1000)))
+): number {
+  return seedingSeconds + (seedingSince === null ? 0 : Math.max(0, Math.floor((nowMs - seedingSince) / 1000)))
+}
 
 /** Returns the goal that applies to a torrent: the global one with the torrent's own fields. */
-export const effectiveGoal = (global: SeedingGoal, own: GoalOverrides): SeedingGoal => ({
-  ratio: own.ratio === undefined ? global.ratio : own.ratio,
-  seedingSeconds: own.seedingSeconds === undefined ? global.seedingSeconds : own.seedingSeconds,
-  idleSeconds: own.idleSeconds === undefined ? global.idleSeconds : own.idleSeconds,
-  action: own.action ?? global.action,
-  up: own.up ?? global.up,
-})
+export function effectiveGoal(global: SeedingGoal, own: GoalOverrides): SeedingGoal {
+  return {
+    ratio: own.ratio === undefined ? global.ratio : own.ratio,
+    seedingSeconds: own.seedingSeconds === undefined ? global.seedingSeconds : own.seedingSeconds,
+    idleSeconds: own.idleSeconds === undefined ? global.idleSeconds : own.idleSeconds,
+    action: own.action ?? global.action,
+    up: own.up ?? global.up,
+  }
+}
 
 /** True if a torrent has reached one of the goal's limits. */
-export const isGoalReached = (
+export function isGoalReached(
   goal: SeedingGoal,
   row: TorrentRow,
   idleSeconds: number,
   nowMs: number,
-): boolean =>
-  (goal.ratio !== null && shareRatioOf(row) >= goal.ratio) ||
-  (goal.seedingSeconds !== null && seedingSecondsOf(row, nowMs) >= goal.seedingSeconds) ||
-  (goal.idleSeconds !== null && idleSeconds >= goal.idleSeconds)
+): boolean {
+  return (
+    (goal.ratio !== null && shareRatioOf(row) >= goal.ratio) ||
+    (goal.seedingSeconds !== null && seedingSecondsOf(row, nowMs) >= goal.seedingSeconds) ||
+    (goal.idleSeconds !== null && idleSeconds >= goal.idleSeconds)
+  )
+}

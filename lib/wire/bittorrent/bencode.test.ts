@@ -10,7 +10,9 @@ const referenceBencode: { decode(bytes: Uint8Array): unknown; encode(value: unkn
   await import('bencode' as string)
 ).default
 
-const latin1Bytes = (text: string) => Uint8Array.from(text, (c) => c.charCodeAt(0))
+function latin1Bytes(text: string) {
+  return Uint8Array.from(text, (c) => c.charCodeAt(0))
+}
 
 const arbitraryValue = fc.letrec<{ any: Encodable }>((tie) => ({
   any: fc.oneof(
@@ -25,7 +27,7 @@ const arbitraryValue = fc.letrec<{ any: Encodable }>((tie) => ({
   ),
 })).any
 
-const toPlainValue = (v: Bencode | Encodable): unknown => {
+function toPlainValue(v: Bencode | Encodable): unknown {
   if (v instanceof Uint8Array) return `bytes ${Buffer.from(v).toString('hex')}`
   if (Array.isArray(v)) return v.map(toPlainValue)
   if (v instanceof Map)

@@ -43,8 +43,9 @@ type DecodeFailure = { readonly ok: false; readonly reason: string; readonly at:
 export type DecodeResult = { readonly ok: true; readonly value: Bencode } | DecodeFailure
 
 /** The text of a decoding error for users, with the offset at which it occurred. */
-export const describeError = ({ reason, at }: DecodeFailure): string =>
-  `invalid bencode at byte ${at}: ${reason}`
+export function describeError({ reason, at }: DecodeFailure): string {
+  return `invalid bencode at byte ${at}: ${reason}`
+}
 
 /** A dictionary value together with its original encoding. */
 export type DictionaryMember = { readonly value: Bencode; readonly raw: Uint8Array }
@@ -71,8 +72,9 @@ const MAX_INTEGER_DIGITS = 20
 /** qbit-manage deletes a torrent whose tracker message has the word "truncated", so this one avoids it. */
 const TRUNCATED_STRING_MESSAGE = 'a string is longer than the input, which may be cut off'
 
-const isDigit = (byte: number | undefined) =>
-  byte !== undefined && byte >= DIGIT_ZERO && byte <= DIGIT_ZERO + 9
+function isDigit(byte: number | undefined) {
+  return byte !== undefined && byte >= DIGIT_ZERO && byte <= DIGIT_ZERO + 9
+}
 
 /**
  * Decodes one value that fills `bytes` exactly, unless `limits.lenient` is set.
@@ -245,8 +247,9 @@ class Reader {
 }
 
 /** Untrusted text for an error message: in quotes, at most 80 characters, without control characters. */
-export const quoteForError = (text: string): string =>
-  JSON.stringify(text.slice(0, 80).replace(/\p{C}/gu, '?') + (text.length > 80 ? '...' : ''))
+export function quoteForError(text: string): string {
+  return JSON.stringify(text.slice(0, 80).replace(/\p{C}/gu, '?') + (text.length > 80 ? '...' : ''))
+}
 
 /** Decodes bytes as Latin-1, with one character per byte. */
 export function latin1(bytes: Uint8Array): string {

@@ -29,8 +29,9 @@ export function encodePeers(peers: readonly Peer[], family: 4 | 6): Uint8Array {
 }
 
 /** Returns `bytes` without a truncated peer at the end. */
-export const trimPartialPeer = (bytes: Uint8Array, family: 4 | 6): Uint8Array =>
-  bytes.subarray(0, bytes.length - (bytes.length % (family === 4 ? PEER4_BYTES : PEER6_BYTES)))
+export function trimPartialPeer(bytes: Uint8Array, family: 4 | 6): Uint8Array {
+  return bytes.subarray(0, bytes.length - (bytes.length % (family === 4 ? PEER4_BYTES : PEER6_BYTES)))
+}
 
 /** Decodes a peer list. Returns null if its length is not a multiple of the peer size. */
 export function decodePeers(bytes: Uint8Array, family: 4 | 6): Peer[] | null {

@@ -17,8 +17,9 @@ function parseValid(info: Uint8Array): Contents {
   return read.contents
 }
 
-const pieceSizes = (contents: Contents) =>
-  Array.from({ length: contents.piecesCount }, (_, piece) => pieceBytes(contents, piece))
+function pieceSizes(contents: Contents) {
+  return Array.from({ length: contents.piecesCount }, (_, piece) => pieceBytes(contents, piece))
+}
 
 /** Expected layouts of torrents that libtorrent 2.1.1 created from files of 20,000, 0 and 5 bytes. */
 const EXPECTED_LAYOUTS = {
@@ -87,17 +88,20 @@ test('a single-file torrent is not a folder in any version', () => {
   }
 })
 
-const encodeInfoWithPath = (path: Encodable, more: Record<string, Encodable> = {}) =>
-  encode({
+function encodeInfoWithPath(path: Encodable, more: Record<string, Encodable> = {}) {
+  return encode({
     name: 'n',
     'piece length': PIECE_BYTES,
     pieces: new Uint8Array(20),
     files: [{ length: 5, path }],
     ...more,
   })
+}
+
 const root = new Uint8Array(32)
-const encodeHybridInfo = (path: string, first: number, second: number, before = 0) =>
-  encode({
+
+function encodeHybridInfo(path: string, first: number, second: number, before = 0) {
+  return encode({
     name: 'n',
     'piece length': PIECE_BYTES,
     pieces: new Uint8Array(20),
@@ -108,6 +112,8 @@ const encodeHybridInfo = (path: string, first: number, second: number, before = 
     'meta version': 2,
     'file tree': { a: { '': { length: second, 'pieces root': root } } },
   })
+}
+
 const invalidInputs: readonly (readonly [string, Uint8Array, RegExp])[] = [
   ['a file without a path', encodeInfoWithPath([]), /^info.files\[0\].path is an empty list; expected/],
   ['a path of numbers', encodeInfoWithPath(['a', 7]), /^info.files\[0\].path\[1\] is 7; expected a string/],

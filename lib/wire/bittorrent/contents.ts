@@ -371,5 +371,6 @@ function hasAttribute(file: Dictionary, attribute: number): boolean {
   return attributes instanceof Uint8Array && attributes.includes(attribute)
 }
 
-const isByteCount = (value: Bencode | undefined): value is number =>
-  typeof value === 'number' && Number.isInteger(value) && value >= 0
+function isByteCount(value: Bencode | undefined): value is number {
+  return typeof value === 'number' && Number.isInteger(value) && value >= 0
+}

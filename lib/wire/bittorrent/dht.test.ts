@@ -5,8 +5,10 @@ import { test } from 'node:test'
 import { decode, encode, latin1 } from './bencode.ts'
 import { type DhtMessage, decodeDht, encodeDhtResponse, encodeQuery, MAX_DHT_DATAGRAM_BYTES } from './dht.ts'
 
-const latin1Bytes = (text: string): Uint8Array =>
-  Uint8Array.from(text, (character) => character.charCodeAt(0))
+function latin1Bytes(text: string): Uint8Array {
+  return Uint8Array.from(text, (character) => character.charCodeAt(0))
+}
+
 const NODE_ID = latin1Bytes('abcdefghij0123456789')
 const TARGET = latin1Bytes('mnopqrstuvwxyz123456')
 const LOCAL_ENDPOINT = { address: '192.0.2.7', port: 6881 }

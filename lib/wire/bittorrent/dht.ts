@@ -95,10 +95,13 @@ export function decodeDht(bytes: Uint8Array): DhtMessage | null {
 
 type Dictionary = ReadonlyMap<string, Bencode>
 
-const textOf = (value: Bencode | undefined): string => (value instanceof Uint8Array ? latin1(value) : '')
+function textOf(value: Bencode | undefined): string {
+  return value instanceof Uint8Array ? latin1(value) : ''
+}
 
-const bytesOfLength = (value: Bencode | undefined, length: number): Uint8Array | null =>
-  value instanceof Uint8Array && value.length === length ? value : null
+function bytesOfLength(value: Bencode | undefined, length: number): Uint8Array | null {
+  return value instanceof Uint8Array && value.length === length ? value : null
+}
 
 function readQuery(message: Dictionary, transaction: Uint8Array): DhtMessage {
   const values = message.get('a')
@@ -268,5 +271,6 @@ export function encodeDhtResponse(
 
 const ERROR_MESSAGES = { 203: 'protocol error', 204: 'method unknown' } as const
 
-export const encodeDhtError = (transaction: Uint8Array, code: 203 | 204): Uint8Array =>
-  encode({ e: [code, ERROR_MESSAGES[code]], t: transaction, v: CLIENT_VERSION, y: 'e' })
+export function encodeDhtError(transaction: Uint8Array, code: 203 | 204): Uint8Array {
+  return encode({ e: [code, ERROR_MESSAGES[code]], t: transaction, v: CLIENT_VERSION, y: 'e' })
+}

@@ -58,7 +58,9 @@ export function encodeExtendedHandshake(fields: ExtendedHandshake): Uint8Array {
   })
 }
 
-const addressBytes = (text: string): Uint8Array | null => parseIPv4(text) ?? parseIPv6(text)
+function addressBytes(text: string): Uint8Array | null {
+  return parseIPv4(text) ?? parseIPv6(text)
+}
 
 /**
  * Decodes the bytes after the extended message ID. Returns null if they are not a dictionary. A later
@@ -97,8 +99,9 @@ export function decodeExtendedHandshake(
 }
 
 /** Returns the value if it is an integer from 0 to `max`, otherwise 0. */
-const intOrZero = (value: Bencode | undefined, max: number): number =>
-  typeof value === 'number' && value >= 0 && value <= max ? value : 0
+function intOrZero(value: Bencode | undefined, max: number): number {
+  return typeof value === 'number' && value >= 0 && value <= max ? value : 0
+}
 
 /** Decodes untrusted text for display, without control or bidirectional characters. */
 function displayText(value: Bencode | undefined, maxBytes: number): string {
@@ -144,7 +147,9 @@ export function decodeMetadata(body: Uint8Array): MetadataMessage | null {
   return { kind, part, totalBytes: intOrZero(fields.get('total_size'), MAX_METADATA_BYTES), bytes }
 }
 
-const latin1 = (bytes: Uint8Array): string => String.fromCharCode(...bytes)
+function latin1(bytes: Uint8Array): string {
+  return String.fromCharCode(...bytes)
+}
 
 export type PexPeer = Peer & {
   readonly seeder: boolean

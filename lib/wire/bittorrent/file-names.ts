@@ -7,8 +7,14 @@ import { type Bencode, latin1 } from './bencode.ts'
 export class InvalidTorrentError extends Error {}
 
 export type Dictionary = ReadonlyMap<string, Bencode>
-export const isList = (value: Bencode | undefined): value is readonly Bencode[] => Array.isArray(value)
-export const isDictionary = (value: Bencode | undefined): value is Dictionary => value instanceof Map
+
+export function isList(value: Bencode | undefined): value is readonly Bencode[] {
+  return Array.isArray(value)
+}
+
+export function isDictionary(value: Bencode | undefined): value is Dictionary {
+  return value instanceof Map
+}
 
 /** Maximum length of an encoding label. */
 const MAX_LABEL_BYTES = 40
@@ -63,15 +69,18 @@ export function nameDecoderFor(encoding: string): NameDecoder {
   }
 }
 
-const isNonEmptyString = (value: Bencode | undefined): value is Uint8Array =>
-  value instanceof Uint8Array && value.length > 0
+function isNonEmptyString(value: Bencode | undefined): value is Uint8Array {
+  return value instanceof Uint8Array && value.length > 0
+}
 
 /** The error for a field that is missing or has the wrong type or value. */
-export const invalidFieldError = (
+export function invalidFieldError(
   field: string,
   value: Bencode | undefined,
   expected: string,
-): InvalidTorrentError => new InvalidTorrentError(`${field} is ${describeValue(value)}; expected ${expected}`)
+): InvalidTorrentError {
+  return new InvalidTorrentError(`${field} is ${describeValue(value)}; expected ${expected}`)
+}
 
 function describeValue(value: Bencode | undefined): string {
   if (value === undefined) return 'missing'
@@ -97,9 +106,13 @@ function decoderForEncoding(encoding: string): TextDecoder | null {
 }
 
 /** Returns the label in a .torrent's `encoding` field, or an empty string. */
-export const readEncodingLabel = (label: Bencode | undefined): string =>
-  label instanceof Uint8Array ? latin1(label.subarray(0, MAX_LABEL_BYTES)) : ''
+export function readEncodingLabel(label: Bencode | undefined): string {
+  return label instanceof Uint8Array ? latin1(label.subarray(0, MAX_LABEL_BYTES)) : ''
+}
 
 /** Decodes a UTF-8 string. Returns undefined if it is missing, empty or invalid. */
-export const tryDecodeUtf8 = (bytes: Bencode | undefined): string | undefined =>
-  bytes instanceof Uint8Array && bytes.length > 0 ? decodeStrictly(strictUtf8Decoder, bytes) : undefined
+export function tryDecodeUtf8(bytes: Bencode | undefined): string | undefined {
+  return bytes instanceof Uint8Array && bytes.length > 0
+    ? decodeStrictly(strictUtf8Decoder, bytes)
+    : undefined
+}

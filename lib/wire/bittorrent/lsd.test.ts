@@ -6,13 +6,15 @@ import fc from 'fast-check'
 import { decodeLocalAnnounce, encodeLocalAnnounce, MAX_LSD_BYTES } from './lsd.ts'
 
 const INFO_HASH = '0123456789abcdef0123456789abcdef01234567'
+
 /** Decodes a message and summarizes it in one line. */
-const decodeAndSummarize = (...lines: string[]): string => {
+function decodeAndSummarize(...lines: string[]): string {
   const decoded = decodeLocalAnnounce(new TextEncoder().encode(lines.join('\r\n')))
   if (decoded === null) return 'none'
   const hashes = decoded.infoHashes.map((hash) => Buffer.from(hash).toString('hex'))
   return [decoded.port, ...hashes, decoded.cookie].join(' ').trim()
 }
+
 const REQUEST_LINE = 'BT-SEARCH * HTTP/1.1'
 
 test('decodes the announces of libtorrent and Transmission', () => {

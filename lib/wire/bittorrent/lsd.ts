@@ -73,5 +73,6 @@ export function decodeLocalAnnounce(bytes: Uint8Array): LocalAnnounce | null {
   return { port, infoHashes: Array.from(hashes, infoHashFromHex), cookie }
 }
 
-const infoHashFromHex = (hex: string): Uint8Array =>
-  Uint8Array.from({ length: 20 }, (_, i) => Number.parseInt(hex.slice(2 * i, 2 * i + 2), 16))
+function infoHashFromHex(hex: string): Uint8Array {
+  return Uint8Array.from({ length: 20 }, (_, i) => Number.parseInt(hex.slice(2 * i, 2 * i + 2), 16))
+}

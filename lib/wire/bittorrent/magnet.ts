@@ -47,7 +47,9 @@ const XT_FORMATS = 'urn:btih: with 40 hex or 32 base32 characters, or urn:btmh:1
 const MAX_DISPLAY_NAME = 1024
 
 /** A torrent's name as links and lists carry it: at most 1,024 characters. */
-export const displayName = (name: string): string => name.slice(0, MAX_DISPLAY_NAME).toWellFormed()
+export function displayName(name: string): string {
+  return name.slice(0, MAX_DISPLAY_NAME).toWellFormed()
+}
 
 /** Formats a magnet link, omitting empty fields. */
 export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & Partial<Magnet>): string {
@@ -117,8 +119,11 @@ function parseOptionalFields(query: string): Omit<Magnet, 'infoHashV1' | 'infoHa
 }
 
 /** Returns all values of a parameter, including numbered ones such as `tr.1`. */
-const parameterValues = (members: URLSearchParams, key: string): string[] =>
-  [...members].filter(([name]) => name.replace(/\.\d+$/, '').toLowerCase() === key).map(([, value]) => value)
+function parameterValues(members: URLSearchParams, key: string): string[] {
+  return [...members]
+    .filter(([name]) => name.replace(/\.\d+$/, '').toLowerCase() === key)
+    .map(([, value]) => value)
+}
 
 /** Returns the 20- or 32-byte hash in an `xt` value, or null if it is invalid or not a BitTorrent hash. */
 function parseExactTopic(topic: string): Uint8Array | null {
@@ -139,14 +144,16 @@ export function hexOfBase32(text: string): string {
 }
 
 /** Parses peers and removes duplicates, even if their ports are spelled differently. */
-const parsePeers = (texts: readonly string[]): Magnet['peers'] => [
-  ...new Map(
-    texts
-      .map(parsePeer)
-      .filter((peer) => peer !== null)
-      .map((peer) => [`${peer.address} ${peer.port}`, peer]),
-  ).values(),
-]
+function parsePeers(texts: readonly string[]): Magnet['peers'] {
+  return [
+    ...new Map(
+      texts
+        .map(parsePeer)
+        .filter((peer) => peer !== null)
+        .map((peer) => [`${peer.address} ${peer.port}`, peer]),
+    ).values(),
+  ]
+}
 
 function parsePeer(text: string): { address: string; port: number } | null {
   const [, inner, host, digits] = /^(?:\[([0-9a-f:.]+)\]|([^\s:/[\]]+)):(\d{1,5})$/i.exec(text) ?? []

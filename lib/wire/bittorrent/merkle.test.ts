@@ -22,7 +22,10 @@ import {
 import { readMetainfo } from './metainfo.ts'
 
 const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
-const sha256 = (...parts: Uint8Array[]) => createHash('sha256').update(Buffer.concat(parts)).digest()
+
+function sha256(...parts: Uint8Array[]) {
+  return createHash('sha256').update(Buffer.concat(parts)).digest()
+}
 
 /** Builds every layer in full, leaves first, directly from the definition in BEP 52. */
 function buildReferenceTree(leaves: Buffer[]): Buffer[][] {
@@ -35,8 +38,9 @@ function buildReferenceTree(leaves: Buffer[]): Buffer[][] {
   return layers
 }
 
-const makeLeaves = (count: number) =>
-  Array.from({ length: count }, (_, i) => sha256(Buffer.from([i, i >> 8])))
+function makeLeaves(count: number) {
+  return Array.from({ length: count }, (_, i) => sha256(Buffer.from([i, i >> 8])))
+}
 
 test('roots and responses to all valid hash requests match the naive tree', () => {
   for (const count of [1, 2, 3, 5, 8, 11, 33]) {

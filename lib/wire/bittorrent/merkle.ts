@@ -27,9 +27,14 @@ export type HashRequest = {
 }
 
 /** Returns the leaf count of the smallest tree that holds `count` leaves. */
-export const treeWidthFor = (count: number): number => (count <= 1 ? 1 : 2 ** Math.ceil(Math.log2(count)))
+export function treeWidthFor(count: number): number {
+  return count <= 1 ? 1 : 2 ** Math.ceil(Math.log2(count))
+}
+
 /** Returns the number of layers above the leaves in a tree of the given width. */
-export const treeHeightFor = (width: number): number => Math.log2(width)
+export function treeHeightFor(width: number): number {
+  return Math.log2(width)
+}
 
 /** Cached roots of all-zero subtrees, by height. */
 const emptyRootByHeight: Uint8Array[] = [new Uint8Array(NODE_BYTES)]
@@ -91,8 +96,9 @@ export function isValidHashRequest(request: HashRequest, fileBytes: number): boo
 }
 
 /** Returns the number of uncle hashes in the proof for a request. */
-export const uncleHashCount = ({ length, proofLayers }: HashRequest): number =>
-  Math.max(0, proofLayers - treeHeightFor(length) + 1)
+export function uncleHashCount({ length, proofLayers }: HashRequest): number {
+  return Math.max(0, proofLayers - treeHeightFor(length) + 1)
+}
 
 /**
  * Computes the node that a response implies, with its position in the tree. `hashes` holds the base hashes

@@ -10,7 +10,10 @@ import type { Hash } from './contents.ts'
 import { type Metainfo, readMetainfo, swarmHashes } from './metainfo.ts'
 
 const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
-const toHex = (bytes: Uint8Array | null) => (bytes === null ? null : Buffer.from(bytes).toString('hex'))
+
+function toHex(bytes: Uint8Array | null) {
+  return bytes === null ? null : Buffer.from(bytes).toString('hex')
+}
 
 function parseValid(bytes: Uint8Array): Metainfo {
   const read = readMetainfo(bytes, hash)
@@ -19,18 +22,27 @@ function parseValid(bytes: Uint8Array): Metainfo {
 }
 
 const PIECE_BYTES = 16_384
-const zeroPieceHashes = (count: number) => new Uint8Array(20 * count)
-const makeInfoDictionary = (more: Record<string, Encodable | undefined> = {}) => ({
-  length: 5,
-  name: 'a',
-  'piece length': PIECE_BYTES,
-  pieces: zeroPieceHashes(1),
-  ...more,
-})
-const makeTorrentFile = (
+
+function zeroPieceHashes(count: number) {
+  return new Uint8Array(20 * count)
+}
+
+function makeInfoDictionary(more: Record<string, Encodable | undefined> = {}) {
+  return {
+    length: 5,
+    name: 'a',
+    'piece length': PIECE_BYTES,
+    pieces: zeroPieceHashes(1),
+    ...more,
+  }
+}
+
+function makeTorrentFile(
   more: Record<string, Encodable | undefined> = {},
   topLevel: Record<string, Encodable> = {},
-) => encode({ info: makeInfoDictionary(more), ...topLevel })
+) {
+  return encode({ info: makeInfoDictionary(more), ...topLevel })
+}
 
 /**
  * Infohashes that libtorrent 2.1.1 reports for torrents that it created from files of 20,000, 5 and 0 bytes.
@@ -132,8 +144,16 @@ test('treats any nonzero `private` as true, skips invalid tiers and falls back t
   assert.equal(tiers({ 'announce-list': many }).length, 256)
 })
 
-const makeV2Torrent = (tree: Encodable, more = {}) =>
-  makeTorrentFile({ length: undefined, pieces: undefined, 'meta version': 2, 'file tree': tree, ...more })
+function makeV2Torrent(tree: Encodable, more = {}) {
+  return makeTorrentFile({
+    length: undefined,
+    pieces: undefined,
+    'meta version': 2,
+    'file tree': tree,
+    ...more,
+  })
+}
+
 const fileTreeLeaf = { '': { length: 5, 'pieces root': new Uint8Array(32) } }
 const invalidInputs: readonly (readonly [string, Uint8Array, RegExp])[] = [
   ['an HTML page', Buffer.from('<html>'), /^invalid bencode at byte 0: expected a dictionary, found "<"/],

@@ -85,11 +85,12 @@ export function readMagnetStub(bytes: Uint8Array): string | null {
  * Returns the 20-byte hashes under which trackers know the torrent: v1 first, then the truncated v2 hash (BEP
  * 52). A hybrid torrent has both.
  */
-export const swarmHashes = ({
+export function swarmHashes({
   infoHashV1,
   infoHashV2,
-}: Pick<Contents, 'infoHashV1' | 'infoHashV2'>): Uint8Array[] =>
-  (infoHashV1 ? [infoHashV1] : []).concat(infoHashV2?.subarray(0, INFO_HASH_BYTES) ?? [])
+}: Pick<Contents, 'infoHashV1' | 'infoHashV2'>): Uint8Array[] {
+  return (infoHashV1 ? [infoHashV1] : []).concat(infoHashV2?.subarray(0, INFO_HASH_BYTES) ?? [])
+}
 
 function parseMetainfoMembers(members: ReadonlyMap<string, DictionaryMember>, hash: Hash): Metainfo {
   const info = members.get('info')
@@ -111,8 +112,9 @@ function parseMetainfoMembers(members: ReadonlyMap<string, DictionaryMember>, ha
   }
 }
 
-const readText = (value: Bencode | undefined): string =>
-  value instanceof Uint8Array ? new TextDecoder().decode(value.subarray(0, MAX_TEXT_BYTES)) : ''
+function readText(value: Bencode | undefined): string {
+  return value instanceof Uint8Array ? new TextDecoder().decode(value.subarray(0, MAX_TEXT_BYTES)) : ''
+}
 
 /** Trims whitespace and control characters, and percent-encodes bytes that are not UTF-8. */
 function readUrl(value: Bencode | undefined): string | undefined {
@@ -140,25 +142,28 @@ function readTrackerTiers(list: Bencode | undefined, single: Bencode | undefined
 }
 
 /** `url-list` may be a single URL or a list. */
-const webSeedsOf = (field: Bencode | undefined): string[] =>
-  (field === undefined ? [] : isList(field) ? field : [field])
+function webSeedsOf(field: Bencode | undefined): string[] {
+  return (field === undefined ? [] : isList(field) ? field : [field])
     .slice(0, MAX_URLS)
     .map(readUrl)
     .filter((url) => url !== undefined)
+}
 
 /** A list of `[host, port]` pairs. Invalid entries are ignored. */
-const readDhtNodes = (list: Bencode | undefined): Metainfo['nodes'] =>
-  (isList(list) ? list : []).slice(0, MAX_URLS).flatMap((node) => {
+function readDhtNodes(list: Bencode | undefined): Metainfo['nodes'] {
+  return (isList(list) ? list : []).slice(0, MAX_URLS).flatMap((node) => {
     const [name, port] = isList(node) ? node : []
     const host = name === undefined ? undefined : readUrl(name)?.replace(/^\[(.*)\]$/, '$1')
     return host && typeof port === 'number' && Number.isInteger(port) && port > 0 && port <= 65_535
       ? [{ host, port }]
       : []
   })
+}
 
 const NO_PIECE_LAYERS = new Map<string, Uint8Array>()
 
-const readPieceLayers = (field: Bencode | undefined): ReadonlyMap<string, Uint8Array> =>
-  isDictionary(field)
+function readPieceLayers(field: Bencode | undefined): ReadonlyMap<string, Uint8Array> {
+  return isDictionary(field)
     ? new Map([...field].filter((layer): layer is [string, Uint8Array] => layer[1] instanceof Uint8Array))
     : NO_PIECE_LAYERS
+}

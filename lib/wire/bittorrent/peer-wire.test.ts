@@ -35,12 +35,12 @@ function decodeAll(chunks: readonly Uint8Array[], piecesCount: number | null = 1
   return lines
 }
 
-const shortMessage = (kind: number, ...numbers: number[]): Uint8Array => {
+function shortMessage(kind: number, ...numbers: number[]): Uint8Array {
   const bytes = new Uint8Array(17)
   return bytes.slice(0, encodeShortMessage(bytes, 0, kind, ...numbers))
 }
 
-const pieceMessage = (piece: number, begin: number, bytes: readonly number[]): Uint8Array => {
+function pieceMessage(piece: number, begin: number, bytes: readonly number[]): Uint8Array {
   const message = new Uint8Array(13 + bytes.length)
   message.set(bytes, encodeBlockHead(message, 0, piece, begin, bytes.length))
   return message

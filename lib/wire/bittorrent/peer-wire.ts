@@ -108,15 +108,16 @@ export const MAX_SHORT_MESSAGE_BYTES = 17
 /** Size of a `piece` message's header: length, ID, piece index and offset. */
 export const BLOCK_HEAD_BYTES = 13
 
-const writeU32 = (bytes: Uint8Array, at: number, word: number): void => {
+function writeU32(bytes: Uint8Array, at: number, word: number): void {
   bytes[at] = word >>> 24
   bytes[at + 1] = word >>> 16
   bytes[at + 2] = word >>> 8
   bytes[at + 3] = word
 }
 
-const readU32 = (bytes: Uint8Array, at: number): number =>
-  ((bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!) >>> 0
+function readU32(bytes: Uint8Array, at: number): number {
+  return ((bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!) >>> 0
+}
 
 /** Writes a fixed-size message with integer fields at `at`. Returns the offset after it. */
 export function encodeShortMessage(

@@ -23,12 +23,14 @@ export function splitLinks(text: string): string[] {
 }
 
 /** Whether `entry` has the form of a magnet link, an HTTP URL or an info-hash. */
-export const isLink = (entry: string): boolean =>
-  /^(magnet:|https?:\/\/)/i.test(entry) || INFO_HASH_PATTERN.test(entry)
+export function isLink(entry: string): boolean {
+  return /^(magnet:|https?:\/\/)/i.test(entry) || INFO_HASH_PATTERN.test(entry)
+}
 
 /** A short form of a link for error messages, without credentials, trackers or a URL's query. */
-export const linkLabel = (link: string): string =>
-  link
+export function linkLabel(link: string): string {
+  return link
     .replace(/^(https?:\/\/)[^/]*@/i, '$1')
     .split(/^magnet:/i.test(link) ? /&|(?<=\?)(?:tr|ws|xs)\b/i : '?')[0]!
     .slice(0, 120)
+}

@@ -34,8 +34,9 @@ export type UtpHeader = {
 export type UtpPacket = UtpHeader & { readonly bytes: Uint8Array; readonly payloadAt: number }
 
 /** True if the datagram starts like a uTP packet. A DHT message (BEP 5) never does. */
-export const isUtpDatagram = (bytes: Uint8Array): boolean =>
-  (bytes[0]! & 0x0f) === VERSION && bytes[0]! >> 4 <= UTP_TYPE.syn
+export function isUtpDatagram(bytes: Uint8Array): boolean {
+  return (bytes[0]! & 0x0f) === VERSION && bytes[0]! >> 4 <= UTP_TYPE.syn
+}
 
 /**
  * Decodes a packet without copying it. Returns null if it is truncated or has an unknown type or version. A
@@ -100,9 +101,13 @@ export function padUtpPacket(packet: Uint8Array, size: number): Uint8Array {
   return out
 }
 
-const readUint16 = (bytes: Uint8Array, at: number): number => (bytes[at]! << 8) | bytes[at + 1]!
-const readUint32 = (bytes: Uint8Array, at: number): number =>
-  readUint16(bytes, at) * 0x10000 + readUint16(bytes, at + 2)
+function readUint16(bytes: Uint8Array, at: number): number {
+  return (bytes[at]! << 8) | bytes[at + 1]!
+}
+
+function readUint32(bytes: Uint8Array, at: number): number {
+  return readUint16(bytes, at) * 0x10000 + readUint16(bytes, at + 2)
+}
 
 function writeUint16(out: Uint8Array, at: number, value: number): void {
   out[at] = value >>> 8

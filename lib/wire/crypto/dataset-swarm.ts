@@ -9,5 +9,9 @@ type CreateHmac = (digest: 'sha256', key: string) => { update(text: string): { d
  * Returns the 20 bytes that replace a version's info-hash in announces and handshakes. `infoHash` is in
  * hexadecimal, and `agentsToken` is the secret that all agents of the cluster share.
  */
-export const datasetSwarmId = (createHmac: CreateHmac, agentsToken: string, infoHash: string): Uint8Array =>
-  createHmac('sha256', agentsToken).update(`dataset swarm ${infoHash}`).digest().subarray(0, INFO_HASH_BYTES)
+export function datasetSwarmId(createHmac: CreateHmac, agentsToken: string, infoHash: string): Uint8Array {
+  return createHmac('sha256', agentsToken)
+    .update(`dataset swarm ${infoHash}`)
+    .digest()
+    .subarray(0, INFO_HASH_BYTES)
+}

@@ -20,23 +20,30 @@ const KEY_ID_BYTES = 12
  * Returns the control API's admin token, sent as `authorization: Bearer TOKEN`. It is 32 bytes in unpadded
  * base64url. `networkKey` must have no surrounding whitespace.
  */
-export const controlToken = (networkKey: string, hkdf: Hkdf): string =>
-  deriveToken(networkKey, hkdf, 'skep control api v1')
+export function controlToken(networkKey: string, hkdf: Hkdf): string {
+  return deriveToken(networkKey, hkdf, 'skep control api v1')
+}
 
 /** Returns the read-only token for listing swarms and their peers. */
-export const listingToken = (networkKey: string, hkdf: Hkdf): string =>
-  deriveToken(networkKey, hkdf, 'skep reading swarms v1')
+export function listingToken(networkKey: string, hkdf: Hkdf): string {
+  return deriveToken(networkKey, hkdf, 'skep reading swarms v1')
+}
 
-const deriveToken = (networkKey: string, hkdf: Hkdf, label: string): string =>
-  btoa(String.fromCharCode(...toUint8Array(hkdf('sha256', networkKey, '', label, TOKEN_BYTES))))
+function deriveToken(networkKey: string, hkdf: Hkdf, label: string): string {
+  return btoa(String.fromCharCode(...toUint8Array(hkdf('sha256', networkKey, '', label, TOKEN_BYTES))))
     .replaceAll('+', '-')
     .replaceAll('/', '_')
     .replaceAll('=', '')
+}
 
 /** Returns the key's ID: 12 derived bytes in hex, which reveal nothing about the key. */
-export const networkKeyId = (networkKey: string, hkdf: Hkdf): string =>
-  Array.from(toUint8Array(hkdf('sha256', networkKey, '', 'skep replica key name v1', KEY_ID_BYTES)), (byte) =>
-    byte.toString(16).padStart(2, '0'),
+export function networkKeyId(networkKey: string, hkdf: Hkdf): string {
+  return Array.from(
+    toUint8Array(hkdf('sha256', networkKey, '', 'skep replica key name v1', KEY_ID_BYTES)),
+    (byte) => byte.toString(16).padStart(2, '0'),
   ).join('')
+}
 
-const toUint8Array = (derived: ArrayBuffer | Uint8Array): Uint8Array => new Uint8Array(derived)
+function toUint8Array(derived: ArrayBuffer | Uint8Array): Uint8Array {
+  return new Uint8Array(derived)
+}

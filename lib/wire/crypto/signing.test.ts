@@ -15,8 +15,10 @@ import {
 
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
 const KEY = { name: 'ci.builds', number: 0x1_0002, secret: new Uint8Array(32).fill(7) }
-const expectedSignature = (data: string | Uint8Array) =>
-  createHmac('sha256', KEY.secret).update(data).digest().subarray(0, 16).toString('base64url')
+
+function expectedSignature(data: string | Uint8Array) {
+  return createHmac('sha256', KEY.secret).update(data).digest().subarray(0, 16).toString('base64url')
+}
 
 test('a client key round-trips through its one-line format, even with dots in its name', () => {
   const line = clientKeyLine(KEY)

@@ -39,8 +39,9 @@ export const NONCE_HEADER = 'skep-nonce'
 export const SIGNATURE_HEADER = 'skep-signature'
 
 /** Formats a key as `skep ctl keys add` prints it: `NAME.NUMBER.SECRET`, with the secret in base64url. */
-export const clientKeyLine = ({ name, number, secret }: ClientKey): string =>
-  `${name}.${number >>> 0}.${toBase64Url(secret)}`
+export function clientKeyLine({ name, number, secret }: ClientKey): string {
+  return `${name}.${number >>> 0}.${toBase64Url(secret)}`
+}
 
 /** Parses the contents of a key file. Returns null if they are invalid. */
 export function readClientKey(text: string): ClientKey | null {
@@ -99,14 +100,19 @@ export function signedCallData(path: string, atSeconds: number, nonce: string, b
   return data
 }
 
-const computeSignature = (secret: Uint8Array, data: Uint8Array, hmac: Hmac): string =>
-  toBase64Url(hmac(secret, data).subarray(0, SIGNATURE_BYTES))
+function computeSignature(secret: Uint8Array, data: Uint8Array, hmac: Hmac): string {
+  return toBase64Url(hmac(secret, data).subarray(0, SIGNATURE_BYTES))
+}
 
 /** Encodes text as Latin-1. */
-const encodeLatin1 = (text: string): Uint8Array =>
-  Uint8Array.from(text, (character) => character.charCodeAt(0))
+function encodeLatin1(text: string): Uint8Array {
+  return Uint8Array.from(text, (character) => character.charCodeAt(0))
+}
 
-const toBase64Url = (bytes: Uint8Array): string =>
-  bytes.toBase64({ alphabet: 'base64url', omitPadding: true })
+function toBase64Url(bytes: Uint8Array): string {
+  return bytes.toBase64({ alphabet: 'base64url', omitPadding: true })
+}
 
-const fromBase64Url = (text: string): Uint8Array => Uint8Array.fromBase64(text, { alphabet: 'base64url' })
+function fromBase64Url(text: string): Uint8Array {
+  return Uint8Array.fromBase64(text, { alphabet: 'base64url' })
+}

@@ -29,8 +29,9 @@ export function parseIPv4(text: string): Uint8Array | null {
   return at === 3 && digits > 0 ? bytes : null
 }
 
-export const formatIPv4 = (bytes: Uint8Array, at = 0): string =>
-  `${bytes[at]}.${bytes[at + 1]}.${bytes[at + 2]}.${bytes[at + 3]}`
+export function formatIPv4(bytes: Uint8Array, at = 0): string {
+  return `${bytes[at]}.${bytes[at + 1]}.${bytes[at + 2]}.${bytes[at + 3]}`
+}
 
 /** Parses an IPv6 address in any notation of RFC 4291 section 2.2 to 16 bytes, or returns null. */
 export function parseIPv6(text: string): Uint8Array | null {

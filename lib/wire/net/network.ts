@@ -29,8 +29,9 @@ export function parseNetwork(text: string): Uint8Array | null {
 }
 
 /** True for an IPv4-mapped address. */
-const isIPv4Mapped = (bytes: Uint8Array): boolean =>
-  bytes.subarray(4, 16).every((byte, i) => byte === (i < 10 ? 0 : 0xff))
+function isIPv4Mapped(bytes: Uint8Array): boolean {
+  return bytes.subarray(4, 16).every((byte, i) => byte === (i < 10 ? 0 : 0xff))
+}
 
 export function formatNetwork(bytes: Uint8Array): string {
   const prefix = bytes[3]!

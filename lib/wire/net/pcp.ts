@@ -54,8 +54,9 @@ export function encodeNatPmpMap(request: MappingRequest): Uint8Array {
  * Returns a PCP ANNOUNCE request, which is a bare header (RFC 6887 section 7.1): version (1 byte), opcode
  * (1), reserved (2), lifetime (4), IPv4-mapped client address (16).
  */
-export const encodePcpAnnounce = (clientAddress: string): Uint8Array =>
-  Uint8Array.of(2, ...new Uint8Array(17), 0xff, 0xff, ...parseIPv4(clientAddress)!)
+export function encodePcpAnnounce(clientAddress: string): Uint8Array {
+  return Uint8Array.of(2, ...new Uint8Array(17), 0xff, 0xff, ...parseIPv4(clientAddress)!)
+}
 
 /**
  * Returns a PCP MAP request (RFC 6887 section 11.1): header (24 bytes), nonce (12), IP protocol (1), reserved

@@ -19,12 +19,18 @@ import {
   writeSpp,
 } from './proxy-header.ts'
 
-const fromHex = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text.replaceAll(/\s+/g, ''), 'hex'))
+function fromHex(text: string): Uint8Array {
+  return Uint8Array.from(Buffer.from(text.replaceAll(/\s+/g, ''), 'hex'))
+}
+
 const SIGNATURE = '0d0a0d0a000d0a515549540a'
-const formatAddressAt = (h: ProxyHeader, at: number): string =>
-  isMapped(h.addresses, at) ? formatIPv4(h.addresses, at + 12) : formatIPv6(h.addresses, at)
+
+function formatAddressAt(h: ProxyHeader, at: number): string {
+  return isMapped(h.addresses, at) ? formatIPv4(h.addresses, at + 12) : formatIPv6(h.addresses, at)
+}
+
 /** Parses a header at a nonzero offset in a larger buffer and summarizes it in one line. */
-const parseAndSummarize = (bytes: Uint8Array): string => {
+function parseAndSummarize(bytes: Uint8Array): string {
   const around = new Uint8Array(bytes.length + 20).fill(0xaa)
   around.set(bytes, 7)
   const h = new ProxyHeader()

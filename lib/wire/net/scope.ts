@@ -48,12 +48,16 @@ const EMBEDDED_IPV4_RANGES: readonly (readonly [prefix: string, bits: number, at
   ['2002::', 16, 2],
 ]
 
-const parseIpAddress = (address: string): Uint8Array | null => parseIPv4(address) ?? parseIPv6(address)
+function parseIpAddress(address: string): Uint8Array | null {
+  return parseIPv4(address) ?? parseIPv6(address)
+}
 
-const parseRangeTable = <T extends readonly [string, number, unknown]>(
+function parseRangeTable<T extends readonly [string, number, unknown]>(
   rows: readonly T[],
-): readonly (readonly [Uint8Array, number, T[2]])[] =>
-  rows.map(([prefix, bits, scope]) => [parseIpAddress(prefix)!, bits, scope] as const)
+): readonly (readonly [Uint8Array, number, T[2]])[] {
+  return rows.map(([prefix, bits, scope]) => [parseIpAddress(prefix)!, bits, scope] as const)
+}
+
 const IPV4_TABLE = parseRangeTable(IPV4_RANGES)
 const IPV6_TABLE = parseRangeTable(IPV6_RANGES)
 const EMBEDDED_IPV4_TABLE = parseRangeTable(EMBEDDED_IPV4_RANGES)

@@ -11,11 +11,12 @@ const CONNECTION_SERVICE_TYPE = /^urn:schemas-upnp-org:service:WAN(IP|PPP)Connec
 export type ConnectionService = { readonly type: string; readonly controlUrl: string }
 
 /** Returns an M-SEARCH request to `host`, which is `SSDP_GROUP` or the router's address. */
-export const encodeSsdpSearch = (host: string, igdVersion: 1 | 2): Uint8Array =>
-  new TextEncoder().encode(
+export function encodeSsdpSearch(host: string, igdVersion: 1 | 2): Uint8Array {
+  return new TextEncoder().encode(
     `M-SEARCH * HTTP/1.1\r\nHOST: ${host}:${SSDP_PORT}\r\nMAN: "ssdp:discover"\r\nMX: 1\r\n` +
       `ST: urn:schemas-upnp-org:device:InternetGatewayDevice:${igdVersion}\r\n\r\n`,
   )
+}
 
 /** Returns the description URL in a gateway's search response, or null if there is no valid one. */
 export function decodeSsdpLocation(bytes: Uint8Array, routerAddress: string): string | null {
@@ -49,8 +50,12 @@ export function encodeSoapRequest(serviceType: string, action: string, args: Soa
 }
 
 /** Returns the text of the first element with this name, in any namespace. */
-export const elementText = (xml: string, name: string): string | undefined =>
-  new RegExp(`<(?:\\w+:)?${name}(?:\\s[^<>]*)?>([^<]*)<`, 'i').exec(xml)?.[1]?.trim().replaceAll('&amp;', '&')
+export function elementText(xml: string, name: string): string | undefined {
+  return new RegExp(`<(?:\\w+:)?${name}(?:\\s[^<>]*)?>([^<]*)<`, 'i')
+    .exec(xml)?.[1]
+    ?.trim()
+    .replaceAll('&amp;', '&')
+}
 
 /** Returns the value of the first element with this name, or 0 unless it is an integer from 1 to `max`. */
 export function elementNumber(xml: string, name: string, max: number): number {

@@ -7,7 +7,9 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { bufGenerateArgs, runBuf } from './generate.ts'
 
-const listGeneratedFiles = (folder: string): string[] => globSync('gen/**/*.{js,ts}', { cwd: folder }).sort()
+function listGeneratedFiles(folder: string): string[] {
+  return globSync('gen/**/*.{js,ts}', { cwd: folder }).sort()
+}
 
 test('regenerating the protobuf code produces the committed files', (t) => {
   const version = runBuf('--version')

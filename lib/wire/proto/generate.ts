@@ -26,8 +26,9 @@ export function computeSourceDigests(): string {
 }
 
 /** Runs the pinned version of buf, with protoc-gen-es on its PATH. */
-export const runBuf = (...args: string[]): SpawnSyncReturns<string> =>
-  spawnSync('npx', ['--yes', ...NPX_PACKAGE_ARGS, '--', 'buf', ...args], { encoding: 'utf8' })
+export function runBuf(...args: string[]): SpawnSyncReturns<string> {
+  return spawnSync('npx', ['--yes', ...NPX_PACKAGE_ARGS, '--', 'buf', ...args], { encoding: 'utf8' })
+}
 
 /**
  * Returns the arguments of buf that write gen/ into the folder `output`. They cover only our own files,

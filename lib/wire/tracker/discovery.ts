@@ -119,7 +119,7 @@ export function decodeDiscovered(
   return { transaction, found: { announceList, cluster, leader, leaderId, members } }
 }
 
-export const readMatchingText = (value: Bencode | undefined, pattern: RegExp): string | null => {
+export function readMatchingText(value: Bencode | undefined, pattern: RegExp): string | null {
   const text = value instanceof Uint8Array ? latin1(value) : ''
   return pattern.test(text) ? text : null
 }

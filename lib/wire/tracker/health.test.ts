@@ -15,12 +15,16 @@ const REPLICAS: Record<string, ReplicaState> = {
   L: { ...UP, voter: false },
   l: {},
 }
-const shard = (letters: string, slots = 1024, id = 0): ShardState => ({
-  id,
-  slots,
-  replicas: [...letters].map((letter, i) => ({ ...REPLICAS[letter], name: `r${i}` })),
-})
-const summaryOf = (...shards: ShardState[]): string => {
+
+function shard(letters: string, slots = 1024, id = 0): ShardState {
+  return {
+    id,
+    slots,
+    replicas: [...letters].map((letter, i) => ({ ...REPLICAS[letter], name: `r${i}` })),
+  }
+}
+
+function summaryOf(...shards: ShardState[]): string {
   const { state, unavailableSlots, problems } = healthOf(shards)
   return [state, unavailableSlots, ...problems.map(({ kind }) => kind)].join(' ')
 }

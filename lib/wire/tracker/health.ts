@@ -102,16 +102,18 @@ export function spareVotersOf(replicas: readonly ReplicaState[], failed: readonl
 }
 
 /** Returns a summary, followed by one line for each problem. */
-export const describeHealth = (
+export function describeHealth(
   { state, unavailableSlots, isSharded, problems }: Health,
   messages = HEALTH_MESSAGES,
   format: (n: number) => string = formatNumber,
-): [string, ...string[]] => [
-  isSharded && state === 'outage'
-    ? messages.slots(format(unavailableSlots), format(SLOT_COUNT))
-    : messages[state],
-  ...problems.map(
-    ({ kind, shard, replicas }) =>
-      `${isSharded ? `${messages.shard} ${shard}: ` : ''}${messages.problems[kind](replicas.join(', '))}`,
-  ),
-]
+): [string, ...string[]] {
+  return [
+    isSharded && state === 'outage'
+      ? messages.slots(format(unavailableSlots), format(SLOT_COUNT))
+      : messages[state],
+    ...problems.map(
+      ({ kind, shard, replicas }) =>
+        `${isSharded ? `${messages.shard} ${shard}: ` : ''}${messages.problems[kind](replicas.join(', '))}`,
+    ),
+  ]
+}

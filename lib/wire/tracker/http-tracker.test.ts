@@ -20,7 +20,10 @@ import {
   strictScrapeReply,
 } from './http-tracker.ts'
 
-const latin1Bytes = (text: string) => Uint8Array.from([...text], (c: string) => c.charCodeAt(0))
+function latin1Bytes(text: string) {
+  return Uint8Array.from([...text], (c: string) => c.charCodeAt(0))
+}
+
 const arbitraryIp = fc.oneof(
   fc.ipV4(),
   fc.ipV6().map((text) => formatIPv6(parseIPv6(text)!)),

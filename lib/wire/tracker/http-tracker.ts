@@ -124,8 +124,9 @@ export function announceQuery(request: AnnounceRequest): string {
 }
 
 /** Returns the query string of a scrape, without the question mark. */
-export const scrapeQuery = (infoHashes: readonly Uint8Array[]): string =>
-  infoHashes.map((hash) => `info_hash=${percentEncode(hash)}`).join('&')
+export function scrapeQuery(infoHashes: readonly Uint8Array[]): string {
+  return infoHashes.map((hash) => `info_hash=${percentEncode(hash)}`).join('&')
+}
 
 /**
  * Derives the scrape URL by replacing `announce` at the start of the last path segment (BEP 48). Returns null
@@ -166,8 +167,13 @@ export function encodeAnnounceReply(reply: AnnounceReply, compact = true): Uint8
   return encode(members)
 }
 
-export const encodeFailureReply = (reply: FailureReply): Uint8Array =>
-  encode({ 'failure reason': reply.reason, interval: reply.intervalSeconds, 'retry in': reply.retryIn })
+export function encodeFailureReply(reply: FailureReply): Uint8Array {
+  return encode({
+    'failure reason': reply.reason,
+    interval: reply.intervalSeconds,
+    'retry in': reply.retryIn,
+  })
+}
 
 export function encodeScrapeReply(reply: ScrapeReply): Uint8Array {
   const files = new Map<string, Encodable>()
@@ -186,18 +192,22 @@ type ResponseDictionary = ReadonlyMap<string, Bencode>
  * Decodes an announce response. Accepts what libtorrent, Transmission or aria2 accept: irregular bencode,
  * no `interval`, either peer format under `peers` and `peers6`. Invalid peers are skipped. Never throws.
  */
-export const decodeAnnounceReply = (bytes: Uint8Array): AnnounceReply | FailureReply | MalformedReply =>
-  announceReplyOf(bytes, false)
+export function decodeAnnounceReply(bytes: Uint8Array): AnnounceReply | FailureReply | MalformedReply {
+  return announceReplyOf(bytes, false)
+}
 
 /** Decodes a scrape response as leniently as `decodeAnnounceReply`. Invalid entries are skipped. */
-export const decodeScrapeReply = (bytes: Uint8Array): ScrapeReply | FailureReply | MalformedReply =>
-  scrapeReplyOf(bytes, false)
+export function decodeScrapeReply(bytes: Uint8Array): ScrapeReply | FailureReply | MalformedReply {
+  return scrapeReplyOf(bytes, false)
+}
 
 /** For checking a tracker: any irregularity makes the response `malformed`. */
 export const strictAnnounceReply: typeof decodeAnnounceReply = (bytes) => announceReplyOf(bytes, true)
 export const strictScrapeReply: typeof decodeScrapeReply = (bytes) => scrapeReplyOf(bytes, true)
 
-const malformedReply = (reason: string): MalformedReply => ({ kind: 'malformed', reason })
+function malformedReply(reason: string): MalformedReply {
+  return { kind: 'malformed', reason }
+}
 
 function announceReplyOf(bytes: Uint8Array, strict: boolean): AnnounceReply | FailureReply | MalformedReply {
   const members = decodeDictionary(bytes, strict)
@@ -326,5 +336,6 @@ function omitUndefined<T extends object>(value: T): WithoutUndefined<T> {
 }
 
 /** Formats a BEP 24 address. Returns null if its length is invalid. */
-export const externalIpText = (bytes: Uint8Array): string | null =>
-  bytes.length === 4 ? formatIPv4(bytes) : bytes.length === 16 ? formatIPv6(bytes) : null
+export function externalIpText(bytes: Uint8Array): string | null {
+  return bytes.length === 4 ? formatIPv4(bytes) : bytes.length === 16 ? formatIPv6(bytes) : null
+}

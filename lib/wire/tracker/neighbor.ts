@@ -143,10 +143,16 @@ function readBody(body: Uint8Array): Pick<NeighborMessage, 'neighbor' | 'seenSes
   return { neighbor: { name, addresses, udpPort, httpPort }, seenSessions: sessions }
 }
 
-const isPort = (value: unknown): value is number => typeof value === 'number' && value >= 0 && value <= 65_535
+function isPort(value: unknown): value is number {
+  return typeof value === 'number' && value >= 0 && value <= 65_535
+}
 
-const toHex = (bytes: Uint8Array, at: number, length: number): string =>
-  Array.from(bytes.subarray(at, at + length), (byte) => byte.toString(16).padStart(2, '0')).join('')
+function toHex(bytes: Uint8Array, at: number, length: number): string {
+  return Array.from(bytes.subarray(at, at + length), (byte) => byte.toString(16).padStart(2, '0')).join('')
+}
 
-const fromHex = (text: string): Uint8Array =>
-  Uint8Array.from({ length: text.length >> 1 }, (_, i) => Number.parseInt(text.slice(2 * i, 2 * i + 2), 16))
+function fromHex(text: string): Uint8Array {
+  return Uint8Array.from({ length: text.length >> 1 }, (_, i) =>
+    Number.parseInt(text.slice(2 * i, 2 * i + 2), 16),
+  )
+}

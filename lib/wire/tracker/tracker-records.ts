@@ -20,11 +20,12 @@ export function readTrackerRecord(records: readonly string[]): readonly TrackerP
     .map((found) => ({ protocol: found![1] as TrackerPort['protocol'], port: Number(found![2]) }))
 }
 
-export const formatTrackerRecord = (ports: readonly TrackerPort[]): string =>
-  [
+export function formatTrackerRecord(ports: readonly TrackerPort[]): string {
+  return [
     'BITTORRENT',
     ...(ports.length === 0 ? ['DENY ALL'] : ports.map((port) => `${port.protocol}:${port.port}`)),
   ].join(' ')
+}
 
 /**
  * Returns the URLs to use for `url` under its host's record, in order of preference. That is `url` itself if

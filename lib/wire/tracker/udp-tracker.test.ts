@@ -16,8 +16,10 @@ import {
   type UdpResponse,
 } from './udp-tracker.ts'
 
-const arbitraryRecord = <T>(model: { [K in keyof T]: fc.Arbitrary<T[K]> }): fc.Arbitrary<T> =>
-  fc.record(model, { noNullPrototype: true }) as fc.Arbitrary<T>
+function arbitraryRecord<T>(model: { [K in keyof T]: fc.Arbitrary<T[K]> }): fc.Arbitrary<T> {
+  return fc.record(model, { noNullPrototype: true }) as fc.Arbitrary<T>
+}
+
 const arbitraryUint32 = fc.integer({ min: 0, max: 0xffffffff })
 const arbitraryUint64 = fc.bigInt({ min: 0n, max: 2n ** 64n - 1n })
 const arbitrary20Bytes = fc.uint8Array({ minLength: 20, maxLength: 20 })

@@ -108,9 +108,14 @@ export type UdpDecodeFailure = {
   readonly kind: 'refused'
   readonly reason: 'too short' | 'bad magic' | 'bad action' | 'truncated option' | 'bad length'
 }
-const decodeFailure = (reason: UdpDecodeFailure['reason']): UdpDecodeFailure => ({ kind: 'refused', reason })
 
-const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+function decodeFailure(reason: UdpDecodeFailure['reason']): UdpDecodeFailure {
+  return { kind: 'refused', reason }
+}
+
+function viewOf(bytes: Uint8Array): DataView {
+  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+}
 
 /**
  * Encodes a request. Throws a RangeError if an infohash or peer ID does not have 20 bytes, or if there are

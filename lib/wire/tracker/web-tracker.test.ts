@@ -13,9 +13,16 @@ import {
 
 const INFO_HASH = '\xff\0é"\\'.padEnd(20, '\n')
 const PEER_ID = '-WW0210-0123456789ab'
-const makeOffer = (n: number) => ({ offer: { type: 'offer', sdp: `v=${n}` }, offer_id: String(n).repeat(20) })
+
+function makeOffer(n: number) {
+  return { offer: { type: 'offer', sdp: `v=${n}` }, offer_id: String(n).repeat(20) }
+}
+
 const announceMessage = { action: 'announce', info_hash: INFO_HASH, peer_id: PEER_ID }
-const readAsRequest = (message: unknown) => readWebRequest(JSON.stringify(message))
+
+function readAsRequest(message: unknown) {
+  return readWebRequest(JSON.stringify(message))
+}
 
 test('parses an announce with offers and ignores unknown fields', () => {
   const amounts = { uploaded: 0, downloaded: 5, left: 7, numwant: 2, trackerid: 'x' }

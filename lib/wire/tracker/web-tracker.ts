@@ -73,16 +73,19 @@ export function readWebRequest(text: string): WebRequest | WebRequestError {
     : parseAnswer(fields, infoHash, peerId)
 }
 
-const requestError = (reason: string, action = '', infoHash = ''): WebRequestError => ({
-  kind: 'error',
-  reason,
-  action,
-  infoHash,
-})
+function requestError(reason: string, action = '', infoHash = ''): WebRequestError {
+  return {
+    kind: 'error',
+    reason,
+    action,
+    infoHash,
+  }
+}
 
 /** True for a 20-character Latin-1 string. */
-const is20ByteString = (value: unknown): value is string =>
-  typeof value === 'string' && value.length === 20 && /^[\0-\xff]*$/.test(value)
+function is20ByteString(value: unknown): value is string {
+  return typeof value === 'string' && value.length === 20 && /^[\0-\xff]*$/.test(value)
+}
 
 function parseAnnounce(fields: JsonFields, infoHash: string, peerId: string): WebRequest {
   const { event, left, offers, numwant, downloaded, uploaded } = fields
@@ -105,8 +108,9 @@ function parseAnnounce(fields: JsonFields, infoHash: string, peerId: string): We
   }
 }
 
-const parseByteCount = (raw: unknown): number =>
-  typeof raw === 'number' && Number.isSafeInteger(raw) && raw > 0 ? raw : 0
+function parseByteCount(raw: unknown): number {
+  return typeof raw === 'number' && Number.isSafeInteger(raw) && raw > 0 ? raw : 0
+}
 
 /** Validates a session description and keeps only its ID and SDP. Returns null if it is invalid. */
 function parseOffer(description: unknown, type: string, id: unknown): Offer | null {
@@ -135,12 +139,12 @@ function parseScrape({ info_hash: requested }: JsonFields): WebRequest | WebRequ
 
 export type WebCounts = { readonly seeders: number; readonly leechers: number; readonly completed: number }
 
-export const announceReply = (
+export function announceReply(
   infoHash: string,
   { seeders, leechers, completed }: WebCounts,
   interval: number,
-): string =>
-  JSON.stringify({
+): string {
+  return JSON.stringify({
     action: 'announce',
     info_hash: infoHash,
     interval,
@@ -148,9 +152,10 @@ export const announceReply = (
     incomplete: leechers,
     downloaded: completed,
   })
+}
 
-export const scrapeReply = (files: ReadonlyMap<string, WebCounts>, interval: number): string =>
-  JSON.stringify({
+export function scrapeReply(files: ReadonlyMap<string, WebCounts>, interval: number): string {
+  return JSON.stringify({
     action: 'scrape',
     files: Object.fromEntries(
       [...files].map(([infoHash, { seeders, leechers, completed }]) => [
@@ -160,29 +165,34 @@ export const scrapeReply = (files: ReadonlyMap<string, WebCounts>, interval: num
     ),
     flags: { min_request_interval: interval },
   })
+}
 
 /** Encodes a failure. Clients display the reason and otherwise ignore the message. */
-export const failureReply = (reason: string, action: string, infoHash: string): string =>
-  JSON.stringify({
+export function failureReply(reason: string, action: string, infoHash: string): string {
+  return JSON.stringify({
     ...(action === '' ? {} : { action }),
     'failure reason': reason,
     ...(infoHash === '' ? {} : { info_hash: infoHash }),
   })
+}
 
 /** Encodes a WebRTC offer or answer from `peerId` for forwarding to another browser. */
-export const encodeForwardedSignal = (
+export function encodeForwardedSignal(
   type: 'offer' | 'answer',
   infoHash: string,
   peerId: string,
   { id, sdp }: Offer,
-): string =>
-  JSON.stringify({
+): string {
+  return JSON.stringify({
     [type]: { type, sdp },
     action: 'announce',
     info_hash: infoHash,
     peer_id: peerId,
     offer_id: id,
   })
+}
 
 /** True if a result of `encodeForwardedSignal` is an offer. */
-export const isForwardedOffer = (text: string): boolean => text.startsWith('{"offer"')
+export function isForwardedOffer(text: string): boolean {
+  return text.startsWith('{"offer"')
+}

@@ -40,31 +40,33 @@ const ENCRYPTION_DISABLED = 2
 /** Offset of an agent's control port from its peer port. */
 export const CONTROL_PORT_OFFSET = 10_000
 
-export const skepClient = ({ name, tree }: { readonly name: string } & SkepOptions): BenchClient => ({
-  name,
-  buildCommandLine({ address, port, stateDir, contentDir }) {
-    const flags = toFlags({
-      'data-dir': join(stateDir, 'data'),
-      'download-dir': contentDir,
-      'listen-port': port,
-      'control-host': address,
-      'control-port': port + CONTROL_PORT_OFFSET,
-      dht: 'off',
-      lsd: 'off',
-    })
-    return skepCommand(['agent', ...flags], { tree })
-  },
-  async finishSetup({ address, port, stateDir, torrentSources }) {
-    const remote = await AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(stateDir, 'data'))
-    for (const torrent of torrentSources) await remote.addSource(torrent)
-    remote.close()
-  },
-  async deleteTorrent({ address, port, stateDir }, infoHash) {
-    const remote = await AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(stateDir, 'data'))
-    await remote.request({ command: 'remove', torrents: [infoHash], data: true })
-    remote.close()
-  },
-})
+export function skepClient({ name, tree }: { readonly name: string } & SkepOptions): BenchClient {
+  return {
+    name,
+    buildCommandLine({ address, port, stateDir, contentDir }) {
+      const flags = toFlags({
+        'data-dir': join(stateDir, 'data'),
+        'download-dir': contentDir,
+        'listen-port': port,
+        'control-host': address,
+        'control-port': port + CONTROL_PORT_OFFSET,
+        dht: 'off',
+        lsd: 'off',
+      })
+      return skepCommand(['agent', ...flags], { tree })
+    },
+    async finishSetup({ address, port, stateDir, torrentSources }) {
+      const remote = await AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(stateDir, 'data'))
+      for (const torrent of torrentSources) await remote.addSource(torrent)
+      remote.close()
+    },
+    async deleteTorrent({ address, port, stateDir }, infoHash) {
+      const remote = await AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(stateDir, 'data'))
+      await remote.request({ command: 'remove', torrents: [infoHash], data: true })
+      remote.close()
+    },
+  }
+}
 
 async function findLibtorrent(): Promise<Driver> {
   await Libtorrent.install()

@@ -50,11 +50,15 @@ type Setup = {
 
 let torrentCount = 0
 
-const startAgent = ({ host, command }: Omit<Agent, 'program'>): Program =>
-  startProgram(command, { log: join(host.folder, 'log'), detached: false })
+function startAgent({ host, command }: Omit<Agent, 'program'>): Program {
+  return startProgram(command, { log: join(host.folder, 'log'), detached: false })
+}
 
-const waitForAgent = ({ host, program }: Agent): Promise<unknown> =>
-  program.until('the agent is ready', 300_000, () => httpGet(`http://${host.address}:${CONTROL_PORT}/readyz`))
+function waitForAgent({ host, program }: Agent): Promise<unknown> {
+  return program.until('the agent is ready', 300_000, () =>
+    httpGet(`http://${host.address}:${CONTROL_PORT}/readyz`),
+  )
+}
 
 /** Starts an agent with the options that the chart gives it. It announces to each replica. */
 function addAgent(host: Host, trackers: readonly Host[], origin: Origin, { tree }: Checkout): Agent {
@@ -139,10 +143,11 @@ async function distribute(setup: Setup, content: Buffer, variant: Variant): Prom
 }
 
 /** True once the first agent, which publishes, has stored the whole file. */
-const hasFetched = ([publisher]: readonly Agent[], name: string, sizeBytes: number): boolean =>
-  globSync(join(publisher!.host.folder, `datasets/.store/ml.${name}/**/model.bin`)).some(
+function hasFetched([publisher]: readonly Agent[], name: string, sizeBytes: number): boolean {
+  return globSync(join(publisher!.host.folder, `datasets/.store/ml.${name}/**/model.bin`)).some(
     (path) => statSync(path, { throwIfNoEntry: false })?.size === sizeBytes,
   )
+}
 
 async function addHosts(bench: Bench, network: Network, count: number, megabits: number): Promise<Host[]> {
   const { folder } = bench.suite
@@ -209,15 +214,17 @@ async function measureHttp(bench: Bench): Promise<Sample> {
   return { 'total, s': (performance.now() - startMs) / 1000 }
 }
 
-const scenario = (name: string, description: string, variant: Variant, network = SLOW): Scenario => ({
-  name: `dataset/${name}`,
-  description,
-  rounds: 1,
-  async run(bench) {
-    const deployments = await bench.map(bench.checkouts, (checkout) => deploy(bench, checkout, network))
-    await bench.compare('distribution', deployments, ({ measure }) => measure(variant))
-  },
-})
+function scenario(name: string, description: string, variant: Variant, network = SLOW): Scenario {
+  return {
+    name: `dataset/${name}`,
+    description,
+    rounds: 1,
+    async run(bench) {
+      const deployments = await bench.map(bench.checkouts, (checkout) => deploy(bench, checkout, network))
+      await bench.compare('distribution', deployments, ({ measure }) => measure(variant))
+    },
+  }
+}
 
 export const DATASET_SCENARIOS: readonly Scenario[] = [
   scenario('no-fault', 'A Torrent resource of 20 MB reaches 16 agents at 4 Mbit/s', {}),

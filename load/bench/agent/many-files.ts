@@ -21,7 +21,9 @@ const TIMEOUT_MS = 900_000
 const ADDRESS = '10.99.0.2'
 const NAME = 'many'
 
-const pathOf = (file: number): string[] => [`${Math.floor(file / FILES_PER_DIRECTORY)}`, `${file}.bin`]
+function pathOf(file: number): string[] {
+  return [`${Math.floor(file / FILES_PER_DIRECTORY)}`, `${file}.bin`]
+}
 
 export async function compareManyFiles(fixture: Fixture): Promise<void> {
   const { bench, context, clients, contentDir } = fixture

@@ -22,8 +22,9 @@ const SMALL_FILE_COUNT = 200
 const BASELINE = 'curl -sSo "$1" "$0" && openssl sha256 "$1" && openssl sha1 "$1"'
 
 /** Returns the bytes that a process has read from files and sockets. */
-const readBytesOf = (pid: number): number =>
-  Number(/rchar: (\d+)/.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))![1])
+function readBytesOf(pid: number): number {
+  return Number(/rchar: (\d+)/.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))![1])
+}
 
 async function measurePublishing(bench: Bench): Promise<void> {
   const origin = bench.adopt(await Origin.start(), (started) => started.close())

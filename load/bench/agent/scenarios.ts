@@ -68,9 +68,8 @@ function scenario(
 }
 
 /** Compares the clients in each of the named swarms. */
-const transfers =
-  (swarms: Record<string, SwarmComposition>, mebibytes = 1024) =>
-  async ({ bench, context, clients, contentDir }: Fixture): Promise<void> => {
+function transfers(swarms: Record<string, SwarmComposition>, mebibytes = 1024) {
+  return async ({ bench, context, clients, contentDir }: Fixture): Promise<void> => {
     const bytes = bench.parameter('megabytes', mebibytes, 16) * 2 ** 20
     const content = makeContent(contentDir, 'file.bin', bytes, mebibytes << 10, context.tracker.url)
     for (const [table, swarm] of Object.entries(swarms))
@@ -86,12 +85,15 @@ const transfers =
         }
       })
   }
+}
 
-const from = (...simulatedPeers: SimulatedPeers[]): SwarmComposition => ({
-  seeders: 0,
-  leechers: 1,
-  simulatedPeers,
-})
+function from(...simulatedPeers: SimulatedPeers[]): SwarmComposition {
+  return {
+    seeders: 0,
+    leechers: 1,
+    simulatedPeers,
+  }
+}
 
 async function compareIdle({ bench, context, clients, contentDir }: Fixture): Promise<void> {
   const { tracker } = context

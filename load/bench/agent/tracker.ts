@@ -93,8 +93,9 @@ export async function openTracker(address: string): Promise<BenchTracker> {
 }
 
 /** Decodes percent-encoded bytes. Clients differ in which bytes they escape. */
-const percentDecode = (text: string): Buffer =>
-  Buffer.from(
+function percentDecode(text: string): Buffer {
+  return Buffer.from(
     text.replace(/%([0-9a-f]{2})/gi, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16))),
     'latin1',
   )
+}

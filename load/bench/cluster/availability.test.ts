@@ -6,14 +6,15 @@ import type { RequestOutcome } from '@skep/testing/harness/cluster/client.ts'
 import { availability, longestGapMs } from './availability.ts'
 
 /** Returns one request per client every 100 ms. The `silent` clients get no responses between 1 s and 2 s. */
-const simulateOutcomes = (silent: readonly string[]): RequestOutcome[] =>
-  ['a', 'b', 'c'].flatMap((source) =>
+function simulateOutcomes(silent: readonly string[]): RequestOutcome[] {
+  return ['a', 'b', 'c'].flatMap((source) =>
     Array.from({ length: 30 }, (_, i) => {
       const sentMs = 10_000 + i * 100
       const answered = !silent.includes(source) || i < 10 || i >= 20
       return { source, replica: 'r0', change: true, sentMs, respondedMs: answered ? sentMs + 5 : undefined }
     }),
   )
+}
 
 test('the longest gap includes the time before the first response and after the last', () => {
   assert.equal(longestGapMs([10, 20, 90], 0, 100), 70)

@@ -112,13 +112,15 @@ async function killAndRestart(replicas: Replicas, victims: readonly Replica[]): 
   for (const victim of victims) victim.restart()
 }
 
-const scenario = (name: string, description: string, fault: Fault): Scenario => ({
-  name: `faults/${name}`,
-  description,
-  rounds: 3,
-  run: (bench) =>
-    bench.compare('requests', bench.checkouts, (checkout) => measureFault(bench, checkout, fault)),
-})
+function scenario(name: string, description: string, fault: Fault): Scenario {
+  return {
+    name: `faults/${name}`,
+    description,
+    rounds: 3,
+    run: (bench) =>
+      bench.compare('requests', bench.checkouts, (checkout) => measureFault(bench, checkout, fault)),
+  }
+}
 
 export const FAULT_SCENARIOS: readonly Scenario[] = [
   scenario('none', 'No fault', () => sleep(FAULT_MS)),

@@ -74,8 +74,8 @@ async function startClusters(
 }
 
 /** Returns each subject twice: with load at all replicas, and only at the leader. */
-const withLeaderOnly = (subjects: readonly Subject[]): Subject[] =>
-  subjects.flatMap((subject) => {
+function withLeaderOnly(subjects: readonly Subject[]): Subject[] {
+  return subjects.flatMap((subject) => {
     const { name, cluster, leader, generators } = subject
     return [
       subject,
@@ -86,10 +86,12 @@ const withLeaderOnly = (subjects: readonly Subject[]): Subject[] =>
       },
     ]
   })
+}
 
 /** Responses are not verified here, because that would take CPU time from the replicas. */
-const measure = (bench: Bench, subject: Subject, work: Workload) =>
-  measureLoad(subject, { ...work, verify: false }, bench.parameter('seconds', 2, 1))
+function measure(bench: Bench, subject: Subject, work: Workload) {
+  return measureLoad(subject, { ...work, verify: false }, bench.parameter('seconds', 2, 1))
+}
 
 async function compareLoad(
   bench: Bench,

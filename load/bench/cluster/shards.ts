@@ -64,8 +64,9 @@ function announcesTo(torrents: readonly number[], peers = Number.POSITIVE_INFINI
   }
 }
 
-const preload = ({ replicas, next }: Subject, peers: number) =>
-  runLoad(POPULATION, { ...CLOSED_LOOP, replicas, next: (sent) => (sent < peers ? next() : null) })
+function preload({ replicas, next }: Subject, peers: number) {
+  return runLoad(POPULATION, { ...CLOSED_LOOP, replicas, next: (sent) => (sent < peers ? next() : null) })
+}
 
 /** Compares the CPU time per announce at a fixed rate per replica. */
 function compareCost(
@@ -202,11 +203,13 @@ async function measureRebalancing(cluster: ShardedCluster, bench: Bench): Promis
   return { 'busiest shard / mean, before': before, 'busiest shard / mean, after': await measureBusiest() }
 }
 
-const infoHashOf = (torrent: number): Uint8Array =>
-  POPULATION.infoHashes.subarray(torrent * 20, torrent * 20 + 20)
+function infoHashOf(torrent: number): Uint8Array {
+  return POPULATION.infoHashes.subarray(torrent * 20, torrent * 20 + 20)
+}
 
-const tableBytesOf = async ({ httpPort }: Replica): Promise<number> =>
-  JSON.parse((await httpGet(`http://127.0.0.1:${httpPort}/stats`))!).bytesInUse
+async function tableBytesOf({ httpPort }: Replica): Promise<number> {
+  return JSON.parse((await httpGet(`http://127.0.0.1:${httpPort}/stats`))!).bytesInUse
+}
 
 async function locateTorrents(cluster: ShardedCluster) {
   const locations: { slot: number; shard: number }[] = []
@@ -233,13 +236,13 @@ async function countPeers({ udpPort }: Replica): Promise<number[]> {
 }
 
 /** Runs each round of a measurement that moves slots on new shards. */
-const onNewShards =
-  (measure: (cluster: ShardedCluster, bench: Bench) => Promise<Sample>): Scenario['run'] =>
-  (bench) =>
+function onNewShards(measure: (cluster: ShardedCluster, bench: Bench) => Promise<Sample>): Scenario['run'] {
+  return (bench) =>
     bench.compare('shards', bench.checkouts, async (checkout) => {
       const cluster = await startShards(bench, checkout)
       return measure(cluster, bench).finally(() => cluster.stop())
     })
+}
 
 export const SHARD_SCENARIOS: readonly Scenario[] = [
   {

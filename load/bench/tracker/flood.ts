@@ -29,35 +29,36 @@ type Request = (sources: Sources, source: number) => void
 
 const random = seededRandom(2)
 
-const scenario = (name: string, requests: string, flood: Flood, protocol: Protocol = 'udp'): Scenario => ({
-  name: `flood/${name}`,
-  description: `A flood of ${requests}`,
-  rounds: 3,
-  async run(bench) {
-    const traffic = udpTraffic(bench, 10_000, 60_000)
-    const seconds = bench.parameter('seconds', 5, 2)
-    const servers = serversFor(bench, ['udp', protocol], { 'flood-threshold': undefined })
-    const targets = await bench.map(servers, async (server) => {
-      const running = await startServer(bench, server, traffic)
-      const clients = new LegitimateClients(running)
-      bench.use(clients.sources.socket)
-      clients.preload()
-      // Compilation and leftover work from the preload distort the first measurement.
-      clients.measureCapacity(bench.size(5000, 500))
-      const capacity = clients.measureCapacity(bench.size(5000, 500))
-      return { ...running, clients, rate: (capacity * LOAD_FRACTION) / (FLOOD_FACTOR + 1) }
-    })
-    await bench.compare('legitimate clients', targets, async (target) => {
-      target.clients.sources.connectAll()
-      const quiet = target.clients.measure(target.rate, seconds)
-      return { 'p99 without the flood, ms': quiet['p99, ms']!, ...(await flood(target, seconds)) }
-    })
-  },
-})
+function scenario(name: string, requests: string, flood: Flood, protocol: Protocol = 'udp'): Scenario {
+  return {
+    name: `flood/${name}`,
+    description: `A flood of ${requests}`,
+    rounds: 3,
+    async run(bench) {
+      const traffic = udpTraffic(bench, 10_000, 60_000)
+      const seconds = bench.parameter('seconds', 5, 2)
+      const servers = serversFor(bench, ['udp', protocol], { 'flood-threshold': undefined })
+      const targets = await bench.map(servers, async (server) => {
+        const running = await startServer(bench, server, traffic)
+        const clients = new LegitimateClients(running)
+        bench.use(clients.sources.socket)
+        clients.preload()
+        // Compilation and leftover work from the preload distort the first measurement.
+        clients.measureCapacity(bench.size(5000, 500))
+        const capacity = clients.measureCapacity(bench.size(5000, 500))
+        return { ...running, clients, rate: (capacity * LOAD_FRACTION) / (FLOOD_FACTOR + 1) }
+      })
+      await bench.compare('legitimate clients', targets, async (target) => {
+        target.clients.sources.connectAll()
+        const quiet = target.clients.measure(target.rate, seconds)
+        return { 'p99 without the flood, ms': quiet['p99, ms']!, ...(await flood(target, seconds)) }
+      })
+    },
+  }
+}
 
-const udpFlood =
-  (request: Request, range = MANY_SUBNETS): Flood =>
-  async (target, seconds) => {
+function udpFlood(request: Request, range = MANY_SUBNETS): Flood {
+  return async (target, seconds) => {
     const sources = new Sources(target, range, UNREAD_BYTES)
     using _socket = sources.socket
     sources.connectAll()
@@ -69,6 +70,7 @@ const udpFlood =
     })
     return { ...sample, 'flood requests/s': sent / seconds }
   }
+}
 
 /** One request is as large as ten announces, so this flood has the rate of the legitimate clients. */
 const httpFlood: Flood = async ({ port, rate, clients, folder }, seconds) => {
@@ -81,9 +83,13 @@ const httpFlood: Flood = async ({ port, rate, clients, folder }, seconds) => {
   return { ...sample, 'flood responses/s': responses / seconds }
 }
 
-const anyTorrent = ({ model }: Sources): number => random.below(model.shape.torrents)
-const joinTorrent = (sources: Sources, source: number, torrent = anyTorrent(sources)): number =>
-  sources.announce(source, torrent, random.next() >>> 1, EVENT_STARTED)
+function anyTorrent({ model }: Sources): number {
+  return random.below(model.shape.torrents)
+}
+
+function joinTorrent(sources: Sources, source: number, torrent = anyTorrent(sources)): number {
+  return sources.announce(source, torrent, random.next() >>> 1, EVENT_STARTED)
+}
 
 const createTorrent: Request = (sources, source) => {
   const at = joinTorrent(sources, source)

@@ -55,14 +55,15 @@ function issuePasskey(replica: LocalReplica, i: number): string {
   })
 }
 
-const announceDatagram = (passkey: string, connectionId = 0n): Uint8Array =>
-  encodeRequest(
+function announceDatagram(passkey: string, connectionId = 0n): Uint8Array {
+  return encodeRequest(
     announceRequest({
       connectionId,
       infoHash: randomBytes(20),
       urlData: Buffer.from(`/announce?t=${passkey}`),
     }),
   )
+}
 
 function flipBit(passkey: string, offset: number): string {
   const bytes = Buffer.from(passkey, 'base64url')

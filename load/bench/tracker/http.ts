@@ -29,43 +29,44 @@ const MIN_PEER_SHARE = 0.8
 type Load = (seconds: number) => Promise<Sample & { announces: number }>
 
 /** Returns a scenario that compares the servers of a protocol under the load that `prepare` returns. */
-const scenario = (
+function scenario(
   name: string,
   description: string,
   protocol: Protocol,
   prepare: (server: RunningServer, bench: Bench) => Promise<Load>,
-): Scenario => ({
-  name,
-  description,
-  async run(bench) {
-    const seconds = bench.parameter('seconds', 2, 1)
-    const traffic = { ...udpTraffic(bench, 5000, 50_000, NUMWANT), protocol }
-    const flags = protocol === 'websocket' ? {} : DEFAULT_SETTINGS
-    const subjects = await bench.map(serversFor(bench, [protocol], flags), async (server) => {
-      const running = await startServer(bench, server, traffic)
-      const load = await prepare(running, bench)
-      // An unmeasured round lets V8 compile the code.
-      await load(seconds)
-      return { ...running, load }
-    })
-    await bench.compare('saturated', subjects, async ({ program, load }) => {
-      const [cpuBefore, startMs] = [cpuMicroseconds([program.pid]), performance.now()]
-      const { announces, ...more } = await load(seconds)
-      const cpuUs = (cpuMicroseconds([program.pid]) - cpuBefore) / announces
-      return {
-        'announces per CPU-second': 1e6 / cpuUs,
-        'CPU per announce, µs': cpuUs,
-        'announces/s': (announces * 1000) / (performance.now() - startMs),
-        ...more,
-      }
-    })
-  },
-})
+): Scenario {
+  return {
+    name,
+    description,
+    async run(bench) {
+      const seconds = bench.parameter('seconds', 2, 1)
+      const traffic = { ...udpTraffic(bench, 5000, 50_000, NUMWANT), protocol }
+      const flags = protocol === 'websocket' ? {} : DEFAULT_SETTINGS
+      const subjects = await bench.map(serversFor(bench, [protocol], flags), async (server) => {
+        const running = await startServer(bench, server, traffic)
+        const load = await prepare(running, bench)
+        // An unmeasured round lets V8 compile the code.
+        await load(seconds)
+        return { ...running, load }
+      })
+      await bench.compare('saturated', subjects, async ({ program, load }) => {
+        const [cpuBefore, startMs] = [cpuMicroseconds([program.pid]), performance.now()]
+        const { announces, ...more } = await load(seconds)
+        const cpuUs = (cpuMicroseconds([program.pid]) - cpuBefore) / announces
+        return {
+          'announces per CPU-second': 1e6 / cpuUs,
+          'CPU per announce, µs': cpuUs,
+          'announces/s': (announces * 1000) / (performance.now() - startMs),
+          ...more,
+        }
+      })
+    },
+  }
+}
 
 /** Preloads and verifies a server. Returns a load of refreshes. */
-const refreshes =
-  (use: ConnectionUse) =>
-  async (server: RunningServer, bench: Bench): Promise<Load> => {
+function refreshes(use: ConnectionUse) {
+  return async (server: RunningServer, bench: Bench): Promise<Load> => {
     const { port, protocol, model } = server
     const target = { port, usesTls: protocol === 'https', use }
     const paths = Array.from(model.torrentByPeer, (_, peer) => announcePath(model, peer))
@@ -83,6 +84,7 @@ const refreshes =
     }
     return async (seconds) => ({ announces: await sendRequests(target, iterateScattered(paths, seconds)) })
   }
+}
 
 /** Returns a load of new peers. It rejects if Skep has not stored all of them. */
 async function joins({ name, port, model }: RunningServer): Promise<Load> {
@@ -99,9 +101,8 @@ async function joins({ name, port, model }: RunningServer): Promise<Load> {
   }
 }
 
-const webSocketAnnounces =
-  (offers: number) =>
-  async ({ port }: RunningServer, bench: Bench): Promise<Load> => {
+function webSocketAnnounces(offers: number) {
+  return async ({ port }: RunningServer, bench: Bench): Promise<Load> => {
     const browsers = new Browsers()
     bench.defer(() => browsers.close())
     await browsers.connect(port)
@@ -113,6 +114,7 @@ const webSocketAnnounces =
       }
     }
   }
+}
 
 /**
  * One peer in four is a leecher, and the peers of a swarm differ by port. Joins are not limited to

@@ -18,8 +18,9 @@ export const SEND_SLOT_BYTES = 512
 export const RECEIVE_SLOT_BYTES = 64
 
 /** Returns the address 127.0.0.0 + `n` as a word in network byte order. For example, 65536 is 127.1.0.0. */
-const loopbackAddressWord = (n: number): number =>
-  127 | (((n >>> 16) & 0xff) << 8) | (((n >>> 8) & 0xff) << 16) | ((n & 0xff) << 24)
+function loopbackAddressWord(n: number): number {
+  return 127 | (((n >>> 16) & 0xff) << 8) | (((n >>> 8) & 0xff) << 16) | ((n & 0xff) << 24)
+}
 
 export class MultiSourceSocket {
   readonly sendSlots = new Uint8Array(MAX_BATCH_DATAGRAMS * SEND_SLOT_BYTES)

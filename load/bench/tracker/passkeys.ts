@@ -17,7 +17,9 @@ const PASSKEY_CHARS = 32
 /** Offset of the last word of the peer ID in an announce. The generator makes it a hash of the peer. */
 const PEER_HASH_OFFSET = 52
 
-const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+function viewOf(bytes: Uint8Array): DataView {
+  return new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+}
 
 /** Copies at least four bytes, a word at a time, so that the generator does not become the bottleneck. */
 function copyBytes(from: DataView, fromAt: number, to: DataView, toAt: number, length: number): void {

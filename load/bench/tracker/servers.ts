@@ -57,35 +57,37 @@ export const DEFAULT_SETTINGS: Flags = {
 }
 
 /** Returns Skep without flood protection, because joins from a few addresses can look like a flood. */
-export const skepServer = ({ name, tree }: Checkout, flags: Flags = {}): Server => ({
-  name,
-  command({ port, folder, protocol }) {
-    const pem = protocol === 'https' && newCertificate()
-    const extraFlags = toFlags({
-      'replica-port': 0,
-      'health-port': 0,
-      'proxied-udp-port': 0,
-      'udp-workers': 1,
-      'flood-threshold': 0,
-      'log-level': 'warn',
-      ...(protocol === 'udp' && { memory: '1GiB', 'peer-details': 'off' }),
-      ...(pem && {
-        'tls-cert': writeLines(folder, 'cert', [pem.cert]),
-        'tls-key': writeLines(folder, 'key', [pem.key]),
-      }),
-      ...flags,
-    })
-    return trackerCommand({
-      tree,
-      dataDir: join(folder, 'data'),
-      log: '',
-      hosts: [HOST],
-      udpPort: port,
-      httpPort: port,
-      extraFlags,
-    })
-  },
-})
+export function skepServer({ name, tree }: Checkout, flags: Flags = {}): Server {
+  return {
+    name,
+    command({ port, folder, protocol }) {
+      const pem = protocol === 'https' && newCertificate()
+      const extraFlags = toFlags({
+        'replica-port': 0,
+        'health-port': 0,
+        'proxied-udp-port': 0,
+        'udp-workers': 1,
+        'flood-threshold': 0,
+        'log-level': 'warn',
+        ...(protocol === 'udp' && { memory: '1GiB', 'peer-details': 'off' }),
+        ...(pem && {
+          'tls-cert': writeLines(folder, 'cert', [pem.cert]),
+          'tls-key': writeLines(folder, 'key', [pem.key]),
+        }),
+        ...flags,
+      })
+      return trackerCommand({
+        tree,
+        dataDir: join(folder, 'data'),
+        log: '',
+        hosts: [HOST],
+        udpPort: port,
+        httpPort: port,
+        extraFlags,
+      })
+    },
+  }
+}
 
 const RIVALS: readonly (Server & { readonly protocols: readonly Protocol[] })[] = [
   { name: 'echo', protocols: ['udp'], isConstant: true, command: echo },
@@ -108,13 +110,16 @@ const RIVALS: readonly (Server & { readonly protocols: readonly Protocol[] })[] 
 export const RIVAL_NAMES = RIVALS.map(({ name }) => name)
 
 /** Returns the checkouts of Skep, and the selected rivals that support all of `protocols`. */
-export const serversFor = (bench: Bench, protocols: readonly Protocol[], flags?: Flags): Server[] => [
-  ...bench.checkouts.map((checkout) => skepServer(checkout, flags)),
-  ...RIVALS.filter(
-    (rival) =>
-      bench.options.rivals.includes(rival.name) && protocols.every((each) => rival.protocols.includes(each)),
-  ),
-]
+export function serversFor(bench: Bench, protocols: readonly Protocol[], flags?: Flags): Server[] {
+  return [
+    ...bench.checkouts.map((checkout) => skepServer(checkout, flags)),
+    ...RIVALS.filter(
+      (rival) =>
+        bench.options.rivals.includes(rival.name) &&
+        protocols.every((each) => rival.protocols.includes(each)),
+    ),
+  ]
+}
 
 /** Starts a server on the first cores, and moves this process to the last core. */
 export async function startServer(bench: Bench, server: Server, traffic: Traffic): Promise<RunningServer> {
@@ -175,8 +180,8 @@ function opentracker({ port, folder, model }: Setup): string[] {
   return ['opentracker', '-f', config]
 }
 
-const aquaticUdp = (setup: Setup, usesUring: boolean): string[] =>
-  aquatic(setup, 'aquatic_udp', 'mimalloc,io-uring', [
+function aquaticUdp(setup: Setup, usesUring: boolean): string[] {
+  return aquatic(setup, 'aquatic_udp', 'mimalloc,io-uring', [
     'only_ipv6 = false',
     `use_io_uring = ${usesUring}`,
     '[protocol]',
@@ -184,6 +189,7 @@ const aquaticUdp = (setup: Setup, usesUring: boolean): string[] =>
     '[statistics]',
     'interval = 0',
   ])
+}
 
 /** Builds the crate on first use. `settings` continue the `network` section of its configuration. */
 function aquatic(
@@ -222,7 +228,9 @@ async function bittorrentTracker({ port, model }: Setup): Promise<string[]> {
   ]
 }
 
-const newCertificate = () => createCertificateAuthority('bench', 2).issue({ names: [HOST], days: 1 })
+function newCertificate() {
+  return createCertificateAuthority('bench', 2).issue({ names: [HOST], days: 1 })
+}
 
 /** Writes a file and returns its path. */
 function writeLines(folder: string, name: string, lines: readonly string[]): string {
@@ -230,8 +238,9 @@ function writeLines(folder: string, name: string, lines: readonly string[]): str
   return join(folder, name)
 }
 
-const isListening = (port: number): Promise<boolean> =>
-  new Promise((resolve) => {
+function isListening(port: number): Promise<boolean> {
+  return new Promise((resolve) => {
     const socket = connect(port, HOST, () => socket.destroy())
     socket.on('error', () => {}).on('close', (hadError) => resolve(!hadError))
   })
+}

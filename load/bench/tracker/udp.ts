@@ -61,14 +61,16 @@ type Preload = {
   readonly joinRate?: number
 }
 
-export const udpTraffic = (bench: Bench, torrents = 10_000, peers = 100_000, numwant = 30): Traffic => ({
-  protocol: 'udp',
-  model: populationOf(
-    bench.parameter('torrents', torrents, Math.min(torrents, 500)),
-    bench.parameter('peers', peers, 5000),
-  ),
-  numwant,
-})
+export function udpTraffic(bench: Bench, torrents = 10_000, peers = 100_000, numwant = 30): Traffic {
+  return {
+    protocol: 'udp',
+    model: populationOf(
+      bench.parameter('torrents', torrents, Math.min(torrents, 500)),
+      bench.parameter('peers', peers, 5000),
+    ),
+    numwant,
+  }
+}
 
 /**
  * Preloads a tracker. Rejects if its responses are wrong, short or repetitive, which would make it look fast.
@@ -106,34 +108,37 @@ export async function preloadTracker(
   return tracker
 }
 
-export const startTrackers = (
+export function startTrackers(
   bench: Bench,
   servers: readonly Server[],
   traffic = udpTraffic(bench),
   options?: Preload,
-): Promise<Tracker[]> =>
-  bench.map(servers, async (server) =>
+): Promise<Tracker[]> {
+  return bench.map(servers, async (server) =>
     preloadTracker(bench, await startServer(bench, server, traffic), options),
   )
+}
 
-const measure = (bench: Bench, tracker: Tracker, work: Workload) =>
-  measureLoad(
+function measure(bench: Bench, tracker: Tracker, work: Workload) {
+  return measureLoad(
     tracker,
     { ...work, numwant: tracker.numwant, verify: !tracker.isConstant },
     bench.parameter('seconds', 1),
   )
+}
 
-export const compareSaturated = (
+export function compareSaturated(
   bench: Bench,
   trackers: readonly Tracker[],
   work = REFRESHES,
-): Promise<void> =>
-  bench.compare('saturated', trackers, async (tracker) => {
+): Promise<void> {
+  return bench.compare('saturated', trackers, async (tracker) => {
     const sample = await measure(bench, tracker, work)
     if (sample['cores used'] < SATURATED_CORES)
       bench.report.notes.add(`warning: the CPU of ${tracker.name} was not the bottleneck in every round`)
     return sample
   })
+}
 
 /** Compares trackers at a fixed rate, and each at half of its own capacity. */
 async function comparePaced(bench: Bench, trackers: readonly Tracker[], work: Workload): Promise<void> {
@@ -147,60 +152,61 @@ async function comparePaced(bench: Bench, trackers: readonly Tracker[], work: Wo
   })
 }
 
-const throughput = (
-  name: string,
-  torrents: number,
-  peers: number,
-  numwant: number,
-  flags?: Flags,
-): Scenario => ({
-  name: `udp/${name}`,
-  description: `Refreshes of ${describe(torrents, peers)}, with numwant ${numwant}`,
-  async run(bench) {
-    const traffic = udpTraffic(bench, torrents, peers, numwant)
-    const options = flags === DEFAULT_SETTINGS ? { joinRate: JOIN_RATE_BELOW_FLOOD_THRESHOLD } : {}
-    const servers = serversFor(bench, ['udp'], flags)
-    await compareSaturated(bench, await startTrackers(bench, servers, traffic, options))
-  },
-})
+function throughput(name: string, torrents: number, peers: number, numwant: number, flags?: Flags): Scenario {
+  return {
+    name: `udp/${name}`,
+    description: `Refreshes of ${describe(torrents, peers)}, with numwant ${numwant}`,
+    async run(bench) {
+      const traffic = udpTraffic(bench, torrents, peers, numwant)
+      const options = flags === DEFAULT_SETTINGS ? { joinRate: JOIN_RATE_BELOW_FLOOD_THRESHOLD } : {}
+      const servers = serversFor(bench, ['udp'], flags)
+      await compareSaturated(bench, await startTrackers(bench, servers, traffic, options))
+    },
+  }
+}
 
-const growth = (name: string, torrents: number, peers: number, details = 'off'): Scenario => ({
-  name: `growth/${name}`,
-  description: `Memory, disk and speed: ${describe(torrents, peers)}`,
-  async run(bench) {
-    const traffic = udpTraffic(bench, torrents, peers)
-    const { shape } = traffic.model
-    const gibibytes = Math.ceil((shape.peers * TABLE_BYTES_PER_PEER) / 2 ** 30)
-    if (gibibytes * 2 ** 30 > totalmem())
-      throw new Error(`${shape.peers} peers need ${gibibytes} GiB of memory; lower --peers`)
-    const servers = serversFor(bench, ['udp'], { memory: `${gibibytes}GiB`, 'peer-details': details })
-    const isLong = shape.peers > LONG_PRELOAD_PEERS
-    const settleMs = bench.size(isLong ? HEAP_SHRINK_MS : MEMORY_RELEASE_MS, 0)
-    // The largest tables of all rivals would not fit into memory together.
-    const trackers = await startTrackers(bench, isLong ? servers.filter(isSkep) : servers, traffic, {
-      settleMs,
-    })
-    await compareSaturated(bench, trackers)
-    for (const tracker of trackers.filter(isSkep)) {
-      await tracker.program.stop()
-      const mebibytes = (path: string): number =>
-        Number.parseInt(
-          execFileSync('du', ['-sb', join(tracker.folder, 'data/replica', path)], { encoding: 'utf8' }),
-          10,
-        ) /
-        2 ** 20
-      bench.report.add('disk', tracker.name, {
-        'log, MiB': mebibytes('store'),
-        'snapshots, MiB': mebibytes('snapshots'),
+function growth(name: string, torrents: number, peers: number, details = 'off'): Scenario {
+  return {
+    name: `growth/${name}`,
+    description: `Memory, disk and speed: ${describe(torrents, peers)}`,
+    async run(bench) {
+      const traffic = udpTraffic(bench, torrents, peers)
+      const { shape } = traffic.model
+      const gibibytes = Math.ceil((shape.peers * TABLE_BYTES_PER_PEER) / 2 ** 30)
+      if (gibibytes * 2 ** 30 > totalmem())
+        throw new Error(`${shape.peers} peers need ${gibibytes} GiB of memory; lower --peers`)
+      const servers = serversFor(bench, ['udp'], { memory: `${gibibytes}GiB`, 'peer-details': details })
+      const isLong = shape.peers > LONG_PRELOAD_PEERS
+      const settleMs = bench.size(isLong ? HEAP_SHRINK_MS : MEMORY_RELEASE_MS, 0)
+      // The largest tables of all rivals would not fit into memory together.
+      const trackers = await startTrackers(bench, isLong ? servers.filter(isSkep) : servers, traffic, {
+        settleMs,
       })
-    }
-  },
-})
+      await compareSaturated(bench, trackers)
+      for (const tracker of trackers.filter(isSkep)) {
+        await tracker.program.stop()
+        const mebibytes = (path: string): number =>
+          Number.parseInt(
+            execFileSync('du', ['-sb', join(tracker.folder, 'data/replica', path)], { encoding: 'utf8' }),
+            10,
+          ) /
+          2 ** 20
+        bench.report.add('disk', tracker.name, {
+          'log, MiB': mebibytes('store'),
+          'snapshots, MiB': mebibytes('snapshots'),
+        })
+      }
+    },
+  }
+}
 
-const isSkep = ({ name }: Server): boolean => name.startsWith(SKEP)
+function isSkep({ name }: Server): boolean {
+  return name.startsWith(SKEP)
+}
 
-const describe = (torrents: number, peers: number): string =>
-  `${peers.toLocaleString('en')} peers in ${torrents === 1 ? 'one torrent' : `${torrents.toLocaleString('en')} torrents`}`
+function describe(torrents: number, peers: number): string {
+  return `${peers.toLocaleString('en')} peers in ${torrents === 1 ? 'one torrent' : `${torrents.toLocaleString('en')} torrents`}`
+}
 
 export const UDP_SCENARIOS: readonly Scenario[] = [
   throughput('hot', 1e4, 1e5, 30, DEFAULT_SETTINGS),

@@ -14,7 +14,9 @@ export type AnnounceTotals = { announceCount: number; forwardedOfferCount: numbe
 
 type Browser = { readonly socket: WebSocket; readonly peerId: string; readonly waiting: (() => void)[] }
 
-const idOf = (prefix: string, n: number): string => prefix + String(n).padStart(20 - prefix.length, '0')
+function idOf(prefix: string, n: number): string {
+  return prefix + String(n).padStart(20 - prefix.length, '0')
+}
 
 export class Browsers {
   private readonly browsers: Browser[] = []

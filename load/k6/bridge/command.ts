@@ -94,20 +94,27 @@ function command(): Command {
     .option('--i-own-this-tracker', 'Confirm that you may load-test trackers on other machines.')
 }
 
-const bridgeSettings = (options: Options, seed: number): LoadSettings => ({
-  seed,
-  timeoutMs: options.timeout * 1000,
-  firstRetransmitDelayMs: options.retransmit * 1000,
-  maxUnpacedRequestsInFlight: options.window,
-  maxRequestsPerSecond: options.maxRate,
-  sourceAddressCount: options.sources,
-  engine: options.engine,
-  allowRemoteTrackers: options.iOwnThisTracker === true,
-})
+function bridgeSettings(options: Options, seed: number): LoadSettings {
+  return {
+    seed,
+    timeoutMs: options.timeout * 1000,
+    firstRetransmitDelayMs: options.retransmit * 1000,
+    maxUnpacedRequestsInFlight: options.window,
+    maxRequestsPerSecond: options.maxRate,
+    sourceAddressCount: options.sources,
+    engine: options.engine,
+    allowRemoteTrackers: options.iOwnThisTracker === true,
+  }
+}
 
 /** Returns the value of the `BRIDGE` variable, by which scripts find the bridge. */
-export const bridgeAddress = (port: number, token: string): string => `http://127.0.0.1:${port}#${token}`
-export const newToken = (): string => randomBytes(24).toString('base64url')
+export function bridgeAddress(port: number, token: string): string {
+  return `http://127.0.0.1:${port}#${token}`
+}
+
+export function newToken(): string {
+  return randomBytes(24).toString('base64url')
+}
 
 /** Reads the port and token from an existing address file, so that a restarted bridge keeps its address. */
 function readAddressFile(file: string | undefined): [number, string] | undefined {
@@ -118,8 +125,9 @@ function readAddressFile(file: string | undefined): [number, string] | undefined
   return [Number(port), token]
 }
 
-const writeAddressFile = (file: string, address: string): void =>
+function writeAddressFile(file: string, address: string): void {
   writeFileSync(file, `${address}\n`, { mode: 0o600 })
+}
 
 /**
  * Copies the k6 scripts to `folder`. If `file` does not exist yet, writes the address that a bridge started

@@ -492,4 +492,6 @@ export class Exchange {
 const ID_RENEWED_FLAG = 0x80
 
 /** Maps a peer to its torrent, deterministically. */
-const torrentOf = (peer: number, torrents: number): number => (hashWordPair(peer, 0x70aa) >>> 0) % torrents
+function torrentOf(peer: number, torrents: number): number {
+  return (hashWordPair(peer, 0x70aa) >>> 0) % torrents
+}

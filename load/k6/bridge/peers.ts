@@ -22,8 +22,9 @@ const INITIAL_TABLE_SIZE = 1 << 16
  */
 const DUPLICATE_TABLE_SIZE = 1024
 
-export const portOf = ({ addressCount }: SourceLayout, peer: number): number =>
-  FIRST_PORT + (Math.floor(peer / addressCount) % PORT_RANGE_SIZE)
+export function portOf({ addressCount }: SourceLayout, peer: number): number {
+  return FIRST_PORT + (Math.floor(peer / addressCount) % PORT_RANGE_SIZE)
+}
 
 /** Writes the torrent's 20-byte info hash at offset `at`. */
 export function writeInfoHash(out: Uint8Array, at: number, seed: number, torrent: number): void {
@@ -162,9 +163,14 @@ export class AnnouncedPeers {
 /**
  * Packs a peer into an integer below 2^47: torrent + 1, then 10 bits of address index, then 16 bits of port.
  */
-const packPeerKey = (torrent: number, address: number, port: number): number =>
-  ((torrent + 1) * 1024 + address) * 65_536 + port
+function packPeerKey(torrent: number, address: number, port: number): number {
+  return ((torrent + 1) * 1024 + address) * 65_536 + port
+}
 
-const torrentOfPeerKey = (key: number): number => Math.floor(key / (1024 * 65_536)) - 1
+function torrentOfPeerKey(key: number): number {
+  return Math.floor(key / (1024 * 65_536)) - 1
+}
 
-const hashPeerKey = (key: number): number => hashWordPair((key % 4294967296) | 0, (key / 4294967296) | 0)
+function hashPeerKey(key: number): number {
+  return hashWordPair((key % 4294967296) | 0, (key / 4294967296) | 0)
+}

@@ -37,8 +37,9 @@ async function startTestTracker(t: TestContext, lie: Misbehavior): Promise<strin
   return `udp://127.0.0.1:${one.port}/announce`
 }
 
-const bridgeUrl = (bridge: Bridge, path: string, to: string): string =>
-  `http://127.0.0.1:${bridge.port}${path}?to=${encodeURIComponent(to)}`
+function bridgeUrl(bridge: Bridge, path: string, to: string): string {
+  return `http://127.0.0.1:${bridge.port}${path}?to=${encodeURIComponent(to)}`
+}
 
 async function postBatch(bridge: Bridge, to: string, ...records: number[][]): Promise<Uint32Array> {
   const body = new Uint8Array(Uint32Array.from(records.flat()).buffer)
@@ -51,8 +52,9 @@ async function postBatch(bridge: Bridge, to: string, ...records: number[][]): Pr
   return new Uint32Array(await response.arrayBuffer())
 }
 
-const fetchReport = async (bridge: Bridge, to: string): Promise<Report> =>
-  (await (await fetch(bridgeUrl(bridge, '/report', to), { headers: AUTH_HEADERS })).json()) as Report
+async function fetchReport(bridge: Bridge, to: string): Promise<Report> {
+  return (await (await fetch(bridgeUrl(bridge, '/report', to), { headers: AUTH_HEADERS })).json()) as Report
+}
 
 test('peers of a torrent see each other, and every request of a batch gets a response', async (t) => {
   const [bridge, to] = [await openTestBridge(t), await startTestTracker(t, 'none')]

@@ -111,11 +111,13 @@ class RequestError extends Error {
   }
 }
 
-const httpStatusOf = (error: Error): number =>
-  error instanceof RequestError ? error.status : error instanceof TargetError ? 400 : 500
+function httpStatusOf(error: Error): number {
+  return error instanceof RequestError ? error.status : error instanceof TargetError ? 400 : 500
+}
 
-const notFound = (): RequestError =>
-  new RequestError(404, 'not found: use POST /batch, POST /begin, GET /report or a WebSocket at /talk')
+function notFound(): RequestError {
+  return new RequestError(404, 'not found: use POST /batch, POST /begin, GET /report or a WebSocket at /talk')
+}
 
 /** Returns a request's method and path, and its target. Throws a RequestError if it is not authorized. */
 function authorize(
@@ -168,8 +170,8 @@ async function loadForUpgrade(request: IncomingMessage, token: string, loadOf: L
 }
 
 /** Reads the request body. Rejects if it exceeds MAX_MESSAGE_BYTES, and discards the remainder. */
-const readBody = (request: IncomingMessage): Promise<Buffer> =>
-  new Promise((resolve, reject) => {
+function readBody(request: IncomingMessage): Promise<Buffer> {
+  return new Promise((resolve, reject) => {
     const chunks: Buffer[] = []
     let bytes = 0
     request.on('data', (chunk: Buffer) => {
@@ -179,6 +181,7 @@ const readBody = (request: IncomingMessage): Promise<Buffer> =>
     })
     request.on('end', () => resolve(Buffer.concat(chunks)))
   })
+}
 
 /** Parses the records of a message. Returns an error message if it is malformed. */
 function parseRequests(message: Buffer): JobRequest[] | string {

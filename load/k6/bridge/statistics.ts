@@ -47,16 +47,18 @@ export type Report = {
   readonly lines: readonly TimeSeriesPoint[]
 }
 
-const newCounts = (): Counts => ({
-  sent: 0,
-  answered: 0,
-  lost: 0,
-  errors: 0,
-  held: 0,
-  retransmitted: 0,
-  violations: 0,
-  peers: 0,
-})
+function newCounts(): Counts {
+  return {
+    sent: 0,
+    answered: 0,
+    lost: 0,
+    errors: 0,
+    held: 0,
+    retransmitted: 0,
+    violations: 0,
+    peers: 0,
+  }
+}
 
 export class LoadStats {
   counts = newCounts()

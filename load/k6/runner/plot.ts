@@ -64,10 +64,13 @@ export function linePlot(plot: Plot): string {
   )
 }
 
-export const escapeXml = (text: string): string =>
-  text.replace(/[&<>"]/g, (sign) => `&#${sign.charCodeAt(0)};`)
+export function escapeXml(text: string): string {
+  return text.replace(/[&<>"]/g, (sign) => `&#${sign.charCodeAt(0)};`)
+}
 
-const formatCoordinate = (value: number): string => value.toFixed(1)
+function formatCoordinate(value: number): string {
+  return value.toFixed(1)
+}
 
 /** Returns evenly spaced, round tick values from 0 to at least `high`. */
 function linearTicks(high: number): number[] {
@@ -83,9 +86,10 @@ function logarithmicTicks(low: number, high: number): number[] {
   return Array.from({ length: to - from + 1 }, (_, i) => 10 ** (from + i))
 }
 
-const formatTickLabel = (value: number): string =>
-  value >= 1e6
+function formatTickLabel(value: number): string {
+  return value >= 1e6
     ? `${+(value / 1e6).toFixed(2)}M`
     : value >= 1e4
       ? `${+(value / 1e3).toFixed(1)}k`
       : `${+value.toFixed(3)}`
+}

@@ -39,16 +39,19 @@ export function formatSummary(summary: Summary): string {
   return `${lines.join('\n')}\n`
 }
 
-const formatRequestedLoad = ({ ratePerSecond, rateUnit, durationSeconds }: Summary): string =>
-  `Requested rate: ${Math.round(ratePerSecond)} ${rateUnit} per second. Duration: ${durationSeconds} s.`
+function formatRequestedLoad({ ratePerSecond, rateUnit, durationSeconds }: Summary): string {
+  return `Requested rate: ${Math.round(ratePerSecond)} ${rateUnit} per second. Duration: ${durationSeconds} s.`
+}
 
 const VERDICT_BY_EXIT_CODE: Record<number, string> = {
   0: 'all thresholds passed',
   99: 'thresholds failed',
   [ABORTED_EXIT_CODE]: 'aborted because the tracker or the bridge does not respond',
 }
-const formatVerdict = ({ exitCode }: Summary): string =>
-  VERDICT_BY_EXIT_CODE[exitCode] ?? `k6 exited with ${exitCode}`
+
+function formatVerdict({ exitCode }: Summary): string {
+  return VERDICT_BY_EXIT_CODE[exitCode] ?? `k6 exited with ${exitCode}`
+}
 
 /** Returns one row per threshold, failed ones first. In k6's export, `true` means failed. */
 function thresholdRows({ metrics }: Summary): string[][] {
@@ -87,13 +90,14 @@ function formatMetricValue(name: string, statistic: string, value: number): stri
   return `${format(value)}${unit}${statistic === 'rate' ? '/s' : ''}`
 }
 
-const latencyRows = ({ waits: all }: Report): string[][] =>
-  Object.entries(all)
+function latencyRows({ waits: all }: Report): string[][] {
+  return Object.entries(all)
     .filter(([, { count }]) => count > 0)
     .map(([action, w]) => [
       `${formatWithSuffix(w.count)} ${action}s`,
       ...[w.p50, w.p90, w.p99, w.p999, w.longest].map((ms) => formatFixed(ms, 2)),
     ])
+}
 
 export function renderPage(summary: Summary): string {
   const { scenario, target, at, udp, metrics } = summary
@@ -130,13 +134,14 @@ ${udp === undefined ? '' : renderHtmlTable(LATENCY_HEADINGS, latencyRows(udp))}
 `
 }
 
-const renderHtmlTable = (heads: readonly string[], lines: readonly (readonly string[])[]): string =>
-  `<section><table><tr>${heads.map((head) => `<th>${escapeXml(head)}</th>`).join('')}</tr>${lines
+function renderHtmlTable(heads: readonly string[], lines: readonly (readonly string[])[]): string {
+  return `<section><table><tr>${heads.map((head) => `<th>${escapeXml(head)}</th>`).join('')}</tr>${lines
     .map(
       (line) =>
         `<tr class="${line.at(-1) === 'FAILED' ? 'FAILED' : ''}">${line.map((cell) => `<td>${escapeXml(cell)}</td>`).join('')}</tr>`,
     )
     .join('')}</table></section>`
+}
 
 /** Plot width at which two plots fit side by side. */
 const PLOT_WIDTH = 460

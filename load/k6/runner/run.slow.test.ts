@@ -119,8 +119,9 @@ async function runScenario(
   return [(await ended)[0], output]
 }
 
-const failedThresholds = (output: string): string =>
-  /thresholds on metrics '([^']*)'/.exec(output)?.[1] ?? output
+function failedThresholds(output: string): string {
+  return /thresholds on metrics '([^']*)'/.exec(output)?.[1] ?? output
+}
 
 test('the run fails with tracker_loss when the tracker dies', { skip }, async (t) => {
   const [code, output] = await runScenario(t, 'life', 5, (_, close) => close())

@@ -38,10 +38,11 @@ type Options = {
   iOwnThisTracker?: true
 }
 
-const listScenarioNames = (): string[] =>
-  readdirSync(SCENARIOS_FOLDER)
+function listScenarioNames(): string[] {
+  return readdirSync(SCENARIOS_FOLDER)
     .map((file) => file.replace(/\.ts$/, ''))
     .sort()
+}
 
 /** Parses a duration such as `60s`, `5m` or `1h` into seconds. */
 function readDuration(text: string): number {

@@ -273,14 +273,16 @@ function countFailed(status: number): number {
   return status === record.HELD ? 0 : 1
 }
 
-const readBatch = (words: Uint32Array, floats: Float32Array, at: number): Batch => ({
-  status: STATUSES[(words[at]! >>> 8) & 0xff]!,
-  answered: words[at + 2]!,
-  lost: words[at + 3]!,
-  errors: words[at + 4]!,
-  held: words[at + 5]!,
-  violations: words[at + 6]!,
-  retransmitted: words[at + 7]!,
-  peers: words[at + 8]!,
-  longestMilliseconds: floats[at + 9]!,
-})
+function readBatch(words: Uint32Array, floats: Float32Array, at: number): Batch {
+  return {
+    status: STATUSES[(words[at]! >>> 8) & 0xff]!,
+    answered: words[at + 2]!,
+    lost: words[at + 3]!,
+    errors: words[at + 4]!,
+    held: words[at + 5]!,
+    violations: words[at + 6]!,
+    retransmitted: words[at + 7]!,
+    peers: words[at + 8]!,
+    longestMilliseconds: floats[at + 9]!,
+  }
+}

@@ -8,15 +8,18 @@ export const DEFAULT_TARGETS = {
 }
 
 /** Returns the default rate per second of each scenario, for a test that lasts `seconds`. */
-export const defaultRates = (seconds: number) => ({
-  abuse: { rate: 5000, unit: 'abusive requests' },
-  churn: { rate: 500, unit: 'joins' },
-  'flash-crowd': { rate: 100_000 / seconds, unit: 'joins' },
-  http: { rate: 200, unit: 'announces' },
-  life: { rate: 20, unit: 'lifecycles' },
-  'scrape-storm': { rate: 2000, unit: 'scrapes' },
-  sessions: { rate: 200, unit: 'joins' },
-  steady: { rate: 2000, unit: 'announces' },
-  websocket: { rate: 50, unit: 'connections' },
-})
+export function defaultRates(seconds: number) {
+  return {
+    abuse: { rate: 5000, unit: 'abusive requests' },
+    churn: { rate: 500, unit: 'joins' },
+    'flash-crowd': { rate: 100_000 / seconds, unit: 'joins' },
+    http: { rate: 200, unit: 'announces' },
+    life: { rate: 20, unit: 'lifecycles' },
+    'scrape-storm': { rate: 2000, unit: 'scrapes' },
+    sessions: { rate: 200, unit: 'joins' },
+    steady: { rate: 2000, unit: 'announces' },
+    websocket: { rate: 50, unit: 'connections' },
+  }
+}
+
 export type ScenarioName = keyof ReturnType<typeof defaultRates>

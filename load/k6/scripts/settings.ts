@@ -6,15 +6,21 @@ import { DEFAULT_TARGETS, defaultRates, type ScenarioName } from './defaults.ts'
 type Thresholds = Record<string, Threshold[]>
 
 /** Returns the tracker URL from `TARGET`, or the scenario's default. */
-export const targetOr = (fallback: string): string => __ENV.TARGET ?? fallback
+export function targetOr(fallback: string): string {
+  return __ENV.TARGET ?? fallback
+}
+
 export const TARGET = targetOr(DEFAULT_TARGETS.udp)
 /** Test duration in seconds. */
 export const SECONDS = Number(__ENV.SECONDS ?? 30)
+
 /**
  * Returns the per-second rate from `RATE`, or the scenario's default. Each scenario documents what it counts.
  */
-export const rateOf = (scenario: ScenarioName): number =>
-  Number(__ENV.RATE ?? defaultRates(SECONDS)[scenario].rate)
+export function rateOf(scenario: ScenarioName): number {
+  return Number(__ENV.RATE ?? defaultRates(SECONDS)[scenario].rate)
+}
+
 /** Threshold for the 99th percentile of announce latency, in milliseconds. */
 export const P99 = Number(__ENV.P99 ?? 250)
 
@@ -22,29 +28,32 @@ export const P99 = Number(__ENV.P99 ?? 250)
 export const IN_TIME: Thresholds = { dropped_iterations: ['count==0'] }
 
 /** Returns the thresholds of a UDP run: almost no loss, low latency, and no errors or BEP 15 violations. */
-export const thresholds = (more: Thresholds = {}): Thresholds => ({
-  ...IN_TIME,
-  tracker_answered: ['count>0'],
-  tracker_loss: ['value<0.001'],
-  tracker_announce_p99: [`value<${P99}`],
-  tracker_errors: ['count==0'],
-  tracker_violations: ['count==0'],
-  tracker_held: ['count==0'],
-  tracker_bridge_errors: [{ threshold: 'count==0', abortOnFail: true }],
-  ...more,
-})
+export function thresholds(more: Thresholds = {}): Thresholds {
+  return {
+    ...IN_TIME,
+    tracker_answered: ['count>0'],
+    tracker_loss: ['value<0.001'],
+    tracker_announce_p99: [`value<${P99}`],
+    tracker_errors: ['count==0'],
+    tracker_violations: ['count==0'],
+    tracker_held: ['count==0'],
+    tracker_bridge_errors: [{ threshold: 'count==0', abortOnFail: true }],
+    ...more,
+  }
+}
 
 /** Batch rate. The requests of each batch are spread evenly until the next batch. */
 export const BATCHES_PER_SECOND = 10
 export const SPREAD_MILLISECONDS = 1000 / BATCHES_PER_SECOND
 
 /** Returns an open-loop scenario that calls `run` `rate` times per second, however long each call takes. */
-export const arrivals = (rate: number) =>
-  ({
+export function arrivals(rate: number) {
+  return {
     executor: 'constant-arrival-rate',
     exec: 'run',
     rate,
     duration: `${SECONDS}s`,
     preAllocatedVUs: 100,
     gracefulStop: '15s',
-  }) as const
+  } as const
+}

@@ -11,8 +11,14 @@ import { CASE_START_EPOCH_MS, observedClusterFromCase, parseCaseLinesByKeyword }
 import { planReconcile } from '../plan.ts'
 
 const HEALTHY = 'spec replicas=3\npods 0:ready 1:ready 2:ready\nraft 0:voter,leader 1:voter 2:voter'
-const observe = (lines = ''): ObservedCluster =>
-  observedClusterFromCase(parseCaseLinesByKeyword(`${HEALTHY}\n${lines}`.trim()), CASE_START_EPOCH_MS, null)
+
+function observe(lines = ''): ObservedCluster {
+  return observedClusterFromCase(
+    parseCaseLinesByKeyword(`${HEALTHY}\n${lines}`.trim()),
+    CASE_START_EPOCH_MS,
+    null,
+  )
+}
 
 type ShardOptions = {
   reason?: string
@@ -51,12 +57,14 @@ function shard(
 }
 
 const SERVING = { voter: true, reachable: true, serving: true }
+
 /** Returns the health of two shards, of which shard 1 has this replica. */
-const healthWith = (replica: ReplicaState, configBehind = false) =>
-  healthOf([
+function healthWith(replica: ReplicaState, configBehind = false) {
+  return healthOf([
     { slots: 512, replicas: [SERVING] },
     { id: 1, slots: 512, replicas: [replica], configBehind },
   ])
+}
 
 /** Plans with the other shards in these phases, starting with shard 1. */
 function plan(
@@ -87,8 +95,9 @@ function plan(
   return planReconcile({ ...observe(lines), sharding }, CASE_START_EPOCH_MS)
 }
 
-const assertPlan = ({ step, message }: ReturnType<typeof plan>, expected: RegExp) =>
-  assert.match(`${step.kind}: ${message}`, expected)
+function assertPlan({ step, message }: ReturnType<typeof plan>, expected: RegExp) {
+  return assert.match(`${step.kind}: ${message}`, expected)
+}
 
 test('a new shard gets slots only after it matches its spec and has registered', () => {
   assertPlan(plan(2, [], []), /^apply-shard: creating shard 1 as TrackerCluster t-s1/)
@@ -227,10 +236,11 @@ test("another shard has a valid spec with shard 0's Secrets", () => {
   )
 })
 
-const healthConditionsOf = ({ conditions }: ReturnType<typeof plan>): string[] =>
-  conditions
+function healthConditionsOf({ conditions }: ReturnType<typeof plan>): string[] {
+  return conditions
     .filter(({ type }) => /^(Ready|Degraded|QuorumAtRisk)$/.test(type))
     .map(({ status, reason, message }) => `${status} ${reason}: ${message}`)
+}
 
 test('no condition is green during an outage, even if the status of the failed shard still is', () => {
   const conditionsWith = (replica: ReplicaState) =>

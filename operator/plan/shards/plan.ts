@@ -19,35 +19,39 @@ export type PlannerView = {
 }
 type PlannerDecision = { readonly step: ReconcileStep; readonly reason: string; readonly message: string }
 
-const waitDecision = (reason: string, message: string): PlannerDecision => ({
-  step: { kind: 'none' },
-  reason,
-  message,
-})
+function waitDecision(reason: string, message: string): PlannerDecision {
+  return {
+    step: { kind: 'none' },
+    reason,
+    message,
+  }
+}
 
 /** The reason codes of these checks. */
 const [SCALING, UPDATING] = ['ScalingShards', 'UpdatingShards']
 
-const applyDecision = (
+function applyDecision(
   shard: number,
   spec: TrackerClusterSpec | null,
   reason: string,
   message: string,
-): PlannerDecision => ({
-  step: { kind: 'apply-shard', shard, spec },
-  reason,
-  message,
-})
+): PlannerDecision {
+  return {
+    step: { kind: 'apply-shard', shard, spec },
+    reason,
+    message,
+  }
+}
 
 /** Returns what a shard is still doing, or null if it matches its spec. */
-const whyShardIsUnsettled = ({ metadata, status }: TrackerCluster): string | null => {
+function whyShardIsUnsettled({ metadata, status }: TrackerCluster): string | null {
   if (status?.observedGeneration !== metadata.generation) return 'the operator has not reconciled it yet'
   const progressing = status.conditions?.find(({ type }) => type === 'Progressing')
   return progressing?.reason === 'Reconciled' ? null : (progressing?.message ?? 'it has no status yet')
 }
 
 /** Passes a pause or a hibernation on to all shards at once. */
-export const planShardLifecycle = (v: PlannerView): PlannerDecision | null => {
+export function planShardLifecycle(v: PlannerView): PlannerDecision | null {
   const { metadata } = v.observed.trackerCluster
   const shards = v.observed.sharding?.shards ?? []
   if (metadata.deletionTimestamp !== undefined) return null
@@ -67,14 +71,15 @@ export const planShardLifecycle = (v: PlannerView): PlannerDecision | null => {
 }
 
 /** Returns the routing table's entry for a shard's TrackerCluster. An earlier one may have had its number. */
-export const listedShardOf = (
+export function listedShardOf(
   list: ShardList | null,
   { id, cluster }: Pick<ObservedShard, 'id' | 'cluster'>,
-): ListedShard | undefined =>
-  list?.shards.find((listed) => listed.id === id && listed.clusterID === cluster.status?.clusterID)
+): ListedShard | undefined {
+  return list?.shards.find((listed) => listed.id === id && listed.clusterID === cluster.status?.clusterID)
+}
 
 /** Runs once shard 0 matches its spec. */
-export const planShards = (v: PlannerView): PlannerDecision | null => {
+export function planShards(v: PlannerView): PlannerDecision | null {
   const { sharding } = v.observed
   if (sharding === undefined) return null
   const { shards, list, desiredCount, listError } = sharding
@@ -126,11 +131,11 @@ export const planShards = (v: PlannerView): PlannerDecision | null => {
 }
 
 /** Stops a shard that was removed, or that is not needed and never registered. */
-const planShardStop = (
+function planShardStop(
   shards: readonly ObservedShard[],
   list: ShardList,
   desiredCount: number,
-): PlannerDecision | null => {
+): PlannerDecision | null {
   const shard = shards.find(
     (each) =>
       listedShardOf(list, each)?.phase === 'Removed' ||
@@ -149,11 +154,11 @@ const planShardStop = (
 }
 
 /** Updates the first outdated shard, once all shards before it match their spec. */
-const planShardUpdate = (
+function planShardUpdate(
   shards: readonly ObservedShard[],
   list: ShardList,
   desiredCount: number,
-): PlannerDecision | null => {
+): PlannerDecision | null {
   for (const shard of shards) {
     const { id, cluster, isOutdated } = shard
     if (isOutdated) return applyDecision(id, null, UPDATING, `updating shard ${id}`)
@@ -168,7 +173,7 @@ const planShardUpdate = (
   return null
 }
 
-const waitForMigrations = ({ shards, pendingSlots, pauseReason }: ShardList): PlannerDecision | null => {
+function waitForMigrations({ shards, pendingSlots, pauseReason }: ShardList): PlannerDecision | null {
   const errors = shards
     .filter(({ lastError }) => lastError !== '')
     .map(({ id, lastError }) => `; shard ${id}: ${lastError}`)

@@ -19,15 +19,16 @@ const REASONS_BY_SEVERITY = [
   'RecoverFailed',
 ]
 
-const severityOf = ({ status, reason }: ConditionState): number =>
-  ['False', 'Unknown', 'True'].indexOf(status) * 100 + REASONS_BY_SEVERITY.indexOf(reason)
+function severityOf({ status, reason }: ConditionState): number {
+  return ['False', 'Unknown', 'True'].indexOf(status) * 100 + REASONS_BY_SEVERITY.indexOf(reason)
+}
 
 /** Returns the worst condition of this type among all shards. Shard 0's `own` condition wins a tie. */
-export const worstConditionOfShards = (
+export function worstConditionOfShards(
   v: PlannerView,
   type: 'Degraded' | 'QuorumAtRisk',
   own: ConditionState,
-): ConditionState => {
+): ConditionState {
   let worst = own
   const { shards = [], list = null } = v.observed.sharding ?? {}
   for (const shard of shards) {
@@ -41,10 +42,10 @@ export const worstConditionOfShards = (
 }
 
 /** Returns `status.shards`, which is absent with one shard. `own` is the rest of shard 0's new status. */
-export const shardsStatusOf = (
+export function shardsStatusOf(
   v: PlannerView,
   own: TrackerClusterStatus,
-): Pick<TrackerClusterStatus, 'shards'> => {
+): Pick<TrackerClusterStatus, 'shards'> {
   const { sharding, trackerCluster } = v.observed
   if (sharding === undefined) return {}
   const clusters = [{ ...trackerCluster, status: own }, ...sharding.shards.map(({ cluster }) => cluster)]

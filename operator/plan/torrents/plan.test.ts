@@ -22,34 +22,40 @@ const PUBLISHED: Torrent = {
   status: { infoHash: INFO_HASH, revision: revisionOf(SPEC), observedGeneration: 1 },
 }
 
-const agent = (
+function agent(
   name: string,
   row: Partial<DatasetRow> | null = null,
   more: Partial<AgentView> = {},
-): AgentView => ({
-  name,
-  isSelected: true,
-  unavailableReason: null,
-  isStarting: false,
-  commandError: null,
-  row: row && {
-    name: 'ml/model',
-    infoHash: INFO_HASH,
-    keepVersions: 2,
-    retainFiles: false,
-    fetchId: null,
-    state: 'downloading',
-    progress: 0.5,
-    isReceiving: false,
-    sizeBytes: 10,
-    failure: null,
-    fetch: null,
-    ...row,
-  },
-  ...more,
-})
+): AgentView {
+  return {
+    name,
+    isSelected: true,
+    unavailableReason: null,
+    isStarting: false,
+    commandError: null,
+    row: row && {
+      name: 'ml/model',
+      infoHash: INFO_HASH,
+      keepVersions: 2,
+      retainFiles: false,
+      fetchId: null,
+      state: 'downloading',
+      progress: 0.5,
+      isReceiving: false,
+      sizeBytes: 10,
+      failure: null,
+      fetch: null,
+      ...row,
+    },
+    ...more,
+  }
+}
+
 const READY = { state: 'ready', progress: 1 } as const
-const unavailable = (name: string): AgentView => agent(name, null, { unavailableReason: 'no response' })
+
+function unavailable(name: string): AgentView {
+  return agent(name, null, { unavailableReason: 'no response' })
+}
 
 /** Plans one reconcile after another, and stores each status as the operator does. */
 class Reconciles {
@@ -77,8 +83,9 @@ class Reconciles {
   }
 }
 
-const fetchersOf = ({ commands }: TorrentPlan): string[] =>
-  commands.flatMap((command) => (command.kind === 'set' && command.needsSource ? command.agent : []))
+function fetchersOf({ commands }: TorrentPlan): string[] {
+  return commands.flatMap((command) => (command.kind === 'set' && command.needsSource ? command.agent : []))
+}
 
 test('only one agent gets the source, and only once', () => {
   const run = new Reconciles(NEW_TORRENT)

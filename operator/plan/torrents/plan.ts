@@ -40,7 +40,9 @@ export type TorrentPlan = {
   readonly isBusy: boolean
 }
 
-export const datasetNameOf = ({ metadata }: Torrent): string => `${metadata.namespace}/${metadata.name}`
+export function datasetNameOf({ metadata }: Torrent): string {
+  return `${metadata.namespace}/${metadata.name}`
+}
 
 export function planTorrent(view: TorrentView): TorrentPlan {
   const { torrent, agents, nowMs } = view
@@ -98,10 +100,12 @@ export function planTorrent(view: TorrentView): TorrentPlan {
   }
 }
 
-const shorten = <P extends Problem>(problem: P): P => ({
-  ...problem,
-  message: problem.message.slice(0, MAX_MESSAGE_LENGTH),
-})
+function shorten<P extends Problem>(problem: P): P {
+  return {
+    ...problem,
+    message: problem.message.slice(0, MAX_MESSAGE_LENGTH),
+  }
+}
 
 function failureOf(agent: AgentView, { publisher }: Publication): NodeFailure | null {
   const { name: node, unavailableReason, commandError, row } = agent

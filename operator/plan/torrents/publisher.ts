@@ -42,16 +42,20 @@ export type Publication = {
     | undefined
 } & { readonly originBytes: number }
 
-export const fetchIdOf = ({ metadata }: Torrent, { revision, attempt, startTime }: Publisher): string =>
-  `${metadata.uid}/${revision}/${attempt}/${startTime}`
+export function fetchIdOf({ metadata }: Torrent, { revision, attempt, startTime }: Publisher): string {
+  return `${metadata.uid}/${revision}/${attempt}/${startTime}`
+}
 
 /** Returns the publisher's report of its current attempt, if there is one. */
-export const fetchOf = (torrent: Torrent, publisher: Publisher, agents: readonly AgentView[]) =>
-  agents.find(({ name, row }) => name === publisher.name && row?.fetchId === fetchIdOf(torrent, publisher))
-    ?.row?.fetch
+export function fetchOf(torrent: Torrent, publisher: Publisher, agents: readonly AgentView[]) {
+  return agents.find(
+    ({ name, row }) => name === publisher.name && row?.fetchId === fetchIdOf(torrent, publisher),
+  )?.row?.fetch
+}
 
-const hasCompleteCopy = ({ row }: AgentView, infoHash: string | undefined): boolean =>
-  row !== null && row.infoHash === infoHash && row.progress === 1 && row.state !== 'removing'
+function hasCompleteCopy({ row }: AgentView, infoHash: string | undefined): boolean {
+  return row !== null && row.infoHash === infoHash && row.progress === 1 && row.state !== 'removing'
+}
 
 /** Returns the next publication state. If `mayStartFetch` is false, no new fetch is assigned. */
 export function planPublication(

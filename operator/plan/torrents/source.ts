@@ -29,8 +29,8 @@ export function revisionOf({ source, version = '' }: Torrent['spec']): string {
 }
 
 /** Returns the files of `urls`. A file's path is its URL's fragment, or else the last segment of its path. */
-export const originFilesOf = ({ urls = [], sha256 = {} }: Torrent['spec']['source']): OriginFile[] =>
-  urls.map((text) => {
+export function originFilesOf({ urls = [], sha256 = {} }: Torrent['spec']['source']): OriginFile[] {
+  return urls.map((text) => {
     const url = new URL(text)
     const path = url.hash === '' ? fileNameOfUrl(url) : percentDecode(url.hash.slice(1))
     url.hash = ''
@@ -40,6 +40,7 @@ export const originFilesOf = ({ urls = [], sha256 = {} }: Torrent['spec']['sourc
       ...(Object.hasOwn(sha256, path) && { sha256: sha256[path]!.toLowerCase() }),
     }
   })
+}
 
 /**
  * Returns a Torrent's URLs or repository for the publisher. `secret` has the entries of its Secret. If the

@@ -1,1 +1,1 @@
-var e=`/pair`,t=e=>`${e.slice(0,4)}-${e.slice(4)}`,n=(e,t)=>`${e}/#pair=${t}`;export{t as n,n as r,e as t};
+var e=`/pair`;function t(e){return`${e.slice(0,4)}-${e.slice(4)}`}function n(e,t){return`${e}/#pair=${t}`}export{t as n,n as r,e as t};

@@ -72,11 +72,12 @@ export async function callClusterApi<T>(
 }
 
 /** Shows `text` when the promise resolves, or the error message when it rejects. */
-export const reportOutcome = (action: Promise<unknown>, text: string): void =>
-  void action.then(
+export function reportOutcome(action: Promise<unknown>, text: string): void {
+  action.then(
     () => showToast({ text }),
     (error: Error) => showToast({ text: error.message }),
   )
+}
 
 export type ListedSwarms = {
   readonly swarms: readonly ListedSwarm[]
@@ -86,8 +87,8 @@ export type ListedSwarms = {
   readonly totalCount: number
 }
 
-export const listSwarms = async (request: object): Promise<ListedSwarms> =>
-  (await (
+export async function listSwarms(request: object): Promise<ListedSwarms> {
+  return (await (
     await postRequest(
       LIST_SWARMS_PATH,
       'application/json',
@@ -96,6 +97,7 @@ export const listSwarms = async (request: object): Promise<ListedSwarms> =>
       AbortSignal.timeout(LIST_TIMEOUT_MS),
     )
   ).json()) as ListedSwarms
+}
 
 /** Returns a member's events after sequence number `since`, oldest first. */
 export async function fetchEventsSince(since: number, member: string): Promise<ClusterEvent[]> {
@@ -131,8 +133,9 @@ export type SwarmPeer = {
 }
 
 /** Streams the swarm's current state and then its changes, until `signal` aborts. */
-export const watchSwarm = (request: object, signal: AbortSignal): AsyncGenerator<WatchedSwarm> =>
-  streamResponses<WatchedSwarm>(WATCH_SWARMS_PATH, request, '', signal)
+export function watchSwarm(request: object, signal: AbortSignal): AsyncGenerator<WatchedSwarm> {
+  return streamResponses<WatchedSwarm>(WATCH_SWARMS_PATH, request, '', signal)
+}
 
 /** Returns those of the swarms that exist. `infoHashes` are at most 100, in base64. */
 export async function findSwarms(infoHashes: readonly string[]): Promise<ListedSwarm[]> {

@@ -8,5 +8,9 @@ import { language } from '../../state/preferences.ts'
 export const clusterMessages = computed(() => (language.value === 'es' ? clusterEs : clusterEn))
 
 /** Formats a number for the current locale with exactly `digits` decimals. */
-export const formatNumber = (value: number, digits = 0): string =>
-  value.toLocaleString(language.value, { maximumFractionDigits: digits, minimumFractionDigits: digits })
+export function formatNumber(value: number, digits = 0): string {
+  return value.toLocaleString(language.value, {
+    maximumFractionDigits: digits,
+    minimumFractionDigits: digits,
+  })
+}

@@ -17,15 +17,17 @@ const MAX_QR_CODE_LENGTH = 1500
 /** Time that the browser has to start a download, in milliseconds. */
 const DOWNLOAD_URL_LIFETIME_MS = 60_000
 
-export const ShareDialog = ({ torrents, name }: TorrentDialogProps) => (
-  <Dialog title={name}>
-    <ShareLink torrent={torrents[0]!}>
-      <button type="button" onClick={closeDialog}>
-        {lazyMessages.value.close}
-      </button>
-    </ShareLink>
-  </Dialog>
-)
+export function ShareDialog({ torrents, name }: TorrentDialogProps) {
+  return (
+    <Dialog title={name}>
+      <ShareLink torrent={torrents[0]!}>
+        <button type="button" onClick={closeDialog}>
+          {lazyMessages.value.close}
+        </button>
+      </ShareLink>
+    </Dialog>
+  )
+}
 
 /** `children` follow the buttons. */
 export function ShareLink({ torrent, children }: { torrent: string; children: ComponentChildren }) {

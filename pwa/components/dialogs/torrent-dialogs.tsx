@@ -34,13 +34,15 @@ export function TorrentDialogs({ kind, ...request }: DialogRequest) {
   return <Chosen {...request} name={name} />
 }
 
-const CloseButton = () => (
-  <div class="actions">
-    <button type="button" onClick={closeDialog}>
-      {lazyMessages.value.close}
-    </button>
-  </div>
-)
+function CloseButton() {
+  return (
+    <div class="actions">
+      <button type="button" onClick={closeDialog}>
+        {lazyMessages.value.close}
+      </button>
+    </div>
+  )
+}
 
 type CommandFormProps = {
   readonly name: string

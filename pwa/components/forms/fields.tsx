@@ -78,14 +78,14 @@ export function ValueField<Kind extends FieldKind>(props: ValueFieldProps<Kind>)
 type Limits = Record<'down' | 'up', number | null | undefined>
 
 /** The fields for a download limit and an upload limit. `onChange` gets the one that has changed. */
-export const LimitFields = ({
+export function LimitFields({
   limits,
   onChange,
 }: {
   limits: Limits
   onChange: (changed: object) => unknown
-}) =>
-  (['down', 'up'] as const).map((key) => (
+}) {
+  return (['down', 'up'] as const).map((key) => (
     <ValueField
       key={key}
       kind="rate"
@@ -94,6 +94,7 @@ export const LimitFields = ({
       onChange={(limit) => onChange({ [key]: limit })}
     />
   ))
+}
 
 /** A text field with a button, which adds an item to a list. */
 export function AddField({ name, onAdd }: { name: string; onAdd: (text: string) => Promise<unknown> }) {
@@ -128,18 +129,20 @@ type ChoiceProps<Value extends string> = {
   readonly onChange: (value: Value) => void
 }
 
-export const ChoiceField = <Value extends string>({ name, value, choices, onChange }: ChoiceProps<Value>) => (
-  <label class="field">
-    {name}
-    <select value={value} onChange={({ currentTarget }) => onChange(currentTarget.value as Value)}>
-      {Object.entries<string>(choices).map(([choice, label]) => (
-        <option key={choice} value={choice}>
-          {label}
-        </option>
-      ))}
-    </select>
-  </label>
-)
+export function ChoiceField<Value extends string>({ name, value, choices, onChange }: ChoiceProps<Value>) {
+  return (
+    <label class="field">
+      {name}
+      <select value={value} onChange={({ currentTarget }) => onChange(currentTarget.value as Value)}>
+        {Object.entries<string>(choices).map(([choice, label]) => (
+          <option key={choice} value={choice}>
+            {label}
+          </option>
+        ))}
+      </select>
+    </label>
+  )
+}
 
 type InputProps = { readonly value: string; readonly onChange: (value: string) => void }
 

@@ -17,8 +17,9 @@ const WEEKDAY_ORDER = [1, 2, 3, 4, 5, 6, 0]
 /** An arbitrary Sunday, used to format weekday names. */
 const REFERENCE_SUNDAY_MS = Date.UTC(2023, 0, 1)
 
-const formatTimeOfDay = (minute: number): string =>
-  [Math.floor(minute / 60), minute % 60].map((part) => String(part).padStart(2, '0')).join(':')
+function formatTimeOfDay(minute: number): string {
+  return [Math.floor(minute / 60), minute % 60].map((part) => String(part).padStart(2, '0')).join(':')
+}
 
 export function Schedule({ times, onChange }: Props) {
   const t = lazyMessages.value

@@ -4,12 +4,14 @@ import type { InputHTMLAttributes } from 'preact'
 
 type Props = InputHTMLAttributes & { readonly onText?: (text: string) => void }
 
-export const TextInput = ({ onText, ...attributes }: Props) => (
-  <input
-    autocomplete="off"
-    autocapitalize="off"
-    spellcheck={false}
-    onInput={({ currentTarget }) => onText?.(currentTarget.value)}
-    {...attributes}
-  />
-)
+export function TextInput({ onText, ...attributes }: Props) {
+  return (
+    <input
+      autocomplete="off"
+      autocapitalize="off"
+      spellcheck={false}
+      onInput={({ currentTarget }) => onText?.(currentTarget.value)}
+      {...attributes}
+    />
+  )
+}

@@ -14,17 +14,19 @@ type Props = {
   readonly children: ComponentChildren
 }
 
-export const Heading = ({ column, kind, rem = 0, sort, onSort, children }: Props) => (
-  <th
-    scope="col"
-    class={kind}
-    data-column={column}
-    aria-sort={sort}
-    style={widthStyle(column) ?? { minWidth: `${rem}rem` }}
-  >
-    <button type="button" aria-keyshortcuts="ArrowLeft ArrowRight" onClick={onSort}>
-      {children}
-    </button>
-    <span class="resize-handle" />
-  </th>
-)
+export function Heading({ column, kind, rem = 0, sort, onSort, children }: Props) {
+  return (
+    <th
+      scope="col"
+      class={kind}
+      data-column={column}
+      aria-sort={sort}
+      style={widthStyle(column) ?? { minWidth: `${rem}rem` }}
+    >
+      <button type="button" aria-keyshortcuts="ArrowLeft ArrowRight" onClick={onSort}>
+        {children}
+      </button>
+      <span class="resize-handle" />
+    </th>
+  )
+}

@@ -61,13 +61,14 @@ async function findAxeViolations(page: Page, name: string): Promise<string[]> {
 }
 
 /** Navigates to a screen and restarts the layout shift measurement. */
-const openScreen = (page: Page, screen: string): Promise<void> =>
-  page.evaluate(`{
+function openScreen(page: Page, screen: string): Promise<void> {
+  return page.evaluate(`{
     const shifts = (window.shifts = [])
     new PerformanceObserver((list) => shifts.push(...list.getEntries().map(({ value }) => value)))
       .observe({ type: 'layout-shift' })
     location.hash = ${JSON.stringify(screen)}
   }`)
+}
 
 /** Waits until the screen has loaded, including its lazy parts. */
 export async function waitForScreen(page: Page): Promise<void> {

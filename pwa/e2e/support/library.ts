@@ -18,11 +18,13 @@ const TITLES = [
 const CATEGORIES = ['courses', 'linux', 'maps', 'music', undefined]
 
 /** Connects to an agent's control port. The caller closes the client. */
-export const connectTo = (agent: Agent): Promise<AgentClient> =>
-  AgentClient.connect('127.0.0.1', Number(new URL(agent.origin).port), agent.dataDir)
+export function connectTo(agent: Agent): Promise<AgentClient> {
+  return AgentClient.connect('127.0.0.1', Number(new URL(agent.origin).port), agent.dataDir)
+}
 
-const sourceOf = (torrent: Parameters<typeof encode>[0]) =>
-  ({ kind: 'torrent', torrent: Buffer.from(encode(torrent)).toString('base64') }) as const
+function sourceOf(torrent: Parameters<typeof encode>[0]) {
+  return { kind: 'torrent', torrent: Buffer.from(encode(torrent)).toString('base64') } as const
+}
 
 /** Adds `count` torrents. Every fourth one has its data and seeds, and the others are paused. */
 export async function addLibrary(client: AgentClient, agent: Agent, count: number): Promise<void> {

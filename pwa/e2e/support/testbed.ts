@@ -18,10 +18,12 @@ export type Device = typeof PHONE | typeof DESKTOP
 /** The browser logs these errors regardless of how the application handles them. */
 const NETWORK_ERROR = /WebSocket|ERR_CONNECTION|ERR_INTERNET_DISCONNECTED|status of (400|401|403|503|504)/
 
-export const launchOptions = (): LaunchOptions => ({
-  executablePath: findChromium(),
-  args: ['--disable-gpu'],
-})
+export function launchOptions(): LaunchOptions {
+  return {
+    executablePath: findChromium(),
+    args: ['--disable-gpu'],
+  }
+}
 
 type RestartableAgent = Agent & { kill(): void; start(): Promise<void> }
 

@@ -31,7 +31,10 @@ type Column = readonly [
 ]
 
 const AMOUNT = 'numeric descending'
-const rateOrBlank = (rate: number, language: string) => rate > 0 && formatRate(rate, language)
+
+function rateOrBlank(rate: number, language: string) {
+  return rate > 0 && formatRate(rate, language)
+}
 
 export const COLUMNS: Readonly<Record<ColumnName, Column>> = {
   queue: [3, 'numeric', (row) => row.queuePosition],

@@ -10,7 +10,9 @@ export const cursor = signal('')
 /** The infohash of the row at which a range starts. */
 let anchor = ''
 
-export const rowElementId = (infoHash: string): string => `row-${infoHash}`
+export function rowElementId(infoHash: string): string {
+  return `row-${infoHash}`
+}
 
 /** Shows a torrent's details, on the tab that is open. Switching between torrents adds no history entry. */
 export function openDetails(infoHash: string): void {

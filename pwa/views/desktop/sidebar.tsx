@@ -51,8 +51,10 @@ type Props = {
   readonly onClick: () => void
 }
 
-const FilterButton = ({ name, count, isOn, onClick }: Props) => (
-  <button type="button" aria-pressed={isOn} title={name} onClick={onClick}>
-    <bdi>{name}</bdi> <small>{count}</small>
-  </button>
-)
+function FilterButton({ name, count, isOn, onClick }: Props) {
+  return (
+    <button type="button" aria-pressed={isOn} title={name} onClick={onClick}>
+      <bdi>{name}</bdi> <small>{count}</small>
+    </button>
+  )
+}

@@ -22,7 +22,10 @@ export { Sidebar } from './sidebar.tsx'
 const ROW_HEIGHT_REM = 1.75
 /** Number of extra rows rendered beyond each edge. */
 const OVERSCAN_ROWS = 8
-const loadColumnPicker = async () => (await import('./column-picker.tsx')).ColumnPicker
+
+async function loadColumnPicker() {
+  return (await import('./column-picker.tsx')).ColumnPicker
+}
 
 /** `children` appear in the status bar. */
 export function TransferTable({ children }: { children: ComponentChildren }) {

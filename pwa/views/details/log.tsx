@@ -23,8 +23,9 @@ export function Log() {
   )
 }
 
-const formatLogTime = (at: number): string =>
-  new Date(at).toLocaleString(
+function formatLogTime(at: number): string {
+  return new Date(at).toLocaleString(
     language.value,
     Date.now() - at < DAY_MS ? { timeStyle: 'medium' } : { dateStyle: 'short', timeStyle: 'short' },
   )
+}

@@ -108,9 +108,9 @@ function DhtStatus({ row }: { row: DhtRow }) {
   )
 }
 
-const NextAnnounce = ({ at }: { at: number }) => (
-  <span>{lazyMessages.value.nextAnnounce(formatDuration(Math.max(0, (at - Date.now()) / 1000)))}</span>
-)
+function NextAnnounce({ at }: { at: number }) {
+  return <span>{lazyMessages.value.nextAnnounce(formatDuration(Math.max(0, (at - Date.now()) / 1000)))}</span>
+}
 
 function WebSeed({ row }: { row: WebSeedRow }) {
   const { url, problem, failedFiles, failedFilesCount } = row

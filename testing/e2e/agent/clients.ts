@@ -50,8 +50,9 @@ type Transfer = {
   readonly isFirewalled?: true
 }
 
-export const interopScenarios = (clients: readonly Client[]): Scenario[] =>
-  clients.flatMap(transfersOf).map(scenarioOf)
+export function interopScenarios(clients: readonly Client[]): Scenario[] {
+  return clients.flatMap(transfersOf).map(scenarioOf)
+}
 
 function transfersOf(client: Client): Transfer[] {
   const transfers: Transfer[] = []

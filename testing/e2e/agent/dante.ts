@@ -20,8 +20,9 @@ const PASSWORD_HASH =
  * Unpacks Dante into the tool cache, because installing the package would start a service. Call it outside
  * the test's namespaces, because it may download.
  */
-export const installDante = (): Promise<string> =>
-  unpackDebianPackages(CACHE_ENTRY, ['dante-server', 'libwrap0', 'libnsl2'])
+export function installDante(): Promise<string> {
+  return unpackDebianPackages(CACHE_ENTRY, ['dante-server', 'libwrap0', 'libnsl2'])
+}
 
 /** Returns a command prefix under which a program sees these contents in files of /etc. */
 export function withEtcFiles(folder: string, contentsByName: Readonly<Record<string, string>>): string[] {

@@ -21,9 +21,13 @@ async function measureBytesPerSecond(count: () => Promise<number>): Promise<numb
   return ((await count()) - before) / ((performance.now() - from) / 1000)
 }
 
-const uploadedBytesOf = async (agent: Agent): Promise<number> => (await torrentStatus(agent)).uploadedBytes
-const downloadedBytesOf = async (agent: Agent): Promise<number> =>
-  (await torrentStatus(agent)).downloadedBytes
+async function uploadedBytesOf(agent: Agent): Promise<number> {
+  return (await torrentStatus(agent)).uploadedBytes
+}
+
+async function downloadedBytesOf(agent: Agent): Promise<number> {
+  return (await torrentStatus(agent)).downloadedBytes
+}
 
 const rateLimitScenario: Scenario = {
   name: 'limits',

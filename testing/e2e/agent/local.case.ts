@@ -29,10 +29,12 @@ export function setUp(t: TestContext) {
   return { folder, started, start }
 }
 
-export const waitUntilSeeding = ({ client }: RunningAgent): Promise<true> =>
-  until('a download', AGENT_TIMEOUT_MS, async () =>
+export function waitUntilSeeding({ client }: RunningAgent): Promise<true> {
+  return until('a download', AGENT_TIMEOUT_MS, async () =>
     (await client.list()).torrents.every(({ state }) => state === 'seeding'),
   )
+}
 
-export const trackersOf = async ({ client }: RunningAgent, torrent: string): Promise<readonly TrackerRow[]> =>
-  (await client.request({ command: 'show', torrent, parts: ['trackers'] })).trackers!
+export async function trackersOf({ client }: RunningAgent, torrent: string): Promise<readonly TrackerRow[]> {
+  return (await client.request({ command: 'show', torrent, parts: ['trackers'] })).trackers!
+}

@@ -20,21 +20,25 @@ const WEBTORRENT_SCRIPT = join(import.meta.dirname, '../../../load/bench/agent/w
 /** Holds the installed clients as JSON, so that the suite still knows them inside its namespace. */
 const INSTALLED_VARIABLE = 'SKEP_E2E_MORE_CLIENTS'
 
-const installed = (): Record<string, unknown> => JSON.parse(process.env[INSTALLED_VARIABLE] ?? '{}')
+function installed(): Record<string, unknown> {
+  return JSON.parse(process.env[INSTALLED_VARIABLE] ?? '{}')
+}
 
 /** `command` gets the result of `install`. */
-const cachedClient = <T>(
+function cachedClient<T>(
   name: string,
   install: () => Promise<T>,
   command: (task: ClientTask, installed: T) => readonly string[],
-): Client & { install(): Promise<T> } => ({
-  name,
-  program: name,
-  unsupportedTransports: {},
-  needsHost: true,
-  install,
-  command: (task) => command(task, installed()[name] as T),
-})
+): Client & { install(): Promise<T> } {
+  return {
+    name,
+    program: name,
+    unsupportedTransports: {},
+    needsHost: true,
+    install,
+    command: (task) => command(task, installed()[name] as T),
+  }
+}
 
 export const MORE_CLIENTS = [
   cachedClient('libtorrent-2.0', () => installLibtorrent(LIBTORRENT_2_0_VERSION), libtorrentCommand),
@@ -78,4 +82,6 @@ export async function installMoreClients(): Promise<void> {
     }
 }
 
-export const availableMoreClients = (): Client[] => MORE_CLIENTS.filter(({ name }) => name in installed())
+export function availableMoreClients(): Client[] {
+  return MORE_CLIENTS.filter(({ name }) => name in installed())
+}

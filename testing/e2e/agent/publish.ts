@@ -28,33 +28,35 @@ const FILE_SIZES = {
   'z/empty': 0,
 }
 
-export const defaultPublishScenario = (client: Client): Scenario => ({
-  name: `default publish to ${client.name}`,
-  async run(fixture) {
-    const [downloads, target] = [join(fixture.folder, 'whole'), join(fixture.folder, 'arrives')]
-    const files = Object.entries(FILE_SIZES).map(
-      ([path, size]) => [join('set', path), randomBytes(size)] as const,
-    )
-    for (const [path, bytes] of files) {
-      mkdirSync(dirname(join(downloads, path)), { recursive: true })
-      writeFileSync(join(downloads, path), bytes, { mode: path.endsWith('.sh') ? 0o755 : 0o644 })
-    }
-    const extraFlags = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER_URL]
-    const agent = await fixture.startAgent('publisher', 0, { downloads, extraFlags })
-    const { infoHash, torrent } = await runAgentCommand<PublishResult>(
-      agent,
-      'publish',
-      join(downloads, 'set'),
-    )
-    await fixture.waitForSeeder(Uint8Array.fromHex(infoHash))
-    fixture.startClient(client, 1, torrent, target, false)
-    // Transmission 3.00 accepts empty files and completes the torrent, but does not create them.
-    const expected = files.filter(([, bytes]) => bytes.length > 0 || client.name !== 'transmission')
-    await until(`${client.name} has all files`, DOWNLOAD_TIMEOUT_MS, async () => {
-      for (const [path, bytes] of expected)
-        if (!(await readFile(join(target, path)).catch(() => null))?.equals(bytes)) return undefined
-      return true
-    })
-    return `${expected.length} files are identical`
-  },
-})
+export function defaultPublishScenario(client: Client): Scenario {
+  return {
+    name: `default publish to ${client.name}`,
+    async run(fixture) {
+      const [downloads, target] = [join(fixture.folder, 'whole'), join(fixture.folder, 'arrives')]
+      const files = Object.entries(FILE_SIZES).map(
+        ([path, size]) => [join('set', path), randomBytes(size)] as const,
+      )
+      for (const [path, bytes] of files) {
+        mkdirSync(dirname(join(downloads, path)), { recursive: true })
+        writeFileSync(join(downloads, path), bytes, { mode: path.endsWith('.sh') ? 0o755 : 0o644 })
+      }
+      const extraFlags = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER_URL]
+      const agent = await fixture.startAgent('publisher', 0, { downloads, extraFlags })
+      const { infoHash, torrent } = await runAgentCommand<PublishResult>(
+        agent,
+        'publish',
+        join(downloads, 'set'),
+      )
+      await fixture.waitForSeeder(Uint8Array.fromHex(infoHash))
+      fixture.startClient(client, 1, torrent, target, false)
+      // Transmission 3.00 accepts empty files and completes the torrent, but does not create them.
+      const expected = files.filter(([, bytes]) => bytes.length > 0 || client.name !== 'transmission')
+      await until(`${client.name} has all files`, DOWNLOAD_TIMEOUT_MS, async () => {
+        for (const [path, bytes] of expected)
+          if (!(await readFile(join(target, path)).catch(() => null))?.equals(bytes)) return undefined
+        return true
+      })
+      return `${expected.length} files are identical`
+    },
+  }
+}

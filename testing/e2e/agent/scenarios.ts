@@ -21,13 +21,15 @@ export type Scenario = {
   run(fixture: Fixture): Promise<string>
 }
 
-export const scenariosWith = (clients: readonly Client[]): Scenario[] => [
-  ...interopScenarios(clients),
-  ...clients.filter((client) => CLIENTS.includes(client)).map(defaultPublishScenario),
-  ...utpScenarios(clients),
-  ...DISCOVERY_SCENARIOS,
-  ...LIMIT_SCENARIOS,
-  ...CONTROL_SCENARIOS,
-  ...FAULT_SCENARIOS,
-  ...VPN_SCENARIOS,
-]
+export function scenariosWith(clients: readonly Client[]): Scenario[] {
+  return [
+    ...interopScenarios(clients),
+    ...clients.filter((client) => CLIENTS.includes(client)).map(defaultPublishScenario),
+    ...utpScenarios(clients),
+    ...DISCOVERY_SCENARIOS,
+    ...LIMIT_SCENARIOS,
+    ...CONTROL_SCENARIOS,
+    ...FAULT_SCENARIOS,
+    ...VPN_SCENARIOS,
+  ]
+}

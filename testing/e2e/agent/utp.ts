@@ -44,16 +44,20 @@ type PeerOptions = {
   readonly libtorrentPort?: number
 }
 
-const trackerUrlFor = (family: 4 | 6): string => (family === 4 ? TRACKER_URL : IPV6_TRACKER_URL)
+function trackerUrlFor(family: 4 | 6): string {
+  return family === 4 ? TRACKER_URL : IPV6_TRACKER_URL
+}
 
-export const runOn = ({ enter }: Pick<Host, 'enter'>, script: string): void =>
-  void execFileSync(enter[0]!, [...enter.slice(1), 'sh', '-ec', script])
+export function runOn({ enter }: Pick<Host, 'enter'>, script: string): void {
+  execFileSync(enter[0]!, [...enter.slice(1), 'sh', '-ec', script])
+}
 
-export const filterInput = (host: Host, ...rules: string[]): void =>
+export function filterInput(host: Host, ...rules: string[]): void {
   runOn(
     host,
     `nft 'table inet utp { chain input { type filter hook input priority 0; ${rules.join('; ')}; }; }'`,
   )
+}
 
 /** Starts a peer and waits until it has announced. Returns a function that waits for its download. */
 async function startPeer(
@@ -115,42 +119,43 @@ async function timeDownload(waitForDownload: () => Promise<unknown>): Promise<st
 }
 
 /** The caller dials the callee, which is reachable only by UDP. Both sides lose 3% of their packets. */
-const transferScenario = (
-  caller: PeerKind,
-  callee: PeerKind,
-  callerSeeds: boolean,
-  family: 4 | 6,
-): Scenario => ({
-  name: `utp over IPv${family}: ${caller} dials ${callee} and ${callerSeeds ? 'seeds' : 'downloads'}`,
-  ...([caller, callee].includes('libtorrent') && !callerSeeds && family === 4 && { quick: true }),
-  async run(fixture) {
-    const [callerHost, calleeHost] = fixture.hosts as [Host, Host]
-    // Only long packets are lost, because real clients take many seconds to recover from a lost handshake.
-    const loss = `udp dport ${PEER_PORT} udp length > 1000 numgen random mod 100 < 3 drop`
-    const otherFamily = `meta nfproto ipv${family === 4 ? 6 : 4} udp dport ${PEER_PORT} drop`
-    // The first byte of an ST_SYN is 0x41.
-    filterInput(
-      callerHost,
-      `tcp dport ${PEER_PORT} drop`,
-      `udp dport ${PEER_PORT} @th,64,8 0x41 drop`,
-      otherFamily,
-      loss,
-    )
-    filterInput(calleeHost, `tcp dport ${PEER_PORT} reject with tcp reset`, otherFamily, loss)
-    try {
-      const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES, [trackerUrlFor(family)])
-      const calleeDownload = await startPeer(fixture, callee, shared, {
-        host: 1,
-        seeds: !callerSeeds,
-        family,
-      })
-      const callerDownload = await startPeer(fixture, caller, shared, { host: 0, seeds: callerSeeds, family })
-      return await timeDownload(callerSeeds ? calleeDownload : callerDownload)
-    } finally {
-      for (const host of [callerHost, calleeHost]) runOn(host, 'nft delete table inet utp')
-    }
-  },
-})
+function transferScenario(caller: PeerKind, callee: PeerKind, callerSeeds: boolean, family: 4 | 6): Scenario {
+  return {
+    name: `utp over IPv${family}: ${caller} dials ${callee} and ${callerSeeds ? 'seeds' : 'downloads'}`,
+    ...([caller, callee].includes('libtorrent') && !callerSeeds && family === 4 && { quick: true }),
+    async run(fixture) {
+      const [callerHost, calleeHost] = fixture.hosts as [Host, Host]
+      // Only long packets are lost, because real clients take many seconds to recover from a lost handshake.
+      const loss = `udp dport ${PEER_PORT} udp length > 1000 numgen random mod 100 < 3 drop`
+      const otherFamily = `meta nfproto ipv${family === 4 ? 6 : 4} udp dport ${PEER_PORT} drop`
+      // The first byte of an ST_SYN is 0x41.
+      filterInput(
+        callerHost,
+        `tcp dport ${PEER_PORT} drop`,
+        `udp dport ${PEER_PORT} @th,64,8 0x41 drop`,
+        otherFamily,
+        loss,
+      )
+      filterInput(calleeHost, `tcp dport ${PEER_PORT} reject with tcp reset`, otherFamily, loss)
+      try {
+        const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES, [trackerUrlFor(family)])
+        const calleeDownload = await startPeer(fixture, callee, shared, {
+          host: 1,
+          seeds: !callerSeeds,
+          family,
+        })
+        const callerDownload = await startPeer(fixture, caller, shared, {
+          host: 0,
+          seeds: callerSeeds,
+          family,
+        })
+        return await timeDownload(callerSeeds ? calleeDownload : callerDownload)
+      } finally {
+        for (const host of [callerHost, calleeHost]) runOn(host, 'nft delete table inet utp')
+      }
+    },
+  }
+}
 
 /**
  * Makes `router` a NAT router and returns a new host behind it. The returned address belongs to a separate
@@ -174,64 +179,68 @@ async function addHostBehind(fixture: Fixture, router: Host, n: number): Promise
 }
 
 /** The seeder and the leecher are behind NAT routers. The relay downloads too slowly to pass on the data. */
-const holePunchScenario = (seeder: PeerKind, relay: PeerKind, leecher: PeerKind): Scenario => ({
-  name: `hole punch from ${seeder} to ${leecher}, relayed by ${relay}`,
-  ...([seeder, relay, leecher].includes('libtorrent') && { libtorrent: true }),
-  async run(outer) {
-    const routers = outer.hosts.slice(0, 2)
-    const hosts = [
-      await addHostBehind(outer, routers[0]!, 0),
-      await addHostBehind(outer, routers[1]!, 1),
-      outer.hosts[2]!,
-    ]
-    const fixture = new Fixture(join(outer.folder, 'peers'), hosts, outer.seed)
-    // A libtorrent relay knows a peer only by its source port, which is the listen port only over uTP. Agents
-    // dial an Internet relay by uTP, but would prefer TCP for this private address.
-    if (relay === 'libtorrent') filterInput(hosts[2]!, `tcp dport ${PEER_PORT} reject with tcp reset`)
-    try {
-      const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES)
-      await startPeer(fixture, relay, shared, { host: 2, seeds: false, downloadLimit: 8192 })
-      await startPeer(fixture, seeder, shared, { host: 0, seeds: true })
-      // The seeder must not learn of the leecher from the tracker or the relay's first PEX message. It would
-      // then dial too, which can open both routers without a rendezvous.
-      runOn(routers[0]!, `nft add rule inet filter forward ip daddr ${HUB_IPV4_ADDRESS} drop`)
-      await sleep(FIRST_PEX_WAIT_MS)
-      // Both sides dial at the rendezvous, but only the seeder's dial is sure to find an open router.
-      // libtorrent keeps the dial of the side with the lower port, and chooses at random between equal ports.
-      const leecherOptions = { host: 1, seeds: false, libtorrentPort: PEER_PORT + 1 }
-      const elapsed = await timeDownload(await startPeer(fixture, leecher, shared, leecherOptions))
-      if (await hasContent(join(fixture.folder, 'downloads-2', shared.name), shared))
-        throw new Error('the relay has the whole file, so the leecher may not have reached the seeder')
-      return elapsed
-    } catch (error) {
-      throw new Error(`${(error as Error).message}\n${fixture.logTails()}`)
-    } finally {
-      await fixture.stopAll()
-      runOn(hosts[2]!, 'nft flush ruleset')
-      for (const [n, router] of routers.entries()) {
-        // Deleting the interface removes its NAT mappings, which would stay open for the next scenario.
-        disconnectHost(router)
-        connectHost(router)
-        runOn(router, 'nft flush ruleset; ip link del lan')
-        runOn(hosts[n]!, `ip link del control${n}`)
+function holePunchScenario(seeder: PeerKind, relay: PeerKind, leecher: PeerKind): Scenario {
+  return {
+    name: `hole punch from ${seeder} to ${leecher}, relayed by ${relay}`,
+    ...([seeder, relay, leecher].includes('libtorrent') && { libtorrent: true }),
+    async run(outer) {
+      const routers = outer.hosts.slice(0, 2)
+      const hosts = [
+        await addHostBehind(outer, routers[0]!, 0),
+        await addHostBehind(outer, routers[1]!, 1),
+        outer.hosts[2]!,
+      ]
+      const fixture = new Fixture(join(outer.folder, 'peers'), hosts, outer.seed)
+      // A libtorrent relay knows a peer only by its source port, which is the listen port only over uTP. Agents
+      // dial an Internet relay by uTP, but would prefer TCP for this private address.
+      if (relay === 'libtorrent') filterInput(hosts[2]!, `tcp dport ${PEER_PORT} reject with tcp reset`)
+      try {
+        const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES)
+        await startPeer(fixture, relay, shared, { host: 2, seeds: false, downloadLimit: 8192 })
+        await startPeer(fixture, seeder, shared, { host: 0, seeds: true })
+        // The seeder must not learn of the leecher from the tracker or the relay's first PEX message. It would
+        // then dial too, which can open both routers without a rendezvous.
+        runOn(routers[0]!, `nft add rule inet filter forward ip daddr ${HUB_IPV4_ADDRESS} drop`)
+        await sleep(FIRST_PEX_WAIT_MS)
+        // Both sides dial at the rendezvous, but only the seeder's dial is sure to find an open router.
+        // libtorrent keeps the dial of the side with the lower port, and chooses at random between equal ports.
+        const leecherOptions = { host: 1, seeds: false, libtorrentPort: PEER_PORT + 1 }
+        const elapsed = await timeDownload(await startPeer(fixture, leecher, shared, leecherOptions))
+        if (await hasContent(join(fixture.folder, 'downloads-2', shared.name), shared))
+          throw new Error('the relay has the whole file, so the leecher may not have reached the seeder')
+        return elapsed
+      } catch (error) {
+        throw new Error(`${(error as Error).message}\n${fixture.logTails()}`)
+      } finally {
+        await fixture.stopAll()
+        runOn(hosts[2]!, 'nft flush ruleset')
+        for (const [n, router] of routers.entries()) {
+          // Deleting the interface removes its NAT mappings, which would stay open for the next scenario.
+          disconnectHost(router)
+          connectHost(router)
+          runOn(router, 'nft flush ruleset; ip link del lan')
+          runOn(hosts[n]!, `ip link del control${n}`)
+        }
       }
-    }
-  },
-})
+    },
+  }
+}
 
-export const utpScenarios = (clients: readonly Client[]): Scenario[] => [
-  ...(['libtorrent', 'transmission'] as const)
-    .filter((kind) => clients.some(({ name }) => name === kind))
-    .flatMap((kind) =>
-      [false, true].flatMap((callerSeeds) =>
-        ([4, 6] as const).flatMap((family) => [
-          transferScenario(kind, 'skep', callerSeeds, family),
-          transferScenario('skep', kind, callerSeeds, family),
-        ]),
+export function utpScenarios(clients: readonly Client[]): Scenario[] {
+  return [
+    ...(['libtorrent', 'transmission'] as const)
+      .filter((kind) => clients.some(({ name }) => name === kind))
+      .flatMap((kind) =>
+        [false, true].flatMap((callerSeeds) =>
+          ([4, 6] as const).flatMap((family) => [
+            transferScenario(kind, 'skep', callerSeeds, family),
+            transferScenario('skep', kind, callerSeeds, family),
+          ]),
+        ),
       ),
-    ),
-  holePunchScenario('skep', 'skep', 'skep'),
-  holePunchScenario('skep', 'libtorrent', 'skep'),
-  holePunchScenario('libtorrent', 'skep', 'skep'),
-  holePunchScenario('libtorrent', 'skep', 'libtorrent'),
-]
+    holePunchScenario('skep', 'skep', 'skep'),
+    holePunchScenario('skep', 'libtorrent', 'skep'),
+    holePunchScenario('libtorrent', 'skep', 'skep'),
+    holePunchScenario('libtorrent', 'skep', 'libtorrent'),
+  ]
+}

@@ -25,11 +25,12 @@ const [AGENT_HOST, SEEDER_HOST, PROXY_HOST] = [0, 1, 2]
 const REQUEST_KINDS = ['DNS', 'URL', 'HTTP announce', 'tracker API', 'web seed', 'push']
 
 /** Starts the servers. `seeder.test` and `proxy.test` name those hosts. */
-const startServicesFor = ({ folder, hosts }: Fixture): Promise<Services> =>
-  startServices(folder, {
+function startServicesFor({ folder, hosts }: Fixture): Promise<Services> {
+  return startServices(folder, {
     'seeder.test': hosts[SEEDER_HOST]!.address4,
     'proxy.test': hosts[PROXY_HOST]!.address4,
   })
+}
 
 /** Starts the agent under test with every feature that opens sockets. */
 function startAgentWith(fixture: Fixture, services: Services, ...flags: string[]): Promise<Agent> {

@@ -31,7 +31,9 @@ const DISK_FULL_DURATION_MS = 4000
  */
 const SLOW_RETRY_CLIENTS = ['aria2', 'transmission']
 
-export const hostsNeeded = (clients: number): number => REPLICA_COUNT + (1 + FAULT_ROUNDS.length) * clients
+export function hostsNeeded(clients: number): number {
+  return REPLICA_COUNT + (1 + FAULT_ROUNDS.length) * clients
+}
 
 type Swarm = {
   readonly seeder: Client
@@ -43,16 +45,21 @@ type Swarm = {
 }
 
 const FAULT_ROUNDS = ['leader killed', 'one replica cut off', 'disks full'] as const
-const roundTestName = (round: string): string => `cluster, ${round}`
-export const clusterRounds = (only: string | undefined): readonly string[] =>
-  FAULT_ROUNDS.filter((round) => roundTestName(round).includes(only ?? ''))
+
+function roundTestName(round: string): string {
+  return `cluster, ${round}`
+}
+
+export function clusterRounds(only: string | undefined): readonly string[] {
+  return FAULT_ROUNDS.filter((round) => roundTestName(round).includes(only ?? ''))
+}
 
 /**
  * Runs the selected rounds until one fails. The cluster has the default interval, because several clients
  * never announce more often than every five minutes anyway.
  */
-export const runClusterRounds = (part: Part): Promise<void> =>
-  withCluster(part, REPLICA_COUNT, {}, async (replicas, group) => {
+export function runClusterRounds(part: Part): Promise<void> {
+  return withCluster(part, REPLICA_COUNT, {}, async (replicas, group) => {
     const run = new ClusterRun(part, replicas, group)
     await run.startSeeders()
     for (const round of clusterRounds(part.only))
@@ -61,6 +68,7 @@ export const runClusterRounds = (part: Part): Promise<void> =>
       )
         break
   })
+}
 
 class ClusterRun {
   private readonly options: Part

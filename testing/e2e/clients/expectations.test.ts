@@ -10,11 +10,13 @@ const httpReferenceLines = readFileSync(
   new URL('../../../docs/reference/http.md', import.meta.url),
   'utf8',
 ).split('\n')
-const splitTableRow = (line: string): string[] =>
-  line
+
+function splitTableRow(line: string): string[] {
+  return line
     .split('|')
     .slice(1, -1)
     .map((cell) => cell.trim())
+}
 
 test('the documented client retry table matches the expectations', () => {
   const from = httpReferenceLines.findIndex((line) => line.startsWith('| client |'))

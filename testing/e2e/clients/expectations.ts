@@ -23,11 +23,13 @@ type ClientReaction = {
   readonly text: string
 }
 
-const expectedReaction = (first: FirstRetry, text: string, repeats?: number): ClientReaction => ({
-  first,
-  text,
-  ...(repeats !== undefined && { repeats }),
-})
+function expectedReaction(first: FirstRetry, text: string, repeats?: number): ClientReaction {
+  return {
+    first,
+    text,
+    ...(repeats !== undefined && { repeats }),
+  }
+}
 
 export const EXPECTED_REACTIONS: Record<Symptom, Record<ClientName, ClientReaction>> = {
   busy: {

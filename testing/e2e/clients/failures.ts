@@ -44,7 +44,10 @@ type Fault = {
   end(tools: FaultContext): Promise<void>
 }
 
-const denyListPath = (folder: string): string => join(folder, 'denied')
+function denyListPath(folder: string): string {
+  return join(folder, 'denied')
+}
+
 const heldConnections: { destroy(): void }[] = []
 const filledPeerTables = new Map<Replicas, { client: UdpClient; nextNumber: number }>()
 
@@ -137,7 +140,9 @@ const FAULTS: Record<string, Fault> = {
   },
 }
 
-export const hostCountFor = (failure: string): number => FAULTS[failure]!.hosts
+export function hostCountFor(failure: string): number {
+  return FAULTS[failure]!.hosts
+}
 
 /** A tracker cluster with one failure that can be injected and cleared. */
 export class FaultyTracker {

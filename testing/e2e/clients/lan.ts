@@ -36,13 +36,14 @@ const CLIENT_PAIRS = [
 export const LAN_HOST_COUNT = REPLICA_COUNT + 1 + 2 * CLIENT_PAIRS.length
 
 /** Returns true if `only` selects any of these tests. */
-export const wantsLanTests = (only: string | undefined): boolean =>
-  only === undefined || only.startsWith(TEST_NAME_PREFIX.trim()) || TEST_NAME_PREFIX.startsWith(only)
+export function wantsLanTests(only: string | undefined): boolean {
+  return only === undefined || only.startsWith(TEST_NAME_PREFIX.trim()) || TEST_NAME_PREFIX.startsWith(only)
+}
 
 type StartProxy = (host: Host, port: number, ...flags: string[]) => Promise<unknown>
 
-export const runLanTests = (part: Part): Promise<void> =>
-  withCluster(part, REPLICA_COUNT, REPLICA_OPTIONS, async (replicas, { programs }) => {
+export function runLanTests(part: Part): Promise<void> {
+  return withCluster(part, REPLICA_COUNT, REPLICA_OPTIONS, async (replicas, { programs }) => {
     const { suite, clients, folder, only = '' } = part
     const [proxyHost, ...hosts] = part.hosts.slice(REPLICA_COUNT)
     const replica = replicas.all[0]!
@@ -85,6 +86,7 @@ export const runLanTests = (part: Part): Promise<void> =>
       scenario('loopback proxy for clients', () => testProxies(proxyHost!, replica.host, startProxy)),
     ])
   })
+}
 
 /**
  * Announces through two proxies, over IPv4 and IPv6. One uses the cluster's groups. The other uses a group

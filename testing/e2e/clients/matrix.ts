@@ -64,9 +64,14 @@ type MatrixCell = {
   readonly torrent: string
 }
 
-const failureTestName = ({ name }: Failure): string => `failure, ${name}`
-const selectFailures = (only: string | undefined): readonly Failure[] =>
-  FAILURES.filter((failure) => failureTestName(failure).includes(only ?? ''))
+function failureTestName({ name }: Failure): string {
+  return `failure, ${name}`
+}
+
+function selectFailures(only: string | undefined): readonly Failure[] {
+  return FAILURES.filter((failure) => failureTestName(failure).includes(only ?? ''))
+}
+
 /** Returns the number of hosts that the matrix needs, or 0 if `only` selects no failure. */
 export function matrixHostCount(only: string | undefined): number {
   const failures = selectFailures(only)
@@ -316,9 +321,12 @@ class MatrixRun {
  * True if the client reports the failure quickly. The failure is not held for clients that take a minute to
  * time out.
  */
-const reportsPromptly = ({ client, symptom }: MatrixCell): boolean =>
-  client.announceStatus !== undefined &&
-  !(symptom === 'silence' && (client.name === 'transmission' || client.name === 'rtorrent'))
+function reportsPromptly({ client, symptom }: MatrixCell): boolean {
+  return (
+    client.announceStatus !== undefined &&
+    !(symptom === 'silence' && (client.name === 'transmission' || client.name === 'rtorrent'))
+  )
+}
 
 /**
  * Compares the client's retry schedule with the expectation, allowing for the age of the reading. Returns a

@@ -29,16 +29,26 @@ const BEP_41_CLIENTS = ['qbittorrent', 'libtorrent']
 
 const TEST_NAMES = ['passkeys, clients', 'passkeys, revoked'] as const
 
-export const wantsPasskeyTests = (only: string | undefined): boolean =>
-  TEST_NAMES.some((name) => name.includes(only ?? ''))
-export const passkeyHostCount = (clients: number): number => REPLICA_COUNT + 2 * clients
+export function wantsPasskeyTests(only: string | undefined): boolean {
+  return TEST_NAMES.some((name) => name.includes(only ?? ''))
+}
 
-export const runPasskeyTests = (part: Part): Promise<void> =>
-  withCluster(part, REPLICA_COUNT, { extraFlags: ['--passkeys=required'] }, async (replicas, group) => {
-    const run = new PasskeyRun(part, replicas, group)
-    await part.suite.scenario(TEST_NAMES[0], () => run.checkClients())
-    await part.suite.scenario(TEST_NAMES[1], () => run.checkRevocation())
-  })
+export function passkeyHostCount(clients: number): number {
+  return REPLICA_COUNT + 2 * clients
+}
+
+export function runPasskeyTests(part: Part): Promise<void> {
+  return withCluster(
+    part,
+    REPLICA_COUNT,
+    { extraFlags: ['--passkeys=required'] },
+    async (replicas, group) => {
+      const run = new PasskeyRun(part, replicas, group)
+      await part.suite.scenario(TEST_NAMES[0], () => run.checkClients())
+      await part.suite.scenario(TEST_NAMES[1], () => run.checkRevocation())
+    },
+  )
+}
 
 type Swarm = {
   readonly number: number

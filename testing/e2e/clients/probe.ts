@@ -3,8 +3,9 @@
 const HTTP_PORT = 8168
 const RESPONSE_TIMEOUT_MS = 10_000
 
-export const announcePath = (hash: string, extraQuery: string): string =>
-  `/announce?info_hash=${hash}&peer_id=-XX0000-000000000000&port=7777&left=1&compact=1&${extraQuery}`
+export function announcePath(hash: string, extraQuery: string): string {
+  return `/announce?info_hash=${hash}&peer_id=-XX0000-000000000000&port=7777&left=1&compact=1&${extraQuery}`
+}
 
 let probeCount = 0
 

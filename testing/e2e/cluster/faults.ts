@@ -42,8 +42,9 @@ const JOIN_TIMEOUT_MS = 180_000
  */
 const LEASE_GRACE_MS = 500
 
-const describeReplicaRole = (pick: TargetPicker, replica: Replica): string =>
-  `${replica === pick.leader ? 'leader' : 'follower'} ${replica.name}`
+function describeReplicaRole(pick: TargetPicker, replica: Replica): string {
+  return `${replica === pick.leader ? 'leader' : 'follower'} ${replica.name}`
+}
 
 function killFault(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const { random, replicas } = context

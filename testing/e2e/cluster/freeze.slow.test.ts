@@ -25,8 +25,9 @@ const WAIT_MS = 60_000
 /** Number of announces per transport. The tracker needs many event loop iterations to read them. */
 const ANNOUNCE_COUNT = 100
 
-const announcePath = (n: number): string =>
-  `/announce?info_hash=${'h'.repeat(20)}&peer_id=${String(n).padStart(20, '0')}&port=${1000 + n}&left=1&event=started`
+function announcePath(n: number): string {
+  return `/announce?info_hash=${'h'.repeat(20)}&peer_id=${String(n).padStart(20, '0')}&port=${1000 + n}&left=1&event=started`
+}
 
 function announceOverHttp1(socket: Socket, n: number): Promise<string> {
   socket.write(`GET ${announcePath(n)} HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n`)

@@ -30,8 +30,13 @@ const UDP_EVENTS = {
   stopped: EVENT_STOPPED,
 }
 
-const rowOf = (user: number) => ({ name: `user${user}`, passkey: `passkey-of-user-${user}` })
-const rowsOf = (from: number, end: number) => Array.from({ length: end - from }, (_, i) => rowOf(from + i))
+function rowOf(user: number) {
+  return { name: `user${user}`, passkey: `passkey-of-user-${user}` }
+}
+
+function rowsOf(from: number, end: number) {
+  return Array.from({ length: end - from }, (_, i) => rowOf(from + i))
+}
 
 type Announce = {
   readonly user: number

@@ -33,7 +33,9 @@ const RECOVERY_TIMEOUT_MS = 180_000
  * Returns the time after which clients give up on a request. It is libtorrent's 10 s with the default
  * `--keepalive`, and grows with the tracker's default request timeout.
  */
-const giveUpAfterMs = (keepaliveMs: number): number => 10_000 * Math.max(1, keepaliveMs / 1000)
+function giveUpAfterMs(keepaliveMs: number): number {
+  return 10_000 * Math.max(1, keepaliveMs / 1000)
+}
 
 export type ClusterRunOptions = {
   readonly seed: number

@@ -66,7 +66,7 @@ setFlagsFromString('--expose-gc')
 process.removeAllListeners('warning')
 const collectGarbage = runInNewContext('gc') as () => void
 
-const heapBytesAfterGc = (): number => {
+function heapBytesAfterGc(): number {
   collectGarbage()
   return process.memoryUsage().heapUsed
 }

@@ -168,7 +168,7 @@ async function fetchStats(port: number): Promise<Stats> {
   return { udp: { ...udp, ...announces.udp } }
 }
 
-const residentBytes = (pid: number): number => {
+function residentBytes(pid: number): number {
   try {
     return Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1] ?? 0) * 1024
   } catch {

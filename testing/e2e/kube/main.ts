@@ -155,7 +155,7 @@ const command = suiteCommand(
  * Adds `create` to the selection unless every selected scenario installs its own cluster
  * (`installsOwnCluster`).
  */
-const withCreateScenario = (chosen: readonly Scenario[]): readonly Scenario[] => {
+function withCreateScenario(chosen: readonly Scenario[]): readonly Scenario[] {
   const needed = chosen.some(({ installsOwnCluster }) => installsOwnCluster !== true)
   return SCENARIOS.filter((one) => chosen.includes(one) || (one === createScenario && needed))
 }

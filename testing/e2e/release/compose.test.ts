@@ -24,8 +24,10 @@ type Compose = {
   readonly networks: { readonly [name: string]: { readonly internal?: boolean } }
 }
 
-const readCompose = (file: string): Compose =>
-  parse(readFileSync(new URL(`../../../manifests/${file}`, import.meta.url), 'utf8'), { merge: true })
+function readCompose(file: string): Compose {
+  return parse(readFileSync(new URL(`../../../manifests/${file}`, import.meta.url), 'utf8'), { merge: true })
+}
+
 const FILES = ['compose.yaml', 'swarm.yaml']
 
 /** Returns the parsed configuration and network aliases of every service that runs `program`. */

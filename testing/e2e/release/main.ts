@@ -51,8 +51,9 @@ async function runIsolated(
 }
 
 /** `skep` is the command to test. */
-const smokeTest = (skep: readonly string[], cwd: string, env: NodeJS.ProcessEnv, setup?: string) =>
-  runIsolated(['smoke.ts', ...skep], cwd, env, setup)
+function smokeTest(skep: readonly string[], cwd: string, env: NodeJS.ProcessEnv, setup?: string) {
+  return runIsolated(['smoke.ts', ...skep], cwd, env, setup)
+}
 
 /** The artifacts, and the directories in which the scenarios install them. */
 class Installations {

@@ -20,8 +20,9 @@ process.env.XDG_STATE_HOME = `${process.cwd()}/state`
 /** The agent must send nothing to the router or the Internet. */
 const env = { ...process.env, SKEP_AGENT_PORT_MAPPING: 'off', SKEP_AGENT_DHT: 'off' }
 
-const skep = (...args: string[]): string =>
-  execFileSync(program, [...programArgs, ...args], { encoding: 'utf8', timeout: TIMEOUT_MS })
+function skep(...args: string[]): string {
+  return execFileSync(program, [...programArgs, ...args], { encoding: 'utf8', timeout: TIMEOUT_MS })
+}
 
 async function fetchText(url: string | URL): Promise<string> {
   const response = await fetch(url)
@@ -29,7 +30,9 @@ async function fetchText(url: string | URL): Promise<string> {
   return response.text()
 }
 
-const isUp = (url: string): Promise<boolean> => fetchText(url).then(Boolean, () => false)
+function isUp(url: string): Promise<boolean> {
+  return fetchText(url).then(Boolean, () => false)
+}
 
 /** Loads a page and the scripts and style sheets that it references. */
 async function loadPage(url: string): Promise<void> {

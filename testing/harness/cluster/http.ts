@@ -9,8 +9,9 @@ const HTTP_OK = 200
 const MAX_CONNECTIONS = 64
 
 /** Returns a keep-alive HTTP agent bound to `localAddress`. */
-export const createHttpAgent = (localAddress: string): Agent =>
-  new Agent({ localAddress, keepAlive: true, maxSockets: MAX_CONNECTIONS })
+export function createHttpAgent(localAddress: string): Agent {
+  return new Agent({ localAddress, keepAlive: true, maxSockets: MAX_CONNECTIONS })
+}
 
 /**
  * Sends an announce and returns the parsed response. Returns undefined if the outcome is unknown: a status

@@ -391,10 +391,13 @@ export class Replicas {
 }
 
 /** Returns the `HOST:PORT` at which other replicas reach this one. */
-export const replicaAddressOf = ({ address, replicaPort }: ReplicaSlot): string => `${address}:${replicaPort}`
+export function replicaAddressOf({ address, replicaPort }: ReplicaSlot): string {
+  return `${address}:${replicaPort}`
+}
 
-const mountTmpfs = (folder: string): boolean =>
-  spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${DISK_BYTES}`, 'tmpfs', folder]).status === 0
+function mountTmpfs(folder: string): boolean {
+  return spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${DISK_BYTES}`, 'tmpfs', folder]).status === 0
+}
 
 /**
  * Election timeout in heartbeats. `TICKS_PER_KEEPALIVE` is the number of ticks per heartbeat. See
@@ -402,19 +405,21 @@ const mountTmpfs = (folder: string): boolean =>
  */
 const MISSED_KEEPALIVES = 2
 const TICKS_PER_KEEPALIVE = 10
+
 /**
  * Returns the lease in milliseconds: 0.9 * (election ticks - 1) ticks. This is how long a replica may serve
  * after its last confirmation by a majority.
  */
-export const leaseDurationMs = (keepaliveMs: number): number =>
-  0.9 * (TICKS_PER_KEEPALIVE * MISSED_KEEPALIVES - 1) * (keepaliveMs / TICKS_PER_KEEPALIVE)
+export function leaseDurationMs(keepaliveMs: number): number {
+  return 0.9 * (TICKS_PER_KEEPALIVE * MISSED_KEEPALIVES - 1) * (keepaliveMs / TICKS_PER_KEEPALIVE)
+}
 
 export function assertNoneExited(replicas: Replicas): void {
   const lost = replicas.exitedUnexpectedly()[0]
   if (lost !== undefined) throw new Error(`${lost.name} exited unexpectedly: ${lost.program.ended()}`)
 }
 
-export const areAllServing = async (replicas: Replicas): Promise<boolean> => {
+export async function areAllServing(replicas: Replicas): Promise<boolean> {
   const all = await Promise.all(replicas.all.map((replica) => replicas.status(replica)))
   const leaders = new Set(all.map((status) => status?.raft?.leaderId))
   return leaders.size === 1 && all.every((status) => status?.state === 'STATE_SERVING')

@@ -46,25 +46,28 @@ const BLOCK_BYTES = 16 * 1024
 const TWO_GIGABYTES = 2_000_000_000
 const FLOOD_MESSAGE_COUNT = 2000
 
-const fullBitfield = (connection: PeerConnection, more = 0): Buffer => {
+function fullBitfield(connection: PeerConnection, more = 0): Buffer {
   const { piecesCount } = connection.target
   const bits = Buffer.alloc(Math.ceil(piecesCount / 8) + more, 0xff)
   if (more === 0 && piecesCount % 8 > 0) bits[bits.length - 1] = 0xff << (8 - (piecesCount % 8))
   return bits
 }
-const actAsSeeder = (connection: PeerConnection): void => {
+
+function actAsSeeder(connection: PeerConnection): void {
   connection.send(BITFIELD, fullBitfield(connection))
   connection.send(UNCHOKE)
 }
+
 /** Calls `send` periodically while the connection is open and its write buffer has room. */
-const sendPeriodically = (connection: PeerConnection, everyMs: number, send: () => void): void => {
+function sendPeriodically(connection: PeerConnection, everyMs: number, send: () => void): void {
   const timer = setInterval(() => {
     if (connection.idle && connection.alive) send()
   }, everyMs)
   connection.socket.on('close', () => clearInterval(timer))
 }
+
 /** Returns a seeder that sends garbage for the blocks selected by `wrong`. */
-const corruptingSeeder = (description: string, wrong: (number: number) => boolean): PeerBehavior => {
+function corruptingSeeder(description: string, wrong: (number: number) => boolean): PeerBehavior {
   const garbage = randomBytes(BLOCK_BYTES)
   const serving = new BlockServer(Number.POSITIVE_INFINITY, (block, number) =>
     wrong(number) ? garbage.subarray(0, block.length) : block,
@@ -77,20 +80,23 @@ const corruptingSeeder = (description: string, wrong: (number: number) => boolea
     message: (connection, id, body) => void (id === REQUEST && serving.request(connection, body)),
   }
 }
+
 const EXTENSION_IDS = { ut_metadata: 1, ut_pex: 2 }
+
 /**
  * Sends an extension message. A name is mapped to the remote peer's ID for it, and a number is used as is.
  */
-const sendExtendedMessage = (
+function sendExtendedMessage(
   connection: PeerConnection,
   name: keyof typeof EXTENSION_IDS | number,
   payload: Uint8Array,
-): void =>
+): void {
   connection.send(
     EXTENDED,
     Buffer.from([typeof name === 'number' ? name : (connection.state.get(name) ?? 1)]),
     payload,
   )
+}
 
 /** Responds to a metadata request (BEP 9) with the bytes that `part` returns. */
 function serveMetadata(

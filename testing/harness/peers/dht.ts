@@ -13,10 +13,14 @@ const FAKE_PEER_COUNT = 80
 const QUERIES_PER_REQUEST = 8
 
 /** Returns a random 6-byte compact endpoint in the test network 10.99.0.0/16. */
-const fakeEndpoint = (): Buffer => Buffer.concat([Buffer.from([10, 99]), randomBytes(4)])
+function fakeEndpoint(): Buffer {
+  return Buffer.concat([Buffer.from([10, 99]), randomBytes(4)])
+}
 
 /** Returns a node ID that shares its first 17 bytes with the target. */
-const idNear = (target: Uint8Array): Buffer => Buffer.concat([target.subarray(0, 17), randomBytes(3)])
+function idNear(target: Uint8Array): Buffer {
+  return Buffer.concat([target.subarray(0, 17), randomBytes(3)])
+}
 
 export function startLyingNode(address: string, port: number): void {
   const socket = createSocket('udp4')

@@ -25,7 +25,7 @@ export type SimulatedPeersOptions = {
   readonly rate?: number | undefined
 }
 
-const parseEndpoint = (endpoint: string): { host: string; port: number } => {
+function parseEndpoint(endpoint: string): { host: string; port: number } {
   const colon = endpoint.lastIndexOf(':')
   const host = endpoint.slice(0, colon)
   assertLocalAddress(host)

@@ -72,12 +72,14 @@ async function createWatcherFixture(
 const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no FIFOs' } : {}
 
 /** Creates an empty file and returns its path, so that the caller can extend it to a huge sparse file. */
-const createEmptyFile = (path: string): string => {
+function createEmptyFile(path: string): string {
   writeFileSync(path, '')
   return path
 }
 
-const denyListPath = (folder: string): string => join(folder, 'deny.txt')
+function denyListPath(folder: string): string {
+  return join(folder, 'deny.txt')
+}
 
 test('commits the access list at startup and on change, but not when only comments or order change', async (t) => {
   const w = await createWatcherFixture(t, denyListPath, (folder) =>

@@ -177,10 +177,12 @@ export async function readCommittedDigest({
   return storedClusterId === clusterId ? digest : ''
 }
 
-export const saveCommittedDigest = (
+export function saveCommittedDigest(
   { digestPath, clusterId }: CommittedDigestLocation,
   digest: string,
-): Promise<void> => writeFile(digestPath, `${clusterId} ${digest}\n`)
+): Promise<void> {
+  return writeFile(digestPath, `${clusterId} ${digest}\n`)
+}
 
 type CommittedDigestLocation = Pick<AccessFileOptions, 'digestPath' | 'clusterId'>
 

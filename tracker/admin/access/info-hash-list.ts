@@ -47,8 +47,9 @@ export const NETWORK_ENTRY_TYPE: ListEntryType = {
 }
 
 /** Parses a list without blocking the thread for long, which would delay HTTP announces. */
-export const parseAccessList = (text: string, entryType?: ListEntryType): Promise<ListParseResult> =>
-  runInSteps(accessListParser(text, entryType))
+export function parseAccessList(text: string, entryType?: ListEntryType): Promise<ListParseResult> {
+  return runInSteps(accessListParser(text, entryType))
+}
 
 /** Parses a list, and yields after each short step. */
 export function* accessListParser(
@@ -82,8 +83,10 @@ export function* accessListParser(
 }
 
 /** Sorts, deduplicates and concatenates entries of 40 hex digits each. */
-export const packEntries = (hex: readonly string[]): Buffer =>
-  Buffer.from([...new Set(hex)].sort().join(''), 'hex')
+export function packEntries(hex: readonly string[]): Buffer {
+  return Buffer.from([...new Set(hex)].sort().join(''), 'hex')
+}
 
-const quoteTruncated = (text: string): string =>
-  JSON.stringify(text.length > 60 ? `${text.slice(0, 57)}...` : text)
+function quoteTruncated(text: string): string {
+  return JSON.stringify(text.length > 60 ? `${text.slice(0, 57)}...` : text)
+}

@@ -159,11 +159,12 @@ const EMPTY_ACCESS_LIST: AccessListEntries = {
 }
 const UNREADABLE_LIST_HINT = 'The replica cannot start with this list: fix the file or remove the option'
 
-const whenAborted = (signal: AbortSignal): Promise<void> =>
-  new Promise((resolve) => {
+function whenAborted(signal: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
     if (signal.aborted) resolve()
     signal.addEventListener('abort', () => resolve(), { once: true })
   })
+}
 
 async function commitList(
   changes: ClusterStateEditor,

@@ -74,22 +74,25 @@ export function authenticate(
 
 const INVALID_TOKEN_MESSAGE = 'invalid token: it was revoked, has expired or belongs to another cluster'
 
-const authRejection = (
+function authRejection(
   httpStatus: number,
   connectCode: string,
   message: string,
   isInvalidToken = false,
-): AuthRejection => ({
-  kind: 'refused',
-  httpStatus,
-  connectCode,
-  message,
-  isInvalidToken,
-})
+): AuthRejection {
+  return {
+    kind: 'refused',
+    httpStatus,
+    connectCode,
+    message,
+    isInvalidToken,
+  }
+}
 
 /** Returns the bearer token of an `Authorization` header, or null if there is none. */
-export const parseBearerToken = (authorization: string | undefined): string | null =>
-  /^Bearer +(\S+)$/i.exec(authorization ?? '')?.[1] ?? null
+export function parseBearerToken(authorization: string | undefined): string | null {
+  return /^Bearer +(\S+)$/i.exec(authorization ?? '')?.[1] ?? null
+}
 
 /** Returns the host name of a Host header without port or brackets, or null if it is malformed. */
 function hostNameOfHeader(host: string | undefined): string | null {

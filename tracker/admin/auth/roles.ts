@@ -19,11 +19,13 @@ export type Caller = {
 }
 
 /** Returns the client that a caller's connections and streams from `address` are charged to. */
-export const slotOwnerOf = ({ name, role }: Caller, address: string): SlotOwner => ({
-  identity: name,
-  network: ipNetworkKeyOf(address),
-  isAdmin: role === 'admin',
-})
+export function slotOwnerOf({ name, role }: Caller, address: string): SlotOwner {
+  return {
+    identity: name,
+    network: ipNetworkKeyOf(address),
+    isAdmin: role === 'admin',
+  }
+}
 
 type MethodAccessRule = {
   readonly requiredRole: Role
@@ -31,8 +33,13 @@ type MethodAccessRule = {
   readonly isAudited: boolean
 }
 
-const unauditedRule = (role: Role): MethodAccessRule => ({ requiredRole: role, isAudited: false })
-const auditedRule = (role: Role): MethodAccessRule => ({ requiredRole: role, isAudited: true })
+function unauditedRule(role: Role): MethodAccessRule {
+  return { requiredRole: role, isAudited: false }
+}
+
+function auditedRule(role: Role): MethodAccessRule {
+  return { requiredRole: role, isAudited: true }
+}
 
 /** The required role and audit flag of each control API method, by the method's JavaScript name. */
 export const METHOD_ACCESS_RULES: { readonly [K in keyof (typeof Cluster)['method']]: MethodAccessRule } = {
@@ -86,8 +93,9 @@ export const METHOD_ACCESS_RULES: { readonly [K in keyof (typeof Cluster)['metho
   revokeToken: auditedRule('admin'),
 }
 
-export const isRoleAtLeast = (role: Role, required: Role): boolean =>
-  ROLES_ASCENDING.indexOf(role) >= ROLES_ASCENDING.indexOf(required)
+export function isRoleAtLeast(role: Role, required: Role): boolean {
+  return ROLES_ASCENDING.indexOf(role) >= ROLES_ASCENDING.indexOf(required)
+}
 
 /** Returns a PermissionDenied error that names the required role, or null if the caller may make the call. */
 export function permissionErrorOf({ name, role }: Caller, method: DescMethod): ConnectError | null {
@@ -100,5 +108,6 @@ export function permissionErrorOf({ name, role }: Caller, method: DescMethod): C
 }
 
 /** Returns the required role and audit flag of a control API method, or undefined for an unknown method. */
-export const methodRuleOf = ({ localName }: DescMethod): MethodAccessRule | undefined =>
-  (METHOD_ACCESS_RULES as Readonly<Record<string, MethodAccessRule | undefined>>)[localName]
+export function methodRuleOf({ localName }: DescMethod): MethodAccessRule | undefined {
+  return (METHOD_ACCESS_RULES as Readonly<Record<string, MethodAccessRule | undefined>>)[localName]
+}

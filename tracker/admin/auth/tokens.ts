@@ -20,11 +20,14 @@ export type VerifiedToken = { readonly caller: Caller; readonly tokenDigest: Uin
 export const ROOT_TOKEN_NAME = 'root'
 
 /** Returns a token's SHA-256 hash. */
-export const tokenDigestOf = (token: string): Uint8Array => createHash('sha256').update(token).digest()
+export function tokenDigestOf(token: string): Uint8Array {
+  return createHash('sha256').update(token).digest()
+}
 
 /** True if `digest` is in `digests`. Compares against all of them in constant time. */
-export const includesDigest = (digest: Uint8Array, digests: readonly Uint8Array[]): boolean =>
-  digests.filter((each) => timingSafeEqual(each, digest)).length > 0
+export function includesDigest(digest: Uint8Array, digests: readonly Uint8Array[]): boolean {
+  return digests.filter((each) => timingSafeEqual(each, digest)).length > 0
+}
 
 export class TokenAuthenticator {
   private rootTokenDigests: readonly Uint8Array[] = []

@@ -10,14 +10,15 @@ export const FALLBACK_OPTION = [
 ] as const
 
 /** Returns the base URLs for the value of `--fallback`. The scheme and default port are those of `url`. */
-export const parseFallbackUrls = (text: string, url: string): string[] =>
-  text.split(',').map((address) => {
+export function parseFallbackUrls(text: string, url: string): string[] {
+  return text.split(',').map((address) => {
     const { protocol, port } = new URL(url)
     const parsed = URL.parse(`${protocol}//${address}${/:\d+$/.test(address) ? '' : `:${port}`}`)
     if (parsed === null || parsed.href !== `${parsed.origin}/`)
       throw new UsageError(`--fallback ${address}: expected a host and control port, such as 10.0.0.2:8169`)
     return parsed.origin
   })
+}
 
 /** A replica that does not send its status within this time is skipped. A frozen one accepts connections. */
 const PROBE_TIMEOUT_MS = 3000

@@ -19,10 +19,8 @@ async function findLeaderAddress(
 }
 
 /** Returns the forwarding interceptor. `client` returns the client that uses it. */
-export const leaderForwardingInterceptor =
-  (client: () => Client<typeof Cluster>): Interceptor =>
-  (next) =>
-  async (request) => {
+export function leaderForwardingInterceptor(client: () => Client<typeof Cluster>): Interceptor {
+  return (next) => async (request) => {
     try {
       return await next(request)
     } catch (error) {
@@ -39,3 +37,4 @@ export const leaderForwardingInterceptor =
       })
     }
   }
+}

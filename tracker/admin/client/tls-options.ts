@@ -59,7 +59,7 @@ const TLS_ERROR_EXPLANATIONS: readonly (readonly [RegExp, string])[] = [
 ]
 
 /** Explains a TLS error as text to append to the URL. Returns null if it is not a known TLS error. */
-export const explainTlsError = (cause: unknown): string | null => {
+export function explainTlsError(cause: unknown): string | null {
   const { code = '', message = '' } = (cause ?? {}) as { code?: string; message?: string }
   return (
     TLS_ERROR_EXPLANATIONS.find(([pattern]) =>

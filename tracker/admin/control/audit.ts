@@ -46,9 +46,8 @@ type AuditSink = (audited: AuditRecord) => void
  * Returns an authorization check that runs before a request's body is read. It throws if the caller lacks
  * permission, and audits the denial.
  */
-export const createPermissionCheck =
-  (audit: AuditSink) =>
-  ({ method, values }: HandlerContext): void => {
+export function createPermissionCheck(audit: AuditSink) {
+  return ({ method, values }: HandlerContext): void => {
     const { caller, address } = values.get(CALLER_CONTEXT_KEY)
     const denial = permissionErrorOf(caller, method)
     if (denial === null) return
@@ -57,12 +56,11 @@ export const createPermissionCheck =
       audit({ ...reflected, outcome: snakeCaseErrorCode(denial) })
     throw denial
   }
+}
 
 /** Returns an interceptor that records each audited call when it completes. */
-export const createAuditInterceptor =
-  (audit: AuditSink): Interceptor =>
-  (next) =>
-  async (request) => {
+export function createAuditInterceptor(audit: AuditSink): Interceptor {
+  return (next) => async (request) => {
     if (methodRuleOf(request.method)?.isAudited !== true) return await next(request)
     const { caller, address } = request.contextValues.get(CALLER_CONTEXT_KEY)
     const fields = request.stream ? '' : formatPopulatedFields(request.method.input, request.message)
@@ -80,9 +78,11 @@ export const createAuditInterceptor =
       throw error
     }
   }
+}
 
-const snakeCaseErrorCode = (error: unknown): string =>
-  Code[ConnectError.from(error).code]!.replaceAll(/(?<=[a-z])[A-Z]/g, '_$&').toLowerCase()
+function snakeCaseErrorCode(error: unknown): string {
+  return Code[ConnectError.from(error).code]!.replaceAll(/(?<=[a-z])[A-Z]/g, '_$&').toLowerCase()
+}
 
 /** Formats the fields that are set, such as ` interval_seconds=900 members=r1,r2`. */
 function formatPopulatedFields(schema: DescMessage, message: Message): string {
@@ -104,7 +104,7 @@ function formatPopulatedFields(schema: DescMessage, message: Message): string {
 }
 
 /** Formats bytes as hexadecimal, and quotes text that could be mistaken for another field or line. */
-const formatFieldValue = (value: unknown): string => {
+function formatFieldValue(value: unknown): string {
   if (value instanceof Uint8Array) return Buffer.from(value).toString('hex')
   const text = isReflectMessage(value)
     ? formatPopulatedFields(value.desc, value.message).trim()

@@ -187,18 +187,20 @@ async function changeInfoHashList(
   return { kind: 'done' }
 }
 
-const inSteps = (operation: access.AccessOperation, hashes: Int32Array) =>
-  Array.from(
+function inSteps(operation: access.AccessOperation, hashes: Int32Array) {
+  return Array.from(
     { length: Math.ceil(hashes.length / WORDS_PER_ENTRY) },
     (_, i): [access.AccessOperation, Int32Array] => [
       operation,
       hashes.subarray(i * WORDS_PER_ENTRY, (i + 1) * WORDS_PER_ENTRY),
     ],
   )
+}
 
 /** Compares a list with `hashes` without blocking the thread for long. */
-const compareAccessList = (store: Store, list: access.AccessList, hashes: Int32Array) =>
-  runInSteps(access.compareAccessList(store, list, hashes))
+function compareAccessList(store: Store, list: access.AccessList, hashes: Int32Array) {
+  return runInSteps(access.compareAccessList(store, list, hashes))
+}
 
 /** Checks that this many entries fit into the allow and deny lists of every shard. */
 function checkAccessCapacity(store: Store, count: number): AdminChangeResult {
@@ -211,8 +213,9 @@ function checkAccessCapacity(store: Store, count: number): AdminChangeResult {
   }
 }
 
-const accessListSummaryOf = (store: Store, list: AccessOrNetworkList): AccessListSummary =>
-  list === DENIED_NETWORKS_LIST ? deniedNetworksStatus(store) : access.accessListStatus(store, list)
+function accessListSummaryOf(store: Store, list: AccessOrNetworkList): AccessListSummary {
+  return list === DENIED_NETWORKS_LIST ? deniedNetworksStatus(store) : access.accessListStatus(store, list)
+}
 
 function toChangeResult(outcome: 'committed' | 'refused' | 'unknown', leaderHint: string): AdminChangeResult {
   if (outcome === 'committed') return { kind: 'done' }

@@ -137,28 +137,28 @@ async function* chunksOf(...texts: string[]) {
   for (const text of texts) yield Buffer.from(text)
 }
 
-const bearerInterceptor =
-  (token: string): Interceptor =>
-  (next) =>
-  (request) => {
+function bearerInterceptor(token: string): Interceptor {
+  return (next) => (request) => {
     request.header.set('authorization', `Bearer ${token}`)
     return next(request)
   }
+}
 
-const clientWithToken = (url: string, token = ROOT_TOKEN) =>
-  createClient(
+function clientWithToken(url: string, token = ROOT_TOKEN) {
+  return createClient(
     Cluster,
     createConnectTransport({ baseUrl: url, httpVersion: '1.1', interceptors: [bearerInterceptor(token)] }),
   )
+}
 
-const failsWith =
-  (code: Code, message: RegExp) =>
-  (error: unknown): boolean => {
+function failsWith(code: Code, message: RegExp) {
+  return (error: unknown): boolean => {
     assert.ok(error instanceof ConnectError)
     assert.equal(error.code, code, error.message)
     assert.match(error.message, message)
     return true
   }
+}
 
 /**
  * Sends a raw HTTP request (by default a Status call) with the given headers. Resolves with the status code

@@ -68,9 +68,8 @@ const MAX_STATUS_WATCH_PERIOD_MS = 60_000
 /** Maximum drain duration. */
 const MAX_DRAIN_DURATION_MS = 600_000
 
-export const clusterServiceRoutes =
-  (replica: ControlledReplica) =>
-  (router: ConnectRouter): void => {
+export function clusterServiceRoutes(replica: ControlledReplica) {
+  return (router: ConnectRouter): void => {
     const requireMember = (): JoinedReplicaOperations => {
       const member = replica.memberOperations()
       if (member !== null) return member
@@ -129,6 +128,7 @@ export const clusterServiceRoutes =
       awaitingAllShards(handlers, () => requireMember().shardAdmin),
     )
   }
+}
 
 /**
  * Yields a backup file in pieces. Only an admin may include credentials, because they include admin tokens.

@@ -119,33 +119,42 @@ async function getPasskeyWithText(credentials: CredentialManager, name: string, 
   )
 }
 
-const commonFields = ({ name, expirySeconds, createdAtSeconds: createdSeconds }: Credential) => ({
-  name,
-  expiresAt: BigInt(expirySeconds),
-  createdAt: BigInt(createdSeconds),
-})
+function commonFields({ name, expirySeconds, createdAtSeconds: createdSeconds }: Credential) {
+  return {
+    name,
+    expiresAt: BigInt(expirySeconds),
+    createdAt: BigInt(createdSeconds),
+  }
+}
 
-const lastSeenProtoField = ({ seenSecondsAgo }: Credential) =>
-  seenSecondsAgo === null ? {} : { seenSecondsAgo: BigInt(seenSecondsAgo) }
+function lastSeenProtoField({ seenSecondsAgo }: Credential) {
+  return seenSecondsAgo === null ? {} : { seenSecondsAgo: BigInt(seenSecondsAgo) }
+}
 
-const toPasskeyProto = (passkey: Credential): MessageInitShape<typeof PasskeySchema> => ({
-  ...commonFields(passkey),
-  ...lastSeenProtoField(passkey),
-  infoHash: new Uint8Array(passkey.infoHash ?? []),
-  imported: passkey.isImported,
-  maxPeers: passkey.maxPeers,
-  peers: passkey.peers,
-  uploadedBytes: BigInt(passkey.uploadedBytes),
-  downloadedBytes: BigInt(passkey.downloadedBytes),
-  announces: BigInt(passkey.announces),
-})
+function toPasskeyProto(passkey: Credential): MessageInitShape<typeof PasskeySchema> {
+  return {
+    ...commonFields(passkey),
+    ...lastSeenProtoField(passkey),
+    infoHash: new Uint8Array(passkey.infoHash ?? []),
+    imported: passkey.isImported,
+    maxPeers: passkey.maxPeers,
+    peers: passkey.peers,
+    uploadedBytes: BigInt(passkey.uploadedBytes),
+    downloadedBytes: BigInt(passkey.downloadedBytes),
+    announces: BigInt(passkey.announces),
+  }
+}
 
-const toClientKeyProto = (key: Credential): MessageInitShape<typeof KeySchema> => ({
-  ...commonFields(key),
-  ...lastSeenProtoField(key),
-})
+function toClientKeyProto(key: Credential): MessageInitShape<typeof KeySchema> {
+  return {
+    ...commonFields(key),
+    ...lastSeenProtoField(key),
+  }
+}
 
-const toTokenProto = (token: Credential): MessageInitShape<typeof TokenSchema> => ({
-  ...commonFields(token),
-  role: PROTO_ROLE_BY_NAME[token.role ?? 'reader'],
-})
+function toTokenProto(token: Credential): MessageInitShape<typeof TokenSchema> {
+  return {
+    ...commonFields(token),
+    role: PROTO_ROLE_BY_NAME[token.role ?? 'reader'],
+  }
+}

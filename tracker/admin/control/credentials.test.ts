@@ -16,11 +16,13 @@ import { ROOT_TOKEN, startControlApiFixture } from './fixture.case.ts'
 
 const INFO_HASH = Buffer.alloc(20, 7)
 
-const failsWith = (code: Code, message: RegExp) => (error: unknown) => {
-  assert.ok(error instanceof ConnectError)
-  assert.equal(error.code, code, error.message)
-  assert.match(error.message, message)
-  return true
+function failsWith(code: Code, message: RegExp) {
+  return (error: unknown) => {
+    assert.ok(error instanceof ConnectError)
+    assert.equal(error.code, code, error.message)
+    assert.match(error.message, message)
+    return true
+  }
 }
 
 test('passkeys can be added, fetched, rotated and revoked, and their names are unique', async (t) => {

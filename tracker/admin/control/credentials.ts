@@ -187,24 +187,30 @@ export class CredentialManager {
  * Returns a function that finds a token by its SHA-256 hash. It compares against every token in constant
  * time.
  */
-export const createTokenLookup =
-  (tokens: readonly Credential[]) =>
-  (digest: Uint8Array): StoredToken | null => {
+export function createTokenLookup(tokens: readonly Credential[]) {
+  return (digest: Uint8Array): StoredToken | null => {
     const found = tokens.filter(({ tokenHash }) => includesDigest(digest, [tokenHash!]))[0]
     return found === undefined ? null : { ...found, role: found.role! }
   }
+}
 
 /** Normalizes a name to Unicode NFC, so that composed and decomposed forms of é are equal. */
-const normalizeName = (name: string): string => name.normalize()
+function normalizeName(name: string): string {
+  return name.normalize()
+}
 
 const ROOT_NAME_RESERVED_MESSAGE = `the name ${ROOT_TOKEN_NAME} is reserved for tokens derived from the network key; choose another name`
 
-const nameTakenFailure = (kind: CredentialKind, name: string): AdminChangeFailure => ({
-  kind: 'conflict',
-  reason: `a ${kind} named ${name} already exists; revoke it first or choose another name`,
-})
+function nameTakenFailure(kind: CredentialKind, name: string): AdminChangeFailure {
+  return {
+    kind: 'conflict',
+    reason: `a ${kind} named ${name} already exists; revoke it first or choose another name`,
+  }
+}
 
-export const notFoundFailure = (kind: CredentialKind, name: string): AdminChangeFailure => ({
-  kind: 'missing',
-  reason: `there is no ${kind} named ${name}`,
-})
+export function notFoundFailure(kind: CredentialKind, name: string): AdminChangeFailure {
+  return {
+    kind: 'missing',
+    reason: `there is no ${kind} named ${name}`,
+  }
+}

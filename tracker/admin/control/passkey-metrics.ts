@@ -60,4 +60,6 @@ export async function* renderPasskeyMetrics(
   }
 }
 
-const escapeLabelValue = (text: string): string => text.replaceAll(/[\\"]/g, '\\$&')
+function escapeLabelValue(text: string): string {
+  return text.replaceAll(/[\\"]/g, '\\$&')
+}

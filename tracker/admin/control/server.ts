@@ -100,12 +100,14 @@ export const CONTROL_COUNTER_HELP = {
 
 export type ControlCounters = Record<keyof typeof CONTROL_COUNTER_HELP, number>
 
-export const createControlCounters = (): ControlCounters => ({
-  unauthenticatedEvicted: 0,
-  unauthenticatedTimedOut: 0,
-  wrongTokens: 0,
-  wrongTokensLimited: 0,
-})
+export function createControlCounters(): ControlCounters {
+  return {
+    unauthenticatedEvicted: 0,
+    unauthenticatedTimedOut: 0,
+    wrongTokens: 0,
+    wrongTokensLimited: 0,
+  }
+}
 
 type Request = IncomingMessage | Http2ServerRequest
 type Response = ServerResponse | Http2ServerResponse
@@ -468,8 +470,11 @@ export class ControlServer {
 }
 
 /** Returns the DNS names that a certificate is valid for. */
-const dnsNamesOf = (certificate: Certificate | undefined): string[] =>
-  (certificate?.names ?? '').split(', ').flatMap((name) => (name.startsWith('DNS:') ? [name.slice(4)] : []))
+function dnsNamesOf(certificate: Certificate | undefined): string[] {
+  return (certificate?.names ?? '')
+    .split(', ')
+    .flatMap((name) => (name.startsWith('DNS:') ? [name.slice(4)] : []))
+}
 
 /** Destroys the socket if no bytes arrive during one timeout interval. */
 function destroyWhenIdle(socket: Socket): NodeJS.Timeout {

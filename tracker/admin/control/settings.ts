@@ -20,18 +20,20 @@ const PROTO_ENUMS_BY_SETTING = {
 } as const
 
 /** Returns a setting's value in its API representation. */
-export const settingToProtoValue = (key: keyof Settings, value: unknown): unknown =>
-  key === 'allowPrivate' || key === 'publish' || key === 'passkeys'
+export function settingToProtoValue(key: keyof Settings, value: unknown): unknown {
+  return key === 'allowPrivate' || key === 'publish' || key === 'passkeys'
     ? (PROTO_ENUMS_BY_SETTING[key] as Record<string, number>)[value as string]
     : value
+}
 
-export const toSettingsMessage = ({ allowPrivate, ...settings }: Settings) =>
-  ({
+export function toSettingsMessage({ allowPrivate, ...settings }: Settings) {
+  return {
     ...settings,
     allowPrivateIps: PROTO_ENUMS_BY_SETTING.allowPrivate[allowPrivate],
     publish: PROTO_ENUMS_BY_SETTING.publish[settings.publish],
     passkeys: PROTO_ENUMS_BY_SETTING.passkeys[settings.passkeys],
-  }) satisfies MessageInitShape<typeof SettingsSchema>
+  } satisfies MessageInitShape<typeof SettingsSchema>
+}
 
 /** Returns the settings that a request changes. Throws `ConnectError` for an unknown enum value. */
 export function changedSettingsOf({

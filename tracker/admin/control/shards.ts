@@ -13,27 +13,31 @@ import { CALLER_CONTEXT_KEY } from './audit.ts'
 type Handlers = Partial<ServiceImpl<typeof Cluster>>
 
 /** Creates the operations that span all shards, and serves this replica's part of them to other shards. */
-export const createShardOperations = (store: Store, channels: ShardChannels, readStatus: ReadStatus) => ({
-  shardAdmin: new ShardAdmin(store, channels, readStatus),
-  shardAccounting: new ShardAccounting(store, channels, readOwnTransfers),
-})
+export function createShardOperations(store: Store, channels: ShardChannels, readStatus: ReadStatus) {
+  return {
+    shardAdmin: new ShardAdmin(store, channels, readStatus),
+    shardAccounting: new ShardAccounting(store, channels, readOwnTransfers),
+  }
+}
 
 /** Returns the handlers. `admin` throws the client-facing error if the replica is not a member yet. */
-export const shardHandlers = (admin: () => ShardAdmin): Handlers => ({
-  listShards: (_, { values }) =>
-    admin().list(
-      isRoleAtLeast(values.get(CALLER_CONTEXT_KEY).caller.role, METHOD_ACCESS_RULES.top.requiredRole),
-    ),
-  addShards: ({ shards }) => admin().change({ action: 'add', shards }),
-  removeShards: ({ shards, force }) => admin().change({ action: 'remove', shards, force }),
-  rebalanceShards: ({ dryRun }) => admin().change({ action: 'rebalance', isDryRun: dryRun }),
-  cancelMigrations: () =>
-    admin().change({
-      action: 'cancel',
-      reason: 'the migrations were canceled; resume with skep ctl shards rebalance',
-    }),
-  locateTorrent: ({ infoHash }) => admin().locate(infoHash),
-})
+export function shardHandlers(admin: () => ShardAdmin): Handlers {
+  return {
+    listShards: (_, { values }) =>
+      admin().list(
+        isRoleAtLeast(values.get(CALLER_CONTEXT_KEY).caller.role, METHOD_ACCESS_RULES.top.requiredRole),
+      ),
+    addShards: ({ shards }) => admin().change({ action: 'add', shards }),
+    removeShards: ({ shards, force }) => admin().change({ action: 'remove', shards, force }),
+    rebalanceShards: ({ dryRun }) => admin().change({ action: 'rebalance', isDryRun: dryRun }),
+    cancelMigrations: () =>
+      admin().change({
+        action: 'cancel',
+        reason: 'the migrations were canceled; resume with skep ctl shards rebalance',
+      }),
+    locateTorrent: ({ infoHash }) => admin().locate(infoHash),
+  }
+}
 
 /** The methods that only add credentials, and the other methods that change the configuration. */
 const GRANTING_METHODS = ['addPasskey', 'importPasskeys', 'addKey', 'addToken'] as const

@@ -13,14 +13,16 @@ import type { NamedPeer, NamedPeers } from '../../frontend/rpc/peer-names.ts'
 
 export type TopTalkersReport = ReturnType<typeof readTopTalkers> & { readonly named: NamedPeer[] }
 
-export const topTalkersReportOf = (
+export function topTalkersReportOf(
   talkers: readonly SharedArrayBuffer[],
   named: NamedPeers,
   nowMs: number,
-): TopTalkersReport => ({
-  ...readTopTalkers(talkers, nowMs),
-  named: named.list(nowMs),
-})
+): TopTalkersReport {
+  return {
+    ...readTopTalkers(talkers, nowMs),
+    named: named.list(nowMs),
+  }
+}
 
 const PROTO_ACTION_BY_LIMITER_ACTION: Readonly<Record<number, Action>> = {
   [ACTION_RATE_LIMITED]: Action.RATE_LIMITED,

@@ -70,8 +70,8 @@ parentPort!.on('message', (message: LivenessAndReadiness | StatsReply) => {
 })
 
 /** Asks the main thread for its liveness and readiness. Resolves when it replies or the wait times out. */
-const refreshStatus = (): Promise<void> =>
-  new Promise((resolve) => {
+function refreshStatus(): Promise<void> {
+  return new Promise((resolve) => {
     const timer = setTimeout(() => {
       statusReplyCallbacks = statusReplyCallbacks.filter((callback) => callback !== done)
       resolve()
@@ -83,6 +83,7 @@ const refreshStatus = (): Promise<void> =>
     statusReplyCallbacks.push(done)
     requestStatus()
   })
+}
 
 function probeResult(path: string): ProbeResult {
   const unresponsiveMs = statusRequestedAtMs === 0 ? 0 : monotonicMs() - statusRequestedAtMs

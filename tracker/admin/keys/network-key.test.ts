@@ -136,7 +136,7 @@ test(
 )
 
 /** Creates an empty file and returns its path, so that the caller can extend it to a huge sparse file. */
-const createEmptyFile = (path: string): string => {
+function createEmptyFile(path: string): string {
   writeFileSync(path, '')
   return path
 }

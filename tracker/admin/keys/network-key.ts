@@ -28,8 +28,9 @@ export class NetworkKeyError extends ExitError {
 }
 
 /** Returns the path of the key file: the configured one, or the default in the data directory. */
-export const networkKeyPath = (dataDir: string, file: string | null): string =>
-  file ?? join(dataDir, 'network.key')
+export function networkKeyPath(dataDir: string, file: string | null): string {
+  return file ?? join(dataDir, 'network.key')
+}
 
 /** The content and metadata of a key file. */
 export type KeyFile = {
@@ -140,11 +141,16 @@ export class WatchedNetworkKeys extends WatchedFile<readonly string[]> {
 }
 
 /** Returns a non-secret fingerprint of a network key: 12 bytes of a hash, in hex. */
-export const networkKeyFingerprint = (networkKey: string): string =>
-  derivePsk(networkKey).identity.replace(/^skep-/, '')
+export function networkKeyFingerprint(networkKey: string): string {
+  return derivePsk(networkKey).identity.replace(/^skep-/, '')
+}
 
 /** Derives the bearer token of the control API. */
-export const deriveControlApiToken = (networkKey: string): string => tokenOf(networkKey, hkdfSync)
+export function deriveControlApiToken(networkKey: string): string {
+  return tokenOf(networkKey, hkdfSync)
+}
 
 /** Derives the read-only bearer token, which can list swarms and their peers. */
-export const deriveListingToken = (networkKey: string): string => listingTokenOf(networkKey, hkdfSync)
+export function deriveListingToken(networkKey: string): string {
+  return listingTokenOf(networkKey, hkdfSync)
+}

@@ -27,4 +27,6 @@ export class SwarmFilter {
   }
 }
 
-const hexOf = (hash: Int32Array<ArrayBuffer>): string => Buffer.from(hash.buffer, 0, 20).toString('hex')
+function hexOf(hash: Int32Array<ArrayBuffer>): string {
+  return Buffer.from(hash.buffer, 0, 20).toString('hex')
+}

@@ -26,17 +26,20 @@ const SORT_ORDER_BY_PROTO_ENUM = {
 /** Number of swarms per page if the request does not set a page size. */
 export const DEFAULT_PAGE_SIZE = 100
 
-export const listQueryOf = ({ filter, order, reverse }: ListSwarmsRequest): ListQuery => ({
-  order: SORT_ORDER_BY_PROTO_ENUM[order as keyof typeof SORT_ORDER_BY_PROTO_ENUM],
-  reverse,
-  filter,
-})
+export function listQueryOf({ filter, order, reverse }: ListSwarmsRequest): ListQuery {
+  return {
+    order: SORT_ORDER_BY_PROTO_ENUM[order as keyof typeof SORT_ORDER_BY_PROTO_ENUM],
+    reverse,
+    filter,
+  }
+}
 
-export const invalidPageTokenError = (): ConnectError =>
-  new ConnectError(
+export function invalidPageTokenError(): ConnectError {
+  return new ConnectError(
     'page_token does not match this filter and order; start again with an empty page_token',
     Code.InvalidArgument,
   )
+}
 
 /** Returns the requested page. Throws `ConnectError` for an invalid page token. */
 export function listSwarms(

@@ -158,19 +158,21 @@ export function truncateSortKey(key: string): {
   }
 }
 
-export const queryHashOf = ({ order, reverse, filter }: ListQuery): string =>
-  createHash('sha256')
+export function queryHashOf({ order, reverse, filter }: ListQuery): string {
+  return createHash('sha256')
     .update(JSON.stringify([order, reverse, filter]))
     .digest('base64url')
     .slice(0, 8)
+}
 
-const encodePageToken = (
+function encodePageToken(
   { cachedListId, offsetInList, lastTorrentSlot, lastSortKey, isSortKeyTruncated }: PageCursor,
   queryHash: string,
-): string =>
-  Buffer.from(
+): string {
+  return Buffer.from(
     `${queryHash} ${cachedListId} ${offsetInList} ${lastTorrentSlot} ${isSortKeyTruncated ? 1 : 0}${lastSortKey}`,
   ).toString('base64url')
+}
 
 function parseToken(token: string, queryHash: string): PageCursor {
   const text = Buffer.from(token, 'base64url').toString()

@@ -112,8 +112,10 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
   })
 }
 
-const encodeConnectEnvelope = (json: string): Buffer =>
-  Buffer.from(`\0\0\0\0${String.fromCharCode(json.length)}${json}`)
+function encodeConnectEnvelope(json: string): Buffer {
+  return Buffer.from(`\0\0\0\0${String.fromCharCode(json.length)}${json}`)
+}
+
 const WATCH_REQUEST = encodeConnectEnvelope('{"periodMs":100}')
 
 /** Starts a watch with a raw HTTP/1.1 request. */

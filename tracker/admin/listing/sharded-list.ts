@@ -37,10 +37,10 @@ type Part = {
 /** `slots` is the text of the slots that the shard served when it sorted the list. */
 type SortedList = { readonly slots: string; readonly positions: readonly Position[] }
 
-const comparatorOf =
-  ({ reverse }: ListQuery) =>
-  (a: Position, b: Position): number =>
+function comparatorOf({ reverse }: ListQuery) {
+  return (a: Position, b: Position): number =>
     (reverse ? -1 : 1) * (a[0] < b[0] ? -1 : a[0] > b[0] ? 1 : a[1] - b[1] || a[2] - b[2])
+}
 
 export class ShardedList {
   private readonly store: Store

@@ -184,5 +184,6 @@ class ListingThread implements ListingThreadHandle {
   }
 }
 
-const headersOf = (fields: readonly (readonly [string, string])[]): Headers =>
-  new Headers(fields.map(([name, value]) => [name, value]))
+function headersOf(fields: readonly (readonly [string, string])[]): Headers {
+  return new Headers(fields.map(([name, value]) => [name, value]))
+}

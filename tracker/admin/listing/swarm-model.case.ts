@@ -108,12 +108,16 @@ export class SwarmModel {
 /**
  * Returns the info hash of test torrent `n`. First bytes repeat, so that a prefix can match several torrents.
  */
-export const testInfoHash = (n: number): Uint8Array<ArrayBuffer> =>
-  Uint8Array.from({ length: 20 }, (_, i) => (i === 0 ? n % 3 : i === 19 ? n >>> 8 : n))
-export const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
+export function testInfoHash(n: number): Uint8Array<ArrayBuffer> {
+  return Uint8Array.from({ length: 20 }, (_, i) => (i === 0 ? n % 3 : i === 19 ? n >>> 8 : n))
+}
+
+export function hexOf(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString('hex')
+}
 
 /** Formats a row for comparison. */
-export const formatSwarmRow = (row: SwarmRowReader): string => {
+export function formatSwarmRow(row: SwarmRowReader): string {
   const name = row.isPublished ? decodePublication(row.publishedMetadataWords).name : null
   return `${Buffer.from(row.infoHash.buffer).toString('hex')} ${row.seeders} ${row.leechers} ${name}`
 }

@@ -89,7 +89,9 @@ function cancelCall(id: number): void {
   void call?.stream?.return?.()
 }
 
-const headerEntriesOf = (headers: Headers | null) => (headers === null ? null : [...headers])
+function headerEntriesOf(headers: Headers | null) {
+  return headers === null ? null : [...headers]
+}
 
 function postToMainThread(event: ListingEvent): void {
   parentPort!.postMessage(event)

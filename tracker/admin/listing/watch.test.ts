@@ -33,15 +33,17 @@ class Client {
   }
 }
 
-const expectedRowOf = (model: SwarmModel, n: number): string => {
+function expectedRowOf(model: SwarmModel, n: number): string {
   const { seeders, leechers, name } = model.swarms.get(n)!
   return `${hexOf(testInfoHash(n))} ${seeders.size} ${leechers.size} ${name}`
 }
-const expectedRows = (model: SwarmModel, matches: (n: number) => boolean): string[] =>
-  [...model.swarms.keys()]
+
+function expectedRows(model: SwarmModel, matches: (n: number) => boolean): string[] {
+  return [...model.swarms.keys()]
     .filter(matches)
     .map((n) => expectedRowOf(model, n))
     .sort()
+}
 
 const watchRoundsArbitrary = fc.array(
   fc.record({

@@ -203,16 +203,18 @@ function peersPageOf(
   return { peers, more: row.omittedPeerCount + all.length - peers.length }
 }
 
-const copyInfoHash = ({ infoHash }: SwarmRowReader): InfoHash => new Uint8Array(infoHash.buffer.slice(0))
+function copyInfoHash({ infoHash }: SwarmRowReader): InfoHash {
+  return new Uint8Array(infoHash.buffer.slice(0))
+}
 
-const fingerprintOf = ({
+function fingerprintOf({
   seeders,
   leechers,
   completed,
   isPublished,
   publishedMetadataWords,
-}: SwarmRowReader): string =>
-  [
+}: SwarmRowReader): string {
+  return [
     seeders,
     leechers,
     completed,
@@ -220,3 +222,4 @@ const fingerprintOf = ({
       ? publishedMetadataWords.subarray(0, publicationRecordWordCount(publishedMetadataWords[0]!))
       : '',
   ].join()
+}

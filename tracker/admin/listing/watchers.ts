@@ -43,14 +43,16 @@ export type ShardedWatcher = (
   signal: AbortSignal,
 ) => AsyncGenerator<WatchResponseMessage>
 
-export const periodMsOf = ({ periodMs }: WatchSwarmsRequest): number =>
-  Math.max(MIN_UPDATE_INTERVAL_MS, periodMs || DEFAULT_UPDATE_INTERVAL_MS)
+export function periodMsOf({ periodMs }: WatchSwarmsRequest): number {
+  return Math.max(MIN_UPDATE_INTERVAL_MS, periodMs || DEFAULT_UPDATE_INTERVAL_MS)
+}
 
-const streamLimitError = (): ConnectError =>
-  new ConnectError(
+function streamLimitError(): ConnectError {
+  return new ConnectError(
     `too many watch streams: all ${MAX_STREAMS} are in use and this client has used up its share; close some of them`,
     Code.ResourceExhausted,
   )
+}
 
 export class SwarmWatchStreams {
   private readonly store: Store
@@ -177,26 +179,29 @@ export class SwarmWatchStreams {
 }
 
 /** Sleeps for `ms`. Resolves with false if it was aborted. */
-export const sleepUnlessAborted = (ms: number, signal: AbortSignal): Promise<boolean> =>
-  sleep(Math.max(0, ms), true, { signal }).catch(() => false)
+export function sleepUnlessAborted(ms: number, signal: AbortSignal): Promise<boolean> {
+  return sleep(Math.max(0, ms), true, { signal }).catch(() => false)
+}
 
-const toWatchResponse = ({
+function toWatchResponse({
   reset,
   more,
   swarms,
   removedInfoHashes,
   peers,
-}: WatchUpdate<ListedSwarmMessage>): WatchResponseMessage => ({
-  reset,
-  more,
-  swarms: [...swarms],
-  gone: [...removedInfoHashes],
-  peers: peers.map(({ infoHash, peers: all, more: moreCount }) => ({
-    infoHash,
-    peers: all.map(toSwarmPeerMessage),
-    moreCount,
-  })),
-})
+}: WatchUpdate<ListedSwarmMessage>): WatchResponseMessage {
+  return {
+    reset,
+    more,
+    swarms: [...swarms],
+    gone: [...removedInfoHashes],
+    peers: peers.map(({ infoHash, peers: all, more: moreCount }) => ({
+      infoHash,
+      peers: all.map(toSwarmPeerMessage),
+      moreCount,
+    })),
+  }
+}
 
 function toSwarmPeerMessage({
   kind,

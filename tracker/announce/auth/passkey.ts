@@ -75,6 +75,10 @@ export function deriveClientKeySecret(
 }
 
 /** A salt of 0 marks an unsalted secret, whose input has no salt bytes. */
-const saltBytes = (salt: number): Uint8Array => (salt === 0 ? new Uint8Array() : uint32(salt))
+function saltBytes(salt: number): Uint8Array {
+  return salt === 0 ? new Uint8Array() : uint32(salt)
+}
 
-const uint32 = (n: number): Uint8Array => Uint8Array.of(n >>> 24, n >>> 16, n >>> 8, n)
+function uint32(n: number): Uint8Array {
+  return Uint8Array.of(n >>> 24, n >>> 16, n >>> 8, n)
+}

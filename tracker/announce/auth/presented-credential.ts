@@ -18,7 +18,10 @@ for (const [value, digit] of [
 ].entries())
   BASE64URL_VALUES[digit.charCodeAt(0)] = value
 
-const asciiBytes = (text: string): Uint8Array => new TextEncoder().encode(text)
+function asciiBytes(text: string): Uint8Array {
+  return new TextEncoder().encode(text)
+}
+
 const ANNOUNCE_SEGMENT = asciiBytes('announce')
 const ANNOUNCE_PHP_SEGMENT = asciiBytes('announce.php')
 const SHORT_PASSKEY_PARAMETER = asciiBytes('t=')
@@ -217,8 +220,9 @@ export class PresentedCredential {
   }
 }
 
-const isPasskeyLength = (length: number): boolean =>
-  length >= MIN_PASSKEY_CHARS && length <= MAX_PASSKEY_CHARS
+function isPasskeyLength(length: number): boolean {
+  return length >= MIN_PASSKEY_CHARS && length <= MAX_PASSKEY_CHARS
+}
 
 /**
  * Returns the offset of the first `byte` in bytes[from..end). The result is at least `end` if there is none.
@@ -235,10 +239,11 @@ function startsWith(bytes: Uint8Array, from: number, end: number, prefix: Uint8A
   return true
 }
 
-const isAnnounceSegment = (url: Uint8Array, from: number, end: number): boolean =>
-  end - from === ANNOUNCE_SEGMENT.length
+function isAnnounceSegment(url: Uint8Array, from: number, end: number): boolean {
+  return end - from === ANNOUNCE_SEGMENT.length
     ? startsWith(url, from, end, ANNOUNCE_SEGMENT)
     : end - from === ANNOUNCE_PHP_SEGMENT.length && startsWith(url, from, end, ANNOUNCE_PHP_SEGMENT)
+}
 
 export type SignedRpcFields = {
   readonly credentialNumber: string

@@ -41,7 +41,10 @@ import { SignatureVerifier } from './signatures.ts'
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
 const INFO_HASH = new Uint8Array(20).fill(1)
 const PEER_ID = new Uint8Array(20).fill(2)
-const nonce = (n: number): string => String(n).padStart(16, 'n')
+
+function nonce(n: number): string {
+  return String(n).padStart(16, 'n')
+}
 
 function addClientKey(replica: LocalReplica, name: string): ClientKey {
   const initialSigningKeyBytes = new Uint8Array(64).map((_, i) => i + 1)

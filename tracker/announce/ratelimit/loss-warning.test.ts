@@ -5,13 +5,16 @@ import { test } from 'node:test'
 import { PacketLossWarning } from './loss-warning.ts'
 import { ACTION_SERVED, type TopTalker } from './top-talkers.ts'
 
-const makeTalker = (keyTypeCode: number, bytes: number[], trafficShare: number): TopTalker => ({
-  keyTypeCode,
-  trafficShare,
-  requestsPerSecond: 1e6 * trafficShare,
-  actionCode: ACTION_SERVED,
-  prefixOrInfoHash: Uint8Array.from({ length: 20 }, (_, i) => bytes[i] ?? 0),
-})
+function makeTalker(keyTypeCode: number, bytes: number[], trafficShare: number): TopTalker {
+  return {
+    keyTypeCode,
+    trafficShare,
+    requestsPerSecond: 1e6 * trafficShare,
+    actionCode: ACTION_SERVED,
+    prefixOrInfoHash: Uint8Array.from({ length: 20 }, (_, i) => bytes[i] ?? 0),
+  }
+}
+
 const floodTalkers = [makeTalker(4, [198, 51, 100], 0.4), makeTalker(6, [0x20, 1, 0xd, 0xb8, 0, 7], 0.2)]
 const honestTalkers = [makeTalker(4, [203, 0, 113], 0.01)]
 

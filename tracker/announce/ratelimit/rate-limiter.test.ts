@@ -17,7 +17,9 @@ type SimulatedClient = {
 type RequestCounts = { sentCount: number; rejectedCount: number }
 
 /** Returns an IPv4 address as a word in network order: the first octet is the low byte. */
-const ipv4Word = (a: number, b: number, c: number, d: number): number => a | (b << 8) | (c << 16) | (d << 24)
+function ipv4Word(a: number, b: number, c: number, d: number): number {
+  return a | (b << 8) | (c << 16) | (d << 24)
+}
 
 function createSimulation(seed: number) {
   let state = seed * 2654435761
@@ -59,8 +61,10 @@ function createSimulation(seed: number) {
   return { limiter, play }
 }
 
-const makeClients = (count: number, client: (i: number) => SimulatedClient): SimulatedClient[] =>
-  Array.from({ length: count }, (_, i) => client(i))
+function makeClients(count: number, client: (i: number) => SimulatedClient): SimulatedClient[] {
+  return Array.from({ length: count }, (_, i) => client(i))
+}
+
 const honestClients = makeClients(20_000, (i) => ({
   ipv4Address: ipv4Word(10, i >> 8, i & 255, 7),
   requestsPerSecond: 0.1,

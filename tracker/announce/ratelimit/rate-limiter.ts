@@ -267,12 +267,13 @@ export class RateLimiter {
  * Returns the demand histogram bucket for a sender's request count. Counts below 4 have one bucket
  * each, and higher ones four per power of two.
  */
-const demandBucketOf = (requestCount: number): number => {
+function demandBucketOf(requestCount: number): number {
   if (requestCount < 4) return requestCount
   const octave = 31 - Math.clz32(requestCount)
   return octave * 4 + ((requestCount >> (octave - 2)) & 3)
 }
 
 /** Returns the lowest request count that falls into a bucket of the demand histogram. */
-const bucketLowerBound = (bucket: number): number =>
-  bucket < 4 ? bucket : (4 + (bucket & 3)) * 2 ** ((bucket >> 2) - 2)
+function bucketLowerBound(bucket: number): number {
+  return bucket < 4 ? bucket : (4 + (bucket & 3)) * 2 ** ((bucket >> 2) - 2)
+}

@@ -39,8 +39,9 @@ const BUFFER_HEADER_WORDS = 4
 const WORDS_PER_ENTRY = 9
 const TORRENT_TABLE_WORD_OFFSET = BUFFER_HEADER_WORDS + ENTRIES_PER_TABLE * WORDS_PER_ENTRY
 
-export const createTopTalkersBuffer = (): SharedArrayBuffer =>
-  new SharedArrayBuffer((TORRENT_TABLE_WORD_OFFSET + ENTRIES_PER_TABLE * WORDS_PER_ENTRY) * 4)
+export function createTopTalkersBuffer(): SharedArrayBuffer {
+  return new SharedArrayBuffer((TORRENT_TABLE_WORD_OFFSET + ENTRIES_PER_TABLE * WORDS_PER_ENTRY) * 4)
+}
 
 /** Samples the requests of one front end (a UDP worker or the HTTP server) to find the busiest senders. */
 export class TopTalkersSampler {

@@ -163,13 +163,15 @@ async function openEndpoint(url: string, opened: UdpAnnouncer[]): Promise<Endpoi
   return { url, family: client.addressFamily, request: client.request }
 }
 
-const newPeerAnnounce = (infoHash: Uint8Array): Announce => ({
-  infoHash,
-  peerId: Buffer.concat([Buffer.from('-SK0100-'), randomBytes(12)]),
-  port: randomInt(1024, 65_535),
-  key: randomInt(2 ** 32),
-  event: 'started',
-})
+function newPeerAnnounce(infoHash: Uint8Array): Announce {
+  return {
+    infoHash,
+    peerId: Buffer.concat([Buffer.from('-SK0100-'), randomBytes(12)]),
+    port: randomInt(1024, 65_535),
+    key: randomInt(2 ** 32),
+    event: 'started',
+  }
+}
 
 function validateUrl(text: string): string {
   const url = URL.parse(text)
@@ -186,5 +188,6 @@ function parseTimeout(text: string): number {
   return value
 }
 
-const formatResult = ({ url, ms, intervalSeconds, seeders, leechers }: UrlResult): string =>
-  `${url} responds in ${formatRounded(ms)} ms: ${formatCount(seeders, 'seeder')}, ${formatCount(leechers, 'leecher')}, interval ${intervalSeconds} s`
+function formatResult({ url, ms, intervalSeconds, seeders, leechers }: UrlResult): string {
+  return `${url} responds in ${formatRounded(ms)} ms: ${formatCount(seeders, 'seeder')}, ${formatCount(leechers, 'leecher')}, interval ${intervalSeconds} s`
+}

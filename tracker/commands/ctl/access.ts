@@ -154,5 +154,9 @@ async function readEntriesFromFileArg(
   return read.entries.packedEntries
 }
 
-const splitInto20ByteEntries = (bytes: Uint8Array): Uint8Array<ArrayBuffer>[] =>
-  Array.from({ length: bytes.length / 20 }, (_, i) => new Uint8Array(bytes.subarray(i * 20, i * 20 + 20)))
+function splitInto20ByteEntries(bytes: Uint8Array): Uint8Array<ArrayBuffer>[] {
+  return Array.from(
+    { length: bytes.length / 20 },
+    (_, i) => new Uint8Array(bytes.subarray(i * 20, i * 20 + 20)),
+  )
+}

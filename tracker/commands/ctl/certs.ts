@@ -52,7 +52,8 @@ async function runCerts({ options, json, print, printResult }: CtlContext, ...ar
   print(trustInstructions(ca))
 }
 
-const trustInstructions = (ca: string): string => `
+function trustInstructions(ca: string): string {
+  return `
 To trust these certificates, install ${ca}:
   skep ctl     --ca ${ca}
   curl         --cacert ${ca}
@@ -63,6 +64,7 @@ To trust these certificates, install ${ca}:
   Android      Settings > Security > Encryption & credentials > Install a certificate > CA certificate;
                browsers then trust it, but other apps only if they accept user CAs
 Keep ca.key secret: anyone who has it can impersonate any site to these devices.`
+}
 
 /** Parses the comma-separated names of one certificate. */
 function parseSubjectNames(arg: string): readonly string[] {

@@ -10,17 +10,25 @@ export type DoctorFinding = {
   readonly fix: string
 }
 
-export const goodFinding = (message: string): DoctorFinding => ({ verdict: 'good', message, fix: '' })
-export const warningFinding = (message: string, fix: string): DoctorFinding => ({
-  verdict: 'fair',
-  message,
-  fix,
-})
-export const failureFinding = (message: string, fix: string): DoctorFinding => ({
-  verdict: 'bad',
-  message,
-  fix,
-})
+export function goodFinding(message: string): DoctorFinding {
+  return { verdict: 'good', message, fix: '' }
+}
+
+export function warningFinding(message: string, fix: string): DoctorFinding {
+  return {
+    verdict: 'fair',
+    message,
+    fix,
+  }
+}
+
+export function failureFinding(message: string, fix: string): DoctorFinding {
+  return {
+    verdict: 'bad',
+    message,
+    fix,
+  }
+}
 
 export function readFileOrNull(path: string): string | null {
   try {
@@ -35,12 +43,13 @@ export function readNumberFileOrNull(path: string): number | null {
   return text === null || text.trim() === '' || Number.isNaN(Number(text)) ? null : Number(text)
 }
 
-export const formatFindings = (findings: readonly DoctorFinding[]): string =>
-  findings
+export function formatFindings(findings: readonly DoctorFinding[]): string {
+  return findings
     .map(
       ({ verdict, message, fix }) =>
         `${VERDICT_LABELS[verdict]}  ${message}${fix === '' ? '' : `\n      ${fix}`}`,
     )
     .join('\n')
+}
 
 const VERDICT_LABELS = { good: 'ok  ', fair: 'note', bad: 'BAD ' } as const

@@ -33,8 +33,9 @@ export class CallError extends ExitError {
 }
 
 /** True for a URL host that is an address of this machine. */
-const isLocalHost = (host: string): boolean =>
-  isLoopbackHost(host) || ['0.0.0.0', '::'].flatMap(addressesForHost).includes(host)
+function isLocalHost(host: string): boolean {
+  return isLoopbackHost(host) || ['0.0.0.0', '::'].flatMap(addressesForHost).includes(host)
+}
 
 /**
  * Finds the running replica that agrees with all that the user set, and returns the configuration with its

@@ -11,13 +11,15 @@ type Member = { readonly id: bigint; readonly name: string; readonly address: st
 type Membership = { readonly members: readonly Member[]; readonly memberId: bigint }
 
 /** Returns the announce ports from a replica's status. */
-export const announcePortsOf = (
+export function announcePortsOf(
   status: Pick<StatusResponse, 'udpPort' | 'httpPort' | 'httpsOnly'>,
-): AnnouncePorts => ({
-  udpPort: status.udpPort,
-  httpPort: status.httpPort,
-  requiresTls: status.httpsOnly,
-})
+): AnnouncePorts {
+  return {
+    udpPort: status.udpPort,
+    httpPort: status.httpPort,
+    requiresTls: status.httpsOnly,
+  }
+}
 
 /**
  * Returns the client endpoints of all members. `ports` are those of the queried replica. Members on the same
@@ -38,7 +40,7 @@ export function memberAnnounceEndpoints(
   })
 }
 
-const splitHostPort = (address: string): { host: string; port: number } | null => {
+function splitHostPort(address: string): { host: string; port: number } | null {
   const m = /^(.+):(\d+)$/.exec(address)
   return m === null ? null : { host: m[1]!, port: Number(m[2]) }
 }
@@ -47,17 +49,15 @@ export const ANNOUNCE_PROTOCOLS = ['udp', 'http', 'ws'] as const
 
 export type AnnounceProtocol = (typeof ANNOUNCE_PROTOCOLS)[number]
 
-export const announceTiersOf = (
-  endpoints: readonly AnnounceEndpoint[],
-  only?: AnnounceProtocol,
-): string[][] =>
-  ANNOUNCE_PROTOCOLS.filter((protocol) => (only ?? protocol) === protocol).flatMap((protocol) =>
+export function announceTiersOf(endpoints: readonly AnnounceEndpoint[], only?: AnnounceProtocol): string[][] {
+  return ANNOUNCE_PROTOCOLS.filter((protocol) => (only ?? protocol) === protocol).flatMap((protocol) =>
     endpoints.map(({ host, udpPort, httpPort, requiresTls }) => [
       protocol === 'udp'
         ? `udp://${host}:${udpPort}/announce`
         : `${protocol}${requiresTls ? 's' : ''}://${host}:${httpPort}/announce`,
     ]),
   )
+}
 
 /**
  * Returns one tier for each announce URL that follows from the replica's `--public-url`, or else from the

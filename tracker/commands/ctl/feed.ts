@@ -43,8 +43,8 @@ export async function printTransferFeed(context: CtlContext): Promise<void> {
   }
 }
 
-const formatJsonLine = (transfer: PasskeyTransfer): string =>
-  JSON.stringify({
+function formatJsonLine(transfer: PasskeyTransfer): string {
+  return JSON.stringify({
     cursor: transfer.cursor,
     name: transfer.name,
     infoHash: transfer.infoHash.toHex(),
@@ -53,9 +53,10 @@ const formatJsonLine = (transfer: PasskeyTransfer): string =>
     completed: transfer.completed,
     seedSeconds: transfer.seedSeconds,
   })
+}
 
-const formatTextLine = (transfer: PasskeyTransfer): string =>
-  [
+function formatTextLine(transfer: PasskeyTransfer): string {
+  return [
     transfer.cursor,
     sanitizeForTerminal(transfer.name),
     transfer.infoHash.toHex(),
@@ -64,3 +65,4 @@ const formatTextLine = (transfer: PasskeyTransfer): string =>
     `seeded ${transfer.seedSeconds} s`,
     ...(transfer.completed ? ['completed'] : []),
   ].join('  ')
+}

@@ -20,8 +20,9 @@ import type { AnnouncePorts } from '@skep/wire/tracker/public-urls.ts'
 import { announcePortsOf, clusterAnnounceTiers } from './endpoints.ts'
 
 /** Returns a message as protobuf JSON, in which 64-bit numbers are strings and enums are names. */
-export const protoJson = <Schema extends DescMessage>(schema: Schema, message: MessageShape<Schema>) =>
-  toJson(schema, message, { alwaysEmitImplicit: true })
+export function protoJson<Schema extends DescMessage>(schema: Schema, message: MessageShape<Schema>) {
+  return toJson(schema, message, { alwaysEmitImplicit: true })
+}
 
 export function formatStatusTable(
   {
@@ -116,8 +117,9 @@ const PASSKEY_MODE_DESCRIPTIONS: Readonly<Record<number, string>> = {
 }
 
 /** Formats a member's numeric ID (`--id`) as ` (ID 2)`, or returns '' if it has none. */
-const formatMemberIdSuffix = (member: Member | undefined): string =>
-  member === undefined || member.number === 0 ? '' : ` (ID ${member.number})`
+function formatMemberIdSuffix(member: Member | undefined): string {
+  return member === undefined || member.number === 0 ? '' : ` (ID ${member.number})`
+}
 
 /**
  * Returns a row for each announce URL tier, using --public-url or the replicas' internal addresses. If there
@@ -140,13 +142,15 @@ function announceTierRows(
 }
 
 /** Returns phrases that describe a member's role and health. */
-const describeMember = (m: Member, leader: bigint): string[] => [
-  m.voter ? 'voter' : 'learner',
-  ...(m.id === leader ? ['leader'] : []),
-  ...(m.self ? ['this replica'] : m.connection === '' ? [] : [m.connection]),
-  ...(m.lag === undefined || m.self ? [] : [`${formatCount(m.lag, 'entry', 'entries')} behind`]),
-  ...(m.diskFailing ? ['disk writes failing'] : []),
-]
+function describeMember(m: Member, leader: bigint): string[] {
+  return [
+    m.voter ? 'voter' : 'learner',
+    ...(m.id === leader ? ['leader'] : []),
+    ...(m.self ? ['this replica'] : m.connection === '' ? [] : [m.connection]),
+    ...(m.lag === undefined || m.self ? [] : [`${formatCount(m.lag, 'entry', 'entries')} behind`]),
+    ...(m.diskFailing ? ['disk writes failing'] : []),
+  ]
+}
 
 const MEMBER_COLUMN_TITLES = [
   'ID',
@@ -209,8 +213,11 @@ export function formatMembersTable({ raft, warnings }: StatusResponse): string {
   return lines.join('\n')
 }
 
-const formatTransferProgress = (bytes: bigint, total: bigint): string =>
-  total === 0n ? formatSize(bytes) : `${Math.floor(Number((bytes * 100n) / total))} % of ${formatSize(total)}`
+function formatTransferProgress(bytes: bigint, total: bigint): string {
+  return total === 0n
+    ? formatSize(bytes)
+    : `${Math.floor(Number((bytes * 100n) / total))} % of ${formatSize(total)}`
+}
 
 export function formatSettingsTable(settings: Settings): string {
   return formatColumns([
@@ -225,5 +232,6 @@ export function formatSettingsTable(settings: Settings): string {
 }
 
 /** Prints one update of a live view: a line of JSON, or text that replaces the terminal's contents. */
-export const printRefresh = ({ json, print }: Invocation, value: unknown, text: string): void =>
+export function printRefresh({ json, print }: Invocation, value: unknown, text: string): void {
   print(json ? JSON.stringify(value) : `${process.stdout.isTTY ? '\u001b[H\u001b[2J' : ''}${text}`)
+}

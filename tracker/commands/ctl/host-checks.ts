@@ -51,7 +51,9 @@ export function memoryFinding(
   )
 }
 
-const formatMebibytes = (bytes: number): string => `${Math.floor(bytes / 1024 ** 2)} MiB`
+function formatMebibytes(bytes: number): string {
+  return `${Math.floor(bytes / 1024 ** 2)} MiB`
+}
 
 /** Returns this process's cgroup (v2 or v1) memory limit in bytes, or null if there is none. */
 export function cgroupMemoryLimitBytes(
@@ -71,8 +73,9 @@ export function cgroupMemoryLimitBytes(
   return null
 }
 
-export const checkMemory = (capacityBytes: number | null): DoctorFinding =>
-  memoryFinding(capacityBytes, cgroupMemoryLimitBytes(), totalmem())
+export function checkMemory(capacityBytes: number | null): DoctorFinding {
+  return memoryFinding(capacityBytes, cgroupMemoryLimitBytes(), totalmem())
+}
 
 /** Checks the conntrack entry count against its limit. Both are null if connection tracking is not loaded. */
 export function conntrackFinding(count: number | null, limit: number | null): DoctorFinding {
@@ -87,11 +90,12 @@ export function conntrackFinding(count: number | null, limit: number | null): Do
   return goodFinding(message)
 }
 
-export const checkConntrack = (): DoctorFinding =>
-  conntrackFinding(
+export function checkConntrack(): DoctorFinding {
+  return conntrackFinding(
     readNumberFileOrNull('/proc/sys/net/netfilter/nf_conntrack_count'),
     readNumberFileOrNull('/proc/sys/net/netfilter/nf_conntrack_max'),
   )
+}
 
 /** Checks the MTUs of the given non-loopback interfaces. */
 export function mtuFinding(interfaces: readonly (readonly [string, number])[]): DoctorFinding {
@@ -123,11 +127,12 @@ export function clockFinding(source: string | null, year: number): DoctorFinding
   )
 }
 
-export const checkClock = (): DoctorFinding =>
-  clockFinding(
+export function checkClock(): DoctorFinding {
+  return clockFinding(
     readFileOrNull('/sys/devices/system/clocksource/clocksource0/current_clocksource'),
     new Date().getFullYear(),
   )
+}
 
 /** Checks the median duration of a synced write, in milliseconds. */
 export function diskSyncFinding(directory: string, ms: number): DoctorFinding {

@@ -59,15 +59,15 @@ async function runKeys(context: CtlContext, action = 'list', name?: string): Pro
   }
 }
 
-const keyTableRow = (key: Key): string[] => [
-  sanitizeForTerminal(key.name),
-  formatExpiry(key.expiresAt),
-  formatLastSeen(key),
-]
+function keyTableRow(key: Key): string[] {
+  return [sanitizeForTerminal(key.name), formatExpiry(key.expiresAt), formatLastSeen(key)]
+}
 
-const keyJson = ({ name, expiresAt, createdAt, seenSecondsAgo }: Key): object => ({
-  name,
-  expiresAt: unixSecondsToIsoTime(expiresAt),
-  createdAt: unixSecondsToIsoTime(createdAt),
-  seenSecondsAgo: seenSecondsAgo === undefined ? null : Number(seenSecondsAgo),
-})
+function keyJson({ name, expiresAt, createdAt, seenSecondsAgo }: Key): object {
+  return {
+    name,
+    expiresAt: unixSecondsToIsoTime(expiresAt),
+    createdAt: unixSecondsToIsoTime(createdAt),
+    seenSecondsAgo: seenSecondsAgo === undefined ? null : Number(seenSecondsAgo),
+  }
+}

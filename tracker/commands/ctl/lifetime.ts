@@ -24,13 +24,13 @@ export function formatExpiry(at: bigint, nowMs: number = Date.now()): string {
 }
 
 /** Formats Unix seconds as RFC 3339. Returns null for 0, which means never. */
-export const unixSecondsToIsoTime = (at: bigint): string | null =>
-  at === 0n ? null : new Date(Number(at) * 1000).toISOString()
+export function unixSecondsToIsoTime(at: bigint): string | null {
+  return at === 0n ? null : new Date(Number(at) * 1000).toISOString()
+}
 
 /** Formats the time of last use as `never` or, for example, `5m ago`. */
-export const formatLastSeen = ({
-  seenSecondsAgo,
-}: {
-  readonly seenSecondsAgo?: bigint | undefined
-}): string =>
-  seenSecondsAgo === undefined ? 'never' : `${formatRoughDuration(Math.max(1, Number(seenSecondsAgo)))} ago`
+export function formatLastSeen({ seenSecondsAgo }: { readonly seenSecondsAgo?: bigint | undefined }): string {
+  return seenSecondsAgo === undefined
+    ? 'never'
+    : `${formatRoughDuration(Math.max(1, Number(seenSecondsAgo)))} ago`
+}

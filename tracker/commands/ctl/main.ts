@@ -44,15 +44,17 @@ export async function loadSubcommands(name?: string): Promise<CtlSubcommand[]> {
 }
 
 /** Returns the subcommands and flags of `skep ctl`, for shell completion. */
-export const ctlShellCompletions = async (): Promise<string[]> => [
-  ...(await loadSubcommands()).map(({ name }) => name),
+export async function ctlShellCompletions(): Promise<string[]> {
+  return [
+    ...(await loadSubcommands()).map(({ name }) => name),
 
-  '--json',
-  '--token-file',
-  '--ca',
-  '--fallback',
-  ...CONNECTION_CONFIG_KEYS.map((key) => `--${OPTIONS[key].flag}`),
-]
+    '--json',
+    '--token-file',
+    '--ca',
+    '--fallback',
+    ...CONNECTION_CONFIG_KEYS.map((key) => `--${OPTIONS[key].flag}`),
+  ]
+}
 
 export async function ctlCommand(args: string[], io = PROCESS_IO): Promise<number> {
   const code = await runSubcommands(

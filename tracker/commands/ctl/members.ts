@@ -134,7 +134,7 @@ async function printJoinCommand(
 }
 
 /** Returns an unused name, such as r3 after r0, r1 and r2. */
-const unusedMemberName = (names: readonly string[]): string => {
+function unusedMemberName(names: readonly string[]): string {
   let i = names.length
   while (names.includes(`r${i}`)) i++
   return `r${i}`
@@ -151,15 +151,7 @@ async function printEvents({ client, json, options, print }: CtlContext): Promis
 }
 
 /** Formats an event as `2026-01-31 12:00:00.123  term 4  leader: r1, ID 2`. */
-const formatEvent = ({
-  at,
-  kind,
-  term,
-  memberId,
-  memberName,
-  memberNumber,
-  detail,
-}: EventsResponse): string => {
+function formatEvent({ at, kind, term, memberId, memberName, memberNumber, detail }: EventsResponse): string {
   const idSuffix = memberNumber === 0 ? '' : `, ID ${memberNumber}`
   const memberText = memberId === 0n ? '' : `: ${memberName}${idSuffix}`
   const time = at.replace('T', ' ').replace('Z', '')

@@ -4,22 +4,25 @@ import type { Key, Passkey } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_
 import type { ClusterClient } from '../../admin/client/client.ts'
 
 /** Returns all passkeys, sorted by name. */
-export const fetchAllPasskeys = (client: ClusterClient): Promise<Passkey[]> =>
-  fetchAllPages(async (pageToken) => {
+export function fetchAllPasskeys(client: ClusterClient): Promise<Passkey[]> {
+  return fetchAllPages(async (pageToken) => {
     const { passkeys, nextPageToken } = await client.listPasskeys({ pageToken })
     return [passkeys, nextPageToken]
   })
+}
 
 /** Returns the first page of passkeys. Fetching all of a large site would take too long for a hint. */
-export const fetchFirstPasskeys = async (client: ClusterClient): Promise<Passkey[]> =>
-  (await client.listPasskeys({})).passkeys
+export async function fetchFirstPasskeys(client: ClusterClient): Promise<Passkey[]> {
+  return (await client.listPasskeys({})).passkeys
+}
 
 /** Returns all client keys, sorted by name. */
-export const fetchAllClientKeys = (client: ClusterClient): Promise<Key[]> =>
-  fetchAllPages(async (pageToken) => {
+export function fetchAllClientKeys(client: ClusterClient): Promise<Key[]> {
+  return fetchAllPages(async (pageToken) => {
     const { keys, nextPageToken } = await client.listKeys({ pageToken })
     return [keys, nextPageToken]
   })
+}
 
 async function fetchAllPages<T extends { readonly name: string }>(
   page: (token: string) => Promise<readonly [readonly T[], string]>,

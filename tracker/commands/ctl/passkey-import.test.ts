@@ -13,9 +13,13 @@ import { AUTH_ACCEPTED } from '../../announce/auth/rejections.ts'
 import { ctlCommand } from './main.ts'
 import { parsePasskeyCsv } from './passkey-csv.ts'
 
-const passkeyOf = (i: number): string => `5ec4e7${String(i).padStart(26, '0')}`
-const csvRows = (count: number): string[] =>
-  Array.from({ length: count }, (_, i) => `user${i},${passkeyOf(i)}`)
+function passkeyOf(i: number): string {
+  return `5ec4e7${String(i).padStart(26, '0')}`
+}
+
+function csvRows(count: number): string[] {
+  return Array.from({ length: count }, (_, i) => `user${i},${passkeyOf(i)}`)
+}
 
 async function setUp(t: TestContext, options: Parameters<typeof startControlApiFixture>[1] = {}) {
   const fixture = await startControlApiFixture(t, options)

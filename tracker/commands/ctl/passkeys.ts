@@ -91,14 +91,19 @@ async function listPasskeys({
 }
 
 /** Returns the share ratio (uploaded over downloaded), or Infinity if nothing was downloaded. */
-const shareRatioOf = ({ uploadedBytes, downloadedBytes }: Passkey): number =>
-  downloadedBytes === 0n ? Number.POSITIVE_INFINITY : Number(uploadedBytes) / Number(downloadedBytes)
+function shareRatioOf({ uploadedBytes, downloadedBytes }: Passkey): number {
+  return downloadedBytes === 0n ? Number.POSITIVE_INFINITY : Number(uploadedBytes) / Number(downloadedBytes)
+}
 
-const secondsSinceSeen = ({ seenSecondsAgo }: Passkey): number =>
-  Number(seenSecondsAgo ?? Number.MAX_SAFE_INTEGER)
+function secondsSinceSeen({ seenSecondsAgo }: Passkey): number {
+  return Number(seenSecondsAgo ?? Number.MAX_SAFE_INTEGER)
+}
+
 let nameCollator: Intl.Collator | undefined
-const compareByName = (a: Passkey, b: Passkey): number =>
-  (nameCollator ??= new Intl.Collator('en', { numeric: true })).compare(a.name, b.name)
+
+function compareByName(a: Passkey, b: Passkey): number {
+  return (nameCollator ??= new Intl.Collator('en', { numeric: true })).compare(a.name, b.name)
+}
 
 /** Sort orders. Names, ratios and time since last seen ascend, while peer counts and byte totals descend. */
 const PASSKEY_COMPARATORS: Readonly<
@@ -115,30 +120,34 @@ const PASSKEY_COMPARATORS: Readonly<
 
 const PASSKEY_COLUMN_TITLES = ['name', 'torrent', 'expires', 'peers', 'down', 'up', 'ratio', 'last seen']
 
-const passkeyTableRow = (passkey: Passkey): string[] => [
-  sanitizeForTerminal(passkey.name),
-  passkey.infoHash.length === 0 ? 'all' : passkey.infoHash.toHex(),
-  formatExpiry(passkey.expiresAt),
-  passkey.maxPeers === 0 ? String(passkey.peers) : `${passkey.peers} of ${passkey.maxPeers}`,
-  formatSize(passkey.downloadedBytes),
-  formatSize(passkey.uploadedBytes),
-  passkey.downloadedBytes === 0n ? '-' : formatRounded(shareRatioOf(passkey)),
-  formatLastSeen(passkey),
-]
+function passkeyTableRow(passkey: Passkey): string[] {
+  return [
+    sanitizeForTerminal(passkey.name),
+    passkey.infoHash.length === 0 ? 'all' : passkey.infoHash.toHex(),
+    formatExpiry(passkey.expiresAt),
+    passkey.maxPeers === 0 ? String(passkey.peers) : `${passkey.peers} of ${passkey.maxPeers}`,
+    formatSize(passkey.downloadedBytes),
+    formatSize(passkey.uploadedBytes),
+    passkey.downloadedBytes === 0n ? '-' : formatRounded(shareRatioOf(passkey)),
+    formatLastSeen(passkey),
+  ]
+}
 
-const passkeyJson = (passkey: Passkey): object => ({
-  name: passkey.name,
-  imported: passkey.imported,
-  infoHash: passkey.infoHash.length === 0 ? null : passkey.infoHash.toHex(),
-  expiresAt: unixSecondsToIsoTime(passkey.expiresAt),
-  createdAt: unixSecondsToIsoTime(passkey.createdAt),
-  peers: passkey.peers,
-  maxPeers: passkey.maxPeers === 0 ? null : passkey.maxPeers,
-  downloadedBytes: Number(passkey.downloadedBytes),
-  uploadedBytes: Number(passkey.uploadedBytes),
-  announces: Number(passkey.announces),
-  seenSecondsAgo: passkey.seenSecondsAgo === undefined ? null : Number(passkey.seenSecondsAgo),
-})
+function passkeyJson(passkey: Passkey): object {
+  return {
+    name: passkey.name,
+    imported: passkey.imported,
+    infoHash: passkey.infoHash.length === 0 ? null : passkey.infoHash.toHex(),
+    expiresAt: unixSecondsToIsoTime(passkey.expiresAt),
+    createdAt: unixSecondsToIsoTime(passkey.createdAt),
+    peers: passkey.peers,
+    maxPeers: passkey.maxPeers === 0 ? null : passkey.maxPeers,
+    downloadedBytes: Number(passkey.downloadedBytes),
+    uploadedBytes: Number(passkey.uploadedBytes),
+    announces: Number(passkey.announces),
+    seenSecondsAgo: passkey.seenSecondsAgo === undefined ? null : Number(passkey.seenSecondsAgo),
+  }
+}
 
 /** Prints the announce URLs of a new or existing passkey. */
 async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolean): Promise<void> {
@@ -176,8 +185,9 @@ async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolea
  * Adds a passkey to an announce URL: `/t/PASSKEY/announce` for HTTP, and `?t=PASSKEY` as URL data for UDP
  * (BEP 41).
  */
-const withPasskey = (url: string, passkey: string): string =>
-  url.startsWith('udp') ? `${url}?t=${passkey}` : url.replace(/\/announce$/, `/t/${passkey}/announce`)
+function withPasskey(url: string, passkey: string): string {
+  return url.startsWith('udp') ? `${url}?t=${passkey}` : url.replace(/\/announce$/, `/t/${passkey}/announce`)
+}
 
 async function fetchPasskey({ client }: CtlContext, name: string) {
   return await client.getPasskey({ name }).catch(suggestClosestName(name, () => fetchFirstPasskeys(client)))

@@ -78,7 +78,9 @@ export async function runRestore(context: CtlContext, file: string): Promise<voi
     : await restoreIntoRunningCluster(context, file, header, status)
 }
 
-const isEmptyOrMissing = (folder: string): boolean => !existsSync(folder) || readdirSync(folder).length === 0
+function isEmptyOrMissing(folder: string): boolean {
+  return !existsSync(folder) || readdirSync(folder).length === 0
+}
 
 /** A cluster whose swarms are replaced. A sharded deployment has one for each shard. */
 type RestoreTarget = { readonly id: number; readonly client: ClusterClient; readonly status: StatusResponse }

@@ -19,11 +19,14 @@ import type { CtlContext } from './subcommand.ts'
 type LoadedBackup = { readonly header: BackupHeader; readonly table: Store }
 
 /** Returns a hash key for a backup's table. No cluster uses it, so the file may contain it. */
-export const randomHashKey = (): HashKey => [...crypto.getRandomValues(new Int32Array(4))]
+export function randomHashKey(): HashKey {
+  return [...crypto.getRandomValues(new Int32Array(4))]
+}
 
 /** Returns the shard that wrote a backup. A backup of all shards counts as one of shard 0. */
-export const shardOfBackup = ({ bootstrapRecord }: BackupHeader): number =>
-  (bootstrapRecord as BootstrapRecord).shard ?? 0
+export function shardOfBackup({ bootstrapRecord }: BackupHeader): number {
+  return (bootstrapRecord as BootstrapRecord).shard ?? 0
+}
 
 export async function loadBackup(pieces: AsyncIterable<Uint8Array>): Promise<LoadedBackup> {
   const { header, chunks } = await openBackup(pieces)

@@ -15,10 +15,13 @@ export type ShardLeaders = {
 }
 
 /** True if a replica's table is not the whole deployment. */
-export const hasOtherShards = ({ shard }: StatusResponse): boolean =>
-  shard !== undefined && (shard.id !== 0 || shard.shardCount > 1)
+export function hasOtherShards({ shard }: StatusResponse): boolean {
+  return shard !== undefined && (shard.id !== 0 || shard.shardCount > 1)
+}
 
-const unavailable = (message: string): ConnectError => new ConnectError(message, Code.Unavailable)
+function unavailable(message: string): ConnectError {
+  return new ConnectError(message, Code.Unavailable)
+}
 
 /** Rejects with the code Unavailable if slots are moving or a shard has no reachable leader. */
 export async function findShardLeaders({ client, clientAt }: CtlContext): Promise<ShardLeaders> {
@@ -57,10 +60,11 @@ export async function findShardLeaders({ client, clientAt }: CtlContext): Promis
 }
 
 /** Runs a call at one shard, and names the shard in its error. `note` ends the error message. */
-export const atShard = <T>(id: number, call: Promise<T>, note = ''): Promise<T> =>
-  call.catch((error: unknown) => {
+export function atShard<T>(id: number, call: Promise<T>, note = ''): Promise<T> {
+  return call.catch((error: unknown) => {
     if (!(error instanceof ConnectError)) throw error
     // A network error is reworded, because `skep ctl` would attribute it to the replica that it was given.
     const reason = error.cause === undefined ? error.rawMessage : 'the connection to its leader failed'
     throw new ConnectError(`shard ${id}: ${reason}${note}`, error.code)
   })
+}

@@ -140,18 +140,20 @@ async function locateTorrent({ client, json, print, printResult }: CtlContext, t
   else print(`slot ${slot} on shard ${shard} (${addresses.join(', ')})${moving}`)
 }
 
-const formatMoves = (verb: string, moves: readonly proto.SlotMove[]): string[] =>
-  moves.map(
+function formatMoves(verb: string, moves: readonly proto.SlotMove[]): string[] {
+  return moves.map(
     ({ from, to, slots }) => `${verb} ${formatCount(slots.length, 'slot')} from shard ${from} to shard ${to}`,
   )
+}
 
-const formatShardErrors = ({ shards }: proto.ListShardsResponse): string[] =>
-  shards.flatMap(({ id, phase, leader, lastError, configBehind }) => {
+function formatShardErrors({ shards }: proto.ListShardsResponse): string[] {
+  return shards.flatMap(({ id, phase, leader, lastError, configBehind }) => {
     if (phase === ShardPhase.REMOVED) return []
     const behind = configBehind ? [`shard ${id} does not have the newest configuration`] : []
     if (leader === '') return [`shard ${id} has no reachable leader`, ...behind]
     return lastError === '' ? behind : `the last migration step of shard ${id} failed: ${lastError}`
   })
+}
 
 function formatShardRow(shard: proto.Shard): string[] {
   const { id, phase, slots, leader, replicas, readReplicas } = shard

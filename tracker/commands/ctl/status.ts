@@ -17,11 +17,12 @@ export const STATUS_COMMANDS: readonly CtlSubcommand[] = [
 ]
 
 /** Returns the health of the deployment, which is unknown if the replica cannot list the shards. */
-export const fetchHealth = (client: ClusterClient): Promise<Health> =>
-  client.listShards({}, { timeoutMs: 5000 }).then(
+export function fetchHealth(client: ClusterClient): Promise<Health> {
+  return client.listShards({}, { timeoutMs: 5000 }).then(
     ({ shards }) => healthOf(shards),
     () => healthOf(),
   )
+}
 
 async function printStatus(context: CtlContext): Promise<void> {
   const { client, options, printResult } = context

@@ -97,5 +97,6 @@ async function startReplica({ client, printResult }: CtlContext): Promise<number
   }
 }
 
-const parseDrainDurationMs = (text = DEFAULT_DRAIN_DURATION): number =>
-  parseArgument('--for', text, durationBetween(0, 600_000))!
+function parseDrainDurationMs(text = DEFAULT_DRAIN_DURATION): number {
+  return parseArgument('--for', text, durationBetween(0, 600_000))!
+}

@@ -86,19 +86,24 @@ async function runToken(context: CtlContext, action = 'read', name?: string): Pr
   }
 }
 
-const roleName = (role: TokenRole): Role | '?' =>
-  ROLES_ASCENDING.find((each) => PROTO_ROLE_BY_NAME[each] === role) ?? '?'
+function roleName(role: TokenRole): Role | '?' {
+  return ROLES_ASCENDING.find((each) => PROTO_ROLE_BY_NAME[each] === role) ?? '?'
+}
 
-const tokenTableRow = ({ name, role, expiresAt, createdAt }: Token): string[] => [
-  sanitizeForTerminal(name),
-  roleName(role),
-  formatExpiry(expiresAt),
-  unixSecondsToIsoTime(createdAt)!.slice(0, 10),
-]
+function tokenTableRow({ name, role, expiresAt, createdAt }: Token): string[] {
+  return [
+    sanitizeForTerminal(name),
+    roleName(role),
+    formatExpiry(expiresAt),
+    unixSecondsToIsoTime(createdAt)!.slice(0, 10),
+  ]
+}
 
-const tokenJson = ({ name, role, expiresAt, createdAt }: Token): object => ({
-  name,
-  role: roleName(role),
-  expiresAt: unixSecondsToIsoTime(expiresAt),
-  createdAt: unixSecondsToIsoTime(createdAt),
-})
+function tokenJson({ name, role, expiresAt, createdAt }: Token): object {
+  return {
+    name,
+    role: roleName(role),
+    expiresAt: unixSecondsToIsoTime(expiresAt),
+    createdAt: unixSecondsToIsoTime(createdAt),
+  }
+}

@@ -10,14 +10,15 @@ import { credentialsOf, locateTracker } from '../ctl/connection.ts'
 import { parseEndpoints } from './base-urls.ts'
 
 /** Adds `--http` and the flags that select the token and CA. */
-export const addConnectionFlags = (command: Command, moreKeys: readonly 'controlPort'[]): Command =>
-  addConfigFlags(command, ['dataDir', 'networkKeyFile', ...moreKeys])
+export function addConnectionFlags(command: Command, moreKeys: readonly 'controlPort'[]): Command {
+  return addConfigFlags(command, ['dataDir', 'networkKeyFile', ...moreKeys])
     .option(
       '--http <host:port,...>',
       'HTTP address of the tracker, or of several replicas to try in order. Default: the running tracker. If one address is given, the other members known in --data-dir are tried after it.',
     )
     .option(...TOKEN_FILE_OPTION)
     .option(...CA_OPTION)
+}
 
 export type TrackerConnection = ReturnType<typeof trackerConnectionOf>
 

@@ -10,35 +10,39 @@ type SwarmSummary = Pick<ListedSwarm, 'infoHash' | 'seeders' | 'leechers' | 'com
  * Returns a swarm's JSON. If no metadata was registered, `name` is null and the other
  * metadata fields are omitted.
  */
-export const swarmJson = ({
+export function swarmJson({
   infoHash,
   seeders,
   leechers,
   completed,
   publication: metadata,
-}: SwarmSummary): object => ({
-  infoHash: infoHash.toHex(),
-  name: metadata?.name ?? null,
-  ...(metadata === undefined
-    ? {}
-    : {
-        sizeBytes: Number(metadata.sizeBytes),
-        pieceLengthBytes: metadata.pieceLengthBytes,
-        filesCount: metadata.filesCount,
-        private: metadata.private,
-        ageSeconds: Number(metadata.ageSeconds),
-      }),
-  seeders,
-  leechers,
-  completed,
-})
+}: SwarmSummary): object {
+  return {
+    infoHash: infoHash.toHex(),
+    name: metadata?.name ?? null,
+    ...(metadata === undefined
+      ? {}
+      : {
+          sizeBytes: Number(metadata.sizeBytes),
+          pieceLengthBytes: metadata.pieceLengthBytes,
+          filesCount: metadata.filesCount,
+          private: metadata.private,
+          ageSeconds: Number(metadata.ageSeconds),
+        }),
+    seeders,
+    leechers,
+    completed,
+  }
+}
 
-export const peerJson = (peer: SwarmPeer): object => ({
-  peerId: peer.peerId.length === 0 ? null : peer.peerId.toHex(),
-  address: peer.address || null,
-  port: peer.port,
-  seeder: peer.seeder,
-  leftBytes: Number(peer.leftBytes),
-  downloadedBytes: Number(peer.downloadedBytes),
-  uploadedBytes: Number(peer.uploadedBytes),
-})
+export function peerJson(peer: SwarmPeer): object {
+  return {
+    peerId: peer.peerId.length === 0 ? null : peer.peerId.toHex(),
+    address: peer.address || null,
+    port: peer.port,
+    seeder: peer.seeder,
+    leftBytes: Number(peer.leftBytes),
+    downloadedBytes: Number(peer.downloadedBytes),
+    uploadedBytes: Number(peer.uploadedBytes),
+  }
+}

@@ -46,8 +46,9 @@ export async function listSwarms({ service, options }: SwarmsContext): Promise<v
   )
 }
 
-const formatListSummary = (printedCount: number, total: number, filter: string): string =>
-  `${printedCount < total ? `${printedCount.toLocaleString('en')} of ` : ''}${formatCount(total, 'swarm')}${filter === '' ? '' : ` with "${sanitizeForTerminal(filter)}"`}`
+function formatListSummary(printedCount: number, total: number, filter: string): string {
+  return `${printedCount < total ? `${printedCount.toLocaleString('en')} of ` : ''}${formatCount(total, 'swarm')}${filter === '' ? '' : ` with "${sanitizeForTerminal(filter)}"`}`
+}
 
 /** Watches the swarm list until `signal` aborts. Rejects with `CallError`. */
 export async function watchSwarmList(context: SwarmsContext): Promise<void> {

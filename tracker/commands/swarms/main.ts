@@ -70,8 +70,8 @@ const SUBCOMMANDS: readonly SwarmsSubcommand[] = [
   REGISTER_COMMAND,
 ]
 
-export const swarmsCommand = (args: string[]): Promise<number> =>
-  runSubcommands(
+export function swarmsCommand(args: string[]): Promise<number> {
+  return runSubcommands(
     newCommand('skep swarms', "List, watch and register a tracker's swarms."),
     SUBCOMMANDS,
     args,
@@ -79,6 +79,7 @@ export const swarmsCommand = (args: string[]): Promise<number> =>
       addConnectionFlags(command, subcommand === REGISTER_COMMAND ? ['controlPort'] : []),
     runSubcommand,
   )
+}
 
 async function runSubcommand(subcommand: SwarmsSubcommand, command: Command, args: string[]) {
   const options = command.opts()

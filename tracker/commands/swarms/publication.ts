@@ -17,12 +17,12 @@ import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
 /**
  * Returns a Publish request. `port` is the seeding client's port, at the address that the request comes from.
  */
-export const buildPublishRequest = (
+export function buildPublishRequest(
   metainfo: Pick<Metainfo, 'name' | 'sizeBytes' | 'pieceLengthBytes' | 'filesCount' | 'private'>,
   infoHash: Uint8Array,
   port: number,
-) =>
-  ({
+) {
+  return {
     infoHash: Uint8Array.from(infoHash),
     name: sanitizePublishedName(metainfo.name),
     sizeBytes: BigInt(metainfo.sizeBytes),
@@ -32,23 +32,27 @@ export const buildPublishRequest = (
     pieceLengthBytes: metainfo.pieceLengthBytes,
     filesCount: metainfo.filesCount,
     private: metainfo.private,
-  }) satisfies MessageInitShape<typeof PublishRequestSchema>
+  } satisfies MessageInitShape<typeof PublishRequestSchema>
+}
 
 type PublishRequestFields = ReturnType<typeof buildPublishRequest>
 
 /** True if the registered metadata matches the request. */
-export const matchesPublication = (request: PublishRequestFields, registered: Publication): boolean =>
-  registered.name === request.name &&
-  registered.sizeBytes === request.sizeBytes &&
-  registered.pieceLengthBytes === request.pieceLengthBytes &&
-  registered.filesCount === request.filesCount &&
-  registered.private === request.private
+export function matchesPublication(request: PublishRequestFields, registered: Publication): boolean {
+  return (
+    registered.name === request.name &&
+    registered.sizeBytes === request.sizeBytes &&
+    registered.pieceLengthBytes === request.pieceLengthBytes &&
+    registered.filesCount === request.filesCount &&
+    registered.private === request.private
+  )
+}
 
 /** Formats metadata, such as `3.7 GiB in 2 files, pieces of 256.0 KiB, private`. */
-export const formatTorrentMetadata = (
+export function formatTorrentMetadata(
   metadata: Pick<Publication, 'sizeBytes' | 'pieceLengthBytes' | 'filesCount' | 'private'>,
-) =>
-  [
+) {
+  return [
     metadata.filesCount === 0
       ? formatSize(metadata.sizeBytes)
       : `${formatSize(metadata.sizeBytes)} in ${formatCount(metadata.filesCount, 'file')}`,
@@ -57,6 +61,7 @@ export const formatTorrentMetadata = (
       : [`pieces of ${formatSize(BigInt(metadata.pieceLengthBytes))}`]),
     ...(metadata.private ? ['private'] : []),
   ].join(', ')
+}
 
 /** Formats a Publish response: the registered metadata, the swarm's counts and the seeder's address. */
 export function formatPublishResult(

@@ -64,5 +64,6 @@ function formatPeerLines({ peers, moreCount }: SwarmPeers): string[] {
 }
 
 /** Returns the client prefix of a peer ID, such as `-TR4000-` (BEP 20). The remaining bytes are random. */
-const peerIdClientPrefix = (peerId: Uint8Array): string =>
-  String.fromCharCode(...peerId.subarray(0, 8)).replaceAll(/[^\x21-\x7e]/g, '.')
+function peerIdClientPrefix(peerId: Uint8Array): string {
+  return String.fromCharCode(...peerId.subarray(0, 8)).replaceAll(/[^\x21-\x7e]/g, '.')
+}

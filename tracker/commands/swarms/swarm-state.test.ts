@@ -7,14 +7,21 @@ import { WatchSwarmsResponseSchema } from '@skep/wire/proto/gen/skep/tracker/v1/
 import { toJsonChanges } from './changes.ts'
 import { WatchedSwarms } from './swarm-state.ts'
 
-const infoHashFilledWith = (n: number) => new Uint8Array(20).fill(n)
-const makeSwarm = (n: number, seeders: number, name?: string, ageSeconds = 0n) => ({
-  infoHash: infoHashFilledWith(n),
-  seeders,
-  ...(name === undefined ? {} : { publication: { name, ageSeconds } }),
-})
-const makeWatchResponse = (init: MessageInitShape<typeof WatchSwarmsResponseSchema>) =>
-  create(WatchSwarmsResponseSchema, init)
+function infoHashFilledWith(n: number) {
+  return new Uint8Array(20).fill(n)
+}
+
+function makeSwarm(n: number, seeders: number, name?: string, ageSeconds = 0n) {
+  return {
+    infoHash: infoHashFilledWith(n),
+    seeders,
+    ...(name === undefined ? {} : { publication: { name, ageSeconds } }),
+  }
+}
+
+function makeWatchResponse(init: MessageInitShape<typeof WatchSwarmsResponseSchema>) {
+  return create(WatchSwarmsResponseSchema, init)
+}
 
 test('WatchSwarms messages accumulate, and an update is complete only when `more` is false', () => {
   const state = new WatchedSwarms()

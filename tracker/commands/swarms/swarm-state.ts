@@ -48,5 +48,10 @@ const SWARM_COMPARATORS: { readonly [order in SwarmSortOrder]: (a: ListedSwarm, 
   }
 
 // Swarms without registered metadata have no name or age, so they sort last.
-const nameSortKey = ({ publication }: ListedSwarm): string => publication?.name.toLowerCase() ?? '\u{10ffff}'
-const ageSortKey = ({ publication }: ListedSwarm): number => Number(publication?.ageSeconds ?? 2n ** 53n)
+function nameSortKey({ publication }: ListedSwarm): string {
+  return publication?.name.toLowerCase() ?? '\u{10ffff}'
+}
+
+function ageSortKey({ publication }: ListedSwarm): number {
+  return Number(publication?.ageSeconds ?? 2n ** 53n)
+}

@@ -56,4 +56,7 @@ const PERMANENT_ERROR_CODES: readonly Code[] = [
   Code.PermissionDenied,
   Code.Unimplemented,
 ]
-const isTransient = ({ connectCode }: CallError): boolean => !PERMANENT_ERROR_CODES.includes(connectCode)
+
+function isTransient({ connectCode }: CallError): boolean {
+  return !PERMANENT_ERROR_CODES.includes(connectCode)
+}

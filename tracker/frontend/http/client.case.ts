@@ -108,10 +108,14 @@ export function get(
   })
 }
 
-export const twentyBytesFilledWith = (n: number) => new Uint8Array(20).fill(n)
+export function twentyBytesFilledWith(n: number) {
+  return new Uint8Array(20).fill(n)
+}
+
 export type AnnounceOverrides = Partial<Parameters<typeof announceQuery>[0]>
-export const testAnnounceQuery = (n: number, overrides: AnnounceOverrides = {}) =>
-  announceQuery({
+
+export function testAnnounceQuery(n: number, overrides: AnnounceOverrides = {}) {
+  return announceQuery({
     infoHash: twentyBytesFilledWith(1),
     peerId: twentyBytesFilledWith(64 + n),
     port: 7000 + n,
@@ -120,6 +124,7 @@ export const testAnnounceQuery = (n: number, overrides: AnnounceOverrides = {}) 
     left: 5,
     ...overrides,
   })
+}
 
 export async function announce(
   { port }: { port: number },
@@ -168,9 +173,13 @@ export function checkTimeoutsAsIfElapsed(front: object, ms: number, nearLimit = 
  * Returns the total bytes of unprocessed requests and unsent responses that the HTTP server holds for its
  * clients.
  */
-export const bufferedBytesOf = (front: object): number => (front as { bufferedBytes: number }).bufferedBytes
+export function bufferedBytesOf(front: object): number {
+  return (front as { bufferedBytes: number }).bufferedBytes
+}
 
-export const peerPorts = (reply: AnnounceReply) => reply.peers.map((peer) => peer.port).sort()
+export function peerPorts(reply: AnnounceReply) {
+  return reply.peers.map((peer) => peer.port).sort()
+}
 
 /**
  * Sends `text` on a raw socket and returns what is received until the server closes or `count` responses have
@@ -198,6 +207,10 @@ export async function sendRaw(
   return got
 }
 
-export const rawGetRequest = (path: string, rest = '') => `GET ${path} HTTP/1.1\r\nHost: t\r\n${rest}\r\n`
-export const statusCodesIn = (text: string) =>
-  [...text.matchAll(/HTTP\/1\.1 (\d+)/g)].map((match) => Number(match[1]))
+export function rawGetRequest(path: string, rest = '') {
+  return `GET ${path} HTTP/1.1\r\nHost: t\r\n${rest}\r\n`
+}
+
+export function statusCodesIn(text: string) {
+  return [...text.matchAll(/HTTP\/1\.1 (\d+)/g)].map((match) => Number(match[1]))
+}

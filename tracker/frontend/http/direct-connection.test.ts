@@ -14,9 +14,13 @@ import type { ConnectionOwner } from './connection-owner.ts'
 const { announce, peerPorts, sendRaw, statusCodesIn, waitUntil } = http
 const CLOSE = 'Connection: close\r\n'
 
-const request = (n: number, headers = ''): string =>
-  http.rawGetRequest(`/announce?${http.testAnnounceQuery(n)}`, headers)
-const openDescriptorCount = (): number => readdirSync('/proc/self/fd').length
+function request(n: number, headers = ''): string {
+  return http.rawGetRequest(`/announce?${http.testAnnounceQuery(n)}`, headers)
+}
+
+function openDescriptorCount(): number {
+  return readdirSync('/proc/self/fd').length
+}
 
 async function setUp(t: TestContext, options: http.HttpTestOptions = {}) {
   const { replica, port, frontEnd } = await http.setUp(t, options)

@@ -48,8 +48,10 @@ type EncodingClient = {
   scrape(port: number, hashes: Uint8Array<ArrayBuffer>[]): Promise<string[] | AnnounceOrFailure>
 }
 
-const sortedPeers = (peers: readonly { address: string; port: number }[]) =>
-  peers.map(({ address, port }) => `${address} ${port}`).sort()
+function sortedPeers(peers: readonly { address: string; port: number }[]) {
+  return peers.map(({ address, port }) => `${address} ${port}`).sort()
+}
+
 /**
  * Maps each RPC error code to what a BEP 3 client sees instead: a temporary ('soon') or a permanent
  * ('lasting') failure.
@@ -103,16 +105,22 @@ type RpcAnnounceResponse = Counts & {
   intervalSeconds: number
   minIntervalSeconds: number
 }
-const formatSwarmCounts = ({ seeders, leechers, completed }: Counts) => `${seeders} ${leechers} ${completed}`
-const resultOfRpcResponse = (message: RpcAnnounceResponse): AnnounceOrFailure => ({
-  counts: formatSwarmCounts(message),
-  peers: sortedPeers(message.peers),
-  externalAddress: message.externalAddress,
-  interval: message.intervalSeconds,
-  min: message.minIntervalSeconds,
-})
 
-const createJsonClient = (): EncodingClient => {
+function formatSwarmCounts({ seeders, leechers, completed }: Counts) {
+  return `${seeders} ${leechers} ${completed}`
+}
+
+function resultOfRpcResponse(message: RpcAnnounceResponse): AnnounceOrFailure {
+  return {
+    counts: formatSwarmCounts(message),
+    peers: sortedPeers(message.peers),
+    externalAddress: message.externalAddress,
+    interval: message.intervalSeconds,
+    min: message.minIntervalSeconds,
+  }
+}
+
+function createJsonClient(): EncodingClient {
   const call = async (port: number, method: string, value: object, from: ForwardingHeaders = {}) => {
     const headers = { 'Content-Type': 'application/json', ...from }
     const path = `/skep.tracker.v1.Tracker/${method}`
@@ -137,15 +145,22 @@ const createJsonClient = (): EncodingClient => {
     },
   }
 }
-const base64 = (bytes: Uint8Array) => Buffer.from(bytes).toString('base64')
+
+function base64(bytes: Uint8Array) {
+  return Buffer.from(bytes).toString('base64')
+}
 
 const PROTO_EVENT_NUMBERS: { readonly [event: string]: number } = { started: 1, stopped: 2, completed: 3 }
-const grpcClientFor = (port: number) =>
-  createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
-const resultOfError = (error: unknown): AnnounceOrFailure => {
+
+function grpcClientFor(port: number) {
+  return createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
+}
+
+function resultOfError(error: unknown): AnnounceOrFailure {
   const { rawMessage, code } = ConnectError.from(error)
   return { reason: rawMessage, code: Code[code].replace(/(?<=[a-z])[A-Z]/g, (c) => `_${c}`).toLowerCase() }
 }
+
 const grpcClient: EncodingClient = {
   async announce(port, { left, event = '', numwant, key = 0, ...rest }, headers) {
     const leftBytes = left === undefined ? {} : { leftBytes: BigInt(left) }
@@ -179,7 +194,10 @@ type TestClient = {
   scrape(...hashes: Uint8Array<ArrayBuffer>[]): Promise<string[] | AnnounceOrFailure>
 }
 
-const formatRejection = (reason: string, code: string) => `${reason}: ${code}`
+function formatRejection(reason: string, code: string) {
+  return `${reason}: ${code}`
+}
+
 const NO_LEADER_REJECTION = formatRejection('tracker has no leader now', 'unavailable')
 const CANNOT_STORE_REJECTION = formatRejection('tracker cannot store this now, try again', 'unavailable')
 const BUSY_REJECTION = formatRejection('tracker is busy', 'unavailable')

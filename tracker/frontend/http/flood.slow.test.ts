@@ -17,7 +17,7 @@ import { announce, get, setUp, twentyBytesFilledWith, waitUntil } from './client
 const HTTP2_SESSION_COUNT = 40
 const STREAMS_PER_SESSION = 100
 
-const grpcAnnounceFrame = (n: number): Buffer => {
+function grpcAnnounceFrame(n: number): Buffer {
   const peerId = Buffer.alloc(20, 65)
   peerId.writeUInt32BE(n)
   const fields = {

@@ -50,8 +50,9 @@ const UNREAD_RESPONSE_TIMEOUT_MS = 30_000
 const CLIENT_CLOSE_TIMEOUT_MS = 2000
 
 /** Returns how long a connection may be idle after a response, in milliseconds. */
-export const keepAliveTimeoutMs = (nearLimit: boolean): number =>
-  nearLimit ? IDLE_TIMEOUT_NEAR_CAPACITY_MS : KEEP_ALIVE_IDLE_TIMEOUT_MS
+export function keepAliveTimeoutMs(nearLimit: boolean): number {
+  return nearLimit ? IDLE_TIMEOUT_NEAR_CAPACITY_MS : KEEP_ALIVE_IDLE_TIMEOUT_MS
+}
 
 export class Http1Connection implements ResponseRecipient, ConnectionSource {
   disconnected = false

@@ -136,8 +136,10 @@ const SCRAPE_RPC_HEAD =
 /** The blank line in this body is valid JSON whitespace, but looks like the end of a request. */
 const SCRAPE_RPC_BODY = `{"infoHashes":\r\n\r\n["${Buffer.from(twentyBytesFilledWith(1)).toString('hex')}"]}`
 const CONTENT_LENGTH_AND_BODY = `Content-Length: ${SCRAPE_RPC_BODY.length}\r\n\r\n${SCRAPE_RPC_BODY}`
-const chunkedBody = (...chunks: string[]): string =>
-  `Transfer-Encoding: chunked\r\n\r\n${chunks.map((chunk) => `${chunk.length.toString(16)}\r\n${chunk}\r\n`).join('')}0\r\n`
+
+function chunkedBody(...chunks: string[]): string {
+  return `Transfer-Encoding: chunked\r\n\r\n${chunks.map((chunk) => `${chunk.length.toString(16)}\r\n${chunk}\r\n`).join('')}0\r\n`
+}
 
 for (const [name, request] of Object.entries({
   'a page': rawGetRequest('/livez'),

@@ -41,10 +41,11 @@ export function isIncompleteRequestHead(text: string, at: number): boolean {
  * Percent-encodes unprintable bytes in the request line. Some clients send an info_hash as raw bytes, which
  * Node rejects.
  */
-const percentEncodeRequestLine = (head: string): string =>
-  head.replace(/^[^\r\n]*/, (line) =>
+function percentEncodeRequestLine(head: string): string {
+  return head.replace(/^[^\r\n]*/, (line) =>
     line.replace(/[^ -~]/g, (byte) => `%${byte.charCodeAt(0).toString(16).padStart(2, '0')}`),
   )
+}
 
 export class Http1Exchange {
   /** The request head, once it is parsed and valid. */

@@ -307,12 +307,13 @@ export class Http2Connection {
   }
 }
 
-const headerText = (value: string | string[] | undefined): string =>
-  value === undefined ? '' : typeof value === 'string' ? value : value.join(',')
+function headerText(value: string | string[] | undefined): string {
+  return value === undefined ? '' : typeof value === 'string' ? value : value.join(',')
+}
 
 /** Resolves when the stream has drained or closed. */
-const whenDrained = (stream: ServerHttp2Stream): Promise<void> =>
-  new Promise((resolve) => {
+function whenDrained(stream: ServerHttp2Stream): Promise<void> {
+  return new Promise((resolve) => {
     const done = (): void => {
       stream.off('drain', done)
       stream.off('close', done)
@@ -321,3 +322,4 @@ const whenDrained = (stream: ServerHttp2Stream): Promise<void> =>
     stream.on('drain', done)
     stream.on('close', done)
   })
+}

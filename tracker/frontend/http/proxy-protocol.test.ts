@@ -7,8 +7,11 @@ import { addressText } from './request/address.ts'
 
 const REQUEST = 'GET / HTTP/1.1\r\n'
 const V2_SIGNATURE_HEX = '0d0a0d0a000d0a515549540a'
-const v2Header = (hex: string): string =>
-  Buffer.from(`${V2_SIGNATURE_HEX}${hex}`.replaceAll(' ', ''), 'hex').toString('latin1')
+
+function v2Header(hex: string): string {
+  return Buffer.from(`${V2_SIGNATURE_HEX}${hex}`.replaceAll(' ', ''), 'hex').toString('latin1')
+}
+
 const IPV6_ADDRESSES_HEX = '20010db8000000000000000000000001 20010db8000000000000000000000002 1ae1 15b4'
 
 /**

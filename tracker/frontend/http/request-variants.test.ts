@@ -87,11 +87,16 @@ async function send(
   return { status: Number(last.slice(9, 12)), head: head!, body: rest.join('\r\n\r\n') }
 }
 
-const announceTarget = (n: number, more = '') =>
-  `/announce?${testAnnounceQuery(n, { infoHash: twentyBytesFilledWith(50) })}${more}`
+function announceTarget(n: number, more = '') {
+  return `/announce?${testAnnounceQuery(n, { infoHash: twentyBytesFilledWith(50) })}${more}`
+}
+
 const minimalAnnounce = `/announce?info_hash=${'%33'.repeat(20)}&peer_id=${'a'.repeat(20)}&port=7001`
-const scrapeTarget = (count: number) =>
-  `/scrape?${scrapeQuery(Array.from({ length: count }, (_, i) => twentyBytesFilledWith(i)))}`
+
+function scrapeTarget(count: number) {
+  return `/scrape?${scrapeQuery(Array.from({ length: count }, (_, i) => twentyBytesFilledWith(i)))}`
+}
+
 const stoppedAnnounce = announceTarget(9, '&event=%73topped')
 
 /** Each case has a name, a method, a target, the expected status and a pattern for the body. */

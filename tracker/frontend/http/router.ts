@@ -175,8 +175,9 @@ export class Router {
   }
 }
 
-const isLoopback = ({ client, isTrustedProxy }: ConnectionSource): boolean =>
-  !isTrustedProxy && /^127\.|^::1$/.test(addressText(client))
+function isLoopback({ client, isTrustedProxy }: ConnectionSource): boolean {
+  return !isTrustedProxy && /^127\.|^::1$/.test(addressText(client))
+}
 
 /** Returns a redirect to the same URL over HTTPS, which tracker clients and browsers follow. */
 function redirectToTls({ host, path, query }: RequestHead): Page {
@@ -202,8 +203,10 @@ function bencodedHttpResponse(status: number, body: string): HttpResponse {
   return { status, headers: contentHeaders(status, 'text/plain', bytes), body: bytes }
 }
 
-const contentHeaders = (status: number, type: string, body: Uint8Array): HttpResponse['headers'] => ({
-  'Content-Type': type,
-  'Content-Length': String(body.length),
-  ...(status === HTTP_UNAVAILABLE && { 'Retry-After': String(RETRY_AFTER_SECONDS) }),
-})
+function contentHeaders(status: number, type: string, body: Uint8Array): HttpResponse['headers'] {
+  return {
+    'Content-Type': type,
+    'Content-Length': String(body.length),
+    ...(status === HTTP_UNAVAILABLE && { 'Retry-After': String(RETRY_AFTER_SECONDS) }),
+  }
+}

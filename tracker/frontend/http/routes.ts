@@ -17,8 +17,9 @@ const TRACKER_ROUTE = new RegExp(
 )
 
 /** Appends the passkey from the path to the query. It overrides a passkey in the query. */
-export const appendPasskeyToQuery = (query: string, passkey: string | null): string =>
-  passkey === null ? query : `${query}&t=${passkey}`
+export function appendPasskeyToQuery(query: string, passkey: string | null): string {
+  return passkey === null ? query : `${query}&t=${passkey}`
+}
 
 const ABSOLUTE_TARGET = /^https?:\/\/([^/?#]+)\/?/i
 

@@ -21,8 +21,9 @@ export const SLOW_PATH_REQUEST_WORK_UNITS = 8
 export const WEBSOCKET_MESSAGE_WORK_UNITS = 4
 
 /** Returns the scheduling cost of a request: 1, plus 1 per 512 request bytes and per 1,024 response bytes. */
-export const workUnitsOf = (requestBytes: number, responseBytes: number): number =>
-  1 + (requestBytes >>> 9) + (responseBytes >>> 10)
+export function workUnitsOf(requestBytes: number, responseBytes: number): number {
+  return 1 + (requestBytes >>> 9) + (responseBytes >>> 10)
+}
 
 /** Connection count and work budget of one client address (a /64 for IPv6). */
 export class AddressQuota {
@@ -137,16 +138,19 @@ export class AddressQuotas {
 export type AddressKey = string | number
 
 /** Returns a key for per-client limits that identifies an IPv4 address or an IPv6 /64. */
-export const addressKeyOf = ({ v6, words }: Pick<ClientAddress, 'v6' | 'words'>): AddressKey =>
-  v6 ? `${words[0]}:${words[1]}` : words[0]!
+export function addressKeyOf({ v6, words }: Pick<ClientAddress, 'v6' | 'words'>): AddressKey {
+  return v6 ? `${words[0]}:${words[1]}` : words[0]!
+}
 
 /**
  * True if a connection may keep `ownBytes` buffered. While all connections together exceed `maxTotalBytes`,
  * only those above an equal share of it are closed, so that one client cannot get the others disconnected.
  */
-export const fitsBufferLimit = (
+export function fitsBufferLimit(
   ownBytes: number,
   totalBytes: number,
   maxTotalBytes: number,
   connectionCount: number,
-): boolean => totalBytes <= maxTotalBytes || ownBytes * connectionCount <= maxTotalBytes
+): boolean {
+  return totalBytes <= maxTotalBytes || ownBytes * connectionCount <= maxTotalBytes
+}

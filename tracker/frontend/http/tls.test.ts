@@ -27,7 +27,8 @@ import type { HttpOptions, TlsOptions } from './server.ts'
 
 const certificateAuthority = createCertificateAuthority('Test', 2)
 const ca = certificateAuthority.pair.cert
-const issueTestCertificate = (name: string): Certificate => {
+
+function issueTestCertificate(name: string): Certificate {
   const pem = certificateAuthority.issue({ names: [name, '127.0.0.1'], days: 1 })
   return { pem, names: '', validFrom: 0, expiresAt: 0, context: createSecureContext(pem) }
 }
@@ -46,9 +47,10 @@ type HttpsResult = {
   body: Buffer
   certificateName: string
 }
+
 /** Sends a GET over HTTPS. The result includes the common name of the server's certificate. */
-const getHttps = (port: number, path: string, options: RequestOptions = {}): Promise<HttpsResult> =>
-  new Promise((resolve, reject) => {
+function getHttps(port: number, path: string, options: RequestOptions = {}): Promise<HttpsResult> {
+  return new Promise((resolve, reject) => {
     request({ host: '127.0.0.1', port, path, ca, agent: false, ...options }, (response) => {
       const chunks: Buffer[] = []
       const certificateName = String((response.socket as TLSSocket).getPeerCertificate().subject?.CN)
@@ -65,8 +67,9 @@ const getHttps = (port: number, path: string, options: RequestOptions = {}): Pro
       .on('error', reject)
       .end()
   })
+}
 
-const connectTls = async (port: number, options: ConnectionOptions = {}): Promise<TLSSocket> => {
+async function connectTls(port: number, options: ConnectionOptions = {}): Promise<TLSSocket> {
   const socket = tlsConnect({ host: '127.0.0.1', port, ca, ...options })
   await once(socket, 'secureConnect')
   return socket

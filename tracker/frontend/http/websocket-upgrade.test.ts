@@ -9,8 +9,9 @@ import { announce, bufferedBytesOf, rawGetRequest, sendRaw, setUp, waitUntil } f
 import type { HttpOptions } from './server.ts'
 import type { WebSocketWorkBudget } from './websocket-upgrade.ts'
 
-const upgradeRequest = (more = '', path = '/announce') =>
-  `GET ${path} HTTP/1.1\r\nHost: t\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n${more}\r\n`
+function upgradeRequest(more = '', path = '/announce') {
+  return `GET ${path} HTTP/1.1\r\nHost: t\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n${more}\r\n`
+}
 
 /** Starts a front end whose WebSocket handler responds with 101 and keeps each socket open. */
 async function setUpWebSockets(t: TestContext, http: Partial<HttpOptions> = {}) {

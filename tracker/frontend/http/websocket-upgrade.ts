@@ -28,9 +28,12 @@ export type WebSocketHandler = (
 ) => void
 
 /** True for a WebSocket upgrade (RFC 6455, section 4.2.1) on `/` or the announce path. */
-export const isWebSocketUpgrade = ({ path, headerFields }: RequestHead): boolean =>
-  (path === '/' || matchTrackerRoute(path)?.name === 'announce') &&
-  headerFields.some(([name, value]) => name === 'upgrade' && /\bwebsocket\b/i.test(value))
+export function isWebSocketUpgrade({ path, headerFields }: RequestHead): boolean {
+  return (
+    (path === '/' || matchTrackerRoute(path)?.name === 'announce') &&
+    headerFields.some(([name, value]) => name === 'upgrade' && /\bwebsocket\b/i.test(value))
+  )
+}
 
 /** Returns the passkey from the path or query of a WebSocket URL, or null if there is none. */
 export function webSocketPasskey({ path, query }: RequestHead): string | null {

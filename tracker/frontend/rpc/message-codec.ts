@@ -146,14 +146,16 @@ export class RpcAnnounceScrapeCodec implements RequestCodec, ResponseRecipient {
 }
 
 /** Converts a torrent's published metadata to its protobuf message. `nowMs` is cluster time. */
-export const torrentMetadataToProto = (
+export function torrentMetadataToProto(
   { publishedSeconds, name, sizeBytes, pieceLengthBytes, filesCount, private: isPrivate }: Publication,
   nowMs: number,
-): MessageInitShape<typeof PublicationSchema> => ({
-  name,
-  sizeBytes,
-  pieceLengthBytes,
-  filesCount,
-  private: isPrivate,
-  ageSeconds: BigInt(Math.max(0, Math.floor(nowMs / 1000) - publishedSeconds)),
-})
+): MessageInitShape<typeof PublicationSchema> {
+  return {
+    name,
+    sizeBytes,
+    pieceLengthBytes,
+    filesCount,
+    private: isPrivate,
+    ageSeconds: BigInt(Math.max(0, Math.floor(nowMs / 1000) - publishedSeconds)),
+  }
+}

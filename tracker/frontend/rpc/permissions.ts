@@ -14,7 +14,9 @@ export type RpcPermission = 'anonymous' | 'read' | 'write' | 'invalid' | 'rateLi
 const AUTH_HEADER_EXAMPLE = 'authorization: Bearer TOKEN'
 const READ_TOKEN_HINT = `${AUTH_HEADER_EXAMPLE}; skep ctl token prints a read-only token`
 
-export const mayRead = (permission: RpcPermission): boolean => permission === 'read' || permission === 'write'
+export function mayRead(permission: RpcPermission): boolean {
+  return permission === 'read' || permission === 'write'
+}
 
 /** Always throws the ConnectError that explains why the caller may not list swarms. */
 export function throwReadDenied(permission: RpcPermission): never {

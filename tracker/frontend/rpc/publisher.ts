@@ -207,7 +207,9 @@ export class Publisher {
   }
 }
 
-const wordsOf = (infoHash: Uint8Array): Int32Array => new Int32Array(Uint8Array.from(infoHash).buffer)
+function wordsOf(infoHash: Uint8Array): Int32Array {
+  return new Int32Array(Uint8Array.from(infoHash).buffer)
+}
 
 function buildResponse(announced: AnnounceResponseInit, { publication, known }: Registration): PublishResult {
   const { seeders, leechers, completed, intervalSeconds, externalAddress } = announced
@@ -226,9 +228,12 @@ function seederAnnounceOf({ infoHash, peerId, port, key }: PublishRequest): RpcA
   return { infoHash, peerId, fields: { port, key, ...none, event: 'started' } }
 }
 
-const hasSameMetadata = (current: Publication, fields: PublishRequest): boolean =>
-  current.name === fields.name &&
-  current.sizeBytes === fields.sizeBytes &&
-  current.pieceLengthBytes === fields.pieceLengthBytes &&
-  current.filesCount === fields.filesCount &&
-  current.private === fields.private
+function hasSameMetadata(current: Publication, fields: PublishRequest): boolean {
+  return (
+    current.name === fields.name &&
+    current.sizeBytes === fields.sizeBytes &&
+    current.pieceLengthBytes === fields.pieceLengthBytes &&
+    current.filesCount === fields.filesCount &&
+    current.private === fields.private
+  )
+}

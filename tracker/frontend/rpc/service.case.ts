@@ -39,7 +39,7 @@ export async function setUpService(
 }
 
 /** Awaits a call that must fail and returns its error as "Code: message". */
-export const rpcErrorOf = async (call: Promise<unknown>): Promise<string> => {
+export async function rpcErrorOf(call: Promise<unknown>): Promise<string> {
   const error = await call.then(
     () => assert.fail('the call succeeded'),
     (cause) => ConnectError.from(cause),

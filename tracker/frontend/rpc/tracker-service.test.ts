@@ -51,16 +51,24 @@ async function postJson(method: string, body: unknown, headers: Record<string, s
   return { status: response.status, answer: (await response.json()) as ResponseBody }
 }
 
-const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')
-const base64 = (bytes: Uint8Array) => Buffer.from(bytes).toString('base64')
-const announceBody = (n: number, more: object = {}) => ({
-  infoHash: hex(twentyBytesFilledWith(1)),
-  peerId: base64(twentyBytesFilledWith(64 + n)),
-  port: 7000 + n,
-  leftBytes: '5',
-  event: 'started',
-  ...more,
-})
+function hex(bytes: Uint8Array) {
+  return Buffer.from(bytes).toString('hex')
+}
+
+function base64(bytes: Uint8Array) {
+  return Buffer.from(bytes).toString('base64')
+}
+
+function announceBody(n: number, more: object = {}) {
+  return {
+    infoHash: hex(twentyBytesFilledWith(1)),
+    peerId: base64(twentyBytesFilledWith(64 + n)),
+    port: 7000 + n,
+    leftBytes: '5',
+    event: 'started',
+    ...more,
+  }
+}
 
 const TRANSPORTS: { readonly [name: string]: Transport } = {
   'gRPC over HTTP/2': createGrpcTransport({ baseUrl }),

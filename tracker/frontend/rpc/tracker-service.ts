@@ -69,10 +69,9 @@ export type TrackerServiceOptions = {
 }
 
 /** Returns a factory for the gRPC/Connect API handler, to pass as the HTTP server's `rpc` option. */
-export const trackerRpcHandlerFactory =
-  (options: TrackerServiceOptions) =>
-  (context: RpcContext): RpcHandler =>
-    new TrackerService({ ...options, ...context })
+export function trackerRpcHandlerFactory(options: TrackerServiceOptions) {
+  return (context: RpcContext): RpcHandler => new TrackerService({ ...options, ...context })
+}
 
 class TrackerService implements RpcHandler {
   callsInFlight = 0
@@ -194,10 +193,12 @@ class TrackerService implements RpcHandler {
   }
 }
 
-const credentialOf = (passkey: string, { values }: HandlerContext): RpcCredential => ({
-  passkey,
-  signedCall: values.get(SIGNED_CALL_CONTEXT_KEY),
-})
+function credentialOf(passkey: string, { values }: HandlerContext): RpcCredential {
+  return {
+    passkey,
+    signedCall: values.get(SIGNED_CALL_CONTEXT_KEY),
+  }
+}
 
 /** Returns the signature fields of a call, or null if it is not signed. */
 function readCallSignature({ headerFields, path, body }: RpcRequest): SignedRpcFields | null {

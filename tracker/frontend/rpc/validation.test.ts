@@ -9,7 +9,10 @@ import fc from 'fast-check'
 import { compileValidator, formatViolation } from './validation.ts'
 
 /** The limits in the schema, each with its neighbors. */
-const nearLimits = (...limits: number[]) => fc.constantFrom(...limits.flatMap((n) => [n - 1, n, n + 1]))
+function nearLimits(...limits: number[]) {
+  return fc.constantFrom(...limits.flatMap((n) => [n - 1, n, n + 1]))
+}
+
 const lengths = nearLimits(1, 20, 64, 100, 256, 512)
 const CHARACTERS = [...'aé😀\n\u007f\u0085\u2027\u2028\u202e\u202f\u2065\u2066\u2069\u206a']
 
@@ -23,10 +26,11 @@ function itemOf(field: DescField): fc.Arbitrary<unknown> {
   return field.scalar === ScalarType.UINT64 ? numbers.map(BigInt) : fc.constant(undefined)
 }
 
-const arbitraryOf = (field: DescField): fc.Arbitrary<unknown> =>
-  field.fieldKind === 'list' && field.scalar !== undefined
+function arbitraryOf(field: DescField): fc.Arbitrary<unknown> {
+  return field.fieldKind === 'list' && field.scalar !== undefined
     ? fc.tuple(lengths, itemOf(field)).map(([n, item]) => Array(n).fill(item))
     : itemOf(field)
+}
 
 const reference = createValidator()
 

@@ -135,25 +135,31 @@ function mergeBounds(rules: Rule[]): Rule[] {
   return [{ id: `${lower.id}_lte`, message, accepts, path: lower.path }]
 }
 
-const hasRules = (schema: DescMessage): boolean =>
-  hasOption(schema, messageRulesOption) || schema.fields.some((field) => hasOption(field, fieldRulesOption))
+function hasRules(schema: DescMessage): boolean {
+  return (
+    hasOption(schema, messageRulesOption) || schema.fields.some((field) => hasOption(field, fieldRulesOption))
+  )
+}
 
-const pathElement = (field: DescField, index?: number): FieldPathElement =>
-  create(FieldPathElementSchema, {
+function pathElement(field: DescField, index?: number): FieldPathElement {
+  return create(FieldPathElementSchema, {
     fieldNumber: field.number,
     fieldName: field.name,
     fieldType: field.proto.type,
     ...(index === undefined ? {} : { subscript: { case: 'index', value: BigInt(index) } }),
   })
+}
 
-const violationOf = ({ id, message, path }: Rule, field: DescField, index?: number): Violation =>
-  create(ViolationSchema, {
+function violationOf({ id, message, path }: Rule, field: DescField, index?: number): Violation {
+  return create(ViolationSchema, {
     ruleId: id,
     message,
     forKey: false,
     field: { elements: [pathElement(field, index)] },
     rule: { elements: [...path] },
   })
+}
 
-const unsupportedRuleError = (rule: string, where: DescField | DescMessage): Error =>
-  new Error(`the validation rule "${rule}" of ${where} is not supported; add it to rpc/validation.ts`)
+function unsupportedRuleError(rule: string, where: DescField | DescMessage): Error {
+  return new Error(`the validation rule "${rule}" of ${where} is not supported; add it to rpc/validation.ts`)
+}

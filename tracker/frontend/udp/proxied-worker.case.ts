@@ -149,31 +149,37 @@ type ProxyHeaderFields = {
   readonly port?: number
   readonly arrivedMs?: number
 }
-export const withProxyV2Header = (
+
+export function withProxyV2Header(
   request: Uint8Array,
   { client = '5.6.7.7', to = '198.51.100.1', port = 5556, arrivedMs }: ProxyHeaderFields = {},
-) => {
+) {
   const out = new Uint8Array(300)
   const n = writeProxyV2(out, 0, mappedAddress(client)!, 7000, mappedAddress(to)!, port, arrivedMs ?? null)
   out.set(request, n)
   return out.slice(0, n + request.length)
 }
-export const withSppHeader = (
+
+export function withSppHeader(
   request: Uint8Array,
   { client = '5.6.7.7', to = '198.51.100.1' }: ProxyHeaderFields = {},
-) => {
+) {
   const out = new Uint8Array(200)
   const n = writeSpp(out, 0, mappedAddress(client)!, 0, 7000, mappedAddress(to)!, 0, 5556)
   out.set(request, n)
   return out.slice(0, n + request.length)
 }
-export const withProxyV2LocalHeader = (request: Uint8Array): Uint8Array =>
-  Uint8Array.from([...Buffer.from('0d0a0d0a000d0a515549540a20000000', 'hex'), ...request])
 
-export const connectRequest = (transactionId: number): Uint8Array =>
-  encodeRequest({ kind: 'connect', transactionId })
-export const startedAnnounce = (connectionId: bigint, transactionId: number, url = ''): Uint8Array =>
-  encodeRequest({
+export function withProxyV2LocalHeader(request: Uint8Array): Uint8Array {
+  return Uint8Array.from([...Buffer.from('0d0a0d0a000d0a515549540a20000000', 'hex'), ...request])
+}
+
+export function connectRequest(transactionId: number): Uint8Array {
+  return encodeRequest({ kind: 'connect', transactionId })
+}
+
+export function startedAnnounce(connectionId: bigint, transactionId: number, url = ''): Uint8Array {
+  return encodeRequest({
     kind: 'announce',
     connectionId,
     transactionId,
@@ -189,20 +195,25 @@ export const startedAnnounce = (connectionId: bigint, transactionId: number, url
     port: 1000 + transactionId,
     urlData: Buffer.from(url),
   })
-export const scrapeRequest = (connectionId: bigint, transactionId: number): Uint8Array =>
-  encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hashFromNumber(1)] })
+}
 
-export const describeResponses = (sent: readonly SentDatagram[]): string[] =>
-  sent.map(({ bytes }) => {
+export function scrapeRequest(connectionId: bigint, transactionId: number): Uint8Array {
+  return encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hashFromNumber(1)] })
+}
+
+export function describeResponses(sent: readonly SentDatagram[]): string[] {
+  return sent.map(({ bytes }) => {
     const response = decodeUdpResponse(bytes, 4)
     return response.kind === 'refused' ? 'nonsense' : `${response.kind} ${response.transactionId}`
   })
+}
+
 /**
  * Formats responses that have a Simple Proxy Protocol (SPP) header as text: client, destination and response
  * type.
  */
-export const describeSppResponses = (sent: readonly SentDatagram[]): string[] =>
-  sent.map(({ bytes }) => {
+export function describeSppResponses(sent: readonly SentDatagram[]): string[] {
+  return sent.map(({ bytes }) => {
     const header = new ProxyHeader()
     if (header.read(bytes, 0, bytes.length) !== SPP_BYTES || header.kind !== SPP) return 'bare'
     const at = (o: number): string =>
@@ -210,10 +221,14 @@ export const describeSppResponses = (sent: readonly SentDatagram[]): string[] =>
     const [response] = describeResponses([{ to: '', bytes: bytes.subarray(SPP_BYTES) }])
     return `${at(0)}:${header.clientPort} via ${at(16)}:${header.destinationPort}: ${response}`
   })
-export const connectionIdOf = ([sent]: readonly SentDatagram[]): bigint => {
+}
+
+export function connectionIdOf([sent]: readonly SentDatagram[]): bigint {
   const { bytes } = sent!
   const response = decodeUdpResponse(bytes[0] === 0x56 ? bytes.subarray(SPP_BYTES) : bytes, 4)
   return response.kind === 'connect' ? response.connectionId : -1n
 }
-export const multicastRequest = (request: Uint8Array, arrivedMs: number): Uint8Array =>
-  withProxyV2Header(request, { to: MULTICAST_GROUP, arrivedMs })
+
+export function multicastRequest(request: Uint8Array, arrivedMs: number): Uint8Array {
+  return withProxyV2Header(request, { to: MULTICAST_GROUP, arrivedMs })
+}

@@ -94,7 +94,9 @@ export type UdpWorkers = {
  * Creates the eventfd that wakes a UDP worker, for its ring buffers. Returns -1 if batched system calls are
  * unavailable. A worker without an eventfd uses node:dgram.
  */
-export const createWakeupEventFd = (): number => (hasNativeCalls() ? createEventFd() : -1)
+export function createWakeupEventFd(): number {
+  return hasNativeCalls() ? createEventFd() : -1
+}
 
 /**
  * Starts the workers. Rejects with a UdpOpenError if a port cannot be opened, and then leaves nothing open.
@@ -153,25 +155,27 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   }
 }
 
-const workerConfigFor = (
+function workerConfigFor(
   options: UdpOptions,
   i: number,
   shared: Pick<UdpWorkerConfig, 'port' | 'limits' | 'stopFlag'>,
-): UdpWorkerConfig => ({
-  ...shared,
-  threadName: `skep-udp-${i}`,
-  hosts: options.hosts,
-  proxied: i === 0 ? (options.proxied ?? null) : null,
-  reusePort: options.ringBuffersByWorker.length > 1,
-  seed: randomInt(1, 2 ** 31),
-  store: options.store,
-  servingState: options.servingState,
-  changeRingBuffers: options.ringBuffersByWorker[i]!,
-  forwardQueue: options.forwardQueues?.[i] ?? null,
-  counters: createCounterBuffer(),
-  requestCounts: new RequestCounts().values.buffer,
-  topTalkers: createTopTalkersBuffer(),
-})
+): UdpWorkerConfig {
+  return {
+    ...shared,
+    threadName: `skep-udp-${i}`,
+    hosts: options.hosts,
+    proxied: i === 0 ? (options.proxied ?? null) : null,
+    reusePort: options.ringBuffersByWorker.length > 1,
+    seed: randomInt(1, 2 ** 31),
+    store: options.store,
+    servingState: options.servingState,
+    changeRingBuffers: options.ringBuffersByWorker[i]!,
+    forwardQueue: options.forwardQueues?.[i] ?? null,
+    counters: createCounterBuffer(),
+    requestCounts: new RequestCounts().values.buffer,
+    topTalkers: createTopTalkersBuffer(),
+  }
+}
 
 type WorkerReadyMessage = Extract<UdpWorkerStartupMessage, { kind: 'ready' }>
 

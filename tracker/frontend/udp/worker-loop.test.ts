@@ -126,10 +126,12 @@ function createWorker(replica = new LocalReplica(16 << 20)) {
   }
 }
 
-const connectRequest = (transactionId: number): Uint8Array =>
-  encodeRequest({ kind: 'connect', transactionId })
-const startedAnnounce = (connectionId: bigint, transactionId: number, event = EVENT_STARTED): Uint8Array =>
-  encodeRequest({
+function connectRequest(transactionId: number): Uint8Array {
+  return encodeRequest({ kind: 'connect', transactionId })
+}
+
+function startedAnnounce(connectionId: bigint, transactionId: number, event = EVENT_STARTED): Uint8Array {
+  return encodeRequest({
     kind: 'announce',
     connectionId,
     transactionId,
@@ -145,17 +147,25 @@ const startedAnnounce = (connectionId: bigint, transactionId: number, event = EV
     port: 1000 + transactionId,
     urlData: new Uint8Array(0),
   })
-const regularAnnounce = (connectionId: bigint, transactionId: number): Uint8Array =>
-  startedAnnounce(connectionId, transactionId, EVENT_NONE)
-const scrapeRequest = (connectionId: bigint, transactionId: number): Uint8Array =>
-  encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hashFromNumber(1)] })
+}
 
-const kindsAndTransactionIds = (responses: readonly (UdpResponse | InvalidResponse)[]): string[] =>
-  responses.flatMap((response) =>
+function regularAnnounce(connectionId: bigint, transactionId: number): Uint8Array {
+  return startedAnnounce(connectionId, transactionId, EVENT_NONE)
+}
+
+function scrapeRequest(connectionId: bigint, transactionId: number): Uint8Array {
+  return encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hashFromNumber(1)] })
+}
+
+function kindsAndTransactionIds(responses: readonly (UdpResponse | InvalidResponse)[]): string[] {
+  return responses.flatMap((response) =>
     response.kind === 'refused' ? [] : [`${response.kind} ${response.transactionId}`],
   )
-const connectionIdOf = (responses: readonly (UdpResponse | InvalidResponse)[]): bigint =>
-  responses.flatMap((response) => (response.kind === 'connect' ? [response.connectionId] : []))[0]!
+}
+
+function connectionIdOf(responses: readonly (UdpResponse | InvalidResponse)[]): bigint {
+  return responses.flatMap((response) => (response.kind === 'connect' ? [response.connectionId] : []))[0]!
+}
 
 test('if the read lease expires while queued requests are handled, each gets one response and no announce is applied twice', () => {
   const { replica, servingState, loop, clock, responses, exchange } = createWorker()

@@ -90,17 +90,18 @@ function createWorkerLoop(
   })
 }
 
-const createForwardedRequests = (
+function createForwardedRequests(
   { forwardQueue, limits, seed }: UdpWorkerConfig,
   store: Store,
   { wordsPerReplyAddress }: PendingCommits,
-): ForwardedRequests | null =>
-  forwardQueue === null
+): ForwardedRequests | null {
+  return forwardQueue === null
     ? null
     : new ForwardedRequests(
         new ForwardQueue(forwardQueue, new ShardRoutes(store), limits.requestTimeoutMs, seed),
         wordsPerReplyAddress,
       )
+}
 
 /**
  * Returns a function that is true once the main thread or the replica has requested shutdown. The worker then
@@ -196,7 +197,9 @@ async function runWithNodeDgram(config: UdpWorkerConfig): Promise<void> {
   for (const socket of all) socket.close()
 }
 
-const postStartupMessage = (startup: UdpWorkerStartupMessage): void => parentPort?.postMessage(startup)
+function postStartupMessage(startup: UdpWorkerStartupMessage): void {
+  parentPort?.postMessage(startup)
+}
 
 function reportReady(sockets: readonly UdpSocket[], proxied: UdpSocket | null): void {
   const receiveBufferBytes = sockets.map((socket) => socket.receiveBufferBytes)

@@ -8,11 +8,17 @@ const MAX_WAITING_SDP_CHARACTERS = 32 * 1024 * 1024
 
 export const NO_OFFERS: readonly Offer[] = []
 
-export const offersOf = (request: WebRequest): readonly Offer[] =>
-  request.kind === 'announce' ? request.offers : request.kind === 'answer' ? [request.offer] : NO_OFFERS
+export function offersOf(request: WebRequest): readonly Offer[] {
+  return request.kind === 'announce'
+    ? request.offers
+    : request.kind === 'answer'
+      ? [request.offer]
+      : NO_OFFERS
+}
 
-const totalSdpLength = (offers: readonly Offer[]): number =>
-  offers.reduce((sum, { sdp }) => sum + sdp.length, 0)
+function totalSdpLength(offers: readonly Offer[]): number {
+  return offers.reduce((sum, { sdp }) => sum + sdp.length, 0)
+}
 
 export class WaitingOfferSizeBudget {
   private waitingSdpLength = 0

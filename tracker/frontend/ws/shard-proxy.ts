@@ -131,7 +131,9 @@ export type ShardProxyOptions = {
   readonly onClientClosed: (client: Client) => void
 }
 
-const keyOf = ({ infoHash, peerId }: TorrentRequest): string => infoHash + peerId
+function keyOf({ infoHash, peerId }: TorrentRequest): string {
+  return infoHash + peerId
+}
 
 export class ShardProxy {
   private readonly options: ShardProxyOptions

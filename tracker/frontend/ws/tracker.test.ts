@@ -124,10 +124,12 @@ class Fixture {
   }
 }
 
-const offers = (...sdps: string[]) => ({
-  numwant: sdps.length,
-  offers: sdps.map((sdp) => ({ offer: { type: 'offer', sdp }, offer_id: sdp.padEnd(20, '.') })),
-})
+function offers(...sdps: string[]) {
+  return {
+    numwant: sdps.length,
+    offers: sdps.map((sdp) => ({ offer: { type: 'offer', sdp }, offer_id: sdp.padEnd(20, '.') })),
+  }
+}
 
 test('delivers each offer to one peer and routes answers back', (t) => {
   const w = new Fixture(t)

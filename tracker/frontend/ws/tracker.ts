@@ -93,9 +93,13 @@ type PendingPeerChange = PendingCommit & {
   offers: readonly Offer[]
 }
 
-const keyOf = ({ infoHash, peerId }: Announce): string => infoHash + peerId
-const recipientCountFor = (offers: readonly Offer[]): number =>
-  offers.length === 0 ? 0 : Math.min(offers.length + SPARE_OFFER_RECIPIENTS, MAX_OFFER_RECIPIENTS)
+function keyOf({ infoHash, peerId }: Announce): string {
+  return infoHash + peerId
+}
+
+function recipientCountFor(offers: readonly Offer[]): number {
+  return offers.length === 0 ? 0 : Math.min(offers.length + SPARE_OFFER_RECIPIENTS, MAX_OFFER_RECIPIENTS)
+}
 
 export class WebTracker {
   readonly pipeline: AnnouncePipeline

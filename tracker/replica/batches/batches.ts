@@ -14,8 +14,13 @@
  * Returns true if batch number `a` comes after `b`, using serial number arithmetic. Numbers are 32-bit and
  * wrap around after a few hundred days on a busy member.
  */
-export const isLaterBatchNumber = (a: number, b: number): boolean => ((a - b) | 0) > 0
-export const nextBatchNumber = (number: number): number => (number + 1) | 0
+export function isLaterBatchNumber(a: number, b: number): boolean {
+  return ((a - b) | 0) > 0
+}
+
+export function nextBatchNumber(number: number): number {
+  return (number + 1) | 0
+}
 
 export type InFlightBatch<T> = {
   readonly number: number
@@ -33,13 +38,22 @@ export type InFlightBatch<T> = {
 const REJECTION_COUNTER_MODULUS = 0x10000
 
 /** Returns true if the 16-bit rejection count (epoch) `a` is older than `b`, allowing for wraparound. */
-const isOlderRejectionEpoch = (a: number, b: number): boolean =>
-  a !== b && ((b - a) & (REJECTION_COUNTER_MODULUS - 1)) < REJECTION_COUNTER_MODULUS / 2
+function isOlderRejectionEpoch(a: number, b: number): boolean {
+  return a !== b && ((b - a) & (REJECTION_COUNTER_MODULUS - 1)) < REJECTION_COUNTER_MODULUS / 2
+}
 
 /** Packs a member's rejection count (epoch) and a batch number into the 48-bit integer used on the wire. */
-export const packEpochAndNumber = (epoch: number, number: number): number => epoch * 2 ** 32 + (number >>> 0)
-export const unpackRejectionEpoch = (wire: number): number => Math.floor(wire / 2 ** 32)
-export const unpackBatchNumber = (wire: number): number => (wire % 2 ** 32) | 0
+export function packEpochAndNumber(epoch: number, number: number): number {
+  return epoch * 2 ** 32 + (number >>> 0)
+}
+
+export function unpackRejectionEpoch(wire: number): number {
+  return Math.floor(wire / 2 ** 32)
+}
+
+export function unpackBatchNumber(wire: number): number {
+  return (wire % 2 ** 32) | 0
+}
 
 export class InFlightBatches<T> {
   readonly incarnation: number

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Linger } from './linger.ts'
 
-const lingerAfterCycles = (linger: Linger, cycles: number, ms: number): number => {
+function lingerAfterCycles(linger: Linger, cycles: number, ms: number): number {
   for (let i = 0; i < cycles; i++) linger.recordProposeAndWriteTime(ms)
   return linger.lingerMs
 }

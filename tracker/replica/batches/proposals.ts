@@ -78,5 +78,6 @@ export class PendingProposals {
  * Returns true if the entry can stem from a proposal of the given kind: a configuration change or a normal
  * entry. A new leader's empty entry is not a proposal, but an empty configuration change is one.
  */
-const matchesProposalKind = (entry: Entry, change: boolean): boolean =>
-  change ? entry.type !== ENTRY_NORMAL : entry.type === ENTRY_NORMAL && entry.data.byteLength > 0
+function matchesProposalKind(entry: Entry, change: boolean): boolean {
+  return change ? entry.type !== ENTRY_NORMAL : entry.type === ENTRY_NORMAL && entry.data.byteLength > 0
+}

@@ -15,19 +15,25 @@ const LOCAL_DIRECTORY = directoryOf([
 const SELF_ID = 2
 const LEADER_ID = 3
 
-const incarnationInfoOf = (nonce: string, incarnation: number): IncarnationInfo => ({
-  nonce,
-  incarnation,
-  writeBatchCount: 0,
-  lastIndex: 0,
-})
-const advertisedAddressOf = (nonce: string, incarnation: number, address: string): AdvertisedAddress => ({
-  id: 1,
-  nonce,
-  incarnation,
-  address,
-})
-const createAddressTracker = () => {
+function incarnationInfoOf(nonce: string, incarnation: number): IncarnationInfo {
+  return {
+    nonce,
+    incarnation,
+    writeBatchCount: 0,
+    lastIndex: 0,
+  }
+}
+
+function advertisedAddressOf(nonce: string, incarnation: number, address: string): AdvertisedAddress {
+  return {
+    id: 1,
+    nonce,
+    incarnation,
+    address,
+  }
+}
+
+function createAddressTracker() {
   const registry = new IncarnationRegistry(SELF_ID, incarnationInfoOf('self', 1), null)
   const confirmProcess = (nonce: string, incarnation: number): void => {
     registry.mergeStatusReport([{ id: 1, nonce, incarnation, batch: 0 }], { id: 3, term: 1 })

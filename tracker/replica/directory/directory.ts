@@ -43,25 +43,28 @@ export const MAX_MEMBERS = 32
 
 export const EMPTY_DIRECTORY: Directory = { members: [], removed: [] }
 
-export const directoryOf = (members: readonly Member[]): Directory => ({
-  members: sortById(members),
-  removed: [],
-})
+export function directoryOf(members: readonly Member[]): Directory {
+  return {
+    members: sortById(members),
+    removed: [],
+  }
+}
 
 /** Returns the IDs of all members, including the outgoing ones of a joint configuration. */
-export const memberIdsOf = (c: ConfState): number[] => [
-  ...new Set([...c.voters, ...c.learners, ...c.votersOutgoing, ...c.learnersNext]),
-]
+export function memberIdsOf(c: ConfState): number[] {
+  return [...new Set([...c.voters, ...c.learners, ...c.votersOutgoing, ...c.learnersNext])]
+}
 
 /** Encodes the context of a configuration change: the records of new or updated members. */
-export const encodeConfChangeContext = (members: readonly Member[]): Uint8Array =>
-  new TextEncoder().encode(JSON.stringify({ version: 1, members }))
+export function encodeConfChangeContext(members: readonly Member[]): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify({ version: 1, members }))
+}
 
 /**
  * Decodes the member records in a configuration change's context. The entry that leaves a joint configuration
  * has an empty context and thus none.
  */
-const decodeConfChangeContext = (context: Uint8Array): readonly Member[] => {
+function decodeConfChangeContext(context: Uint8Array): readonly Member[] {
   if (context.length === 0) return []
   try {
     const value = JSON.parse(new TextDecoder().decode(context)) as { members?: unknown }
@@ -72,7 +75,7 @@ const decodeConfChangeContext = (context: Uint8Array): readonly Member[] => {
   }
 }
 
-const parseMember = (value: unknown): Member[] => {
+function parseMember(value: unknown): Member[] {
   const { id, name, address, learner, number } = (value ?? {}) as Record<string, unknown>
   if (!Number.isSafeInteger(id) || typeof name !== 'string' || typeof address !== 'string') return []
   const numberField =
@@ -84,11 +87,11 @@ const parseMember = (value: unknown): Member[] => {
  * Returns the directory after a configuration change. `entry` is null for a restored snapshot. Members
  * missing from `confState` move to `removed`. The result is deterministic.
  */
-export const directoryAfterConfChange = (
+export function directoryAfterConfChange(
   before: Directory,
   confState: ConfState,
   entry: Entry | null,
-): Directory => {
+): Directory {
   const change = entry === null ? null : confChangeOf(entry)
   const updated = new Map(decodeConfChangeContext(change?.context ?? new Uint8Array()).map((m) => [m.id, m]))
   const known = new Map(before.members.map((m) => [m.id, m]))
@@ -102,13 +105,15 @@ export const directoryAfterConfChange = (
   return { members: sortById(members), removed: removed.slice(-MAX_REMOVED_MEMBERS) }
 }
 
-const sortById = (members: readonly Member[]): Member[] => [...members].sort((a, b) => a.id - b.id)
+function sortById(members: readonly Member[]): Member[] {
+  return [...members].sort((a, b) => a.id - b.id)
+}
 
 /**
  * Returns a member's display name: `r1`, or `r1 (member 17)` if the name is ambiguous, or `member 17` if it
  * has none.
  */
-export const memberDisplayName = (directory: Directory, id: number): string => {
+export function memberDisplayName(directory: Directory, id: number): string {
   const name = [...directory.members, ...directory.removed].find((m) => m.id === id)?.name ?? ''
   if (name === '') return `member ${id}`
   const same = directory.members.filter((m) => m.name === name).length
@@ -116,7 +121,7 @@ export const memberDisplayName = (directory: Directory, id: number): string => {
 }
 
 /** Parses `host:port` or `[v6]:port`. Returns null if the text is neither. */
-export const parseMemberAddress = (text: string): Address | null => {
+export function parseMemberAddress(text: string): Address | null {
   const found = /^(?:\[([0-9a-fA-F:.]+)\]|([^:[\]\s]+)):(\d{1,5})$/.exec(text)
   const port = Number(found?.[3])
   if (found === null || port < 1 || port > 65535) return null
@@ -124,16 +129,17 @@ export const parseMemberAddress = (text: string): Address | null => {
 }
 
 /** Returns all other members that have an address, for `ClusterTransport.setPeers`. */
-export const otherMembersToDial = (directory: Directory, self: number): Peer[] =>
-  directory.members.flatMap(({ id, name, address }) => {
+export function otherMembersToDial(directory: Directory, self: number): Peer[] {
+  return directory.members.flatMap(({ id, name, address }) => {
     const at = parseMemberAddress(address)
     return id === self || at === null ? [] : [{ id, name, address: at }]
   })
+}
 
 export type MemberRole = 'voter' | 'learner' | 'removed' | 'unknown'
 
 /** Returns a member's role. A voter in either half of a joint configuration counts as a voter. */
-export const memberRoleOf = (directory: Directory, confState: ConfState, id: number): MemberRole => {
+export function memberRoleOf(directory: Directory, confState: ConfState, id: number): MemberRole {
   if (confState.voters.includes(id) || confState.votersOutgoing.includes(id)) return 'voter'
   if (confState.learners.includes(id) || confState.learnersNext.includes(id)) return 'learner'
   return directory.removed.some((m) => m.id === id) ? 'removed' : 'unknown'
@@ -149,12 +155,12 @@ export const REMOVED_FROM_CLUSTER_MESSAGE =
  * (`applied` 0) accepts every authenticated replica of its cluster. Otherwise an unknown member is accepted
  * only if it advertises an address (see tracker/replica/membership/unknown-members.ts).
  */
-export const rejectionIfNotMember = (
+export function rejectionIfNotMember(
   directory: Directory,
   confState: ConfState,
   applied: number,
   hello: { readonly from: number; readonly name: string; readonly address?: string },
-): Rejection | null => {
+): Rejection | null {
   if (applied === 0) return null
   const role = memberRoleOf(directory, confState, hello.from)
   if (role === 'voter' || role === 'learner') return null

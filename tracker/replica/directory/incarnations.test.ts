@@ -14,30 +14,39 @@ import {
   staleCopyErrorFromHeartbeat,
 } from './incarnations.ts'
 
-const incarnationInfoOf = (
+function incarnationInfoOf(
   nonce: string,
   incarnation: number,
   writeBatchCount: number,
   lastIndex = 10,
-): IncarnationInfo => ({
-  nonce,
-  incarnation,
-  writeBatchCount,
-  lastIndex,
-})
-const connectingMemberContext = (change: Partial<ConnectingMemberContext> = {}): ConnectingMemberContext => ({
-  name: 'r2',
-  isLeader: true,
-  hasSameIdAsLeader: false,
-  matchIndex: 0,
-  otherProcessWithSameId: null,
-  ...change,
-})
+): IncarnationInfo {
+  return {
+    nonce,
+    incarnation,
+    writeBatchCount,
+    lastIndex,
+  }
+}
+
+function connectingMemberContext(change: Partial<ConnectingMemberContext> = {}): ConnectingMemberContext {
+  return {
+    name: 'r2',
+    isLeader: true,
+    hasSameIdAsLeader: false,
+    matchIndex: 0,
+    otherProcessWithSameId: null,
+    ...change,
+  }
+}
+
 const SELF_ID = 1
-const newRegistry = (stored: Uint8Array | null = null): IncarnationRegistry =>
-  new IncarnationRegistry(SELF_ID, incarnationInfoOf('self', 1, 0), stored)
+
+function newRegistry(stored: Uint8Array | null = null): IncarnationRegistry {
+  return new IncarnationRegistry(SELF_ID, incarnationInfoOf('self', 1, 0), stored)
+}
+
 /** Returns a registry that has recorded the fourth process start of member 2, with 50 synced log writes. */
-const registryWithMember = (): IncarnationRegistry => {
+function registryWithMember(): IncarnationRegistry {
   const incarnations = newRegistry()
   assert.equal(
     incarnations.checkConnectingMember(2, incarnationInfoOf('a', 4, 40), connectingMemberContext()),

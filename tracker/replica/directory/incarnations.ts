@@ -69,21 +69,23 @@ const COPIED_DATA_DIRECTORY_ADVICE =
   'directory was rolled back, stop it, delete the directory and start it with --join to replace the member ' +
   '(or run `skep ctl remove NAME` on another replica to remove the member).'
 
-const staleCopyMessage = (label: string, reason: string): string =>
-  `${label} is running from an outdated copy of its data directory: ${reason}. The copy lacks data that the member acknowledged later. ${COPIED_DATA_DIRECTORY_ADVICE}`
+function staleCopyMessage(label: string, reason: string): string {
+  return `${label} is running from an outdated copy of its data directory: ${reason}. The copy lacks data that the member acknowledged later. ${COPIED_DATA_DIRECTORY_ADVICE}`
+}
 
-const duplicateProcessMessage = (label: string): string =>
-  `${label} is running twice: another process with a copy of the same data directory is connected. ${COPIED_DATA_DIRECTORY_ADVICE}`
+function duplicateProcessMessage(label: string): string {
+  return `${label} is running twice: another process with a copy of the same data directory is connected. ${COPIED_DATA_DIRECTORY_ADVICE}`
+}
 
 /**
  * Returns an error message if a heartbeat shows that this replica runs from a stale copy, otherwise ''. A
  * leader never sends a commit index beyond what the follower has acknowledged, and the core would panic on
  * it.
  */
-export const staleCopyErrorFromHeartbeat = (
+export function staleCopyErrorFromHeartbeat(
   heartbeat: Uint8Array,
   at: { readonly term: number; readonly lastIndex: number },
-): string => {
+): string {
   const { term = 0, commit = 0 } = messageInfo(heartbeat) ?? {}
   if (term < at.term || commit <= at.lastIndex) return ''
   return staleCopyMessage(
@@ -96,11 +98,12 @@ export const staleCopyErrorFromHeartbeat = (
  * Returns the error message for a batch in the log that has this member's ID but that this process did not
  * create. Incarnation numbers are unique per directory, so another process must have run from a copy of it.
  */
-export const batchFromOtherProcessMessage = (incarnation: number, number: number): string =>
-  staleCopyMessage(
+export function batchFromOtherProcessMessage(incarnation: number, number: number): string {
+  return staleCopyMessage(
     'this replica',
     `the log contains batch ${number} of its incarnation ${incarnation}, which this process did not create`,
   )
+}
 
 export class IncarnationRegistry {
   private readonly selfId: number
@@ -336,12 +339,12 @@ export class IncarnationRegistry {
  * Checks that a connecting member does not run from a copied data directory. Returns the rejection, or null
  * to admit it.
  */
-export const rejectionIfRunningFromCopy = (
+export function rejectionIfRunningFromCopy(
   registry: IncarnationRegistry,
   replica: Pick<Replica, 'isLeader' | 'status' | 'progress'>,
   hello: Pick<Hello, 'from' | 'name' | 'incarnationInfo'>,
   otherProcessWithSameId: ConnectingMemberContext['otherProcessWithSameId'],
-): Rejection | null => {
+): Rejection | null {
   const { from, name, incarnationInfo: info = null } = hello
   const acked = replica.status.role === 'leader' && info !== null ? replica.progress() : []
   const matchIndex = acked.find((p) => p.id === from)?.match ?? 0
@@ -354,9 +357,10 @@ export const rejectionIfRunningFromCopy = (
   })
 }
 
-const decodeRegistry = (
-  stored: Uint8Array | null,
-): { known: KnownIncarnation[]; permanentRejectionReason: string } => {
+function decodeRegistry(stored: Uint8Array | null): {
+  known: KnownIncarnation[]
+  permanentRejectionReason: string
+} {
   const bytes = Buffer.from(stored ?? [])
   const text = bytes.subarray(CRC_BYTES)
   // Treat a missing or corrupt registry as empty. The other members can still detect copies with theirs.
@@ -371,15 +375,18 @@ const decodeRegistry = (
 }
 
 /** Parses received or stored records of members' process starts, and drops malformed ones. */
-export const parseIncarnations = (value: unknown): KnownIncarnation[] =>
-  (Array.isArray(value) ? value : []).slice(0, MAX_RECORDED_MEMBERS).flatMap((one): KnownIncarnation[] => {
-    const { id, nonce, incarnation, batch } = (one ?? {}) as Record<string, unknown>
-    if (
-      !isNonNegativeInteger(id) ||
-      !isNonNegativeInteger(incarnation) ||
-      !isNonNegativeInteger(batch) ||
-      typeof nonce !== 'string'
-    )
-      return []
-    return [{ id, nonce: nonce.slice(0, 64), incarnation, batch }]
-  })
+export function parseIncarnations(value: unknown): KnownIncarnation[] {
+  return (Array.isArray(value) ? value : [])
+    .slice(0, MAX_RECORDED_MEMBERS)
+    .flatMap((one): KnownIncarnation[] => {
+      const { id, nonce, incarnation, batch } = (one ?? {}) as Record<string, unknown>
+      if (
+        !isNonNegativeInteger(id) ||
+        !isNonNegativeInteger(incarnation) ||
+        !isNonNegativeInteger(batch) ||
+        typeof nonce !== 'string'
+      )
+        return []
+      return [{ id, nonce: nonce.slice(0, 64), incarnation, batch }]
+    })
+}

@@ -83,7 +83,7 @@ export class MembersMachine implements StateMachine {
   }
 }
 
-export const encodeDirectory = ({ members, removed }: Directory): Uint8Array => {
+export function encodeDirectory({ members, removed }: Directory): Uint8Array {
   const json = JSON.stringify({ version: 1, members, removed })
   // Pad with spaces to a multiple of 4 bytes, so that the following chunks are aligned and need no copy when
   // read.
@@ -99,7 +99,7 @@ export const encodeDirectory = ({ members, removed }: Directory): Uint8Array => 
  * Decodes a directory chunk. Returns null if the chunk is not a directory. Throws if it is corrupt or from a
  * newer version.
  */
-export const decodeDirectory = (chunk: Uint8Array): Directory | null => {
+export function decodeDirectory(chunk: Uint8Array): Directory | null {
   const bytes = Buffer.from(chunk.buffer, chunk.byteOffset, chunk.byteLength)
   if (bytes.length < DIRECTORY_CHUNK_HEADER_BYTES || bytes.readUInt32LE(0) !== DIRECTORY_CHUNK_MAGIC)
     return null

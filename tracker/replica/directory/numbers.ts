@@ -12,21 +12,24 @@ export const MAX_MEMBER_NUMBER = 65_535
  * Returns the name's trailing number plus one: 1 for r0, 3 for skep-2. Returns 0 if there is none or it is
  * too large.
  */
-export const numberFromName = (name: string): number => {
+export function numberFromName(name: string): number {
   const number = Number(/\d+$/.exec(name)?.[0] ?? Number.NaN) + 1
   return number <= MAX_MEMBER_NUMBER ? number : 0
 }
 
 /** Compares names in natural order, so that r9 sorts before r10. */
-export const compareNamesNaturally = (a: { readonly name: string }, b: { readonly name: string }): number =>
-  a.name.localeCompare(b.name, 'en', { numeric: true }) || (a.name < b.name ? -1 : a.name > b.name ? 1 : 0)
+export function compareNamesNaturally(a: { readonly name: string }, b: { readonly name: string }): number {
+  return (
+    a.name.localeCompare(b.name, 'en', { numeric: true }) || (a.name < b.name ? -1 : a.name > b.name ? 1 : 0)
+  )
+}
 
 /**
  * Returns each member's number by ID: the one in the directory, else the one derived from its name, else the
  * lowest free one. A member and its replacement of the same name share a number. A member whose name is not
  * known yet gets 0.
  */
-export const memberNumbersOf = (members: readonly Member[]): ReadonlyMap<number, number> => {
+export function memberNumbersOf(members: readonly Member[]): ReadonlyMap<number, number> {
   const numbers = new Map<string, number>([['', 0]])
   const named = [...members].sort(compareNamesNaturally)
   for (const { name, number } of named) if (number !== undefined) numbers.set(name, number)
@@ -40,10 +43,11 @@ export const memberNumbersOf = (members: readonly Member[]): ReadonlyMap<number,
   return new Map(members.map((m) => [m.id, m.number ?? numbers.get(m.name)!]))
 }
 
-const isMemberNumberTaken = (numbers: ReadonlyMap<string, number>, number: number): boolean =>
-  [...numbers.values()].includes(number)
+function isMemberNumberTaken(numbers: ReadonlyMap<string, number>, number: number): boolean {
+  return [...numbers.values()].includes(number)
+}
 
-export const lowestFreeMemberNumber = (taken: readonly number[]): number => {
+export function lowestFreeMemberNumber(taken: readonly number[]): number {
   let number = 1
   while (taken.includes(number)) number++
   return number

@@ -4,4 +4,6 @@
 export const MAX_VOTERS = 7
 
 /** Returns the largest odd number up to `n`, at least 1. */
-export const largestOddUpTo = (n: number): number => Math.max(1, n % 2 === 1 ? n : n - 1)
+export function largestOddUpTo(n: number): number {
+  return Math.max(1, n % 2 === 1 ? n : n - 1)
+}

@@ -73,16 +73,18 @@ test('disk failure reports expire and count in both halves of a joint configurat
   assert.ok(votes.canWriteToDisk(2, 2016))
 })
 
-const progressOf = (id: number, match: number, more = {}) => ({
-  id,
-  match,
-  next: match + 1,
-  state: 'replicate' as const,
-  recentActive: true,
-  isLearner: false,
-  pendingSnapshot: 0,
-  ...more,
-})
+function progressOf(id: number, match: number, more = {}) {
+  return {
+    id,
+    match,
+    next: match + 1,
+    state: 'replicate' as const,
+    recentActive: true,
+    isLearner: false,
+    pendingSnapshot: 0,
+    ...more,
+  }
+}
 
 test('the next leader is the highest-priority voter among those that are active, eligible and caught up', () => {
   const all = [

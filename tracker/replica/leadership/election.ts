@@ -17,7 +17,7 @@ export type CampaignOrderInput = {
  * Returns how many voters start an election before this member after the leader fails, or -1 if this member
  * is not a voter.
  */
-export const campaignRank = (s: CampaignOrderInput): number => {
+export function campaignRank(s: CampaignOrderInput): number {
   const mine = s.leaderPriorityOf(s.memberId)
   if (!s.voters.includes(s.memberId)) return -1
   const others = s.voters.filter((v) => v !== s.memberId && v !== s.lastKnownLeaderId)

@@ -5,15 +5,19 @@ import { test } from 'node:test'
 import type { ConfState } from '@skep/raft'
 import { LeaveJointGuard } from './joint-exit.ts'
 
-const confStateOf = (voters: number[], learners: number[], votersOutgoing: number[] = []): ConfState => ({
-  voters,
-  learners,
-  votersOutgoing,
-  learnersNext: [],
-  autoLeave: false,
-})
-const membersThatMayReceiveEntries = (end: LeaveJointGuard, commit: number): number[] =>
-  [1, 2, 3].filter((to) => end.canSendEntries(to, commit))
+function confStateOf(voters: number[], learners: number[], votersOutgoing: number[] = []): ConfState {
+  return {
+    voters,
+    learners,
+    votersOutgoing,
+    learnersNext: [],
+    autoLeave: false,
+  }
+}
+
+function membersThatMayReceiveEntries(end: LeaveJointGuard, commit: number): number[] {
+  return [1, 2, 3].filter((to) => end.canSendEntries(to, commit))
+}
 
 test('demoted voters get no entries after leaving a joint configuration until a later entry commits', () => {
   const end = new LeaveJointGuard(confStateOf([1, 2, 3], []), 10)

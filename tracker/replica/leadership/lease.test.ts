@@ -12,13 +12,16 @@ import {
   NO_TENURE,
 } from './lease.ts'
 
-const confStateOf = (voters: number[], votersOutgoing: number[] = []) => ({
-  voters,
-  votersOutgoing,
-  learners: [],
-  learnersNext: [],
-  autoLeave: false,
-})
+function confStateOf(voters: number[], votersOutgoing: number[] = []) {
+  return {
+    voters,
+    votersOutgoing,
+    learners: [],
+    learnersNext: [],
+    autoLeave: false,
+  }
+}
+
 const BASE_LEASE_INPUT = {
   selfId: 1,
   nowMs: 1000,

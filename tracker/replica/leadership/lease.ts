@@ -14,19 +14,20 @@ import type { ConfState, Status } from '@skep/raft'
 const LEASE_TO_ELECTION_TIMEOUT_RATIO = 0.9
 
 /** Returns the duration of a read lease, which is shorter than the shortest election timeout. */
-export const leaseDurationMs = (electionTicks: number, tickMs: number): number =>
-  Math.floor(LEASE_TO_ELECTION_TIMEOUT_RATIO * (electionTicks - 1) * tickMs)
+export function leaseDurationMs(electionTicks: number, tickMs: number): number {
+  return Math.floor(LEASE_TO_ELECTION_TIMEOUT_RATIO * (electionTicks - 1) * tickMs)
+}
 
 /**
  * Returns the latest local timestamp that a majority of `voters` has echoed, or -Infinity if there is none.
  * This member counts as having echoed `nowMs`.
  */
-const latestTimeEchoedByMajority = (
+function latestTimeEchoedByMajority(
   voters: readonly number[],
   self: number,
   nowMs: number,
   echoed: ReadonlyMap<number, number>,
-): number => {
+): number {
   if (voters.length === 0) return Number.POSITIVE_INFINITY
   const times = voters.map((id) => (id === self ? nowMs : (echoed.get(id) ?? Number.NEGATIVE_INFINITY)))
   times.sort((a, b) => b - a)
@@ -50,7 +51,7 @@ export type LeaderLeaseInput = {
  * Returns the time at which the leader's lease ends. A joint configuration requires a majority of both
  * halves.
  */
-export const leaderLeaseExpiryMs = (f: LeaderLeaseInput): number => {
+export function leaderLeaseExpiryMs(f: LeaderLeaseInput): number {
   if (!f.hasAppliedEntryOfOwnTerm || f.timeoutNowSent) return Number.NEGATIVE_INFINITY
   const { voters, votersOutgoing } = f.confState
   // With a single voter, no other member can be elected.
@@ -79,11 +80,11 @@ export const NO_TENURE: LeaderTenure = { term: 0, leadingSinceMs: Number.POSITIV
 const MAX_MULTICAST_SKEW_MS = 50
 
 /** Returns the current leadership period, given the previous one and the core's status. */
-export const currentTenure = (
+export function currentTenure(
   previous: LeaderTenure,
   status: Pick<Status, 'role' | 'term'>,
   nowMs: number,
-): LeaderTenure => {
+): LeaderTenure {
   if (status.role !== 'leader') return NO_TENURE
   return previous.term === status.term
     ? previous
@@ -105,7 +106,8 @@ export type LeaseGrant = {
  * not applied yet. The lease counts from the follower's own timestamp that the leader echoed, minus the age
  * of the leader's lease.
  */
-export const followerLeaseExpiryMs = (grant: LeaseGrant, appliedIndex: number, lease: number): number =>
-  appliedIndex < grant.leaderCommitIndex
+export function followerLeaseExpiryMs(grant: LeaseGrant, appliedIndex: number, lease: number): number {
+  return appliedIndex < grant.leaderCommitIndex
     ? Number.NEGATIVE_INFINITY
     : grant.echoedLocalTimeMs + lease - grant.leaderLeaseAgeMs
+}

@@ -133,9 +133,12 @@ export class ReadLeaseTracker {
  * Returns true if the inputs yield the same leader lease. The current time does not matter, because leases
  * count from echoes.
  */
-const isSameLeaseInput = (a: LeaseInput, b: LeaseInput): boolean =>
-  a.status.term === b.status.term &&
-  a.confState === b.confState &&
-  a.hasAppliedEntryOfOwnTerm === b.hasAppliedEntryOfOwnTerm &&
-  a.timeoutNowSent === b.timeoutNowSent &&
-  a.readsAllowed === b.readsAllowed
+function isSameLeaseInput(a: LeaseInput, b: LeaseInput): boolean {
+  return (
+    a.status.term === b.status.term &&
+    a.confState === b.confState &&
+    a.hasAppliedEntryOfOwnTerm === b.hasAppliedEntryOfOwnTerm &&
+    a.timeoutNowSent === b.timeoutNowSent &&
+    a.readsAllowed === b.readsAllowed
+  )
+}

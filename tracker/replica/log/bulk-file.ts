@@ -21,7 +21,7 @@ const DIRECT_IO_ALIGNMENT_BYTES = 4096
 const SYNC_EVERY_BYTES = 8 * IO_BUFFER_BYTES
 
 /** Allocates two buffers. A resizable ArrayBuffer is page-aligned, as O_DIRECT requires. */
-const allocateAlignedBufferPair = (): [Uint8Array, Uint8Array] => {
+function allocateAlignedBufferPair(): [Uint8Array, Uint8Array] {
   const memory = new ArrayBuffer(2 * IO_BUFFER_BYTES, { maxByteLength: 2 * IO_BUFFER_BYTES })
   return [
     new Uint8Array(memory, 0, IO_BUFFER_BYTES),
@@ -29,7 +29,9 @@ const allocateAlignedBufferPair = (): [Uint8Array, Uint8Array] => {
   ]
 }
 
-const isDirectIoUnsupported = (error: unknown): boolean => (error as NodeJS.ErrnoException).code === 'EINVAL'
+function isDirectIoUnsupported(error: unknown): boolean {
+  return (error as NodeJS.ErrnoException).code === 'EINVAL'
+}
 
 /** A file handle that falls back to buffered I/O if O_DIRECT fails, on open or on any later access. */
 class BulkFile {
@@ -66,7 +68,7 @@ class BulkFile {
 }
 
 /** Marks a promise as handled. Its rejection still reaches the code that awaits it later. */
-const suppressUnhandledRejection = <T>(work: Promise<T>): Promise<T> => {
+function suppressUnhandledRejection<T>(work: Promise<T>): Promise<T> {
   work.catch(() => {})
   return work
 }

@@ -42,11 +42,11 @@ const EMPTY_META: LogMetadata = {
  * Verifies the log and returns its state. `isNew` means that the directory was just created and must hold no
  * records.
  */
-export const verifyAndLoadLog = async (
+export async function verifyAndLoadLog(
   disk: LogDisk,
   store: KeyValueStore,
   isNew: boolean,
-): Promise<CheckedLog> => {
+): Promise<CheckedLog> {
   const damaged = (what: string, location = ''): LogDamaged =>
     new LogDamaged(location === '' ? disk.location : `${disk.location}, ${location}`, what)
   const markBytes = disk.readCheckpointFile()
@@ -97,25 +97,26 @@ export const verifyAndLoadLog = async (
  * Returns true if the log's metadata is still in its initial state. Only then may the checkpoint file be
  * missing, because it is created right after the first write.
  */
-const isInitialMeta = ({
+function isInitialMeta({
   hardState,
   lastEntryPosition,
   replicaStartCount,
   snapshotIndex,
   identityCrc,
-}: LogMetadata): boolean =>
-  [hardState.term, lastEntryPosition.index, replicaStartCount, snapshotIndex, identityCrc].every(
+}: LogMetadata): boolean {
+  return [hardState.term, lastEntryPosition.index, replicaStartCount, snapshotIndex, identityCrc].every(
     (word) => word === 0,
   )
+}
 
 type DamageErrorFactory = (what: string, location?: string) => LogDamaged
 
 /** Reads a key. Any error from the store is treated as corruption. */
-const readStoredValue = (
+function readStoredValue(
   store: KeyValueStore,
   key: Uint8Array,
   damaged: DamageErrorFactory,
-): Uint8Array | undefined => {
+): Uint8Array | undefined {
   try {
     return store.get(key)
   } catch (error) {
@@ -123,11 +124,11 @@ const readStoredValue = (
   }
 }
 
-const checkAgainstSyncCheckpoint = (
+function checkAgainstSyncCheckpoint(
   meta: LogMetadata,
   checkpoint: SyncCheckpoint,
   damaged: DamageErrorFactory,
-): void => {
+): void {
   if (meta.writeBatchNumber < checkpoint.writeBatchNumber)
     throw damaged(
       `the store ends at write batch ${meta.writeBatchNumber}, but batch ${checkpoint.writeBatchNumber} had already been synced`,
@@ -155,12 +156,12 @@ const checkAgainstSyncCheckpoint = (
 /**
  * Verifies all entries and returns their sizes. With `stopAtFirst`, returns as soon as one entry is found.
  */
-const checkEntries = async (
+async function checkEntries(
   store: KeyValueStore,
   meta: LogMetadata,
   damaged: DamageErrorFactory,
   stopAtFirst: boolean,
-): Promise<number[]> => {
+): Promise<number[]> {
   const [from, to] = ENTRY_KEY_RANGE
   const sizes: number[] = []
   let at = meta.positionBeforeFirstEntry
@@ -206,12 +207,12 @@ const checkEntries = async (
   return sizes
 }
 
-const checkSnapshot = async (
+async function checkSnapshot(
   disk: LogDisk,
   store: KeyValueStore,
   meta: LogMetadata,
   damaged: DamageErrorFactory,
-): Promise<SnapshotRecord | null> => {
+): Promise<SnapshotRecord | null> {
   const sealed = readStoredValue(store, RECORD_KEYS.snapshot, damaged)
   if (sealed === undefined) {
     if (meta.snapshotIndex !== 0) throw damaged('the snapshot record is missing', 'snapshot record')
@@ -229,7 +230,7 @@ const checkSnapshot = async (
 }
 
 /** Encodes a snapshot record as a CRC-32 followed by JSON. */
-export const encodeSnapshotRecord = (record: SnapshotRecord): Uint8Array => {
+export function encodeSnapshotRecord(record: SnapshotRecord): Uint8Array {
   const text = Buffer.from(JSON.stringify(record))
   const out = Buffer.alloc(4 + text.length)
   out.writeUInt32LE(crc32(text), 0)
@@ -237,7 +238,7 @@ export const encodeSnapshotRecord = (record: SnapshotRecord): Uint8Array => {
   return out
 }
 
-const decodeSnapshotRecord = (sealed: Uint8Array): SnapshotRecord | null => {
+function decodeSnapshotRecord(sealed: Uint8Array): SnapshotRecord | null {
   const b = Buffer.from(sealed.buffer, sealed.byteOffset, sealed.byteLength)
   if (b.length < 4 || crc32(b.subarray(4)) !== b.readUInt32LE(0)) return null
   return JSON.parse(b.toString('utf8', 4)) as SnapshotRecord

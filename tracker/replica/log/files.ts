@@ -21,8 +21,9 @@ import { LogDamaged, LogLocked } from './log.ts'
 export type OpenKeyValueStore = (dir: string, locked: (cause: unknown) => LogLocked) => Promise<KeyValueStore>
 
 /** Creates a file-backed LogDisk. */
-export const fileDisk = (dir: string, openKeyValue: OpenKeyValueStore): LogDisk =>
-  new FileDisk(dir, openKeyValue)
+export function fileDisk(dir: string, openKeyValue: OpenKeyValueStore): LogDisk {
+  return new FileDisk(dir, openKeyValue)
+}
 
 class FileDisk implements LogDisk {
   readonly location: string
@@ -140,12 +141,12 @@ class FileDisk implements LogDisk {
 }
 
 /** Error handler that returns null for ENOENT and rethrows everything else. */
-const nullIfFileNotFound = (error: unknown): null => {
+function nullIfFileNotFound(error: unknown): null {
   if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null
   throw error
 }
 
-const writeAndSyncFile = async (path: string, text: string): Promise<void> => {
+async function writeAndSyncFile(path: string, text: string): Promise<void> {
   const file = await open(path, 'w')
   try {
     await file.write(text)
@@ -156,7 +157,7 @@ const writeAndSyncFile = async (path: string, text: string): Promise<void> => {
 }
 
 /** Syncs a file, or the entries of a directory. */
-const syncFile = async (path: string): Promise<void> => {
+async function syncFile(path: string): Promise<void> {
   const file = await open(path, 'r')
   try {
     await file.sync()

@@ -6,7 +6,9 @@ import { crc32 } from 'node:zlib'
 import { LogDamaged, LogFormatUnsupported } from './log.ts'
 
 /** Returns a format's name followed by its CRC-32, which distinguishes another release's file from damage. */
-export const formatFileOf = (name: string): string => `${name} ${crc32(name)}\n`
+export function formatFileOf(name: string): string {
+  return `${name} ${crc32(name)}\n`
+}
 
 export const FORMAT_FILE_CONTENTS = formatFileOf('skep log 2 classic-level')
 

@@ -7,11 +7,11 @@ import type { LogStore } from './log.ts'
  * Initializes an empty log with the cluster's first configuration, as a snapshot at index 1, term 1.
  * Idempotent.
  */
-export const initializeLog = async (
+export async function initializeLog(
   log: Pick<LogStore, 'snapshot' | 'createSnapshot' | 'append'>,
   voters: readonly number[],
   learners: readonly number[] = [],
-): Promise<void> => {
+): Promise<void> {
   if (log.snapshot !== null) return
   const confState = { voters, learners, votersOutgoing: [], learnersNext: [], autoLeave: false }
   const writer = await log.createSnapshot({ index: 1, term: 1, confState }, false)
@@ -20,7 +20,7 @@ export const initializeLog = async (
 }
 
 /** Returns the latest entries, oldest first. Their total size may exceed `maxBytes` by one entry. */
-export const newestEntries = (log: LogStore, maxBytes: number): Entry[] => {
+export function newestEntries(log: LogStore, maxBytes: number): Entry[] {
   const out: Entry[] = []
   let bytes = 0
   for (let index = log.lastIndex; index >= log.firstIndex && bytes < maxBytes; index--) {

@@ -24,7 +24,7 @@ registerLogTests('classic-level', async () => {
   }
 })
 
-const withTempDir = async (body: (dir: string) => Promise<void>): Promise<void> => {
+async function withTempDir(body: (dir: string) => Promise<void>): Promise<void> {
   const dir = await mkdtemp(join(TEMP_ROOT, 'skep-log-'))
   try {
     await body(dir)
@@ -37,9 +37,9 @@ const withTempDir = async (body: (dir: string) => Promise<void>): Promise<void> 
  * Writes a log with every kind of record, and copies its files as `kill -9` would leave them, `before` and
  * `after` the last batch.
  */
-const createCrashImages = async (
+async function createCrashImages(
   dir: string,
-): Promise<{ before: unknown; after: unknown; wal: string; walBytes: number }> => {
+): Promise<{ before: unknown; after: unknown; wal: string; walBytes: number }> {
   const log = await openLog(levelDbDisk(join(dir, 'live')))
   await log.setIdentity(Buffer.from('member'))
   await log.append({

@@ -17,7 +17,9 @@ import { isDiskFullError, LogDamaged } from './log.ts'
 const WRITE_BUFFER_BYTES = 4 * 1024 * 1024
 const MAX_TABLE_FILE_BYTES = 1024 * 1024
 
-export const levelDbDisk = (dir: string): ReturnType<typeof fileDisk> => fileDisk(dir, openLevelDbStore)
+export function levelDbDisk(dir: string): ReturnType<typeof fileDisk> {
+  return fileDisk(dir, openLevelDbStore)
+}
 
 const openLevelDbStore: OpenKeyValueStore = async (dir, locked) => {
   const db = new ClassicLevel<Uint8Array, Uint8Array>(dir, {

@@ -24,34 +24,40 @@ export const SINGLE_VOTER_CONF_STATE = {
   autoLeave: false,
 }
 
-const makeEntry = (index: number, term: number, size = 10): Entry => ({
-  index,
-  term,
-  type: 0,
-  data: Uint8Array.from({ length: size }, (_, i) => (index * 31 + term * 7 + i) & 255),
-})
-export const makeEntries = (from: number, to: number, term: number, size?: number): Entry[] =>
-  Array.from({ length: to - from + 1 }, (_, i) => makeEntry(from + i, term, size))
+function makeEntry(index: number, term: number, size = 10): Entry {
+  return {
+    index,
+    term,
+    type: 0,
+    data: Uint8Array.from({ length: size }, (_, i) => (index * 31 + term * 7 + i) & 255),
+  }
+}
+
+export function makeEntries(from: number, to: number, term: number, size?: number): Entry[] {
+  return Array.from({ length: to - from + 1 }, (_, i) => makeEntry(from + i, term, size))
+}
 
 /** Returns all observable state of a log, for comparisons. */
-export const describeLog = (log: LogStore): unknown => ({
-  hardState: log.hardState,
-  first: log.firstIndex,
-  last: log.lastIndex,
-  bytes: log.bytes,
-  entries: (log.readEntries(log.firstIndex, log.lastIndex + 1, 1e9) ?? []).map((e) => [
-    e.index,
-    e.term,
-    e.type,
-    Buffer.from(e.data).toString('hex'),
-  ]),
-})
+export function describeLog(log: LogStore): unknown {
+  return {
+    hardState: log.hardState,
+    first: log.firstIndex,
+    last: log.lastIndex,
+    bytes: log.bytes,
+    entries: (log.readEntries(log.firstIndex, log.lastIndex + 1, 1e9) ?? []).map((e) => [
+      e.index,
+      e.term,
+      e.type,
+      Buffer.from(e.data).toString('hex'),
+    ]),
+  }
+}
 
 /**
  * Wraps a disk so that its key-value store fails before a write, after a write or on open, depending on the
  * current value of `fault.now`.
  */
-const withStoreFault = (disk: LogDisk, fault: { now: 'none' | 'before' | 'after' | 'open' }): LogDisk => {
+function withStoreFault(disk: LogDisk, fault: { now: 'none' | 'before' | 'after' | 'open' }): LogDisk {
   const openStore = async (): Promise<KeyValueStore> => {
     if (fault.now === 'open') throw new Error('ENOSPC: no space left on device')
     const kv = await disk.openStore()
@@ -71,15 +77,16 @@ const withStoreFault = (disk: LogDisk, fault: { now: 'none' | 'before' | 'after'
 }
 
 /** Returns a proxy for `disk` with some methods overridden. */
-const withOverrides = (disk: LogDisk, calls: Partial<LogDisk>): LogDisk =>
-  new Proxy(disk, {
+function withOverrides(disk: LogDisk, calls: Partial<LogDisk>): LogDisk {
+  return new Proxy(disk, {
     get: (target, name) => {
       const own = calls[name as keyof LogDisk] ?? target[name as keyof LogDisk]
       return typeof own === 'function' ? own.bind(target) : own
     },
   })
+}
 
-export const registerLogTests = (name: string, newLocation: () => Promise<LogLocation>): void => {
+export function registerLogTests(name: string, newLocation: () => Promise<LogLocation>): void {
   const withLocation = (title: string, body: (at: LogLocation) => Promise<void>): void => {
     test(`${name}: ${title}`, async () => {
       const at = await newLocation()
@@ -249,13 +256,13 @@ type AppendEntries = (
   hardState?: LogStore['hardState'],
 ) => Promise<void>
 
-const readSnapshotChunks = async (log: LogStore): Promise<string[]> => {
+async function readSnapshotChunks(log: LogStore): Promise<string[]> {
   const out: string[] = []
   for await (const c of log.readSnapshot(log.snapshot!)) out.push(Buffer.from(c).toString())
   return out
 }
 
-const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): void => {
+function registerSnapshotTests(withLocation: RegisterTest, put: AppendEntries): void {
   withLocation('a snapshot replaces the entries it covers', async (at) => {
     const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 20, 1), { term: 1, vote: 1, commit: 20 })
@@ -353,7 +360,7 @@ const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): 
   })
 }
 
-const registerFailureTests = (withLocation: RegisterTest, put: AppendEntries): void => {
+function registerFailureTests(withLocation: RegisterTest, put: AppendEntries): void {
   for (const now of ['before', 'after', 'open'] as const)
     withLocation(`a failed write is completed when the log recovers (injected fault: ${now})`, async (at) => {
       const fault: Parameters<typeof withStoreFault>[1] = { now: 'none' }

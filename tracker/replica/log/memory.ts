@@ -33,7 +33,9 @@ export type MemoryDisk = LogDisk & {
   readonly snapshotFilesByName: Map<string, Uint8Array>
 }
 
-export const memoryDisk = (name = 'memory'): MemoryDisk => new InMemoryDisk(name)
+export function memoryDisk(name = 'memory'): MemoryDisk {
+  return new InMemoryDisk(name)
+}
 
 class InMemoryDisk implements MemoryDisk {
   readonly location: string
@@ -187,10 +189,11 @@ class InMemoryDisk implements MemoryDisk {
   }
 }
 
-const toHex = (key: Uint8Array): string =>
-  Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('hex')
+function toHex(key: Uint8Array): string {
+  return Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('hex')
+}
 
-const applyWrite = (map: Map<string, Uint8Array>, write: UnsyncedWrite): void => {
+function applyWrite(map: Map<string, Uint8Array>, write: UnsyncedWrite): void {
   for (const key of write.deletes) map.delete(key)
   for (const [key, value] of write.puts) map.set(key, value)
 }

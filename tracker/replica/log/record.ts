@@ -12,7 +12,7 @@ const ENTRY_KEY_PREFIX_BYTE = 2
 export const ENTRY_HEADER_BYTES = 32
 
 /** Returns the key of an entry. Fields in bytes: kind 1, zeros 4, index 8. */
-export const entryKey = (index: number): Uint8Array => {
+export function entryKey(index: number): Uint8Array {
   const key = Buffer.allocUnsafe(13)
   key[0] = ENTRY_KEY_PREFIX_BYTE
   key.writeUInt32BE(0, 1)
@@ -21,7 +21,10 @@ export const entryKey = (index: number): Uint8Array => {
   return key
 }
 
-const recordKey = (kind: number): Uint8Array => Buffer.from([kind, 0, 0, 0, 0])
+function recordKey(kind: number): Uint8Array {
+  return Buffer.from([kind, 0, 0, 0, 0])
+}
+
 export const RECORD_KEYS = {
   meta: recordKey(1),
   snapshot: recordKey(3),
@@ -35,17 +38,23 @@ export const ENTRY_KEY_RANGE = [
   Buffer.concat([recordKey(ENTRY_KEY_PREFIX_BYTE), Buffer.alloc(9, 0xff)]),
 ] as const
 
-const writeUint64 = (b: Buffer, at: number, n: number): void => {
+function writeUint64(b: Buffer, at: number, n: number): void {
   b.writeUInt32LE(n >>> 0, at)
   b.writeUInt32LE(Math.floor(n / 2 ** 32), at + 4)
 }
-const readUint64 = (b: Buffer, at: number): number => b.readUInt32LE(at) + b.readUInt32LE(at + 4) * 2 ** 32
-const asBuffer = (b: Uint8Array): Buffer => Buffer.from(b.buffer, b.byteOffset, b.byteLength)
+
+function readUint64(b: Buffer, at: number): number {
+  return b.readUInt32LE(at) + b.readUInt32LE(at + 4) * 2 ** 32
+}
+
+function asBuffer(b: Uint8Array): Buffer {
+  return Buffer.from(b.buffer, b.byteOffset, b.byteLength)
+}
 
 /**
  * Writes an entry's header and data at `at`. Returns its CRC over header and data, seeded with `previousCrc`.
  */
-export const encodeEntryRecord = (to: Buffer, at: number, entry: Entry, previousCrc: number): number => {
+export function encodeEntryRecord(to: Buffer, at: number, entry: Entry, previousCrc: number): number {
   writeUint64(to, at, entry.index)
   writeUint64(to, at + 8, entry.term)
   to.writeUInt32LE(entry.type, at + 16)
@@ -64,7 +73,7 @@ export const encodeEntryRecord = (to: Buffer, at: number, entry: Entry, previous
 export type EntryRecord = { readonly entry: Entry; readonly previousEntryCrc: number; readonly crc: number }
 
 /** Decodes and verifies an entry. Returns an error message if it is corrupt. */
-export const decodeEntryRecord = (bytes: Uint8Array, index: number): EntryRecord | string => {
+export function decodeEntryRecord(bytes: Uint8Array, index: number): EntryRecord | string {
   if (bytes.byteLength < ENTRY_HEADER_BYTES) return `entry ${index} is truncated`
   const b = asBuffer(bytes)
   const length = b.readUInt32LE(20)
@@ -99,7 +108,7 @@ export type LogPosition = { readonly index: number; readonly term: number; reado
 const METADATA_RECORD_BYTES = 112
 const META_MAGIC = 0x314d4b53 // "SKM1"
 
-export const encodeLogMetadata = (m: LogMetadata): Uint8Array => {
+export function encodeLogMetadata(m: LogMetadata): Uint8Array {
   const b = Buffer.alloc(METADATA_RECORD_BYTES)
   b.writeUInt32LE(META_MAGIC, 0)
   const words = [
@@ -128,7 +137,7 @@ export const encodeLogMetadata = (m: LogMetadata): Uint8Array => {
 }
 
 /** Decodes a meta record. Returns null if it is malformed or corrupt. */
-export const decodeLogMetadata = (bytes: Uint8Array): LogMetadata | null => {
+export function decodeLogMetadata(bytes: Uint8Array): LogMetadata | null {
   const b = asBuffer(bytes)
   if (b.length !== METADATA_RECORD_BYTES || b.readUInt32LE(0) !== META_MAGIC) return null
   if (crc32(b.subarray(0, METADATA_RECORD_BYTES - 4)) !== b.readUInt32LE(METADATA_RECORD_BYTES - 4))
@@ -167,7 +176,7 @@ export type SyncCheckpoint = {
 const CHECKPOINT_MAGIC = 0x4b4d // "MK"
 const CHECKPOINT_BYTES = 64
 
-export const encodeSyncCheckpoint = (m: SyncCheckpoint): Uint8Array => {
+export function encodeSyncCheckpoint(m: SyncCheckpoint): Uint8Array {
   const b = Buffer.alloc(CHECKPOINT_BYTES)
   b.writeUInt16LE(CHECKPOINT_MAGIC, 0)
   writeUint64(b, 8, m.writeBatchNumber)
@@ -182,7 +191,7 @@ export const encodeSyncCheckpoint = (m: SyncCheckpoint): Uint8Array => {
 }
 
 /** Decodes the newest valid checkpoint in the file's two slots. Returns null if neither is valid. */
-export const decodeSyncCheckpoint = (bytes: Uint8Array): SyncCheckpoint | null => {
+export function decodeSyncCheckpoint(bytes: Uint8Array): SyncCheckpoint | null {
   let best: SyncCheckpoint | null = null
   for (let at = 0; at + CHECKPOINT_BYTES <= bytes.byteLength; at += CHECKPOINT_BYTES) {
     const b = asBuffer(bytes).subarray(at, at + CHECKPOINT_BYTES)

@@ -14,14 +14,15 @@ export const MAX_SNAPSHOT_CHUNK_BYTES = 16 * 1024 * 1024
 /** Size of a frame header: length and CRC. */
 const CHUNK_HEADER_BYTES = 8
 
-export const snapshotFileName = (at: { index: number; term: number }): string =>
-  `snapshot-${at.index}-${at.term}`
+export function snapshotFileName(at: { index: number; term: number }): string {
+  return `snapshot-${at.index}-${at.term}`
+}
 
-export const createSnapshotWriter = async (
+export async function createSnapshotWriter(
   disk: LogDisk,
   at: { index: number; term: number; confState: ConfState },
   onCommitted: (record: SnapshotRecord) => Promise<void>,
-): Promise<SnapshotWriter> => {
+): Promise<SnapshotWriter> {
   const blob = await disk.createSnapshotFile(snapshotFileName(at))
   let bytes = 0
   let chunks = 0
@@ -104,7 +105,7 @@ export async function* readSnapshotFileChunks(
 }
 
 /** Returns the frame at `at`, or null if it extends beyond `bytes`. */
-const completeFrameAt = (bytes: Buffer, at: number): Buffer | null => {
+function completeFrameAt(bytes: Buffer, at: number): Buffer | null {
   if (bytes.length - at < CHUNK_HEADER_BYTES) return null
   const end = at + CHUNK_HEADER_BYTES + bytes.readUInt32LE(at)
   return end <= bytes.length ? bytes.subarray(at, end) : null

@@ -46,7 +46,7 @@ type WriteJob = {
 }
 
 /** Opens and verifies the log. Rejects with LogLocked, LogFormatUnsupported, LogDamaged or LogWriteFailed. */
-export const openLog = async (disk: LogDisk): Promise<LogStore> => {
+export async function openLog(disk: LogDisk): Promise<LogStore> {
   const isNew = await disk.initDirectoryIfEmpty()
   let store: KeyValueStore | undefined
   try {
@@ -440,7 +440,7 @@ class Log implements LogStore {
   }
 }
 
-const sum = (sizes: readonly number[]): number => {
+function sum(sizes: readonly number[]): number {
   let bytes = 0
   for (const size of sizes) bytes += size
   return bytes

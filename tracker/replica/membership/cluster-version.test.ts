@@ -12,11 +12,11 @@ const DIRECTORY = {
 const OWN_VERSIONS = { maxSupportedVersion: 2, agreedUpgradeVersion: 2 }
 const DEAD_AFTER_MS = 2000
 
-const describeUpgrade = (
+function describeUpgrade(
   clusterVersion: number,
   own: typeof OWN_VERSIONS,
   ...others: Partial<UpgradeReadiness>[]
-): string => {
+): string {
   const known = others.map((m, i) => ({
     id: i + 1,
     maxSupportedVersion: 2,

@@ -26,13 +26,13 @@ export type VersionUpgrade = { readonly targetVersion: number; readonly pendingR
  * Decides whether to raise the cluster version. `own` describes the leader. Versions may be skipped, because
  * each only adds features.
  */
-export const nextVersionUpgrade = (
+export function nextVersionUpgrade(
   clusterVersion: number,
   own: Pick<UpgradeReadiness, 'maxSupportedVersion' | 'agreedUpgradeVersion'>,
   others: readonly UpgradeReadiness[],
   directory: Directory,
   deadAfterMs: number,
-): VersionUpgrade => {
+): VersionUpgrade {
   if (clusterVersion === 0 || own.maxSupportedVersion <= clusterVersion)
     return { targetVersion: 0, pendingReason: '' }
   const names = (ids: readonly UpgradeReadiness[]): string =>
@@ -63,23 +63,27 @@ export const nextVersionUpgrade = (
  * cluster's. Run this check last, so that a rejected copy of a member does not overwrite the recorded
  * version.
  */
-export const recordVersionAndRejectIfOld = (
+export function recordVersionAndRejectIfOld(
   peers: { setMaxClusterVersion(id: number, clusterVersion: number): void },
   clusterVersion: number,
   hello: Pick<Hello, 'from' | 'name' | 'maxClusterVersion'>,
-): Rejection | null => {
+): Rejection | null {
   peers.setMaxClusterVersion(hello.from, hello.maxClusterVersion)
   return rejectionIfVersionTooOld(clusterVersion, hello)
 }
 
-const rejectionIfVersionTooOld = (
+function rejectionIfVersionTooOld(
   clusterVersion: number,
   hello: Pick<Hello, 'from' | 'name' | 'maxClusterVersion'>,
-): Rejection | null =>
-  hello.maxClusterVersion >= clusterVersion
+): Rejection | null {
+  return hello.maxClusterVersion >= clusterVersion
     ? null
     : { code: 'too old', message: versionTooOldMessage(clusterVersion, hello.name, hello.maxClusterVersion) }
+}
 
-export const versionTooOldMessage = (clusterVersion: number, name: string, supported: number): string =>
-  `the cluster version is ${clusterVersion}, but "${name}" supports cluster versions up to ${supported}: ` +
-  'install a release at least as new as that of the other replicas'
+export function versionTooOldMessage(clusterVersion: number, name: string, supported: number): string {
+  return (
+    `the cluster version is ${clusterVersion}, but "${name}" supports cluster versions up to ${supported}: ` +
+    'install a release at least as new as that of the other replicas'
+  )
+}

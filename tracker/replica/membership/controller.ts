@@ -163,9 +163,11 @@ export class MembershipController {
   }
 }
 
-const membershipReply = (ok: boolean, message: string, retryable = false): MembershipReply => ({
-  ok,
-  message,
-  retryable,
-  final: false,
-})
+function membershipReply(ok: boolean, message: string, retryable = false): MembershipReply {
+  return {
+    ok,
+    message,
+    retryable,
+    final: false,
+  }
+}

@@ -20,14 +20,16 @@ import type { ClusterView } from './view.ts'
 
 const TICK_MS = 100
 
-export const identityOf = (id: number, name: string, members: Identity['initialMembers']): Identity => ({
-  version: 1,
-  clusterId: 'c',
-  memberId: id,
-  name,
-  initialMembers: members,
-  bootstrapRecord: {},
-})
+export function identityOf(id: number, name: string, members: Identity['initialMembers']): Identity {
+  return {
+    version: 1,
+    clusterId: 'c',
+    memberId: id,
+    name,
+    initialMembers: members,
+    bootstrapRecord: {},
+  }
+}
 
 type NodeStateMachines = {
   membersMachine: MembersMachine

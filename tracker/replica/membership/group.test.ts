@@ -16,10 +16,11 @@ import { leaveCluster } from './leave.ts'
 
 const FIRST_MEMBER = { name: 'r0', id: 1, address: 'r0:1' }
 
-const requestAdd = (g: TestCluster, id: number, name: string): Promise<{ ok: boolean; message: string }> =>
-  g.leader!.controller.handleRequest({ kind: 'add', id, name, address: `${name}:1` })
+function requestAdd(g: TestCluster, id: number, name: string): Promise<{ ok: boolean; message: string }> {
+  return g.leader!.controller.handleRequest({ kind: 'add', id, name, address: `${name}:1` })
+}
 
-const addMember = async (g: TestCluster, id: number, name: string): Promise<TestNode> => {
+async function addMember(g: TestCluster, id: number, name: string): Promise<TestNode> {
   const node = await g.start({
     ...identityOf(id, name, []),
     known: g.leader!.membersMachine.directory.members,
@@ -30,14 +31,14 @@ const addMember = async (g: TestCluster, id: number, name: string): Promise<Test
   return node
 }
 
-const commitNumbers = async (g: TestCluster, ...numbers: number[]): Promise<void> => {
+async function commitNumbers(g: TestCluster, ...numbers: number[]): Promise<void> {
   const leader = g.leader!
   leader.entrySource.numbersToPropose.push(...numbers)
   assert.ok(await g.runUntil(() => leader.entrySource.numbersToPropose.length === 0))
 }
 
 /** Asserts that all live nodes converge on the same state, directory and voters. */
-const assertConverged = async (g: TestCluster): Promise<void> => {
+async function assertConverged(g: TestCluster): Promise<void> {
   const same = (): boolean => {
     const leader = g.leader
     return (
@@ -53,13 +54,14 @@ const assertConverged = async (g: TestCluster): Promise<void> => {
   }
 }
 
-const formatVoters = (g: TestCluster): string =>
-  [...g.leader!.replica.confState.voters]
+function formatVoters(g: TestCluster): string {
+  return [...g.leader!.replica.confState.voters]
     .map((id) => memberDisplayName(g.leader!.membersMachine.directory, id))
     .sort()
     .join(' ')
+}
 
-const startThreeMemberGroup = async (): Promise<TestCluster> => {
+async function startThreeMemberGroup(): Promise<TestCluster> {
   const g = await TestCluster.create()
   await g.start(identityOf(1, 'r0', [FIRST_MEMBER]))
   await g.electLeader()

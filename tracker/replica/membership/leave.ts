@@ -24,7 +24,7 @@ export type LeaveOptions = {
  * Leaves the cluster. Returns '' once this replica is removed or is the last member, so that its data may be
  * deleted. Otherwise returns the reason for the failure.
  */
-export const leaveCluster = async (o: LeaveOptions): Promise<string> => {
+export async function leaveCluster(o: LeaveOptions): Promise<string> {
   const { clusterId, memberId: id } = o.identity
   const query = encodeMembershipQuery({ kind: 'leave', clusterId, id })
   let reason = 'no leader is responding'

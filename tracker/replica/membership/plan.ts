@@ -33,7 +33,7 @@ import {
  * Returns the next automatic step, or null if there is nothing to do. A `wait` step gives the reason for the
  * status output.
  */
-export const planMembershipChange = (v: ClusterView): MembershipStep | null => {
+export function planMembershipChange(v: ClusterView): MembershipStep | null {
   if (!v.isLeader) return null
   if (isJoint(v.confState)) return planLeaveJoint(v)
   // Without a quorum the change could not commit and would only block the next one.
@@ -50,7 +50,7 @@ export const planMembershipChange = (v: ClusterView): MembershipStep | null => {
  * Returns the step that ends a joint configuration, or null if Raft ends it automatically. An outgoing leader
  * first transfers leadership to a remaining voter.
  */
-const planLeaveJoint = (v: ClusterView): MembershipStep | null => {
+function planLeaveJoint(v: ClusterView): MembershipStep | null {
   if (v.confState.autoLeave) return null
   if (!isVoter(v, v.selfId)) {
     const to = pickBestLeader(v, v.confState.voters)
@@ -68,7 +68,7 @@ const planLeaveJoint = (v: ClusterView): MembershipStep | null => {
 }
 
 /** Updates the directory for a member that advertises a new address. */
-const planAddressUpdate = (v: ClusterView): MembershipStep | null => {
+function planAddressUpdate(v: ClusterView): MembershipStep | null {
   for (const { id, address } of v.changedMemberAddresses ?? []) {
     const known = v.directory.members.find((m) => m.id === id)
     if (known !== undefined && known.address !== address) return addressChangeStep(v, known, address)
@@ -80,7 +80,7 @@ const planAddressUpdate = (v: ClusterView): MembershipStep | null => {
  * Replaces a lost member with a new one of the same name. A voter is swapped in one joint change, once the
  * new member has caught up.
  */
-const planLostMemberReplacement = (v: ClusterView): MembershipStep | null => {
+function planLostMemberReplacement(v: ClusterView): MembershipStep | null {
   let waiting: MembershipStep | null = null
   for (const id of sortIdsByMemberName(v, v.confState.learners)) {
     const { name } = memberOf(v, id)
@@ -133,7 +133,7 @@ const planLostMemberReplacement = (v: ClusterView): MembershipStep | null => {
 }
 
 /** Promotes as many learners as keeps the number of voters odd and within `maxVoters`. */
-const planLearnerPromotion = (v: ClusterView): MembershipStep | null => {
+function planLearnerPromotion(v: ClusterView): MembershipStep | null {
   const { voters, learners } = v.confState
   const ready = promotableLearners(v)
   const target = largestOddUpTo(Math.min(voters.length + ready.length, v.maxVoters))
@@ -156,7 +156,7 @@ const planLearnerPromotion = (v: ClusterView): MembershipStep | null => {
  * Demotes one of an even number of voters, which tolerates no more failures than one voter fewer. Prefers a
  * dead voter and never picks the leader.
  */
-const planDemotion = (v: ClusterView): MembershipStep | null => {
+function planDemotion(v: ClusterView): MembershipStep | null {
   const { voters, learners } = v.confState
   if (voters.length % 2 === 1) return null
   const others = sortIdsByMemberName(

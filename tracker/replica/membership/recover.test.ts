@@ -18,7 +18,7 @@ import { encodeConfChange, recoverAsSoleMember } from './recover.ts'
 const MEMBER_NAMES = ['r0', 'r1', 'r2']
 const MEMBERS = MEMBER_NAMES.map((name, i) => ({ name, id: i + 1, address: `${name}:1` }))
 
-const startBootstrappedGroup = async (members = MEMBERS): Promise<TestCluster> => {
+async function startBootstrappedGroup(members = MEMBERS): Promise<TestCluster> {
   const g = await TestCluster.create()
   for (const m of members) {
     const node = await g.start(identityOf(m.id, m.name, members))
@@ -28,7 +28,7 @@ const startBootstrappedGroup = async (members = MEMBERS): Promise<TestCluster> =
   return g
 }
 
-const commitNumbers = async (g: TestCluster, ...numbers: number[]): Promise<void> => {
+async function commitNumbers(g: TestCluster, ...numbers: number[]): Promise<void> {
   g.leader!.entrySource.numbersToPropose.push(...numbers)
   const { sum } = g.leader!.counterStateMachine
   const goal = sum + numbers.reduce((a, b) => a + b, 0)
@@ -36,10 +36,10 @@ const commitNumbers = async (g: TestCluster, ...numbers: number[]): Promise<void
 }
 
 /** Stops all nodes, runs forced recovery on member `who` and restarts it as a single-member cluster. */
-const recoverMember = async (
+async function recoverMember(
   g: TestCluster,
   who: number,
-): Promise<{ node: TestNode; recovered: TestCluster; text: string }> => {
+): Promise<{ node: TestNode; recovered: TestCluster; text: string }> {
   const old = g.nodesById.get(who)!
   for (const n of g.liveNodes) g.kill(n.id)
   const disk = old.disk.crashAndReboot()

@@ -47,13 +47,13 @@ export type ForcedRecoveryReport = {
  * `clusterVersion` is the highest cluster version that this program supports. `notice` is an entry that
  * tells the state machine about the recovery.
  */
-export const recoverAsSoleMember = async (
+export async function recoverAsSoleMember(
   log: LogStore,
   core: Core,
   force: boolean,
   clusterVersion: number,
   notice?: Uint8Array,
-): Promise<ForcedRecoveryReport> => {
+): Promise<ForcedRecoveryReport> {
   const identity = log.encodedIdentity === null ? null : decodeIdentity(log.encodedIdentity, clusterVersion)
   const error = recoveryObstacle(log, identity)
   if (error !== null || identity === null) return failedRecoveryReport(identity, error ?? '')
@@ -84,7 +84,7 @@ export const recoverAsSoleMember = async (
   return { ...report, done: true }
 }
 
-const recoveryObstacle = (log: LogStore, identity: Identity | null): string | null => {
+function recoveryObstacle(log: LogStore, identity: Identity | null): string | null {
   if (identity === null)
     return 'this data directory does not belong to a cluster, so there is nothing to recover. Set --data-dir to the directory of a surviving replica'
   if (identity.phase !== undefined)
@@ -94,27 +94,29 @@ const recoveryObstacle = (log: LogStore, identity: Identity | null): string | nu
   return null
 }
 
-const failedRecoveryReport = (identity: Identity | null, message: string): ForcedRecoveryReport => ({
-  error: message,
-  done: false,
-  name: identity?.name ?? '',
-  clusterId: identity?.clusterId ?? '',
-  removed: [],
-  lastIndex: 0,
-  term: 0,
-  uncertain: 0,
-  messages: [message],
-})
+function failedRecoveryReport(identity: Identity | null, message: string): ForcedRecoveryReport {
+  return {
+    error: message,
+    done: false,
+    name: identity?.name ?? '',
+    clusterId: identity?.clusterId ?? '',
+    removed: [],
+    lastIndex: 0,
+    term: 0,
+    uncertain: 0,
+    messages: [message],
+  }
+}
 
 /**
  * Returns the configuration and directory at the end of the log, using the core to apply configuration
  * changes.
  */
-const replayConfiguration = async (
+async function replayConfiguration(
   log: LogStore,
   core: Core,
   identity: Identity,
-): Promise<{ confState: ConfState; directory: Directory }> => {
+): Promise<{ confState: ConfState; directory: Directory }> {
   const snapshot = log.snapshot!
   let directory = initialDirectory(identity)
   if (snapshot.chunks > 0)
@@ -155,7 +157,7 @@ const replayConfiguration = async (
 }
 
 /** Returns the entries that leave `id` as the only member, as a sequence of individually valid changes. */
-const removalEntries = (log: LogStore, c: ConfState, id: number): Entry[] => {
+function removalEntries(log: LogStore, c: ConfState, id: number): Entry[] {
   const list: ConfChange['steps'][] = []
   if (c.votersOutgoing.length > 0) list.push([])
   if (!c.voters.includes(id)) list.push([{ type: 'add-voter', id }])
@@ -178,8 +180,8 @@ const CONF_CHANGE_TYPE_CODES = { 'add-voter': 0, remove: 1, 'add-learner': 3 } a
  * Encodes a raftpb.ConfChangeV2 without context. Each step is a field 2 with type (1) and node ID (2). With
  * no steps, the change leaves a joint configuration.
  */
-export const encodeConfChange = (steps: ConfChange['steps']): Uint8Array =>
-  Uint8Array.from(
+export function encodeConfChange(steps: ConfChange['steps']): Uint8Array {
+  return Uint8Array.from(
     steps.flatMap(({ type, id }) => {
       const step = [
         ...(CONF_CHANGE_TYPE_CODES[type] === 0 ? [] : [0x08, CONF_CHANGE_TYPE_CODES[type]]),
@@ -189,17 +191,19 @@ export const encodeConfChange = (steps: ConfChange['steps']): Uint8Array =>
       return [0x12, step.length, ...step]
     }),
   )
+}
 
-const encodeVarint = (n: number): number[] =>
-  n < 128 ? [n] : [(n % 128) | 128, ...encodeVarint(Math.floor(n / 128))]
+function encodeVarint(n: number): number[] {
+  return n < 128 ? [n] : [(n % 128) | 128, ...encodeVarint(Math.floor(n / 128))]
+}
 
-const describeRecovery = (
+function describeRecovery(
   log: LogStore,
   identity: Identity,
   confState: ConfState,
   directory: Directory,
   others: readonly number[],
-): ForcedRecoveryReport => {
+): ForcedRecoveryReport {
   const { name, clusterId } = identity
   const commit = log.hardState?.commit ?? 0
   const term = Math.max(log.hardState?.term ?? 0, log.term(log.lastIndex) ?? 0)

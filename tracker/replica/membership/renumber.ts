@@ -16,25 +16,29 @@ import { type ClusterView, isAlive, isVoter, type MembershipStep } from './view.
  */
 const MEMBER_NUMBER_RESERVATION_MS = 600_000
 
-export const numberTakenMessage = (number: number, holder: string, name: string): string =>
-  `ID ${number} is already used by ${holder}: start ${name} with another --id, or without --id`
+export function numberTakenMessage(number: number, holder: string, name: string): string {
+  return `ID ${number} is already used by ${holder}: start ${name} with another --id, or without --id`
+}
 
 /**
  * Returns true if the member was active recently enough to keep its member number (`--id`). One that this
  * leader has never heard from keeps it, because the length of its absence is unknown.
  */
-const isNumberReserved = (v: ClusterView, id: number): boolean =>
-  id === v.selfId ||
-  (v.msSinceContact.get(id) ?? 0) <= Math.max(MEMBER_NUMBER_RESERVATION_MS, v.deadAfterSilenceMs)
+function isNumberReserved(v: ClusterView, id: number): boolean {
+  return (
+    id === v.selfId ||
+    (v.msSinceContact.get(id) ?? 0) <= Math.max(MEMBER_NUMBER_RESERVATION_MS, v.deadAfterSilenceMs)
+  )
+}
 
 /**
  * Returns the number field for a new member's record, or an error message if the requested number is taken.
  */
-export const numberForNewMember = (
+export function numberForNewMember(
   v: ClusterView,
   name: string,
   desired: number,
-): { readonly number?: number } | string => {
+): { readonly number?: number } | string {
   const now = memberNumbersOf(v.directory.members)
   const others = v.directory.members.filter((m) => m.name !== name)
   const holder = others.find((m) => now.get(m.id) === desired && isNumberReserved(v, m.id))
@@ -50,7 +54,7 @@ export const numberForNewMember = (
 /**
  * Returns the change that gives members their requested numbers where possible, or null if none is needed.
  */
-export const planMemberRenumbering = (v: ClusterView): MembershipStep | null => {
+export function planMemberRenumbering(v: ClusterView): MembershipStep | null {
   const { members } = v.directory
   const next = resolveNumberRequests(v)
   const updated = members.flatMap((m): Member[] => {
@@ -77,7 +81,7 @@ export const planMemberRenumbering = (v: ClusterView): MembershipStep | null => 
 }
 
 /** Returns each member's number after resolving all requests. Two members may swap numbers. */
-const resolveNumberRequests = (v: ClusterView): ReadonlyMap<number, number> => {
+function resolveNumberRequests(v: ClusterView): ReadonlyMap<number, number> {
   const members = [...v.directory.members].sort(compareNamesNaturally)
   const now = memberNumbersOf(members)
   const next = new Map(

@@ -35,41 +35,43 @@ type ClusterModel = {
   desiredNumbers: Map<number, number>
 }
 
-const viewOf = (w: ClusterModel): ClusterView => ({
-  selfId: w.selfId,
-  isLeader: w.isLeader,
-  leaderId: w.leader,
-  confState: w.confState,
-  directory: w.directory,
-  lastIndex: 10_000,
-  progress: [...w.memberStates.values()].flatMap(({ id, lagEntries }): Progress[] =>
-    lagEntries === null
-      ? []
-      : [
-          {
-            id,
-            match: 10_000 - lagEntries,
-            next: 0,
-            state: 'replicate',
-            recentActive: true,
-            isLearner: false,
-            pendingSnapshot: 0,
-          },
-        ],
-  ),
-  msSinceContact: new Map(
-    [...w.memberStates.values()].flatMap(({ id, msSinceContact }) =>
-      msSinceContact === null ? [] : [[id, msSinceContact]],
+function viewOf(w: ClusterModel): ClusterView {
+  return {
+    selfId: w.selfId,
+    isLeader: w.isLeader,
+    leaderId: w.leader,
+    confState: w.confState,
+    directory: w.directory,
+    lastIndex: 10_000,
+    progress: [...w.memberStates.values()].flatMap(({ id, lagEntries }): Progress[] =>
+      lagEntries === null
+        ? []
+        : [
+            {
+              id,
+              match: 10_000 - lagEntries,
+              next: 0,
+              state: 'replicate',
+              recentActive: true,
+              isLearner: false,
+              pendingSnapshot: 0,
+            },
+          ],
     ),
-  ),
-  deadAfterSilenceMs: 2000,
-  maxVoters: w.maxVoters,
-  autoPromoteLearners: w.autoPromote,
-  desiredNumbers: w.desiredNumbers,
-})
+    msSinceContact: new Map(
+      [...w.memberStates.values()].flatMap(({ id, msSinceContact }) =>
+        msSinceContact === null ? [] : [[id, msSinceContact]],
+      ),
+    ),
+    deadAfterSilenceMs: 2000,
+    maxVoters: w.maxVoters,
+    autoPromoteLearners: w.autoPromote,
+    desiredNumbers: w.desiredNumbers,
+  }
+}
 
 /** Returns the configuration after a change, skipping the joint phase. */
-const confStateAfter = (c: ConfState, change: ConfChange): ConfState => {
+function confStateAfter(c: ConfState, change: ConfChange): ConfState {
   const voters = new Set(c.voters)
   const learners = new Set(c.learners)
   for (const { type, id } of change.steps) {
@@ -81,7 +83,7 @@ const confStateAfter = (c: ConfState, change: ConfChange): ConfState => {
   return { ...c, voters: [...voters], learners: [...learners], votersOutgoing: [] }
 }
 
-const applyConfChange = (w: ClusterModel, change: ConfChange): void => {
+function applyConfChange(w: ClusterModel, change: ConfChange): void {
   w.confState = confStateAfter(w.confState, change)
   const context = Buffer.from(change.context)
   // Merge the member records from the change's context, as `directoryAfterConfChange` does.
@@ -99,7 +101,7 @@ const applyConfChange = (w: ClusterModel, change: ConfChange): void => {
   }
 }
 
-const parseClusterCase = (c: Case): ClusterModel => {
+function parseClusterCase(c: Case): ClusterModel {
   const members: Member[] = []
   const voters: number[] = []
   const learners: number[] = []
@@ -151,7 +153,7 @@ const parseClusterCase = (c: Case): ClusterModel => {
   }
 }
 
-const applyAndDescribeStep = (w: ClusterModel, step: MembershipStep | null): string => {
+function applyAndDescribeStep(w: ClusterModel, step: MembershipStep | null): string {
   if (step === null) return 'nothing to do'
   if (step.kind !== 'change')
     return `${step.kind}${step.kind === 'transfer' ? ` to ${memberDisplayName(w.directory, step.to)}` : ''}: ${step.message}`
@@ -171,12 +173,13 @@ const applyAndDescribeStep = (w: ClusterModel, step: MembershipStep | null): str
   return lines.join('\n')
 }
 
-const formatMemberNumbers = ({ directory: { members } }: ClusterModel): string =>
-  [...memberNumbersOf(members)]
+function formatMemberNumbers({ directory: { members } }: ClusterModel): string {
+  return [...memberNumbersOf(members)]
     .map(([id, number]) => `${memberDisplayName({ members, removed: [] }, id)}=${number}`)
     .join(' ')
+}
 
-const requestOf = (c: Case): MembershipRequest => {
+function requestOf(c: Case): MembershipRequest {
   if (c.command === 'add')
     return {
       kind: 'add',
@@ -234,10 +237,10 @@ type RandomAction = readonly [what: number, a: number, b: number, lagEntries: nu
  * Runs random requests and failures against a cluster with up to nine member names, calling `check` after
  * each.
  */
-const runRandomActions = (
+function runRandomActions(
   acts: readonly RandomAction[],
   check: (w: ClusterModel, before: ClusterModel, step: MembershipStep | null) => void,
-): void => {
+): void {
   const w: ClusterModel = {
     selfId: 1,
     isLeader: true,

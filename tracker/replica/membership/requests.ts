@@ -55,7 +55,7 @@ export type MembershipRequest =
  * Returns the next step for a membership request: a configuration change, a leadership transfer or a
  * response.
  */
-export const decideMembershipRequest = (v: ClusterView, request: MembershipRequest): MembershipStep => {
+export function decideMembershipRequest(v: ClusterView, request: MembershipRequest): MembershipStep {
   if (!v.isLeader) return rejectStep(notLeaderMessageFromView(v))
   if (isJoint(v.confState))
     return waitStep('a joint membership change is already in progress: retry in a moment')
@@ -78,16 +78,17 @@ export const decideMembershipRequest = (v: ClusterView, request: MembershipReque
   return decideRemove(v, ids[0]!)
 }
 
-export const notLeaderMessageFromView = (v: ClusterView): string =>
-  notLeaderMessage(
+export function notLeaderMessageFromView(v: ClusterView): string {
+  return notLeaderMessage(
     v.leaderId === 0 ? '' : memberDisplayName(v.directory, v.leaderId),
     v.controlAddressOf?.(v.leaderId) ?? '',
   )
+}
 
 /**
  * Returns the message that redirects a client to the leader. `leader` is its name, or '' if there is none.
  */
-export const notLeaderMessage = (leader: string, control: string): string => {
+export function notLeaderMessage(leader: string, control: string): string {
   if (leader === '') return 'the cluster has no leader: retry once a leader is elected'
   const where = control === '' ? 'through its own control API' : `through its control API at ${control}`
   return `this replica is not the leader: send the request to ${leader} ${where}`
@@ -95,7 +96,7 @@ export const notLeaderMessage = (leader: string, control: string): string => {
 
 const MEMBER_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
 
-const decideAdd = (v: ClusterView, r: Extract<MembershipRequest, { kind: 'add' }>): MembershipStep => {
+function decideAdd(v: ClusterView, r: Extract<MembershipRequest, { kind: 'add' }>): MembershipStep {
   if (!MEMBER_NAME_PATTERN.test(r.name))
     return permanentRejectStep(
       `invalid member name "${r.name}": use at most 63 letters, digits, dots, dashes and underscores`,
@@ -132,7 +133,7 @@ const decideAdd = (v: ClusterView, r: Extract<MembershipRequest, { kind: 'add' }
 }
 
 /** Handles a repeated join request, which updates the member's address if it has changed. */
-const decideRepeatedJoin = (v: ClusterView, known: Member, requested: Member): MembershipStep => {
+function decideRepeatedJoin(v: ClusterView, known: Member, requested: Member): MembershipStep {
   if (known.name !== requested.name)
     return permanentRejectStep(
       `member ${requested.id} is named "${known.name}", not "${requested.name}": start it with --name ${known.name}`,
@@ -141,7 +142,7 @@ const decideRepeatedJoin = (v: ClusterView, known: Member, requested: Member): M
   return addressChangeStep(v, known, requested.address)
 }
 
-const decideNewMember = (v: ClusterView, member: Member): MembershipStep => {
+function decideNewMember(v: ClusterView, member: Member): MembershipStep {
   const { voters, learners } = v.confState
   const same = v.directory.members.filter((m) => m.name === member.name)
   const liveMember = same.find((m) => isAlive(v, m.id))
@@ -167,7 +168,7 @@ const decideNewMember = (v: ClusterView, member: Member): MembershipStep => {
   return { kind: 'change', change: buildConfChange(v, voters, [...kept, member.id], [member]), message }
 }
 
-const decidePromote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
+function decidePromote(v: ClusterView, ids: readonly number[]): MembershipStep {
   const wanted = ids.filter((id) => !isVoter(v, id))
   if (wanted.length === 0)
     return doneStep(
@@ -195,14 +196,15 @@ const decidePromote = (v: ClusterView, ids: readonly number[]): MembershipStep =
   )
 }
 
-const lostVotersWithSameName = (v: ClusterView, id: number): number[] =>
-  v.confState.voters.filter((o) => memberOf(v, o).name === memberOf(v, id).name && !isAlive(v, o))
+function lostVotersWithSameName(v: ClusterView, id: number): number[] {
+  return v.confState.voters.filter((o) => memberOf(v, o).name === memberOf(v, id).name && !isAlive(v, o))
+}
 
-const evenVotersAfterPromotionMessage = (
+function evenVotersAfterPromotionMessage(
   v: ClusterView,
   voters: readonly number[],
   wanted: readonly number[],
-): string => {
+): string {
   const others = promotableLearners(v).filter((id) => !wanted.includes(id))
   const first = others[0]
   const advice =
@@ -212,7 +214,7 @@ const evenVotersAfterPromotionMessage = (
   return `${evenVotersMessage(voters.length)}: ${advice}`
 }
 
-const decideDemote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
+function decideDemote(v: ClusterView, ids: readonly number[]): MembershipStep {
   const wanted = ids.filter((id) => isVoter(v, id))
   if (wanted.length === 0)
     return doneStep(
@@ -236,7 +238,7 @@ const decideDemote = (v: ClusterView, ids: readonly number[]): MembershipStep =>
   )
 }
 
-const decideRemove = (v: ClusterView, id: number): MembershipStep => {
+function decideRemove(v: ClusterView, id: number): MembershipStep {
   const name = memberDisplayName(v.directory, id)
   const { voters } = v.confState
   if (v.directory.members.length === 1)
@@ -276,7 +278,7 @@ const decideRemove = (v: ClusterView, id: number): MembershipStep => {
 }
 
 /** Removes the only voter. A learner must be promoted in the same change, or no member could lead. */
-const decideLastVoterRemoval = (v: ClusterView, id: number): MembershipStep => {
+function decideLastVoterRemoval(v: ClusterView, id: number): MembershipStep {
   const successor = promotableLearners(v)[0]
   const name = memberDisplayName(v.directory, id)
   if (successor === undefined)
@@ -293,7 +295,7 @@ const decideLastVoterRemoval = (v: ClusterView, id: number): MembershipStep => {
   )
 }
 
-const decideTransfer = (v: ClusterView, to: string): MembershipStep => {
+function decideTransfer(v: ClusterView, to: string): MembershipStep {
   if (to === '') return decideTransferToBestVoter(v, v.confState.voters, '')
   const id = resolveMemberId(v, to)
   if (typeof id === 'string') return rejectStep(id)
@@ -314,11 +316,11 @@ const decideTransfer = (v: ClusterView, to: string): MembershipStep => {
  * Returns a leadership transfer to the best voter in `among`. The last argument names what happens to this
  * replica afterwards, for the message.
  */
-const decideTransferToBestVoter = (
+function decideTransferToBestVoter(
   v: ClusterView,
   among: readonly number[],
   nextAction: string,
-): MembershipStep => {
+): MembershipStep {
   const to = pickBestLeader(v, among)
   if (v.confState.voters.length === 1)
     return rejectStep(
@@ -346,13 +348,13 @@ const decideTransferToBestVoter = (
  * Returns the change to these voters. All other members become learners, except those in `removedMembers`.
  * Rejects the change if it would have no live quorum.
  */
-const confChangeStep = (
+function confChangeStep(
   v: ClusterView,
   voters: readonly number[],
   records: readonly Member[],
   removedMembers: readonly number[],
   message: string,
-): MembershipStep => {
+): MembershipStep {
   const quorumError = missingQuorumMessage(v, voters)
   if (quorumError !== null) return rejectStep(quorumError)
   const { confState } = v
@@ -363,11 +365,13 @@ const confChangeStep = (
 }
 
 /** Returns the records of members to be promoted, with their permanent-learner flag cleared. */
-const withoutLearnerFlag = (v: ClusterView, ids: readonly number[]): Member[] =>
-  ids
+function withoutLearnerFlag(v: ClusterView, ids: readonly number[]): Member[] {
+  return ids
     .map((id) => memberOf(v, id))
     .filter((m) => m.learner === true)
     .map(({ learner, ...member }) => member)
+}
 
-const singularOrPlural = (ids: readonly number[], one: string, several: string): string =>
-  ids.length === 1 ? one : several
+function singularOrPlural(ids: readonly number[], one: string, several: string): string {
+  return ids.length === 1 ? one : several
+}

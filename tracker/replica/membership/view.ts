@@ -48,14 +48,14 @@ export type ClusterView = {
 }
 
 /** Returns the fields of a ClusterView that come from the member's own state. */
-export const viewFromMember = (
+export function viewFromMember(
   { replica, peers }: Pick<Served<unknown>, 'replica' | 'peers'>,
   directory: Directory,
   nowMs: number,
 ): Pick<
   ClusterView,
   'isLeader' | 'leaderId' | 'confState' | 'directory' | 'lastIndex' | 'progress' | 'msSinceContact'
-> => {
+> {
   const msSinceContact = new Map<number, number>()
   for (const { id } of directory.members) {
     const peerState = peers.contactOf(id)
@@ -71,6 +71,7 @@ export const viewFromMember = (
     progress: replica.progress(),
   }
 }
+
 /** Maximum lag, in entries, at which a member counts as caught up. */
 const MAX_CAUGHT_UP_LAG_ENTRIES = 256
 
@@ -91,20 +92,31 @@ export type MembershipStep =
   /** The request is rejected. If `final` is true, a retry can never succeed. */
   | { readonly kind: 'refused'; readonly message: string; readonly final?: boolean }
 
-export const rejectStep = (message: string): MembershipStep => ({ kind: 'refused', message })
-export const permanentRejectStep = (message: string): MembershipStep => ({
-  kind: 'refused',
-  message,
-  final: true,
-})
-export const waitStep = (message: string): MembershipStep => ({ kind: 'wait', message })
-export const doneStep = (message: string): MembershipStep => ({ kind: 'done', message })
+export function rejectStep(message: string): MembershipStep {
+  return { kind: 'refused', message }
+}
+
+export function permanentRejectStep(message: string): MembershipStep {
+  return {
+    kind: 'refused',
+    message,
+    final: true,
+  }
+}
+
+export function waitStep(message: string): MembershipStep {
+  return { kind: 'wait', message }
+}
+
+export function doneStep(message: string): MembershipStep {
+  return { kind: 'done', message }
+}
 
 /**
  * Returns a change that updates a member's address. It changes no role and only carries the new record in its
  * context.
  */
-export const addressChangeStep = (v: ClusterView, known: Member, address: string): MembershipStep => {
+export function addressChangeStep(v: ClusterView, known: Member, address: string): MembershipStep {
   const type = isVoter(v, known.id) ? 'add-voter' : 'add-learner'
   const context = encodeConfChangeContext([{ ...known, address }])
   return {
@@ -114,58 +126,73 @@ export const addressChangeStep = (v: ClusterView, known: Member, address: string
   }
 }
 
-export const isJoint = (c: ConfState): boolean => c.votersOutgoing.length > 0
+export function isJoint(c: ConfState): boolean {
+  return c.votersOutgoing.length > 0
+}
 
-export const isVoter = (v: ClusterView, id: number): boolean => v.confState.voters.includes(id)
-export const isLearner = (v: ClusterView, id: number): boolean => v.confState.learners.includes(id)
+export function isVoter(v: ClusterView, id: number): boolean {
+  return v.confState.voters.includes(id)
+}
+
+export function isLearner(v: ClusterView, id: number): boolean {
+  return v.confState.learners.includes(id)
+}
 
 /** Returns true if the member is this one or was heard within `deadAfterSilenceMs`. */
-export const isAlive = (v: ClusterView, id: number): boolean =>
-  id === v.selfId || (v.msSinceContact.get(id) ?? Number.POSITIVE_INFINITY) <= v.deadAfterSilenceMs
+export function isAlive(v: ClusterView, id: number): boolean {
+  return id === v.selfId || (v.msSinceContact.get(id) ?? Number.POSITIVE_INFINITY) <= v.deadAfterSilenceMs
+}
 
 /** Returns the number of entries that a member lacks, or null if that is not known yet. */
-const replicationLagEntries = (v: ClusterView, id: number): number | null => {
+function replicationLagEntries(v: ClusterView, id: number): number | null {
   if (id === v.selfId) return 0
   const p = v.progress.find((x) => x.id === id)
   return p === undefined || p.match === 0 ? null : Math.max(0, v.lastIndex - p.match)
 }
 
-export const isCaughtUp = (v: ClusterView, id: number): boolean =>
-  isAlive(v, id) && (replicationLagEntries(v, id) ?? Number.POSITIVE_INFINITY) <= MAX_CAUGHT_UP_LAG_ENTRIES
+export function isCaughtUp(v: ClusterView, id: number): boolean {
+  return (
+    isAlive(v, id) && (replicationLagEntries(v, id) ?? Number.POSITIVE_INFINITY) <= MAX_CAUGHT_UP_LAG_ENTRIES
+  )
+}
 
 /** Describes a member's replication state for a message. */
-export const describeLag = (v: ClusterView, id: number): string => {
+export function describeLag(v: ClusterView, id: number): string {
   if (!isAlive(v, id))
     return `${memberDisplayName(v.directory, id)} is not responding (${describeLastContact(v, id)})`
   const lag = replicationLagEntries(v, id)
   return `${memberDisplayName(v.directory, id)} ${lag === null ? 'is still receiving the initial state' : `is ${lag} ${lag === 1 ? 'entry' : 'entries'} behind`}`
 }
 
-export const describeLastContact = (v: ClusterView, id: number): string => {
+export function describeLastContact(v: ClusterView, id: number): string {
   const ms = v.msSinceContact.get(id)
   return ms === undefined ? 'no contact since this leader was elected' : `silent for ${formatSeconds(ms)}`
 }
 
-const formatSeconds = (ms: number): string =>
-  ms < 10_000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.round(ms / 1000)} s`
+function formatSeconds(ms: number): string {
+  return ms < 10_000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.round(ms / 1000)} s`
+}
 
-export const formatMemberNames = (v: ClusterView, ids: readonly number[]): string =>
-  ids.map((id) => memberDisplayName(v.directory, id)).join(', ')
+export function formatMemberNames(v: ClusterView, ids: readonly number[]): string {
+  return ids.map((id) => memberDisplayName(v.directory, id)).join(', ')
+}
 
-export const sortIdsByMemberName = (v: ClusterView, ids: readonly number[]): number[] =>
-  [...ids].sort((a, b) => {
+export function sortIdsByMemberName(v: ClusterView, ids: readonly number[]): number[] {
+  return [...ids].sort((a, b) => {
     const [x, y] = [memberDisplayName(v.directory, a), memberDisplayName(v.directory, b)]
     return x < y ? -1 : x > y ? 1 : a - b
   })
+}
 
-export const memberOf = (v: ClusterView, id: number): Member =>
-  v.directory.members.find((m) => m.id === id) ?? { id, name: '', address: '' }
+export function memberOf(v: ClusterView, id: number): Member {
+  return v.directory.members.find((m) => m.id === id) ?? { id, name: '', address: '' }
+}
 
 /**
  * Resolves a name, member number or full ID to a member ID. Returns an error message if there is no unique
  * match.
  */
-export const resolveMemberId = (v: ClusterView, text: string): number | string => {
+export function resolveMemberId(v: ClusterView, text: string): number | string {
   const named = v.directory.members.filter((m) => m.name === text)
   if (named.length === 1) return named[0]!.id
   if (named.length > 1)
@@ -185,14 +212,17 @@ export const resolveMemberId = (v: ClusterView, text: string): number | string =
   )}`
 }
 
-export const majoritySize = (voters: number): number => Math.floor(voters / 2) + 1
+export function majoritySize(voters: number): number {
+  return Math.floor(voters / 2) + 1
+}
 
 /** Returns the explanation of why an even number of voters is not allowed. */
-export const evenVotersMessage = (voters: number): string =>
-  `${voters} voters tolerate no more failures than ${voters - 1}, so the number of voters must be odd`
+export function evenVotersMessage(voters: number): string {
+  return `${voters} voters tolerate no more failures than ${voters - 1}, so the number of voters must be odd`
+}
 
 /** Returns an error message if these voters have no live quorum, otherwise null. */
-export const missingQuorumMessage = (v: ClusterView, voters: readonly number[]): string | null => {
+export function missingQuorumMessage(v: ClusterView, voters: readonly number[]): string | null {
   const dead = voters.filter((id) => !isAlive(v, id))
   const live = voters.length - dead.length
   const need = majoritySize(voters.length)
@@ -208,12 +238,12 @@ export const missingQuorumMessage = (v: ClusterView, voters: readonly number[]):
  * explicitly, by a leader that remains a voter (see plan.ts). An outgoing leader could crash as the only
  * member that knows it has ended, holding entries that block the election of the remaining voters.
  */
-export const buildConfChange = (
+export function buildConfChange(
   v: ClusterView,
   voters: readonly number[],
   learners: readonly number[],
   records: readonly Member[] = [],
-): ConfChange => {
+): ConfChange {
   const steps: ConfChangeStep[] = []
   for (const id of voters) if (!isVoter(v, id)) steps.push({ type: 'add-voter', id })
   for (const id of learners) if (!isLearner(v, id)) steps.push({ type: 'add-learner', id })
@@ -227,13 +257,16 @@ export const buildConfChange = (
  * Returns the live, caught-up voter in `among` with the highest ID, excluding this member. Returns null if
  * there is none.
  */
-export const pickBestLeader = (v: ClusterView, among: readonly number[]): number | null =>
-  among.filter((id) => id !== v.selfId && isVoter(v, id) && isCaughtUp(v, id)).sort((a, b) => b - a)[0] ??
-  null
+export function pickBestLeader(v: ClusterView, among: readonly number[]): number | null {
+  return (
+    among.filter((id) => id !== v.selfId && isVoter(v, id) && isCaughtUp(v, id)).sort((a, b) => b - a)[0] ??
+    null
+  )
+}
 
 /** Returns the learners that are eligible for automatic promotion, sorted by name. */
-export const promotableLearners = (v: ClusterView): number[] =>
-  sortIdsByMemberName(
+export function promotableLearners(v: ClusterView): number[] {
+  return sortIdsByMemberName(
     v,
     v.confState.learners.filter((id) => {
       const m = memberOf(v, id)
@@ -241,3 +274,4 @@ export const promotableLearners = (v: ClusterView): number[] =>
       return m.learner !== true && !hasSameName && isCaughtUp(v, id)
     }),
   )
+}

@@ -4,7 +4,7 @@
 import { MSG_HEARTBEAT, MSG_HEARTBEAT_RESP, MSG_TIMEOUT_NOW } from '@skep/raft/message.ts'
 
 /** Encodes a raftpb.Message with type (1), to (2), from (3) and term (4). All other fields are 0. */
-const encodeRaftMessage = (type: number, to: number, from: number, term: number): Uint8Array => {
+function encodeRaftMessage(type: number, to: number, from: number, term: number): Uint8Array {
   const bytes: number[] = []
   for (const [field, value] of [type, to, from, term].entries()) {
     bytes.push((field + 1) * 8)
@@ -15,11 +15,14 @@ const encodeRaftMessage = (type: number, to: number, from: number, term: number)
   return Uint8Array.from(bytes)
 }
 
-export const encodeHeartbeat = (to: number, from: number, term: number): Uint8Array =>
-  encodeRaftMessage(MSG_HEARTBEAT, to, from, term)
+export function encodeHeartbeat(to: number, from: number, term: number): Uint8Array {
+  return encodeRaftMessage(MSG_HEARTBEAT, to, from, term)
+}
 
-export const encodeHeartbeatResponse = (to: number, from: number, term: number): Uint8Array =>
-  encodeRaftMessage(MSG_HEARTBEAT_RESP, to, from, term)
+export function encodeHeartbeatResponse(to: number, from: number, term: number): Uint8Array {
+  return encodeRaftMessage(MSG_HEARTBEAT_RESP, to, from, term)
+}
 
-export const encodeTimeoutNow = (to: number, from: number, term: number): Uint8Array =>
-  encodeRaftMessage(MSG_TIMEOUT_NOW, to, from, term)
+export function encodeTimeoutNow(to: number, from: number, term: number): Uint8Array {
+  return encodeRaftMessage(MSG_TIMEOUT_NOW, to, from, term)
+}

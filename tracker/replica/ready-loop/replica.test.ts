@@ -216,7 +216,9 @@ test('on a real disk, the state survives repeated restarts', async () => {
   }
 })
 
-const entryAt = (index: number, term: number) => ({ index, term, type: 0, data: new Uint8Array(0) }) as const
+function entryAt(index: number, term: number) {
+  return { index, term, type: 0, data: new Uint8Array(0) } as const
+}
 
 // The replica is in term 2, has voted for itself, and has applied entry 2.
 for (const [rule, change] of Object.entries<Partial<Ready>>({

@@ -141,7 +141,7 @@ export class Snapshotter {
 }
 
 /** Restores the state machine from the log's snapshot. The loop applies the later entries. */
-export const restoreSnapshot = async (log: LogStore, machine: StateMachine): Promise<void> => {
+export async function restoreSnapshot(log: LogStore, machine: StateMachine): Promise<void> {
   // A snapshot without chunks is the empty state of a new cluster.
   if (log.snapshot !== null && log.snapshot.chunks > 0) await machine.restore(log.readSnapshot(log.snapshot))
 }

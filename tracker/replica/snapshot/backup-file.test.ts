@@ -57,7 +57,7 @@ const BOOTSTRAP_RECORD: BootstrapRecord = {
 }
 const MEMBER_ID = 2 ** 40 + 5
 
-const newSwarmStateMachine = (): { store: Store; machine: MembersMachine; swarm: SwarmMachine } => {
+function newSwarmStateMachine(): { store: Store; machine: MembersMachine; swarm: SwarmMachine } {
   const store = new Store(allocateTableBuffers(SWARM_TABLE_LIMITS, true))
   const swarm = new SwarmMachine(
     store,
@@ -70,7 +70,7 @@ const newSwarmStateMachine = (): { store: Store; machine: MembersMachine; swarm:
 }
 
 /** Creates a log with a snapshot of a table with 300 peers. */
-const createSourceLog = async (): Promise<{ log: LogStore; store: Store }> => {
+async function createSourceLog(): Promise<{ log: LogStore; store: Store }> {
   const { store, machine } = newSwarmStateMachine()
   machine.apply(2, 1, bootstrapEntry(BOOTSTRAP_RECORD))
   const random = new Random(3)
@@ -100,10 +100,12 @@ const createSourceLog = async (): Promise<{ log: LogStore; store: Store }> => {
 }
 
 const { idKey: _key, ...BOOTSTRAP_WITHOUT_KEY } = BOOTSTRAP_RECORD
-const backupPiecesOf = (log: LogStore): AsyncIterable<Uint8Array> =>
-  encodeBackup(log, log.snapshot!, SOURCE_CLUSTER_ID, BOOTSTRAP_WITHOUT_KEY, chunkWithoutSecrets)
 
-const concatPieces = async (from: AsyncIterable<Uint8Array>): Promise<Buffer> => {
+function backupPiecesOf(log: LogStore): AsyncIterable<Uint8Array> {
+  return encodeBackup(log, log.snapshot!, SOURCE_CLUSTER_ID, BOOTSTRAP_WITHOUT_KEY, chunkWithoutSecrets)
+}
+
+async function concatPieces(from: AsyncIterable<Uint8Array>): Promise<Buffer> {
   const out: Uint8Array[] = []
   for await (const piece of from) out.push(Uint8Array.from(piece))
   return Buffer.concat(out)
@@ -116,7 +118,7 @@ async function* splitIntoPieces(bytes: Buffer, size = 1013): AsyncGenerator<Uint
 
 const NEW_HASH_KEY = [11, 12, 13, 14]
 
-const restoreIntoNewLog = async (file: Buffer, disk: MemoryDisk = memoryDisk()): Promise<LogStore> => {
+async function restoreIntoNewLog(file: Buffer, disk: MemoryDisk = memoryDisk()): Promise<LogStore> {
   const log = await openLog(disk)
   await restoreBackup({
     log,

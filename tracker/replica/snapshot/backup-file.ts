@@ -38,10 +38,11 @@ export type BackupHeader = {
 }
 
 /** Returns a message if the backup lacks the torrents of some shards, or else null. */
-export const describeMissingShards = ({ missingShards = [] }: BackupHeader): string | null =>
-  missingShards.length === 0
+export function describeMissingShards({ missingShards = [] }: BackupHeader): string | null {
+  return missingShards.length === 0
     ? null
     : `the backup lacks the torrents of shard ${missingShards.join(' and shard ')}; skep ctl snapshot merge combines the backups of all shards`
+}
 
 /** The warning for a new cluster that is bootstrapped from a backup without credentials. */
 export const NO_CREDENTIALS_WARNING =
@@ -113,14 +114,14 @@ export async function* encodeBackupWithChecksum(
   yield sha.digest()
 }
 
-const encodeUint32 = (n: number): Buffer => {
+function encodeUint32(n: number): Buffer {
   const bytes = Buffer.alloc(4)
   bytes.writeUInt32LE(n)
   return bytes
 }
 
 /** Writes a backup to `path` atomically and durably. Returns the file's size. */
-export const writeBackup = async (path: string, pieces: AsyncIterable<Uint8Array>): Promise<number> => {
+export async function writeBackup(path: string, pieces: AsyncIterable<Uint8Array>): Promise<number> {
   const part = `${path}.part`
   const file = await open(part, 'w', 0o600)
   let bytes = 0
@@ -148,7 +149,7 @@ export const writeBackup = async (path: string, pieces: AsyncIterable<Uint8Array
 }
 
 /** Verifies a whole backup file and returns its header. Throws BackupDamaged if it is corrupt. */
-export const verifyBackupFile = async (pieces: AsyncIterable<Uint8Array>): Promise<BackupHeader> => {
+export async function verifyBackupFile(pieces: AsyncIterable<Uint8Array>): Promise<BackupHeader> {
   let header: BackupHeader | null = null
   for await (const item of decodeBackup(pieces)) if (!(item instanceof Uint8Array)) header = item
   if (header === null) throw new BackupDamaged('the file is empty')
@@ -204,7 +205,7 @@ async function* decodeBackup(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<
     throw new BackupDamaged('the file has extra data after its checksum')
 }
 
-const parseHeader = (bytes: Buffer): BackupHeader => {
+function parseHeader(bytes: Buffer): BackupHeader {
   let header: BackupHeader
   try {
     header = { ...JSON.parse(bytes.toString()) }
@@ -242,7 +243,7 @@ export type RestoreOptions = {
  * confused with the source cluster. After a crash, the directory cannot start until the restore is repeated.
  * Throws BackupDamaged for a corrupt file, and Error if the directory is not empty.
  */
-export const restoreBackup = async (o: RestoreOptions): Promise<Identity> => {
+export async function restoreBackup(o: RestoreOptions): Promise<Identity> {
   const { log, name, address, clusterId, memberId } = o
   const interrupted = log.encodedIdentity !== null && isRestoreUnfinished(log.encodedIdentity)
   if (!interrupted && (log.encodedIdentity !== null || log.lastIndex > 0))
@@ -287,8 +288,9 @@ export const restoreBackup = async (o: RestoreOptions): Promise<Identity> => {
 }
 
 /** Yields the snapshot chunks in a backup file. The file's checksum is verified only after the last one. */
-export const snapshotChunksInBackup = (pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> =>
-  chunksWithoutHeader(decodeBackup(pieces))
+export function snapshotChunksInBackup(pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
+  return chunksWithoutHeader(decodeBackup(pieces))
+}
 
 async function* chunksWithoutHeader(
   items: AsyncIterable<BackupHeader | Uint8Array>,
@@ -304,8 +306,10 @@ export async function openBackup(pieces: AsyncIterable<Uint8Array>) {
   return { header: first.value, chunks: chunksWithoutHeader(items) }
 }
 
-const isRestoreUnfinished = (identity: Uint8Array): boolean =>
-  (JSON.parse(Buffer.from(identity).toString()) as Identity).phase === 'restoring'
+function isRestoreUnfinished(identity: Uint8Array): boolean {
+  return (JSON.parse(Buffer.from(identity).toString()) as Identity).phase === 'restoring'
+}
 
-export const readFileAsStream = (path: string): AsyncIterable<Uint8Array> =>
-  createReadStream(path, { highWaterMark: 1024 * 1024 })
+export function readFileAsStream(path: string): AsyncIterable<Uint8Array> {
+  return createReadStream(path, { highWaterMark: 1024 * 1024 })
+}

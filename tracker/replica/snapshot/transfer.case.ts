@@ -21,27 +21,30 @@ const SINGLE_VOTER_CONF_STATE: ConfState = {
 export const SMALL_PART_BYTES = 1024
 
 /** Writes a snapshot with these chunks to the log. */
-export const writeSnapshotToLog = async (
+export async function writeSnapshotToLog(
   log: LogStore,
   index: number,
   chunks: readonly Uint8Array[],
-): Promise<SnapshotRecord> => {
+): Promise<SnapshotRecord> {
   const writer = await log.createSnapshot({ index, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
   for (const chunk of chunks) await writer.write(chunk)
   return writer.commit()
 }
 
-const protoVarintField = (field: number, n: number): number[] => [field << 3, ...encodeVarint(n)]
-const protoBytesField = (field: number, b: Uint8Array | number[]): number[] => [
-  (field << 3) | 2,
-  ...encodeVarint(b.length),
-  ...b,
-]
-const encodeVarint = (n: number): number[] =>
-  n < 128 ? [n] : [(n % 128) | 128, ...encodeVarint(Math.floor(n / 128))]
+function protoVarintField(field: number, n: number): number[] {
+  return [field << 3, ...encodeVarint(n)]
+}
+
+function protoBytesField(field: number, b: Uint8Array | number[]): number[] {
+  return [(field << 3) | 2, ...encodeVarint(b.length), ...b]
+}
+
+function encodeVarint(n: number): number[] {
+  return n < 128 ? [n] : [(n % 128) | 128, ...encodeVarint(Math.floor(n / 128))]
+}
 
 /** Encodes a raftpb.Message of type MsgSnap. */
-export const encodeMsgSnap = (record: SnapshotRecord, term: number): Uint8Array => {
+export function encodeMsgSnap(record: SnapshotRecord, term: number): Uint8Array {
   const c = record.confState
   const conf = [
     ...c.voters.flatMap((id) => protoVarintField(1, id)),
@@ -89,7 +92,7 @@ export type TransferFixture = {
   deliveredPartCount: number
 }
 
-export const newTransferFixture = (senderLog: LogStore, receiverLog: LogStore): TransferFixture => {
+export function newTransferFixture(senderLog: LogStore, receiverLog: LogStore): TransferFixture {
   const w: TransferFixture = {
     sender: new TransferSender({
       log: senderLog,
@@ -123,7 +126,7 @@ export const newTransferFixture = (senderLog: LogStore, receiverLog: LogStore): 
 }
 
 /** Replaces the receiver, as a restart would, dropping any unfinished transfer. */
-export const restartReceiver = (w: TransferFixture): void => {
+export function restartReceiver(w: TransferFixture): void {
   w.receiver = new TransferReceiver({
     log: w.receiverLog,
     now: () => w.nowMs,
@@ -133,7 +136,7 @@ export const restartReceiver = (w: TransferFixture): void => {
   })
 }
 
-const openFaultyStream = (w: TransferFixture, head: Uint8Array, totalBytes: number): OutgoingStream => {
+function openFaultyStream(w: TransferFixture, head: Uint8Array, totalBytes: number): OutgoingStream {
   const broken = (): StreamFailed => new StreamFailed('the connection broke')
   const refused = (error: unknown): StreamFailed => new StreamFailed((error as Error).message, true)
   let open = true
@@ -200,7 +203,7 @@ const openFaultyStream = (w: TransferFixture, head: Uint8Array, totalBytes: numb
 }
 
 /** Advances time and runs attempts until no transfer is left, up to a maximum number. */
-export const runTransfer = async (w: TransferFixture, maxAttempts = 100): Promise<void> => {
+export async function runTransfer(w: TransferFixture, maxAttempts = 100): Promise<void> {
   for (let i = 0; i < maxAttempts && w.sender.status(w.nowMs).length > 0; i++) {
     const [s] = w.sender.status(w.nowMs)
     if (s?.state === 'waiting') w.nowMs = Math.max(w.nowMs, w.sender.nextDueMs())
@@ -210,10 +213,11 @@ export const runTransfer = async (w: TransferFixture, maxAttempts = 100): Promis
   }
 }
 
-export const encodeStreamHeaderFor = (record: SnapshotRecord, term: number): Uint8Array =>
-  encodeStreamHeader(record, encodeMsgSnap(record, term))
+export function encodeStreamHeaderFor(record: SnapshotRecord, term: number): Uint8Array {
+  return encodeStreamHeader(record, encodeMsgSnap(record, term))
+}
 
-export const readWholeSnapshot = async (log: LogStore, record: SnapshotRecord): Promise<Buffer> => {
+export async function readWholeSnapshot(log: LogStore, record: SnapshotRecord): Promise<Buffer> {
   const out: Uint8Array[] = []
   for await (const chunk of log.readSnapshot(record)) out.push(Uint8Array.from(chunk))
   return Buffer.concat(out)

@@ -33,16 +33,16 @@ import {
   verifyAndUnpackPart,
 } from './transfer.ts'
 
-const memoryLog = (): Promise<LogStore> => openLog(memoryDisk())
+function memoryLog(): Promise<LogStore> {
+  return openLog(memoryDisk())
+}
 
 /** Returns chunks with distinct contents. */
-const makeDistinctChunks = (count: number, bytes: number): Uint8Array[] =>
-  Array.from({ length: count }, (_, i) => new Uint8Array(bytes).fill(i + 1))
+function makeDistinctChunks(count: number, bytes: number): Uint8Array[] {
+  return Array.from({ length: count }, (_, i) => new Uint8Array(bytes).fill(i + 1))
+}
 
-const fixtureWithQueuedSnapshot = async (
-  chunks: readonly Uint8Array[],
-  term = 1,
-): Promise<TransferFixture> => {
+async function fixtureWithQueuedSnapshot(chunks: readonly Uint8Array[], term = 1): Promise<TransferFixture> {
   const w = newTransferFixture(await memoryLog(), await memoryLog())
   const record = await writeSnapshotToLog(w.senderLog, 9, chunks)
   w.sender.queueSnapshotTransfer(2, encodeMsgSnap(record, term))
@@ -50,7 +50,7 @@ const fixtureWithQueuedSnapshot = async (
 }
 
 /** Asserts that the last installed snapshot equals the sender's, byte for byte. */
-const assertSnapshotInstalled = async (w: TransferFixture): Promise<void> => {
+async function assertSnapshotInstalled(w: TransferFixture): Promise<void> {
   const record = w.installedSnapshots.at(-1)?.record
   assert.ok(record)
   assert.deepEqual(record, w.senderLog.snapshot)

@@ -38,13 +38,14 @@ export type SnapshotStreamHeader = {
   readonly term: number
 }
 
-export const encodeStreamHeader = (record: SnapshotRecord, message: Uint8Array): Uint8Array =>
-  new TextEncoder().encode(
+export function encodeStreamHeader(record: SnapshotRecord, message: Uint8Array): Uint8Array {
+  return new TextEncoder().encode(
     JSON.stringify({ version: 1, record, message: Buffer.from(message).toString('base64') }),
   )
+}
 
 /** Decodes the JSON header of a snapshot stream. Returns an error message if it is invalid. */
-export const decodeStreamHeader = (bytes: Uint8Array): SnapshotStreamHeader | string => {
+export function decodeStreamHeader(bytes: Uint8Array): SnapshotStreamHeader | string {
   let value: { version?: unknown; record?: SnapshotRecord; message?: unknown }
   try {
     value = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes)) ?? {}
@@ -65,9 +66,7 @@ export const decodeStreamHeader = (bytes: Uint8Array): SnapshotStreamHeader | st
  * Returns the snapshot record in a MsgSnap's descriptor, with the message's term. Returns null if it is not a
  * valid MsgSnap.
  */
-export const parseSnapshotMessage = (
-  message: Uint8Array,
-): { record: SnapshotRecord; term: number } | null => {
+export function parseSnapshotMessage(message: Uint8Array): { record: SnapshotRecord; term: number } | null {
   const info = messageInfo(message)
   if (info?.type !== MSG_SNAP || info.snapshot === null) return null
   const { index, term, confState, data } = info.snapshot
@@ -80,8 +79,15 @@ export const parseSnapshotMessage = (
   }
 }
 
-export const isSameSnapshot = (a: SnapshotRecord, b: SnapshotRecord): boolean =>
-  a.index === b.index && a.term === b.term && a.crc === b.crc && a.bytes === b.bytes && a.chunks === b.chunks
+export function isSameSnapshot(a: SnapshotRecord, b: SnapshotRecord): boolean {
+  return (
+    a.index === b.index &&
+    a.term === b.term &&
+    a.crc === b.crc &&
+    a.bytes === b.bytes &&
+    a.chunks === b.chunks
+  )
+}
 
 /**
  * Packs a snapshot's chunks into parts. Each part is valid only until the next is requested, because the
@@ -109,7 +115,7 @@ export async function* packChunksIntoParts(
   if (at > PART_HEADER_BYTES) yield writePartNumberAndCrc(number, part.subarray(0, at))
 }
 
-const writePartNumberAndCrc = (number: number, part: Buffer): Uint8Array => {
+function writePartNumberAndCrc(number: number, part: Buffer): Uint8Array {
   part.writeUInt32LE(number, 0)
   part.writeUInt32LE(crc32(part.subarray(PART_HEADER_BYTES)), 4)
   return part
@@ -119,10 +125,10 @@ const writePartNumberAndCrc = (number: number, part: Buffer): Uint8Array => {
  * Verifies a part and returns views of its chunks. Returns 'duplicate' if its number is below `next`, and an
  * error if it is corrupt or out of order.
  */
-export const verifyAndUnpackPart = (
+export function verifyAndUnpackPart(
   part: Uint8Array,
   next: number,
-): readonly Uint8Array[] | 'duplicate' | { error: string } => {
+): readonly Uint8Array[] | 'duplicate' | { error: string } {
   const bytes = Buffer.from(part.buffer, part.byteOffset, part.byteLength)
   if (bytes.length < PART_HEADER_BYTES)
     return { error: `a snapshot part of ${bytes.length} bytes is too short` }
@@ -165,13 +171,13 @@ export type TransferStatus = {
  * Computes percentage, rate and remaining time. `bytes` of `totalBytes` are transferred, `attemptBytes` of
  * them since `sinceMs`.
  */
-export const transferProgress = (
+export function transferProgress(
   bytes: number,
   totalBytes: number,
   attemptBytes: number,
   sinceMs: number,
   nowMs: number,
-): Pick<TransferStatus, 'percentDone' | 'bytesPerSecond' | 'secondsLeft'> => {
+): Pick<TransferStatus, 'percentDone' | 'bytesPerSecond' | 'secondsLeft'> {
   const bytesPerSecond = nowMs > sinceMs && attemptBytes > 0 ? (attemptBytes * 1000) / (nowMs - sinceMs) : 0
   const left = Math.max(0, totalBytes - bytes)
   return {

@@ -31,8 +31,9 @@ import {
   withMembers,
 } from './tcp.case.ts'
 
-const setDialTarget = (a: TestMember, b: TestMember, change = {}): void =>
+function setDialTarget(a: TestMember, b: TestMember, change = {}): void {
   a.transport.setPeers([{ ...b.peer, ...change }])
+}
 
 test('a wrong network key is rejected and reported on both sides', () =>
   withMembers(
@@ -215,8 +216,8 @@ test('rejects a replica with frame format 1, and says that its release is too ol
     assert.match(a!.transport.rejectedConnections[0]!.message, /runs a release before 0\.6\.0.*upgrades\.md/)
   }))
 
-const encodeTestHello = (change: Partial<Hello> = {}): Uint8Array =>
-  encodeJson({
+function encodeTestHello(change: Partial<Hello> = {}): Uint8Array {
+  return encodeJson({
     clusterId: CLUSTER_ID,
     from: 1,
     to: 2,
@@ -227,6 +228,7 @@ const encodeTestHello = (change: Partial<Hello> = {}): Uint8Array =>
     dial: 5,
     ...change,
   })
+}
 
 test('a frame before the hello, a wrong sender or an oversized hello closes the connection', () =>
   withMembers(

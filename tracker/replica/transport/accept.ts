@@ -349,7 +349,10 @@ export class Acceptor {
  * Returns true if two HELLO frames may come from the same process. One without a nonce
  * matches any.
  */
-const mayBeSameProcess = (a: Hello, b: Hello): boolean =>
-  a.incarnationInfo === undefined ||
-  b.incarnationInfo === undefined ||
-  a.incarnationInfo.nonce === b.incarnationInfo.nonce
+function mayBeSameProcess(a: Hello, b: Hello): boolean {
+  return (
+    a.incarnationInfo === undefined ||
+    b.incarnationInfo === undefined ||
+    a.incarnationInfo.nonce === b.incarnationInfo.nonce
+  )
+}

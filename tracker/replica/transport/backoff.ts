@@ -13,12 +13,12 @@ const BACKOFF_AFTER_REJECTION_MS = 2000
  * Returns the delay before the next dial. `failures` is the number of consecutive failures, at least 1.
  * `random`, in [0, 1), shortens the delay by up to half.
  */
-export const redialBackoffMs = (
+export function redialBackoffMs(
   failures: number,
   refused: boolean,
   random: number,
   maxMs = MAX_BACKOFF_MS,
-): number => {
+): number {
   const baseMs = refused
     ? BACKOFF_AFTER_REJECTION_MS
     : Math.min(maxMs, INITIAL_BACKOFF_MS * 2 ** Math.min(failures - 1, 20))

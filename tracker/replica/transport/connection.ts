@@ -18,13 +18,15 @@ export type TrafficCounters = {
   receivedBytes: number
 }
 
-export const newTrafficCounters = (): TrafficCounters => ({
-  sentFrames: 0,
-  sentBytes: 0,
-  writes: 0,
-  receivedFrames: 0,
-  receivedBytes: 0,
-})
+export function newTrafficCounters(): TrafficCounters {
+  return {
+    sentFrames: 0,
+    sentBytes: 0,
+    writes: 0,
+    receivedFrames: 0,
+    receivedBytes: 0,
+  }
+}
 
 export type ConnectionEvents = {
   /**

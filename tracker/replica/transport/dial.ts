@@ -133,9 +133,11 @@ export class Dial {
   }
 }
 
-export const errorCodeOf = (error: Error): string => (error as NodeJS.ErrnoException).code ?? error.message
+export function errorCodeOf(error: Error): string {
+  return (error as NodeJS.ErrnoException).code ?? error.message
+}
 
-const describeDialError = (code: string, { host, port }: Address): string => {
+function describeDialError(code: string, { host, port }: Address): string {
   if (code === 'ENOTFOUND') return `cannot resolve the host name ${host}`
   if (code === 'ECONNREFUSED') return `connection refused by ${formatAddress({ host, port })}`
   if (code === 'ERR_SSL_WRONG_VERSION_NUMBER' || code === 'ERR_SSL_PACKET_LENGTH_TOO_LONG')
@@ -143,5 +145,6 @@ const describeDialError = (code: string, { host, port }: Address): string => {
   return `${formatAddress({ host, port })}: ${code}`
 }
 
-export const formatAddress = ({ host, port }: Address): string =>
-  host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
+export function formatAddress({ host, port }: Address): string {
+  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
+}

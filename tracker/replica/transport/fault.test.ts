@@ -5,12 +5,7 @@ import { test } from 'node:test'
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import { raftMessageOf, type TestMember, withMembers } from './tcp.case.ts'
 
-const injectPartition = (
-  m: TestMember,
-  member: number,
-  direction: 'in' | 'out' | 'both',
-  ms: number,
-): void => {
+function injectPartition(m: TestMember, member: number, direction: 'in' | 'out' | 'both', ms: number): void {
   assert.equal(m.transport.setFault(member, { cut: direction, untilMs: performance.now() + ms }), true)
 }
 

@@ -5,7 +5,10 @@ import type { LocalIdentity } from './frames/types.ts'
 
 export const IDENTITY_QUERY: Uint8Array = new TextEncoder().encode('{"kind":"identity"}')
 
-export const isIdentityQuery = (query: Uint8Array): boolean => Buffer.compare(query, IDENTITY_QUERY) === 0
+export function isIdentityQuery(query: Uint8Array): boolean {
+  return Buffer.compare(query, IDENTITY_QUERY) === 0
+}
 
-export const identityResponse = ({ clusterId, id, name }: LocalIdentity): Uint8Array =>
-  new TextEncoder().encode(JSON.stringify({ clusterId, id, name }))
+export function identityResponse({ clusterId, id, name }: LocalIdentity): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify({ clusterId, id, name }))
+}

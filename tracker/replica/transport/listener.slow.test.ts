@@ -67,7 +67,7 @@ test('600 idle connections do not lock out a restarted member', { timeout: 60_00
 )
 
 /** Opens a TLS connection that ignores errors and discards input. */
-const dialTls = (port: number, options: object): TLSSocket => {
+function dialTls(port: number, options: object): TLSSocket {
   const socket = tlsConnect({ port, host: '127.0.0.1', rejectUnauthorized: false, ...options })
   socket.on('error', () => {})
   socket.resume()
@@ -106,7 +106,9 @@ test('a saved TLS session is never resumed, before or after its key is removed',
   )
 })
 
-const connectCountOf = (a: TestMember): number => a.peerStatusOf(2)!.connectCount
+function connectCountOf(a: TestMember): number {
+  return a.peerStatusOf(2)!.connectCount
+}
 
 test('removing a key locally closes the connections dialed with it, even if the other side still accepts it', async () => {
   const mine = new NetworkKeys([OTHER_NETWORK_KEY, NETWORK_KEY])
@@ -160,7 +162,7 @@ test('random bytes, broken handshakes and foreign keys do not disrupt the replic
 })
 
 /** Returns the ClientHello of a TLS client with these options. */
-const captureClientHello = async (options: object): Promise<Buffer> => {
+async function captureClientHello(options: object): Promise<Buffer> {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
   const client = dialTls((server.address() as AddressInfo).port, options)

@@ -39,7 +39,7 @@ export type ListenerOptions = {
 }
 
 /** Creates the server, without listening yet. */
-export const createListener = (o: ListenerOptions): Server => {
+export function createListener(o: ListenerOptions): Server {
   // The raw socket and its TLS wrapper are different objects, so both are looked up by remote address and
   // port.
   const waiting = new Map<string, Socket>()
@@ -89,10 +89,11 @@ export const createListener = (o: ListenerOptions): Server => {
   return server
 }
 
-const reportRejection = ({ onRejected }: ListenerOptions, from: string | undefined, message: string): void =>
+function reportRejection({ onRejected }: ListenerOptions, from: string | undefined, message: string): void {
   onRejected(from ?? 'unknown client', { wrongKey: false, message })
+}
 
-const reportHandshakeError = (o: ListenerOptions, error: Error, socket: TLSSocket): void => {
+function reportHandshakeError(o: ListenerOptions, error: Error, socket: TLSSocket): void {
   const wrongKey = isWrongNetworkKeyError(error)
   if (!wrongKey) {
     reportRejection(

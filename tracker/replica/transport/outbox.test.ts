@@ -15,8 +15,10 @@ const SAMPLE_HEADER_FIELDS = {
   to: 2,
   senderTimestampUs: 0,
 }
-const pushFrame = (box: Outbox, bytes: number, fill = 1): boolean =>
-  box.queueFrame(SAMPLE_HEADER_FIELDS, newRaftHeaderFields(), new Uint8Array(bytes).fill(fill))
+
+function pushFrame(box: Outbox, bytes: number, fill = 1): boolean {
+  return box.queueFrame(SAMPLE_HEADER_FIELDS, newRaftHeaderFields(), new Uint8Array(bytes).fill(fill))
+}
 
 test('frames are coalesced while the socket has too much in flight', () => {
   const box = new Outbox(10_000_000)

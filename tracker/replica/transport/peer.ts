@@ -295,7 +295,7 @@ export class PeerConnections {
   }
 }
 
-const describeConnectionState = (state: PeerState, channel: number, lastError?: string): string => {
+function describeConnectionState(state: PeerState, channel: number, lastError?: string): string {
   if (state === 'connected') return 'connected'
   if (state === 'cut') return 'blocked by an injected fault, which expires automatically'
   const reason = lastError ? `: ${lastError}` : ''

@@ -24,10 +24,12 @@ export const MAX_NETWORK_KEYS = 8
 const PSK_TLS_CIPHER_SUITE = 'TLS_AES_128_GCM_SHA256'
 
 /** Derives the 32-byte PSK and its identity from a network key, with HKDF-SHA-256. */
-export const derivePsk = (networkKey: string): Psk => ({
-  identity: `skep-${Buffer.from(hkdfSync('sha256', networkKey, '', 'skep replica key name v1', 12)).toString('hex')}`,
-  key: Buffer.from(hkdfSync('sha256', networkKey, '', 'skep replica key v1', 32)),
-})
+export function derivePsk(networkKey: string): Psk {
+  return {
+    identity: `skep-${Buffer.from(hkdfSync('sha256', networkKey, '', 'skep replica key name v1', 12)).toString('hex')}`,
+    key: Buffer.from(hkdfSync('sha256', networkKey, '', 'skep replica key v1', 32)),
+  }
+}
 
 /** The network keys that a replica accepts, and the connections that each of them authenticated. */
 export class NetworkKeys {
@@ -83,33 +85,41 @@ const COMMON_TLS_OPTIONS = {
 const pskIdentityBySocket = new WeakMap<object, string>()
 
 /** Returns the PSK identity that a client presented, valid or not, or '' if it presented none. */
-export const presentedPskIdentity = (socket: object): string => pskIdentityBySocket.get(socket) ?? ''
+export function presentedPskIdentity(socket: object): string {
+  return pskIdentityBySocket.get(socket) ?? ''
+}
 
 /** Returns options for `tls.createServer`. */
-export const pskServerOptions = (keys: NetworkKeys): TlsOptions => ({
-  ...COMMON_TLS_OPTIONS,
-  secureOptions: constants.SSL_OP_NO_TICKET,
-  pskCallback: (socket: TLSSocket, identity: string) => {
-    pskIdentityBySocket.set(socket, identity)
-    return keys.find(identity)?.key ?? null
-  },
-})
+export function pskServerOptions(keys: NetworkKeys): TlsOptions {
+  return {
+    ...COMMON_TLS_OPTIONS,
+    secureOptions: constants.SSL_OP_NO_TICKET,
+    pskCallback: (socket: TLSSocket, identity: string) => {
+      pskIdentityBySocket.set(socket, identity)
+      return keys.find(identity)?.key ?? null
+    },
+  }
+}
 
 /**
  * Returns options for `tls.connect`. No CA is trusted, so only the key can authenticate the server. `name` is
  * the dialing replica's. It is sent in plaintext as SNI, so that a server that rejects the key can name the
  * client.
  */
-export const pskClientOptions = (psk: Psk, name = ''): TlsConnectOptions => ({
-  ...COMMON_TLS_OPTIONS,
-  ...(name === '' ? {} : { servername: name }),
-  ca: [],
-  pskCallback: () => ({ psk: psk.key, identity: psk.identity }),
-  checkServerIdentity: () => new Error('the peer presented a certificate instead of the network key'),
-})
+export function pskClientOptions(psk: Psk, name = ''): TlsConnectOptions {
+  return {
+    ...COMMON_TLS_OPTIONS,
+    ...(name === '' ? {} : { servername: name }),
+    ca: [],
+    pskCallback: () => ({ psk: psk.key, identity: psk.identity }),
+    checkServerIdentity: () => new Error('the peer presented a certificate instead of the network key'),
+  }
+}
 
 /** Returns true if the handshake used the PSK. Otherwise TLS 1.3 has fallen back to certificates. */
-export const didHandshakeUsePsk = (socket: TLSSocket): boolean => socket.isSessionReused()
+export function didHandshakeUsePsk(socket: TLSSocket): boolean {
+  return socket.isSessionReused()
+}
 
 const WRONG_KEY_ERROR_CODES = new Set([
   'ERR_SSL_BINDER_DOES_NOT_VERIFY',
@@ -119,7 +129,7 @@ const WRONG_KEY_ERROR_CODES = new Set([
 ])
 
 /** Returns true if a handshake error, on either side, means that the keys differ. */
-export const isWrongNetworkKeyError = (error: unknown): boolean => {
+export function isWrongNetworkKeyError(error: unknown): boolean {
   const code = (error as NodeJS.ErrnoException | null)?.code
   return (
     typeof code === 'string' && (WRONG_KEY_ERROR_CODES.has(code) || code.endsWith('ALERT_HANDSHAKE_FAILURE'))

@@ -7,10 +7,12 @@ import type { StreamSink } from './frames/types.ts'
 import { StreamFailed } from './frames/types.ts'
 import { raftMessageOf, type TestMember, withMembers } from './tcp.case.ts'
 
-const decodeText = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
+function decodeText(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString()
+}
 
 /** Returns a sink that collects chunks and asks to start at chunk `first`. */
-const collectingSink = (m: TestMember, firstNeededChunk = 0): { sink: StreamSink; chunks: Uint8Array[] } => {
+function collectingSink(m: TestMember, firstNeededChunk = 0): { sink: StreamSink; chunks: Uint8Array[] } {
   const chunks: Uint8Array[] = []
   const sink: StreamSink = {
     firstNeededChunk,

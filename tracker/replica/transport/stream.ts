@@ -39,7 +39,8 @@ const SEND_QUEUE_HIGH_WATER_BYTES = 1024 * 1024
 const MAX_STREAMS_PER_MEMBER = 4
 
 type Deferred<T> = { promise: Promise<T>; resolve: (value: T) => void; reject: (error: Error) => void }
-const createDeferred = <T>(): Deferred<T> => {
+
+function createDeferred<T>(): Deferred<T> {
   const s = Promise.withResolvers<T>()
   // Avoid an unhandled rejection. Callers that do not await this promise see the failure elsewhere.
   s.promise.catch(() => {})
@@ -258,4 +259,6 @@ export class IncomingStreams {
   }
 }
 
-const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))
+function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error)
+}

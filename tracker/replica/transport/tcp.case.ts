@@ -36,11 +36,14 @@ export const CLUSTER_ID = '0123456789abcdef0123456789abcdef'
 export const NETWORK_KEY = 'a network key that is long enough, first'
 export const OTHER_NETWORK_KEY = 'a network key that is long enough, second'
 
-export const networkKeysOf = (...keys: string[]) => new NetworkKeys(keys)
+export function networkKeysOf(...keys: string[]) {
+  return new NetworkKeys(keys)
+}
 
 /** Returns a minimal raftpb.Message: type, to, from, term and a marker. */
-export const raftMessageOf = (type: number, marker: number, term = 1): Uint8Array =>
-  Uint8Array.of(8, type, 16, 2, 24, 1, 32, term, 0x30, marker & 0x7f)
+export function raftMessageOf(type: number, marker: number, term = 1): Uint8Array {
+  return Uint8Array.of(8, type, 16, 2, 24, 1, 32, term, 0x30, marker & 0x7f)
+}
 
 export class TestMember implements TransportCallbacks {
   readonly id: number
@@ -151,14 +154,12 @@ export class TestMember implements TransportCallbacks {
  * Opens a TLS connection. The test sends frames itself, and `nextFrameKind` returns the kind of
  * each response.
  */
-export const openRawConnection = async (
-  port: number,
-): Promise<{
+export async function openRawConnection(port: number): Promise<{
   send(kind: number, from: number, to: number, body?: Uint8Array): void
   write(bytes: Uint8Array): void
   nextFrameKind(): Promise<string>
   close(): void
-}> => {
+}> {
   const socket = connect(port, '127.0.0.1', pskClientOptions(derivePsk(NETWORK_KEY)))
   const decoder = new FrameDecoder(65_536)
   const received: string[] = []
@@ -204,7 +205,7 @@ export const openRawConnection = async (
   }
 }
 
-const describeFrame = (frame: Frame): string => {
+function describeFrame(frame: Frame): string {
   if (frame.kind === RAFT_MESSAGE_FRAME) return `raft ${frame.body[1]}/${frame.body[9]}`
   const batch = decodeBatch(frame.body)
   if (batch !== null) return `batch ${batch.incarnation}.${batch.number} ${batch.encodedBatch.length} bytes`
@@ -216,11 +217,11 @@ const describeFrame = (frame: Frame): string => {
  * Runs `body` with members that are all connected to each other, unless `alone` is set. Always closes them
  * afterwards.
  */
-export const withMembers = async (
+export async function withMembers(
   options: readonly Partial<TcpOptions>[],
   body: (...members: TestMember[]) => Promise<void>,
   alone = false,
-): Promise<void> => {
+): Promise<void> {
   const members = options.map((o, i) => new TestMember(i + 1, o))
   try {
     for (const m of members) await m.open()

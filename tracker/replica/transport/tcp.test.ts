@@ -346,10 +346,12 @@ test('measures the round-trip time with every keepalive', () =>
     assert.equal(a!.peerStatusOf(2)!.maxClusterVersion, 1)
   }))
 
-const localIdentityOf = (id: number) => ({
-  clusterId: '0123456789abcdef0123456789abcdef',
-  id,
-  name: `r${id}`,
-  maxClusterVersion: 1,
-  incarnation: 1,
-})
+function localIdentityOf(id: number) {
+  return {
+    clusterId: '0123456789abcdef0123456789abcdef',
+    id,
+    name: `r${id}`,
+    maxClusterVersion: 1,
+    incarnation: 1,
+  }
+}

@@ -276,5 +276,6 @@ export class TcpTransport implements ClusterTransport {
   }
 }
 
-const isSamePeer = (a: Peer, b: Peer): boolean =>
-  a.name === b.name && a.address.host === b.address.host && a.address.port === b.address.port
+function isSamePeer(a: Peer, b: Peer): boolean {
+  return a.name === b.name && a.address.host === b.address.host && a.address.port === b.address.port
+}

@@ -108,33 +108,38 @@ export function startPeriodicBackups(
   }
 }
 
-const sleepWithUnrefTimer = (ms: number): Promise<void> =>
-  new Promise((resolve) => {
+function sleepWithUnrefTimer(ms: number): Promise<void> {
+  return new Promise((resolve) => {
     setTimeout(resolve, ms).unref()
   })
+}
 
-const roundMsToWholeMinutes = (ms: number): number => Math.max(1, Math.round(ms / 60_000)) * 60_000
+function roundMsToWholeMinutes(ms: number): number {
+  return Math.max(1, Math.round(ms / 60_000)) * 60_000
+}
 
 const BACKUP_FILE_EXTENSION = '.skep'
 const PARTIAL_FILE_SUFFIX = '.part'
 
 /** Returns a backup file name such as `20260131T120000Z-r0.skep`. Names sort by time across replicas. */
-export const backupFileName = (name: string, atMs: number): string =>
-  `${new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, '')}-${name}${BACKUP_FILE_EXTENSION}`
+export function backupFileName(name: string, atMs: number): string {
+  return `${new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, '')}-${name}${BACKUP_FILE_EXTENSION}`
+}
 
-const isBackupFileOfReplica = (file: string, name: string): boolean =>
-  /^\d{8}T\d{6}Z-/.test(file) && file.slice(17) === `${name}${BACKUP_FILE_EXTENSION}`
+function isBackupFileOfReplica(file: string, name: string): boolean {
+  return /^\d{8}T\d{6}Z-/.test(file) && file.slice(17) === `${name}${BACKUP_FILE_EXTENSION}`
+}
 
 /**
  * Returns this replica's backup files to delete once the new backup `written` is complete, including partial
  * files left by a crash.
  */
-export const backupFilesToDelete = (
+export function backupFilesToDelete(
   files: readonly string[],
   name: string,
   written: string,
   keep: number,
-): readonly string[] => {
+): readonly string[] {
   // Always keep the backup that was just written, even if the clock went backwards.
   const own = files.filter((file) => isBackupFileOfReplica(file, name) && file !== written).sort()
   const parts = files.filter(

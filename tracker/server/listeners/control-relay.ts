@@ -185,11 +185,13 @@ function poolByToken(agent: Agent): Agent {
   return agent
 }
 
-const permissionDenied = (message: string): CallResponse =>
-  connectErrorResponse(403, 'permission_denied', message)
+function permissionDenied(message: string): CallResponse {
+  return connectErrorResponse(403, 'permission_denied', message)
+}
 
-const headerOf = ({ headerFields }: RpcRequest, name: string): string =>
-  headerFields.find((each) => each[0] === name)?.[1] ?? ''
+function headerOf({ headerFields }: RpcRequest, name: string): string {
+  return headerFields.find((each) => each[0] === name)?.[1] ?? ''
+}
 
 async function toCallResponse(response: IncomingMessage): Promise<CallResponse> {
   const type = response.headers['content-type'] ?? ''

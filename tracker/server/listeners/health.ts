@@ -10,12 +10,14 @@ import type { ControlListener } from './control-listener.ts'
 export type HealthListener = HealthServer & { readonly warnings: readonly string[] }
 
 /** Returns a health listener that serves nothing and only carries a warning that its port is unavailable. */
-const disabledHealthListener = (warning: string): HealthListener => ({
-  port: 0,
-  threadFailure: new Promise(() => {}),
-  close: async () => {},
-  warnings: [`${warning}; probes are served only on --http-port`],
-})
+function disabledHealthListener(warning: string): HealthListener {
+  return {
+    port: 0,
+    threadFailure: new Promise(() => {}),
+    close: async () => {},
+    warnings: [`${warning}; probes are served only on --http-port`],
+  }
+}
 
 /** Starts the health listener. Rejects with ListenError if an explicit `--health-port` cannot be bound. */
 export async function openHealthListener(controlListener: ControlListener): Promise<HealthListener> {

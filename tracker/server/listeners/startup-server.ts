@@ -48,14 +48,16 @@ export function openStartupServer(controlListener: ControlListener, log: Logger)
   }
 }
 
-const portOf = (servers: readonly Server[]): number =>
-  (servers[0]?.address() as AddressInfo | null | undefined)?.port ?? 0
+function portOf(servers: readonly Server[]): number {
+  return (servers[0]?.address() as AddressInfo | null | undefined)?.port ?? 0
+}
 
-const closeServer = (server: Server): Promise<void> =>
-  new Promise((resolve) => {
+function closeServer(server: Server): Promise<void> {
+  return new Promise((resolve) => {
     server.close(() => resolve())
     server.closeAllConnections()
   })
+}
 
 async function openServers(controlListener: ControlListener, servers: Server[]): Promise<void> {
   const { config, sources } = controlListener.overridableConfig

@@ -98,8 +98,9 @@ async function applyAccessLists(
  * Returns this replica's member number, the short cluster-wide ID shown to users, or 0 if it is not known
  * yet.
  */
-export const ownShortId = async ({ status }: Pick<ReplicaHandle, 'status'>): Promise<number> =>
-  (await status()).members.find((m) => m.isLocalReplica)?.shortMemberId ?? 0
+export async function ownShortId({ status }: Pick<ReplicaHandle, 'status'>): Promise<number> {
+  return (await status()).members.find((m) => m.isLocalReplica)?.shortMemberId ?? 0
+}
 
 function allowsFaults({
   overridableConfig: { config, sources },

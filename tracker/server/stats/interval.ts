@@ -24,11 +24,13 @@ export const TARGET_RESPONSE_RATE = 100_000
 /** Maximum relative change of the interval per second. */
 const MAX_RELATIVE_CHANGE_PER_SECOND = 0.002
 
-export const initialIntervalState = (limits: AnnounceIntervalLimits): AdaptiveIntervalState => ({
-  responsesPerSecond: 0,
-  averageSentIntervalSeconds: limits.intervalSeconds,
-  intervalSeconds: limits.intervalSeconds,
-})
+export function initialIntervalState(limits: AnnounceIntervalLimits): AdaptiveIntervalState {
+  return {
+    responsesPerSecond: 0,
+    averageSentIntervalSeconds: limits.intervalSeconds,
+    intervalSeconds: limits.intervalSeconds,
+  }
+}
 
 /**
  * Advances the adaptive announce interval by `elapsedSeconds`, given the number of responses in that time.
@@ -68,4 +70,6 @@ export function nextIntervalState(
   return { responsesPerSecond, averageSentIntervalSeconds, intervalSeconds }
 }
 
-const clamp = (value: number, min: number, max: number): number => Math.min(max, Math.max(min, value))
+function clamp(value: number, min: number, max: number): number {
+  return Math.min(max, Math.max(min, value))
+}

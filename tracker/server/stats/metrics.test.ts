@@ -38,38 +38,40 @@ const SAMPLE_REPLICA_STATS = {
 const requestCounts = new RequestCounts()
 requestCounts.add(ANNOUNCE_REQUEST, RPC, SHED)
 
-const readLocalStats = (): LocalStats => ({
-  version: '1.2.3',
-  announceIntervalSeconds: 1800,
-  shortIntervalsExhaustedSeconds: 0,
-  tableStats: {
-    torrentCount: 2,
-    unseededTorrents: 1,
-    torrentsCapacity: 100,
-    ipv4PeerCount: 30,
-    ipv4PeerCapacity: 200,
-    ipv6PeerCount: 4,
-    ipv6PeerCapacity: 50,
-    webTorrentPeerCount: 3,
-    bytesInUse: 65536,
-    eventCountsByName: Object.fromEntries(COUNTER_NAMES.map((name) => [name, 1])) as never,
-  },
-  requestCounts: sumRequestCounts([requestCounts, requestCounts]),
-  udpCounters: { ...sumCounters([]), badConnectionId: 5, pendingNow: 6 },
-  httpCounters: {
-    ...createHttpCounters(),
-    responses: 7,
-    connectionsNow: 8,
-    pendingNow: 0,
-    waitingNow: 9,
-  },
-  webSocketCounters: { ...createWebCounts(), offers: 13, socketsNow: 14 },
-  controlApiCounters: { ...createControlCounters(), wrongTokens: 2 },
-  certificate: { expiresAt: 1_800_000_000_000, error: 'truncated file' },
-  shardStats: { id: 1, slots: 512, pendingSlots: 16, frozenSlots: 8, readReplicas: 0 } as never,
-  accessListErrors: { allow: '', networks: '', deny: 'no such file' },
-  backupStats: { ageSeconds: 90, sizeBytes: 4096, failureCount: 2 },
-})
+function readLocalStats(): LocalStats {
+  return {
+    version: '1.2.3',
+    announceIntervalSeconds: 1800,
+    shortIntervalsExhaustedSeconds: 0,
+    tableStats: {
+      torrentCount: 2,
+      unseededTorrents: 1,
+      torrentsCapacity: 100,
+      ipv4PeerCount: 30,
+      ipv4PeerCapacity: 200,
+      ipv6PeerCount: 4,
+      ipv6PeerCapacity: 50,
+      webTorrentPeerCount: 3,
+      bytesInUse: 65536,
+      eventCountsByName: Object.fromEntries(COUNTER_NAMES.map((name) => [name, 1])) as never,
+    },
+    requestCounts: sumRequestCounts([requestCounts, requestCounts]),
+    udpCounters: { ...sumCounters([]), badConnectionId: 5, pendingNow: 6 },
+    httpCounters: {
+      ...createHttpCounters(),
+      responses: 7,
+      connectionsNow: 8,
+      pendingNow: 0,
+      waitingNow: 9,
+    },
+    webSocketCounters: { ...createWebCounts(), offers: 13, socketsNow: 14 },
+    controlApiCounters: { ...createControlCounters(), wrongTokens: 2 },
+    certificate: { expiresAt: 1_800_000_000_000, error: 'truncated file' },
+    shardStats: { id: 1, slots: 512, pendingSlots: 16, frozenSlots: 8, readReplicas: 0 } as never,
+    accessListErrors: { allow: '', networks: '', deny: 'no such file' },
+    backupStats: { ageSeconds: 90, sizeBytes: 4096, failureCount: 2 },
+  }
+}
 
 const HALF_UNREACHABLE = healthOf([
   { slots: 512, replicas: [{ voter: true, reachable: true, serving: true }] },

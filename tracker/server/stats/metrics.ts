@@ -32,10 +32,14 @@ type MetricValues = LocalStats & {
 
 const RAFT_ROLES = ['leader', 'follower', 'candidate', 'pre-candidate'] as const
 
-export const snakeCase = (name: string): string => name.replace(/[A-Z]/g, (c) => `_${c.toLowerCase()}`)
+export function snakeCase(name: string): string {
+  return name.replace(/[A-Z]/g, (c) => `_${c.toLowerCase()}`)
+}
 
 /** False for names that end in `Now`, which are gauges and not event counters. */
-const isEventCounter = (name: string) => !name.endsWith('Now')
+function isEventCounter(name: string) {
+  return !name.endsWith('Now')
+}
 
 /** Values of the `event` label, by metric. */
 export const EVENT_LABELS_BY_METRIC = {
@@ -46,26 +50,28 @@ export const EVENT_LABELS_BY_METRIC = {
   skep_control_events_total: Object.keys(CONTROL_COUNTER_HELP).map(snakeCase),
 } as const
 
-const eventCounters = (counts: Record<string, number>): Record<string, number> =>
-  Object.fromEntries(
+function eventCounters(counts: Record<string, number>): Record<string, number> {
+  return Object.fromEntries(
     Object.entries(counts)
       .filter(([name]) => isEventCounter(name))
       .map(([name, value]) => [snakeCase(name), value]),
   )
+}
 
-const byProtocol = (
+function byProtocol(
   { udpCounters, httpCounters, webSocketCounters }: MetricValues,
   counterName: 'pendingNow' | 'waitingNow',
-): Record<string, number> => ({
-  udp: udpCounters[counterName],
-  http: httpCounters[counterName] ?? 0,
-  websocket: webSocketCounters[counterName] ?? 0,
-})
+): Record<string, number> {
+  return {
+    udp: udpCounters[counterName],
+    http: httpCounters[counterName] ?? 0,
+    websocket: webSocketCounters[counterName] ?? 0,
+  }
+}
 
-const fromReplica =
-  (read: (replica: ReplicaStats) => number): Metric<MetricValues>['read'] =>
-  ({ replicaStats }) =>
-    replicaStats === null ? null : read(replicaStats)
+function fromReplica(read: (replica: ReplicaStats) => number): Metric<MetricValues>['read'] {
+  return ({ replicaStats }) => (replicaStats === null ? null : read(replicaStats))
+}
 
 export const METRICS: readonly Metric<MetricValues>[] = [
   defineGauge('skep_info', 'Always 1; the label holds the version', (f) => ({ [f.version]: 1 }), 'version'),
@@ -391,5 +397,6 @@ export function createMetrics(
 }
 
 /** Converts a delay sample from nanoseconds to seconds and subtracts the 20 ms sampling interval. */
-const delaySampleToSeconds = (nanoseconds: number): number =>
-  Number.isFinite(nanoseconds) ? Math.max(0, nanoseconds / 1e9 - 0.02) : 0
+function delaySampleToSeconds(nanoseconds: number): number {
+  return Number.isFinite(nanoseconds) ? Math.max(0, nanoseconds / 1e9 - 0.02) : 0
+}

@@ -12,15 +12,16 @@ const WARNING_TTL_MS = 60_000
 const MIN_LOG_INTERVAL_MS = 60_000
 
 /** Returns a warning for each recently rejected connection. */
-export const rejectedConnectionWarnings = ({
+export function rejectedConnectionWarnings({
   rejectedConnections,
   networkKeyFingerprint,
-}: ReplicaStatus): string[] =>
-  rejectedConnections
+}: ReplicaStatus): string[] {
+  return rejectedConnections
     .filter(({ atMs }) => monotonicMs() - atMs < WARNING_TTL_MS)
     .map((rejection) => describeRejection(rejection, networkKeyFingerprint))
+}
 
-const describeRejection = (rejection: RejectedConnectionRecord, ownKeyName: string): string => {
+function describeRejection(rejection: RejectedConnectionRecord, ownKeyName: string): string {
   const { from, name, message, wrongKey, outgoing } = rejection
   const description = name === '' ? from : outgoing ? `${name} at ${from}` : `${from} (reported name ${name})`
   if (!wrongKey)
@@ -37,7 +38,7 @@ const describeRejection = (rejection: RejectedConnectionRecord, ownKeyName: stri
   )
 }
 
-const formatAttempts = ({ count, sinceMs }: RejectedConnectionRecord): string => {
+function formatAttempts({ count, sinceMs }: RejectedConnectionRecord): string {
   const seconds = Math.round((monotonicMs() - sinceMs) / 1000)
   if (count === 1) return 'once'
   return `${count} times in ${seconds < 120 ? `${seconds} s` : `${Math.round(seconds / 60)} min`}`
@@ -61,5 +62,6 @@ export function createRejectedReplicaWarner(log: Logger): (status: ReplicaStatus
   }
 }
 
-const rejectionKey = ({ from, name, key, outgoing }: RejectedConnectionRecord): string =>
-  `${from} ${name} ${key} ${outgoing}`
+function rejectionKey({ from, name, key, outgoing }: RejectedConnectionRecord): string {
+  return `${from} ${name} ${key} ${outgoing}`
+}

@@ -35,9 +35,10 @@ function createBootstrappedStore() {
   return { store, log }
 }
 
-const configFromEnvironment = (
-  environment: Record<string, string> = {},
-): { config: TrackerConfig; sources: ReadonlyMap<ConfigKey, Source> } => {
+function configFromEnvironment(environment: Record<string, string> = {}): {
+  config: TrackerConfig
+  sources: ReadonlyMap<ConfigKey, Source>
+} {
   const layered = mergeLayers(OPTION_TABLE, { flags: new Map(), environment, file: null })
   assert.ok(layered.ok)
   return layered

@@ -55,12 +55,16 @@ export type StatsSources = {
 }
 
 /** Returns the outcomes of announces and scrapes, summed over all front ends. */
-export const requestCountsOf = ({ udp, http }: StatsSources) =>
-  sumRequestCounts([...udp.requestCounts, ...(http?.requestCounts ?? [])])
+export function requestCountsOf({ udp, http }: StatsSources) {
+  return sumRequestCounts([...udp.requestCounts, ...(http?.requestCounts ?? [])])
+}
 
 /** Returns the number of responses of all front ends. */
-export const responseCountOf = ({ udp, http }: StatsSources): number =>
-  udp.counters().responses + (http?.counters().responses ?? 0) + (http?.webSocketCounters().responses ?? 0)
+export function responseCountOf({ udp, http }: StatsSources): number {
+  return (
+    udp.counters().responses + (http?.counters().responses ?? 0) + (http?.webSocketCounters().responses ?? 0)
+  )
+}
 
 /** Returns the JSON body of /stats. */
 export async function statsJsonOf(sources: StatsSources, ticker: Ticker, health: Health): Promise<object> {
@@ -111,15 +115,17 @@ export async function statsJsonOf(sources: StatsSources, ticker: Ticker, health:
   }
 }
 
-const shortIdOfMember = ({ members }: ReplicaStatus, id: number): number =>
-  members.find((m) => m.id === id)?.shortMemberId ?? 0
+function shortIdOfMember({ members }: ReplicaStatus, id: number): number {
+  return members.find((m) => m.id === id)?.shortMemberId ?? 0
+}
 
 /** Formats a member as `r1 (ID 2)`, or returns '' if there is no such member. */
-const memberLabel = ({ members }: ReplicaStatus, id: number): string =>
-  members
+function memberLabel({ members }: ReplicaStatus, id: number): string {
+  return members
     .filter((m) => m.id === id)
     .map((m) => `${m.name} (ID ${m.shortMemberId})`)
     .join()
+}
 
 const PROTO_ROLE_BY_NAME = {
   follower: Role.FOLLOWER,
@@ -206,45 +212,51 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
   }
 }
 
-const commitStatsOf = ({ committedBatchCount, commitLatencySumMs }: ReplicaStatus) => ({
-  committedBatches: BigInt(committedBatchCount),
-  commitWaitSeconds: commitLatencySumMs / 1000,
-})
+function commitStatsOf({ committedBatchCount, commitLatencySumMs }: ReplicaStatus) {
+  return {
+    committedBatches: BigInt(committedBatchCount),
+    commitWaitSeconds: commitLatencySumMs / 1000,
+  }
+}
 
-const memberMessageOf = (member: MemberStatus): MessageInitShape<typeof MemberSchema> => ({
-  id: BigInt(member.id),
-  name: member.name,
-  number: member.shortMemberId,
-  voter: member.isVoter,
-  address: member.address,
-  self: member.isLocalReplica,
-  connection: member.connectionState,
-  connectionDetail: member.connectionDetail,
-  diskFailing: member.diskFailing,
-  version: member.softwareVersion,
-  controlAddress: member.controlAddress,
-  replaces: BigInt(member.replacedVoterId),
-  draining: member.draining,
-  reachable: member.reachable,
-  serving: member.serving,
-  ...(member.appliedIndex !== null && { appliedIndex: BigInt(member.appliedIndex) }),
-  ...(member.diskUsageBytes !== null && { diskBytes: BigInt(member.diskUsageBytes) }),
-  ...(member.matchIndex !== null && { matchIndex: BigInt(member.matchIndex) }),
-  ...(member.lagInLogEntries !== null && { lag: BigInt(member.lagInLogEntries) }),
-  ...(member.msSinceContact !== null && { lastContactMsAgo: member.msSinceContact }),
-  ...(member.rttMs !== null && { roundTripMs: member.rttMs }),
-})
+function memberMessageOf(member: MemberStatus): MessageInitShape<typeof MemberSchema> {
+  return {
+    id: BigInt(member.id),
+    name: member.name,
+    number: member.shortMemberId,
+    voter: member.isVoter,
+    address: member.address,
+    self: member.isLocalReplica,
+    connection: member.connectionState,
+    connectionDetail: member.connectionDetail,
+    diskFailing: member.diskFailing,
+    version: member.softwareVersion,
+    controlAddress: member.controlAddress,
+    replaces: BigInt(member.replacedVoterId),
+    draining: member.draining,
+    reachable: member.reachable,
+    serving: member.serving,
+    ...(member.appliedIndex !== null && { appliedIndex: BigInt(member.appliedIndex) }),
+    ...(member.diskUsageBytes !== null && { diskBytes: BigInt(member.diskUsageBytes) }),
+    ...(member.matchIndex !== null && { matchIndex: BigInt(member.matchIndex) }),
+    ...(member.lagInLogEntries !== null && { lag: BigInt(member.lagInLogEntries) }),
+    ...(member.msSinceContact !== null && { lastContactMsAgo: member.msSinceContact }),
+    ...(member.rttMs !== null && { roundTripMs: member.rttMs }),
+  }
+}
 
-const transferMessageOf = (t: TransferStatus): MessageInitShape<typeof TransferSchema> => ({
-  memberId: BigInt(t.otherMemberId),
-  outgoing: t.direction === 'to',
-  snapshotIndex: BigInt(t.snapshotIndex),
-  state: t.state,
-  bytes: BigInt(t.bytes),
-  totalBytes: BigInt(t.totalBytes),
-  bytesPerSecond: t.bytesPerSecond,
-  ...(t.secondsLeft !== null && { secondsLeft: t.secondsLeft }),
-})
+function transferMessageOf(t: TransferStatus): MessageInitShape<typeof TransferSchema> {
+  return {
+    memberId: BigInt(t.otherMemberId),
+    outgoing: t.direction === 'to',
+    snapshotIndex: BigInt(t.snapshotIndex),
+    state: t.state,
+    bytes: BigInt(t.bytes),
+    totalBytes: BigInt(t.totalBytes),
+    bytesPerSecond: t.bytesPerSecond,
+    ...(t.secondsLeft !== null && { secondsLeft: t.secondsLeft }),
+  }
+}
 
 function tableStatsOf({ store, peerTotals }: StatsSources) {
   const { limits } = store.buffers
@@ -289,15 +301,17 @@ export function localStatsOf(sources: StatsSources) {
   }
 }
 
-export const replicaStatsOf = (status: ReplicaStatus) => ({
-  ...status,
-  memberCount: status.members.length,
-  shortId: shortIdOfMember(status, status.id),
-  memberTrafficBytes: {
-    sent: status.members.reduce((sum, { sentBytes }) => sum + sentBytes, 0),
-    received: status.members.reduce((sum, { receivedBytes }) => sum + receivedBytes, 0),
-  },
-})
+export function replicaStatsOf(status: ReplicaStatus) {
+  return {
+    ...status,
+    memberCount: status.members.length,
+    shortId: shortIdOfMember(status, status.id),
+    memberTrafficBytes: {
+      sent: status.members.reduce((sum, { sentBytes }) => sum + sentBytes, 0),
+      received: status.members.reduce((sum, { receivedBytes }) => sum + receivedBytes, 0),
+    },
+  }
+}
 
 function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
   const warnings = [

@@ -90,22 +90,25 @@ function createAddressRejectionWarner(sources: StatsSources): (nowMs: number) =>
   }
 }
 
-const notReadyReason = (lastServingAtMs: number): string =>
-  lastServingAtMs === Number.NEGATIVE_INFINITY
+function notReadyReason(lastServingAtMs: number): string {
+  return lastServingAtMs === Number.NEGATIVE_INFINITY
     ? 'starting: reading the Raft log'
     : 'no lease: announces are waiting for a leader'
+}
 
-const refillShortIntervalBudget = ({ servingState, config }: StatsSources): void =>
+function refillShortIntervalBudget({ servingState, config }: StatsSources): void {
   servingState.refillShortIntervalBudget(
     Math.ceil(TARGET_RESPONSE_RATE * SHORT_INTERVAL_LOAD_FRACTION),
     config.intervalMinSeconds,
   )
+}
 
-const readinessNotes = ({ accessFiles, store }: StatsSources): string =>
-  [
+function readinessNotes({ accessFiles, store }: StatsSources): string {
+  return [
     ...Object.values(accessFiles.errorsByList()).filter((error) => error !== ''),
     ...tableNearlyFullNotes(store),
   ].join('; ')
+}
 
 export function startTicker(sources: StatsSources): Ticker {
   const { servingState, store, replica } = sources
@@ -196,9 +199,12 @@ function createDuplicateMemberWarner(log: Logger): (status: ReplicaStatus) => vo
 }
 
 /** True if the current connection ID key has been in use for a day on the replicated clock. */
-export const isConnectionIdKeyExpired = (store: Store): boolean =>
-  store.sharedTimeMs - store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET + 4]! * CONNECTION_ID_WINDOW_MS >=
-  CONNECTION_ID_KEY_MAX_AGE_MS
+export function isConnectionIdKeyExpired(store: Store): boolean {
+  return (
+    store.sharedTimeMs - store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET + 4]! * CONNECTION_ID_WINDOW_MS >=
+    CONNECTION_ID_KEY_MAX_AGE_MS
+  )
+}
 
 async function rotateKeyIfExpired({ store, replica, log }: StatsSources): Promise<void> {
   if (!isConnectionIdKeyExpired(store)) return
@@ -221,10 +227,11 @@ async function raiseClusterVersion({ replica, log }: StatsSources, from: number,
 }
 
 /** Returns a note for the readiness response if the table is nearly full. It does not affect readiness. */
-const tableNearlyFullNotes = (store: Store): string[] =>
-  store.isNearlyFull
+function tableNearlyFullNotes(store: Store): string[] {
+  return store.isNearlyFull
     ? [
         'the swarm table is nearly full: once it is full, peers of new torrents get a response but are not stored, so ' +
           'they cannot find each other (counted in peers_refused_full and torrents_refused_full)',
       ]
     : []
+}

@@ -36,19 +36,24 @@ const USAGE_SERVICE = 'credential-usage'
 const FEED_SERVICE = 'transfer-feed'
 const OTHER_SHARD_POSITION = /^(\d{1,9})_([\da-f]{8,16}-[\da-f]{1,13}-[\da-f]{1,8})?$/
 
-const cursorAt = (clusterId: string, sequence: number): string =>
-  `${clusterId.slice(0, 8)}-${sequence.toString(16)}-0`
+function cursorAt(clusterId: string, sequence: number): string {
+  return `${clusterId.slice(0, 8)}-${sequence.toString(16)}-0`
+}
 
-export const gapOfOldCursor = (missed: number): FeedGap => ({
-  reason: `the cursor is too old: ${missed} transfers after it are no longer retained`,
-  code: Code.OutOfRange,
-})
+export function gapOfOldCursor(missed: number): FeedGap {
+  return {
+    reason: `the cursor is too old: ${missed} transfers after it are no longer retained`,
+    code: Code.OutOfRange,
+  }
+}
 
-const gapError = ({ reason, code }: FeedGap, resumeCursor: string): ConnectError =>
-  new ConnectError(`${reason}. Keep your sums, and resume with the cursor ${resumeCursor}`, code)
+function gapError({ reason, code }: FeedGap, resumeCursor: string): ConnectError {
+  return new ConnectError(`${reason}. Keep your sums, and resume with the cursor ${resumeCursor}`, code)
+}
 
-const formatPositions = (positions: Map<number, string>): string =>
-  Array.from(positions, ([serial, at]) => (serial === 0 ? at : `${serial}_${at}`)).join('.')
+function formatPositions(positions: Map<number, string>): string {
+  return Array.from(positions, ([serial, at]) => (serial === 0 ? at : `${serial}_${at}`)).join('.')
+}
 
 export class ShardAccounting {
   private readonly store: Store

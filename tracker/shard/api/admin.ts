@@ -44,8 +44,9 @@ type ShardMessage = MessageInitShape<typeof proto.ShardSchema>
 
 export type ReadStatus = () => Promise<MessageInitShape<typeof proto.StatusResponseSchema>>
 
-const countSlots = (moves: readonly SlotMove[]): number =>
-  moves.reduce((sum, { slots }) => sum + slots.length, 0)
+function countSlots(moves: readonly SlotMove[]): number {
+  return moves.reduce((sum, { slots }) => sum + slots.length, 0)
+}
 
 /** Returns the `shard` field of a replica's status, which is absent without other shards. */
 export function localShardStatusOf(routes: ShardRoutes) {
@@ -232,8 +233,9 @@ export class ShardAdmin {
   }
 }
 
-const connectednessOf = (members: ReplicaReport['members']): number =>
-  members.reduce((sum, { reachable, serving }) => sum + Number(reachable) + Number(serving), 0)
+function connectednessOf(members: ReplicaReport['members']): number {
+  return members.reduce((sum, { reachable, serving }) => sum + Number(reachable) + Number(serving), 0)
+}
 
 function shardMessageOf(shard: ShardInfo, owners: readonly number[], load: DeploymentLoad): ShardMessage {
   const replicas = load.replicas.filter((replica) => replica.shard === shard.id)

@@ -19,12 +19,12 @@ const TIMEOUT_MS_BY_METHOD = {
   admin: 40_000,
 }
 
-export const sendCallsOver =
-  (channels: ShardChannels): SendCall =>
-  async (address, call, payload = new Uint8Array(0)) => {
+export function sendCallsOver(channels: ShardChannels): SendCall {
+  return async (address, call, payload = new Uint8Array(0)) => {
     const request = Buffer.concat([encodeJson(call), Uint8Array.of(NEWLINE), payload])
     return decodeJson(await channels.call(address, SERVICE, request, TIMEOUT_MS_BY_METHOD[call.method]))
   }
+}
 
 export function serveCallsOver(
   channels: ShardChannels,

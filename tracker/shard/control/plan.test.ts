@@ -7,10 +7,15 @@ import { ALL_SLOTS, MAX_SHARDS, placeSlots, SLOT_COUNT } from '../../swarm/slots
 import type { Topology } from '../../swarm/slots/ring/topology.ts'
 import * as plan from './plan.ts'
 
-const range = (length: number): number[] => Array.from({ length }, (_, i) => i)
+function range(length: number): number[] {
+  return Array.from({ length }, (_, i) => i)
+}
+
 const ONE_SHARD = ALL_SLOTS.map(() => 0)
-const countMoved = (from: readonly number[], to: readonly number[]): number =>
-  ALL_SLOTS.filter((slot) => from[slot] !== to[slot]).length
+
+function countMoved(from: readonly number[], to: readonly number[]): number {
+  return ALL_SLOTS.filter((slot) => from[slot] !== to[slot]).length
+}
 
 function topologyOf(shards: number): Topology {
   const empty: Topology = { deploymentId: '', version: 1, ringKey: [], shards: [], plan: [], pauseReason: '' }

@@ -34,17 +34,16 @@ export class ShardRequestError extends Error {
   }
 }
 
-export const shardsInPhase = ({ shards }: Topology, phase: ShardPhase): number[] =>
-  shards.filter((shard) => shard.phase === phase).map(({ id }) => id)
+export function shardsInPhase({ shards }: Topology, phase: ShardPhase): number[] {
+  return shards.filter((shard) => shard.phase === phase).map(({ id }) => id)
+}
 
-export const withShards = (
-  topology: Topology,
-  ids: readonly number[],
-  change: Partial<ShardInfo>,
-): Topology => ({
-  ...topology,
-  shards: topology.shards.map((shard) => (ids.includes(shard.id) ? { ...shard, ...change } : shard)),
-})
+export function withShards(topology: Topology, ids: readonly number[], change: Partial<ShardInfo>): Topology {
+  return {
+    ...topology,
+    shards: topology.shards.map((shard) => (ids.includes(shard.id) ? { ...shard, ...change } : shard)),
+  }
+}
 
 /** Returns the topology with the plan that leads from the owners `from` to the owners `to`. */
 function withPlan(topology: Topology, from: readonly number[], to: readonly number[]): Topology {
@@ -56,8 +55,9 @@ function withPlan(topology: Topology, from: readonly number[], to: readonly numb
 }
 
 /** Plans to spread the slots evenly over the active shards. */
-export const withEvenPlacement = (topology: Topology, owners: readonly number[]): Topology =>
-  withPlan(topology, owners, placeSlots(owners, shardsInPhase(topology, 'active')))
+export function withEvenPlacement(topology: Topology, owners: readonly number[]): Topology {
+  return withPlan(topology, owners, placeSlots(owners, shardsInPhase(topology, 'active')))
+}
 
 export type Registration = Pick<
   ShardInfo,
@@ -101,12 +101,14 @@ export function withRegistration(topology: Topology, shard: Registration, epoch 
   }
 }
 
-const withShardsReplaced = (topology: Topology, shards: readonly ShardInfo[]): Topology => ({
-  ...topology,
-  shards: [...topology.shards.filter(({ id }) => !shards.some((each) => each.id === id)), ...shards].sort(
-    (a, b) => a.id - b.id,
-  ),
-})
+function withShardsReplaced(topology: Topology, shards: readonly ShardInfo[]): Topology {
+  return {
+    ...topology,
+    shards: [...topology.shards.filter(({ id }) => !shards.some((each) => each.id === id)), ...shards].sort(
+      (a, b) => a.id - b.id,
+    ),
+  }
+}
 
 /**
  * Returns shard 0's topology once it has seen that of another shard. After a recovery of shard 0, each may
@@ -147,11 +149,12 @@ export function withShardsAdded(
   return isDone ? topology : withEvenPlacement(withShards(topology, ids, { phase: 'active' }), owners)
 }
 
-export const notRegisteredError = (id: number): ShardRequestError =>
-  new ShardRequestError(
+export function notRegisteredError(id: number): ShardRequestError {
+  return new ShardRequestError(
     'precondition',
     `shard ${id} has not registered; start its replicas with --shard ${id} --shard-join HOST:PORT and try again`,
   )
+}
 
 /** Returns those of the shards to remove that are not removed yet. Throws if one cannot be removed. */
 export function removableShards(topology: Topology | null, ids: readonly number[]): number[] {

@@ -11,11 +11,13 @@ export type SwarmCounts = { readonly seeders: number; readonly leechers: number;
 /** Takes a response record (records.ts), which is valid only during the call. */
 type ResponseCallback = (response: Int32Array) => void
 
-const swarmCountsOf = (response: Int32Array): SwarmCounts => ({
-  seeders: response[records.RESPONSE_SEEDERS]!,
-  leechers: response[records.RESPONSE_LEECHERS]!,
-  completed: response[records.RESPONSE_COMPLETED]!,
-})
+function swarmCountsOf(response: Int32Array): SwarmCounts {
+  return {
+    seeders: response[records.RESPONSE_SEEDERS]!,
+    leechers: response[records.RESPONSE_LEECHERS]!,
+    completed: response[records.RESPONSE_COMPLETED]!,
+  }
+}
 
 export class ShardClient {
   readonly queue: ForwardQueue

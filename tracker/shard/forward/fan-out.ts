@@ -9,11 +9,14 @@ import { ShardCallFailed, type ShardChannels } from '../transport/channels.ts'
 const MAX_ATTEMPTS = 8
 const RETRY_DELAY_MS = 100
 
-export const servedSlotsOf = (routes: ShardRoutes): number[] =>
-  ALL_SLOTS.filter((slot) => routes.serves(slot))
+export function servedSlotsOf(routes: ShardRoutes): number[] {
+  return ALL_SLOTS.filter((slot) => routes.serves(slot))
+}
 
 /** Returns the shards that own slots, in ascending order. */
-const owningShardsOf = (routes: ShardRoutes): number[] => [...new Set(routes.owners())].sort((a, b) => a - b)
+function owningShardsOf(routes: ShardRoutes): number[] {
+  return [...new Set(routes.owners())].sort((a, b) => a - b)
+}
 
 /**
  * Makes the same JSON call to every shard that owns slots, including this one. Each response lists the slots

@@ -15,8 +15,9 @@ const { STATUS_MOVED } = records
 
 const SHARE = QUEUE_ENTRIES / SHARD_COUNT
 
-const sizesOf = (batches: ForwarderFixture['batches']) =>
-  batches.map(({ shard, requests }) => [shard, requests.length])
+function sizesOf(batches: ForwarderFixture['batches']) {
+  return batches.map(({ shard, requests }) => [shard, requests.length])
+}
 
 test('requests are sent in one batch per shard, with deadlines on the clock of the recipient', () => {
   const f = new ForwarderFixture(500)

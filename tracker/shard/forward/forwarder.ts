@@ -91,7 +91,9 @@ class FrontEndQueue {
   }
 }
 
-const entryOffsetOf = (id: number): number => (id & (QUEUE_ENTRIES - 1)) * ENTRY_WORDS
+function entryOffsetOf(id: number): number {
+  return (id & (QUEUE_ENTRIES - 1)) * ENTRY_WORDS
+}
 
 /**
  * A request's ID is its front end's index times QUEUE_ENTRIES, plus its entry. The caller supplies the time.
@@ -344,5 +346,6 @@ export class Forwarder {
   }
 }
 
-const isPastDeadline = (words: Int32Array, at: number, nowMs: number): boolean =>
-  ((words[at + REQUEST_DEADLINE]! - nowMs) | 0) < 0
+function isPastDeadline(words: Int32Array, at: number, nowMs: number): boolean {
+  return ((words[at + REQUEST_DEADLINE]! - nowMs) | 0) < 0
+}

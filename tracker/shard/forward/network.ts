@@ -49,12 +49,14 @@ export type ShardNetworkOptions = ShardFrontEnds & {
 }
 
 /** Allocates the executor's rings. They take no RAM until there is a second shard. */
-export const allocateExecutorRings = (): FrontEndRingBuffers => ({
-  changeRingBuffer: allocateChangeRingBuffer(MAX_UNCOMMITTED_CHANGES),
-  peerRefreshRingBuffer: allocateWordRingBuffer(MAX_QUEUED_REFRESHES),
-  commitResultRingBuffer: allocateWordRingBuffer(MAX_UNCOMMITTED_CHANGES * 4),
-  wakeupEventFd: -1,
-})
+export function allocateExecutorRings(): FrontEndRingBuffers {
+  return {
+    changeRingBuffer: allocateChangeRingBuffer(MAX_UNCOMMITTED_CHANGES),
+    peerRefreshRingBuffer: allocateWordRingBuffer(MAX_QUEUED_REFRESHES),
+    commitResultRingBuffer: allocateWordRingBuffer(MAX_UNCOMMITTED_CHANGES * 4),
+    wakeupEventFd: -1,
+  }
+}
 
 export class ShardNetwork {
   /** The replica thread's channels. Those for services that it does not offer go on to the main thread. */

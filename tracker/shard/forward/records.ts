@@ -62,15 +62,19 @@ export const STATUS_MOVED = 64
 export const STATUS_MOVED_AFTER_COMMIT = 65
 
 /** Returns the number of words that the peers of a response take, without peer IDs. */
-export const peerWordCount = (ipv4Count: number, ipv6Count: number): number =>
-  (ipv4Count * 6 + ipv6Count * 18 + 3) >> 2
+export function peerWordCount(ipv4Count: number, ipv6Count: number): number {
+  return (ipv4Count * 6 + ipv6Count * 18 + 3) >> 2
+}
 
 /** Returns word 24 of the record that forwards an announce. */
-export const requestOptionsOf = (request: AnnounceRequest): number =>
-  (request.numwant << NUMWANT_SHIFT) |
-  (request.peerHandles === null ? 0 : WANTS_PEER_IDS_FLAG) |
-  (request.mayLeaveWithoutPasskey ? LEAVE_WITHOUT_PASSKEY_FLAG : 0) |
-  request.families
+export function requestOptionsOf(request: AnnounceRequest): number {
+  return (
+    (request.numwant << NUMWANT_SHIFT) |
+    (request.peerHandles === null ? 0 : WANTS_PEER_IDS_FLAG) |
+    (request.mayLeaveWithoutPasskey ? LEAVE_WITHOUT_PASSKEY_FLAG : 0) |
+    request.families
+  )
+}
 
 /**
  * Returns the outcome of a forwarded announce. Copies the response to where `pipeline` leaves a local one,

@@ -32,8 +32,13 @@ const DEFAULT_CALL_TIMEOUT_MS = 5000
 /** Maximum number of messages that wait for a channel to be connected. */
 const MAX_WAITING_MESSAGES = 256
 
-export const encodeJson = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))
-export const decodeJson = <T>(bytes: Uint8Array): T => JSON.parse(new TextDecoder().decode(bytes)) as T
+export function encodeJson(value: unknown): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify(value))
+}
+
+export function decodeJson<T>(bytes: Uint8Array): T {
+  return JSON.parse(new TextDecoder().decode(bytes)) as T
+}
 
 /** One end of a channel. Incoming messages wait until `receive` is called. */
 export class Channel {

@@ -18,13 +18,15 @@ registerLogTests('simulated', async () => {
 })
 
 /** Runs all pending work that takes no virtual time. */
-const flushMicrotasks = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
+function flushMicrotasks(): Promise<void> {
+  return new Promise((resolve) => setImmediate(resolve))
+}
 
 /**
  * Appends and snapshots for a random number of steps. Returns the last synced index (`promised`) and the last
  * index whose write has started (`written`).
  */
-const runRandomLogWrites = async (log: LogStore, clock: VirtualClock, random: Random) => {
+async function runRandomLogWrites(log: LogStore, clock: VirtualClock, random: Random) {
   let promised = log.lastIndex
   let written = promised
   const work = async (): Promise<void> => {

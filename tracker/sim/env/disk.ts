@@ -17,7 +17,7 @@ const MAX_JOURNAL_GARBAGE_BYTES = 256 * 1024
 const BLOB_READ_CHUNK_BYTES = 4096
 
 /** Creates the LogDisk of one process. After a crash, create a new one. */
-export const simulatedLogDisk = (disk: VirtualDisk, location: string): LogDisk => {
+export function simulatedLogDisk(disk: VirtualDisk, location: string): LogDisk {
   let open = false
   return {
     location,
@@ -67,7 +67,7 @@ export const simulatedLogDisk = (disk: VirtualDisk, location: string): LogDisk =
  * Pads the contents of the log's checkpoint file to its full size of two slots, because a torn first write
  * can leave it shorter.
  */
-const padCheckpointFile = (bytes: Uint8Array): Uint8Array => {
+function padCheckpointFile(bytes: Uint8Array): Uint8Array {
   const out = new Uint8Array(2 * CHECKPOINT_SLOT_BYTES)
   out.set(bytes.subarray(0, out.length))
   return out
@@ -78,7 +78,7 @@ async function* splitIntoReadChunks(bytes: Uint8Array): AsyncGenerator<Uint8Arra
     yield bytes.subarray(at, at + BLOB_READ_CHUNK_BYTES)
 }
 
-const blobWriter = (disk: VirtualDisk, name: string): SnapshotFileWriter => {
+function blobWriter(disk: VirtualDisk, name: string): SnapshotFileWriter {
   const part = `${name}.part`
   disk.remove(part)
   disk.write(part, 0, new Uint8Array(0))
@@ -178,10 +178,11 @@ class JournalKeyValueStore implements KeyValueStore {
   }
 }
 
-const keyToString = (key: Uint8Array): string =>
-  Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')
+function keyToString(key: Uint8Array): string {
+  return Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')
+}
 
-const encodeJournalRecord = (puts: readonly KeyValuePair[], deletes: readonly Uint8Array[]): Buffer => {
+function encodeJournalRecord(puts: readonly KeyValuePair[], deletes: readonly Uint8Array[]): Buffer {
   let bytes = 8
   for (const { key, value } of puts) bytes += 6 + key.length + value.length
   for (const key of deletes) bytes += 6 + key.length

@@ -93,9 +93,15 @@ const NON_RAFT_MESSAGE_NAMES = [
 const RECENT_EVENTS_PER_MEMBER = 60
 const MAX_ARGUMENTS_PER_EVENT = 6
 
-const memberLabel = (member: number): string => `m${member}`
-const formatHex32 = (n: number): string => (n >>> 0).toString(16).padStart(8, '0')
-const describeMessage = (type: number, [term, index, entries]: number[]): string => {
+function memberLabel(member: number): string {
+  return `m${member}`
+}
+
+function formatHex32(n: number): string {
+  return (n >>> 0).toString(16).padStart(8, '0')
+}
+
+function describeMessage(type: number, [term, index, entries]: number[]): string {
   const name =
     type >= FIRST_NON_RAFT_MESSAGE_TYPE
       ? NON_RAFT_MESSAGE_NAMES[type - FIRST_NON_RAFT_MESSAGE_TYPE]
@@ -148,7 +154,7 @@ export class Trace {
   }
 }
 
-const formatTraceLine = ([time, member, kind, numbers]: TraceEvent): string => {
+function formatTraceLine([time, member, kind, numbers]: TraceEvent): string {
   const format = EVENT_FORMATTERS[kind] as (...n: readonly number[]) => string
   return `${(time / 1000).toFixed(6).padStart(12)} s  ${member === 0 ? '--' : memberLabel(member)}  ${format(...numbers)}`
 }

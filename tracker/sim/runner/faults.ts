@@ -85,7 +85,7 @@ const EARLY_VOTE_FAULT_PHASE_GAP_MS = 1000
  * Draws a run's fault plan. It enables a random subset of faults, because mixing all of them hides some bugs.
  * `only`, if set, fixes the subset.
  */
-export const randomFaultPlan = (random: Random, only: readonly Fault[] | null): FaultPlan => {
+export function randomFaultPlan(random: Random, only: readonly Fault[] | null): FaultPlan {
   const drawn = FAULT_KINDS.filter(() => random.chance(0.4))
   return {
     enabledFaultKinds: only ?? (drawn.length === 0 ? [random.pick(FAULT_KINDS)] : drawn),
@@ -101,8 +101,9 @@ export const randomFaultPlan = (random: Random, only: readonly Fault[] | null): 
   }
 }
 
-export const describePlan = (plan: FaultPlan): string =>
-  `faults: ${plan.enabledFaultKinds.join(' ')}; one every ${plan.meanFaultIntervalMs} ms for ${plan.meanDurationChoicesMs.join(' or ')} ms, ${plan.maxConcurrentFaults} at once`
+export function describePlan(plan: FaultPlan): string {
+  return `faults: ${plan.enabledFaultKinds.join(' ')}; one every ${plan.meanFaultIntervalMs} ms for ${plan.meanDurationChoicesMs.join(' or ')} ms, ${plan.maxConcurrentFaults} at once`
+}
 
 /** Starts and ends faults according to a plan, until `stop` is called. */
 export class FaultInjector {

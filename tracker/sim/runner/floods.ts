@@ -145,7 +145,7 @@ class MultiPeerClient implements SimulatedClient {
 }
 
 /** Calls `turn` every `ms` of simulated time until the returned function is called. */
-const repeatEvery = (clock: VirtualClock, ms: number, turn: (n: number) => void): (() => void) => {
+function repeatEvery(clock: VirtualClock, ms: number, turn: (n: number) => void): () => void {
   let ended = false
   const next = (n: number): void => {
     if (ended) return
@@ -166,10 +166,10 @@ export type FloodOutcome = {
   readonly floodStats: { readonly responseCount: number; readonly rateLimitedCount: number }
 }
 
-export const simulateFlood = async (
+export async function simulateFlood(
   seed: number,
   source: keyof typeof FLOOD_ADDRESS_GENERATORS,
-): Promise<FloodOutcome> => {
+): Promise<FloodOutcome> {
   const random = new Random(seed)
   const cluster = new Cluster({
     seed: random.nextUint32(),

@@ -20,7 +20,7 @@ const V8_SEMI_SPACE_MB = 32
 const WORKER_ENVIRONMENT = { ...process.env, MALLOC_MMAP_THRESHOLD_: String(1 << 20) }
 
 /** Executes all simulation runs in the queue on `jobs` worker processes, or in this process if that is 1. */
-export const runSimulationsInParallel = async (jobs: number, job: SimulationRunQueue): Promise<void> => {
+export async function runSimulationsInParallel(jobs: number, job: SimulationRunQueue): Promise<void> {
   if (jobs === 1) {
     for (let run = job.nextRunOptions(); run !== null; run = job.nextRunOptions())
       job.onRunFinished(run, await runSimulation(run))
@@ -30,7 +30,7 @@ export const runSimulationsInParallel = async (jobs: number, job: SimulationRunQ
 }
 
 /** Feeds runs to one worker process, and starts a new one if it crashes. */
-const runQueueInChildProcess = async (job: SimulationRunQueue): Promise<void> => {
+async function runQueueInChildProcess(job: SimulationRunQueue): Promise<void> {
   let child: ChildProcess | null = null
   for (let run = job.nextRunOptions(); run !== null; run = job.nextRunOptions()) {
     child ??= fork(import.meta.filename, [], {
@@ -45,8 +45,8 @@ const runQueueInChildProcess = async (job: SimulationRunQueue): Promise<void> =>
   child?.disconnect()
 }
 
-const runOneSeedInChild = (child: ChildProcess, run: RunOptions): Promise<SimulationResult> =>
-  new Promise((resolve) => {
+function runOneSeedInChild(child: ChildProcess, run: RunOptions): Promise<SimulationResult> {
+  return new Promise((resolve) => {
     const onOutcome = (outcome: SimulationResult): void => {
       child.off('exit', ended)
       resolve(outcome)
@@ -60,20 +60,23 @@ const runOneSeedInChild = (child: ChildProcess, run: RunOptions): Promise<Simula
     child.once('exit', ended)
     child.send(run)
   })
+}
 
-const crashedOutcome = (firstViolation: string): SimulationResult => ({
-  firstViolation,
-  faultPlanDescription: 'the fault plan is unknown',
-  trace: [],
-  traceHash: 0,
-  eventCount: 0,
-  responseCount: 0,
-  committedChangeCount: 0,
-  faultCount: 0,
-  eventCountsByKind: new Map(),
-  simulatedMs: 0,
-  recoveryMs: 0,
-})
+function crashedOutcome(firstViolation: string): SimulationResult {
+  return {
+    firstViolation,
+    faultPlanDescription: 'the fault plan is unknown',
+    trace: [],
+    traceHash: 0,
+    eventCount: 0,
+    responseCount: 0,
+    committedChangeCount: 0,
+    faultCount: 0,
+    eventCountsByKind: new Map(),
+    simulatedMs: 0,
+    recoveryMs: 0,
+  }
+}
 
 // Entry point of the worker process.
 if (import.meta.main) {

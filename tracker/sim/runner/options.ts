@@ -7,8 +7,11 @@ import { INJECTED_BUG_DESCRIPTIONS, type InjectedBug } from '../host.ts'
 import { FAULT_KINDS, type Fault } from './faults.ts'
 import type { RunOptions, SimulationResult } from './run.ts'
 
-const wrapNamesForHelp = (names: readonly string[]): string =>
-  [names.slice(0, 11), names.slice(11)].map((some) => `\n                   ${some.join(' ')}`).join('')
+function wrapNamesForHelp(names: readonly string[]): string {
+  return [names.slice(0, 11), names.slice(11)]
+    .map((some) => `\n                   ${some.join(' ')}`)
+    .join('')
+}
 
 export const USAGE = `Usage: npm run sim -- tracker [options]
 
@@ -47,7 +50,7 @@ export type SimOptions = {
  * Parses the arguments. Returns null for `--help`. `nowSeconds` is the wall-clock time, from which a soak run
  * derives its first seed. Throws RangeError or TypeError for invalid options.
  */
-export const parseSimulatorArguments = (args: readonly string[], nowSeconds: number): SimOptions | null => {
+export function parseSimulatorArguments(args: readonly string[], nowSeconds: number): SimOptions | null {
   const { values } = parseArgs({
     args: [...args],
     options: {
@@ -83,29 +86,31 @@ export const parseSimulatorArguments = (args: readonly string[], nowSeconds: num
   }
 }
 
-const defaultJobCount = (): string => String(availableParallelism())
+function defaultJobCount(): string {
+  return String(availableParallelism())
+}
 
-const parseNumberOption = (name: string, text: string): number => {
+function parseNumberOption(name: string, text: string): number {
   const n = Number(text)
   if (text.trim() === '' || !(n >= 0)) throw new RangeError(`--${name} must be a number, got "${text}"`)
   return n
 }
 
-const parseIntegerOption = (name: string, text: string, min: number): number => {
+function parseIntegerOption(name: string, text: string, min: number): number {
   const n = parseNumberOption(name, text)
   if (!Number.isSafeInteger(n) || n < min)
     throw new RangeError(`--${name} must be an integer of at least ${min}, got "${text}"`)
   return n
 }
 
-const parseMembersOption = (text: string): 3 | 5 | 'mixed' => {
+function parseMembersOption(text: string): 3 | 5 | 'mixed' {
   if (text === '3') return 3
   if (text === '5') return 5
   if (text === 'mixed') return text
   throw new RangeError(`--members must be 3, 5 or mixed, got "${text}"`)
 }
 
-const parseCanaryOption = (name: string | undefined): InjectedBug | null => {
+function parseCanaryOption(name: string | undefined): InjectedBug | null {
   if (name === undefined) return null
   if (!(name in INJECTED_BUG_DESCRIPTIONS)) throw new RangeError(`unknown canary ${name}: see --help`)
   return name as InjectedBug
@@ -115,7 +120,7 @@ const parseCanaryOption = (name: string | undefined): InjectedBug | null => {
  * Parses a comma-separated list of fault names. Returns null, meaning all faults, for undefined. Throws
  * RangeError for an unknown name.
  */
-export const parseFaultsOption = (names: string | undefined): readonly Fault[] | null => {
+export function parseFaultsOption(names: string | undefined): readonly Fault[] | null {
   if (names === undefined) return null
   return names.split(',').map((name) => {
     const fault = FAULT_KINDS.find((f) => f === name.trim())
@@ -125,31 +130,36 @@ export const parseFaultsOption = (names: string | undefined): readonly Fault[] |
 }
 
 /** Returns the run options for a seed. With `mixed`, every third seed has five members. */
-export const runOptionsForSeed = (
+export function runOptionsForSeed(
   o: Pick<SimOptions, 'members' | 'ticks' | 'injectedBug' | 'faults'>,
   seed: number,
-): RunOptions => ({
-  seed,
-  memberCount: o.members === 'mixed' ? (seed % 3 === 0 ? 5 : 3) : o.members,
-  faultPeriodTicks: o.ticks,
-  injectedBug: o.injectedBug,
-  faults: o.faults,
-  printTraceLine: null,
-})
+): RunOptions {
+  return {
+    seed,
+    memberCount: o.members === 'mixed' ? (seed % 3 === 0 ? 5 : 3) : o.members,
+    faultPeriodTicks: o.ticks,
+    injectedBug: o.injectedBug,
+    faults: o.faults,
+    printTraceLine: null,
+  }
+}
 
 type ReplayableRunOptions = Omit<RunOptions, 'printTraceLine'>
 
 /** Returns the command that replays a run. */
-export const formatReplayCommand = (run: ReplayableRunOptions): string =>
-  `npm run sim -- tracker --seed ${run.seed} --members ${run.memberCount} --ticks ${run.faultPeriodTicks}` +
-  `${run.injectedBug === null ? '' : ` --canary ${run.injectedBug}`}` +
-  `${run.faults === null ? '' : ` --faults ${run.faults.join(',')}`} --trace`
+export function formatReplayCommand(run: ReplayableRunOptions): string {
+  return (
+    `npm run sim -- tracker --seed ${run.seed} --members ${run.memberCount} --ticks ${run.faultPeriodTicks}` +
+    `${run.injectedBug === null ? '' : ` --canary ${run.injectedBug}`}` +
+    `${run.faults === null ? '' : ` --faults ${run.faults.join(',')}`} --trace`
+  )
+}
 
 /** Number of trace lines shown for a failure. */
 const TRACE_LINES_PER_FAILURE = 120
 
-export const describeFailure = (run: ReplayableRunOptions, outcome: SimulationResult): string =>
-  [
+export function describeFailure(run: ReplayableRunOptions, outcome: SimulationResult): string {
+  return [
     '',
     `FAILED  seed ${run.seed}: ${outcome.firstViolation}`,
     `  ${outcome.faultPlanDescription}`,
@@ -159,6 +169,7 @@ export const describeFailure = (run: ReplayableRunOptions, outcome: SimulationRe
     `  to reproduce: ${formatReplayCommand(run)}`,
     '',
   ].join('\n')
+}
 
 /** Events counted in the summary, which shows whether the runs exercised them. */
 const SUMMARY_LABEL_BY_EVENT: readonly (readonly [EventKind, string])[] = [

@@ -54,7 +54,7 @@ let sharedRaftCore: { raftCore: Core; random: { unit(): number } } | null = null
  * Returns the Raft core that all simulation runs of a process share, after pointing its random source at this
  * run's generator.
  */
-export const sharedRaftCoreWithRandom = async (random: Random): Promise<Core> => {
+export async function sharedRaftCoreWithRandom(random: Random): Promise<Core> {
   if (sharedRaftCore === null) {
     const randomSource = { unit: () => 0.5 }
     let now = 0
@@ -69,7 +69,7 @@ export const sharedRaftCoreWithRandom = async (random: Random): Promise<Core> =>
   return sharedRaftCore.raftCore
 }
 
-export const runSimulation = async (options: RunOptions): Promise<SimulationResult> => {
+export async function runSimulation(options: RunOptions): Promise<SimulationResult> {
   // A run never returns to the event loop, so let signals and output be handled first.
   await setImmediate()
   const random = new Random(options.seed)
@@ -127,7 +127,7 @@ export const runSimulation = async (options: RunOptions): Promise<SimulationResu
 }
 
 /** Runs the simulation until `done` returns true or a violation is found. */
-export const runUntil = async (cluster: Cluster, done: () => boolean): Promise<void> => {
+export async function runUntil(cluster: Cluster, done: () => boolean): Promise<void> {
   for (let n = 0; cluster.checkers.firstViolation === null && !done(); n++) {
     if (n === MAX_EVENTS_BEFORE_LIVELOCK)
       return cluster.checkers.recordViolation(`livelock: more than ${MAX_EVENTS_BEFORE_LIVELOCK} events`)
@@ -145,7 +145,7 @@ export const runUntil = async (cluster: Cluster, done: () => boolean): Promise<v
  * Clears all faults, and checks that all clients get responses and all members converge. Returns the
  * simulated time that this took.
  */
-export const healAndAwaitRecovery = async (cluster: Cluster): Promise<number> => {
+export async function healAndAwaitRecovery(cluster: Cluster): Promise<number> {
   const { clock, checkers, clients } = cluster
   cluster.clearAllFaults()
   const from = clock.now()

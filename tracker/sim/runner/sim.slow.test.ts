@@ -8,18 +8,18 @@ import type { Fault } from './faults.ts'
 import { describeFailure, parseFaultsOption } from './options.ts'
 import { runSimulation } from './run.ts'
 
-const runOneSeed = async (
+async function runOneSeed(
   seed: number,
   memberCount: number,
   faultPeriodTicks: number,
   faults: readonly Fault[] | null,
-) => {
+) {
   const options = { seed, memberCount, faultPeriodTicks, injectedBug: null, faults }
   const outcome = await runSimulation({ ...options, printTraceLine: null })
   assert.equal(outcome.firstViolation, null, describeFailure(options, outcome))
 }
 
-const runSeedRange = async (first: number, last: number, members: number, ticks: number): Promise<void> => {
+async function runSeedRange(first: number, last: number, members: number, ticks: number): Promise<void> {
   for (let seed = first; seed <= last; seed++) await runOneSeed(seed, members, ticks, null)
 }
 

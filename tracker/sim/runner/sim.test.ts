@@ -6,13 +6,13 @@ import { test } from 'node:test'
 import { describeFailure } from './options.ts'
 import { runSimulation } from './run.ts'
 
-const runOneSeed = async (seed: number, memberCount: number, faultPeriodTicks: number) => {
+async function runOneSeed(seed: number, memberCount: number, faultPeriodTicks: number) {
   const options = { seed, memberCount, faultPeriodTicks, injectedBug: null, faults: null }
   const outcome = await runSimulation({ ...options, printTraceLine: null })
   assert.equal(outcome.firstViolation, null, describeFailure(options, outcome))
 }
 
-const runSeedRange = async (first: number, count: number, members: number, ticks: number): Promise<void> => {
+async function runSeedRange(first: number, count: number, members: number, ticks: number): Promise<void> {
   for (let seed = first; seed < first + count; seed++) await runOneSeed(seed, members, ticks)
 }
 

@@ -16,9 +16,11 @@ const MAX_FAILURES_SHOWN_IN_FULL = 3
 /** Interval between progress reports. On a terminal, each overwrites the previous one. */
 const PROGRESS_REPORT_INTERVAL_MS = process.stdout.isTTY ? 500 : 30_000
 
-const printLine = (text: string): void => void process.stdout.write(`${text}\n`)
+function printLine(text: string): void {
+  process.stdout.write(`${text}\n`)
+}
 
-const runSeedsAndPrintSummary = async (o: SimOptions): Promise<number> => {
+async function runSeedsAndPrintSummary(o: SimOptions): Promise<number> {
   const totals = new RunTotals()
   const began = performance.now()
   const seconds = (): number => (performance.now() - began) / 1000
@@ -60,7 +62,7 @@ const runSeedsAndPrintSummary = async (o: SimOptions): Promise<number> => {
   return totals.failedRuns.length === 0 ? 0 : 1
 }
 
-const main = async (): Promise<number> => {
+async function main(): Promise<number> {
   let options: SimOptions | null
   try {
     options = parseSimulatorArguments(process.argv.slice(2), Date.now() / 1000)

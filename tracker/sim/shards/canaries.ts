@@ -17,22 +17,22 @@ import { SharedReplicaState } from '../../threads/state.ts'
 /** Plants a bug and returns the function that removes it. */
 type Canary = () => () => void
 
-const replace =
-  <T extends object>(
-    prototype: T,
-    method: string,
-    wrap: (original: (...args: never[]) => unknown) => (this: T, ...args: never[]) => unknown,
-  ): Canary =>
-  () => {
+function replace<T extends object>(
+  prototype: T,
+  method: string,
+  wrap: (original: (...args: never[]) => unknown) => (this: T, ...args: never[]) => unknown,
+): Canary {
+  return () => {
     const original = Reflect.get(prototype, method)
     if (typeof original !== 'function') throw new Error(`cannot plant a bug in the missing method ${method}`)
     Reflect.set(prototype, method, wrap(original as () => unknown))
     return () => Reflect.set(prototype, method, original)
   }
+}
 
 /** Rewrites each command before the state machine applies it. */
-const rewriteCommands = (rewrite: (command: ShardCommand, routes: ShardRoutes) => ShardCommand): Canary =>
-  replace(
+function rewriteCommands(rewrite: (command: ShardCommand, routes: ShardRoutes) => ShardCommand): Canary {
+  return replace(
     ShardApplier.prototype,
     'apply',
     (apply) =>
@@ -40,6 +40,7 @@ const rewriteCommands = (rewrite: (command: ShardCommand, routes: ShardRoutes) =
         Reflect.apply(apply, this, [rewrite(command, Reflect.get(this, 'routes')), payload])
       },
   )
+}
 
 export const CANARIES: Readonly<Record<string, Canary>> = {
   'apply-ignores-ownership': replace(EntryApplier.prototype, 'countServedRecords', () => () => 1),

@@ -43,9 +43,13 @@ export function checkNoShardIsExpelled(deployment: SimDeployment, removable: Rea
   }
 }
 
-const owns = (routes: ShardRoutes, slot: number): boolean => routes.ownerOf(slot) === routes.localShard
+function owns(routes: ShardRoutes, slot: number): boolean {
+  return routes.ownerOf(slot) === routes.localShard
+}
 
-export const hasSettled = (deployment: SimDeployment): boolean => unsettledReason(deployment) === null
+export function hasSettled(deployment: SimDeployment): boolean {
+  return unsettledReason(deployment) === null
+}
 
 /** Returns what the deployment must still achieve by itself, even after a shard has lost data, or null. */
 export function unsettledReason(deployment: SimDeployment): string | null {
@@ -119,13 +123,15 @@ export async function checkSettledState(
   await checkAccounting(learners, workload)
 }
 
-const configurationOf = ({ store, applier }: SimReplica) => ({
-  settings: store.settings,
-  passkeys: listCredentials(store, 'passkey').map(({ name, number }) => `${name} ${number}`),
-  denied: infoHashesOf(store, listedRecords(store, DENY_LIST)),
-  hybrids: applier.tableWriter.accounting.hybridPairs.table.count,
-  connectionIdKey: store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET],
-})
+function configurationOf({ store, applier }: SimReplica) {
+  return {
+    settings: store.settings,
+    passkeys: listCredentials(store, 'passkey').map(({ name, number }) => `${name} ${number}`),
+    denied: infoHashesOf(store, listedRecords(store, DENY_LIST)),
+    hybrids: applier.tableWriter.accounting.hybridPairs.table.count,
+    connectionIdKey: store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET],
+  }
+}
 
 function checkRing(learners: readonly SimReplica[], { clients }: Workload): void {
   for (const infoHash of clients.flatMap(({ infoHashes }) => infoHashes)) {

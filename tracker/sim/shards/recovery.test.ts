@@ -29,7 +29,9 @@ async function startAndAwaitRegistration(scenario: Scenario, id: number): Promis
   return shard
 }
 
-const clusterIdsOf = ({ routes }: Scenario): string[] => routes.shards().map(({ clusterId }) => clusterId)
+function clusterIdsOf({ routes }: Scenario): string[] {
+  return routes.shards().map(({ clusterId }) => clusterId)
+}
 
 test('an import ends although its source was recovered to the time before the migration', async () => {
   const scenario = new Scenario()

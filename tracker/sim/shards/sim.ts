@@ -12,7 +12,9 @@ Runs 200 seeds from 1 by default, or only one if --seed is given alone.
 
 const PROGRESS_SEEDS = 250
 
-const cpuSeconds = (): number => Math.round((process.cpuUsage().user + process.cpuUsage().system) / 1e6)
+function cpuSeconds(): number {
+  return Math.round((process.cpuUsage().user + process.cpuUsage().system) / 1e6)
+}
 
 const { values } = parseArgs({
   options: {

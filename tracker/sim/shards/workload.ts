@@ -36,14 +36,15 @@ export type Client = {
   uploadedBytes: number
 }
 
-export const addPasskeyEntry = (name: string): Uint8Array =>
-  addCredentialEntry({
+export function addPasskeyEntry(name: string): Uint8Array {
+  return addCredentialEntry({
     kind: 'passkey',
     name,
     createdAtSeconds: 0,
     proposalId: 0,
     initialSigningKeyBytes: new Uint8Array(64).fill(1),
   })
+}
 
 export class Workload {
   readonly clients: Client[]

@@ -526,7 +526,7 @@ function reportOf(words: Int32Array, at: number, hash: number, leaving: boolean,
 }
 
 /** Hashes the endpoint of a logged record: address and port, or a browser's peer_id. */
-const endpointHashOf = (words: Int32Array, at: number): number => {
+function endpointHashOf(words: Int32Array, at: number): number {
   const v6 = (words[at]! & IPV6_FLAG) !== 0
   const [b, c, d] = v6 ? [words[at + 2]!, words[at + 3]!, words[at + 4]!] : [0, 0, 0]
   return hashPeerIdentity(words[at]! >>> 16, words[at + 1]!, b, c, d, 1)

@@ -135,42 +135,53 @@ export class Accounts {
  * Returns a nonzero hash of the peer_id. The announce's `key` parameter is left out, because some clients
  * change it with every announce.
  */
-export const hashPeerId = (words: Int32Array, at: number): number =>
-  hashPeerIdentity(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!, 1)
+export function hashPeerId(words: Int32Array, at: number): number {
+  return hashPeerIdentity(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!, 1)
+}
 
 /**
  * Returns the tag that identifies a client across addresses, for the change record at words[at]. With a
  * passkey, the tag is derived from the passkey instead of the announce's `key` parameter. That lets a
  * revocation find the peer, and no other user can produce the same tag.
  */
-export const identityTagOfRecord = (words: Int32Array, at: number, hash: number): number =>
-  (words[at]! & (HAS_PASSKEY_FLAG | HAS_PEER_DETAILS_FLAG)) === (HAS_PASSKEY_FLAG | HAS_PEER_DETAILS_FLAG)
+export function identityTagOfRecord(words: Int32Array, at: number, hash: number): number {
+  return (words[at]! & (HAS_PASSKEY_FLAG | HAS_PEER_DETAILS_FLAG)) ===
+    (HAS_PASSKEY_FLAG | HAS_PEER_DETAILS_FLAG)
     ? identityTagForPasskey(
         hashPeerId(words, hash + ANNOUNCE_PEER_ID_OFFSET),
         words[hash + ANNOUNCE_PASSKEY_OFFSET]!,
       )
     : words[hash + 5]!
+}
 
-export const identityTagForPasskey = (client: number, passkey: number): number =>
-  hashPeerIdentity(client, passkey, 0, 0, 0, 1)
+export function identityTagForPasskey(client: number, passkey: number): number {
+  return hashPeerIdentity(client, passkey, 0, 0, 0, 1)
+}
 
-export const readDownloadedBytes = (words: Int32Array, hash: number): number =>
-  readUint64BigEndian(words, hash + ANNOUNCE_DOWNLOADED_OFFSET)
-export const readLeftBytes = (words: Int32Array, hash: number): number =>
-  readUint64BigEndian(words, hash + ANNOUNCE_LEFT_OFFSET)
-export const readUploadedBytes = (words: Int32Array, hash: number): number =>
-  readUint64BigEndian(words, hash + ANNOUNCE_UPLOADED_OFFSET)
+export function readDownloadedBytes(words: Int32Array, hash: number): number {
+  return readUint64BigEndian(words, hash + ANNOUNCE_DOWNLOADED_OFFSET)
+}
+
+export function readLeftBytes(words: Int32Array, hash: number): number {
+  return readUint64BigEndian(words, hash + ANNOUNCE_LEFT_OFFSET)
+}
+
+export function readUploadedBytes(words: Int32Array, hash: number): number {
+  return readUint64BigEndian(words, hash + ANNOUNCE_UPLOADED_OFFSET)
+}
 
 /** Reads a 64-bit number in network order. Values above 2^53 lose precision. */
-const readUint64BigEndian = (words: Int32Array, at: number): number =>
-  toHostByteOrder(words[at]!) * 2 ** 32 + toHostByteOrder(words[at + 1]!)
+function readUint64BigEndian(words: Int32Array, at: number): number {
+  return toHostByteOrder(words[at]!) * 2 ** 32 + toHostByteOrder(words[at + 1]!)
+}
 
-const toHostByteOrder = (w: number): number =>
-  ((w << 24) | ((w & 0xff00) << 8) | ((w >>> 8) & 0xff00) | (w >>> 24)) >>> 0
+function toHostByteOrder(w: number): number {
+  return ((w << 24) | ((w & 0xff00) << 8) | ((w >>> 8) & 0xff00) | (w >>> 24)) >>> 0
+}
 
 /** Returns a hash of an announce's `downloaded`, `uploaded` and `left` byte totals. */
-export const hashAnnouncedTotals = (words: Int32Array, hash: number): number =>
-  hashPeerIdentity(
+export function hashAnnouncedTotals(words: Int32Array, hash: number): number {
+  return hashPeerIdentity(
     words[hash + ANNOUNCE_DOWNLOADED_OFFSET]!,
     words[hash + ANNOUNCE_DOWNLOADED_OFFSET + 1]!,
     words[hash + ANNOUNCE_UPLOADED_OFFSET]!,
@@ -178,3 +189,4 @@ export const hashAnnouncedTotals = (words: Int32Array, hash: number): number =>
     words[hash + ANNOUNCE_LEFT_OFFSET]!,
     words[hash + ANNOUNCE_LEFT_OFFSET + 1]! ^ 0x5bd1e995 || 1,
   )
+}

@@ -14,12 +14,20 @@ import { TransferFeed } from './feed.ts'
 import { bootstrappedStore, MB, SMALL_LIMITS, type TestAnnounce, TestSite } from './site.case.ts'
 
 const START = { event: 'started' } as const
-const stop = (down: number): TestAnnounce => ({ event: 'stopped', down })
+
+function stop(down: number): TestAnnounce {
+  return { event: 'stopped', down }
+}
+
 const VPN = { address: '9.0.0.2', port: 7000 }
 /** Registers torrents 1 and 2 as the v1 and v2 info_hash of a hybrid torrent. */
 const HYBRID_PAIR_ENTRY = hybridPairsEntry(false, Buffer.concat([Buffer.alloc(20, 1), Buffer.alloc(20, 2)]))
-const onBothHashes = (announce: TestAnnounce): TestAnnounce[] => [announce, { ...announce, torrent: 2 }]
-const onTwoMachines = (keys: [number, number]): (TestAnnounce | number)[] => {
+
+function onBothHashes(announce: TestAnnounce): TestAnnounce[] {
+  return [announce, { ...announce, torrent: 2 }]
+}
+
+function onTwoMachines(keys: [number, number]): (TestAnnounce | number)[] {
   const [a, b] = [{ key: keys[0] }, { ...VPN, key: keys[1] }]
   const rounds = [1, 2, 3].flatMap((n) => [200, { ...a, down: n * 100 }, { ...b, down: n * 50 }])
   return [{ ...a, ...START }, { ...b, ...START }, ...rounds, { ...a, ...stop(400) }, { ...b, ...stop(300) }]

@@ -78,8 +78,9 @@ const MIN_SESSIONS_CHECKED_PER_SWEEP = 1024
 /** Selects records by the info_hash at words[at]. */
 export type InfoHashFilter = (words: Int32Array, at: number) => boolean
 
-const usableCapacityOf = (store: Store): number =>
-  accountsThatFitInMemory(store.buffers.limits, store.swarmBytesInUse)
+function usableCapacityOf(store: Store): number {
+  return accountsThatFitInMemory(store.buffers.limits, store.swarmBytesInUse)
+}
 
 /**
  * Returns how many more sessions or accounts a passkey may open, if it has `ownCount` of all `usedCount`. At

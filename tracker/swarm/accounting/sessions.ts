@@ -125,13 +125,25 @@ function newSession(report: Report, baseline: ByteTotals): Session {
 const NO_BYTES: Readonly<ByteTotals> = { downloaded: 0, uploaded: 0 }
 const TOTALS = ['downloaded', 'uploaded'] as const
 
-const isActive = (session: Session): boolean => !session.isStopped && !session.isSuperseded
-const isAtMost = (a: ByteTotals, b: ByteTotals): boolean =>
-  a.downloaded <= b.downloaded && a.uploaded <= b.uploaded
-const isEqual = (a: ByteTotals, b: ByteTotals): boolean => isAtMost(a, b) && isAtMost(b, a)
-const isZero = (totals: ByteTotals): boolean => isAtMost(totals, NO_BYTES)
-const byMostBytes = (a: ByteTotals, b: ByteTotals): number =>
-  b.downloaded + b.uploaded - a.downloaded - a.uploaded
+function isActive(session: Session): boolean {
+  return !session.isStopped && !session.isSuperseded
+}
+
+function isAtMost(a: ByteTotals, b: ByteTotals): boolean {
+  return a.downloaded <= b.downloaded && a.uploaded <= b.uploaded
+}
+
+function isEqual(a: ByteTotals, b: ByteTotals): boolean {
+  return isAtMost(a, b) && isAtMost(b, a)
+}
+
+function isZero(totals: ByteTotals): boolean {
+  return isAtMost(totals, NO_BYTES)
+}
+
+function byMostBytes(a: ByteTotals, b: ByteTotals): number {
+  return b.downloaded + b.uploaded - a.downloaded - a.uploaded
+}
 
 class SessionUpdate {
   private readonly sessions: Session[]

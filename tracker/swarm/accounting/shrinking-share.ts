@@ -7,5 +7,6 @@
  * A single client can reach a quarter of `capacity`. The last eighth is only for clients with fewer than
  * `minShare` slots.
  */
-export const shrinkingShareOf = (capacity: number, usedCount: number, minShare: number): number =>
-  Math.max(minShare, (((capacity * 7) / 8 - usedCount) * 2) / 5)
+export function shrinkingShareOf(capacity: number, usedCount: number, minShare: number): number {
+  return Math.max(minShare, (((capacity * 7) / 8 - usedCount) * 2) / 5)
+}

@@ -72,7 +72,9 @@ export type NewCredential = {
   readonly initialSigningKeyBytes: Uint8Array
 }
 
-const toHex = (bytes: Uint8Array | null | undefined): string => Buffer.from(bytes ?? []).toString('hex')
+function toHex(bytes: Uint8Array | null | undefined): string {
+  return Buffer.from(bytes ?? []).toString('hex')
+}
 
 /** Validates a new credential. Returns an error message, or null if it is valid. */
 export function validateCredential(
@@ -106,7 +108,9 @@ export function validateImportRow(name: string, passkey: string): string | null 
     : 'the passkey may contain only ASCII letters, digits, hyphens and underscores'
 }
 
-const isUint32 = (n: number): boolean => Number.isInteger(n) && n >= 0 && n <= 0xffffffff
+function isUint32(n: number): boolean {
+  return Number.isInteger(n) && n >= 0 && n <= 0xffffffff
+}
 
 /** Returns the entry that adds a credential. Throws a RangeError if the credential is invalid. */
 export function addCredentialEntry(credential: NewCredential): Uint8Array {
@@ -136,17 +140,22 @@ export function addCredentialEntry(credential: NewCredential): Uint8Array {
   })
 }
 
-export const revokeCredentialEntry = (credential: { kind: CredentialKind; name: string }): Uint8Array =>
-  encodeCredentialEntry({ action: 'revoke', kind: credential.kind, name: credential.name })
+export function revokeCredentialEntry(credential: { kind: CredentialKind; name: string }): Uint8Array {
+  return encodeCredentialEntry({ action: 'revoke', kind: credential.kind, name: credential.name })
+}
 
 /**
  * Returns the entry that rotates the passkey signing key to `key` (32 random bytes). Passkeys signed with the
  * previous key stay valid until the next rotation.
  */
-export const rotateSigningKeyEntry = ({ key }: { key: Uint8Array }): Uint8Array =>
-  encodeCredentialEntry({ action: 'rotate', key: toHex(key) })
+export function rotateSigningKeyEntry({ key }: { key: Uint8Array }): Uint8Array {
+  return encodeCredentialEntry({ action: 'rotate', key: toHex(key) })
+}
 
-export const passkeyImportEntry = (change: PasskeyImportChange): Uint8Array => encodeCredentialEntry(change)
+export function passkeyImportEntry(change: PasskeyImportChange): Uint8Array {
+  return encodeCredentialEntry(change)
+}
 
-const encodeCredentialEntry = (change: CredentialChange): Uint8Array =>
-  jsonEntry(CREDENTIAL_ENTRY_KIND, 0, change)
+function encodeCredentialEntry(change: CredentialChange): Uint8Array {
+  return jsonEntry(CREDENTIAL_ENTRY_KIND, 0, change)
+}

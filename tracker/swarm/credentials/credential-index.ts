@@ -17,15 +17,19 @@ export const NAME_WORDS = 8
 /**
  * Returns the offset of the chain head for the name at words[at]. Users choose names, so the hash is keyed.
  */
-export const nameChainHeadOffset = (store: Store, words: Int32Array, at: number): number =>
-  BY_NAME + (store.hashing.hashWords(words, at, NAME_WORDS) & (CREDENTIAL_INDEX_BUCKETS - 1))
+export function nameChainHeadOffset(store: Store, words: Int32Array, at: number): number {
+  return BY_NAME + (store.hashing.hashWords(words, at, NAME_WORDS) & (CREDENTIAL_INDEX_BUCKETS - 1))
+}
 
 /** Returns the offset of the chain head for the passkey hash at words[at]. */
-export const passkeyHashChainHeadOffset = (words: Int32Array, at: number): number =>
-  BY_PASSKEY_HASH + (words[at]! & (CREDENTIAL_INDEX_BUCKETS - 1))
+export function passkeyHashChainHeadOffset(words: Int32Array, at: number): number {
+  return BY_PASSKEY_HASH + (words[at]! & (CREDENTIAL_INDEX_BUCKETS - 1))
+}
 
 /** Returns the offset of the link from `slot` to the next slot of its chain in `index`. */
-export const linkOffsetOf = (index: number, slot: number): number => index + CREDENTIAL_INDEX_BUCKETS + slot
+export function linkOffsetOf(index: number, slot: number): number {
+  return index + CREDENTIAL_INDEX_BUCKETS + slot
+}
 
 export function addToChain({ credentialIndex }: Store, index: number, head: number, slot: number): void {
   credentialIndex[linkOffsetOf(index, slot)] = credentialIndex[head]!

@@ -30,7 +30,10 @@ import {
 
 const LIMITS = tableLimitsForMemory(32 << 20, false)
 const NOOP_APPLIER_CALLBACKS = { onChangesApplied() {}, onBatch() {} }
-const filledBytes = (length: number, byte: number): Uint8Array => new Uint8Array(length).fill(byte)
+
+function filledBytes(length: number, byte: number): Uint8Array {
+  return new Uint8Array(length).fill(byte)
+}
 
 function setUp() {
   const store = new Store(allocateTableBuffers(LIMITS, true))

@@ -138,14 +138,17 @@ export type CredentialSigningKeys = {
   readonly clientKeySecret: Uint8Array | null
 }
 
-export const passkeyMode = (store: Store): number => store.controlWords[CTRL_PASSKEY_MODE_OFFSET]!
+export function passkeyMode(store: Store): number {
+  return store.controlWords[CTRL_PASSKEY_MODE_OFFSET]!
+}
 
 /**
  * Returns the revision of the credential table. It changes when a credential is added or revoked or the
  * signing key is rotated, but not with traffic accounting.
  */
-export const credentialsRevision = (store: Store): number =>
-  Atomics.load(store.controlWords, CTRL_CREDENTIALS_OFFSET)
+export function credentialsRevision(store: Store): number {
+  return Atomics.load(store.controlWords, CTRL_CREDENTIALS_OFFSET)
+}
 
 /**
  * Returns the word offset of the record with this number, or -1 if there is none. The read is unsynchronized,
@@ -166,16 +169,24 @@ function slotOfNumber(number: number): number {
 }
 
 /** Returns the number of committed passkey imports. It is also the serial of the most recent one. */
-export const committedImportCount = (store: Store): number => store.controlWords[CTRL_PASSKEY_IMPORT_OFFSET]!
+export function committedImportCount(store: Store): number {
+  return store.controlWords[CTRL_PASSKEY_IMPORT_OFFSET]!
+}
 
 /** True if the record at words[k] belongs to an import that is not committed. Its passkey is not valid. */
-export const isStagedRecord = (store: Store, words: Int32Array, k: number): boolean =>
-  (words[k + CREDENTIAL_KIND_OFFSET]! & IMPORTED_FLAG) !== 0 &&
-  words[k + CREDENTIAL_IMPORT_SERIAL_OFFSET]! > committedImportCount(store)
+export function isStagedRecord(store: Store, words: Int32Array, k: number): boolean {
+  return (
+    (words[k + CREDENTIAL_KIND_OFFSET]! & IMPORTED_FLAG) !== 0 &&
+    words[k + CREDENTIAL_IMPORT_SERIAL_OFFSET]! > committedImportCount(store)
+  )
+}
 
 /** True if the record at words[k] exists only for an import that is not committed. Readers skip it. */
-export const isHiddenRecord = (store: Store, words: Int32Array, k: number): boolean =>
-  isStagedRecord(store, words, k) && (words[k + CREDENTIAL_KIND_OFFSET]! & EXISTED_BEFORE_IMPORT_FLAG) === 0
+export function isHiddenRecord(store: Store, words: Int32Array, k: number): boolean {
+  return (
+    isStagedRecord(store, words, k) && (words[k + CREDENTIAL_KIND_OFFSET]! & EXISTED_BEFORE_IMPORT_FLAG) === 0
+  )
+}
 
 /** False if the hash of the token or imported passkey at words[k] was removed for a backup. */
 export function hasStoredHash(words: Int32Array, k: number): boolean {
@@ -333,8 +344,11 @@ export function findCredentialByName(store: Store, kind: CredentialKind, name: s
 }
 
 /** Returns all credentials of a kind, sorted by name. */
-export const listCredentials = (store: Store, kind: CredentialKind): Credential[] =>
-  readCredentialPage(store, kind, 0, MAX_CREDENTIALS).credentials.sort((a, b) => (a.name < b.name ? -1 : 1))
+export function listCredentials(store: Store, kind: CredentialKind): Credential[] {
+  return readCredentialPage(store, kind, 0, MAX_CREDENTIALS).credentials.sort((a, b) =>
+    a.name < b.name ? -1 : 1,
+  )
+}
 
 /**
  * One page of credentials. `nextPageSlot` is the table slot where the next page starts, or 0 on the last

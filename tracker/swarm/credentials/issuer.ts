@@ -152,8 +152,9 @@ export function withCredentialHashesZeroed(records: Uint8Array): Uint8Array {
   return copy
 }
 
-const isKeyUnset = (c: Int32Array, at: number): boolean =>
-  c.subarray(at, at + KEY_WORDS).every((word) => word === 0)
+function isKeyUnset(c: Int32Array, at: number): boolean {
+  return c.subarray(at, at + KEY_WORDS).every((word) => word === 0)
+}
 
 function wordsOfHex(text: string, words: number): Int32Array {
   const bytes = new Uint8Array(words * 4)

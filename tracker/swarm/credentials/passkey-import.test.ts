@@ -25,8 +25,14 @@ import { hashPasskeyText } from './passkey-hash.ts'
 import { passkeyImportStatusOf, STALLED_IMPORT_TIMEOUT_SECONDS } from './passkey-import.ts'
 
 const LIMITS = tableLimitsForMemory(1 << 20, false)
-const namesUpTo = (count: number): string[] => Array.from({ length: count }, (_, i) => `user${i}`)
-const hashOfUser = (name: string): Buffer => hash('blake2s256', `passkey-${name}`, 'buffer')
+
+function namesUpTo(count: number): string[] {
+  return Array.from({ length: count }, (_, i) => `user${i}`)
+}
+
+function hashOfUser(name: string): Buffer {
+  return hash('blake2s256', `passkey-${name}`, 'buffer')
+}
 
 function tableOver(store: Store) {
   const applier = new EntryApplier(store, { onChangesApplied() {}, onBatch() {} })

@@ -52,12 +52,14 @@ export type PasskeyImportStatus = {
   readonly lastCommittedId: number
 }
 
-export const passkeyImportStatusOf = ({ controlWords }: Store): PasskeyImportStatus => ({
-  openId: controlWords[OPEN_ID_OFFSET]! >>> 0,
-  stagedRows: controlWords[STAGED_ROWS_OFFSET]!,
-  isDiscarding: controlWords[SLOTS_TO_DISCARD_OFFSET] !== 0,
-  lastCommittedId: controlWords[LAST_COMMITTED_ID_OFFSET]! >>> 0,
-})
+export function passkeyImportStatusOf({ controlWords }: Store): PasskeyImportStatus {
+  return {
+    openId: controlWords[OPEN_ID_OFFSET]! >>> 0,
+    stagedRows: controlWords[STAGED_ROWS_OFFSET]!,
+    isDiscarding: controlWords[SLOTS_TO_DISCARD_OFFSET] !== 0,
+    lastCommittedId: controlWords[LAST_COMMITTED_ID_OFFSET]! >>> 0,
+  }
+}
 
 /** What importing one row would do to the table. */
 export type ImportRowEffect =

@@ -135,10 +135,13 @@ function forEachChainOfAllRecords(store: Store, visit: typeof addToChain): void 
  * Empties the indexes. Call it before the records are overwritten in bulk. It writes only the chain heads in
  * use, so that the rest of the buffer does not become resident.
  */
-export const clearCredentialIndexes = (store: Store): void =>
+export function clearCredentialIndexes(store: Store): void {
   forEachChainOfAllRecords(store, ({ credentialIndex }, _index, head) => {
     credentialIndex[head] = 0
   })
+}
 
 /** Adds all records to the empty indexes. Call it after the records and the hash key were loaded in bulk. */
-export const buildCredentialIndexes = (store: Store): void => forEachChainOfAllRecords(store, addToChain)
+export function buildCredentialIndexes(store: Store): void {
+  forEachChainOfAllRecords(store, addToChain)
+}

@@ -217,18 +217,21 @@ export function jsonEntry(kind: number, timeMs: number, value: unknown): Uint8Ar
   return bytes
 }
 
-export const bootstrapEntry = (bootstrap: BootstrapRecord): Uint8Array =>
-  jsonEntry(BOOTSTRAP_ENTRY_KIND, 0, bootstrap)
+export function bootstrapEntry(bootstrap: BootstrapRecord): Uint8Array {
+  return jsonEntry(BOOTSTRAP_ENTRY_KIND, 0, bootstrap)
+}
 
 /** Returns the entry that updates the given settings and leaves the others unchanged. */
-export const settingsEntry = (settings: Partial<Settings>): Uint8Array =>
-  jsonEntry(SETTINGS_ENTRY_KIND, 0, settings)
+export function settingsEntry(settings: Partial<Settings>): Uint8Array {
+  return jsonEntry(SETTINGS_ENTRY_KIND, 0, settings)
+}
 
 /**
  * Returns the entry that raises the cluster version. Propose it only when every member supports that version.
  */
-export const clusterVersionEntry = (clusterVersion: number): Uint8Array =>
-  jsonEntry(CLUSTER_VERSION_ENTRY_KIND, 0, { clusterVersion })
+export function clusterVersionEntry(clusterVersion: number): Uint8Array {
+  return jsonEntry(CLUSTER_VERSION_ENTRY_KIND, 0, { clusterVersion })
+}
 
 /** A message for every member's event log. It does not affect the table. */
 export type AuditEvent = {
@@ -237,14 +240,17 @@ export type AuditEvent = {
   readonly detail: string
 }
 
-export const auditEventEntry = (note: AuditEvent): Uint8Array => jsonEntry(AUDIT_EVENT_ENTRY_KIND, 0, note)
+export function auditEventEntry(note: AuditEvent): Uint8Array {
+  return jsonEntry(AUDIT_EVENT_ENTRY_KIND, 0, note)
+}
 
 /**
  * Returns the entry that rotates the connection ID key. The new key applies from the next two-minute window,
  * and the old one stays valid for IDs from earlier windows.
  */
-export const connectionIdKeyEntry = (key: readonly [number, number]): Uint8Array =>
-  jsonEntry(CONNECTION_ID_KEY_ENTRY_KIND, 0, { key })
+export function connectionIdKeyEntry(key: readonly [number, number]): Uint8Array {
+  return jsonEntry(CONNECTION_ID_KEY_ENTRY_KIND, 0, { key })
+}
 
 /**
  * Returns the entry that changes an access list. `hashes` has 20 bytes per info_hash. Revision 0 means the
@@ -335,7 +341,9 @@ export function replaceSwarmsEntry(
   return bytes
 }
 
-const entryKind = (data: Uint8Array): number => (data.length >= 16 ? data[0]! : 0)
+function entryKind(data: Uint8Array): number {
+  return data.length >= 16 ? data[0]! : 0
+}
 
 const CONFIG_ENTRY_KINDS = new Set([
   SETTINGS_ENTRY_KIND,
@@ -347,7 +355,9 @@ const CONFIG_ENTRY_KINDS = new Set([
 ])
 
 /** True if an entry changes the configuration, which all shards take from shard 0. */
-export const isConfigEntry = (data: Uint8Array): boolean => CONFIG_ENTRY_KINDS.has(entryKind(data))
+export function isConfigEntry(data: Uint8Array): boolean {
+  return CONFIG_ENTRY_KINDS.has(entryKind(data))
+}
 
 /** Parses the JSON payload of an entry. */
 export function decodeJsonEntry(words: Int32Array): unknown {

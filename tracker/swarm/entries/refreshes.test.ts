@@ -10,19 +10,23 @@ import {
   unpackRefreshes,
 } from './refreshes.ts'
 
-const pack = (words: readonly number[]): Uint8Array => {
+function pack(words: readonly number[]): Uint8Array {
   const bytes = new Uint8Array(words.length * MAX_BYTES_PER_PACKED_REFRESH)
   return bytes.subarray(
     0,
     packRefreshes(Int32Array.from(words), words.length, new Uint32Array(words.length), bytes, 0),
   )
 }
-const unpack = (bytes: Uint8Array, count: number): number[] => {
+
+function unpack(bytes: Uint8Array, count: number): number[] {
   const words: number[] = []
   unpackRefreshes(bytes, 0, bytes.length, count, (some, n) => void words.push(...some.subarray(0, n)))
   return words
 }
-const sortAscending = (words: readonly number[]): number[] => [...words].sort((a, b) => a - b)
+
+function sortAscending(words: readonly number[]): number[] {
+  return [...words].sort((a, b) => a - b)
+}
 
 test('arbitrary peer refreshes survive packing and unpacking', () => {
   fc.assert(

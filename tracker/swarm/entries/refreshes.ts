@@ -20,8 +20,9 @@ export function encodePeerRefresh(family: PeerSetPool, unit: number): number {
   return (unit & (REFRESH_IPV6_FLAG - 1)) | (n === 3 ? 0 : REFRESH_IPV6_FLAG) | (high << 26)
 }
 
-export const peerSlotOfRefresh = (family: PeerSetPool, word: number): number =>
-  (word & (REFRESH_IPV6_FLAG - 1)) | (((word >>> 26) & family.unitNumberHighBitsMask) << 25)
+export function peerSlotOfRefresh(family: PeerSetPool, word: number): number {
+  return (word & (REFRESH_IPV6_FLAG - 1)) | (((word >>> 26) & family.unitNumberHighBitsMask) << 25)
+}
 
 /**
  * Maximum size of one delta-encoded peer refresh in bytes. In a batch with thousands of them, the average is
@@ -40,8 +41,13 @@ export const PADDING_BYTE = VARINT_CONTINUATION_BIT
  * Rotates an encoded peer refresh so that the address family and the table position are the high bits.
  * Neighbors in the table then sort next to each other.
  */
-const refreshToSortKey = (word: number): number => (word << 6) | (word >>> 26)
-const sortKeyToRefresh = (key: number): number => (key >>> 6) | (key << 26)
+function refreshToSortKey(word: number): number {
+  return (word << 6) | (word >>> 26)
+}
+
+function sortKeyToRefresh(key: number): number {
+  return (key >>> 6) | (key << 26)
+}
 
 /**
  * Packs words[0..count) into `bytes` at `at` and returns the end offset. `bytes` needs

@@ -468,4 +468,6 @@ export function initializeTable(store: Store): void {
 }
 
 /** Returns the cluster ID as 32 hex digits, or '' before bootstrap. */
-export const clusterIdOf = (store: Store): string => store.clusterId
+export function clusterIdOf(store: Store): string {
+  return store.clusterId
+}

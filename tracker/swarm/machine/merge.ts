@@ -14,7 +14,10 @@ import { rehashTable } from './backup-conversion.ts'
 
 /** The merged table is sized to be at most about this full. */
 const TARGET_FILL = 0.8
-const selectAll = (): boolean => true
+
+function selectAll(): boolean {
+  return true
+}
 
 /**
  * Returns the merged table, or null if it would exceed the largest possible table. `backups` starts with

@@ -30,7 +30,7 @@ const BUILD_TAG_INDEX_AT_PEERS = 256
  */
 const DROP_TAG_INDEX_BELOW_PEERS = 128
 
-export const identityTagOf = (family: PeerSetPool, unit: number): number => {
+export function identityTagOf(family: PeerSetPool, unit: number): number {
   const q = unit * family.uint16sPerUnit + family.uint16sPerKey + 1
   return family.unitUint16s[q]! | (family.unitUint16s[q + 1]! << 16)
 }
@@ -64,8 +64,9 @@ export function findPeerByTag(store: Store, k: number, v6: boolean, tag: number)
 }
 
 /** Scans `count` consecutive stored peers for an identity tag. Returns the position of the match, or -1. */
-const scanPeersForTag = (family: PeerSetPool, first: number, count: number, tag: number): number =>
-  family.findByWord(first, first + count, family.uint16sPerUnit - 2, tag)
+function scanPeersForTag(family: PeerSetPool, first: number, count: number, tag: number): number {
+  return family.findByWord(first, first + count, family.uint16sPerUnit - 2, tag)
+}
 
 function scanPagesForTag(family: PeerSetPool, set: Int32Array, at: number, tag: number): number {
   const { directory, pageAllocator } = family

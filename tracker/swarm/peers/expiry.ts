@@ -59,8 +59,9 @@ export function sweepExpiredPeers(table: TableWriter, stepMs: number): void {
 }
 
 /** Returns how long a peer stays without announcing, in 16-second time buckets. */
-export const lifetimeBuckets = ({ controlWords }: Store): number =>
-  Math.ceil((2 * controlWords[CTRL_SETTINGS_OFFSET + 1]! * 1000) / TIME_BUCKET_MS)
+export function lifetimeBuckets({ controlWords }: Store): number {
+  return Math.ceil((2 * controlWords[CTRL_SETTINGS_OFFSET + 1]! * 1000) / TIME_BUCKET_MS)
+}
 
 /**
  * Sweeps one torrent and returns the number of removed peers. `soleLifetime` is the lifetime of a swarm's

@@ -61,8 +61,9 @@ function isLiveOwnerSlotOf(c: Int32Array, i: number, member: number, incarnation
   )
 }
 
-const ownerSlotBelongsTo = (c: Int32Array, at: number, member: number): boolean =>
-  c[at] === (member | 0) && c[at + 1] === Math.floor(member / 2 ** 32)
+function ownerSlotBelongsTo(c: Int32Array, at: number, member: number): boolean {
+  return c[at] === (member | 0) && c[at + 1] === Math.floor(member / 2 ** 32)
+}
 
 /**
  * Returns the ID of the member whose WebSocket peers are marked with `bit`, or 0 if that member no longer

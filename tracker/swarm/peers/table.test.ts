@@ -79,8 +79,9 @@ class EntryBuilder {
   }
 }
 
-const endpointNameOf = (c: PeerChange): string =>
-  `${c.flags & IPV6_FLAG ? 6 : 4}:${c.address.join('.')}:${c.port}`
+function endpointNameOf(c: PeerChange): string {
+  return `${c.flags & IPV6_FLAG ? 6 : 4}:${c.address.join('.')}:${c.port}`
+}
 
 /**
  * Returns a random change. Most addresses use one fixed port, and the occasional other port simulates a port

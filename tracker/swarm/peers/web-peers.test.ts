@@ -20,8 +20,13 @@ const LIMITS = tableLimitsForMemory(32 << 20, false)
 const RECORD_WORDS = 24
 const MEMBER_IDS = [11, 2 ** 40 + 12, 13]
 
-const infoHashOf = (n: number): Uint8Array => new Uint8Array(Int32Array.from([n + 1, 2, 3, 4, 5]).buffer)
-const peerIdOf = (n: number): Uint8Array => Buffer.from(`-WW0210-${String(n).padStart(12, '0')}`)
+function infoHashOf(n: number): Uint8Array {
+  return new Uint8Array(Int32Array.from([n + 1, 2, 3, 4, 5]).buffer)
+}
+
+function peerIdOf(n: number): Uint8Array {
+  return Buffer.from(`-WW0210-${String(n).padStart(12, '0')}`)
+}
 
 class WebPeerHarness {
   readonly store = new Store(allocateTableBuffers(LIMITS, true))

@@ -27,37 +27,45 @@ const OWNER_REPLICA_MASK_OFFSET = 11
 /** A browser sends no `key`, so that word of its peer details holds the bit of its first owner replica. */
 const FIRST_OWNER_DETAIL_OFFSET = 5
 
-export const webPeerSetOffset = (e: number, seeder: boolean): number =>
-  e + (seeder ? EXT_WEB_SEEDER_SET_OFFSET : EXT_WEB_LEECHER_SET_OFFSET)
+export function webPeerSetOffset(e: number, seeder: boolean): number {
+  return e + (seeder ? EXT_WEB_SEEDER_SET_OFFSET : EXT_WEB_LEECHER_SET_OFFSET)
+}
 
 /** Returns the bit mask of the replicas that hold a socket of a WebSocket peer. */
-export const ownerReplicaMaskOf = (family: PeerSetPool, unit: number): number =>
-  family.unitUint16s[unit * family.uint16sPerUnit + OWNER_REPLICA_MASK_OFFSET]!
+export function ownerReplicaMaskOf(family: PeerSetPool, unit: number): number {
+  return family.unitUint16s[unit * family.uint16sPerUnit + OWNER_REPLICA_MASK_OFFSET]!
+}
 
 /**
  * Returns the bit of the replica at which a WebSocket peer connected first. It is 0 if that connection has
  * closed, or if the table stores no peer details.
  */
-export const firstOwnerBitOf = (family: PeerSetPool, unit: number): number =>
-  (family.peerDetailWords[unit * PEER_DETAIL_WORDS + FIRST_OWNER_DETAIL_OFFSET] ?? 0) &
-  ownerReplicaMaskOf(family, unit)
+export function firstOwnerBitOf(family: PeerSetPool, unit: number): number {
+  return (
+    (family.peerDetailWords[unit * PEER_DETAIL_WORDS + FIRST_OWNER_DETAIL_OFFSET] ?? 0) &
+    ownerReplicaMaskOf(family, unit)
+  )
+}
 
 /**
  * Returns the first two bytes of a stored WebSocket peer's peer_id. The other 18 are its key in the table.
  */
-export const peerIdPrefixOf = (family: PeerSetPool, unit: number): number =>
-  family.unitUint16s[unit * family.uint16sPerUnit + PEER_ID_PREFIX_OFFSET]!
+export function peerIdPrefixOf(family: PeerSetPool, unit: number): number {
+  return family.unitUint16s[unit * family.uint16sPerUnit + PEER_ID_PREFIX_OFFSET]!
+}
 
 /**
  * True if the stored peer `unit`, found by the last 18 bytes of the peer_id in the record at words[at],
  * differs in the first two bytes. In practice only an impersonation attempt causes this.
  */
-export const hasDifferentPeerIdPrefix = (
+export function hasDifferentPeerIdPrefix(
   family: PeerSetPool,
   unit: number,
   words: Int32Array,
   at: number,
-): boolean => unit >= 0 && peerIdPrefixOf(family, unit) !== (words[at + 10]! & 0xffff)
+): boolean {
+  return unit >= 0 && peerIdPrefixOf(family, unit) !== (words[at + 10]! & 0xffff)
+}
 
 /**
  * Stores the WebSocket peer of the change record at words[at], whose key must be in `peers6.lookupKey`.
@@ -168,10 +176,13 @@ export function clearWebPeers(store: Store, e: number): void {
   }
 }
 
-export const hasWebPeers = (store: Store, e: number): boolean =>
-  peerSetSizeOf(store.extensionRecords[e + EXT_WEB_LEECHER_SET_OFFSET + 1]!) +
-    peerSetSizeOf(store.extensionRecords[e + EXT_WEB_SEEDER_SET_OFFSET + 1]!) >
-  0
+export function hasWebPeers(store: Store, e: number): boolean {
+  return (
+    peerSetSizeOf(store.extensionRecords[e + EXT_WEB_LEECHER_SET_OFFSET + 1]!) +
+      peerSetSizeOf(store.extensionRecords[e + EXT_WEB_SEEDER_SET_OFFSET + 1]!) >
+    0
+  )
+}
 
 /**
  * True if no live replica holds a socket of this WebSocket peer. Otherwise clears the peer's bits for the

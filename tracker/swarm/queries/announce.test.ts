@@ -150,18 +150,23 @@ type Client = {
 }
 
 /** Picks from few addresses and ports, so that clients collide, succeed one another and return. */
-const randomEndpoint = (r: Random) => ({
-  v6: r.chance(0.3),
-  hostNumber: 1 + r.below(4),
-  port: 1 + r.below(3),
-})
-const randomClient = (r: Random): Client => ({
-  ...randomEndpoint(r),
-  identityTag: r.chance(0.2) ? 0 : 1 + r.below(12),
-  peerIdNumber: 1 + r.below(6),
-  seeder: r.chance(0.3),
-  changesKeyEachAnnounce: r.chance(0.3),
-})
+function randomEndpoint(r: Random) {
+  return {
+    v6: r.chance(0.3),
+    hostNumber: 1 + r.below(4),
+    port: 1 + r.below(3),
+  }
+}
+
+function randomClient(r: Random): Client {
+  return {
+    ...randomEndpoint(r),
+    identityTag: r.chance(0.2) ? 0 : 1 + r.below(12),
+    peerIdNumber: 1 + r.below(6),
+    seeder: r.chance(0.3),
+    changesKeyEachAnnounce: r.chance(0.3),
+  }
+}
 
 test('random announces need a Raft commit exactly when the reference model says so, and the counts match', () => {
   const seen = { changes: 0, refreshes: 0, none: 0 }

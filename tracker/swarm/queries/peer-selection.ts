@@ -255,10 +255,11 @@ export class PeerSelector {
  * Returns the byte offset of the 12-byte IPv4 peer after the one at `q`. It wraps around in a range that is
  * `bytes` long and ends at `end`.
  */
-const nextPeerOffsetWrapping = (q: number, end: number, bytes: number): number =>
-  (q + 12 - (bytes & ((end - q - 13) >> 31))) | 0
+function nextPeerOffsetWrapping(q: number, end: number, bytes: number): number {
+  return (q + 12 - (bytes & ((end - q - 13) >> 31))) | 0
+}
 
-const copyIpv4Peer = (units: DataView, q: number, out: DataView, d: number): void => {
+function copyIpv4Peer(units: DataView, q: number, out: DataView, d: number): void {
   out.setInt32(d, units.getInt32(q, true), true)
   out.setInt16(d + 4, units.getInt16(q + 4, true), true)
 }

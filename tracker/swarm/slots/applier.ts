@@ -184,8 +184,9 @@ export class ShardApplier {
   }
 }
 
-export const isSameAttempt = (a: Migration, b: MergeCommand['finishedImport']): boolean =>
-  a.fromSerial === b?.fromSerial && a.attempt === b.attempt
+export function isSameAttempt(a: Migration, b: MergeCommand['finishedImport']): boolean {
+  return a.fromSerial === b?.fromSerial && a.attempt === b.attempt
+}
 
 /** Returns why this shard cannot begin to import slots now, or '' if it can. */
 export function importBlocker(routes: ShardRoutes, configVersion: number, slots: readonly number[]): string {

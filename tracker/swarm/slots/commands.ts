@@ -93,22 +93,27 @@ export type ShardCommand =
   | NewEpochCommand
   | HandOverCommand
 
-export const shardEntry = (command: ShardCommand, payload: Int32Array = NO_PAYLOAD): Uint8Array =>
-  Buffer.concat([
+export function shardEntry(command: ShardCommand, payload: Int32Array = NO_PAYLOAD): Uint8Array {
+  return Buffer.concat([
     jsonEntry(SHARD_ENTRY_KIND, 0, command),
     new Uint8Array(payload.buffer, payload.byteOffset, payload.byteLength),
   ])
+}
 
 /** Returns the entry that `skep ctl recover` appends. `epoch` is a random word, and `nowMs` the Unix time. */
-export const recoveryEntry = (epoch: number, nowMs: number): Uint8Array =>
-  shardEntry({ action: 'new epoch', epoch, recoveredAtSeconds: Math.floor(nowMs / 1000) })
+export function recoveryEntry(epoch: number, nowMs: number): Uint8Array {
+  return shardEntry({ action: 'new epoch', epoch, recoveredAtSeconds: Math.floor(nowMs / 1000) })
+}
 
 /** Returns an entry's command and a view of its payload. */
-export const decodeShardEntry = (words: Int32Array): [ShardCommand, Int32Array] => [
-  decodeJsonEntry(words) as ShardCommand,
-  words.subarray(LOG_ENTRY_HEADER_WORDS + Math.ceil(words[3]! / 4)),
-]
+export function decodeShardEntry(words: Int32Array): [ShardCommand, Int32Array] {
+  return [
+    decodeJsonEntry(words) as ShardCommand,
+    words.subarray(LOG_ENTRY_HEADER_WORDS + Math.ceil(words[3]! / 4)),
+  ]
+}
 
 /** Returns a copy of `bytes` as words. */
-export const toWords = (bytes: Uint8Array): Int32Array =>
-  new Int32Array(new Uint8Array(bytes).buffer, 0, bytes.length >>> 2)
+export function toWords(bytes: Uint8Array): Int32Array {
+  return new Int32Array(new Uint8Array(bytes).buffer, 0, bytes.length >>> 2)
+}

@@ -50,19 +50,22 @@ const CONFIG_CONTROL_WORDS = [
 ] as const
 const MAX_CREDENTIALS_PER_ENTRY = 2048
 
-export const configProgressOf = ({ controlWords: c }: Store): ConfigProgress => ({
-  epoch: c[CTRL_CONFIG_EPOCH_OFFSET]!,
-  version: c[CTRL_CONFIG_VERSION_OFFSET]!,
-})
+export function configProgressOf({ controlWords: c }: Store): ConfigProgress {
+  return {
+    epoch: c[CTRL_CONFIG_EPOCH_OFFSET]!,
+    version: c[CTRL_CONFIG_VERSION_OFFSET]!,
+  }
+}
 
 /** True if `other` may lack a change that `own` has. */
-export const isConfigBehind = (other: ConfigProgress, own: ConfigProgress): boolean =>
-  other.epoch !== own.epoch || other.version < own.version
+export function isConfigBehind(other: ConfigProgress, own: ConfigProgress): boolean {
+  return other.epoch !== own.epoch || other.version < own.version
+}
 
 /** What shard 0 must know about a shard to update it. */
 export type ConfigReport = ReturnType<typeof configReportOf>
 
-export const configReportOf = ({ store, accounting }: TableWriter) => {
+export function configReportOf({ store, accounting }: TableWriter) {
   const c = store.controlWords
   return {
     ...configProgressOf(store),

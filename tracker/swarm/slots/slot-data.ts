@@ -28,11 +28,9 @@ export type SlotChunk = { readonly kind: ChunkKind; readonly words: Int32Array }
 export type TableUsage = readonly number[]
 export const USAGE_NAMES = ['torrents', 'IPv4 peers', 'IPv6 peers'] as const
 
-export const capacityOf = ({ buffers: { limits } }: Store): TableUsage => [
-  limits.torrents,
-  limits.pages4 * layout.UNITS_PER_PAGE,
-  limits.pages6 * layout.UNITS_PER_PAGE,
-]
+export function capacityOf({ buffers: { limits } }: Store): TableUsage {
+  return [limits.torrents, limits.pages4 * layout.UNITS_PER_PAGE, limits.pages6 * layout.UNITS_PER_PAGE]
+}
 
 /** Returns the used fraction of the fullest part of the table. */
 export function fillOf(store: Store): number {

@@ -104,5 +104,8 @@ function formatEndpoint({ unitUint16s, uint16sPerUnit, uint16sPerKey }: PeerSetP
   return `${address}:${(bytes[end]! << 8) | bytes[end + 1]!}`
 }
 
-const hexOf = (words: Int32Array): string =>
-  [...new Uint8Array(Int32Array.from(words).buffer)].map((b) => b.toString(16).padStart(2, '0')).join('')
+function hexOf(words: Int32Array): string {
+  return [...new Uint8Array(Int32Array.from(words).buffer)]
+    .map((b) => b.toString(16).padStart(2, '0'))
+    .join('')
+}

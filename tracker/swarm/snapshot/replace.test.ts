@@ -169,14 +169,17 @@ class RestoreHarness {
   }
 }
 
-const chunksAsArrays = (restoreChunks: Iterable<Int32Array>): number[][] =>
-  [...restoreChunks].map((restoreChunk) => [...restoreChunk])
-const swarmCountsOf = (store: Store): number[][] =>
-  sortedTorrentOffsets(store).map((k) => [
+function chunksAsArrays(restoreChunks: Iterable<Int32Array>): number[][] {
+  return [...restoreChunks].map((restoreChunk) => [...restoreChunk])
+}
+
+function swarmCountsOf(store: Store): number[][] {
+  return sortedTorrentOffsets(store).map((k) => [
     store.seederCountOf(k),
     store.leecherCountOf(k),
     store.downloadCountOf(k),
   ])
+}
 
 for (const [name, limits] of Object.entries({
   'no peer details': LIMITS,

@@ -97,8 +97,9 @@ function buildSwarms(table: TableWriter, chunks: () => Iterable<Int32Array>): nu
 
 export const RESTORED_PARTS = ['torrent', 'peer', 'publication'] as const
 
-const refusalCountOf = (store: Store): number =>
-  RESTORED_PARTS.reduce((sum, part) => sum + store.readCounter(`${part}s_refused_full`), 0)
+function refusalCountOf(store: Store): number {
+  return RESTORED_PARTS.reduce((sum, part) => sum + store.readCounter(`${part}s_refused_full`), 0)
+}
 
 function forEachRecord(chunk: Int32Array, visit: (at: number) => void): void {
   if (chunk[0] === ACCOUNTS_CHUNK_MARKER) return

@@ -61,8 +61,9 @@ export const PEER_AGE_MASK = 0x7fff
 const MAX_PEER_AGE_TIME_BUCKETS = 10_800
 
 /** Returns the size of one peer in a restore chunk, in 32-bit words. */
-export const wordsPerPeer = (v6: boolean, detailed: boolean): number =>
-  (v6 ? 4 : 1) + 2 + (detailed ? PEER_DETAIL_WORDS : 0)
+export function wordsPerPeer(v6: boolean, detailed: boolean): number {
+  return (v6 ? 4 : 1) + 2 + (detailed ? PEER_DETAIL_WORDS : 0)
+}
 
 /** Yields the restore chunks of a table, which must not change meanwhile. Each chunk is a new array. */
 export function* restoreChunksOf(store: Store): Generator<Int32Array<ArrayBuffer>> {
@@ -101,8 +102,9 @@ function compareHashes(a: Int32Array, at: number, b: Int32Array, bt: number): nu
   return 0
 }
 
-const toBigEndian = (word: number): number =>
-  ((word << 24) | ((word & 0xff00) << 8) | ((word >>> 8) & 0xff00) | (word >>> 24)) >>> 0
+function toBigEndian(word: number): number {
+  return ((word << 24) | ((word & 0xff00) << 8) | ((word >>> 8) & 0xff00) | (word >>> 24)) >>> 0
+}
 
 export class RestoreChunkWriter {
   private readonly store: Store

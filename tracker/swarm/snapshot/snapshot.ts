@@ -220,8 +220,9 @@ export function verifyAndDecodeChunk(bytes: Uint8Array): { buffer: number; block
 }
 
 /** True if a snapshot chunk holds part of a pending backup restore (staging.ts) instead of table data. */
-export const isPendingRestoreChunk = (chunk: Uint8Array): boolean =>
-  chunk[4] === PENDING_RESTORE_CHUNK_MARKER && chunk[5] === 0
+export function isPendingRestoreChunk(chunk: Uint8Array): boolean {
+  return chunk[4] === PENDING_RESTORE_CHUNK_MARKER && chunk[5] === 0
+}
 
 /** Returns the table limits from a snapshot's first chunk. */
 export function readSnapshotLimits(first: Uint8Array): TableLimits {

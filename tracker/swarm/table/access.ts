@@ -53,15 +53,18 @@ export function isTorrentAllowed(store: Store, words: Int32Array, at: number): b
   return true // The lists kept changing. The state machine checks them again at commit.
 }
 
-export const accessListStatus = (store: Store, list: AccessList) => ({
-  active: (store.controlWords[ACTIVE_LISTS_MASK_OFFSET]! & list) !== 0,
-  entries: store.controlWords[ENTRY_COUNTS_BASE_OFFSET + list]!,
-  revision: store.controlWords[REVISIONS_BASE_OFFSET + list]! >>> 0,
-})
+export function accessListStatus(store: Store, list: AccessList) {
+  return {
+    active: (store.controlWords[ACTIVE_LISTS_MASK_OFFSET]! & list) !== 0,
+    entries: store.controlWords[ENTRY_COUNTS_BASE_OFFSET + list]!,
+    revision: store.controlWords[REVISIONS_BASE_OFFSET + list]! >>> 0,
+  }
+}
 
 /** Returns the number of entries on both lists together. */
-export const accessEntryCount = (store: Store): number =>
-  accessListStatus(store, ALLOW_LIST).entries + accessListStatus(store, DENY_LIST).entries
+export function accessEntryCount(store: Store): number {
+  return accessListStatus(store, ALLOW_LIST).entries + accessListStatus(store, DENY_LIST).entries
+}
 
 /** Returns the numbers of up to `max` records that are on any of `lists`, from the record `from` on. */
 export function listedRecords(
@@ -235,10 +238,14 @@ function findRecord(store: Store, words: Int32Array, at: number): number {
   return found
 }
 
-const listsOf = (store: Store, record: number): number =>
-  record < 0 ? 0 : store.accessRecords[record * ACCESS_RECORD_WORDS + LISTS_OFFSET]! & BOTH_LISTS
+function listsOf(store: Store, record: number): number {
+  return record < 0 ? 0 : store.accessRecords[record * ACCESS_RECORD_WORDS + LISTS_OFFSET]! & BOTH_LISTS
+}
 
-const headOffsetOf = (store: Store, words: Int32Array, at: number): number =>
-  (store.hashInfoHash(words, at) >>> 1) % store.buffers.limits.access
+function headOffsetOf(store: Store, words: Int32Array, at: number): number {
+  return (store.hashInfoHash(words, at) >>> 1) % store.buffers.limits.access
+}
 
-const nextOffsetOf = (store: Store, record: number): number => store.buffers.limits.access + record
+function nextOffsetOf(store: Store, record: number): number {
+  return store.buffers.limits.access + record
+}

@@ -57,14 +57,17 @@ export function classifyIpv6Address(a0: number, a1: number, a2: number, a3: numb
 }
 
 /** Formats an IPv4 address in dotted decimal. */
-const formatIpv4 = (word: number): string => [0, 8, 16, 24].map((by) => (word >>> by) & 0xff).join('.')
+function formatIpv4(word: number): string {
+  return [0, 8, 16, 24].map((by) => (word >>> by) & 0xff).join('.')
+}
 
 /** Formats an IPv6 address with all eight groups, for error messages. */
-const formatIpv6 = (words: readonly number[]): string =>
-  words
+function formatIpv6(words: readonly number[]): string {
+  return words
     .flatMap((word) => [word & 0xffff, word >>> 16])
     .map((pair) => (((pair & 0xff) << 8) | (pair >>> 8)).toString(16))
     .join(':')
+}
 
 /** Returns the failure message for a rejected peer address. UDP and HTTP use the same text. */
 export function addressRejectionMessage(kind: number, v6: boolean, words: readonly number[]): string {

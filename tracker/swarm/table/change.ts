@@ -63,36 +63,50 @@ export const CHANGE_PEER_DETAILS_OFFSET = 11
 export const PEER_DETAIL_WORDS = 12
 export const CHANGE_PASSKEY_OFFSET = 23
 
-export const isLeave = (word0: number): boolean => (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
-export const isWebPeer = (word0: number): boolean => (word0 & WEBSOCKET_PEER_FLAG) !== 0
+export function isLeave(word0: number): boolean {
+  return (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
+}
+
+export function isWebPeer(word0: number): boolean {
+  return (word0 & WEBSOCKET_PEER_FLAG) !== 0
+}
 
 /**
  * True if the announce has the event `started`, `completed` or `stopped`. Such an announce is always
  * committed through Raft, because this replica's table may be behind the replica that served the client's
  * previous announce.
  */
-export const hasAnnounceEvent = (word0: number): boolean =>
-  (word0 & (COMPLETED_EVENT_FLAG | STARTED_EVENT_FLAG)) !== 0 || isLeave(word0)
+export function hasAnnounceEvent(word0: number): boolean {
+  return (word0 & (COMPLETED_EVENT_FLAG | STARTED_EVENT_FLAG)) !== 0 || isLeave(word0)
+}
 
 /** True if the announce has port 0, so that nobody can connect to its client and no peer is stored. */
-export const hasPortZero = (word0: number): boolean => word0 >>> 16 === 0 && !isWebPeer(word0)
+export function hasPortZero(word0: number): boolean {
+  return word0 >>> 16 === 0 && !isWebPeer(word0)
+}
 
 /** Returns the first three bytes of a peer_id, which name its client (BEP 20), from its first word. */
-export const clientCodeOf = (peerIdWord: number): number => peerIdWord & 0xffffff
+export function clientCodeOf(peerIdWord: number): number {
+  return peerIdWord & 0xffffff
+}
 
 /** Returns the values of `clientCodeOf` for peer_id prefixes such as `-TR`. */
-export const clientCodes = (...prefixes: string[]): number[] =>
-  prefixes.map((text) => text.charCodeAt(0) | (text.charCodeAt(1) << 8) | (text.charCodeAt(2) << 16))
+export function clientCodes(...prefixes: string[]): number[] {
+  return prefixes.map((text) => text.charCodeAt(0) | (text.charCodeAt(1) << 8) | (text.charCodeAt(2) << 16))
+}
 
 /**
  * Returns the size of a change record in the Raft log, in 32-bit words: word 0, address (1 or 4), info_hash
  * (5), identity tag (1), peer details (0 or 12) and passkey number (0 or 1).
  */
-export const loggedRecordWordCount = (word0: number): number =>
-  7 +
-  ((word0 & IPV6_FLAG) !== 0 ? 4 : 1) +
-  ((word0 & HAS_PEER_DETAILS_FLAG) !== 0 ? PEER_DETAIL_WORDS : 0) +
-  ((word0 & HAS_PASSKEY_FLAG) !== 0 ? 1 : 0)
+export function loggedRecordWordCount(word0: number): number {
+  return (
+    7 +
+    ((word0 & IPV6_FLAG) !== 0 ? 4 : 1) +
+    ((word0 & HAS_PEER_DETAILS_FLAG) !== 0 ? PEER_DETAIL_WORDS : 0) +
+    ((word0 & HAS_PASSKEY_FLAG) !== 0 ? 1 : 0)
+  )
+}
 
 /**
  * Copies a change record from its ring buffer format into the compact Raft log format. Returns the number of

@@ -32,10 +32,18 @@ const MAX_HASH_DIRECTORY_DEPTH = 24
  */
 const MAX_ENTRIES_FOR_PAGE_MERGE = 32
 
-export const peerSetSizeOf = (word: number): number => word & SET_SIZE_MASK
-export const peerSetLayoutOf = (word: number): number => word >>> 26
+export function peerSetSizeOf(word: number): number {
+  return word & SET_SIZE_MASK
+}
+
+export function peerSetLayoutOf(word: number): number {
+  return word >>> 26
+}
+
 /** Returns the directory slot for a hash: its top `depth` bits. Also works for depth 0. */
-export const directorySlotOf = (hash: number, depth: number): number => (hash >>> 1) >> (31 - depth)
+export function directorySlotOf(hash: number, depth: number): number {
+  return (hash >>> 1) >> (31 - depth)
+}
 
 export class PeerSetPool {
   /**

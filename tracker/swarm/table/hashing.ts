@@ -5,7 +5,7 @@
 import { CTRL_CLUSTER_VERSION_OFFSET, CTRL_HASH_KEY_OFFSET } from './layout.ts'
 
 /** Mixes one word into the hash `h`. It is fast, but does not resist chosen collisions. */
-export const mixWordIntoHash = (h: number, word: number): number => {
+export function mixWordIntoHash(h: number, word: number): number {
   let x = Math.imul(h ^ word, 0x85ebca6b)
   x = Math.imul(x ^ (x >>> 15), 0xc2b2ae35)
   return x ^ (x >>> 13)

@@ -153,10 +153,13 @@ export const COUNTER_NAMES = Object.keys(COUNTER_HELP) as readonly Counter[]
  * CTRL_EXTRA_COUNTERS_OFFSET.
  */
 const COUNTERS_IN_FIRST_AREA = 20
-export const counterOffsetOf = (i: number): number =>
-  i < COUNTERS_IN_FIRST_AREA
+
+export function counterOffsetOf(i: number): number {
+  return i < COUNTERS_IN_FIRST_AREA
     ? CTRL_COUNTERS_OFFSET + i
     : CTRL_EXTRA_COUNTERS_OFFSET + i - COUNTERS_IN_FIRST_AREA
+}
+
 export type Counter = keyof typeof COUNTER_HELP
 /**
  * Heads of the free lists for the page directories of large swarms, one per power-of-two size: words 100-131.
@@ -372,7 +375,7 @@ export const PEER_DETAIL_BYTES = 48
 /**
  * Returns the log2 size of the torrent index that holds `torrents` entries at a load factor of at most 3/4.
  */
-const indexLog2SizeFor = (torrents: number): number => {
+function indexLog2SizeFor(torrents: number): number {
   let level = 8
   while (2 ** level * 0.75 < torrents) level++
   return level
@@ -415,21 +418,25 @@ export function tableLimitsForMemory(bytes: number, details: boolean): TableLimi
 /**
  * Returns the number of 64-byte blocks for published torrent metadata. The default is one per eight torrents.
  */
-export const publicationBlockCapacity = ({ publications, torrents }: TableLimits): number =>
-  publications ?? Math.max(1024, torrents >>> 3)
+export function publicationBlockCapacity({ publications, torrents }: TableLimits): number {
+  return publications ?? Math.max(1024, torrents >>> 3)
+}
 
 /**
  * Returns the maximum number of passkey traffic accounts, which is also the number of their hash chains. It
  * is a quarter to a half of the IPv4 peer capacity. `accountsThatFitInMemory` limits how many are used.
  */
-export const maxTrafficAccounts = ({ pages4 }: TableLimits): number =>
-  2 ** Math.min(22, Math.max(10, Math.floor(Math.log2((pages4 * UNITS_PER_PAGE) / 2))))
+export function maxTrafficAccounts({ pages4 }: TableLimits): number {
+  return 2 ** Math.min(22, Math.max(10, Math.floor(Math.log2((pages4 * UNITS_PER_PAGE) / 2))))
+}
 
 /**
  * Returns the word offset of the first passkey traffic account in `trafficAccounts`, given the number of hash
  * chains.
  */
-export const firstAccountOffset = (heads: number): number => heads + RESERVED_ACCOUNT_WORDS
+export function firstAccountOffset(heads: number): number {
+  return heads + RESERVED_ACCOUNT_WORDS
+}
 
 /** The shape of a hash table of fixed-size records (tracker/swarm/accounting/record-table.ts). */
 export type RecordTableLayout = {
@@ -443,30 +450,38 @@ export type RecordTableLayout = {
 }
 
 /** Returns the layout of the table of client sessions (tracker/swarm/accounting/ledger.ts). */
-export const sessionTableLayout = (limits: TableLimits): RecordTableLayout => ({
-  buffer: 'transferSessions',
-  controlOffset: CTRL_SESSIONS_OFFSET,
-  capacity: maxTrafficAccounts(limits),
-  recordWords: 26,
-  extraWords: 3 * maxTrafficAccounts(limits) + 2,
-})
+export function sessionTableLayout(limits: TableLimits): RecordTableLayout {
+  return {
+    buffer: 'transferSessions',
+    controlOffset: CTRL_SESSIONS_OFFSET,
+    capacity: maxTrafficAccounts(limits),
+    recordWords: 26,
+    extraWords: 3 * maxTrafficAccounts(limits) + 2,
+  }
+}
 
 /** Returns the layout of the table of hybrid torrents (tracker/swarm/accounting/hybrid-pairs.ts). */
-export const hybridPairTableLayout = (limits: TableLimits): RecordTableLayout => ({
-  buffer: 'hybridPairs',
-  controlOffset: CTRL_HYBRID_PAIRS_OFFSET,
-  capacity: maxTrafficAccounts(limits) / 4,
-  recordWords: 11,
-  extraWords: 0,
-})
+export function hybridPairTableLayout(limits: TableLimits): RecordTableLayout {
+  return {
+    buffer: 'hybridPairs',
+    controlOffset: CTRL_HYBRID_PAIRS_OFFSET,
+    capacity: maxTrafficAccounts(limits) / 4,
+    recordWords: 11,
+    extraWords: 0,
+  }
+}
 
 /** Returns the size in words of a record table with this number of records. */
-export const recordTableWordCount = (layout: RecordTableLayout, records = layout.capacity): number =>
-  layout.capacity + layout.extraWords + records * layout.recordWords
+export function recordTableWordCount(layout: RecordTableLayout, records = layout.capacity): number {
+  return layout.capacity + layout.extraWords + records * layout.recordWords
+}
 
 export const TRANSFER_FEED_RECORD_WORDS = 20
+
 /** Returns the number of records that the transfer feed retains (tracker/swarm/accounting/feed.ts). */
-export const transferFeedCapacity = (limits: TableLimits): number => maxTrafficAccounts(limits) / 4
+export function transferFeedCapacity(limits: TableLimits): number {
+  return maxTrafficAccounts(limits) / 4
+}
 
 /** The lowest value of `--memory`, in bytes. */
 const MIN_TABLE_MEMORY_BYTES = 16 << 20

@@ -10,7 +10,7 @@ import { allocateTableBuffers, tableLimitsForMemory } from './layout.ts'
 import { DeniedNetworks, deniedNetworks, deniedNetworksStatus } from './networks.ts'
 import { Store } from './store.ts'
 
-const setUp = () => {
+function setUp() {
   const store = new Store(allocateTableBuffers(tableLimitsForMemory(1 << 20, false), true))
   const apply = new EntryApplier(store, { onChangesApplied: () => {}, onBatch: () => {} })
   let revision = 0
@@ -21,7 +21,9 @@ const setUp = () => {
   }
 }
 
-const ipv4WordOf = (text: string): number => new Int32Array(parseNetwork(text)!.slice(16).buffer)[0]!
+function ipv4WordOf(text: string): number {
+  return new Int32Array(parseNetwork(text)!.slice(16).buffer)[0]!
+}
 
 test('the list of denied networks can be replaced, added to, removed from and turned off', () => {
   const { store, change } = setUp()

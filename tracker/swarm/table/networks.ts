@@ -18,11 +18,13 @@ export const NETWORKS_REVISION_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 3
 export const DENIED_NETWORKS_LIST = 3
 export type AccessOrNetworkList = AccessList | typeof DENIED_NETWORKS_LIST
 
-export const deniedNetworksStatus = ({ controlWords }: Store) => ({
-  active: controlWords[LIST_ACTIVE_OFFSET] === 1,
-  entries: controlWords[NETWORK_COUNT_OFFSET]!,
-  revision: controlWords[NETWORKS_REVISION_OFFSET]! >>> 0,
-})
+export function deniedNetworksStatus({ controlWords }: Store) {
+  return {
+    active: controlWords[LIST_ACTIVE_OFFSET] === 1,
+    entries: controlWords[NETWORK_COUNT_OFFSET]!,
+    revision: controlWords[NETWORKS_REVISION_OFFSET]! >>> 0,
+  }
+}
 
 /** Returns the denied networks, sorted, with 20 bytes each. */
 export function deniedNetworks(store: Store): Uint8Array[] {
@@ -89,8 +91,9 @@ function compareBytes(a: Uint8Array, b: Uint8Array, first: number): number {
   return 0
 }
 
-const swapByteOrder = (x: number): number =>
-  (((x & 0xff) << 24) | ((x & 0xff00) << 8) | ((x >>> 8) & 0xff00) | (x >>> 24)) >>> 0
+function swapByteOrder(x: number): number {
+  return (((x & 0xff) << 24) | ((x & 0xff00) << 8) | ((x >>> 8) & 0xff00) | (x >>> 24)) >>> 0
+}
 
 /** One thread's lookup structure for denied addresses. Call `reloadIfChanged` periodically. */
 export class DeniedNetworks {

@@ -47,12 +47,18 @@ function createBootstrappedTable(limits: TableLimits = LIMITS) {
   return { store, applier }
 }
 
-const infoHashOf = (n: number): Uint8Array => new Uint8Array(20).fill(n + 1)
-const findPublication = (store: Store, n: number): Publication | null => {
+function infoHashOf(n: number): Uint8Array {
+  return new Uint8Array(20).fill(n + 1)
+}
+
+function findPublication(store: Store, n: number): Publication | null {
   const k = store.findTorrentOffset(new Int32Array(infoHashOf(n).buffer), 0)
   return k < 0 ? null : readPublication(store, k)
 }
-const withZeroPublishTime = (read: Publication | null) => read && { ...read, publishedSeconds: 0 }
+
+function withZeroPublishTime(read: Publication | null) {
+  return read && { ...read, publishedSeconds: 0 }
+}
 
 type Metadata = Omit<Publication, 'publishedSeconds'>
 const arbitraryMetadata: fc.Arbitrary<Metadata> = fc.record({

@@ -52,8 +52,9 @@ export type Publication = {
 }
 
 /** Returns the size in 32-bit words of a publication record in the Raft log, given its first word. */
-export const publicationRecordWordCount = (word0: number): number =>
-  RECORD_HEADER_WORDS + (((word0 & NAME_LENGTH_MASK) + 3) >>> 2)
+export function publicationRecordWordCount(word0: number): number {
+  return RECORD_HEADER_WORDS + (((word0 & NAME_LENGTH_MASK) + 3) >>> 2)
+}
 
 /** Encodes a publication record for the log. Throws a RangeError if the name is empty or too long. */
 export function encodePublicationRecord(
@@ -89,16 +90,20 @@ export function mayPublish(store: Store, byToken: boolean): boolean {
   return publish === 'anyone' || (publish === 'token' && byToken)
 }
 
-export const wasPublishedWithToken = (words: Int32Array, at: number): boolean =>
-  (words[at]! & PUBLISHED_WITH_TOKEN_FLAG) !== 0
+export function wasPublishedWithToken(words: Int32Array, at: number): boolean {
+  return (words[at]! & PUBLISHED_WITH_TOKEN_FLAG) !== 0
+}
 
 /** Returns the number of blocks for a name. The first block holds 36 bytes of it and each further one 60. */
-const blockCountForName = (nameBytes: number): number =>
-  1 +
-  Math.ceil(
-    Math.max(0, nameBytes - (TORRENT_RECORD_WORDS - NAME_OFFSET_IN_FIRST_BLOCK) * 4) /
-      ((TORRENT_RECORD_WORDS - NAME_OFFSET_IN_LATER_BLOCKS) * 4),
+function blockCountForName(nameBytes: number): number {
+  return (
+    1 +
+    Math.ceil(
+      Math.max(0, nameBytes - (TORRENT_RECORD_WORDS - NAME_OFFSET_IN_FIRST_BLOCK) * 4) /
+        ((TORRENT_RECORD_WORDS - NAME_OFFSET_IN_LATER_BLOCKS) * 4),
+    )
   )
+}
 
 /**
  * Stores the record at words[at..] as the publication of torrent `k`, replacing any previous one. Returns
@@ -241,19 +246,22 @@ export function readPublicationWords(store: Store, k: number, to: Int32Array): b
 }
 
 /** Decodes the output of `readPublicationWords`. */
-export const decodePublication = (words: Int32Array<ArrayBuffer>): Publication => ({
-  name: decodeName(words),
-  sizeBytes: (BigInt(words[7]! >>> 0) << 32n) | BigInt(words[6]! >>> 0),
-  pieceLengthBytes: words[8]! >>> 0,
-  filesCount: words[9]! >>> 0,
-  private: (words[0]! & PRIVATE_TORRENT_FLAG) !== 0,
-  publishedSeconds: words[1]! >>> 0,
-  hadWriteToken: (words[0]! & PUBLISHED_WITH_TOKEN_FLAG) !== 0,
-})
+export function decodePublication(words: Int32Array<ArrayBuffer>): Publication {
+  return {
+    name: decodeName(words),
+    sizeBytes: (BigInt(words[7]! >>> 0) << 32n) | BigInt(words[6]! >>> 0),
+    pieceLengthBytes: words[8]! >>> 0,
+    filesCount: words[9]! >>> 0,
+    private: (words[0]! & PRIVATE_TORRENT_FLAG) !== 0,
+    publishedSeconds: words[1]! >>> 0,
+    hadWriteToken: (words[0]! & PUBLISHED_WITH_TOKEN_FLAG) !== 0,
+  }
+}
 
-export const decodeName = (words: Int32Array<ArrayBuffer>): string =>
-  decoder.decode(
+export function decodeName(words: Int32Array<ArrayBuffer>): string {
+  return decoder.decode(
     new Uint8Array(words.buffer, words.byteOffset + RECORD_HEADER_WORDS * 4, words[0]! & NAME_LENGTH_MASK),
   )
+}
 
 const decoder = new TextDecoder()

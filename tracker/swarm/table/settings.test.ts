@@ -60,8 +60,11 @@ function createBootstrappedTable() {
   return { store, apply, parts, batches, bootstrapRecord }
 }
 
-const testInfoHashWords = (n: number): Int32Array => Int32Array.from([n, n + 1, n + 2, n + 3, n + 4])
-const testInfoHashBytes = (...ns: number[]): Uint8Array => {
+function testInfoHashWords(n: number): Int32Array {
+  return Int32Array.from([n, n + 1, n + 2, n + 3, n + 4])
+}
+
+function testInfoHashBytes(...ns: number[]): Uint8Array {
   const out = new Uint8Array(ns.length * 20)
   ns.forEach((n, i) => {
     out.set(new Uint8Array(testInfoHashWords(n).buffer), i * 20)

@@ -51,30 +51,35 @@ export const SETTING_LIMITS: { readonly [K in keyof Settings]?: readonly [number
 const ALLOW_PRIVATE_IP_MODES = ['auto', 'on', 'off'] as const
 const PUBLISH_MODES = ['anyone', 'token', 'nobody'] as const
 const PASSKEY_MODES = ['off', 'optional', 'required'] as const
+
 /**
  * Encodes the settings as 32-bit words for shared memory. New settings must be appended and must have 0 as
  * their default.
  */
-const settingsToWords = (settings: Settings): number[] => [
-  settings.intervalSeconds,
-  settings.intervalMaxSeconds,
-  settings.numwantDefault,
-  settings.numwantMax,
-  ALLOW_PRIVATE_IP_MODES.indexOf(settings.allowPrivate),
-  PUBLISH_MODES.indexOf(settings.publish),
-  0, // Unused. Backups store these words, so the next one must keep its position.
-  PASSKEY_MODES.indexOf(settings.passkeys),
-]
+function settingsToWords(settings: Settings): number[] {
+  return [
+    settings.intervalSeconds,
+    settings.intervalMaxSeconds,
+    settings.numwantDefault,
+    settings.numwantMax,
+    ALLOW_PRIVATE_IP_MODES.indexOf(settings.allowPrivate),
+    PUBLISH_MODES.indexOf(settings.publish),
+    0, // Unused. Backups store these words, so the next one must keep its position.
+    PASSKEY_MODES.indexOf(settings.passkeys),
+  ]
+}
 
-const settingsFromWords = (words: ArrayLike<number>, at = 0): Settings => ({
-  intervalSeconds: words[at]!,
-  intervalMaxSeconds: words[at + 1]!,
-  numwantDefault: words[at + 2]!,
-  numwantMax: words[at + 3]!,
-  allowPrivate: ALLOW_PRIVATE_IP_MODES[words[at + 4]!] ?? 'auto',
-  publish: PUBLISH_MODES[words[at + 5]!] ?? 'anyone',
-  passkeys: PASSKEY_MODES[words[at + 7]!] ?? 'off',
-})
+function settingsFromWords(words: ArrayLike<number>, at = 0): Settings {
+  return {
+    intervalSeconds: words[at]!,
+    intervalMaxSeconds: words[at + 1]!,
+    numwantDefault: words[at + 2]!,
+    numwantMax: words[at + 3]!,
+    allowPrivate: ALLOW_PRIVATE_IP_MODES[words[at + 4]!] ?? 'auto',
+    publish: PUBLISH_MODES[words[at + 5]!] ?? 'anyone',
+    passkeys: PASSKEY_MODES[words[at + 7]!] ?? 'off',
+  }
+}
 
 /** Validates the settings. Returns the first error message, or null if they are valid. */
 export function validateSettings(settings: Settings): string | null {
@@ -94,14 +99,22 @@ export function validateSettings(settings: Settings): string | null {
   return null
 }
 
-export const readSettings = (control: Int32Array): Settings =>
-  settingsFromWords(control, CTRL_SETTINGS_OFFSET)
+export function readSettings(control: Int32Array): Settings {
+  return settingsFromWords(control, CTRL_SETTINGS_OFFSET)
+}
 
 /** These read one setting from the control block without allocating. */
-export const defaultNumwantOf = (control: Int32Array): number => control[CTRL_SETTINGS_OFFSET + 2]!
-export const maxNumwantOf = (control: Int32Array): number => control[CTRL_SETTINGS_OFFSET + 3]!
-export const rejectsPrivateIps = (control: Int32Array): boolean =>
-  ALLOW_PRIVATE_IP_MODES[control[CTRL_SETTINGS_OFFSET + 4]!] === 'off'
+export function defaultNumwantOf(control: Int32Array): number {
+  return control[CTRL_SETTINGS_OFFSET + 2]!
+}
+
+export function maxNumwantOf(control: Int32Array): number {
+  return control[CTRL_SETTINGS_OFFSET + 3]!
+}
+
+export function rejectsPrivateIps(control: Int32Array): boolean {
+  return ALLOW_PRIVATE_IP_MODES[control[CTRL_SETTINGS_OFFSET + 4]!] === 'off'
+}
 
 export function writeSettings(control: Int32Array, settings: Settings): void {
   settingsToWords(settings).forEach((word, i) => {

@@ -15,7 +15,9 @@ import {
 } from './layout.ts'
 import { Store } from './store.ts'
 
-const rotateLeft = (x: number, by: number): number => (x << by) | (x >>> (32 - by))
+function rotateLeft(x: number, by: number): number {
+  return (x << by) | (x >>> (32 - by))
+}
 
 /** Reference HalfSipHash-1-3 without the length word. Returns the state after the last round. */
 function referenceSipHashState(

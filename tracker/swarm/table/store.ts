@@ -73,7 +73,10 @@ export const BUFFER_NAMES = [
   'hybridPairs',
   'transferFeed',
 ] as const
-export const bufferIndexOf = (name: (typeof BUFFER_NAMES)[number]): number => BUFFER_NAMES.indexOf(name)
+
+export function bufferIndexOf(name: (typeof BUFFER_NAMES)[number]): number {
+  return BUFFER_NAMES.indexOf(name)
+}
 
 /** Fraction of the capacity above which the table is nearly full. */
 const NEARLY_FULL_FRACTION = 0.95

@@ -43,11 +43,15 @@ export async function issuePasskeys(deployment: Deployment): Promise<void> {
 }
 
 const waitForConfiguration: Action = (deployment) => deployment.waitForConfiguration()
-const passkeyNameOf = ({ infoHash }: Cell): string => infoHash.toHex().slice(0, 32)
+
+function passkeyNameOf({ infoHash }: Cell): string {
+  return infoHash.toHex().slice(0, 32)
+}
 
 /** Issues a passkey that is valid only for the cell's torrent. */
-const addPasskey = (cell: Cell, maxPeers = 0): Promise<string> =>
-  cell.deployment.addPasskey(passkeyNameOf(cell), { infoHash: cell.infoHash.toBase64(), maxPeers })
+function addPasskey(cell: Cell, maxPeers = 0): Promise<string> {
+  return cell.deployment.addPasskey(passkeyNameOf(cell), { infoHash: cell.infoHash.toBase64(), maxPeers })
+}
 
 /** Announces and scrapes with each passkey, and checks that only the accepted peers are stored. */
 async function checkPasskeys(

@@ -18,7 +18,9 @@ export const WAIT_MS = 30_000
 /** Longer than the default request timeout of 3.5 s. */
 export const PAST_DEADLINE_MS = 5000
 
-export const randomId = (): Uint8Array<ArrayBuffer> => new Uint8Array(randomBytes(20))
+export function randomId(): Uint8Array<ArrayBuffer> {
+  return new Uint8Array(randomBytes(20))
+}
 
 export class Deployment {
   private readonly folder = mkdtempSync(join(tmpdir(), 'skep-conformance-'))

@@ -73,11 +73,19 @@ const URL_FORMS = [
 /** Marks a form that is sent with a header field that only the general HTTP parser accepts. */
 const SLOW_PATH = ' on the slow path'
 
-const pathOf = ({ form, passkey }: Identity, name: string): string =>
-  passkey === '' ? `/${name}` : form.replace(SLOW_PATH, '').replace('NAME', name).replace('KEY', passkey)
-const portsOf = (peers: readonly { port: number }[]): number[] =>
-  peers.map(({ port }) => port).sort((a, b) => a - b)
-const latin1 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1')
+function pathOf({ form, passkey }: Identity, name: string): string {
+  return passkey === ''
+    ? `/${name}`
+    : form.replace(SLOW_PATH, '').replace('NAME', name).replace('KEY', passkey)
+}
+
+function portsOf(peers: readonly { port: number }[]): number[] {
+  return peers.map(({ port }) => port).sort((a, b) => a - b)
+}
+
+function latin1(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString('latin1')
+}
 
 /** Sends directly from a loopback address. Other addresses, and multicast, use the port for proxies. */
 async function openUdp(replica: Replica, identity: Identity, isMulticast: boolean): Promise<Connection> {

@@ -8,9 +8,12 @@ import type { Success } from './protocols.case.ts'
 
 export const NO_ENDPOINT =
   'A browser is listed by its peer ID, without an address or port, and gets no peer list.'
-export const exceptBrowsers = ({ name }: Cell) => name === 'WebSocket' && NO_ENDPOINT
 
-export const peerIdOf = (prefix: string): Uint8Array<ArrayBuffer> => {
+export function exceptBrowsers({ name }: Cell) {
+  return name === 'WebSocket' && NO_ENDPOINT
+}
+
+export function peerIdOf(prefix: string): Uint8Array<ArrayBuffer> {
   const id = randomId()
   id.set(Buffer.from(prefix))
   return id

@@ -21,8 +21,15 @@ import { ctl } from '../process.case.ts'
 export const WAIT_MS = 120_000
 /** The ports are below those of `freePort`. A deployment reserves them all by binding this UDP port. */
 const LOCK_PORT = 10_560
-const address = (n: number): string => `127.0.0.1:${LOCK_PORT + n}`
-const member = (n: number) => ({ 'replica-host': '127.0.0.1', 'replica-port': LOCK_PORT + n })
+
+function address(n: number): string {
+  return `127.0.0.1:${LOCK_PORT + n}`
+}
+
+function member(n: number) {
+  return { 'replica-host': '127.0.0.1', 'replica-port': LOCK_PORT + n }
+}
+
 const initial = { 'initial-members': `r0=${address(1)},r1=${address(2)},r2=${address(3)}` }
 const shard1 = {
   shard: 1,

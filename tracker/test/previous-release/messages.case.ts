@@ -26,25 +26,28 @@ function splitFrames(bytes: Buffer): Buffer[] {
 }
 
 /** Returns the fields of a frame's header, with the names that they have in `Frame`. */
-export const parseHeader = (frame: Buffer) => ({
-  kind: frame[4],
-  maxClusterVersion: frame[5],
-  isLeader: (frame[6]! & 1) !== 0,
-  diskFailing: (frame[6]! & 2) !== 0,
-  clusterIdHighWord: frame.readUInt32BE(8),
-  clusterIdLowWord: frame.readUInt32BE(12),
-  from: Number(frame.readBigUInt64LE(16)),
-  to: Number(frame.readBigUInt64LE(24)),
-  leaseAgeMs: frame.readInt32LE(36) === -1 ? Number.POSITIVE_INFINITY : frame.readUInt32LE(36) / 1000,
-  term: frame.readUIntLE(40, 6),
-  leaderCommitIndex: frame.readUIntLE(46, 6),
-  senderTimestampUs: frame.readUIntLE(52, 6),
-  echoedTimestampUs: (frame[6]! & 4) === 0 ? -1 : frame.readUIntLE(58, 6),
-})
+export function parseHeader(frame: Buffer) {
+  return {
+    kind: frame[4],
+    maxClusterVersion: frame[5],
+    isLeader: (frame[6]! & 1) !== 0,
+    diskFailing: (frame[6]! & 2) !== 0,
+    clusterIdHighWord: frame.readUInt32BE(8),
+    clusterIdLowWord: frame.readUInt32BE(12),
+    from: Number(frame.readBigUInt64LE(16)),
+    to: Number(frame.readBigUInt64LE(24)),
+    leaseAgeMs: frame.readInt32LE(36) === -1 ? Number.POSITIVE_INFINITY : frame.readUInt32LE(36) / 1000,
+    term: frame.readUIntLE(40, 6),
+    leaderCommitIndex: frame.readUIntLE(46, 6),
+    senderTimestampUs: frame.readUIntLE(52, 6),
+    echoedTimestampUs: (frame[6]! & 4) === 0 ? -1 : frame.readUIntLE(58, 6),
+  }
+}
 
 /** Returns the frames in a directory of tap.case.ts by connection. */
-export const readFrames = (dir: string): Map<string, Buffer[]> =>
-  new Map(readdirSync(dir).map((name) => [name, splitFrames(readFileSync(join(dir, name)))]))
+export function readFrames(dir: string): Map<string, Buffer[]> {
+  return new Map(readdirSync(dir).map((name) => [name, splitFrames(readFileSync(join(dir, name)))]))
+}
 
 /** Parses the first line as JSON. Returns undefined if it is something else. */
 function parseJson(bytes: Buffer): Record<string, unknown> | undefined {
@@ -133,7 +136,9 @@ function valuesByPath(messages: readonly Message[]): Map<string, unknown[]> {
   return found
 }
 
-const typeOf = (value: unknown): string => (Array.isArray(value) ? 'array' : typeof value)
+function typeOf(value: unknown): string {
+  return Array.isArray(value) ? 'array' : typeof value
+}
 
 /**
  * Returns what `messages` have and `others` lack: labels, JSON keys and JSON types. A key counts only if its

@@ -15,12 +15,26 @@ export type Secrets = { issued: string; imported: string; revoked: string; token
 /** Responses by request, without the values that differ between runs. */
 export type Observed = Record<string, unknown>
 
-const hashOf = (name: string): string => createHash('sha1').update(name).digest('hex')
-const base64Of = (hex: string): string => Buffer.from(hex, 'hex').toString('base64')
+function hashOf(name: string): string {
+  return createHash('sha1').update(name).digest('hex')
+}
+
+function base64Of(hex: string): string {
+  return Buffer.from(hex, 'hex').toString('base64')
+}
+
 /** There are enough torrents for both shards to have some. */
-const torrentsOf = (round: number): string[] => [...'abcdef'].map((letter) => hashOf(`${letter}${round}`))
-const hybridOf = (round: number): string[] => [hashOf(`v1 ${round}`), hashOf(`v2 ${round}`)]
-const peerIdOf = (port: number): string => `-TS0000-${String(port).padStart(12, '0')}`
+function torrentsOf(round: number): string[] {
+  return [...'abcdef'].map((letter) => hashOf(`${letter}${round}`))
+}
+
+function hybridOf(round: number): string[] {
+  return [hashOf(`v1 ${round}`), hashOf(`v2 ${round}`)]
+}
+
+function peerIdOf(port: number): string {
+  return `-TS0000-${String(port).padStart(12, '0')}`
+}
 
 type Announce = { port: number; passkey: string; event?: string; left?: number; up?: number; from?: string }
 

@@ -121,7 +121,9 @@ export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise
 /** The swarm counts that the fake tracker returns for every scrape. */
 const SCRAPE_COUNTS = { seeders: 7, completed: 0, leechers: 1 }
 
-const toHex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
+function toHex(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString('hex')
+}
 
 function buildUdpResponse(
   bytes: Uint8Array,
@@ -145,22 +147,25 @@ function buildUdpResponse(
   )
 }
 
-const toRecordedUdpAnnounce = (request: AnnounceRequest, clientAddress: string): RecordedAnnounce => ({
-  infoHash: toHex(request.infoHash),
-  event: UDP_EVENT_NAMES[request.event] ?? '?',
-  port: request.port,
-  clientAddress,
-  bytesLeft: Number(request.left),
-  numwant: request.numWant,
-  url: new TextDecoder().decode(request.urlData),
-  announceKeyHex: request.key.toString(16).toUpperCase().padStart(8, '0'),
-})
+function toRecordedUdpAnnounce(request: AnnounceRequest, clientAddress: string): RecordedAnnounce {
+  return {
+    infoHash: toHex(request.infoHash),
+    event: UDP_EVENT_NAMES[request.event] ?? '?',
+    port: request.port,
+    clientAddress,
+    bytesLeft: Number(request.left),
+    numwant: request.numWant,
+    url: new TextDecoder().decode(request.urlData),
+    announceKeyHex: request.key.toString(16).toUpperCase().padStart(8, '0'),
+  }
+}
 
 /** Converts a percent-encoded info_hash to hex. */
-const percentEncodedToHex = (text: string): string =>
-  text
+function percentEncodedToHex(text: string): string {
+  return text
     .replace(/%(..)|(.)/g, (_, code: string | undefined, plain: string) => code ?? toHex(Buffer.from(plain)))
     .toLowerCase()
+}
 
 function parseHttpAnnounceUrl(url: string, clientAddress: string): RecordedAnnounce {
   const params = new Map(

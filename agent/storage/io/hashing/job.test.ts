@@ -12,7 +12,10 @@ import { hashLeaves } from './hash.ts'
 import { HASH_BYTES_BY_KIND, type HashKind, runHashJob } from './job.ts'
 
 const PIECE_BYTES = 4 * LEAF_BYTES
-const computeDigest = (name: string, bytes: Uint8Array): Buffer => createHash(name).update(bytes).digest()
+
+function computeDigest(name: string, bytes: Uint8Array): Buffer {
+  return createHash(name).update(bytes).digest()
+}
 
 test('a hash job handles adjacent pieces, all-zero pieces, padding, a truncated file and a short last piece', (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-job-'))

@@ -38,9 +38,8 @@ export type StartClient = (host: Host, cleanup: AsyncDisposableStack, mapsPorts:
 /** Every agent gets its own control port, because `fetch` reuses connections by address and port. */
 let lastControlPort = 20_000
 
-export const skep =
-  ({ tree }: SkepOptions): StartClient =>
-  async (host, cleanup, mapsPorts) => {
+export function skep({ tree }: SkepOptions): StartClient {
+  return async (host, cleanup, mapsPorts) => {
     const [dataDir, controlPort] = [join(host.folder, 'data'), ++lastControlPort]
     const flags = toFlags({
       'data-dir': dataDir,
@@ -70,10 +69,10 @@ export const skep =
       },
     }
   }
+}
 
-const libtorrent =
-  (transports: object): StartClient =>
-  async (host, cleanup, mapsPorts) => {
+function libtorrent(transports: object): StartClient {
+  return async (host, cleanup, mapsPorts) => {
     const settings = { ...transports, enable_upnp: mapsPorts, enable_natpmp: mapsPorts, alert_mask: 1 }
     const peer = new Libtorrent(
       { folder: join(host.folder, 'files'), listen: '0.0.0.0:6881', settings },
@@ -90,6 +89,7 @@ const libtorrent =
       cpuSeconds: async () => (await peer.status()).cpuSeconds,
     }
   }
+}
 
 export const LIBTORRENT = libtorrent({})
 export const LIBTORRENT_TCP = libtorrent(TCP_ONLY)

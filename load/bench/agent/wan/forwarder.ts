@@ -34,8 +34,9 @@ function readPackets({ fd, up }: Attachment): void {
   }
 }
 
-const route = (packet: Buffer, atMs: number): void =>
+function route(packet: Buffer, atMs: number): void {
   attachments.get(packet.readUInt32BE(IPV4_DESTINATION_OFFSET))?.down.send(packet, atMs)
+}
 
 function writePacket(fd: number, packet: Buffer): void {
   try {

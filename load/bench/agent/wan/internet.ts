@@ -45,18 +45,21 @@ const CONGESTION_CONTROL = 'congctl cubic'
 let internet: Internet | undefined
 
 /** Adds a host to this process's Internet, until `cleanup`. Its directory is created in `folder`. */
-export const addHost = (folder: string, options: HostOptions, cleanup: AsyncDisposableStack): Promise<Host> =>
-  (internet ??= new Internet()).addHost(folder, options, cleanup)
+export function addHost(folder: string, options: HostOptions, cleanup: AsyncDisposableStack): Promise<Host> {
+  return (internet ??= new Internet()).addHost(folder, options, cleanup)
+}
 
 /**
  * Adds a host to a bridge, which has no route to the Internet. The kernel limits its link to `megabits` in
  * each direction. That adds no delay, but reaches rates for which the forwarder is too slow.
  */
-export const addBridgedHost = (
+export function addBridgedHost(
   folder: string,
   megabits: number,
   cleanup: AsyncDisposableStack,
-): Promise<Host> => (internet ??= new Internet()).addBridgedHost(folder, megabits, cleanup)
+): Promise<Host> {
+  return (internet ??= new Internet()).addBridgedHost(folder, megabits, cleanup)
+}
 
 class Internet {
   private readonly forwarder = new Worker(new URL('forwarder.ts', import.meta.url), {

@@ -48,9 +48,8 @@ type Meeting = {
 }
 
 /** Measures the time from the second peer's arrival to the first byte. The subject seeds. */
-const meet =
-  ({ first, seederHost, leecherHost, leecher: startLeecher }: Meeting): WanScenario['measure'] =>
-  async (trial) => {
+function meet({ first, seederHost, leecherHost, leecher: startLeecher }: Meeting): WanScenario['measure'] {
+  return async (trial) => {
     await trial.createTorrent(1)
     const seeder = await trial.start(seederHost)
     const leecher = await trial.start(leecherHost, startLeecher)
@@ -62,6 +61,7 @@ const meet =
     await trial.secondsToComplete(leecher, startMs)
     return { 'first byte, s': seconds }
   }
+}
 
 /**
  * Starts the downloads at once, after the seeders have announced. Returns the seconds until all are complete.
@@ -169,26 +169,29 @@ async function holePunching(trial: Trial): Promise<Sample> {
 }
 
 /** The subject exchanges 256 MiB at up to 200 Mbit/s with a libtorrent peer that has only uTP. */
-const utpCpu = (direction: 'download' | 'upload'): WanScenario => ({
-  name: `utp-${direction}-cpu`,
-  description: `CPU time to ${direction} 256 MiB by uTP`,
-  isCpuHeavy: true,
-  whenQuick: 'omitted',
-  async measure(trial) {
-    const bytes = await trial.createTorrent(256, 4)
-    const host = { upMegabits: 200, downMegabits: 200, delayMs: 2 }
-    const subject = await trial.start(host)
-    const other = await trial.start(host, LIBTORRENT_UTP)
-    const [seeder, leecher] = direction === 'upload' ? [subject, other] : [other, subject]
-    await trial.seed(seeder)
-    const before = await subject.cpuSeconds()
-    await download(trial, [leecher])
-    return { 'CPU, s/GB': ((await subject.cpuSeconds()) - before) / (bytes / 1e9) }
-  },
-})
+function utpCpu(direction: 'download' | 'upload'): WanScenario {
+  return {
+    name: `utp-${direction}-cpu`,
+    description: `CPU time to ${direction} 256 MiB by uTP`,
+    isCpuHeavy: true,
+    whenQuick: 'omitted',
+    async measure(trial) {
+      const bytes = await trial.createTorrent(256, 4)
+      const host = { upMegabits: 200, downMegabits: 200, delayMs: 2 }
+      const subject = await trial.start(host)
+      const other = await trial.start(host, LIBTORRENT_UTP)
+      const [seeder, leecher] = direction === 'upload' ? [subject, other] : [other, subject]
+      await trial.seed(seeder)
+      const before = await subject.cpuSeconds()
+      await download(trial, [leecher])
+      return { 'CPU, s/GB': ((await subject.cpuSeconds()) - before) / (bytes / 1e9) }
+    },
+  }
+}
 
-const libtorrentDials = (seederHost: HostOptions) =>
-  meet({ first: 'seeder', seederHost, leecherHost: CLOSED_HOME, leecher: LIBTORRENT })
+function libtorrentDials(seederHost: HostOptions) {
+  return meet({ first: 'seeder', seederHost, leecherHost: CLOSED_HOME, leecher: LIBTORRENT })
+}
 
 /** The quick form omits a scenario if another one covers the same behavior. */
 const SCENARIOS: readonly WanScenario[] = [

@@ -32,8 +32,8 @@ export async function setup(): Promise<void> {
   tracker.begin()
 }
 
-export const run = (): Promise<void> =>
-  openWebSocketClient(tracker, async (client) => {
+export function run(): Promise<void> {
+  return openWebSocketClient(tracker, async (client) => {
     const session = execution.scenario.iterationInTest
     const torrent = FIRST_TORRENT + (session % TORRENTS)
     const peers = Array.from({ length: PEERS_PER_TORRENT }, (_, i) => ({
@@ -51,6 +51,7 @@ export const run = (): Promise<void> =>
       'a stopped peer is removed': ({ seeders, leechers }) => seeders + leechers === 0,
     })
   })
+}
 
 export function teardown(): void {
   tracker.report()

@@ -49,8 +49,9 @@ const command = suiteCommand(
   )
   .addOption(seedOption())
 
-const isSeeding = async ({ client }: RunningAgent): Promise<boolean> =>
-  (await client.list()).torrents[0]!.state === 'seeding'
+async function isSeeding({ client }: RunningAgent): Promise<boolean> {
+  return (await client.list()).torrents[0]!.state === 'seeding'
+}
 
 /** Runs all rounds and returns a summary. Throws if the download stalls, is corrupt or repeats too much. */
 async function download({ rounds, megabytes, seed }: Options, folder: string): Promise<string> {

@@ -44,7 +44,7 @@ const command = suiteCommand(
     128,
   )
 
-const formatTrialRow = ({
+function formatTrialRow({
   behavior,
   transfer,
   wasted,
@@ -52,16 +52,19 @@ const formatTrialRow = ({
   stillConnected,
   failed,
   does,
-}: Trial): string[] => [
-  behavior,
-  formatFixed(transfer?.megabytesPerSecond ?? Number.NaN, 0),
-  formatFixed(100 * (wasted ?? Number.NaN)),
-  formatFixed(banned ?? Number.NaN, 0),
-  formatFixed(stillConnected ?? Number.NaN, 0),
-  formatFixed((transfer?.peakAnonymousMemoryBytes ?? Number.NaN) / 1e6, 0),
-  failed === undefined ? 'ok' : 'FAILED',
-  failed ?? does,
-]
+}: Trial): string[] {
+  return [
+    behavior,
+    formatFixed(transfer?.megabytesPerSecond ?? Number.NaN, 0),
+    formatFixed(100 * (wasted ?? Number.NaN)),
+    formatFixed(banned ?? Number.NaN, 0),
+    formatFixed(stillConnected ?? Number.NaN, 0),
+    formatFixed((transfer?.peakAnonymousMemoryBytes ?? Number.NaN) / 1e6, 0),
+    failed === undefined ? 'ok' : 'FAILED',
+    failed ?? does,
+  ]
+}
+
 const TABLE_HEADER = [
   'peers',
   'MB/s',

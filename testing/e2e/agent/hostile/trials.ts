@@ -48,8 +48,9 @@ export const HOSTILE_BEHAVIORS = Object.keys(BEHAVIORS).filter((way) => way !== 
 
 type AgentStats = { wasted: number; banned: number; stillConnected: number }
 
-const openAgentClient = ({ address, port, stateDir }: ClientSetup): Promise<AgentClient> =>
-  AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(stateDir, 'data'))
+function openAgentClient({ address, port, stateDir }: ClientSetup): Promise<AgentClient> {
+  return AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(stateDir, 'data'))
+}
 
 async function readAgentStats(place: ClientSetup, content: Content): Promise<AgentStats> {
   const response = await fetch(`http://${place.address}:${place.port + CONTROL_PORT_OFFSET}/metrics`)

@@ -23,12 +23,13 @@ export type OtherClient = {
 }
 
 /** Waits until qBittorrent's list of a torrent's files, as JSON, contains `text`. */
-export const waitForFileList = (api: ApiServer, hash: string, text: string): Promise<true> =>
-  api.program.until(
+export function waitForFileList(api: ApiServer, hash: string, text: string): Promise<true> {
+  return api.program.until(
     `the file list has ${text}`,
     TIMEOUT_MS,
     async () => (await api.send(`torrents/files?hash=${hash}`))[1].includes(text) || undefined,
   )
+}
 
 export async function openQbittorrent(
   home: string,

@@ -79,26 +79,28 @@ function checkPaths(torrent: ImportedTorrent): void {
     if (path !== null && /^(\/|\.\.(\/|$))/.test(normalize(path))) throw new Error(`${path} was accepted`)
 }
 
-export const profileTargets = (): FuzzTarget[] => [
-  defineTarget('qBittorrent resume files', (random, keep) => {
-    const bytes = damagedResumeFile(random, QBITTORRENT_FIELDS)
-    const [torrent, folders] = [
-      random.below(4) === 0 ? null : TORRENT,
-      { defaultFolder: '/', folderByCategory: new Map() },
-    ]
-    keep(bytes)
-    ignoreRejection(() => checkPaths(parseQbittorrentTorrent(decodeResumeFile(bytes), torrent, 1, folders)))
-  }),
-  defineTarget('qBittorrent categories', (random, keep) => {
-    const text = mutateText(random, '{"tv":{"save_path":"/tv"},"tv/old":{"save_path":""}}', MAX_BYTES)
-    keep(text)
-    ignoreRejection(() => parseCategories(text, '/downloads'))
-  }),
-  defineTarget('Transmission resume files', (random, keep) => {
-    const bytes = damagedResumeFile(random, TRANSMISSION_FIELDS)
-    keep(bytes)
-    ignoreRejection(() =>
-      checkPaths(parseTransmissionTorrent(decodeResumeFile(bytes), readTorrent(TORRENT), 1)),
-    )
-  }),
-]
+export function profileTargets(): FuzzTarget[] {
+  return [
+    defineTarget('qBittorrent resume files', (random, keep) => {
+      const bytes = damagedResumeFile(random, QBITTORRENT_FIELDS)
+      const [torrent, folders] = [
+        random.below(4) === 0 ? null : TORRENT,
+        { defaultFolder: '/', folderByCategory: new Map() },
+      ]
+      keep(bytes)
+      ignoreRejection(() => checkPaths(parseQbittorrentTorrent(decodeResumeFile(bytes), torrent, 1, folders)))
+    }),
+    defineTarget('qBittorrent categories', (random, keep) => {
+      const text = mutateText(random, '{"tv":{"save_path":"/tv"},"tv/old":{"save_path":""}}', MAX_BYTES)
+      keep(text)
+      ignoreRejection(() => parseCategories(text, '/downloads'))
+    }),
+    defineTarget('Transmission resume files', (random, keep) => {
+      const bytes = damagedResumeFile(random, TRANSMISSION_FIELDS)
+      keep(bytes)
+      ignoreRejection(() =>
+        checkPaths(parseTransmissionTorrent(decodeResumeFile(bytes), readTorrent(TORRENT), 1)),
+      )
+    }),
+  ]
+}

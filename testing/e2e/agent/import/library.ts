@@ -50,8 +50,8 @@ export async function makeTorrent(
 }
 
 /** Returns the path, modification time and hash of every file below `folder`. */
-export const snapshotOf = (folder: string): string[] =>
-  readdirSync(folder, { recursive: true, withFileTypes: true })
+export function snapshotOf(folder: string): string[] {
+  return readdirSync(folder, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
     .map(({ parentPath, name }) => join(parentPath, name))
     .sort()
@@ -59,9 +59,13 @@ export const snapshotOf = (folder: string): string[] =>
       (path) =>
         `${path} ${statSync(path).mtimeMs} ${createHash('sha1').update(readFileSync(path)).digest('hex')}`,
     )
+}
 
-export const runImport = ({ dataDir }: RunningAgent, ...args: string[]) =>
-  runProgram(skepCommand(['agent', 'import', '--data-dir', dataDir, ...args]), { timeoutMs: TIMEOUT_MS })
+export function runImport({ dataDir }: RunningAgent, ...args: string[]) {
+  return runProgram(skepCommand(['agent', 'import', '--data-dir', dataDir, ...args]), {
+    timeoutMs: TIMEOUT_MS,
+  })
+}
 
 export async function importAsJson(agent: RunningAgent, ...args: string[]) {
   const { code, out, err } = await runImport(agent, '--json', ...args)

@@ -39,11 +39,12 @@ const DENY_LISTEN_PORT = [`deny ${LISTEN_PORT} 0.0.0.0/0 0-65535`]
 
 type Client = { request(command: { command: 'list' }): Promise<ListResult> }
 
-const waitForState = (client: Client, state: ReachabilityState) =>
-  until(`the state ${state}`, TIMEOUT_MS, async () => {
+function waitForState(client: Client, state: ReachabilityState) {
+  return until(`the state ${state}`, TIMEOUT_MS, async () => {
     const { reachability } = (await client.request({ command: 'list' })).agent
     return reachability.state === state && reachability
   })
+}
 
 /** The programs of one scenario. */
 class Fixture {
@@ -92,24 +93,26 @@ class Fixture {
   }
 }
 
-const mapsAndReleases = (protocol: MiniupnpdOptions['protocol'], name: string) => async (f: Fixture) => {
-  for (const rules of [[], DENY_LISTEN_PORT]) {
-    const router = await f.startRouter(protocol, rules)
-    const { client, stop } = await f.startAgent()
-    const { mapping } = await waitForState(client, 'mapped')
-    const port = mapping!.tcpPort
-    assert.equal(port === LISTEN_PORT, rules.length === 0)
-    assert.deepEqual(mapping, {
-      protocol: name,
-      externalAddress: EXTERNAL_ADDRESS,
-      tcpPort: port,
-      udpPort: port,
-    })
-    await probeFromInternet(f.network, port, port)
-    await waitForState(client, 'reachable')
-    await stop()
-    assert.deepEqual(await listForwardingRules(f.network), [])
-    await router.stop()
+function mapsAndReleases(protocol: MiniupnpdOptions['protocol'], name: string) {
+  return async (f: Fixture) => {
+    for (const rules of [[], DENY_LISTEN_PORT]) {
+      const router = await f.startRouter(protocol, rules)
+      const { client, stop } = await f.startAgent()
+      const { mapping } = await waitForState(client, 'mapped')
+      const port = mapping!.tcpPort
+      assert.equal(port === LISTEN_PORT, rules.length === 0)
+      assert.deepEqual(mapping, {
+        protocol: name,
+        externalAddress: EXTERNAL_ADDRESS,
+        tcpPort: port,
+        udpPort: port,
+      })
+      await probeFromInternet(f.network, port, port)
+      await waitForState(client, 'reachable')
+      await stop()
+      assert.deepEqual(await listForwardingRules(f.network), [])
+      await router.stop()
+    }
   }
 }
 

@@ -20,8 +20,9 @@ type Script = {
   respond(action: string, body: string, path: string): string | number | URL
 }
 
-const service = (kind: string, controlUrl: string): string =>
-  `<service><serviceType>urn:schemas-upnp-org:service:${kind}:1</serviceType><controlURL>${controlUrl}</controlURL></service>`
+function service(kind: string, controlUrl: string): string {
+  return `<service><serviceType>urn:schemas-upnp-org:service:${kind}:1</serviceType><controlURL>${controlUrl}</controlURL></service>`
+}
 
 /** Maps a port on the scripted router. Fails if the agent contacts another host, which SSDP also names. */
 async function mapOn({ description, respond }: Script) {

@@ -9,8 +9,9 @@ import { type ApiServer, type Json, startQbittorrent, startSkep, TIMEOUT_MS } fr
 
 export type Observe = (step: string, observation: unknown) => void
 
-export const pick = (object: Json, keys: readonly string[]): Json =>
-  Object.fromEntries(keys.map((key) => [key, object[key]]))
+export function pick(object: Json, keys: readonly string[]): Json {
+  return Object.fromEntries(keys.map((key) => [key, object[key]]))
+}
 
 export type ComparisonOptions = {
   readonly skepFlags?: Flags

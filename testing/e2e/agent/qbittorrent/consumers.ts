@@ -24,13 +24,13 @@ export type ConsumerContext = {
   readonly hash: string
 }
 
-const scriptArguments = ({ server, torrentPath, hash }: ConsumerContext): string[] => [
-  server.url,
-  server.password,
-  torrentPath,
-  hash,
-]
-const isSeeding = ({ state }: Json): boolean => state === 'stalledUP'
+function scriptArguments({ server, torrentPath, hash }: ConsumerContext): string[] {
+  return [server.url, server.password, torrentPath, hash]
+}
+
+function isSeeding({ state }: Json): boolean {
+  return state === 'stalledUP'
+}
 
 export const CONSUMERS: Readonly<Record<string, (context: ConsumerContext) => Promise<unknown>>> = {
   async 'qbittorrent-api'(context) {

@@ -19,12 +19,13 @@ const LOAD_TIMEOUT_MS = 1_200_000
 const MAX_CPU_RATIO = 0.5
 
 /** Returns the CPU time of all threads of a process, in milliseconds. */
-const cpuMs = (pid: number): number =>
-  readdirSync(`/proc/${pid}/task`).reduce(
+function cpuMs(pid: number): number {
+  return readdirSync(`/proc/${pid}/task`).reduce(
     (sum, thread) =>
       sum + Number.parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8'), 10) / 1e6,
     0,
   )
+}
 
 /** Returns the CPU time per call in milliseconds, without what the process uses when it is idle. */
 async function measure(server: ApiServer): Promise<Record<string, number>> {

@@ -32,8 +32,8 @@ async function inject(library: Library, torrent: TestTorrent, tracker: string): 
   })
 }
 
-export const compareCrossSeeding = (folder: string): Promise<string> =>
-  compareLibraries(folder, async (library) => {
+export function compareCrossSeeding(folder: string): Promise<string> {
+  return compareLibraries(folder, async (library) => {
     await library.add(ORIGINAL, {})
     await library.download(ORIGINAL)
     await library.observePaths('original', ORIGINAL)
@@ -49,3 +49,4 @@ export const compareCrossSeeding = (folder: string): Promise<string> =>
     }
     assert.deepEqual(library.listFiles(), [])
   })
+}

@@ -12,8 +12,10 @@ import { compareLibraries } from './library.ts'
 import { ROW_FIELDS, runQbitManage } from './qbit-manage.ts'
 import { type ApiServer, type Fields, TIMEOUT_MS } from './servers.ts'
 
-const createSeason = (name: string): TestTorrent =>
-  testTorrent(name, { 'e1.mkv': randomBytes(50_000), 'e2.mkv': randomBytes(50_000) })
+function createSeason(name: string): TestTorrent {
+  return testTorrent(name, { 'e1.mkv': randomBytes(50_000), 'e2.mkv': randomBytes(50_000) })
+}
+
 const [DISPLAYED, MOVED, UNLINKED] = [
   createSeason('displayed'),
   createSeason('moved'),

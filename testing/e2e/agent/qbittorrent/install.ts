@@ -82,7 +82,9 @@ async function installFromConda(spec: string, program: string): Promise<string> 
 }
 
 /** Returns the path of Node.js 22. Flood 4.16.2 does not start on Node.js 26. */
-export const installNodeForFlood = (): Promise<string> => installFromConda('nodejs=22', 'node')
+export function installNodeForFlood(): Promise<string> {
+  return installFromConda('nodejs=22', 'node')
+}
 
 /** Builds the Go program in `source` with go-qbittorrent, and returns its path. */
 export async function buildGoConsumer(source: string): Promise<string> {

@@ -7,12 +7,12 @@ import { type ComparisonOptions, compareWithQbittorrent, type Observe, pick } fr
 import { type ApiServer, type Fields, type Json, TIMEOUT_MS } from './servers.ts'
 
 /** Like `compareWithQbittorrent`. The last observation is the list of files in the download directory. */
-export const compareLibraries = (
+export function compareLibraries(
   folder: string,
   scenario: (library: Library, home: string) => Promise<void>,
   options: ComparisonOptions = {},
-): Promise<string> =>
-  compareWithQbittorrent(
+): Promise<string> {
+  return compareWithQbittorrent(
     folder,
     async (server, observe, home) => {
       const library = new Library(server, await Seeder.open(), observe)
@@ -26,6 +26,7 @@ export const compareLibraries = (
     },
     options,
   )
+}
 
 export class Library {
   readonly server: ApiServer

@@ -90,8 +90,9 @@ async function followVpn({ server, observe }: Library): Promise<void> {
   observe('listens', (await server.getJson('app/preferences')).listen_port === server.peerPort)
 }
 
-export const compareOrganizing = (folder: string): Promise<string> =>
-  compareLibraries(folder, async (library) => {
+export function compareOrganizing(folder: string): Promise<string> {
+  return compareLibraries(folder, async (library) => {
     await Promise.all([applyLayouts, renameFiles, manageAutomatically].map((run) => run(library)))
     await followVpn(library)
   })
+}

@@ -34,8 +34,9 @@ export type PairRun = {
   readonly local: boolean
 }
 
-export const pairName = (run: PairRun): string =>
-  `${run.transport}${run.local ? ' loopback' : ''} ${run.seeder.name} -> ${run.leecher.name} ${run.bytes >> 20} MiB`
+export function pairName(run: PairRun): string {
+  return `${run.transport}${run.local ? ' loopback' : ''} ${run.seeder.name} -> ${run.leecher.name} ${run.bytes >> 20} MiB`
+}
 
 /**
  * Returns the runs. Each client seeds and downloads the large file once over UDP/IPv4. Each other transport

@@ -78,7 +78,7 @@ const aria2: Client = {
  * Returns a command that runs transmission-cli in a restart loop until SIGTERM. On a busy machine
  * transmission-cli can exit with status 0 if it polls the torrent between verifying and starting.
  */
-export const transmissionCommand = (...args: readonly string[]): string[] => {
+export function transmissionCommand(...args: readonly string[]): string[] {
   const again = 'trap "ended=1" TERM; while [ -z "$ended" ]; do transmission-cli "$@" || exit; done'
   return ['sh', '-c', again, 'sh', ...args]
 }
@@ -168,17 +168,18 @@ const rtorrent: Client = {
 }
 
 /** Returns the command line of libtorrent. `packageFolder` selects another version than the default. */
-export const libtorrentCommand = (
+export function libtorrentCommand(
   { host, torrent, content, port }: ClientTask,
   packageFolder?: string,
-): string[] =>
-  Libtorrent.command({
+): string[] {
+  return Libtorrent.command({
     folder: content,
     listen: `${host.address4}:${port},[${host.address6}]:${port}`,
     sources: [torrent],
     flags: ['disable_pex'],
     ...(packageFolder && { packageFolder }),
   })
+}
 
 export const libtorrent: Client = {
   name: 'libtorrent',

@@ -24,7 +24,7 @@ const LATE_MS = 3000
 const firstPolledAt = new Map<string, number>()
 const firstResultSeenAt = new Map<string, number>()
 
-const callApi = async ({ host, apiPort }: ClientInstance, call: string, body?: string): Promise<Response> => {
+async function callApi({ host, apiPort }: ClientInstance, call: string, body?: string): Promise<Response> {
   const response = await fetch(`http://${host.address4}:${apiPort}/api/v2/torrents/${call}`, {
     ...(body !== undefined && { method: 'POST', body }),
     headers: { 'content-type': 'application/x-www-form-urlencoded' },

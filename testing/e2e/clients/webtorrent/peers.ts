@@ -18,10 +18,14 @@ export type WebTorrentPeer = {
 }
 
 const FILE_BYTES = 300_000
-const generateFileBytes = (salt: number): Uint8Array<ArrayBuffer> =>
-  Uint8Array.from({ length: FILE_BYTES }, (_, i) => (i * salt) ^ (i >>> 8))
-export const sha256Of = (salt: number): string =>
-  createHash('sha256').update(generateFileBytes(salt)).digest('hex')
+
+function generateFileBytes(salt: number): Uint8Array<ArrayBuffer> {
+  return Uint8Array.from({ length: FILE_BYTES }, (_, i) => (i * salt) ^ (i >>> 8))
+}
+
+export function sha256Of(salt: number): string {
+  return createHash('sha256').update(generateFileBytes(salt)).digest('hex')
+}
 
 const TRACKER_ONLY_OPTIONS = {
   dht: false,

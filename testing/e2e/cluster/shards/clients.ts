@@ -19,8 +19,13 @@ export const HOST = '127.0.0.1'
 /** Generous, because processes are slow on a busy machine. */
 export const TIMEOUT_MS = 90_000
 
-export const randomId = (): Uint8Array<ArrayBuffer> => new Uint8Array(randomBytes(20))
-export const asText = (id: Uint8Array): string => Buffer.from(id).toString('latin1')
+export function randomId(): Uint8Array<ArrayBuffer> {
+  return new Uint8Array(randomBytes(20))
+}
+
+export function asText(id: Uint8Array): string {
+  return Buffer.from(id).toString('latin1')
+}
 
 /** Returns a new info_hash that belongs to a shard. */
 export async function newTorrentIn(cluster: ShardedCluster, shard: number): Promise<Uint8Array<ArrayBuffer>> {

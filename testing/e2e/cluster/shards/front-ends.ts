@@ -17,15 +17,17 @@ const { MulticastGroup, TIMEOUT_MS, withUdpClient } = clients
 /** Longer than the tracker's request timeout, after which no response can come. */
 const SILENCE_MS = 4500
 
-const newTorrentPerShard = (cluster: ShardedCluster) =>
-  Promise.all([...cluster.shards.keys()].sort().map((shard) => newTorrentIn(cluster, shard)))
+function newTorrentPerShard(cluster: ShardedCluster) {
+  return Promise.all([...cluster.shards.keys()].sort().map((shard) => newTorrentIn(cluster, shard)))
+}
 
 /** Waits until the scrape at `replica` reports these numbers of leechers. A follower may lag briefly. */
-const waitForLeechers = (replica: Replica, torrents: readonly Uint8Array[], counts: readonly number[]) =>
-  until(`${replica.name} reports ${counts} leechers`, TIMEOUT_MS, async () => {
+function waitForLeechers(replica: Replica, torrents: readonly Uint8Array[], counts: readonly number[]) {
+  return until(`${replica.name} reports ${counts} leechers`, TIMEOUT_MS, async () => {
     const { files } = await httpScrape(replica, torrents)
     return torrents.every((hash, i) => files.get(hash.toHex())?.incomplete === counts[i])
   })
+}
 
 export async function checkAnnouncesAndScrapes(cluster: ShardedCluster): Promise<void> {
   const { replicas, token } = cluster

@@ -72,8 +72,9 @@ const command = suiteCommand(
   .option('--rate <n>', 'Requests per second to the whole deployment.', integerArgumentParser(20, 5000), 300)
   .addOption(seedOption())
 
-const selectedScenarios = ({ full, only }: Options): string[] =>
-  Object.keys(SCENARIOS).filter((name) => only?.includes(name) ?? (full || !SCENARIOS[name]!.isFull))
+function selectedScenarios({ full, only }: Options): string[] {
+  return Object.keys(SCENARIOS).filter((name) => only?.includes(name) ?? (full || !SCENARIOS[name]!.isFull))
+}
 
 await runSuite<Options>(command, {
   async prepare(options) {

@@ -20,11 +20,13 @@ const ACKS_BEFORE_CHANGE = 200
 const SOURCE_ADDRESSES = ['127.0.1.1', '127.0.1.2', '127.0.1.3', '127.0.1.4']
 const BUSY_RATE_PER_LEADER = 600
 
-const endpointOf = ({ name, udpPort }: Replica): ReplicaEndpoint => ({
-  name,
-  address: HOST,
-  port: udpPort,
-})
+function endpointOf({ name, udpPort }: Replica): ReplicaEndpoint {
+  return {
+    name,
+    address: HOST,
+    port: udpPort,
+  }
+}
 
 /** The clients that stay connected while the shards change. */
 export class Resharding {

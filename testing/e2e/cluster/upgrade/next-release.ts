@@ -14,14 +14,15 @@ export const NEXT_RELEASE_VERSION = `${major}.${Number(minor) + 1}.0`
 export const NEXT_CLUSTER_VERSION = MAX_CLUSTER_VERSION + 1
 const DECLARATION = `const MAX_CLUSTER_VERSION = ${MAX_CLUSTER_VERSION}`
 
-export const buildNextReleaseBundle = (): Promise<ReleaseBundle> =>
-  buildReleaseBundle({
+export function buildNextReleaseBundle(): Promise<ReleaseBundle> {
+  return buildReleaseBundle({
     name: 'next-cluster-version',
     transform: {
       filter: { code: DECLARATION },
       handler: (source) => source.replace(DECLARATION, `${DECLARATION} + 1`),
     },
   })
+}
 
 /** Installs the next release below `folder`. */
 export async function installNextRelease(folder: string): Promise<Tree> {

@@ -96,8 +96,8 @@ function createClusterState(): {
   }
 }
 
-const passkeyCsvTarget = (): FuzzTarget =>
-  defineTarget('passkey CSV files', (random, keep) => {
+function passkeyCsvTarget(): FuzzTarget {
+  return defineTarget('passkey CSV files', (random, keep) => {
     const text = mutateText(random, PASSKEY_CSV, MAX_URL_LENGTH)
     keep(text)
     const lines = text.split('\n')
@@ -108,6 +108,7 @@ const passkeyCsvTarget = (): FuzzTarget =>
       )
         throw new Error('a row has an invalid passkey or the wrong line number')
   })
+}
 
 export function credentialTargets(): FuzzTarget[] {
   const { store, passkeys, key } = createClusterState()

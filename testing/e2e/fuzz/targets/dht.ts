@@ -21,13 +21,19 @@ import { defineTarget, type FuzzTarget } from './parsers.ts'
 const MAX_DATAGRAM_BYTES = 1600
 
 /** Returns an endpoint from a small pool, so that endpoints repeat. */
-const randomEndpoint = (random: Random): Endpoint => ({
-  address: `${random.pick([10, 81, 93])}.0.${random.below(4)}.${random.below(9)}`,
-  port: 1 + random.below(3),
-})
+function randomEndpoint(random: Random): Endpoint {
+  return {
+    address: `${random.pick([10, 81, 93])}.0.${random.below(4)}.${random.below(9)}`,
+    port: 1 + random.below(3),
+  }
+}
 
-const randomNodes = (random: Random): NodeInfo[] =>
-  Array.from({ length: random.below(9) }, () => ({ id: randomBytes(random, 20), ...randomEndpoint(random) }))
+function randomNodes(random: Random): NodeInfo[] {
+  return Array.from({ length: random.below(9) }, () => ({
+    id: randomBytes(random, 20),
+    ...randomEndpoint(random),
+  }))
+}
 
 function randomQuery(random: Random): DhtQuery {
   const target = randomBytes(random, 20)
@@ -51,7 +57,7 @@ function randomMessage(random: Random, transaction: Uint8Array): Uint8Array {
   return encodeDhtResponse(transaction, response, randomEndpoint(random))
 }
 
-const dhtMessageTarget = (): FuzzTarget => {
+function dhtMessageTarget(): FuzzTarget {
   const good = withResultPool((random) => randomMessage(random, randomBytes(random, 1 + random.below(4))))
   return defineTarget('DHT messages', (random, keep) => {
     const bytes = mutateBytes(random, good(random), MAX_DATAGRAM_BYTES)
@@ -104,4 +110,6 @@ function dhtNodeTarget(): FuzzTarget {
   })
 }
 
-export const dhtTargets = (): FuzzTarget[] => [dhtMessageTarget(), dhtNodeTarget()]
+export function dhtTargets(): FuzzTarget[] {
+  return [dhtMessageTarget(), dhtNodeTarget()]
+}

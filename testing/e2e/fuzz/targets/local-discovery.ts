@@ -23,18 +23,20 @@ const LSD_ANNOUNCES = [INFO_HASHES, INFO_HASHES.slice(1)].map((infoHashes) =>
   encodeLocalAnnounce('239.192.152.143:6771', { port: 6881, infoHashes, cookie: 'fuzz' }),
 )
 
-export const localDiscoveryTargets = (): FuzzTarget[] => [
-  defineTarget('LSD messages (BEP 14)', (random: Random, keep) => {
-    const bytes = mutateBytes(random, random.pick(LSD_ANNOUNCES), MAX_LSD_BYTES + 9)
-    keep(bytes)
-    const read = decodeLocalAnnounce(bytes)
-    if (read !== null && (read.infoHashes.length === 0 || read.port === 0))
-      throw new Error('the decoded message is empty')
-  }),
-  defineTarget('DNS responses', (random, keep) => {
-    const bytes = mutateBytes(random, Uint8Array.from(DNS_RESPONSE), 1500)
-    keep(bytes)
-    for (const address of decodeDnsResponse(Buffer.from(bytes))?.addresses ?? [])
-      if (isIP(address) === 0) throw new Error(`${address} is not an IP address`)
-  }),
-]
+export function localDiscoveryTargets(): FuzzTarget[] {
+  return [
+    defineTarget('LSD messages (BEP 14)', (random: Random, keep) => {
+      const bytes = mutateBytes(random, random.pick(LSD_ANNOUNCES), MAX_LSD_BYTES + 9)
+      keep(bytes)
+      const read = decodeLocalAnnounce(bytes)
+      if (read !== null && (read.infoHashes.length === 0 || read.port === 0))
+        throw new Error('the decoded message is empty')
+    }),
+    defineTarget('DNS responses', (random, keep) => {
+      const bytes = mutateBytes(random, Uint8Array.from(DNS_RESPONSE), 1500)
+      keep(bytes)
+      for (const address of decodeDnsResponse(Buffer.from(bytes))?.addresses ?? [])
+        if (isIP(address) === 0) throw new Error(`${address} is not an IP address`)
+    }),
+  ]
+}

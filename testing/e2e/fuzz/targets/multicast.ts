@@ -31,27 +31,29 @@ const NULL_KEY: SealingKey = {
   open: (_nonce, _head, sealed) => sealed.subarray(0, sealed.length - 16),
 }
 
-export const lanTargets = (): FuzzTarget[] => [
-  defineTarget('discovery responses', (random: Random, keep) => {
-    const bytes = mutateBytes(
-      random,
-      encodeDiscovered(random.nextUint32(), DISCOVERED_CLUSTER),
-      DISCOVERY_QUERY_BYTES + 99,
-    )
-    keep(bytes)
-    const read = decodeDiscovered(bytes)
-    if (read !== null && !/^[\x20-\x7e]*$/.test(JSON.stringify(read)))
-      throw new Error('the decoded text contains control characters')
-  }),
-  defineTarget('sidecar messages', (random, keep) => {
-    const good = encodeNeighbor(CLUSTER_ID, NULL_KEY, NEIGHBOR_MESSAGE)
-    const bytes = random.below(8) === 0 ? randomBytes(random, 200) : mutateBytes(random, good, 1500)
-    keep(bytes)
-    const decoded = decodeNeighbor(bytes, CLUSTER_ID, [NULL_KEY])
-    if (decoded.kind !== 'message') return
-    const again = decodeNeighbor(encodeNeighbor(CLUSTER_ID, NULL_KEY, decoded.message), CLUSTER_ID, [
-      NULL_KEY,
-    ])
-    if (again.kind !== 'message') throw new Error('the message was accepted but cannot be encoded again')
-  }),
-]
+export function lanTargets(): FuzzTarget[] {
+  return [
+    defineTarget('discovery responses', (random: Random, keep) => {
+      const bytes = mutateBytes(
+        random,
+        encodeDiscovered(random.nextUint32(), DISCOVERED_CLUSTER),
+        DISCOVERY_QUERY_BYTES + 99,
+      )
+      keep(bytes)
+      const read = decodeDiscovered(bytes)
+      if (read !== null && !/^[\x20-\x7e]*$/.test(JSON.stringify(read)))
+        throw new Error('the decoded text contains control characters')
+    }),
+    defineTarget('sidecar messages', (random, keep) => {
+      const good = encodeNeighbor(CLUSTER_ID, NULL_KEY, NEIGHBOR_MESSAGE)
+      const bytes = random.below(8) === 0 ? randomBytes(random, 200) : mutateBytes(random, good, 1500)
+      keep(bytes)
+      const decoded = decodeNeighbor(bytes, CLUSTER_ID, [NULL_KEY])
+      if (decoded.kind !== 'message') return
+      const again = decodeNeighbor(encodeNeighbor(CLUSTER_ID, NULL_KEY, decoded.message), CLUSTER_ID, [
+        NULL_KEY,
+      ])
+      if (again.kind !== 'message') throw new Error('the message was accepted but cannot be encoded again')
+    }),
+  ]
+}

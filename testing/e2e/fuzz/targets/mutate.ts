@@ -68,7 +68,7 @@ export function withResultPool<T>(make: (random: Random) => T): (random: Random)
   }
 }
 
-const concatBytes = (a: Uint8Array, b: Uint8Array): Uint8Array<ArrayBuffer> => {
+function concatBytes(a: Uint8Array, b: Uint8Array): Uint8Array<ArrayBuffer> {
   const out = new Uint8Array(a.length + b.length)
   out.set(a)
   out.set(b, a.length)
@@ -110,8 +110,9 @@ export function mutateText(random: Random, text: string, maxLength: number): str
  * Like `mutateText`, for parsers whose input has one character per byte, because it was read from a socket as
  * Latin-1.
  */
-export const mutateLatin1 = (random: Random, text: string, maxLength: number): string =>
-  Buffer.from(mutateText(random, text, maxLength), 'latin1').toString('latin1')
+export function mutateLatin1(random: Random, text: string, maxLength: number): string {
+  return Buffer.from(mutateText(random, text, maxLength), 'latin1').toString('latin1')
+}
 
 /** Returns valid BEP 15 requests that use the given connection ID. */
 export function validRequests(random: Random, connectionId: bigint): Uint8Array[] {

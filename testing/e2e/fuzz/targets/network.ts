@@ -26,30 +26,32 @@ const UDP_FRAMES = [
   `00000004${'20'.repeat(16)}1ae1aabb`,
 ].map((hex) => Buffer.from(hex, 'hex'))
 
-export const networkTargets = (): FuzzTarget[] => [
-  defineTarget('blocklists', (random, keep) => {
-    const text = Buffer.from(mutateBytes(random, BLOCKLIST, 300)).toString()
-    keep(text)
-    const blocklist = new Blocklist(text)
-    if (text.split('\n').includes('10.0.0.0/8') && !blocklist.contains('10.1.2.3'))
-      throw new Error('another line has hidden a valid one')
-  }),
-  defineTarget('announces on the peer port', (random, keep) => {
-    const request = Buffer.from(mutateBytes(random, ANNOUNCE_REQUEST, 300)).toString('latin1')
-    keep(request)
-    const response = announceResponse(request, () => true)
-    const body = response.subarray(response.indexOf('\r\n\r\n') + 4)
-    if (body.length > 0 && strictAnnounceReply(body).kind !== 'announce')
-      throw new Error('the response is invalid')
-  }),
-  defineTarget('SOCKS5 datagrams', (random, keep) => {
-    const frame = Buffer.from(mutateBytes(random, random.pick(UDP_FRAMES), 300))
-    keep(frame)
-    const datagram = decodeUdpFrame(frame)
-    if (datagram !== null && !frame.subarray(frame.length - datagram.bytes.length).equals(datagram.bytes))
-      throw new Error('the data is not the end of the frame')
-  }),
-]
+export function networkTargets(): FuzzTarget[] {
+  return [
+    defineTarget('blocklists', (random, keep) => {
+      const text = Buffer.from(mutateBytes(random, BLOCKLIST, 300)).toString()
+      keep(text)
+      const blocklist = new Blocklist(text)
+      if (text.split('\n').includes('10.0.0.0/8') && !blocklist.contains('10.1.2.3'))
+        throw new Error('another line has hidden a valid one')
+    }),
+    defineTarget('announces on the peer port', (random, keep) => {
+      const request = Buffer.from(mutateBytes(random, ANNOUNCE_REQUEST, 300)).toString('latin1')
+      keep(request)
+      const response = announceResponse(request, () => true)
+      const body = response.subarray(response.indexOf('\r\n\r\n') + 4)
+      if (body.length > 0 && strictAnnounceReply(body).kind !== 'announce')
+        throw new Error('the response is invalid')
+    }),
+    defineTarget('SOCKS5 datagrams', (random, keep) => {
+      const frame = Buffer.from(mutateBytes(random, random.pick(UDP_FRAMES), 300))
+      keep(frame)
+      const datagram = decodeUdpFrame(frame)
+      if (datagram !== null && !frame.subarray(frame.length - datagram.bytes.length).equals(datagram.bytes))
+        throw new Error('the data is not the end of the frame')
+    }),
+  ]
+}
 
 const ROUTER = '192.168.1.1'
 const LOCATION = `http://${ROUTER}:5000/root.xml`
@@ -70,21 +72,23 @@ const UPNP_RESPONSES = [
 ].map((text) => new TextEncoder().encode(text))
 
 /** Responses of a router. No accepted URL may point to another host. */
-export const portMappingTargets = (): FuzzTarget[] => [
-  defineTarget('PCP and NAT-PMP responses', (random, keep) => {
-    const bytes = mutateBytes(random, random.pick(PCP_RESPONSES), 1100)
-    keep(bytes)
-    const response = decodePcpResponse(bytes)
-    if (response?.error && response.mapping) throw new Error('an error response grants a mapping')
-  }),
-  defineTarget('UPnP responses', (random, keep) => {
-    const bytes = mutateBytes(random, random.pick(UPNP_RESPONSES), 4000)
-    keep(bytes)
-    const text = new TextDecoder().decode(bytes)
-    const controlUrls = decodeConnectionServices(text, LOCATION).map(({ controlUrl }) => controlUrl)
-    for (const url of [decodeSsdpLocation(bytes, ROUTER) ?? LOCATION, ...controlUrls])
-      if (!url.startsWith('http://') || new URL(url).hostname !== ROUTER) throw new Error(`accepted ${url}`)
-    if (!(elementNumber(text, 'NewReservedPort', 65_535) <= 65_535))
-      throw new Error('accepted an invalid port')
-  }),
-]
+export function portMappingTargets(): FuzzTarget[] {
+  return [
+    defineTarget('PCP and NAT-PMP responses', (random, keep) => {
+      const bytes = mutateBytes(random, random.pick(PCP_RESPONSES), 1100)
+      keep(bytes)
+      const response = decodePcpResponse(bytes)
+      if (response?.error && response.mapping) throw new Error('an error response grants a mapping')
+    }),
+    defineTarget('UPnP responses', (random, keep) => {
+      const bytes = mutateBytes(random, random.pick(UPNP_RESPONSES), 4000)
+      keep(bytes)
+      const text = new TextDecoder().decode(bytes)
+      const controlUrls = decodeConnectionServices(text, LOCATION).map(({ controlUrl }) => controlUrl)
+      for (const url of [decodeSsdpLocation(bytes, ROUTER) ?? LOCATION, ...controlUrls])
+        if (!url.startsWith('http://') || new URL(url).hostname !== ROUTER) throw new Error(`accepted ${url}`)
+      if (!(elementNumber(text, 'NewReservedPort', 65_535) <= 65_535))
+        throw new Error('accepted an invalid port')
+    }),
+  ]
+}

@@ -26,11 +26,13 @@ const CLIENT_OPTIONS = {
   signal: new AbortController().signal,
 }
 
-const randomPath = (random: Random): string =>
-  Array.from({ length: 1 + random.below(4) }, () => random.pick(PATH_PARTS)).join('')
+function randomPath(random: Random): string {
+  return Array.from({ length: 1 + random.below(4) }, () => random.pick(PATH_PARTS)).join('')
+}
 
-const sometimesMutate = (random: Random, text: string): string =>
-  random.below(4) === 0 ? mutateText(random, text, 4000) : text
+function sometimesMutate(random: Random, text: string): string {
+  return random.below(4) === 0 ? mutateText(random, text, 4000) : text
+}
 
 type Page = { readonly body: string; readonly link?: string }
 
@@ -73,8 +75,8 @@ function listingTarget(name: string, base: string, pagesFor: (random: Random, pr
   })
 }
 
-const bucketPages = (random: Random, prefix: string): Page[] =>
-  Array.from({ length: 1 + random.below(2) }, () => {
+function bucketPages(random: Random, prefix: string): Page[] {
+  return Array.from({ length: 1 + random.below(2) }, () => {
     const objects = Array.from(
       { length: random.below(3) },
       () =>
@@ -85,6 +87,7 @@ const bucketPages = (random: Random, prefix: string): Page[] =>
     const body = `<ListBucketResult>${objects.join('')}${next}</NextContinuationToken></ListBucketResult>`
     return { body: sometimesMutate(random, `<?xml version="1.0"?>${body}`) }
   })
+}
 
 function hubPages(random: Random): Page[] {
   const jsonOf = (value: unknown): string =>
@@ -110,22 +113,25 @@ function hubPages(random: Random): Page[] {
   return [{ body: jsonOf({ sha: 'c'.repeat(40) }) }, page(), page()]
 }
 
-export const originTargets = (): FuzzTarget[] => [
-  listingTarget('origins: S3 listings', 's3://bucket/', bucketPages),
-  listingTarget('origins: Hub listings', 'hf://owner/model@', hubPages),
-  defineTarget('origins: URLs of a Torrent', (random, keep) => {
-    const url = () => `https://${sometimesMutate(random, `user:secret@origin.example/${randomPath(random)}`)}`
-    const source = { urls: [url(), url()] }
-    keep(JSON.stringify(source))
-    // The agent must accept what the operator does.
-    if (findSourceError(source) === null)
-      v.parse(datasetPayloadFields.source, httpSourceOf({ spec: { source } } as unknown as Torrent, {}))
-  }),
-  defineTarget('origins: patterns', (random, keep) => {
-    const [path, pattern] = [randomPath(random) + randomPath(random), randomPath(random)]
-    keep(JSON.stringify([path, pattern]))
-    const glob = pattern.replace(/\/$/, '/*').split('*').map(RegExp.escape)
-    const expression = new RegExp(`^${glob.join('.*')}${glob.length === 1 ? '(/.*)?' : ''}$`)
-    assert.equal(matchesPattern(path, pattern), expression.test(path))
-  }),
-]
+export function originTargets(): FuzzTarget[] {
+  return [
+    listingTarget('origins: S3 listings', 's3://bucket/', bucketPages),
+    listingTarget('origins: Hub listings', 'hf://owner/model@', hubPages),
+    defineTarget('origins: URLs of a Torrent', (random, keep) => {
+      const url = () =>
+        `https://${sometimesMutate(random, `user:secret@origin.example/${randomPath(random)}`)}`
+      const source = { urls: [url(), url()] }
+      keep(JSON.stringify(source))
+      // The agent must accept what the operator does.
+      if (findSourceError(source) === null)
+        v.parse(datasetPayloadFields.source, httpSourceOf({ spec: { source } } as unknown as Torrent, {}))
+    }),
+    defineTarget('origins: patterns', (random, keep) => {
+      const [path, pattern] = [randomPath(random) + randomPath(random), randomPath(random)]
+      keep(JSON.stringify([path, pattern]))
+      const glob = pattern.replace(/\/$/, '/*').split('*').map(RegExp.escape)
+      const expression = new RegExp(`^${glob.join('.*')}${glob.length === 1 ? '(/.*)?' : ''}$`)
+      assert.equal(matchesPattern(path, pattern), expression.test(path))
+    }),
+  ]
+}

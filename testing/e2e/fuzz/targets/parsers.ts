@@ -43,10 +43,10 @@ export type FuzzTarget = {
   last: Uint8Array | string
 }
 
-export const defineTarget = (
+export function defineTarget(
   name: string,
   run: (random: Random, keep: (made: Uint8Array | string) => void) => unknown,
-): FuzzTarget => {
+): FuzzTarget {
   const made: FuzzTarget = {
     name,
     last: '',
@@ -126,7 +126,7 @@ function randomRequestWithProxyHeader(random: Random): Uint8Array {
   return out.subarray(0, head + request.length)
 }
 
-export const proxyHeaderTarget = (): FuzzTarget => {
+export function proxyHeaderTarget(): FuzzTarget {
   const header = new ProxyHeader()
   return defineTarget('proxy headers', (random, keep) => {
     const bytes = mutateBytes(random, randomRequestWithProxyHeader(random), MAX_DATAGRAM_BYTES)
@@ -155,7 +155,7 @@ const EDGE_VALUES: readonly Encodable[] = [
  * Returns a target for .torrent files. It mutates the bytes, or replaces one value and keeps the bencoding
  * valid.
  */
-export const metainfoTarget = (): FuzzTarget => {
+export function metainfoTarget(): FuzzTarget {
   const good = ['v1', 'v2', 'hybrid'].map((name) =>
     readFileSync(new URL(`../../../../lib/wire/testdata/metainfo/${name}.torrent`, import.meta.url)),
   )
@@ -259,8 +259,8 @@ export function parserTargets(): FuzzTarget[] {
 const PEERS_FILE_JSON =
   '["10.0.0.1:5560", {"name": "r1", "address": "[fd00::1]:5560"}, {"address": "r2.example:5560"}]'
 
-const peersFileTarget = (): FuzzTarget =>
-  defineTarget('peers files', (random, keep) => {
+function peersFileTarget(): FuzzTarget {
+  return defineTarget('peers files', (random, keep) => {
     const text = mutateText(random, PEERS_FILE_JSON, MAX_TEXT_LENGTH)
     keep(text)
     try {
@@ -270,6 +270,7 @@ const peersFileTarget = (): FuzzTarget =>
       if (!/^peers file p: ./.test((error as Error).message)) throw error
     }
   })
+}
 
 /** Calls a random generator, and falls back to the first one if it throws. */
 function tryAll(generators: readonly (() => Uint8Array)[], random: Random): Uint8Array {

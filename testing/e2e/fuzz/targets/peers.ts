@@ -183,30 +183,32 @@ const pooledHandshake = withResultPool((random) =>
 const pooledMessage = withResultPool(randomMessage)
 const pooledExtensionMessage = withResultPool(randomExtensionMessage)
 
-export const peerTargets = (): FuzzTarget[] => [
-  defineTarget('peers: encryption', fuzzMseHandshake),
-  defineTarget('peers: messages', (random, keep) => {
-    const parts = Array.from({ length: 1 + random.below(8) }, () => pooledMessage(random))
-    const whole = new Uint8Array(Buffer.concat(parts))
-    const stream = random.below(4) === 0 ? whole : mutateBytes(random, whole, MAX_STREAM_BYTES)
-    keep(stream)
-    const [once, cut] = [
-      decodeToTranscript(stream, Number.MAX_SAFE_INTEGER, random),
-      decodeToTranscript(stream, 40, random),
-    ]
-    if (once !== cut) throw new Error(`parsed in one chunk:\n${once}\nparsed in several chunks:\n${cut}`)
-  }),
-  defineTarget('peers: handshakes and extensions', (random, keep) => {
-    const bytes = mutateBytes(
-      random,
-      random.below(4) === 0 ? pooledHandshake(random) : pooledExtensionMessage(random),
-      MAX_STREAM_BYTES,
-    )
-    keep(bytes)
-    decodeHandshake(bytes)
-    const body = bytes.subarray(random.below(2))
-    decodeExtendedHandshake(body)
-    decodeMetadata(body)
-    decodePex(body)
-  }),
-]
+export function peerTargets(): FuzzTarget[] {
+  return [
+    defineTarget('peers: encryption', fuzzMseHandshake),
+    defineTarget('peers: messages', (random, keep) => {
+      const parts = Array.from({ length: 1 + random.below(8) }, () => pooledMessage(random))
+      const whole = new Uint8Array(Buffer.concat(parts))
+      const stream = random.below(4) === 0 ? whole : mutateBytes(random, whole, MAX_STREAM_BYTES)
+      keep(stream)
+      const [once, cut] = [
+        decodeToTranscript(stream, Number.MAX_SAFE_INTEGER, random),
+        decodeToTranscript(stream, 40, random),
+      ]
+      if (once !== cut) throw new Error(`parsed in one chunk:\n${once}\nparsed in several chunks:\n${cut}`)
+    }),
+    defineTarget('peers: handshakes and extensions', (random, keep) => {
+      const bytes = mutateBytes(
+        random,
+        random.below(4) === 0 ? pooledHandshake(random) : pooledExtensionMessage(random),
+        MAX_STREAM_BYTES,
+      )
+      keep(bytes)
+      decodeHandshake(bytes)
+      const body = bytes.subarray(random.below(2))
+      decodeExtendedHandshake(body)
+      decodeMetadata(body)
+      decodePex(body)
+    }),
+  ]
+}

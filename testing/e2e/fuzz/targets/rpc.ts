@@ -20,14 +20,15 @@ import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const MAX_TEXT_LENGTH = 2000
 
-const randomAnnounceJson = (random: Random): string =>
-  JSON.stringify({
+function randomAnnounceJson(random: Random): string {
+  return JSON.stringify({
     infoHash: Buffer.from(randomBytes(random, 20)).toString(random.below(2) === 0 ? 'hex' : 'base64'),
     peerId: Buffer.from(randomBytes(random, 20)).toString('base64'),
     port: random.below(70_000),
     leftBytes: String(random.nextUint32()),
     event: 'started',
   })
+}
 
 /** Returns a Publish, ListSwarms or WatchSwarms request as JSON. */
 function otherRequestJson(random: Random): string {

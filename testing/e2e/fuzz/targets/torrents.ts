@@ -63,7 +63,7 @@ function randomTorrent(random: Random): { contents: Contents; layers: Map<string
   return { contents: { ...said, ...sizes, ...hashes, files }, layers }
 }
 
-export const torrentTargets = (): FuzzTarget[] => {
+export function torrentTargets(): FuzzTarget[] {
   let fixture: { contents: Contents; pieceLayers: PieceRoots; roots: Uint8Array[] } | null = null
   return [
     defineTarget('magnet links', (random, keep) => {

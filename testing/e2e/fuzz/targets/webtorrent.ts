@@ -15,7 +15,10 @@ import { mutateBytes, mutateText } from './mutate.ts'
 import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const MAX_MESSAGE_LENGTH = 4000
-const numberedPeerId = (n: number): string => `-WW0210-${String(n).padStart(12, '\xff')}`
+
+function numberedPeerId(n: number): string {
+  return `-WW0210-${String(n).padStart(12, '\xff')}`
+}
 
 class FakeClient implements Client {
   readonly isClosed = false

@@ -24,13 +24,20 @@ import { VERSION } from '../../../../tools/release/version.ts'
 const execFileAsync = promisify(execFile)
 const { helm3, helm4, kubectl } = await requireKubeTools()
 
-const toSetFlags = (values: Record<string, string | number | boolean>): string[] =>
-  Object.entries(values).flatMap(([name, value]) => ['--set', `${name}=${value}`])
+function toSetFlags(values: Record<string, string | number | boolean>): string[] {
+  return Object.entries(values).flatMap(([name, value]) => ['--set', `${name}=${value}`])
+}
+
 /** The chart has no default image repository. */
 const IMAGE_FLAGS = ['--set', 'image.repository=registry.example/skep']
-const renderManifests = async (...args: string[]): Promise<Manifest[]> =>
-  parseYamlDocuments(await renderChart(helm4, CHART_DIR, [...IMAGE_FLAGS, '--namespace', 'ns', ...args]))
-const findOnlyManifest = (all: readonly Manifest[], kind: string, name?: string): Manifest => {
+
+async function renderManifests(...args: string[]): Promise<Manifest[]> {
+  return parseYamlDocuments(
+    await renderChart(helm4, CHART_DIR, [...IMAGE_FLAGS, '--namespace', 'ns', ...args]),
+  )
+}
+
+function findOnlyManifest(all: readonly Manifest[], kind: string, name?: string): Manifest {
   const found = all.filter((o) => o.kind === kind && (name === undefined || o.metadata.name === name))
   assert.equal(
     found.length,
@@ -39,9 +46,16 @@ const findOnlyManifest = (all: readonly Manifest[], kind: string, name?: string)
   )
   return found[0]!
 }
-const valueAtPath = (object: unknown, path: string): unknown =>
-  path.split('.').reduce<unknown>((o, name) => (o as Record<string, unknown> | undefined)?.[name], object)
-const isHook = (o: Manifest): boolean => o.metadata.annotations?.['helm.sh/hook'] !== undefined
+
+function valueAtPath(object: unknown, path: string): unknown {
+  return path
+    .split('.')
+    .reduce<unknown>((o, name) => (o as Record<string, unknown> | undefined)?.[name], object)
+}
+
+function isHook(o: Manifest): boolean {
+  return o.metadata.annotations?.['helm.sh/hook'] !== undefined
+}
 
 describe('Helm chart', () => {
   let standard: Manifest[]

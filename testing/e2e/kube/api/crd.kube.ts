@@ -26,8 +26,11 @@ async function describeResult(pending: ReturnType<ApiServer['request']>): Promis
   return lines.length > 0 ? lines.join('\n') : String(response.message)
 }
 
-const valueAtPath = (object: unknown, path: string): unknown =>
-  path.split('.').reduce<unknown>((o, name) => (o as Record<string, unknown> | undefined)?.[name], object)
+function valueAtPath(object: unknown, path: string): unknown {
+  return path
+    .split('.')
+    .reduce<unknown>((o, name) => (o as Record<string, unknown> | undefined)?.[name], object)
+}
 
 describe('a real API server', async () => {
   let server: ApiServer

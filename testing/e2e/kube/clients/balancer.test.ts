@@ -5,11 +5,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { readyPodsByNode } from './balancer.ts'
 
-const endpoint = (nodeName: string, pod: string, ready: boolean | undefined) => ({
-  nodeName,
-  ...(ready === undefined ? {} : { conditions: { ready } }),
-  targetRef: { name: pod, uid: `uid-${pod}` },
-})
+function endpoint(nodeName: string, pod: string, ready: boolean | undefined) {
+  return {
+    nodeName,
+    ...(ready === undefined ? {} : { conditions: { ready } }),
+    targetRef: { name: pod, uid: `uid-${pod}` },
+  }
+}
 
 test('selects only nodes with a ready endpoint, and treats a missing condition as ready', () => {
   const nodes = readyPodsByNode([

@@ -16,7 +16,9 @@ export type Report = UsersReport & { readonly ready: readonly { pod: string; nod
 const TORRENT_COUNT = 600
 
 /** True for addresses in the test cluster's pod network, which users never contact directly. */
-const isPodAddress = (address: string): boolean => address.startsWith('10.244.')
+function isPodAddress(address: string): boolean {
+  return address.startsWith('10.244.')
+}
 
 async function main(): Promise<void> {
   const { values } = parseArgs({

@@ -64,7 +64,8 @@ async function main(): Promise<void> {
   process.exit(0)
 }
 
-const percentEncode = (bytes: string): string =>
-  [...bytes].map((c) => `%${c.charCodeAt(0).toString(16).padStart(2, '0')}`).join('')
+function percentEncode(bytes: string): string {
+  return [...bytes].map((c) => `%${c.charCodeAt(0).toString(16).padStart(2, '0')}`).join('')
+}
 
 if (import.meta.main) await main()

@@ -36,7 +36,9 @@ export type BuiltServers = {
 }
 export type MissingPrerequisite = { readonly kind: 'missing'; readonly reason: string }
 
-const missingPrerequisite = (reason: string): MissingPrerequisite => ({ kind: 'missing', reason })
+function missingPrerequisite(reason: string): MissingPrerequisite {
+  return { kind: 'missing', reason }
+}
 
 /** Fetches everything that the cluster needs, or returns the reason why it cannot run on this machine. */
 export async function buildServers(
@@ -70,28 +72,35 @@ export async function buildServers(
   return { kind: 'built', folder: serversFolder(), kubectl, helm }
 }
 
-const cacheKey = (): string =>
-  `servers-${keyOf([CACHE_FORMAT_VERSION, process.arch, ...CONDA_PACKAGES, ...Object.values(KUBE_PACKAGES)])}`
+function cacheKey(): string {
+  return `servers-${keyOf([CACHE_FORMAT_VERSION, process.arch, ...CONDA_PACKAGES, ...Object.values(KUBE_PACKAGES)])}`
+}
 
 /** Returns the cache directory of the server binaries. */
-export const serversFolder = (): string => join(cacheFolder(), cacheKey(), 'bin')
+export function serversFolder(): string {
+  return join(cacheFolder(), cacheKey(), 'bin')
+}
 
-const commandSucceeds = (program: string, args: readonly string[]): boolean =>
-  spawnSync(program, args, { stdio: 'ignore' }).status === 0
+function commandSucceeds(program: string, args: readonly string[]): boolean {
+  return spawnSync(program, args, { stdio: 'ignore' }).status === 0
+}
 
-const canCreateNamespaces = (): boolean =>
-  commandSucceeds('unshare', [
-    '--mount',
-    '--net',
-    '--pid',
-    '--uts',
-    '--fork',
-    'ip',
-    'link',
-    'set',
-    'lo',
-    'up',
-  ]) || commandSucceeds('unshare', ['--mount', '--net', '--pid', '--uts', '--fork', 'true'])
+function canCreateNamespaces(): boolean {
+  return (
+    commandSucceeds('unshare', [
+      '--mount',
+      '--net',
+      '--pid',
+      '--uts',
+      '--fork',
+      'ip',
+      'link',
+      'set',
+      'lo',
+      'up',
+    ]) || commandSucceeds('unshare', ['--mount', '--net', '--pid', '--uts', '--fork', 'true'])
+  )
+}
 
 function installPackages(print: (line: string) => void): string | undefined {
   const absent = Object.entries(DEBIAN_PACKAGES)

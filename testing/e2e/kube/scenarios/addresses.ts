@@ -52,11 +52,11 @@ async function replicaServiceSpec(context: ScenarioContext, ordinal: string): Pr
   return found.spec as unknown as ServiceSpec
 }
 
-const checkServiceTarget = async (
+async function checkServiceTarget(
   context: ScenarioContext,
   ordinal: string,
   expectOwnPod: boolean,
-): Promise<string | undefined> => {
+): Promise<string | undefined> {
   const target = (await replicaServiceSpec(context, ordinal)).selector['statefulset.kubernetes.io/pod-name']
   return (target === `${CLUSTER_NAME}-${ordinal}`) === expectOwnPod
     ? undefined

@@ -31,11 +31,12 @@ async function execNode(context: ScenarioContext, pod: string, ...command: strin
   return done.out
 }
 
-const runAgentCommand = async <T>(context: ScenarioContext, pod: string, ...args: string[]): Promise<T> =>
-  JSON.parse(await execNode(context, pod, '/app/skep.ts', 'agent', ...args, '--json')) as T
+async function runAgentCommand<T>(context: ScenarioContext, pod: string, ...args: string[]): Promise<T> {
+  return JSON.parse(await execNode(context, pod, '/app/skep.ts', 'agent', ...args, '--json')) as T
+}
 
-const waitForAgentsReady = (context: ScenarioContext): Promise<void> =>
-  waitFor('both agents are ready', 120, async () => {
+function waitForAgentsReady(context: ScenarioContext): Promise<void> {
+  return waitFor('both agents are ready', 120, async () => {
     const pods = await context.target.api.list('pods', NAMESPACE, 'app.kubernetes.io/name=skep-agent')
     const waiting = AGENT_PODS.filter((name) => {
       const pod = pods.find(({ metadata }) => metadata.name === name)
@@ -44,9 +45,10 @@ const waitForAgentsReady = (context: ScenarioContext): Promise<void> =>
     })
     return waiting.length === 0 ? undefined : `${waiting.join(', ')} not ready`
   })
+}
 
-const waitUntilSeeding = (context: ScenarioContext, pod: string): Promise<void> =>
-  waitFor(`${pod} seeds`, 120, async () => {
+function waitUntilSeeding(context: ScenarioContext, pod: string): Promise<void> {
+  return waitFor(`${pod} seeds`, 120, async () => {
     const [torrent] = await runAgentCommand<{ state: string; progress: number; peers: number }[]>(
       context,
       pod,
@@ -54,15 +56,17 @@ const waitUntilSeeding = (context: ScenarioContext, pod: string): Promise<void> 
     )
     return torrent?.state === 'seeding' ? undefined : JSON.stringify(torrent ?? 'no torrent')
   })
+}
 
-const fileHash = (context: ScenarioContext, pod: string): Promise<string> =>
-  execNode(context, pod, '-p', `crypto.hash('sha256', fs.readFileSync('${FILE_PATH_BY_POD[pod]}'))`)
+function fileHash(context: ScenarioContext, pod: string): Promise<string> {
+  return execNode(context, pod, '-p', `crypto.hash('sha256', fs.readFileSync('${FILE_PATH_BY_POD[pod]}'))`)
+}
 
-const setAgentReplicas = async (
+async function setAgentReplicas(
   context: ScenarioContext,
   replicas: number,
   others: Readonly<Record<string, string>> = {},
-): Promise<void> => {
+): Promise<void> {
   const more = {
     ...others,
     'agents.replicas': String(replicas),

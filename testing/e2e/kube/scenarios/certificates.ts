@@ -46,8 +46,8 @@ export async function runCtl<T>(context: ScenarioContext, ...args: string[]): Pr
  * Waits until the cluster is healthy and every pod (or, if `wanted` is false, no pod) has an argument that
  * starts with `flag`.
  */
-const waitForFlag = (context: ScenarioContext, flag: string, wanted: boolean): Promise<void> =>
-  waitFor(`${flag} ${wanted ? 'everywhere' : 'nowhere'}`, ROLLOUT_TIMEOUT_SECONDS, async () => {
+function waitForFlag(context: ScenarioContext, flag: string, wanted: boolean): Promise<void> {
+  return waitFor(`${flag} ${wanted ? 'everywhere' : 'nowhere'}`, ROLLOUT_TIMEOUT_SECONDS, async () => {
     const pods = await context.target.api.list(
       'pods',
       NAMESPACE,
@@ -61,6 +61,7 @@ const waitForFlag = (context: ScenarioContext, flag: string, wanted: boolean): P
       ? await unhealthyReason(context, 3)
       : `pod ${other.metadata.name} has not been updated`
   })
+}
 
 type HttpsUsers = { report(): Promise<HttpsReport>; stop(): void }
 
@@ -103,13 +104,13 @@ async function rotateWithoutErrors(
 }
 
 /** Marks the certificate as due for renewal, which makes the operator renew it. */
-const forceCertificateRenewal = async (context: ScenarioContext): Promise<void> => {
+async function forceCertificateRenewal(context: ScenarioContext): Promise<void> {
   const annotations = { 'skep.dev/renew-after': '2026-01-01T00:00:00Z' }
   await context.target.api.patch('secrets', NAMESPACE, `${CLUSTER_NAME}-tls`, { metadata: { annotations } })
 }
 
-const waitForNewCertificate = (context: ScenarioContext, users: HttpsUsers, before: string): Promise<void> =>
-  waitFor('all replicas present the new certificate', SECRET_MOUNT_TIMEOUT_SECONDS, async () => {
+function waitForNewCertificate(context: ScenarioContext, users: HttpsUsers, before: string): Promise<void> {
+  return waitFor('all replicas present the new certificate', SECRET_MOUNT_TIMEOUT_SECONDS, async () => {
     const now = await readSecretValue(context, `${CLUSTER_NAME}-tls`, 'tls.crt')
     if (now === before) return 'the Secret still holds the old certificate'
     const { fingerprint256 } = new X509Certificate(now)
@@ -117,6 +118,7 @@ const waitForNewCertificate = (context: ScenarioContext, users: HttpsUsers, befo
     const stale = Object.keys(fingerprints).filter((host) => fingerprints[host] !== fingerprint256)
     return stale.length === 0 ? undefined : `${stale.join(', ')} still present the old certificate`
   })
+}
 
 /** Returns true if the leader accepts an HTTP announce sent from `address` on external host 1. */
 async function isAnnounceAnswered(context: ScenarioContext, address: string): Promise<boolean> {

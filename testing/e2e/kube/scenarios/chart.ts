@@ -20,10 +20,10 @@ import {
 import { CHART_PATH, chartValueFlags } from './lifecycle.ts'
 import { runHelm } from './upgrade.ts'
 
-const runOrThrow = async (
+async function runOrThrow(
   what: string,
   pending: Promise<{ code: number; out: string; err: string }>,
-): Promise<string> => {
+): Promise<string> {
   const done = await pending
   if (done.code !== 0) throw new Error(`${what}: ${done.err.trim() || done.out.trim().slice(-600)}`)
   return done.out
@@ -159,7 +159,7 @@ export const releaseScenario: Scenario = {
 }
 
 /** Waits until every replica pod has this value of the `e2e` annotation and the cluster is healthy. */
-const waitForAnnotation = async (context: ScenarioContext, wanted: string | undefined): Promise<void> => {
+async function waitForAnnotation(context: ScenarioContext, wanted: string | undefined): Promise<void> {
   await waitFor('all pods are updated', 240, async () => {
     const pods = await context.target.api.list(
       'pods',

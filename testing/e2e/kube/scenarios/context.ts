@@ -79,11 +79,15 @@ export type Scenario = {
 }
 
 let timeoutFactor = 1
+
 /** Sets a multiplier for all timeouts, for use on a busy machine. */
-export const setTimeoutFactor = (times: number): void => {
+export function setTimeoutFactor(times: number): void {
   timeoutFactor = times
 }
-export const scaledTimeout = (amount: number): number => amount * timeoutFactor
+
+export function scaledTimeout(amount: number): number {
+  return amount * timeoutFactor
+}
 
 /**
  * Polls `check` until it returns undefined. Any string that it returns is the reason for waiting, and the
@@ -121,10 +125,10 @@ export async function getClusterStatus(
   return ((await getTrackerCluster(context, name, namespace)).status ?? {}) as ClusterStatus
 }
 
-export const findCondition = (
+export function findCondition(
   status: ClusterStatus,
   type: string,
-): { status: string; reason: string; message: string } => {
+): { status: string; reason: string; message: string } {
   const found = status.conditions?.find((one) => one.type === type)
   return { status: found?.status ?? 'absent', reason: found?.reason ?? '', message: found?.message ?? '' }
 }
@@ -159,15 +163,16 @@ export async function unhealthyReason(
   return undefined
 }
 
-export const waitUntilHealthy = (
+export function waitUntilHealthy(
   context: ScenarioContext,
   replicas: number,
   seconds: number,
   name = CLUSTER_NAME,
-): Promise<void> =>
-  waitFor(`${name} is healthy with ${replicas} replicas`, seconds, () =>
+): Promise<void> {
+  return waitFor(`${name} is healthy with ${replicas} replicas`, seconds, () =>
     unhealthyReason(context, replicas, name),
   )
+}
 
 export async function getLeaderPod(context: ScenarioContext, name = CLUSTER_NAME): Promise<string> {
   let leader: string | undefined
@@ -193,8 +198,9 @@ export async function getPodNode(context: ScenarioContext, pod: string): Promise
   return node
 }
 
-export const setSpec = (context: ScenarioContext, spec: object, name = CLUSTER_NAME): Promise<void> =>
-  context.target.api.patch('trackerclusters', NAMESPACE, name, { spec })
+export function setSpec(context: ScenarioContext, spec: object, name = CLUSTER_NAME): Promise<void> {
+  return context.target.api.patch('trackerclusters', NAMESPACE, name, { spec })
+}
 
 /**
  * Runs `act` under client load and waits with `until` for recovery. Records the outage in the event table,
@@ -241,14 +247,17 @@ async function assertNothingLost(context: ScenarioContext): Promise<void> {
   if (report.acknowledged === 0) throw new Error('no announce was acknowledged')
 }
 
-const formatSeconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`
+function formatSeconds(ms: number): string {
+  return `${(ms / 1000).toFixed(1)} s`
+}
 
-export const formatEventTimings = ({
+export function formatEventTimings({
   event: name,
   durationMs,
   longestGapMs,
   maxLatencyMs,
   unanswered,
   note,
-}: EventRow): string =>
-  `  ${name}: took ${formatSeconds(durationMs)}; longest response gap ${longestGapMs.toFixed(0)} ms, max latency ${maxLatencyMs.toFixed(0)} ms, ${unanswered} requests without a response${note === '' ? '' : `; ${note}`}`
+}: EventRow): string {
+  return `  ${name}: took ${formatSeconds(durationMs)}; longest response gap ${longestGapMs.toFixed(0)} ms, max latency ${maxLatencyMs.toFixed(0)} ms, ${unanswered} requests without a response${note === '' ? '' : `; ${note}`}`
+}

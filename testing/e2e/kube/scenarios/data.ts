@@ -17,29 +17,32 @@ import {
   waitUntilHealthy,
 } from './context.ts'
 
-const buildClusterSpec = (context: ScenarioContext, overrides: object = {}): Record<string, unknown> => ({
-  replicas: 1,
-  image: {
-    repository: context.target.images.repository,
-    tag: context.target.images.tag,
-    pullPolicy: context.target.lab === undefined ? 'IfNotPresent' : 'Never',
-  },
-  allowPrivate: 'on',
-  memory: '64Mi',
-  storage: { size: '256Mi' },
-  services: { udp: { type: 'NodePort' }, http: { type: 'ClusterIP' } },
-  ...overrides,
-})
+function buildClusterSpec(context: ScenarioContext, overrides: object = {}): Record<string, unknown> {
+  return {
+    replicas: 1,
+    image: {
+      repository: context.target.images.repository,
+      tag: context.target.images.tag,
+      pullPolicy: context.target.lab === undefined ? 'IfNotPresent' : 'Never',
+    },
+    allowPrivate: 'on',
+    memory: '64Mi',
+    storage: { size: '256Mi' },
+    services: { udp: { type: 'NodePort' }, http: { type: 'ClusterIP' } },
+    ...overrides,
+  }
+}
 
-const createCluster = (context: ScenarioContext, name: string, overrides: object = {}): Promise<void> =>
-  context.target.api.create('trackerclusters', NAMESPACE, {
+function createCluster(context: ScenarioContext, name: string, overrides: object = {}): Promise<void> {
+  return context.target.api.create('trackerclusters', NAMESPACE, {
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TrackerCluster',
     metadata: { name },
     spec: buildClusterSpec(context, overrides),
   })
+}
 
-const listVolumeClaims = async (context: ScenarioContext, name: string): Promise<string[]> => {
+async function listVolumeClaims(context: ScenarioContext, name: string): Promise<string[]> {
   const claims = await context.target.api.list(
     'persistentvolumeclaims',
     NAMESPACE,
@@ -52,8 +55,8 @@ const listVolumeClaims = async (context: ScenarioContext, name: string): Promise
  * Waits until a TrackerCluster and its resources are deleted. Volumes are not checked, because they may be
  * retained.
  */
-const waitUntilDeleted = (context: ScenarioContext, name: string): Promise<void> =>
-  waitFor(`${name} is deleted`, 90, async () => {
+function waitUntilDeleted(context: ScenarioContext, name: string): Promise<void> {
+  return waitFor(`${name} is deleted`, 90, async () => {
     if ((await context.target.api.get('trackerclusters', NAMESPACE, name)) !== undefined)
       return 'the TrackerCluster is still there'
     const left: string[] = []
@@ -66,8 +69,9 @@ const waitUntilDeleted = (context: ScenarioContext, name: string): Promise<void>
         left.push(`${plural}/${metadata.name}`)
     return left.length === 0 ? undefined : `still there: ${left.join(', ')}`
   })
+}
 
-const startUsers = async (context: ScenarioContext, name: string): Promise<ExternalClients> => {
+async function startUsers(context: ScenarioContext, name: string): Promise<ExternalClients> {
   const outside = await context.target.users(NAMESPACE, `${name}-udp`, context.random.below(1 << 30))
   await waitFor(`${name} responds`, 60, async () =>
     (await outside.report()).responses > 0 ? undefined : 'no replica responds',
@@ -75,7 +79,7 @@ const startUsers = async (context: ScenarioContext, name: string): Promise<Exter
   return outside
 }
 
-const deleteVolumeClaims = async (context: ScenarioContext, name: string): Promise<void> => {
+async function deleteVolumeClaims(context: ScenarioContext, name: string): Promise<void> {
   for (const claim of await listVolumeClaims(context, name))
     await context.target.api.remove('persistentvolumeclaims', NAMESPACE, claim)
 }

@@ -39,20 +39,27 @@ http.createServer(({ url, headers }, response) => {
 }).listen(8080)`
 
 /** Returns the SHA-256 digest of what the origin serves at a path. */
-const digestOf = (path: string, outputLength: number): string =>
-  hash('sha256', createHash('shake256', { outputLength }).update(path).digest())
+function digestOf(path: string, outputLength: number): string {
+  return hash('sha256', createHash('shake256', { outputLength }).update(path).digest())
+}
 
 const MODEL_DIGEST = digestOf('/model.safetensors', MODEL_BYTES)
 
-const releaseOf = (context: ScenarioContext): Release => new Release(context, 4, NAMESPACE)
+function releaseOf(context: ScenarioContext): Release {
+  return new Release(context, 4, NAMESPACE)
+}
 
-const kubectl = async (context: ScenarioContext, command: string, input = ''): Promise<string> =>
-  (await releaseOf(context).kubectl(command.split(' '), input)).trim()
+async function kubectl(context: ScenarioContext, command: string, input = ''): Promise<string> {
+  return (await releaseOf(context).kubectl(command.split(' '), input)).trim()
+}
 
-const kubectlInTeam = (context: ScenarioContext, command: string, input = ''): Promise<string> =>
-  kubectl(context, `-n ${TEAM_NAMESPACE} ${command}`, input)
+function kubectlInTeam(context: ScenarioContext, command: string, input = ''): Promise<string> {
+  return kubectl(context, `-n ${TEAM_NAMESPACE} ${command}`, input)
+}
 
-const imageOf = ({ target: { images } }: ScenarioContext): string => `${images.repository}:${images.tag}`
+function imageOf({ target: { images } }: ScenarioContext): string {
+  return `${images.repository}:${images.tag}`
+}
 
 /** Returns the documented manifest of a kind, adapted to the test cluster. */
 function documentedManifest(context: ScenarioContext, kind: string): string {
@@ -84,30 +91,36 @@ async function startOrigin(context: ScenarioContext): Promise<void> {
   await kubectl(context, 'apply -f -', JSON.stringify({ apiVersion: 'v1', kind: 'List', items }))
 }
 
-const waitUntilReady = (context: ScenarioContext, object: string, namespace = NAMESPACE): Promise<string> =>
-  kubectl(context, `-n ${namespace} wait --for=condition=Ready ${object} --timeout=${scaledTimeout(90)}s`)
+function waitUntilReady(context: ScenarioContext, object: string, namespace = NAMESPACE): Promise<string> {
+  return kubectl(
+    context,
+    `-n ${namespace} wait --for=condition=Ready ${object} --timeout=${scaledTimeout(90)}s`,
+  )
+}
 
-const statusOf = async (
+async function statusOf(
   context: ScenarioContext,
   name: string,
   namespace = NAMESPACE,
-): Promise<TorrentStatus> =>
-  ((await context.target.api.get('torrents', namespace, name))?.status ?? {}) as object
+): Promise<TorrentStatus> {
+  return ((await context.target.api.get('torrents', namespace, name))?.status ?? {}) as object
+}
 
-const waitForStatus = (
+function waitForStatus(
   context: ScenarioContext,
   name: string,
   namespace: string,
   isDone: (status: TorrentStatus) => boolean,
-): Promise<void> =>
-  waitFor(`the status of ${name}`, 120, async () => {
+): Promise<void> {
+  return waitFor(`the status of ${name}`, 120, async () => {
     const status = await statusOf(context, name, namespace)
     return isDone(status) ? undefined : JSON.stringify(status)
   })
+}
 
 /** Starts the documented pod on a node. It also mounts one file with `subPath`. */
-const startReader = (context: ScenarioContext, name: string, node: string): Promise<string> =>
-  kubectlInTeam(
+function startReader(context: ScenarioContext, name: string, node: string): Promise<string> {
+  return kubectlInTeam(
     context,
     'apply -f -',
     documentedManifest(context, 'Pod')
@@ -116,6 +129,7 @@ const startReader = (context: ScenarioContext, name: string, node: string): Prom
       .replace('pool: gpu', `kubernetes.io/hostname: ${node}\n  tolerations: [{operator: Exists}]`)
       .replace('/model}', '/model}\n        - {name: model, mountPath: /config.json, subPath: config.json}'),
   )
+}
 
 /** Waits until a pod runs, and checks that it sees exactly the model and the origin's `configPath`. */
 async function assertReaderSees(context: ScenarioContext, name: string, configPath: string): Promise<void> {
@@ -130,13 +144,13 @@ async function assertReaderSees(context: ScenarioContext, name: string, configPa
   context.print(`  the pod ${name} reads the model and ${configPath}`)
 }
 
-const waitForMountEvent = (
+function waitForMountEvent(
   context: ScenarioContext,
   namespace: string,
   pod: string,
   pattern: RegExp,
-): Promise<void> =>
-  waitFor(`an event of the pod ${pod}`, 90, async () => {
+): Promise<void> {
+  return waitFor(`an event of the pod ${pod}`, 90, async () => {
     const selector = `reason=FailedMount,involvedObject.name=${pod}`
     const events = await kubectl(context, `get events -n ${namespace} --field-selector ${selector}`)
     const line = events.split('\n').find((one) => pattern.test(one))
@@ -144,6 +158,7 @@ const waitForMountEvent = (
     context.print(`  ${pod}: ${line.slice(line.indexOf('MountVolume'))}`)
     return undefined
   })
+}
 
 /** Evaluates a JavaScript expression in each agent's pod, or in each pod that matches `label`. */
 async function evaluateInPods(
@@ -161,15 +176,17 @@ async function evaluateInPods(
 }
 
 /** Waits until the names that match a glob pattern below the host path are `names` on all three nodes. */
-const waitForNames = (context: ScenarioContext, pattern: string, names: readonly unknown[]): Promise<void> =>
-  waitFor(`the nodes have [${names}] in ${pattern}`, 60, async () => {
+function waitForNames(context: ScenarioContext, pattern: string, names: readonly unknown[]): Promise<void> {
+  return waitFor(`the nodes have [${names}] in ${pattern}`, 60, async () => {
     const list = `fs.globSync('/data/${pattern}').map((file)=>path.basename(file)).sort().join()`
     const found = await evaluateInPods(context, list, PLUGIN_NAMESPACE, PLUGIN_LABEL)
     return isDeepStrictEqual(found, Array(3).fill(names.toSorted().join())) ? undefined : found.join(' | ')
   })
+}
 
-const printTorrents = async (context: ScenarioContext): Promise<void> =>
-  context.print((await kubectl(context, 'get torrents -A')).replaceAll(/^/gm, '  '))
+async function printTorrents(context: ScenarioContext): Promise<void> {
+  return context.print((await kubectl(context, 'get torrents -A')).replaceAll(/^/gm, '  '))
+}
 
 /** Deletes both namespaces with all that they hold. No operator is needed for Torrents and policies. */
 async function cleanUp(context: ScenarioContext): Promise<void> {
@@ -192,7 +209,9 @@ async function withoutThirdNode<T>(context: ScenarioContext, run: () => Promise<
   }
 }
 
-const pluginReleaseOf = (context: ScenarioContext): Release => new Release(context, 4, PLUGIN_NAMESPACE)
+function pluginReleaseOf(context: ScenarioContext): Release {
+  return new Release(context, 4, PLUGIN_NAMESPACE)
+}
 
 async function installAgentsAndPlugin(context: ScenarioContext): Promise<void> {
   const release = releaseOf(context)

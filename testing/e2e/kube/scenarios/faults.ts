@@ -24,12 +24,12 @@ import {
 import { rollOutImage } from './upgrade.ts'
 
 /** Waits until the pod has been recreated with a new UID and the cluster is healthy. */
-const waitUntilReplaced = async (
+async function waitUntilReplaced(
   context: ScenarioContext,
   pod: string,
   uid: string | undefined,
   replicas = 3,
-): Promise<void> => {
+): Promise<void> {
   await waitFor(`${pod} is recreated`, 60, async () => {
     const now = await context.target.api.get('pods', NAMESPACE, pod)
     return now !== undefined && now.metadata.uid !== uid ? undefined : `${pod} has not been recreated yet`
@@ -37,10 +37,11 @@ const waitUntilReplaced = async (
   await waitUntilHealthy(context, replicas, 120)
 }
 
-const getPodUid = async (context: ScenarioContext, pod: string): Promise<string | undefined> =>
-  (await context.target.api.get('pods', NAMESPACE, pod))?.metadata.uid
+async function getPodUid(context: ScenarioContext, pod: string): Promise<string | undefined> {
+  return (await context.target.api.get('pods', NAMESPACE, pod))?.metadata.uid
+}
 
-const deletePod = async (context: ScenarioContext, what: string, pod: string): Promise<void> => {
+async function deletePod(context: ScenarioContext, what: string, pod: string): Promise<void> {
   const uid = await getPodUid(context, pod)
   await measureEvent(
     context,
@@ -83,8 +84,9 @@ async function containerStatusOf(context: ScenarioContext, pod: string): Promise
   return all.find((one) => one.name === 'tracker') ?? {}
 }
 
-const getContainerId = async (context: ScenarioContext, pod: string): Promise<string> =>
-  (await containerStatusOf(context, pod)).containerID ?? ''
+async function getContainerId(context: ScenarioContext, pod: string): Promise<string> {
+  return (await containerStatusOf(context, pod)).containerID ?? ''
+}
 
 export const crashScenario: Scenario = {
   name: 'crashes',
@@ -120,11 +122,11 @@ export const podDeletionScenario: Scenario = {
   },
 }
 
-export const checkNodeReadiness = async (
+export async function checkNodeReadiness(
   context: ScenarioContext,
   node: string,
   wanted: boolean,
-): Promise<string | undefined> => {
+): Promise<string | undefined> {
   const found = await context.target.api.get('nodes', '', node)
   const ready = found?.status?.conditions?.find((one) => one.type === 'Ready')?.status === 'True'
   return ready === wanted ? undefined : `${node} is ${ready ? 'ready' : 'not ready'}`

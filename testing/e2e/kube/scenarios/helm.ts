@@ -95,7 +95,9 @@ export class Release {
   }
 }
 
-export const waitFlags = (): string[] => ['--wait', '--timeout', `${scaledTimeout(120)}s`]
+export function waitFlags(): string[] {
+  return ['--wait', '--timeout', `${scaledTimeout(120)}s`]
+}
 
 /** Removes what a failed scenario left in these namespaces. */
 export async function deleteNamespaces(
@@ -187,7 +189,7 @@ async function upgradeToBadTag(release: Release): Promise<void> {
   assert.equal(await release.unhealthyReason(2), undefined)
 }
 
-const helmScenario = (major: 3 | 4): Scenario => {
+function helmScenario(major: 3 | 4): Scenario {
   const namespaces = [`skep-helm${major}-a`, `skep-helm${major}-b`] as const
   return {
     name: `helm${major}`,

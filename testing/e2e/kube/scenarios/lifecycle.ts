@@ -108,7 +108,7 @@ export const createScenario: Scenario = {
   },
 }
 
-const scaleTo = async (context: ScenarioContext, from: number, to: number): Promise<void> => {
+async function scaleTo(context: ScenarioContext, from: number, to: number): Promise<void> {
   await measureEvent(
     context,
     `${from} -> ${to}`,

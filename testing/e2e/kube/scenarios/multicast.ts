@@ -35,8 +35,8 @@ const NETWORK_INTERFACE = 'eth0'
  * Returns a check that all replicas have the host network and a sidecar, or that none has if `multicast` is
  * false.
  */
-const checkPlacement =
-  (context: ScenarioContext, multicast: boolean) => async (): Promise<string | undefined> => {
+function checkPlacement(context: ScenarioContext, multicast: boolean) {
+  return async (): Promise<string | undefined> => {
     const pods = await context.target.api.list(
       'pods',
       NAMESPACE,
@@ -52,8 +52,9 @@ const checkPlacement =
       return `MulticastReady is ${ready.status}: ${ready.message}`
     return unhealthyReason(context, 3)
   }
+}
 
-const setMulticast = (context: ScenarioContext, on: boolean): Promise<void> => {
+function setMulticast(context: ScenarioContext, on: boolean): Promise<void> {
   const more = { 'cluster.multicast.enabled': String(on), 'cluster.multicast.interface': NETWORK_INTERFACE }
   return checkRollingUpdate(
     context,
@@ -63,8 +64,9 @@ const setMulticast = (context: ScenarioContext, on: boolean): Promise<void> => {
   )
 }
 
-const describeReport = (r: GroupReport): string =>
-  `${r.requested} multicast requests, ${r.lost} without a response, ${r.duplicated} with two responses, longest gap ${r.longestGapMs} ms; responders: ${JSON.stringify(r.responsesBySource)}`
+function describeReport(r: GroupReport): string {
+  return `${r.requested} multicast requests, ${r.lost} without a response, ${r.duplicated} with two responses, longest gap ${r.longestGapMs} ms; responders: ${JSON.stringify(r.responsesBySource)}`
+}
 
 /**
  * Waits until `skep discover` on the external host reports the cluster ID, the leader and an address of each

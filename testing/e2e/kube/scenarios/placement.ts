@@ -34,11 +34,13 @@ function scenarioWithRelease(name: string, what: string, run: (release: Release)
   }
 }
 
-const install = (release: Release, values: Record<string, string>): Promise<string> =>
-  release.helm('install', ...release.chartArgs(values), '--create-namespace')
+function install(release: Release, values: Record<string, string>): Promise<string> {
+  return release.helm('install', ...release.chartArgs(values), '--create-namespace')
+}
 
-const statusOf = ({ context, namespace }: Release, name = CLUSTER_NAME) =>
-  getClusterStatus(context, name, namespace)
+function statusOf({ context, namespace }: Release, name = CLUSTER_NAME) {
+  return getClusterStatus(context, name, namespace)
+}
 
 /** Waits until the conditions of the current spec, one per line, match all patterns, and prints them. */
 async function expectConditions(release: Release, event: string, patterns: RegExp[], name = CLUSTER_NAME) {
@@ -59,13 +61,14 @@ const RECONCILED = [/Ready=True/, /Progressing=False Reconciled/]
 const HEALTHY = [...RECONCILED, /Degraded=False/, /FaultTolerant/]
 
 /** Returns patterns for conditions that all report this many unavailable slots. */
-const outage = (slots: string, problem: string): RegExp[] =>
-  ['Ready=False', 'Degraded=True', 'QuorumAtRisk=True'].map(
+function outage(slots: string, problem: string): RegExp[] {
+  return ['Ready=False', 'Degraded=True', 'QuorumAtRisk=True'].map(
     (condition, i) =>
       new RegExp(
         `${condition} QuorumLost: outage: ${slots} of 1,024 slots are unavailable; ${i === 1 ? '' : problem}`,
       ),
   )
+}
 
 /** Returns the UID and the node of each scheduled replica pod, by name. */
 async function scheduledPodsOf({ context, namespace }: Release) {

@@ -17,8 +17,9 @@ const SHARD_NAME = `${CLUSTER_NAME}-s1`
 
 type ShardStatus = { readonly phase: string; readonly slots: number; readonly readyReplicas: number }
 
-const listOf = (context: ScenarioContext, resource: string, cluster: string) =>
-  context.target.api.list(resource, NAMESPACE, `skep.dev/cluster=${cluster},skep.dev/part=replica`)
+function listOf(context: ScenarioContext, resource: string, cluster: string) {
+  return context.target.api.list(resource, NAMESPACE, `skep.dev/cluster=${cluster},skep.dev/part=replica`)
+}
 
 async function scaleShards(context: ScenarioContext, shards: number, expected: string): Promise<void> {
   await measureEvent(

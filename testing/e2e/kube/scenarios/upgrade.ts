@@ -51,12 +51,16 @@ async function listReplicaPods(context: ScenarioContext): Promise<Pod[]> {
 }
 
 /** Returns a check that all replicas run the image with this tag and the cluster is healthy. */
-const checkImage = (context: ScenarioContext, tag: string) => async (): Promise<string | undefined> => {
-  const image = `${context.target.images.repository}:${tag}`
-  const pods = await listReplicaPods(context)
-  const other = pods.find((pod) => pod.image !== image)
-  const { members = [] } = await getClusterStatus(context)
-  return other === undefined ? unhealthyReason(context, members.length) : `${other.name} runs ${other.image}`
+function checkImage(context: ScenarioContext, tag: string) {
+  return async (): Promise<string | undefined> => {
+    const image = `${context.target.images.repository}:${tag}`
+    const pods = await listReplicaPods(context)
+    const other = pods.find((pod) => pod.image !== image)
+    const { members = [] } = await getClusterStatus(context)
+    return other === undefined
+      ? unhealthyReason(context, members.length)
+      : `${other.name} runs ${other.image}`
+  }
 }
 
 /**
@@ -91,8 +95,14 @@ export async function checkRollingUpdate(
     throw new Error(`the leader ${leader} was not replaced last: ${replaced.join(', ')}`)
 }
 
-export const rollOutImage = (context: ScenarioContext, tag: string, what: string): Promise<void> =>
-  checkRollingUpdate(context, what, () => setSpec(context, { image: { tag } }), checkImage(context, tag))
+export function rollOutImage(context: ScenarioContext, tag: string, what: string): Promise<void> {
+  return checkRollingUpdate(
+    context,
+    what,
+    () => setSpec(context, { image: { tag } }),
+    checkImage(context, tag),
+  )
+}
 
 export const rolloutScenario: Scenario = {
   name: 'rollout',
@@ -136,7 +146,7 @@ async function installRelease(context: ScenarioContext): Promise<ExternalClients
   return outside
 }
 
-const helmUpgrade = (context: ScenarioContext, tag: string, raiseAfter: string): Promise<void> => {
+function helmUpgrade(context: ScenarioContext, tag: string, raiseAfter: string): Promise<void> {
   const more = { 'image.tag': tag, 'cluster.options.raise-cluster-version-after': raiseAfter }
   return runHelm(context, 'upgrade', RELEASE_NAME, CHART_PATH, ...chartValueFlags(context, more))
 }

@@ -13,7 +13,7 @@ const TORRENT_COUNT = 50
 const DISK_FILL_TIMEOUT_MS = 60_000
 const RECOVERY_TIMEOUT_MS = 60_000
 
-export const tryMountTmpfs = (folder: string): boolean => {
+export function tryMountTmpfs(folder: string): boolean {
   if (process.getuid?.() !== 0) return false
   mkdirSync(folder, { recursive: true })
   return spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${DISK_BYTES}`, 'tmpfs', folder]).status === 0
@@ -74,4 +74,6 @@ function fillFileSystem(path: string, mounted: string): void {
     }
 }
 
-export const unmount = (folder: string): void => void spawnSync('umount', ['-l', folder])
+export function unmount(folder: string): void {
+  spawnSync('umount', ['-l', folder])
+}

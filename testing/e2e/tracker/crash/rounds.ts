@@ -30,8 +30,8 @@ export type TrackerSetup = {
  * Starts a tracker configured for crash tests: one response holds a whole swarm, and no peer expires during
  * the run.
  */
-export const startTrackerWithSetup = (setup: TrackerSetup): Tracker =>
-  startTracker({
+export function startTrackerWithSetup(setup: TrackerSetup): Tracker {
+  return startTracker({
     dataDir: setup.dataDir,
     log: join(setup.folder, 'tracker.log'),
     udpPort: setup.udpPort,
@@ -50,6 +50,7 @@ export const startTrackerWithSetup = (setup: TrackerSetup): Tracker =>
       memory: '512MiB',
     }).concat(setup.extraFlags ?? []),
   })
+}
 
 export type Random = { below(n: number): number }
 
@@ -60,11 +61,13 @@ export async function openClient(torrentCount: number, seed: number): Promise<Cl
   return client
 }
 
-export const endpointOf = ({ udpPort }: Tracker): ReplicaEndpoint => ({
-  name: 'the tracker',
-  address: SOURCE_ADDRESS,
-  port: udpPort,
-})
+export function endpointOf({ udpPort }: Tracker): ReplicaEndpoint {
+  return {
+    name: 'the tracker',
+    address: SOURCE_ADDRESS,
+    port: udpPort,
+  }
+}
 
 /** Checks every swarm of a tracker that is ready. Throws for any wrong response since the last check. */
 export async function assertNothingLost(tracker: Tracker, client: ClusterClient): Promise<void> {
@@ -100,8 +103,8 @@ export async function withCheckedTracker(
  * Runs a checked tracker and kills it during concurrent joins. The client stays open, so responses that are
  * still in its socket buffer count as acknowledgements. Returns the startup time in ms.
  */
-export const runCrashRound = (setup: TrackerSetup, client: ClusterClient, random: Random): Promise<number> =>
-  withCheckedTracker(setup, client, (tracker) => {
+export function runCrashRound(setup: TrackerSetup, client: ClusterClient, random: Random): Promise<number> {
+  return withCheckedTracker(setup, client, (tracker) => {
     let left = CONCURRENT_JOINS + MIN_JOINS + random.below(MAX_JOINS - MIN_JOINS)
     const keepJoining = async (): Promise<void> => {
       while (left-- > 0) await client.join(endpointOf(tracker), random.below(client.history.torrentCount))
@@ -109,3 +112,4 @@ export const runCrashRound = (setup: TrackerSetup, client: ClusterClient, random
     // When the first loop ends, each of the others has a join in flight.
     return Promise.race(Array.from({ length: CONCURRENT_JOINS }, keepJoining))
   })
+}

@@ -30,7 +30,7 @@ type DiscoveredCluster = {
   readonly announceList: readonly (readonly string[])[]
 }
 
-const ensure = (holds: boolean, what: string): void => {
+function ensure(holds: boolean, what: string): void {
   if (!holds) throw new Error(what)
 }
 
@@ -333,10 +333,9 @@ async function checkWrongKeyRejected(lan: LanFixture): Promise<undefined> {
   ensure(found.length === 1 && found[0]!.members.length === 3, `found ${JSON.stringify(found)}`)
 }
 
-const isNotFrom =
-  ({ host }: Replica) =>
-  (by: string): boolean =>
-    by !== host.address4 && by !== host.address6
+function isNotFrom({ host }: Replica) {
+  return (by: string): boolean => by !== host.address4 && by !== host.address6
+}
 
 const command = suiteCommand(
   'lan',

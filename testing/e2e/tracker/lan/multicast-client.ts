@@ -140,9 +140,12 @@ export function startGroupClient(
 }
 
 /** Returns the name of the interface that has this address. */
-const interfaceNameOf = (address: string): string =>
-  Object.entries(networkInterfaces()).find(([, all]) => all?.some((one) => one.address === address))?.[0] ??
-  ''
+function interfaceNameOf(address: string): string {
+  return (
+    Object.entries(networkInterfaces()).find(([, all]) => all?.some((one) => one.address === address))?.[0] ??
+    ''
+  )
+}
 
 if (import.meta.main) {
   const { values } = parseArgs({

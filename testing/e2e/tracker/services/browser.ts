@@ -51,8 +51,9 @@ export async function openBrowser(): Promise<Browser> {
 }
 
 /** Returns the URL path at which the test page loads a module: `/e2e` followed by its file path. */
-const moduleUrlPath = (specifier: string, from?: string): string =>
-  `/e2e${fileURLToPath(import.meta.resolve(specifier, from))}`
+function moduleUrlPath(specifier: string, from?: string): string {
+  return `/e2e${fileURLToPath(import.meta.resolve(specifier, from))}`
+}
 
 async function importMap(): Promise<string> {
   const web = join(await installNpmPackages(), 'node_modules/@connectrpc/connect-web/dist/esm/index.js')
@@ -74,7 +75,8 @@ async function importMap(): Promise<string> {
   return JSON.stringify({ imports: { ...imports, '@connectrpc/connect-web': `/e2e${web}` } })
 }
 
-const pageScript = (token: string, transport: string, number: number): string => `
+function pageScript(token: string, transport: string, number: number): string {
+  return `
   import { Code, ConnectError, createClient } from '@connectrpc/connect'
   import { ${transport} } from '@connectrpc/connect-web'
   import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
@@ -87,6 +89,7 @@ const pageScript = (token: string, transport: string, number: number): string =>
   const context = { client: client([]), reader: client([withToken]), number: ${number}, Code, ConnectError }
   window.played = runConformanceSteps(context)
 `
+}
 
 /** Runs the API test steps in a page. `transport` names the Connect-Web transport factory. */
 export async function testApiInBrowser(

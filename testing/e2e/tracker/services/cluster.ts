@@ -11,8 +11,10 @@ import { runStep, type StepResult } from './conformance.ts'
 import type { RunningTracker } from './trackers.ts'
 
 const INFO_HASH = new Uint8Array(20).fill(80)
-const createGrpcClient = (port: number) =>
-  createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
+
+function createGrpcClient(port: number) {
+  return createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
+}
 
 export async function testClusterApi(_: RunningTracker, folder: string): Promise<StepResult[]> {
   const dataDir = join(folder, 'cluster')

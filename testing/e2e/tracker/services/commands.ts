@@ -10,20 +10,19 @@ import type { RunningTracker } from './trackers.ts'
 const TORRENT_PATH = join(import.meta.dirname, '../../../../lib/wire/testdata/metainfo/hybrid.torrent')
 const INFO_HASHES = ['da73a8f4d48a0715d53ee350e3fa3e15bb2113f9', '21bb7626714f8633cc25413e9ec37450789536ad']
 
-export const spawnSkep = (...args: readonly string[]): WatchedProcess =>
-  spawnProgram(skepCommand(args), { env: bareEnvironment() })
+export function spawnSkep(...args: readonly string[]): WatchedProcess {
+  return spawnProgram(skepCommand(args), { env: bareEnvironment() })
+}
 
 export function ensure(condition: boolean, what: unknown): void {
   if (!condition) throw new Error(typeof what === 'string' ? what : JSON.stringify(what))
 }
 
 type TestStep = (served: RunningTracker) => Promise<void>
-const connectionFlags = ({ url, dataDir }: RunningTracker): string[] => [
-  '--http',
-  new URL(url).host,
-  '--data-dir',
-  dataDir,
-]
+
+function connectionFlags({ url, dataDir }: RunningTracker): string[] {
+  return ['--http', new URL(url).host, '--data-dir', dataDir]
+}
 
 const testPublish: TestStep = async ({ url }) => {
   const { code, out } = await spawnSkep(

@@ -20,7 +20,7 @@ type StepContext = {
 export type StepResult = { readonly name: string; readonly failure: string | null }
 type TestStep = (context: StepContext) => Promise<void>
 
-const filled20Bytes = (byte: number, last = byte): Uint8Array<ArrayBuffer> => {
+function filled20Bytes(byte: number, last = byte): Uint8Array<ArrayBuffer> {
   const result = new Uint8Array(20).fill(byte)
   result[19] = last
   return result
@@ -33,14 +33,16 @@ function assertEqual(got: unknown, wanted: unknown): void {
   if (a !== b) throw new Error(`${a} instead of ${b}`)
 }
 
-const publishRequest = (number: number, name = `number ${number}`, peer = 1) => ({
-  infoHash: filled20Bytes(number),
-  name,
-  sizeBytes: 5_000_000_000n,
-  peerId: filled20Bytes(peer),
-  port: 1000 + number,
-  filesCount: 2,
-})
+function publishRequest(number: number, name = `number ${number}`, peer = 1) {
+  return {
+    infoHash: filled20Bytes(number),
+    name,
+    sizeBytes: 5_000_000_000n,
+    peerId: filled20Bytes(peer),
+    port: 1000 + number,
+    filesCount: 2,
+  }
+}
 
 const testPublish: TestStep = async ({ client, number }) => {
   const first = await client.publish(publishRequest(number))
@@ -176,8 +178,9 @@ export async function runConformanceSteps(context: StepContext): Promise<StepRes
 }
 
 /** Runs one step and returns its result. A rejection becomes the step's failure. */
-export const runStep = (name: string, run: () => Promise<unknown>): Promise<StepResult> =>
-  run().then(
+export function runStep(name: string, run: () => Promise<unknown>): Promise<StepResult> {
+  return run().then(
     () => ({ name, failure: null }),
     (error: unknown) => ({ name, failure: String(error) }),
   )
+}

@@ -14,7 +14,7 @@ const PINNED_PYPI_PACKAGES = ['grpcio==1.86.0', 'grpcio-status==1.86.0', 'grpcio
 /** Timeout for an installation, in case the registry is unreachable. */
 const INSTALL_TIMEOUT_MS = 180_000
 
-const runCommand = (command: string, ...args: string[]): string => {
+function runCommand(command: string, ...args: string[]): string {
   const done = spawnSync(command, args, { encoding: 'utf8', timeout: INSTALL_TIMEOUT_MS })
   if (done.error !== undefined) throw done.error
   if (done.status !== 0) throw new Error(`${command}: ${done.stderr.trim().split('\n').at(-1)}`)
@@ -22,8 +22,8 @@ const runCommand = (command: string, ...args: string[]): string => {
 }
 
 /** Installs the npm packages and returns the directory that contains `node_modules`. */
-export const installNpmPackages = (): Promise<string> =>
-  getOrCreateCachedFolder(`services-npm-${keyOf(PINNED_NPM_PACKAGES)}`, async (folder) => {
+export function installNpmPackages(): Promise<string> {
+  return getOrCreateCachedFolder(`services-npm-${keyOf(PINNED_NPM_PACKAGES)}`, async (folder) => {
     writeFileSync(join(folder, 'package.json'), '{ "private": true, "type": "module" }')
     runCommand(
       'npm',
@@ -36,6 +36,7 @@ export const installNpmPackages = (): Promise<string> =>
       ...PINNED_NPM_PACKAGES,
     )
   })
+}
 
 /** Returns the Python executable of a virtual environment that has grpcio. */
 export async function preparePython(): Promise<string> {

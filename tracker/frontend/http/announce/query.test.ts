@@ -27,9 +27,15 @@ import {
 } from './query.ts'
 
 const query = new AnnounceQuery()
-const parseAnnounceQuery = (text: string): QueryError | null => query.parse(text, 0, text.length)
-const hex = (words: Int32Array) =>
-  Buffer.from(words.buffer, words.byteOffset, words.byteLength).toString('hex')
+
+function parseAnnounceQuery(text: string): QueryError | null {
+  return query.parse(text, 0, text.length)
+}
+
+function hex(words: Int32Array) {
+  return Buffer.from(words.buffer, words.byteOffset, words.byteLength).toString('hex')
+}
+
 const twentyBytesArbitrary = fc.uint8Array({ minLength: 20, maxLength: 20 })
 const INFO_HASH_PARAMETER = 'info_hash=%124Vx%9A%BC%DE%F1%23Eg%89%AB%CD%EF%124Vx%9A'
 const PEER_ID_PARAMETER = 'peer_id=-qB4650-abcdefghijkl'

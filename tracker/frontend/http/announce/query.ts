@@ -24,7 +24,10 @@ export const MAX_SCRAPE_HASHES = Math.floor(MAX_REQUEST_TARGET_BYTES / 31)
 /** A query parse error. The client gets `message` as `failure reason`. */
 export type QueryError = { readonly name: string; readonly message: string }
 
-const queryError = (name: string, message: string): QueryError => Object.freeze({ name, message })
+function queryError(name: string, message: string): QueryError {
+  return Object.freeze({ name, message })
+}
+
 export const NO_INFO_HASH = queryError('no_info_hash', 'info_hash is missing')
 export const BAD_INFO_HASH = queryError('bad_info_hash', 'info_hash must be 20 bytes, percent-encoded')
 export const BAD_PEER_ID = queryError('bad_peer_id', 'peer_id must be 20 bytes, percent-encoded')
@@ -48,8 +51,9 @@ for (let i = 0; i < 16; i++) {
 }
 
 /** Swaps the bytes of a 32-bit number, converting between host and network order. */
-export const swapBytes32 = (n: number): number =>
-  (n << 24) | ((n & 0xff00) << 8) | ((n >>> 8) & 0xff00) | ((n >>> 24) & 0xff)
+export function swapBytes32(n: number): number {
+  return (n << 24) | ((n & 0xff00) << 8) | ((n >>> 8) & 0xff00) | ((n >>> 24) & 0xff)
+}
 
 /** The parameter name that precedes the signature at the end of a signed query. */
 const MAC_PARAMETER_PREFIX = '&mac='
@@ -272,8 +276,9 @@ export class ScrapeQuery {
   }
 }
 
-const queryEndsInSignature = (text: string, end: number): boolean =>
-  text.startsWith(MAC_PARAMETER_PREFIX, end - SIGNATURE_LENGTH - MAC_PARAMETER_PREFIX.length)
+function queryEndsInSignature(text: string, end: number): boolean {
+  return text.startsWith(MAC_PARAMETER_PREFIX, end - SIGNATURE_LENGTH - MAC_PARAMETER_PREFIX.length)
+}
 
 /** Returns the offset of the first `character` in text[from..end), or `end` if there is none. */
 function offsetOf(character: string, text: string, from: number, end: number): number {
@@ -293,8 +298,9 @@ function percentDecodeParameter(parameter: string): string {
   return `${name}=${name === 'info_hash' || name === 'peer_id' ? value : percentDecode(value)}`
 }
 
-const percentDecode = (text: string): string =>
-  text.replace(/%([0-9a-f]{2})/gi, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
+function percentDecode(text: string): string {
+  return text.replace(/%([0-9a-f]{2})/gi, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
+}
 
 /**
  * Percent-decodes up to 20 bytes into `out`. Returns the byte count, or -1 if the input is malformed or

@@ -22,28 +22,34 @@ export type SwarmCounts = { readonly seeders: number; readonly leechers: number;
 export type AnnounceIntervals = { intervalSeconds: number; minIntervalSeconds: number }
 
 /** Returns the part of an announce response before the peer list, with sorted keys. */
-const announceResponsePrefix = (
+function announceResponsePrefix(
   counts: SwarmCounts,
   externalIp: string,
   { intervalSeconds, minIntervalSeconds }: AnnounceIntervals,
-): string =>
-  `d8:completei${counts.seeders}e10:downloadedi${counts.completed}e11:external ip${externalIp}` +
-  `10:incompletei${counts.leechers}e8:intervali${intervalSeconds}e` +
-  `${minIntervalSeconds === 0 ? '' : `12:min intervali${minIntervalSeconds}e`}5:peers`
+): string {
+  return (
+    `d8:completei${counts.seeders}e10:downloadedi${counts.completed}e11:external ip${externalIp}` +
+    `10:incompletei${counts.leechers}e8:intervali${intervalSeconds}e` +
+    `${minIntervalSeconds === 0 ? '' : `12:min intervali${minIntervalSeconds}e`}5:peers`
+  )
+}
 
 /**
  * Returns a compact announce response (BEP 23). `peers4` has 6 bytes per peer and `peers6` (BEP 7) has 18. An
  * empty `peers6` is omitted.
  */
-export const compactAnnounceResponse = (
+export function compactAnnounceResponse(
   counts: SwarmCounts,
   externalIp: string,
   intervals: AnnounceIntervals,
   peers4: string,
   peers6: string,
-): string =>
-  `${announceResponsePrefix(counts, externalIp, intervals)}${peers4.length}:${peers4}` +
-  (peers6 === '' ? 'e' : `6:peers6${peers6.length}:${peers6}e`)
+): string {
+  return (
+    `${announceResponsePrefix(counts, externalIp, intervals)}${peers4.length}:${peers4}` +
+    (peers6 === '' ? 'e' : `6:peers6${peers6.length}:${peers6}e`)
+  )
+}
 
 /**
  * Returns an announce response in the dictionary form of BEP 3. `bytes` holds `count4` 6-byte peers at `at`,

@@ -19,15 +19,17 @@ function swarmCountsAt(announcer: Announcer, hashes: Int32Array, at: number): Sw
   return { seeders, leechers, completed }
 }
 
-const infoHashAsLatin1At = (bytes: Uint8Array, at: number): string =>
-  String.fromCharCode(...bytes.subarray(at * 4, at * 4 + 20))
+function infoHashAsLatin1At(bytes: Uint8Array, at: number): string {
+  return String.fromCharCode(...bytes.subarray(at * 4, at * 4 + 20))
+}
 
 /** Returns the counts of the requested torrents, in request order. */
-export const swarmCountsInRequestOrder = (
+export function swarmCountsInRequestOrder(
   announcer: Announcer,
   { infoHashCount, infoHashWords }: ScrapeQuery,
-): SwarmCounts[] =>
-  Array.from({ length: infoHashCount }, (_, i) => swarmCountsAt(announcer, infoHashWords, i * 5))
+): SwarmCounts[] {
+  return Array.from({ length: infoHashCount }, (_, i) => swarmCountsAt(announcer, infoHashWords, i * 5))
+}
 
 /**
  * Keys the counts of consecutive info_hashes by info_hash, with one character per byte. Omits null counts.

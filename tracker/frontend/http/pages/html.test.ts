@@ -23,7 +23,8 @@ const stats = {
 }
 let ready = { ok: true, reason: 'serving' }
 const { port } = await setUp(null, { stats: () => stats, ready: () => ready })
-const page = async (path: string, accept = BROWSER_ACCEPT) => {
+
+async function page(path: string, accept = BROWSER_ACCEPT) {
   const { status, headers, body } = await get(port, path, {
     headers: { Accept: accept, Host: 't.example:8168' },
   })

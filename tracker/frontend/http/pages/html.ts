@@ -29,9 +29,12 @@ const STYLE_HASH = createHash('sha256').update(STYLE).digest('base64')
 /** Content-Security-Policy of the pages. It allows only the inline style. */
 export const CONTENT_SECURITY_POLICY = `default-src 'none'; style-src 'sha256-${STYLE_HASH}'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'`
 
-const escapeHtml = (value: string): string => value.replace(/[&<>"']/g, (c) => `&#${c.charCodeAt(0)};`)
+function escapeHtml(value: string): string {
+  return value.replace(/[&<>"']/g, (c) => `&#${c.charCodeAt(0)};`)
+}
 
-const page = (title: string, body: string): string => `<!doctype html>
+function page(title: string, body: string): string {
+  return `<!doctype html>
 <html lang="en">
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width, initial-scale=1">
@@ -42,12 +45,13 @@ ${body}
 </main>
 </html>
 `
+}
 
 /** Renders the banner. It is green only if this replica is ready and the whole deployment is healthy. */
-const readinessHtml = (
+function readinessHtml(
   { ok, reason, note = '' }: ProbeResult,
   { health, healthSummary = '' }: Stats,
-): string => {
+): string {
   const title = !ok ? 'Not ready' : health === 'healthy' ? 'Ready' : 'Not healthy'
   const text = title === 'Not healthy' ? String(healthSummary) : ok ? note : reason
   return `<p class="state${title === 'Ready' ? '' : ' bad'}"><b>${title}</b><span>${escapeHtml(text)}</span></p>`
@@ -65,9 +69,10 @@ export function announceUrls(host: string, udpPort: number, secure: boolean): re
   return [...udp, `http${s}://${safe}/announce`, `ws${s}://${safe}/announce`]
 }
 
-const announceUrlsHtml = (urls: readonly string[]): string =>
-  `<p>Add each URL to your torrent as a separate tier. The last one is for WebTorrent clients.</p>
+function announceUrlsHtml(urls: readonly string[]): string {
+  return `<p>Add each URL to your torrent as a separate tier. The last one is for WebTorrent clients.</p>
 ${urls.map((url) => `<code>${escapeHtml(url)}</code>`).join('\n')}`
+}
 
 /**
  * Notice that replaces the announce URLs when passkeys are required, because URLs without one would not work.
@@ -141,20 +146,24 @@ ${footerHtml(version)}`,
   )
 }
 
-const footerHtml = (version: string): string =>
-  `<nav><a href="/">Start</a> <a href="/app">Cluster</a> <a href="/app#/cluster/swarms">Swarms</a>
+function footerHtml(version: string): string {
+  return `<nav><a href="/">Start</a> <a href="/app">Cluster</a> <a href="/app#/cluster/swarms">Swarms</a>
 <a href="/stats">Statistics</a> <a href="/metrics">Metrics</a></nav>
 <p><small>Skep ${escapeHtml(version)}. /stats is also available as JSON.</small></p>`
+}
 
-const statisticsListHtml = (rows: readonly (readonly [string, unknown])[]): string =>
-  `<dl>\n${rows.map(([key, value]) => `<div><dt>${escapeHtml(statLabel(key))}</dt><dd>${formatValue(key, value)}</dd></div>`).join('\n')}\n</dl>`
+function statisticsListHtml(rows: readonly (readonly [string, unknown])[]): string {
+  return `<dl>\n${rows.map(([key, value]) => `<div><dt>${escapeHtml(statLabel(key))}</dt><dd>${formatValue(key, value)}</dd></div>`).join('\n')}\n</dl>`
+}
 
 /** Converts a key to words, for example `responsesPerSecond` to "responses per second". */
-const humanizeKey = (key: string): string =>
-  key.replace(/_/g, ' ').replace(/[a-z0-9][A-Z]/g, (c) => `${c[0]} ${c[1]!.toLowerCase()}`)
+function humanizeKey(key: string): string {
+  return key.replace(/_/g, ' ').replace(/[a-z0-9][A-Z]/g, (c) => `${c[0]} ${c[1]!.toLowerCase()}`)
+}
 
-const statLabel = (key: string): string =>
-  key === 'id' ? 'ID' : humanizeKey(key.replace(/Seconds$/, '').replace(/Now$/, ' now'))
+function statLabel(key: string): string {
+  return key === 'id' ? 'ID' : humanizeKey(key.replace(/Seconds$/, '').replace(/Now$/, ' now'))
+}
 
 function formatValue(key: string, value: unknown): string {
   if (typeof value === 'boolean') return value ? 'yes' : 'no'

@@ -47,17 +47,27 @@ export const PAGE_HEADERS: { readonly [name: string]: string } = {
 }
 
 const TEXT_CONTENT_TYPE = 'text/plain; charset=utf-8'
-export const textPage = (status: number, body: string): Page => ({
-  status,
-  contentType: TEXT_CONTENT_TYPE,
-  body: `${body}\n`,
-})
-const probePage = ({ ok, reason, note = '' }: ProbeResult): Page =>
-  textPage(ok ? 200 : 503, ok ? `ok${note && `\n${note}`}` : reason)
-const htmlPage = (body: string): Page => ({ status: 200, contentType: 'text/html; charset=utf-8', body })
+
+export function textPage(status: number, body: string): Page {
+  return {
+    status,
+    contentType: TEXT_CONTENT_TYPE,
+    body: `${body}\n`,
+  }
+}
+
+function probePage({ ok, reason, note = '' }: ProbeResult): Page {
+  return textPage(ok ? 200 : 503, ok ? `ok${note && `\n${note}`}` : reason)
+}
+
+function htmlPage(body: string): Page {
+  return { status: 200, contentType: 'text/html; charset=utf-8', body }
+}
+
 /** True if the Accept header lists text/html explicitly, as browsers do and API clients do not. */
-const acceptsHtml = (accept: string): boolean =>
-  /(^|[\s,])text\/html\s*(,|;(?!\s*q=0(\.0*)?\s*(,|$))|$)/i.test(accept)
+function acceptsHtml(accept: string): boolean {
+  return /(^|[\s,])text\/html\s*(,|;(?!\s*q=0(\.0*)?\s*(,|$))|$)/i.test(accept)
+}
 
 const PATHS_LISTED_IN_404 = [
   '/',

@@ -4,12 +4,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type ClientAddress, parseAddress, TrustedNetworks } from './address.ts'
 
-const hex = (client: ClientAddress | null) =>
-  client === null
+function hex(client: ClientAddress | null) {
+  return client === null
     ? null
     : Buffer.from(client.words.buffer)
         .toString('hex')
         .slice(0, client.v6 ? 32 : 8)
+}
 
 const addressCases: readonly (readonly [string, string | null])[] = [
   ['127.0.0.1', '7f000001'],

@@ -41,5 +41,6 @@ export const HTTP_COUNTER_HELP = {
 export type HttpCounter = keyof typeof HTTP_COUNTER_HELP
 export type HttpCounts = { [K in HttpCounter]: number }
 
-export const createHttpCounters = (): HttpCounts =>
-  Object.fromEntries(Object.keys(HTTP_COUNTER_HELP).map((name) => [name, 0])) as HttpCounts
+export function createHttpCounters(): HttpCounts {
+  return Object.fromEntries(Object.keys(HTTP_COUNTER_HELP).map((name) => [name, 0])) as HttpCounts
+}

@@ -22,11 +22,12 @@ export type RequestHead = {
 }
 
 /** Returns all values of a header field joined by commas, or '' if there are none. */
-export const headerValue = (fields: HeaderFields, name: string): string =>
-  fields
+export function headerValue(fields: HeaderFields, name: string): string {
+  return fields
     .filter((field) => field[0] === name)
     .map((field) => field[1])
     .join(',')
+}
 
 type Bytes = Uint8Array<ArrayBuffer>
 
@@ -67,25 +68,30 @@ type RpcResponse<Body> = {
 export type StreamCallResponse = RpcResponse<AsyncIterable<Bytes>>
 export type CallResponse = RpcResponse<Bytes> | StreamCallResponse
 
-export const isStreamingResponse = (response: CallResponse): response is StreamCallResponse =>
-  !(response.body instanceof Uint8Array)
+export function isStreamingResponse(response: CallResponse): response is StreamCallResponse {
+  return !(response.body instanceof Uint8Array)
+}
 
 /**
  * Returns an error response in Connect's JSON format, for errors that occur before a protocol is selected.
  */
-export const connectErrorResponse = (status: number, code: string, message: string): RpcResponse<Bytes> => ({
-  status,
-  header: new Headers({ 'content-type': 'application/json' }),
-  body: Buffer.from(JSON.stringify({ code, message })),
-  trailer: null,
-})
+export function connectErrorResponse(status: number, code: string, message: string): RpcResponse<Bytes> {
+  return {
+    status,
+    header: new Headers({ 'content-type': 'application/json' }),
+    body: Buffer.from(JSON.stringify({ code, message })),
+    trailer: null,
+  }
+}
 
-export const toHttpResponse = ({ status, header, body, trailer }: CallResponse): HttpResponse => ({
-  status,
-  headers: Object.fromEntries(header),
-  body,
-  trailer,
-})
+export function toHttpResponse({ status, header, body, trailer }: CallResponse): HttpResponse {
+  return {
+    status,
+    headers: Object.fromEntries(header),
+    body,
+    trailer,
+  }
+}
 
 /** The gRPC/Connect API, as the HTTP server sees it. ../../rpc/ implements it. */
 export type RpcHandler = {

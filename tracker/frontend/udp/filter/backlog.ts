@@ -22,8 +22,9 @@ const QUOTA_WORDS_CUT_PER_RATE_DOUBLING = BACKLOG_CAPACITY_WORDS / 40
 const LOG2_SENDER_SLOTS = 14
 
 /** Returns the word offset of a sender's slot in `newestBySender`. */
-const senderSlotOf = (senderKey: number): number =>
-  (Math.imul(senderKey, 0x9e3779b1) >>> (32 - LOG2_SENDER_SLOTS)) * 2
+function senderSlotOf(senderKey: number): number {
+  return (Math.imul(senderKey, 0x9e3779b1) >>> (32 - LOG2_SENDER_SLOTS)) * 2
+}
 
 export class HeavySenderBacklog {
   /** Two words per slot: a sender's key, and `pushCount` after its newest datagram was queued. */

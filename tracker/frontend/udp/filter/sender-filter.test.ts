@@ -22,8 +22,10 @@ import { HeavySenderBacklog } from './backlog.ts'
 import { SenderFilter } from './sender-filter.ts'
 
 const BATCH_SIZE = 128
-const arrayOfLength = <T>(length: number, item: (i: number) => T): T[] =>
-  Array.from({ length }, (_, i) => item(i))
+
+function arrayOfLength<T>(length: number, item: (i: number) => T): T[] {
+  return Array.from({ length }, (_, i) => item(i))
+}
 
 function setUp(family: 4 | 6, floodThreshold = 1000) {
   const store = new Store(allocateTableBuffers(tableLimitsForMemory(1 << 20, false), true))

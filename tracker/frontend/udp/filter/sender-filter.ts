@@ -53,7 +53,9 @@ const LENGTH_MARKING_DEFERRED_DATAGRAM = -2
 /** The third 32-bit word of an IPv4-mapped IPv6 address (bytes 00 00 ff ff), read as little-endian. */
 const IPV4_MAPPED_MARKER_WORD = -65536
 
-const datagramCostOf = (bytes: number): number => 1 + (bytes >> 8)
+function datagramCostOf(bytes: number): number {
+  return 1 + (bytes >> 8)
+}
 
 export type SenderFilterOptions = {
   /** The worker's rate limiter. Null disables the deferral of heavy senders. */

@@ -31,17 +31,22 @@ export function looksLikeConnect(inbox: Inbox, i: number): boolean {
 }
 
 /** True if datagram `i` is an announce with an event. */
-export const isEventAnnounce = (inbox: Inbox, i: number): boolean =>
-  inbox.lengthOf(i) >= ANNOUNCE_BYTES &&
-  inbox.words[i * inbox.strideWords + 2] === ACTION_ANNOUNCE &&
-  inbox.words[i * inbox.strideWords + 20] !== 0
+export function isEventAnnounce(inbox: Inbox, i: number): boolean {
+  return (
+    inbox.lengthOf(i) >= ANNOUNCE_BYTES &&
+    inbox.words[i * inbox.strideWords + 2] === ACTION_ANNOUNCE &&
+    inbox.words[i * inbox.strideWords + 20] !== 0
+  )
+}
 
 /**
  * True if datagram `i` is an announce with an event other than `started`, such as `completed` or `stopped`.
  */
-export const isNonStartEventAnnounce = (inbox: Inbox, i: number): boolean =>
-  isEventAnnounce(inbox, i) && inbox.words[i * inbox.strideWords + 20] !== EVENT_STARTED
+export function isNonStartEventAnnounce(inbox: Inbox, i: number): boolean {
+  return isEventAnnounce(inbox, i) && inbox.words[i * inbox.strideWords + 20] !== EVENT_STARTED
+}
 
 /** Swaps the bytes of a 32-bit number, converting between host and network order. */
-export const swapBytes32 = (x: number): number =>
-  ((x & 0xff) << 24) | ((x & 0xff00) << 8) | ((x >>> 8) & 0xff00) | (x >>> 24)
+export function swapBytes32(x: number): number {
+  return ((x & 0xff) << 24) | ((x & 0xff00) << 8) | ((x >>> 8) & 0xff00) | (x >>> 24)
+}

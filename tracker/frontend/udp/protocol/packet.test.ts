@@ -27,7 +27,9 @@ import {
 } from '../packet-bench.case.ts'
 import { UDP_COUNTER_NAMES, type UdpCounter } from '../socket/counters.ts'
 
-const addressBytes = (text: string): Uint8Array => (text.includes(':') ? parseIPv6(text) : parseIPv4(text))!
+function addressBytes(text: string): Uint8Array {
+  return (text.includes(':') ? parseIPv6(text) : parseIPv4(text))!
+}
 
 /** Creates a tracker whose changes are applied when `commit` is called, with helpers that act as clients. */
 function setUpTracker(
@@ -94,12 +96,17 @@ function setUpTracker(
   return { replica, bench, bytes, exchange, peers, decode, commit }
 }
 
-const counterValue = (bench: PacketHandlerFixture, name: UdpCounter): number =>
-  bench.counts[UDP_COUNTER_NAMES.indexOf(name)]!
-const outcomeCount = (bench: PacketHandlerFixture, name: OutcomeName): number =>
-  announceCount(bench.packetHandler.pipeline, name)
-const errorMessageOf = (response: UdpResponse | null): string =>
-  response?.kind === 'error' ? response.message : `no error: ${response?.kind}`
+function counterValue(bench: PacketHandlerFixture, name: UdpCounter): number {
+  return bench.counts[UDP_COUNTER_NAMES.indexOf(name)]!
+}
+
+function outcomeCount(bench: PacketHandlerFixture, name: OutcomeName): number {
+  return announceCount(bench.packetHandler.pipeline, name)
+}
+
+function errorMessageOf(response: UdpResponse | null): string {
+  return response?.kind === 'error' ? response.message : `no error: ${response?.kind}`
+}
 
 test('treats an IPv4-mapped client as the same IPv4 peer and sends it peers in the 6-byte IPv4 format', () => {
   const { peers } = setUpTracker()

@@ -84,9 +84,13 @@ export const AWAITING_LEADER_GAUGE = COUNTER_INDEX.waitingNow
  */
 export type UdpCounterArray = Float64Array<SharedArrayBuffer>
 
-export const createCounterBuffer = (): SharedArrayBuffer =>
-  new SharedArrayBuffer(UDP_COUNTER_NAMES.length * 8)
-export const counterArrayOver = (buffer: SharedArrayBuffer): UdpCounterArray => new Float64Array(buffer)
+export function createCounterBuffer(): SharedArrayBuffer {
+  return new SharedArrayBuffer(UDP_COUNTER_NAMES.length * 8)
+}
+
+export function counterArrayOver(buffer: SharedArrayBuffer): UdpCounterArray {
+  return new Float64Array(buffer)
+}
 
 /** Returns each counter summed over all workers. */
 export function sumCounters(all: readonly UdpCounterArray[]): Record<UdpCounter, number> {

@@ -50,7 +50,9 @@ export function openUdp(options: UdpSocketOptions): BatchSocket {
 }
 
 /** Returns the offset of the first cache-line-aligned byte in `buffer`. */
-const bytesToNextCacheLine = (buffer: ArrayBuffer): number => -addressOf(new Uint8Array(buffer)) & 63
+function bytesToNextCacheLine(buffer: ArrayBuffer): number {
+  return -addressOf(new Uint8Array(buffer)) & 63
+}
 
 /** Whether received and sent datagrams carry a control message (ancillary data), such as IP_PKTINFO. */
 export type AncillaryDataUsage = { readonly onReceivedDatagrams: boolean; readonly onSentDatagrams: boolean }

@@ -7,7 +7,7 @@ import { mappedAddress } from '@skep/wire/net/proxy-header.ts'
 import fc from 'fast-check'
 import { CidrSet, trustedProxiesFor } from './networks.ts'
 
-const has = (networks: CidrSet, address: string): boolean => {
+function has(networks: CidrSet, address: string): boolean {
   const [a, b, c, d] = new Int32Array(Uint8Array.from(mappedAddress(address)!).buffer)
   return networks.has(a!, b!, c!, d!)
 }

@@ -55,10 +55,13 @@ function alignedBytes(bytes: number, align: (buffer: ArrayBuffer) => number = ()
   return new Uint8Array(buffer, align(buffer), bytes)
 }
 
-const int32View = (bytes: Uint8Array): Int32Array =>
-  new Int32Array(bytes.buffer, bytes.byteOffset, bytes.byteLength >> 2)
-const uint16View = (bytes: Uint8Array): Uint16Array =>
-  new Uint16Array(bytes.buffer, bytes.byteOffset, bytes.byteLength >> 1)
+function int32View(bytes: Uint8Array): Int32Array {
+  return new Int32Array(bytes.buffer, bytes.byteOffset, bytes.byteLength >> 2)
+}
+
+function uint16View(bytes: Uint8Array): Uint16Array {
+  return new Uint16Array(bytes.buffer, bytes.byteOffset, bytes.byteLength >> 1)
+}
 
 /**
  * Offset in 32-bit words, within a proxied datagram's routing data, of its arrival time (a float64, in

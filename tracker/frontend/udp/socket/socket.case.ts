@@ -108,7 +108,9 @@ function peersOf(response: UdpResponse): string[] {
   return (response as UdpAnnounceResponse).peers.map(({ address, port }) => `${address}:${port}`).sort()
 }
 
-const scrapeCountsOf = (response: UdpResponse) => (response as UdpScrapeResponse).counts
+function scrapeCountsOf(response: UdpResponse) {
+  return (response as UdpScrapeResponse).counts
+}
 
 /** Registers the shared end-to-end tests for one UDP socket implementation. */
 export function registerSocketTests(name: string, traits: SocketUnderTest): void {

@@ -23,5 +23,6 @@ export const WEB_COUNTERS = {
 type WebCounter = keyof typeof WEB_COUNTERS
 export type WebCounts = { [K in WebCounter]: number }
 
-export const createWebCounts = (): WebCounts =>
-  Object.fromEntries(Object.keys(WEB_COUNTERS).map((name) => [name, 0])) as WebCounts
+export function createWebCounts(): WebCounts {
+  return Object.fromEntries(Object.keys(WEB_COUNTERS).map((name) => [name, 0])) as WebCounts
+}

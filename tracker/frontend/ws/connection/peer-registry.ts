@@ -48,15 +48,13 @@ export type AnnouncedState = {
 }
 
 /** Copies the state from an announce, so that a peer does not keep the announce's offers in memory. */
-export const announcedStateOf = ({
-  seeder,
-  downloadedBytes,
-  uploadedBytes,
-}: AnnouncedState): AnnouncedState => ({
-  seeder,
-  downloadedBytes,
-  uploadedBytes,
-})
+export function announcedStateOf({ seeder, downloadedBytes, uploadedBytes }: AnnouncedState): AnnouncedState {
+  return {
+    seeder,
+    downloadedBytes,
+    uploadedBytes,
+  }
+}
 
 export type WebPeer = {
   /** The info_hash followed by the peer_id: 40 characters. */
@@ -93,8 +91,11 @@ export function takeMemberOfOffer(peer: WebPeer | undefined, from: string): numb
  * True if the peer recently received a WebRTC offer or answer from the peer_id `from`. It must then not send
  * an offer back, because each side would discard a different one of the two connections as a duplicate.
  */
-export const hasRecentSignalFrom = (peer: WebPeer, from: string, nowMs: number): boolean =>
-  peer.recentSignalSenders.some((item) => item.from === from && nowMs - item.atMs < SIGNAL_SENDER_TTL_MS)
+export function hasRecentSignalFrom(peer: WebPeer, from: string, nowMs: number): boolean {
+  return peer.recentSignalSenders.some(
+    (item) => item.from === from && nowMs - item.atMs < SIGNAL_SENDER_TTL_MS,
+  )
+}
 
 export class PeerRegistry {
   private readonly peersByKey = new Map<string, WebPeer>()

@@ -52,11 +52,13 @@ const GOING_AWAY = 1001
  * Returns the options of `ws` that limit a message's size, its frames and its TCP segments. Each frame or
  * segment takes about 300 bytes of memory, however little data it has. Full segments have at least 536 bytes.
  */
-const messageLimits = (maxBytes: number) => ({
-  maxPayload: maxBytes,
-  maxFragments: 16,
-  maxBufferedChunks: 16 + Math.ceil(maxBytes / 536),
-})
+function messageLimits(maxBytes: number) {
+  return {
+    maxPayload: maxBytes,
+    maxFragments: 16,
+    maxBufferedChunks: 16 + Math.ceil(maxBytes / 536),
+  }
+}
 
 export type Handshake = {
   readonly method: string
@@ -401,10 +403,14 @@ class WebSocketClient implements Client {
   }
 }
 
-const estimatedQueuedBytes = (message: Buffer): number => message.length + MESSAGE_OVERHEAD_BYTES
+function estimatedQueuedBytes(message: Buffer): number {
+  return message.length + MESSAGE_OVERHEAD_BYTES
+}
 
 /**
  * Returns the size of one masked frame with this payload (RFC 6455, section 5.2). The additional headers of a
  * fragmented message stay counted as input until the connection closes.
  */
-const frameBytesOf = ({ length }: Buffer): number => length + (length < 126 ? 6 : length < 65_536 ? 8 : 14)
+function frameBytesOf({ length }: Buffer): number {
+  return length + (length < 126 ? 6 : length < 65_536 ? 8 : 14)
+}

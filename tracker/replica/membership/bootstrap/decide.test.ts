@@ -23,14 +23,17 @@ const identity: Identity = {
 }
 const EMPTY_PROBE_RESULT: ProbeResult = { kind: 'empty' }
 const SILENT_PROBE_RESULT: ProbeResult = { kind: 'silent' }
-const memberProbeResult = (clusterId: string): ProbeResult => ({ kind: 'member', clusterId })
 
-const decideStep = (
+function memberProbeResult(clusterId: string): ProbeResult {
+  return { kind: 'member', clusterId }
+}
+
+function decideStep(
   name: string,
   probeResults: Record<string, ProbeResult>,
   initialMembers = ['r0', 'r1', 'r2'],
   more: { identity?: Identity; neverCreatesCluster?: boolean } = {},
-): string => {
+): string {
   const s = nextBootstrapStep({
     identity: more.identity ?? null,
     name,

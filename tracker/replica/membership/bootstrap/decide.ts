@@ -108,7 +108,7 @@ export type BootstrapStep =
   | { readonly kind: 'fail'; readonly reason: string }
 
 /** Returns the next bootstrap step. After `wait`, query the other replicas again shortly. */
-export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
+export function nextBootstrapStep(input: BootstrapInput): BootstrapStep {
   const { identity, name, initialMembers, probeResults } = input
   if (identity !== null) return nextStepForStoredIdentity(input, identity)
   if (initialMembers.length > 0 && !initialMembers.includes(name))
@@ -136,12 +136,12 @@ export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
   return decideClusterCreation(input)
 }
 
-const decideClusterCreation = ({
+function decideClusterCreation({
   name,
   initialMembers,
   maxClusterVersion: own,
   probeResults,
-}: BootstrapInput): BootstrapStep => {
+}: BootstrapInput): BootstrapStep {
   const others = initialMembers.filter((n) => n !== name)
   const silent = others.filter((n) => (probeResults.get(n)?.kind ?? 'silent') === 'silent')
   if (silent.length > 0)
@@ -169,11 +169,7 @@ const decideClusterCreation = ({
  * Returns an error if a replica has an unexpected name or member list, or null. Different lists could create
  * two clusters.
  */
-const findMismatch = (
-  peerName: string,
-  mine: readonly string[],
-  a: ProbeResult | undefined,
-): string | null => {
+function findMismatch(peerName: string, mine: readonly string[], a: ProbeResult | undefined): string | null {
   if (a === undefined || (a.kind !== 'empty' && a.kind !== 'forming')) return null
   if (a.name !== undefined && a.name !== peerName)
     return `the replica at the address of "${peerName}" is named "${a.name}": correct --initial-members or --name`
@@ -186,7 +182,7 @@ const findMismatch = (
   )
 }
 
-const nextStepForStoredIdentity = (input: BootstrapInput, identity: Identity): BootstrapStep => {
+function nextStepForStoredIdentity(input: BootstrapInput, identity: Identity): BootstrapStep {
   const { name, probeResults } = input
   if (identity.name !== name)
     return failStep(
@@ -227,11 +223,14 @@ const nextStepForStoredIdentity = (input: BootstrapInput, identity: Identity): B
   return { kind: 'propose', to, reason: unreachable.length === 0 ? '' : reason }
 }
 
-const startStep = ({ phase, ...identity }: Identity): BootstrapStep => ({ kind: 'start', identity })
+function startStep({ phase, ...identity }: Identity): BootstrapStep {
+  return { kind: 'start', identity }
+}
 
 /** Returns the lowest name among the initial members. That member creates the cluster. */
-const clusterCreatorName = (identity: Pick<Identity, 'initialMembers'>): string =>
-  identity.initialMembers.map((m) => m.name).sort()[0] ?? ''
+function clusterCreatorName(identity: Pick<Identity, 'initialMembers'>): string {
+  return identity.initialMembers.map((m) => m.name).sort()[0] ?? ''
+}
 
 /** The record of a cluster that is being formed, as sent to an initial member. */
 export type NewClusterProposal = Pick<
@@ -243,10 +242,10 @@ export type NewClusterProposal = Pick<
  * Handles the bootstrap record sent by the creator of a new cluster. Returns this replica's new identity, or
  * the reason for rejecting the record.
  */
-export const acceptClusterProposal = (
+export function acceptClusterProposal(
   input: Omit<BootstrapInput, 'probeResults' | 'maxClusterVersion'>,
   p: NewClusterProposal,
-): Identity | string => {
+): Identity | string {
   const { identity, name, initialMembers, neverCreatesCluster } = input
   const me = p.initialMembers.find((m) => m.name === name)
   if (me === undefined)
@@ -278,11 +277,11 @@ export const acceptClusterProposal = (
  * Assigns IDs to the initial members. The largest allowed odd number of them become voters, in name order.
  * The rest become learners.
  */
-export const assignInitialMembers = (
+export function assignInitialMembers(
   names: readonly string[],
   addressOf: (name: string) => string | undefined,
   idOf: () => number,
-): InitialMember[] => {
+): InitialMember[] {
   const voters = largestOddUpTo(Math.min(names.length, MAX_VOTERS))
   return [...names].sort().map((name, i) => {
     const address = addressOf(name)
@@ -296,7 +295,7 @@ export const assignInitialMembers = (
 }
 
 /** Builds a member ID in [1, 2^52 - 1] from two random 32-bit words. */
-export const memberIdFromRandomWords = (high: number, low: number): number => {
+export function memberIdFromRandomWords(high: number, low: number): number {
   const id = ((high >>> 0) % 2 ** 20) * 2 ** 32 + (low >>> 0)
   return id === 0 ? 1 : id
 }
@@ -306,13 +305,15 @@ export class DataDirectoryTooNewError extends Error {
   override readonly name = 'DataDirectoryTooNewError'
 }
 
-export const encodeIdentity = (identity: Identity): Uint8Array => Buffer.from(JSON.stringify(identity))
+export function encodeIdentity(identity: Identity): Uint8Array {
+  return Buffer.from(JSON.stringify(identity))
+}
 
 /**
  * Decodes an identity. Throws DataDirectoryTooNewError if its version is above `clusterVersion`, the highest
  * that this program supports.
  */
-export const decodeIdentity = (bytes: Uint8Array, clusterVersion: number): Identity => {
+export function decodeIdentity(bytes: Uint8Array, clusterVersion: number): Identity {
   const identity = JSON.parse(Buffer.from(bytes).toString()) as Identity
   if (!(identity.version >= 1 && identity.version <= clusterVersion))
     throw new DataDirectoryTooNewError(
@@ -322,5 +323,10 @@ export const decodeIdentity = (bytes: Uint8Array, clusterVersion: number): Ident
   return identity
 }
 
-const failStep = (reason: string): BootstrapStep => ({ kind: 'fail', reason })
-const waitStep = (reason: string): BootstrapStep => ({ kind: 'wait', reason })
+function failStep(reason: string): BootstrapStep {
+  return { kind: 'fail', reason }
+}
+
+function waitStep(reason: string): BootstrapStep {
+  return { kind: 'wait', reason }
+}

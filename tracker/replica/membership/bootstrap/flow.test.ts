@@ -209,7 +209,7 @@ class TestCluster {
 
 const THREE_NAMES = ['r0', 'r1', 'r2']
 
-const assertOneCluster = (cluster: TestCluster): void => {
+function assertOneCluster(cluster: TestCluster): void {
   const identity = [...cluster.replicasByName.values()].map((r) => r.identity!)
   assert.equal(new Set(identity.map((i) => i.clusterId)).size, 1)
   assert.equal(new Set(identity.map((i) => i.memberId)).size, identity.length)
@@ -366,10 +366,10 @@ test('a cluster bootstraps at the highest version that all initial members suppo
 })
 
 /** Fakes a running single-member cluster that accepts join requests. */
-const fakeRunningCluster = (
+function fakeRunningCluster(
   cluster: TestCluster,
   leader = 'c0:1',
-): { joinedMemberIds: number[]; joinRejection: MembershipResponse | null } => {
+): { joinedMemberIds: number[]; joinRejection: MembershipResponse | null } {
   const state: { joinedMemberIds: number[]; joinRejection: MembershipResponse | null } = {
     joinedMemberIds: [],
     joinRejection: null,

@@ -445,19 +445,20 @@ export class Bootstrap {
  * Initializes the log of an initial member. A joining member starts with an empty log and gets the state from
  * the leader. Idempotent.
  */
-export const initLogForIdentity = async (
+export async function initLogForIdentity(
   log: Pick<LogStore, 'snapshot' | 'createSnapshot' | 'append'>,
   identity: Identity,
-): Promise<void> => {
+): Promise<void> {
   const ids = (learner: boolean): number[] =>
     identity.initialMembers.filter((m) => (m.learner ?? false) === learner).map((m) => m.id)
   if (identity.initialMembers.length > 0) await initializeLog(log, ids(false), ids(true))
 }
 
 /** Returns the member list with which a replica starts, before any snapshot or entry is applied. */
-export const initialDirectory = (identity: Identity): Directory =>
-  directoryOf(
+export function initialDirectory(identity: Identity): Directory {
+  return directoryOf(
     identity.initialMembers.length > 0
       ? identity.initialMembers.map(({ id, name, address }) => ({ id, name, address: address ?? '' }))
       : (identity.known ?? []),
   )
+}

@@ -62,11 +62,17 @@ export type MembershipResponse =
   /** The request was rejected. If `final` is true, a retry will not help. */
   | { readonly kind: 'rejected'; readonly message: string; readonly final: boolean }
 
-export const encodeMembershipQuery = (query: MembershipQuery): Uint8Array => encodeMessage(query)
-export const encodeMembershipResponse = (response: MembershipResponse): Uint8Array => encodeMessage(response)
+export function encodeMembershipQuery(query: MembershipQuery): Uint8Array {
+  return encodeMessage(query)
+}
 
-const encodeMessage = (value: unknown): Uint8Array =>
-  new TextEncoder().encode(JSON.stringify({ v: 1, ...(value as object) }))
+export function encodeMembershipResponse(response: MembershipResponse): Uint8Array {
+  return encodeMessage(response)
+}
+
+function encodeMessage(value: unknown): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify({ v: 1, ...(value as object) }))
+}
 
 type FieldsByKind = Record<string, Record<string, 'string' | 'number' | 'boolean' | 'object'>>
 
@@ -95,7 +101,7 @@ const RESPONSE_FIELDS: FieldsByKind = {
   rejected: { message: 'string', final: 'boolean' },
 }
 
-export const decodeMembershipQuery = (bytes: Uint8Array): MembershipQuery | null => {
+export function decodeMembershipQuery(bytes: Uint8Array): MembershipQuery | null {
   const value = parseJsonObject(bytes)
   if (value === null || !hasRequiredFields(value, QUERY_FIELDS)) return null
   if (!isPositiveIntegerOrAbsent(value.maxClusterVersion) || !isPositiveIntegerOrAbsent(value.number))
@@ -104,7 +110,7 @@ export const decodeMembershipQuery = (bytes: Uint8Array): MembershipQuery | null
   return value as MembershipQuery
 }
 
-export const decodeMembershipResponse = (bytes: Uint8Array): MembershipResponse | null => {
+export function decodeMembershipResponse(bytes: Uint8Array): MembershipResponse | null {
   const value = parseJsonObject(bytes)
   if (value === null || !hasRequiredFields(value, RESPONSE_FIELDS)) return null
   if (!isPositiveIntegerOrAbsent(value.maxClusterVersion)) return null
@@ -113,17 +119,18 @@ export const decodeMembershipResponse = (bytes: Uint8Array): MembershipResponse 
   return value as MembershipResponse
 }
 
-const hasRequiredFields = (value: Record<string, unknown>, byKind: FieldsByKind): boolean => {
+function hasRequiredFields(value: Record<string, unknown>, byKind: FieldsByKind): boolean {
   const { kind } = value
   const fields = typeof kind === 'string' && Object.hasOwn(byKind, kind) ? byKind[kind] : undefined
   if (fields === undefined) return false
   return Object.entries(fields).every(([key, type]) => typeof value[key] === type && value[key] !== null)
 }
 
-const isPositiveIntegerOrAbsent = (n: unknown): boolean =>
-  n === undefined || (Number.isSafeInteger(n) && (n as number) > 0)
+function isPositiveIntegerOrAbsent(n: unknown): boolean {
+  return n === undefined || (Number.isSafeInteger(n) && (n as number) > 0)
+}
 
-const isClusterProposal = (value: unknown): boolean => {
+function isClusterProposal(value: unknown): boolean {
   const p = value as Record<string, unknown>
   if (p.version === undefined || !isPositiveIntegerOrAbsent(p.version)) return false
   if (typeof p.clusterId !== 'string' || !Array.isArray(p.initialMembers) || p.bootstrapRecord === undefined)
@@ -137,7 +144,7 @@ const isClusterProposal = (value: unknown): boolean => {
   )
 }
 
-const parseJsonObject = (bytes: Uint8Array): Record<string, unknown> | null => {
+function parseJsonObject(bytes: Uint8Array): Record<string, unknown> | null {
   try {
     const value: unknown = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes))
     if (typeof value !== 'object' || value === null) return null

@@ -11,10 +11,12 @@ import {
 } from '../../transport/tcp.case.ts'
 import { queryIdentity, queryReplica, ReplicaQueryFailed } from './probe.ts'
 
-const queryOptionsWithKeys = (...keys: string[]) => ({
-  networkKeys: networkKeysOf(...keys),
-  now: () => performance.now(),
-})
+function queryOptionsWithKeys(...keys: string[]) {
+  return {
+    networkKeys: networkKeysOf(...keys),
+    now: () => performance.now(),
+  }
+}
 
 test('the identity query tells apart members, replicas without a cluster, unreachable ones and wrong keys', () =>
   withMembers(

@@ -22,11 +22,7 @@ export class ReplicaQueryFailed extends Error {
 }
 
 /** Sends one query of at most 64 KiB and returns the response. Tries each network key in turn. */
-export const queryReplica = async (
-  address: Address,
-  query: Uint8Array,
-  o: DialOptions,
-): Promise<Uint8Array> => {
+export async function queryReplica(address: Address, query: Uint8Array, o: DialOptions): Promise<Uint8Array> {
   if (query.length > MAX_HANDSHAKE_BODY_BYTES)
     throw new RangeError(
       `the query of ${query.length} bytes exceeds the maximum of ${MAX_HANDSHAKE_BODY_BYTES} bytes`,
@@ -55,7 +51,7 @@ export type IdentityQueryResult =
   | { readonly kind: 'wrong key' }
 
 /** Asks the replica at `address` for its identity and cluster. Network failures are returned as results. */
-export const queryIdentity = async (address: Address, o: DialOptions): Promise<IdentityQueryResult> => {
+export async function queryIdentity(address: Address, o: DialOptions): Promise<IdentityQueryResult> {
   try {
     const response = JSON.parse(
       new TextDecoder().decode(await queryReplica(address, IDENTITY_QUERY, o)),

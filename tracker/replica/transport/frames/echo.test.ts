@@ -8,16 +8,19 @@ import { raftMessageType, TimestampEchoes, WireClock } from './echo.ts'
 import { BATCH_FRAME, type Frame, KEEPALIVE_FRAME, newFrame, RAFT_MESSAGE_FRAME } from './frame.ts'
 
 /** Encodes a raftpb.Message from member 1 to member 2. Type and term must be below 128. */
-const raftMessageOf = (type: number, term: number): Uint8Array =>
-  Uint8Array.of(8, type, 16, 2, 24, 1, 32, term)
+function raftMessageOf(type: number, term: number): Uint8Array {
+  return Uint8Array.of(8, type, 16, 2, 24, 1, 32, term)
+}
 
-const frameWith = (change: Partial<Frame>): Frame => ({
-  ...newFrame(),
-  kind: RAFT_MESSAGE_FRAME,
-  from: 1,
-  isLeader: true,
-  ...change,
-})
+function frameWith(change: Partial<Frame>): Frame {
+  return {
+    ...newFrame(),
+    kind: RAFT_MESSAGE_FRAME,
+    from: 1,
+    isLeader: true,
+    ...change,
+  }
+}
 
 test('a follower echoes the timestamps only of frames that reset its election timer', () => {
   const cases: [Partial<Frame>, boolean][] = [

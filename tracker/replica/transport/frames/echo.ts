@@ -9,8 +9,9 @@ import { type Frame, RAFT_MESSAGE_FRAME } from './frame.ts'
 /**
  * Returns the raftpb.MessageType of an encoded message, or -1 if it has none. The core writes the type first.
  */
-export const raftMessageType = (message: Uint8Array): number =>
-  message.length >= 2 && message[0] === 0x08 && message[1]! < 0x80 ? message[1]! : -1
+export function raftMessageType(message: Uint8Array): number {
+  return message.length >= 2 && message[0] === 0x08 && message[1]! < 0x80 ? message[1]! : -1
+}
 
 export class TimestampEchoes {
   private currentTerm = 0
@@ -57,7 +58,7 @@ export class TimestampEchoes {
   }
 }
 
-const resetsElectionTimer = (frame: Frame): boolean => {
+function resetsElectionTimer(frame: Frame): boolean {
   if (frame.kind !== RAFT_MESSAGE_FRAME || !frame.isLeader) return false
   const type = raftMessageType(frame.body)
   // The message's term must equal the frame header's, because the Raft core resets its timer based on the
@@ -69,7 +70,7 @@ const resetsElectionTimer = (frame: Frame): boolean => {
  * Returns the term (field 4) of a raftpb.Message, or -1. The core writes the varints type, to, from and term
  * in that order.
  */
-const raftMessageTerm = (message: Uint8Array): number => {
+function raftMessageTerm(message: Uint8Array): number {
   let at = 0
   for (let field = 1; field <= 4; field++) {
     if (message[at++] !== field * 8) return -1

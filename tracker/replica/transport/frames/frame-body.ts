@@ -50,7 +50,7 @@ export const STREAM_STATUS_REJECTED = 2
 /** Maximum size of the stream metadata that a STREAM_BEGIN frame carries. */
 export const MAX_STREAM_METADATA_BYTES = 60 * 1024
 
-export const encodeStreamBegin = (stream: number, totalBytes: number): Uint8Array => {
+export function encodeStreamBegin(stream: number, totalBytes: number): Uint8Array {
   const bytes = new Uint8Array(16)
   const view = new DataView(bytes.buffer)
   view.setUint32(0, stream, true)
@@ -58,9 +58,9 @@ export const encodeStreamBegin = (stream: number, totalBytes: number): Uint8Arra
   return bytes
 }
 
-export const decodeStreamBegin = (
+export function decodeStreamBegin(
   body: Uint8Array,
-): { streamId: number; totalBytes: number; streamMetadata: Uint8Array } | null => {
+): { streamId: number; totalBytes: number; streamMetadata: Uint8Array } | null {
   if (body.length < 16 || body.length > 16 + MAX_STREAM_METADATA_BYTES) return null
   const view = dataViewOf(body)
   const totalBytes = view.getFloat64(8, true)
@@ -71,7 +71,7 @@ export const decodeStreamBegin = (
 /**
  * Encodes the head of a STREAM_CHUNK (`number` is the chunk's) or a whole STREAM_END (`number` is the count).
  */
-export const encodeChunkId = (stream: number, number: number): Uint8Array => {
+export function encodeChunkId(stream: number, number: number): Uint8Array {
   const bytes = new Uint8Array(8)
   const view = new DataView(bytes.buffer)
   view.setUint32(0, stream, true)
@@ -79,9 +79,9 @@ export const encodeChunkId = (stream: number, number: number): Uint8Array => {
   return bytes
 }
 
-export const decodeStreamChunkOrEnd = (
+export function decodeStreamChunkOrEnd(
   body: Uint8Array,
-): { streamId: number; number: number; bytes: Uint8Array } | null => {
+): { streamId: number; number: number; bytes: Uint8Array } | null {
   if (body.length < 8) return null
   const view = dataViewOf(body)
   return { streamId: view.getUint32(0, true), number: view.getUint32(4, true), bytes: body.subarray(8) }
@@ -89,7 +89,7 @@ export const decodeStreamChunkOrEnd = (
 
 export type StreamAck = { streamId: number; status: number; nextChunkNumber: number; message: string }
 
-export const encodeStreamAck = (ack: StreamAck): Uint8Array => {
+export function encodeStreamAck(ack: StreamAck): Uint8Array {
   const text = new TextEncoder().encode(ack.message.slice(0, MAX_REJECTION_MESSAGE_LENGTH))
   const bytes = new Uint8Array(12 + text.length)
   const view = new DataView(bytes.buffer)
@@ -100,7 +100,7 @@ export const encodeStreamAck = (ack: StreamAck): Uint8Array => {
   return bytes
 }
 
-export const decodeStreamAck = (body: Uint8Array): StreamAck | null => {
+export function decodeStreamAck(body: Uint8Array): StreamAck | null {
   if (body.length < 12) return null
   const view = dataViewOf(body)
   const status = view.getUint8(4)
@@ -122,7 +122,7 @@ export type IncarnationInfo = {
 }
 
 /** Parses the details of the sender's start in a HELLO frame. Returns null if it is absent or malformed. */
-const parseIncarnationInfo = (value: unknown): IncarnationInfo | null => {
+function parseIncarnationInfo(value: unknown): IncarnationInfo | null {
   const { nonce, incarnation, writeBatchCount, lastIndex } = (value ?? {}) as Record<string, unknown>
   if (
     !isNonNegativeInteger(incarnation) ||
@@ -134,7 +134,9 @@ const parseIncarnationInfo = (value: unknown): IncarnationInfo | null => {
   return { nonce, incarnation, writeBatchCount, lastIndex }
 }
 
-export const isNonNegativeInteger = (n: unknown): n is number => Number.isSafeInteger(n) && (n as number) >= 0
+export function isNonNegativeInteger(n: unknown): n is number {
+  return Number.isSafeInteger(n) && (n as number) >= 0
+}
 
 /** The first frame of a connection, which identifies both members and the channel. */
 export type Hello = {
@@ -160,7 +162,7 @@ export type Hello = {
   readonly incarnationInfo?: IncarnationInfo
 }
 
-export const decodeHello = (body: Uint8Array): Hello | null => {
+export function decodeHello(body: Uint8Array): Hello | null {
   const h = parseJsonObject(body)
   if (h === null || typeof h.clusterId !== 'string' || typeof h.name !== 'string') return null
   if (h.address !== undefined && typeof h.address !== 'string') return null
@@ -202,22 +204,26 @@ const REJECTION_CODES = [
 const MAX_REJECTION_MESSAGE_LENGTH = 1000
 
 /** Returns true for a rejection that ends without an administrator. */
-export const isTransientRejection = ({ code }: Rejection): boolean =>
-  ['superseded', 'injected fault', 'no cluster yet', 'possible duplicate'].includes(code)
+export function isTransientRejection({ code }: Rejection): boolean {
+  return ['superseded', 'injected fault', 'no cluster yet', 'possible duplicate'].includes(code)
+}
 
-export const encodeRejection = ({ message, ...rest }: Rejection): Uint8Array =>
-  encodeJson({ ...rest, message: message.slice(0, MAX_REJECTION_MESSAGE_LENGTH) })
+export function encodeRejection({ message, ...rest }: Rejection): Uint8Array {
+  return encodeJson({ ...rest, message: message.slice(0, MAX_REJECTION_MESSAGE_LENGTH) })
+}
 
-export const decodeRejection = (body: Uint8Array): Rejection | null => {
+export function decodeRejection(body: Uint8Array): Rejection | null {
   const r = parseJsonObject(body)
   if (r === null || typeof r.message !== 'string' || typeof r.code !== 'string') return null
   const code = REJECTION_CODES.find((c) => c === r.code) ?? 'malformed'
   return { code, message: r.message, ...(r.final === true ? { final: true } : {}) }
 }
 
-export const encodeJson = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))
+export function encodeJson(value: unknown): Uint8Array {
+  return new TextEncoder().encode(JSON.stringify(value))
+}
 
-const parseJsonObject = (body: Uint8Array): Record<string, unknown> | null => {
+function parseJsonObject(body: Uint8Array): Record<string, unknown> | null {
   try {
     const value: unknown = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body))
     return typeof value === 'object' && value !== null ? (value as Record<string, unknown>) : null
@@ -226,5 +232,6 @@ const parseJsonObject = (body: Uint8Array): Record<string, unknown> | null => {
   }
 }
 
-export const dataViewOf = (body: Uint8Array): DataView =>
-  new DataView(body.buffer, body.byteOffset, body.byteLength)
+export function dataViewOf(body: Uint8Array): DataView {
+  return new DataView(body.buffer, body.byteOffset, body.byteLength)
+}

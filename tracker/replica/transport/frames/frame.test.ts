@@ -67,16 +67,18 @@ const arbitraryFrame: fc.Arbitrary<FrameSample> = fc.record({
   body: fc.uint8Array({ maxLength: 5000 }),
 })
 
-const encodeSample = (s: FrameSample): Buffer => {
+function encodeSample(s: FrameSample): Buffer {
   const bytes = Buffer.alloc(HEADER_BYTES + s.body.length)
   writeHeader(new DataView(bytes.buffer, bytes.byteOffset), 0, s.head, s.stamp, s.body.length)
   bytes.set(s.body, HEADER_BYTES)
   return bytes
 }
 
-const copyFrame = (f: Frame): Frame => ({ ...f, body: Uint8Array.from(f.body) })
+function copyFrame(f: Frame): Frame {
+  return { ...f, body: Uint8Array.from(f.body) }
+}
 
-const decodeAll = (decoder: FrameDecoder, pieces: Iterable<Uint8Array>): Frame[] => {
+function decodeAll(decoder: FrameDecoder, pieces: Iterable<Uint8Array>): Frame[] {
   const out: Frame[] = []
   for (const piece of pieces) {
     decoder.push(piece)
@@ -86,7 +88,7 @@ const decodeAll = (decoder: FrameDecoder, pieces: Iterable<Uint8Array>): Frame[]
 }
 
 /** Splits `bytes` at each fraction in `cuts`, taken of the remaining length. */
-const splitAt = (bytes: Buffer, cuts: readonly number[]): Buffer[] => {
+function splitAt(bytes: Buffer, cuts: readonly number[]): Buffer[] {
   const out: Buffer[] = []
   let at = 0
   for (const c of cuts) {
@@ -312,21 +314,25 @@ test('the digest of a cluster ID is its first 64 bits', () => {
   assert.throws(() => clusterIdPrefixWords('0123'), RangeError)
 })
 
-const sampleBaseHeaderFields = (kind: number): BaseHeaderFields => ({
-  kind,
-  maxClusterVersion: 1,
-  clusterIdHighWord: 1,
-  clusterIdLowWord: 2,
-  from: 3,
-  to: 4,
-  senderTimestampUs: 5,
-})
+function sampleBaseHeaderFields(kind: number): BaseHeaderFields {
+  return {
+    kind,
+    maxClusterVersion: 1,
+    clusterIdHighWord: 1,
+    clusterIdLowWord: 2,
+    from: 3,
+    to: 4,
+    senderTimestampUs: 5,
+  }
+}
 
-const sampleRaftHeaderFields = (): RaftHeaderFields => ({
-  term: 1,
-  isLeader: false,
-  diskFailing: false,
-  leaseAgeMs: Number.POSITIVE_INFINITY,
-  leaderCommitIndex: 0,
-  echoedTimestampUs: -1,
-})
+function sampleRaftHeaderFields(): RaftHeaderFields {
+  return {
+    term: 1,
+    isLeader: false,
+    diskFailing: false,
+    leaseAgeMs: Number.POSITIVE_INFINITY,
+    leaderCommitIndex: 0,
+    echoedTimestampUs: -1,
+  }
+}

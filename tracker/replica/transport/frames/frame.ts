@@ -109,27 +109,31 @@ export type Frame = RaftHeaderFields & {
   body: Uint8Array
 }
 
-export const newRaftHeaderFields = (): RaftHeaderFields => ({
-  term: 0,
-  isLeader: false,
-  diskFailing: false,
-  leaseAgeMs: Number.POSITIVE_INFINITY,
-  leaderCommitIndex: 0,
-  echoedTimestampUs: -1,
-})
+export function newRaftHeaderFields(): RaftHeaderFields {
+  return {
+    term: 0,
+    isLeader: false,
+    diskFailing: false,
+    leaseAgeMs: Number.POSITIVE_INFINITY,
+    leaderCommitIndex: 0,
+    echoedTimestampUs: -1,
+  }
+}
 
-export const newFrame = (): Frame => ({
-  ...newRaftHeaderFields(),
-  kind: 0,
-  maxClusterVersion: 0,
-  clusterIdHighWord: 0,
-  clusterIdLowWord: 0,
-  from: 0,
-  to: 0,
-  senderTimestampUs: 0,
-  echoedLocalTimeMs: Number.NEGATIVE_INFINITY,
-  body: new Uint8Array(0),
-})
+export function newFrame(): Frame {
+  return {
+    ...newRaftHeaderFields(),
+    kind: 0,
+    maxClusterVersion: 0,
+    clusterIdHighWord: 0,
+    clusterIdLowWord: 0,
+    from: 0,
+    to: 0,
+    senderTimestampUs: 0,
+    echoedLocalTimeMs: Number.NEGATIVE_INFINITY,
+    body: new Uint8Array(0),
+  }
+}
 
 /** The frame header's fields other than the Raft and lease state. */
 export type BaseHeaderFields = Pick<
@@ -144,7 +148,7 @@ export type BaseHeaderFields = Pick<
 >
 
 /** Returns the first 64 bits of a cluster ID (32 hexadecimal digits) as two halves, or zeros for ''. */
-export const clusterIdPrefixWords = (clusterId: string): { high: number; low: number } => {
+export function clusterIdPrefixWords(clusterId: string): { high: number; low: number } {
   if (clusterId === '') return { high: 0, low: 0 }
   if (!/^[0-9a-f]{32}$/.test(clusterId))
     throw new RangeError(`invalid cluster ID "${clusterId}": expected 32 hexadecimal digits`)
@@ -155,13 +159,13 @@ export const clusterIdPrefixWords = (clusterId: string): { high: number; low: nu
 }
 
 /** Writes a header at `at`. Throws RangeError if a value does not fit, which is a bug in the caller. */
-export const writeHeader = (
+export function writeHeader(
   view: DataView,
   at: number,
   head: BaseHeaderFields,
   stamp: RaftHeaderFields,
   bodyBytes: number,
-): void => {
+): void {
   if (bodyBytes > MAX_BODY_BYTES)
     throw new RangeError(
       `a frame of ${bodyBytes + HEADER_BYTES} bytes exceeds the maximum of ${MAX_FRAME_BYTES} bytes`,
@@ -202,11 +206,11 @@ export type FrameError =
   'not a frame' | 'unknown kind' | 'unknown flags' | 'too long' | 'bad member' | typeof OLD_RELEASE_ERROR
 
 /** Validates the header at `at`. Returns the body length, or the reason why it is invalid. */
-export const bodyLengthOrHeaderError = (
+export function bodyLengthOrHeaderError(
   view: DataView,
   at: number,
   maxBodyBytes: number,
-): number | FrameError => {
+): number | FrameError {
   const format = view.getUint8(at + 7)
   if (format !== FRAME_FORMAT_VERSION) return format === 1 ? OLD_RELEASE_ERROR : 'not a frame'
   const kind = view.getUint8(at + 4)
@@ -219,7 +223,7 @@ export const bodyLengthOrHeaderError = (
 }
 
 /** Reads a header that `bodyLengthOrHeaderError` has accepted. */
-export const readHeader = (view: DataView, at: number, out: Frame): void => {
+export function readHeader(view: DataView, at: number, out: Frame): void {
   const flags = view.getUint8(at + 6)
   const lease = view.getUint32(at + 36, true)
   out.kind = view.getUint8(at + 4)
@@ -238,21 +242,23 @@ export const readHeader = (view: DataView, at: number, out: Frame): void => {
   out.echoedLocalTimeMs = Number.NEGATIVE_INFINITY
 }
 
-const writeMemberId = (view: DataView, at: number, id: number): void => {
+function writeMemberId(view: DataView, at: number, id: number): void {
   if (!(id >= 0 && id < 2 ** 52)) throw new RangeError(`invalid member ID ${id}: it must be below 2^52`)
   view.setUint32(at, id >>> 0, true)
   view.setUint32(at + 4, Math.floor(id / TWO_POW_32), true)
 }
 
-const readMemberId = (view: DataView, at: number): number =>
-  view.getUint32(at, true) + view.getUint32(at + 4, true) * TWO_POW_32
+function readMemberId(view: DataView, at: number): number {
+  return view.getUint32(at, true) + view.getUint32(at + 4, true) * TWO_POW_32
+}
 
 /** Writes a 48-bit integer, which is enough for 8.9 years of microseconds and for any log index. */
-export const writeUint48 = (view: DataView, at: number, n: number): void => {
+export function writeUint48(view: DataView, at: number, n: number): void {
   if (!(n >= 0 && n < TWO_POW_48)) throw new RangeError(`${n} does not fit in 48 bits`)
   view.setUint32(at, n >>> 0, true)
   view.setUint16(at + 4, Math.floor(n / TWO_POW_32), true)
 }
 
-export const readUint48 = (view: DataView, at: number): number =>
-  view.getUint32(at, true) + view.getUint16(at + 4, true) * TWO_POW_32
+export function readUint48(view: DataView, at: number): number {
+  return view.getUint32(at, true) + view.getUint16(at + 4, true) * TWO_POW_32
+}

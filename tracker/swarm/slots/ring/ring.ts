@@ -15,7 +15,9 @@ const VIRTUAL_NODES_PER_SHARD = 16
 export const ALL_SLOTS: readonly number[] = Array.from({ length: SLOT_COUNT }, (_, slot) => slot)
 
 /** Returns the slot that contains a 32-bit position on the circle. */
-export const slotAtPosition = (position: number): number => position >>> (32 - SLOT_BITS)
+export function slotAtPosition(position: number): number {
+  return position >>> (32 - SLOT_BITS)
+}
 
 /** Returns, for each slot, the clockwise distance in slots to the next virtual node of a shard. */
 function distancesToShard(shard: number): Uint16Array {

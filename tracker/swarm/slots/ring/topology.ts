@@ -94,35 +94,42 @@ export const INITIAL_SHARD_STATE: ShardState = {
   handOvers: {},
 }
 
-export const findShard = (topology: Topology | null, id: number): ShardInfo | undefined =>
-  topology?.shards.find((shard) => shard.id === id)
+export function findShard(topology: Topology | null, id: number): ShardInfo | undefined {
+  return topology?.shards.find((shard) => shard.id === id)
+}
 
 /** True if the shard with this number is still the one with this serial, and is not removed. */
-export const isCurrentShard = (topology: Topology | null, id: number, serial: number): boolean =>
-  findShard(topology, id)?.serial === serial && findShard(topology, id)?.phase !== 'removed'
+export function isCurrentShard(topology: Topology | null, id: number, serial: number): boolean {
+  return findShard(topology, id)?.serial === serial && findShard(topology, id)?.phase !== 'removed'
+}
 
-export const generationOf = ({ generation, serial }: ShardInfo): number => generation ?? serial
+export function generationOf({ generation, serial }: ShardInfo): number {
+  return generation ?? serial
+}
 
 /**
  * Returns the shards of `other` whose registration or removal `topology` lacks. If a recovery let two
  * clusters register with one number, the earlier one counts, because it is more likely to have data.
  */
-export const shardsUnknownTo = (topology: Topology, other: Topology): ShardInfo[] =>
-  other.shards.filter((shard) => {
+export function shardsUnknownTo(topology: Topology, other: Topology): ShardInfo[] {
+  return other.shards.filter((shard) => {
     const known = findShard(topology, shard.id)
     if (known?.clusterId === shard.clusterId) return shard.phase === 'removed' && known.phase !== 'removed'
     return !known || (generationOf(shard) - generationOf(known) || known.serial - shard.serial) > 0
   })
+}
 
 /** True if a shard replaces `current` with `next`. After a recovery, a higher version is not enough. */
-export const supersedes = (next: Topology, current: Topology | null): boolean =>
-  current === null || (next.version > current.version && shardsUnknownTo(next, current).length === 0)
+export function supersedes(next: Topology, current: Topology | null): boolean {
+  return current === null || (next.version > current.version && shardsUnknownTo(next, current).length === 0)
+}
 
 /** Returns the part of the plan that is not done yet, given the owner of each slot. */
-export const pendingMoves = (plan: readonly PlannedMove[], owners: readonly number[]): PlannedMove[] =>
-  plan
+export function pendingMoves(plan: readonly PlannedMove[], owners: readonly number[]): PlannedMove[] {
+  return plan
     .map(({ to, slots }) => ({ to, slots: slots.filter((slot) => owners[slot] !== to) }))
     .filter(({ slots }) => slots.length > 0)
+}
 
 export type SlotMove = { readonly from: number; readonly to: number; readonly slots: number[] }
 

@@ -47,7 +47,9 @@ export type Context = {
  * Appends a sequence's seed to the torrent names in a path. The agent compares torrents that have equal names
  * or file lengths, which would take quadratic time if all sequences of a batch had the same ones.
  */
-const tagged = (path: string, seed: number): string => path.replace(/\b(film|album)\b/g, `$1_${seed}`)
+function tagged(path: string, seed: number): string {
+  return path.replace(/\b(film|album)\b/g, `$1_${seed}`)
+}
 
 /** Returns torrents whose names collide, with equal, overlapping and different content. */
 function catalog(random: Random, seed: number): Map<string, TestTorrent> {
@@ -636,11 +638,13 @@ export class Sequence {
   }
 }
 
-const stamp = ({ dev, ino, size, mtimeMs }: fs.Stats): string => `${dev}:${ino}:${size}:${mtimeMs}`
+function stamp({ dev, ino, size, mtimeMs }: fs.Stats): string {
+  return `${dev}:${ino}:${size}:${mtimeMs}`
+}
 
 /** Returns a rejection handler that swallows one class of errors. */
-const ignore =
-  (kind: new () => Error) =>
-  (error: unknown): void => {
+function ignore(kind: new () => Error) {
+  return (error: unknown): void => {
     if (!(error instanceof kind)) throw error
   }
+}

@@ -14,11 +14,13 @@ type UserFile = {
 }
 
 /** Returns whether `found` has every byte of `data` that is not zero. */
-export const fills = (data: Buffer, found: Buffer): boolean =>
-  found.length >= data.length && data.every((byte, i) => byte === 0 || byte === found[i])
+export function fills(data: Buffer, found: Buffer): boolean {
+  return found.length >= data.length && data.every((byte, i) => byte === 0 || byte === found[i])
+}
 
-const holds = ({ data, partial }: UserFile, found: Buffer | null): boolean =>
-  found !== null && (found.equals(data) || (partial && fills(data, found)))
+function holds({ data, partial }: UserFile, found: Buffer | null): boolean {
+  return found !== null && (found.equals(data) || (partial && fills(data, found)))
+}
 
 export function lstat(path: string): fs.Stats | undefined {
   try {
@@ -29,7 +31,9 @@ export function lstat(path: string): fs.Stats | undefined {
 }
 
 /** Returns null for anything but a regular file. */
-const read = (path: string): Buffer | null => (lstat(path)?.isFile() ? fs.readFileSync(path) : null)
+function read(path: string): Buffer | null {
+  return lstat(path)?.isFile() ? fs.readFileSync(path) : null
+}
 
 function inode(path: string): string {
   const stats = lstat(path)
@@ -37,7 +41,9 @@ function inode(path: string): string {
 }
 
 /** Tells a file from a later one at its path, even if that one reuses the inode. */
-const identity = (path: string): string => `${inode(path)}:${lstat(path)?.birthtimeMs}`
+function identity(path: string): string {
+  return `${inode(path)}:${lstat(path)?.birthtimeMs}`
+}
 
 /** Every path is absolute and has no symlinks in its directories. */
 export class UserFiles {
