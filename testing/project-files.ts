@@ -20,6 +20,7 @@ export function projectFiles(pattern: string | string[]): string[] {
 export type Import = {
   /** A path relative to `ROOT` for the project's own files, and otherwise the name of the module. */
   readonly target: string
+  readonly isRelative: boolean
   readonly kind: 'static' | 'dynamic' | 'type'
 }
 
@@ -33,6 +34,7 @@ export function importsOf(path: string): Import[] {
     [...readFileSync(resolve(ROOT, path), 'utf8').matchAll(IMPORT_PATTERN)].map(
       ([, type, name, dynamic]) => ({
         target: resolveImport(name ?? dynamic!, path),
+        isRelative: (name ?? dynamic!).startsWith('.'),
         kind: type ? 'type' : dynamic ? 'dynamic' : 'static',
       }),
     ),

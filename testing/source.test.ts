@@ -79,6 +79,19 @@ for (const [rule, isForbidden] of Object.entries(FORBIDDEN_IMPORT_RULES))
     assert.deepEqual(importEdges.filter(isForbidden), [])
   })
 
+test('other folders import lib/ by package name', () => {
+  // skep.ts starts the bundle cache, before any package is resolved.
+  const relativeImports = sourceFiles
+    .filter(({ path }) => path !== 'skep.ts')
+    .flatMap(({ path }) =>
+      importsOf(path)
+        .filter(({ target }) => target.startsWith('lib/') && workspaceOf(target) !== workspaceOf(path))
+        .filter(({ isRelative }) => isRelative)
+        .map(({ target }) => `${path} imports ${target}`),
+    )
+  assert.deepEqual(relativeImports, [])
+})
+
 for (const [program, layers] of Object.entries(LAYERS))
   test(`imports point down the layers of ${program}/`, () => {
     const layerOf = (path: string): number => layers.indexOf(path.split('/')[1]!)

@@ -8,7 +8,9 @@ const DOCS = new URL('..', import.meta.url)
 /** URL prefix for files outside docs/. Without it, links to such files are rendered as plain text. */
 const SOURCE_URL = process.env.SKEP_SOURCE_URL?.replace(/\/$/, '')
 
-const read = (path) => readFileSync(new URL(path, DOCS), 'utf8')
+function read(path) {
+  return readFileSync(new URL(path, DOCS), 'utf8')
+}
 
 /** Builds the sidebar from the headings and lists in README.md, followed by the decision records. */
 function sidebar() {

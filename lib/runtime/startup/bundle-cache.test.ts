@@ -28,7 +28,8 @@ function createCheckout(t: TestContext) {
   t.after(() => rmSync(root, { recursive: true }))
   for (const path of ['skep.ts', 'package.json', 'lib/runtime/startup', 'tools/bundle.ts'])
     cpSync(join(ROOT, path), join(root, path), { recursive: true })
-  mkdirSync(join(root, 'node_modules'))
+  mkdirSync(join(root, 'node_modules/@skep'), { recursive: true })
+  symlinkSync(join(root, 'lib/runtime'), join(root, 'node_modules/@skep/runtime'), 'junction')
   symlinkSync(join(ROOT, 'node_modules/rolldown'), join(root, 'node_modules/rolldown'), 'junction')
   mkdirSync(join(root, 'cli'))
   writeFileSync(
