@@ -328,7 +328,8 @@ export function trackerRows(views: readonly TrackerStatus[], nowMs: number): Tra
       leechers,
       problem: message === '' ? null : message,
       lastEndpoint: lastEndpoint === '' ? null : lastEndpoint,
-      // Round the next announce time to seconds, so that clock jitter does not send updates to control clients.
+      // Round the next announce time to seconds, so that clock jitter does not send updates to control
+      // clients.
       nextAt: msUntilNextAnnounce === null ? null : Math.round((nowMs + msUntilNextAnnounce) / 1000) * 1000,
     }),
   )

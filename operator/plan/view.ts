@@ -354,8 +354,8 @@ export function resizeStep(
     fromReplicas: v.observed.statefulSet?.replicas ?? 0,
     toReplicas,
     cause,
-    // Only scaling changes the skep.dev/size annotation. Stopping all pods, as in hibernation, keeps it so that
-    // the same number of pods can be started again.
+    // Only scaling changes the skep.dev/size annotation. Stopping all pods, as in hibernation, keeps it so
+    // that the same number of pods can be started again.
     objectDecisions: {
       ...v.objectDecisions,
       statefulSetReplicas: toReplicas,

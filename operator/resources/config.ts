@@ -98,8 +98,8 @@ function sharedTrackerOptions(s: SpecWithDefaults): Record<string, unknown> {
     'control-host': '0.0.0.0',
     'control-port': CONTROL_API_PORT,
     'replica-port': REPLICA_TO_REPLICA_PORT,
-    // Setting `max-voters` to 1 keeps replicas from promoting learners, because the operator chooses the voters
-    // (plan/membership.ts). The replicas still swap a lost voter for its replacement on their own.
+    // Setting `max-voters` to 1 keeps replicas from promoting learners, because the operator chooses the
+    // voters (plan/membership.ts). The replicas still swap a lost voter for its replacement on their own.
     'max-voters': 1,
     'prefer-highest': s.preferHighest ? 'on' : 'off',
     keepalive: s.keepalive,

@@ -112,7 +112,9 @@ export class AnnouncePipeline {
     return this.lastAuthFailure
   }
 
-  /** Takes over the outcome of another shard's pipeline. `detail` is its `intervalSeconds` or `authFailure`. */
+  /**
+   * Takes over the outcome of another shard's pipeline. `detail` is its `intervalSeconds` or `authFailure`.
+   */
   adoptForwardedOutcome(outcome: number, detail: number): void {
     if (outcome === outcomes.UNAUTHORIZED) this.lastAuthFailure = detail
     else if (outcomes.isSuccess(outcome)) this.lastIntervalSeconds = detail

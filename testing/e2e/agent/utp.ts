@@ -191,19 +191,20 @@ function holePunchScenario(seeder: PeerKind, relay: PeerKind, leecher: PeerKind)
         outer.hosts[2]!,
       ]
       const fixture = new Fixture(join(outer.folder, 'peers'), hosts, outer.seed)
-      // A libtorrent relay knows a peer only by its source port, which is the listen port only over uTP. Agents
-      // dial an Internet relay by uTP, but would prefer TCP for this private address.
+      // A libtorrent relay knows a peer only by its source port, which is the listen port only over uTP.
+      // Agents dial an Internet relay by uTP, but would prefer TCP for this private address.
       if (relay === 'libtorrent') filterInput(hosts[2]!, `tcp dport ${PEER_PORT} reject with tcp reset`)
       try {
         const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES)
         await startPeer(fixture, relay, shared, { host: 2, seeds: false, downloadLimit: 8192 })
         await startPeer(fixture, seeder, shared, { host: 0, seeds: true })
-        // The seeder must not learn of the leecher from the tracker or the relay's first PEX message. It would
-        // then dial too, which can open both routers without a rendezvous.
+        // The seeder must not learn of the leecher from the tracker or the relay's first PEX message. It
+        // would then dial too, which can open both routers without a rendezvous.
         runOn(routers[0]!, `nft add rule inet filter forward ip daddr ${HUB_IPV4_ADDRESS} drop`)
         await sleep(FIRST_PEX_WAIT_MS)
         // Both sides dial at the rendezvous, but only the seeder's dial is sure to find an open router.
-        // libtorrent keeps the dial of the side with the lower port, and chooses at random between equal ports.
+        // libtorrent keeps the dial of the side with the lower port, and chooses at random between equal
+        // ports.
         const leecherOptions = { host: 1, seeds: false, libtorrentPort: PEER_PORT + 1 }
         const elapsed = await timeDownload(await startPeer(fixture, leecher, shared, leecherOptions))
         if (await hasContent(join(fixture.folder, 'downloads-2', shared.name), shared))
