@@ -407,6 +407,41 @@ test('Torrents stop writing before they use the reserve of a disk, and continue 
   await deleteTorrent('second')
 })
 
+test('the stalled download of a Torrent does not take the space that its takeover needs', async (t) => {
+  const disk = join(folder, 'heir/datasets')
+  mkdirSync(disk, { recursive: true })
+  if (spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=20m', 'tmpfs', disk]).status !== 0)
+    return t.skip('root: needed to mount a small file system')
+  const removeNode = async (node: string): Promise<void> => {
+    await killNode(node)
+    agents.delete(node)
+    cluster.remove('Pod', node)
+  }
+  t.after(async () => {
+    await removeNode('heir')
+    execFileSync('umount', [disk])
+  })
+  const nodeSelector = { case: 'takeover' }
+  const files = { half: randomBytes(12 << 20) }
+  await startNode('donor', nodeSelector)
+  await distribute('half', { source: { urls: [origin.serve('/half', files.half)] }, nodeSelector })
+  await startNode('heir', nodeSelector, { 'max-down': '20KB' })
+  await until('the download runs', TIMEOUT_MS, async () => {
+    await cluster.reconcile()
+    return (await agents.get('heir')!.client.list()).torrents.some(({ state }) => state === 'downloading')
+  })
+  await removeNode('donor')
+  await cluster.reconcile()
+  cluster.clockOffsetMs += TAKEOVER_DELAY_MS
+  await until('the heir has fetched the files', TIMEOUT_MS, async () => {
+    await cluster.reconcile()
+    assert.deepEqual(cluster.getTorrent('half')!.status!.failures ?? [], [])
+    return existsSync(pathOn('heir', 'half/current/half'))
+  })
+  assertFiles(['heir'], 'half/current', files)
+  await deleteTorrent('half')
+})
+
 test('a Hub repository shows its commit and unused patterns, and a failed attempt keeps its files', async (t) => {
   const hub = await Origin.start()
   t.after(() => hub.close())

@@ -27,14 +27,14 @@ const stateFileSchema = v.pipe(
 export class Datasets {
   private readonly session: Session
   private readonly datasetDir: string
-  private readonly claimSpace: ClaimSpace
+  private readonly spaceClaimsOf: (dataset: string) => ClaimSpace
   private readonly datasetsByName = new Map<string, Dataset>()
   private timer: NodeJS.Timeout | undefined
 
   constructor(session: Session, datasetDir: string, reservePercent: number) {
     this.session = session
     this.datasetDir = datasetDir
-    this.claimSpace = createSpaceClaims(datasetDir, reservePercent)
+    this.spaceClaimsOf = createSpaceClaims(datasetDir, reservePercent)
   }
 
   /** Loads the saved datasets and continues their work. A fetch does not survive a restart. */
@@ -51,7 +51,7 @@ export class Datasets {
       if (saved.success)
         this.datasetsByName.set(
           saved.output.spec.name,
-          new Dataset(saved.output, session, datasetDir, this.claimSpace),
+          new Dataset(saved.output, session, datasetDir, this.spaceClaimsOf(saved.output.spec.name)),
         )
       else session.context.log.warn({ path }, 'cannot load a dataset')
     }
@@ -91,7 +91,7 @@ export class Datasets {
     const { name, infoHash, keepVersions, retainFiles, fetchId, torrent, source } = command
     const spec = { name, infoHash, keepVersions, retainFiles, fetchId }
     const dataset =
-      known ?? new Dataset({ spec, history: [] }, this.session, this.datasetDir, this.claimSpace)
+      known ?? new Dataset({ spec, history: [] }, this.session, this.datasetDir, this.spaceClaimsOf(name))
     dataset.set(spec, torrent, source)
     this.datasetsByName.set(name, dataset)
     return null

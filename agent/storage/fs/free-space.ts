@@ -64,25 +64,33 @@ export async function requireFreeSpace(directory: string, neededBytes: number): 
 
 /**
  * Replaces the claim of `writer` with the bytes that it still has to write. A claim of 0 always succeeds.
- * Rejects, and ends the claim, if the bytes do not fit beside the reserve and the other writers' claims.
+ * Rejects, and ends the claim, if the bytes do not fit beside the reserve and the claims of other datasets.
  */
 export type ClaimSpace = (writer: string, neededBytes: number) => Promise<void>
 
-/** Returns a `ClaimSpace` that keeps `reservePercent` of the size of the file system of `directory` free. */
-export function createSpaceClaims(directory: string, reservePercent: number): ClaimSpace {
-  const claims = new Map<string, number>()
-  return async (writer, neededBytes) => {
+/**
+ * Returns a function that gives each dataset its `ClaimSpace`. Together they keep `reservePercent` of the
+ * size of the file system of `directory` free. The writers of one dataset do not count each other's claims,
+ * because a fetch replaces a stalled download.
+ */
+export function createSpaceClaims(
+  directory: string,
+  reservePercent: number,
+): (dataset: string) => ClaimSpace {
+  const claims = new Map<string, { readonly dataset: string; readonly bytes: number }>()
+  return (dataset) => async (writer, neededBytes) => {
     if (neededBytes === 0) return void claims.delete(writer)
     const { bavail, bsize, blocks } = await statfs(directory)
     // Nothing is awaited from here on, so two writers cannot get the same space.
     claims.delete(writer)
     const reservedBytes = Math.ceil((blocks * bsize * reservePercent) / 100)
-    const claimedBytes = claims.values().reduce((sum, bytes) => sum + bytes, 0)
+    const others = claims.values().filter((claim) => claim.dataset !== dataset)
+    const claimedBytes = others.reduce((sum, { bytes }) => sum + bytes, 0)
     if (blocks > 0 && bavail * bsize < neededBytes + reservedBytes + claimedBytes)
       throw new Error(
         `${DISK_IS_FULL}: ${neededBytes} bytes are needed and ${bavail * bsize} are free, but ${reservedBytes} must stay free (--dataset-reserve) and other datasets need ${claimedBytes}; free some space or delete a Torrent`,
       )
-    claims.set(writer, neededBytes)
+    claims.set(writer, { dataset, bytes: neededBytes })
   }
 }
 
