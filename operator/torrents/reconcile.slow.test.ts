@@ -418,6 +418,7 @@ test('the stalled download of a Torrent does not take the space that its takeove
     cluster.remove('Pod', node)
   }
   t.after(async () => {
+    origin.intercept = () => false
     await removeNode('heir')
     execFileSync('umount', [disk])
   })
@@ -430,6 +431,12 @@ test('the stalled download of a Torrent does not take the space that its takeove
     await cluster.reconcile()
     return (await agents.get('heir')!.client.list()).torrents.some(({ state }) => state === 'downloading')
   })
+  // The last part is late, so that the download finds the space taken while the fetch runs.
+  origin.intercept = ({ url, method }, response) => {
+    if (url !== '/half' || method !== 'GET') return false
+    response.writeHead(200, { 'content-length': files.half.length }).write(files.half.subarray(0, 11 << 20))
+    return !!setTimeout(() => response.end(files.half.subarray(11 << 20)), 1500)
+  }
   await removeNode('donor')
   await cluster.reconcile()
   cluster.clockOffsetMs += TAKEOVER_DELAY_MS

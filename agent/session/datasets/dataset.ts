@@ -212,12 +212,15 @@ export class Dataset {
       await this.dropVersion(infoHash)
       throw new Error(problem!)
     }
-    // During a check, the missing bytes are unknown, and the previous claim stays.
-    if (state !== 'checking')
-      await this.claimSpace(infoHash, leftBytes).catch(async (error) => {
-        await this.session.pause([version])
-        throw error
-      })
+    try {
+      // During a check, the missing bytes are unknown, and the previous claim stays.
+      if (state !== 'checking') await this.claimSpace(infoHash, leftBytes)
+    } catch (error) {
+      await this.session.pause([version])
+      // A running fetch uses the space instead, and reports its own failure.
+      if (this.fetch?.row.infoHash === null && this.fetch.row.failure === null) return
+      throw error
+    }
     if (state === 'paused') await this.session.resume([version])
     this.retryFailedAnnounce(version)
     const isCheckDue =
