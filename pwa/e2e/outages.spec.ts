@@ -137,8 +137,8 @@ for (const shardCount of [1, 3])
     expect(testbed.browserErrors).toEqual([])
     await kill(...cluster.runningReplicas)
     await check('everything', 'unknown', /unknown/i, /^SkepDown$/)
-    // This kills the page's own server. If the server had just read a request, the browser gets no reset but
-    // an empty response, and logs that.
+    // This kills the replica that serves the web UI. If it had just read a request, the browser gets
+    // an empty response instead of a reset, and logs that.
     const errors = testbed.browserErrors.splice(0)
     expect(errors.filter((text) => !text.endsWith('net::ERR_EMPTY_RESPONSE'))).toEqual([])
   })
