@@ -22,7 +22,7 @@ const EPOLL_DATA_WORD = 2
 const SOCKADDR_LENGTH_WORD = SOCKADDR_BYTES / 4
 
 /** Maximum number of ready descriptors that are handled per event loop iteration. */
-const MAX_EVENTS_PER_ITERATION = 32
+export const MAX_EVENTS_PER_ITERATION = 32
 
 const listen = declareFunction('int listen(int fd, int backlog)')
 const accept4 = declareFunction('int accept4(int fd, uintptr_t address, uintptr_t length, int flags)')
@@ -59,17 +59,26 @@ export class DescriptorPoller {
   private readonly fd = checked(epollCreate(O_CLOEXEC), 'epoll_create1')
   private readonly callbacksByFd = new Map<number, () => void>()
   private readonly handler: DescriptorHandler
-  private readonly watcher: { close(): void }
+  private readonly watcher: { start(callback: () => void): void; stop(): void; close(): void }
+  private pauseTimer: NodeJS.Timeout | undefined
   private isReady = false
 
   constructor(handler: DescriptorHandler) {
     this.handler = handler
     scratchAddress = addressOf(scratch)
     bufferAddress = addressOf(buffer)
-    this.watcher = loadKoffi().node.poll(this.fd, () => {
-      this.isReady = true
-      handler.onDescriptorsReady()
-    })
+    this.watcher = loadKoffi().node.poll(this.fd, this.onReady)
+  }
+
+  private readonly onReady = (): void => {
+    this.isReady = true
+    this.handler.onDescriptorsReady()
+  }
+
+  /** Lets new connections and input accumulate for `ms` milliseconds. */
+  pause(ms: number): void {
+    this.watcher.stop()
+    this.pauseTimer = setTimeout(() => this.watcher.start(this.onReady), ms)
   }
 
   /** Listens on a socket, and returns a function that closes it. Throws an error with an errno `code`. */
@@ -95,12 +104,20 @@ export class DescriptorPoller {
     return stop
   }
 
-  /** Handles ready descriptors. It fetches one event at a time, so that none is about a closed descriptor. */
-  dispatch(): void {
-    if (!this.isReady) return
-    this.isReady = false
-    for (let n = 0; n < MAX_EVENTS_PER_ITERATION && epollWait(this.fd, scratchAddress, 1, 0) === 1; n++)
+  /**
+   * Handles ready descriptors and returns their number. It fetches one event at a time, so that none is about
+   * a closed descriptor.
+   */
+  dispatch(): number {
+    let n = 0
+    for (
+      ;
+      this.isReady && n < MAX_EVENTS_PER_ITERATION && epollWait(this.fd, scratchAddress, 1, 0) === 1;
+      n++
+    )
       this.callbacksByFd.get(scratch[EPOLL_DATA_WORD]!)?.()
+    this.isReady = false
+    return n
   }
 
   private accept(listener: number): void {
@@ -128,6 +145,7 @@ export class DescriptorPoller {
 
   close(): void {
     this.isReady = false
+    clearTimeout(this.pauseTimer)
     this.watcher.close()
     closeDescriptor(this.fd)
   }

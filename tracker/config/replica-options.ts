@@ -133,6 +133,14 @@ export const REPLICA_OPTIONS = {
     description:
       'When to respond to a change: committed waits until a majority has it on disk, and relaxed responds earlier, so acknowledged changes can be lost.',
   },
+  batchDelayMs: {
+    flag: 'batch-delay',
+    group: 'replicas',
+    type: millisecondsOption(0, 200),
+    default: 50,
+    description:
+      'Longest time that a change waits to share a commit with others, which saves CPU and disk writes. A cluster waits 1.8 times as long, and an idle tracker not at all. 0 gives the lowest latency.',
+  },
   allowFaults: {
     flag: 'allow-faults',
     group: 'replicas',

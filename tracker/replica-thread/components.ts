@@ -27,6 +27,7 @@ import { clusterIdOf } from '../swarm/machine/apply.ts'
 import { SwarmMachine } from '../swarm/machine/machine.ts'
 import { allocateTableBuffers } from '../swarm/table/layout.ts'
 import { Store } from '../swarm/table/store.ts'
+import { DELAY_FACTORS } from '../threads/batch-delay.ts'
 import type { FrontEndRingBuffers } from '../threads/producer.ts'
 import { SharedReplicaState } from '../threads/state.ts'
 import { addLocalAuditEvent } from './audit.ts'
@@ -113,6 +114,7 @@ export async function createComponents(
     incarnation,
     frontEndRings: [...options.frontEndRingBuffers, ...executorRings],
     acknowledgesBeforeCommit: options.consistency === 'relaxed',
+    maxDelayMs: (options.batchDelayMs ?? 0) * (options.cluster ? DELAY_FACTORS.clusterCommit : 1),
     now: clock.now,
     swarmMachine,
     unappliedBootstrapEntry: () => (isBootstrapped() ? null : bootstrapEntry(bootstrapRecord)),

@@ -2,13 +2,14 @@
 // refreshes into an encoded batch when the member asks for one, and reports the outcome of the changes back
 // to each producer.
 //
-// Every commit has a fixed cost, so a batch is delayed until `lingerMs` after the previous one, unless many
-// changes are already waiting. Refreshes wait up to one second.
+// Every commit has a fixed cost, so changes may wait for others (threads/batch-delay.ts), unless many are
+// already waiting. Refreshes wait up to one second.
 
 import { writeSync } from 'node:fs'
 import type { ChangeFeed, FeedBatch } from '../replica/batches/feed.ts'
 import { BatchWriter, batchEntry, MEMBER_BATCH_HEADER_WORDS } from '../swarm/entries/entry.ts'
 import type { SwarmMachine } from '../swarm/machine/machine.ts'
+import { type BatchDelay, idleBatchDelay, nextBatchAtMs, nextBatchDelay } from '../threads/batch-delay.ts'
 import {
   APPLIED,
   type ChangeCommitResult,
@@ -25,7 +26,7 @@ import { PUBLICATIONS_FRONT_END_INDEX, PublicationQueue } from './publication-qu
 /** Maximum size of one batch of swarm changes that is proposed to Raft. */
 const MAX_BATCH_BYTES = 1024 * 1024
 /** Number of queued swarm changes at which they are proposed to Raft without waiting for more. */
-const FLUSH_THRESHOLD_CHANGES = 1024
+export const FLUSH_THRESHOLD_CHANGES = 1024
 /**
  * Maximum number of peer refreshes per front end and batch. With nine front ends, half of the batch remains
  * for changes.
@@ -66,6 +67,8 @@ export type RingFeedOptions = {
    * True for `--consistency relaxed`: a change is reported as applied as soon as it is taken from its ring.
    */
   readonly acknowledgesBeforeCommit: boolean
+  /** Maximum time that a change waits for others to share its batch. */
+  readonly maxDelayMs: number
   /** Returns the monotonic time in milliseconds, on the same clock as the `nowMs` arguments. */
   readonly now: () => number
   readonly swarmMachine: Pick<SwarmMachine, 'timeMs' | 'lastBatch'>
@@ -82,7 +85,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
   /** Batches handed to the member and not yet applied, ordered by batch number. */
   private readonly pendingBatches: PendingRingBatch[] = []
   private roundRobinStartIndex = 0
-  private lastBatchAtMs = Number.NEGATIVE_INFINITY
+  batchDelay: BatchDelay
   private refreshFlushDueAtMs = Number.POSITIVE_INFINITY
   /**
    * Number of committed batches that contained changes. `commitLatencySumMs` sums the latency of each one's
@@ -94,6 +97,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
 
   constructor(options: RingFeedOptions) {
     this.options = options
+    this.batchDelay = idleBatchDelay(options.maxDelayMs)
     this.frontEndRings = options.frontEndRings.map((p) => ({
       changeRing: new ChangeRing(p.changeRingBuffer),
       peerRefreshRing: new WordRing(p.peerRefreshRingBuffer),
@@ -127,7 +131,12 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     )
   }
 
-  nextDueMs(nowMs: number, lingerMs: number): number {
+  /** The time until which a change would wait for others. */
+  get delayEndsAtMs(): number {
+    return nextBatchAtMs(this.batchDelay)
+  }
+
+  nextDueMs(nowMs: number): number {
     let changes = this.publicationQueue.queuedCount
     let refreshes = 0
     for (const p of this.frontEndRings) {
@@ -135,10 +144,11 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
       refreshes += p.peerRefreshRing.readableCount()
     }
     if (changes >= FLUSH_THRESHOLD_CHANGES || refreshes >= FLUSH_THRESHOLD_REFRESHES) return nowMs
-    if (refreshes > 0 && this.refreshFlushDueAtMs === Number.POSITIVE_INFINITY)
-      this.refreshFlushDueAtMs = nowMs + MAX_REFRESH_DELAY_MS
-    const lingerEndMs = changes > 0 ? this.lastBatchAtMs + lingerMs : Number.POSITIVE_INFINITY
-    return Math.min(lingerEndMs, refreshes > 0 ? this.refreshFlushDueAtMs : Number.POSITIVE_INFINITY)
+    this.refreshFlushDueAtMs =
+      refreshes > 0
+        ? Math.min(this.refreshFlushDueAtMs, nowMs + MAX_REFRESH_DELAY_MS)
+        : Number.POSITIVE_INFINITY
+    return Math.min(changes > 0 ? this.delayEndsAtMs : Number.POSITIVE_INFINITY, this.refreshFlushDueAtMs)
   }
 
   buildNextBatch(number: number, nowMs: number): FeedBatch<PendingRingBatch> | null {
@@ -165,16 +175,14 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
       if (changeCount === 0) continue
       oldestChangeAtMs = Math.min(oldestChangeAtMs, p.changeRing.queuedAtMs(firstSequenceNumber))
       p.changeRing.markRecordsRead(changeCount)
-      this.batchedChangeCount += changeCount
       changeRanges.push({ frontEndIndex, firstSequenceNumber, changeCount })
     }
     const published = this.publicationQueue.moveQueuedIntoBatch(batchWriter)
-    if (published.changeCount > 0) {
-      this.batchedChangeCount += published.changeCount
-      changeRanges.push(published)
-    }
+    if (published.changeCount > 0) changeRanges.push(published)
+    const size = changeRanges.reduce((sum, { changeCount }) => sum + changeCount, 0)
+    this.batchedChangeCount += size
+    this.batchDelay = nextBatchDelay(this.batchDelay, size, nowMs)
     this.roundRobinStartIndex++
-    this.lastBatchAtMs = nowMs
     this.refreshFlushDueAtMs = Number.POSITIVE_INFINITY
     if (batchWriter.isEmpty) return null
     const content = {

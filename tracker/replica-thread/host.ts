@@ -15,7 +15,7 @@ export type Clock = {
   clearTimeout(timer: unknown): void
   /** Resolves after `ms`. With 0, it only lets pending I/O run first. */
   pause(ms: number): Promise<void>
-  /** `Atomics.waitAsync`, with its timeout on this clock. */
+  /** `Atomics.waitAsync`, which is called without a timeout. */
   waitAsync: typeof Atomics.waitAsync
 }
 

@@ -20,8 +20,9 @@ import { isServing, type MainLoopState } from './status.ts'
 
 /** Interval between syncs of the log's checkpoint file. */
 const LOG_FLUSH_INTERVAL_MS = 1000
-/** Interval between checks for changes that were not committed in time. */
-const COMMIT_TIMEOUT_CHECK_INTERVAL_MS = 100
+/** Limits of the interval between checks for changes that were not committed in time. */
+const MIN_COMMIT_CHECK_INTERVAL_MS = 80
+const MAX_COMMIT_CHECK_INTERVAL_MS = 250
 /** Interval between rounds of membership and network maintenance. */
 const MEMBERSHIP_UPKEEP_INTERVAL_MS = 200
 /**
@@ -62,6 +63,7 @@ export class MainLoop implements MainLoopState {
   private storedClusterVersion: number
   private releasedIndexBytes = MIN_MEMORY_RELEASE_BYTES - 1
   private commitTimeoutCheck: unknown
+  private nextCommitTimeoutCheckAtMs = Number.NEGATIVE_INFINITY
   private logFlushTimer: unknown
   private nextUpkeepAtMs = Number.NEGATIVE_INFINITY
 
@@ -156,7 +158,7 @@ export class MainLoop implements MainLoopState {
   private beforeIteration(nowMs: number): void {
     const { snapshotTransfers, membershipController, statusReports, member, incarnations, log, network } =
       this.components
-    this.scheduleCommitTimeoutCheck()
+    if (nowMs >= this.nextCommitTimeoutCheckAtMs) this.checkCommitTimeouts()
     if (snapshotTransfers === null) return
     network?.reportAddressChanges()
     if (snapshotTransfers.nextDueMs() <= nowMs) snapshotTransfers.startAndExpireTransfers(nowMs)
@@ -177,18 +179,23 @@ export class MainLoop implements MainLoopState {
   }
 
   /**
-   * Schedules the check for changes that were not committed in time, and the shard controller's tick. It
-   * repeats, because it must also run while the loop waits for the disk, and pauses only while a standalone
-   * replica sleeps.
+   * Checks for changes that were not committed in time, and runs the shard controller's tick. Loop iterations
+   * call it, so that it needs no wake-up of its own. A timer takes over while the loop waits for the disk, and
+   * pauses only while a standalone replica sleeps.
    */
-  private scheduleCommitTimeoutCheck(): void {
+  private checkCommitTimeouts(): void {
     const { clock, member, network } = this.components
-    this.commitTimeoutCheck ??= clock.setTimeout(() => {
-      this.commitTimeoutCheck = undefined
-      member.timeOutWaitingChanges(clock.now())
-      this.shardController?.tick()
-      if (network !== null || !this.sleeper.isSleeping) this.scheduleCommitTimeoutCheck()
-    }, COMMIT_TIMEOUT_CHECK_INTERVAL_MS)
+    const nowMs = clock.now()
+    this.nextCommitTimeoutCheckAtMs = nowMs + MIN_COMMIT_CHECK_INTERVAL_MS
+    clock.clearTimeout(this.commitTimeoutCheck)
+    if (network !== null || !this.sleeper.isSleeping)
+      this.commitTimeoutCheck = clock.setTimeout(
+        () => this.checkCommitTimeouts(),
+        MAX_COMMIT_CHECK_INTERVAL_MS,
+      )
+    else this.nextCommitTimeoutCheckAtMs = nowMs
+    member.timeOutWaitingChanges(nowMs)
+    this.shardController?.tick()
   }
 
   private nextWakeupAtMs(nowMs: number): number {
@@ -206,6 +213,7 @@ export class MainLoop implements MainLoopState {
     const { servingState, clock, member, isBootstrapped, emitToMainThread } = this.components
     servingState.setLeadershipPeriod(member.leaseTracker.tenure.leadingSinceMs, member.leaseUntilMs)
     servingState.setLeaseUntil(member.leaseUntilMs)
+    servingState.setUndelayedUntil(this.components.changeFeed.batchDelay.remeasuresUntilMs)
     const full = member.lacksWritableMajority || this.diskError !== ''
     if (servingState.diskFull !== full) servingState.setDiskFull(full)
     const serving =

@@ -30,6 +30,8 @@ export type ReplicaOptions = Pick<
     readonly shardFrontEnds?: ShardFrontEnds
     /** Maximum time that a change waits to be committed. Its outcome is then reported as unknown. */
     readonly requestTimeoutMs?: number
+    /** The value of `--batch-delay`. If absent, nothing is delayed. */
+    readonly batchDelayMs?: number
     /** Size of the parts in which a snapshot is sent. The simulator makes them small. */
     readonly snapshotPartBytes?: number
     /** Null or absent for a standalone replica, which others cannot join. */

@@ -2,7 +2,7 @@
 
 import type { SharedReplicaState } from '../threads/state.ts'
 import type { MainLoopCallbacks } from './components.ts'
-import type { RingFeed } from './feed.ts'
+import { FLUSH_THRESHOLD_CHANGES, type RingFeed } from './feed.ts'
 import type { Clock } from './host.ts'
 
 const MAX_SLEEP_MS = 1000
@@ -11,6 +11,8 @@ export class Sleeper {
   /** True during a sleep in which no change is waiting. */
   isSleeping = false
   private endCurrentSleep: (() => void) | null = null
+  /** One wait for the front ends serves all sleeps until it ends, because it cannot be canceled. */
+  private frontEndWakeup: Promise<void> | undefined
   private readonly clock: Clock
 
   constructor(clock: Clock) {
@@ -24,13 +26,12 @@ export class Sleeper {
   }
 
   /**
-   * Sleeps until work arrives or is due. New changes do not end the sleep if others are already waiting, or
-   * if no batch can be sent yet. The front ends would otherwise wake the thread
-   * needlessly.
+   * Sleeps until work arrives or is due. A new change ends the sleep only if it could be sent at once. While a
+   * batch is delayed, only a backlog does, and while an earlier batch must commit first, nothing does.
    */
   async sleep(
-    feed: Pick<RingFeed, 'hasWaitingChanges'>,
-    control: Pick<SharedReplicaState, 'sleepReplicaThread' | 'clearReplicaSleepFlag'>,
+    feed: Pick<RingFeed, 'hasWaitingChanges' | 'delayEndsAtMs'>,
+    control: Pick<SharedReplicaState, 'setWakeupThreshold' | 'nextWakeup'>,
     due: (nowMs: number) => number,
     isWaitingForRound: (nowMs: number) => boolean = () => false,
   ): Promise<void> {
@@ -40,22 +41,28 @@ export class Sleeper {
     const hasWaiting = feed.hasWaitingChanges()
     const { clock } = this
     const nowMs = clock.now()
-    const ms = Math.min(due(nowMs) - nowMs, MAX_SLEEP_MS)
+    const isDelaying = nowMs < feed.delayEndsAtMs
+    const ms = Math.min(due(nowMs), isDelaying ? feed.delayEndsAtMs : nowMs + MAX_SLEEP_MS) - nowMs
     if (ms <= 0) return
-    const woken = new Promise<void>((resolve) => {
-      this.endCurrentSleep = resolve
+    this.frontEndWakeup ??= control.nextWakeup(clock.waitAsync).then(() => {
+      this.frontEndWakeup = undefined
+      this.endCurrentSleep?.()
     })
-    if (hasWaiting || isWaitingForRound(nowMs)) {
-      const timer = clock.setTimeout(() => this.endCurrentSleep?.(), Math.max(1, ms))
-      await woken
-      clock.clearTimeout(timer)
-      return
+    if (isDelaying) control.setWakeupThreshold(FLUSH_THRESHOLD_CHANGES)
+    else if (!hasWaiting && !isWaitingForRound(nowMs)) {
+      control.setWakeupThreshold(1)
+      this.isSleeping = true
     }
-    const slept = control.sleepReplicaThread(ms, clock.waitAsync)
-    // Check for changes again: a front end that submitted one before the sleep flag was set sent no wakeup.
-    this.isSleeping = true
-    if (slept.async && !feed.hasWaitingChanges()) await Promise.race([slept.value, woken])
+    // Check for changes again: a front end that submitted one before the threshold was set sent no wake-up.
+    if (!(this.isSleeping && feed.hasWaitingChanges())) {
+      const { promise, resolve } = Promise.withResolvers<void>()
+      this.endCurrentSleep = resolve
+      // A Node.js timer can fire up to 1 ms early, which would cost a second wake-up.
+      const timer = clock.setTimeout(resolve, Math.ceil(ms) + 1)
+      await promise
+      clock.clearTimeout(timer)
+    }
     this.isSleeping = false
-    control.clearReplicaSleepFlag()
+    control.setWakeupThreshold(0)
   }
 }

@@ -65,6 +65,8 @@ export class LedgerMachine implements StateMachine {
 }
 
 /** Fake source of client changes for one run of a member. Records the submitted values and their outcomes. */
+const BATCH_DELAY_MS = 2
+
 export class FakeClientFeed implements ChangeFeed<Batch> {
   readonly member: number
   readonly incarnation: number
@@ -99,10 +101,10 @@ export class FakeClientFeed implements ChangeFeed<Batch> {
     for (const value of values) this.undeliveredOutcomes.push({ value, outcome })
   }
 
-  nextDueMs(nowMs: number, lingerMs: number): number {
+  nextDueMs(nowMs: number): number {
     return this.unbatchedValues.length === 0
       ? Number.POSITIVE_INFINITY
-      : Math.max(nowMs, this.lastBatchAtMs + lingerMs)
+      : Math.max(nowMs, this.lastBatchAtMs + BATCH_DELAY_MS)
   }
   buildNextBatch(number: number, nowMs: number): FeedBatch<Batch> | null {
     const taken = this.unbatchedValues.splice(0, 10)

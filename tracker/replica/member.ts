@@ -9,7 +9,6 @@ import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import { unpackBatchNumber, unpackRejectionEpoch } from './batches/batches.ts'
 import { BatchForwarder } from './batches/forward.ts'
 import { LeaderBatcher } from './batches/leader.ts'
-import { Linger } from './batches/linger.ts'
 import type { ProposalOutcome } from './batches/proposals.ts'
 import { memberIdsOf } from './directory/directory.ts'
 import {
@@ -53,9 +52,6 @@ export class Member<T> {
    * leader.
    */
   private hasJustReceivedEntries = false
-  /** Start time of the last loop iteration. */
-  private iterationStartMs = 0
-  readonly linger = new Linger()
   readonly tickMs: number
   readonly leaderPriorityOf: (id: number) => number
   leaveJointGuard: LeaveJointGuard
@@ -116,10 +112,9 @@ export class Member<T> {
   }
 
   private createForwarder(): BatchForwarder<T> {
-    const { options, linger } = this
+    const { options } = this
     return new BatchForwarder({
       ...options,
-      linger,
       sendBatch: (to, number, section) =>
         options.transport.sendBatch(to, options.incarnation, number, section),
       resendAfterMs: options.keepaliveMs,
@@ -129,10 +124,9 @@ export class Member<T> {
   }
 
   private createBatcher(): LeaderBatcher<T> {
-    const { options, linger, forwarder } = this
+    const { options, forwarder } = this
     return new LeaderBatcher({
       ...options,
-      linger,
       forwarder,
       areProposalsPaused: () => this.leaveJointGuard.pendingProposal !== null,
       hasUncommittedEntries: () => this.replica.status.commit < this.replica.status.lastIndex,
@@ -208,9 +202,8 @@ export class Member<T> {
     this.leadershipTransfers.advanceOrStartTransfer(this.raftStatus, nowMs)
     if (!this.hasJustReceivedEntries) this.forwarder.sendDueBatches(nowMs)
     this.hasJustReceivedEntries = false
-    this.iterationStartMs = nowMs
     const didWork = this.replica.runOnce(nowMs)
-    this.outgoingMessages.sendDelayedAppendsIfDue(nowMs)
+    this.outgoingMessages.sendDelayedAppends()
     this.refreshStatus()
     this.options.transport.flush()
     return didWork
@@ -220,7 +213,6 @@ export class Member<T> {
   finishAfterLogWrite(nowMs: number): void {
     this.nowMs = nowMs
     const installed = this.replica.snapshotBeingInstalled
-    this.linger.recordProposeAndWriteTime(nowMs - this.iterationStartMs)
     this.replica.finishAfterLogWrite(nowMs)
     if (installed !== null) {
       this.forwarder.onSnapshotRestored()
@@ -239,7 +231,6 @@ export class Member<T> {
     const campaignMs = this.raftStatus.role === 'leader' ? Number.POSITIVE_INFINITY : this.nextCampaignAtMs()
     return Math.min(
       this.replica.nextDueMs(nowMs, needsLeaderTicks),
-      this.outgoingMessages.nextDueMs,
       this.forwarder.nextDueMs(nowMs),
       campaignMs,
     )

@@ -1,6 +1,6 @@
-// Filters outgoing Raft messages. Empty appends, which only carry the commit index, are delayed by up to the
-// linger time in case an append with entries replaces them. MsgSnap is handed to the snapshot sender, and the
-// last MsgTimeoutNow is kept for resending.
+// Filters outgoing Raft messages. Empty appends, which only carry the commit index, wait until the end of the
+// loop iteration in case an append with entries replaces them. MsgSnap is handed to the snapshot sender, and
+// the last MsgTimeoutNow is kept for resending.
 
 import { MSG_APP, MSG_SNAP, MSG_TIMEOUT_NOW, MSG_VOTE_RESP, messageInfo } from '@skep/raft/message.ts'
 import type { Member } from './member.ts'
@@ -12,7 +12,6 @@ export const MAX_EMPTY_APPEND_BYTES = 96
 export class OutgoingMessages<T> {
   private readonly member: Member<T>
   private readonly delayedAppends = new Map<number, Uint8Array>()
-  private delayedAppendsDueAtMs = Number.POSITIVE_INFINITY
   private lastTimeoutNow: { to: number; message: Uint8Array } | null = null
   /** Number of commit notifications that were merged into another append. */
   piggybackedCount = 0
@@ -29,7 +28,6 @@ export class OutgoingMessages<T> {
         if (message.length < MAX_EMPTY_APPEND_BYTES && messageInfo(message)?.entries === 0) {
           if (this.delayedAppends.has(to)) this.piggybackedCount++
           this.delayedAppends.set(to, Uint8Array.from(message))
-          this.delayedAppendsDueAtMs = Math.min(this.delayedAppendsDueAtMs, nowMs + member.linger.lingerMs)
           return
         }
         // Dropping the append is safe, because Raft retransmits.
@@ -60,19 +58,12 @@ export class OutgoingMessages<T> {
   /** Discards all delayed messages. Called when the term changes. */
   discardDelayedMessages(): void {
     this.delayedAppends.clear()
-    this.delayedAppendsDueAtMs = Number.POSITIVE_INFINITY
     this.lastTimeoutNow = null
   }
 
-  get nextDueMs(): number {
-    return this.delayedAppendsDueAtMs
-  }
-
-  sendDelayedAppendsIfDue(nowMs: number): void {
-    if (nowMs < this.delayedAppendsDueAtMs) return
+  sendDelayedAppends(): void {
     for (const [to, message] of this.delayedAppends) this.sendNow(to, message)
     this.delayedAppends.clear()
-    this.delayedAppendsDueAtMs = Number.POSITIVE_INFINITY
   }
 
   private sendNow(to: number, message: Uint8Array): void {

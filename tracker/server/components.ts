@@ -107,6 +107,7 @@ export function udpOptionsOf(
     proxied: proxyPortOf(config, sources),
     limits: {
       requestTimeoutMs: requestTimeoutMsOf(config),
+      batchDelayMs: config.batchDelayMs,
       maxResponseBytes: config.udpMaxResponseBytes,
       floodThreshold: config.floodThreshold / ringBuffersByWorker.length,
     },
@@ -212,6 +213,7 @@ export async function runAbortableDuringStartup<T>(
 export function httpLimitsOf(config: TrackerConfig) {
   return {
     requestTimeoutMs: requestTimeoutMsOf(config),
+    batchDelayMs: config.batchDelayMs,
     maxAwaitingLeader: MAX_HTTP_WAITING_FOR_LEADER,
     maxConnections: Math.min(config.maxHttpConnections, httpConnectionsWithinFileLimit()),
     minIntervalSeconds: config.intervalMinSeconds,

@@ -3,7 +3,6 @@
 
 import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import type { MemberClock, Timer } from '@skep/testing/sim/clock.ts'
-import { WakeupCoalescer } from '../frontend/udp/poll-delay.ts'
 import { PacketHandler } from '../frontend/udp/protocol/packet.ts'
 import { PendingCommits } from '../frontend/udp/protocol/pending.ts'
 import {
@@ -156,7 +155,6 @@ export class FrontEnd {
       commitResultRing: new OutcomeRing(ringBuffers.commitResultRingBuffer),
       servingState,
       counts: udpEventCounts,
-      coalescer: new WakeupCoalescer(0),
       maxAwaitingLeader: MAX_REQUESTS_AWAITING_LEASE,
       now: () => clock.now(),
     })

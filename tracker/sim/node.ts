@@ -19,6 +19,7 @@ export type ClusterOptions = {
   readonly silentPeersExpire: boolean
   readonly snapshotLogBytes: number
   readonly preferHighest: boolean
+  readonly batchDelayMs: number
   readonly maxVoters: number
   /** If true, the cluster bootstraps on an older version and is upgraded during the run. */
   readonly performsRollingUpgrade: boolean
@@ -74,7 +75,7 @@ const REQUESTED_ID_BY_NAME: Readonly<Record<string, number>> = { r2: 18, r4: 18,
 /** Returns the options with which a node's replica starts, apart from the settings and shared buffers. */
 export function replicaOptionsOf(
   { name, joinsExistingCluster }: SimulatedNode,
-  { snapshotLogBytes, maxVoters, preferHighest }: ClusterOptions,
+  { snapshotLogBytes, maxVoters, preferHighest, batchDelayMs }: ClusterOptions,
   addresses: Pick<NonNullable<ReplicaOptions['cluster']>, 'address' | 'initialMembers' | 'joinAddresses'>,
 ) {
   return {
@@ -85,6 +86,7 @@ export function replicaOptionsOf(
     peerDetails: false,
     bootstrapLimits: TABLE_LIMITS,
     snapshotLogBytes,
+    batchDelayMs,
     snapshotPartBytes: 2048,
     requestTimeoutMs: REQUEST_TIMEOUT_MS,
     raiseClusterVersionAfterMs: 0,

@@ -14,7 +14,7 @@ import type { ReplicaCommand, ReplicaThreadEvent } from '../replica-thread/messa
 import { startReplica } from '../replica-thread/startup.ts'
 import { clusterVersionEntry } from '../swarm/entries/entry.ts'
 import { plantBugInComponents, plantBugInHost, plantBugInLog } from './canaries.ts'
-import { callAfter } from './env/patch.ts'
+import { callAfter, replaceMethod } from './env/patch.ts'
 import { MEMBERSHIP_CHANGE_KINDS } from './env/trace.ts'
 import { type MemberObserver, type NodeEnvironment, nodeNumberOfAddress } from './host.ts'
 import { SimulatedTransport } from './transport.ts'
@@ -36,12 +36,16 @@ export class SimulatedProcess {
   private readonly commandListeners: ((command: ReplicaCommand) => void)[] = []
   private readonly resolversByCommandId = new Map<number, (value: never) => void>()
   private commandCount = 0
-  /** Ends the replica's `Atomics.waitAsync` if a front end has changed the word. */
+  /** Ends the replica's `Atomics.waitAsync`. */
   private notifyWaiter = (): void => {}
 
   constructor(environment: NodeEnvironment) {
     this.environment = environment
-    callAfter(environment.frontEndServingState, 'wakeReplicaThread', () => this.notifyWaiter())
+    replaceMethod(environment.frontEndServingState, 'wakeReplicaThread', (wake) => (changeCount) => {
+      const isWoken = wake(changeCount)
+      if (isWoken) this.notifyWaiter()
+      return isWoken
+    })
     this.run().then(environment.onGracefulStopDone, (error: unknown) =>
       error instanceof BootstrapStopped
         ? environment.onGracefulStopDone()
@@ -175,15 +179,10 @@ export class SimulatedProcess {
       setTimeout,
       clearTimeout: (timer) => timer && clock.cancel(timer as Timer),
       pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms || YIELD_MS)),
-      waitAsync: (words, index, value, timeoutMs) => ({
+      waitAsync: () => ({
         async: true,
         value: new Promise((resolve) => {
-          const timer = setTimeout(() => resolve('timed-out'), timeoutMs!)
-          this.notifyWaiter = () => {
-            if (words[index] === value) return
-            clock.cancel(timer)
-            resolve('ok')
-          }
+          this.notifyWaiter = () => resolve('ok')
         }),
       }),
     }

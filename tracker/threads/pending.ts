@@ -68,7 +68,7 @@ export class PendingChanges<P extends PendingCommit> {
     if (!this.hasUnpublishedChanges) return
     this.hasUnpublishedChanges = false
     this.changeRing.publishToConsumer()
-    control.wakeReplicaThread()
+    control.wakeReplicaThread(this.usedSlotCount)
   }
 
   /**

@@ -29,6 +29,7 @@ let consumedRefreshWordCount = 0
 
 // Atomics.waitAsync alone does not keep the event loop alive.
 const keepAliveTimer = setInterval(() => {}, 60_000)
+let wakeup: Promise<void> | undefined
 while (
   consumedChangeCount < options.expectedChangeCount ||
   consumedRefreshWordCount < options.expectedRefreshWordCount
@@ -51,12 +52,11 @@ while (
   for (let i = 0; i < m; i++) checksums[1] = (Math.imul(checksums[1]!, 31) + refreshReadBuffer[i]!) | 0
   consumedRefreshWordCount += m
   if (n + m > 0) continue
-  const sleep = servingState.sleepReplicaThread(1000)
-  if (changeRing.readableCount() > 0 || refreshRing.readableCount() > 0) {
-    servingState.clearReplicaSleepFlag()
-    continue
-  }
-  if (sleep.async) await sleep.value
-  servingState.clearReplicaSleepFlag()
+  wakeup ??= servingState.nextWakeup().then(() => {
+    wakeup = undefined
+  })
+  servingState.setWakeupThreshold(1)
+  if (changeRing.readableCount() + refreshRing.readableCount() === 0) await wakeup
+  servingState.setWakeupThreshold(0)
 }
 clearInterval(keepAliveTimer)

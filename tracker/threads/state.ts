@@ -14,9 +14,10 @@ export const STOPPING = 3
 const STATE_WORD_INDEX = 0
 const ANNOUNCE_INTERVAL_WORD_INDEX = 1
 const DISK_FULL_WORD_INDEX = 3
-const REPLICA_SLEEPING_WORD_INDEX = 16
+const WAKEUP_THRESHOLD_WORD_INDEX = 16
 const LEASE_EXPIRY_WORD_INDEX = 8 // The lease expiry is a float64 that occupies words 8 and 9.
 const CONFIG_LEASE_EXPIRY_WORD_INDEX = 10 // Also a float64.
+const UNDELAYED_UNTIL_WORD_INDEX = 12 // Also a float64.
 const BLOCK_REPLICA_THREAD_WORD_INDEX = 24
 /** Index of the word that numbers this member's current period as leader. It holds 0 on other members. */
 const LEADERSHIP_PERIOD_WORD_INDEX = 20
@@ -74,6 +75,15 @@ export class SharedReplicaState {
   /** Sets until when this replica has all acknowledged changes of shard 0 (replica thread only). */
   setConfigLeaseUntil(ms: number): void {
     this.float64View[CONFIG_LEASE_EXPIRY_WORD_INDEX / 2] = ms
+  }
+
+  /** Sets until when the front ends must not delay their polls (batch-delay.ts; replica thread only). */
+  setUndelayedUntil(ms: number): void {
+    this.float64View[UNDELAYED_UNTIL_WORD_INDEX / 2] = ms
+  }
+
+  get undelayedUntilMs(): number {
+    return this.float64View[UNDELAYED_UNTIL_WORD_INDEX / 2]!
   }
 
   hasConfigLease(nowMs: number): boolean {
@@ -187,17 +197,16 @@ export class SharedReplicaState {
   }
 
   /**
-   * Marks the replica thread as asleep and returns the result of `Atomics.waitAsync` (replica thread only).
-   * The caller must check the front ends' rings once more before awaiting it.
+   * Asks the front ends to wake the replica thread once one of them has `changeCount` changes pending. 0 means
+   * never (replica thread only). The caller must then check the front ends' rings once more.
    */
-  sleepReplicaThread(timeoutMs: number, waitAsync = Atomics.waitAsync) {
-    Atomics.store(this.int32View, REPLICA_SLEEPING_WORD_INDEX, 1)
-    return waitAsync(this.int32View, REPLICA_SLEEPING_WORD_INDEX, 1, timeoutMs)
+  setWakeupThreshold(changeCount: number): void {
+    Atomics.store(this.int32View, WAKEUP_THRESHOLD_WORD_INDEX, changeCount)
   }
 
-  /** Marks the replica thread as awake, so that front ends do not try to wake it (replica thread only). */
-  clearReplicaSleepFlag(): void {
-    Atomics.store(this.int32View, REPLICA_SLEEPING_WORD_INDEX, 0)
+  /** Resolves at the next wake-up. Call it before `setWakeupThreshold` (replica thread only). */
+  async nextWakeup(waitAsync = Atomics.waitAsync): Promise<void> {
+    await waitAsync(this.int32View, WAKEUP_THRESHOLD_WORD_INDEX, 0).value
   }
 
   /** Blocks the replica thread for `forMs`, or until `unblockReplicaThread` is called. */
@@ -210,12 +219,15 @@ export class SharedReplicaState {
     Atomics.notify(this.int32View, BLOCK_REPLICA_THREAD_WORD_INDEX)
   }
 
-  /** Wakes the replica thread if it is asleep. A front end calls this after publishing to a ring. */
-  wakeReplicaThread(): void {
-    if (
-      Atomics.load(this.int32View, REPLICA_SLEEPING_WORD_INDEX) === 1 &&
-      Atomics.exchange(this.int32View, REPLICA_SLEEPING_WORD_INDEX, 0) === 1
-    )
-      Atomics.notify(this.int32View, REPLICA_SLEEPING_WORD_INDEX)
+  /**
+   * Wakes the replica thread if it has asked for that, and then returns true. A front end calls this after
+   * publishing to a ring, with the number of its pending changes.
+   */
+  wakeReplicaThread(changeCount = Number.POSITIVE_INFINITY): boolean {
+    const threshold = Atomics.load(this.int32View, WAKEUP_THRESHOLD_WORD_INDEX)
+    if (threshold === 0 || changeCount < threshold) return false
+    this.setWakeupThreshold(0)
+    Atomics.notify(this.int32View, WAKEUP_THRESHOLD_WORD_INDEX)
+    return true
   }
 }

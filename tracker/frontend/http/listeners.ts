@@ -5,7 +5,15 @@
 import { once } from 'node:events'
 import { type AddressInfo, BoundSocket, createServer, type Server, type Socket } from 'node:net'
 import { hasNativeCalls } from '@skep/native/koffi.ts'
-import { type DescriptorHandler, DescriptorPoller } from '@skep/native/tcp.ts'
+import { type DescriptorHandler, DescriptorPoller, MAX_EVENTS_PER_ITERATION } from '@skep/native/tcp.ts'
+import {
+  type BatchDelay,
+  DELAY_FACTORS,
+  idleBatchDelay,
+  nextBatchAtMs,
+  nextBatchDelay,
+} from '../../threads/batch-delay.ts'
+import { monotonicMs } from '../../threads/state.ts'
 import { ListenError } from './listen-error.ts'
 
 /** Listen backlog. The connection limit can briefly be exceeded by this many connections. */
@@ -34,8 +42,10 @@ export class Listeners {
   /** True while the sockets are closed and connections are refused. */
   isRefusingConnections = false
   private isReopeningListeners = false
+  private pollDelay: BatchDelay
 
-  constructor(hosts: readonly string[], port: number, handler: ListenerHandler) {
+  constructor(hosts: readonly string[], port: number, handler: ListenerHandler, batchDelayMs = 0) {
+    this.pollDelay = idleBatchDelay(batchDelayMs * DELAY_FACTORS.httpPoll)
     this.requestedHosts = hosts
     this.port = port
     this.handler = handler
@@ -56,6 +66,16 @@ export class Listeners {
         this.poller?.close()
         throw new ListenError(code, host, this.port)
       }
+  }
+
+  /** Serves the new connections. Under a steady load, the next ones then accumulate for a moment. */
+  serveReadyDescriptors(undelayedUntilMs: number): void {
+    const startMs = monotonicMs()
+    const count = this.poller?.dispatch()
+    if (!count) return
+    this.pollDelay = nextBatchDelay(this.pollDelay, count, startMs, undelayedUntilMs)
+    const delayMs = nextBatchAtMs(this.pollDelay) - monotonicMs()
+    if (delayMs >= 1 && count < MAX_EVENTS_PER_ITERATION) this.poller!.pause(delayMs)
   }
 
   private async listen(host: string): Promise<void> {

@@ -2,6 +2,7 @@
 // front end's changes from its rings and applies them to a real swarm table on the same thread, or reports a
 // configured failure instead.
 
+import { setTimeout } from 'node:timers/promises'
 import type { PublishOutcome } from '../../replica-thread/publication-queue.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
@@ -125,16 +126,17 @@ export class LocalReplica {
 
   private async runApplyLoop(): Promise<void> {
     while (this.running) {
-      const sleep = this.sharedState.sleepReplicaThread(1000)
+      const wakeup = this.sharedState.nextWakeup()
+      this.sharedState.setWakeupThreshold(1)
       this.applyQueuedChanges()
-      if (sleep.async) await sleep.value
-      this.sharedState.clearReplicaSleepFlag()
+      await Promise.race([wakeup, setTimeout(1000, undefined, { ref: false })])
+      this.sharedState.setWakeupThreshold(0)
     }
   }
 
   async stop(): Promise<void> {
     this.running = false
-    this.sharedState.sleepReplicaThread(0)
+    this.sharedState.setWakeupThreshold(1)
     this.sharedState.wakeReplicaThread()
     await this.applyLoopEnded
   }

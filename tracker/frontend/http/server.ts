@@ -85,6 +85,8 @@ export type HttpOptions = PageDataSources & {
   /** Maximum number of requests that wait for a leader. */
   readonly maxAwaitingLeader: number
   readonly maxConnections: number
+  /** The value of `--batch-delay`. If absent, nothing is delayed. */
+  readonly batchDelayMs?: number
   /** The `min interval` of responses, in seconds, capped at the announce interval. 0 omits it. */
   readonly minIntervalSeconds: number
   readonly fullScrape: boolean
@@ -189,7 +191,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.tlsAcceptor = options.tls ? new TlsAcceptor(options.tls.certificate) : null
     this.trustedProxyNetworks = new TrustedNetworks(options.trustedProxies)
     this.addressQuotas = new AddressQuotas(options.maxConnections)
-    this.listeners = new Listeners(options.hosts, options.port, this)
+    this.listeners = new Listeners(options.hosts, options.port, this, options.batchDelayMs)
     this.listenerFailure = new Promise((resolve) => {
       this.reportListenerFailure = resolve
     })
@@ -556,7 +558,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
    * replica thread as one batch, and watches for their commit results.
    */
   private readonly endEventLoopIteration = (): void => {
-    this.listeners.poller?.dispatch()
+    this.listeners.serveReadyDescriptors(this.servingState.undelayedUntilMs)
     this.iterationEndScheduled = false
     this.workBudget.startNextIteration()
     if (this.tlsHandshakeQueue.startQueuedHandshakes()) this.scheduleIterationEnd()

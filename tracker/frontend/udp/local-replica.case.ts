@@ -3,6 +3,7 @@
 // that cannot commit.
 
 import { writeSync } from 'node:fs'
+import { setTimeout } from 'node:timers/promises'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
@@ -132,10 +133,11 @@ export class LocalReplica {
     this.applyLoop = (async () => {
       while (!this.stopRequested) {
         if (this.applyQueuedChanges()) continue
-        const sleep = this.servingState.sleepReplicaThread(50)
-        if (!this.commitsPaused && this.applyQueuedChanges()) this.servingState.clearReplicaSleepFlag()
-        else if (sleep.async) await sleep.value
-        this.servingState.clearReplicaSleepFlag()
+        const wakeup = this.servingState.nextWakeup()
+        this.servingState.setWakeupThreshold(1)
+        if (this.commitsPaused || !this.applyQueuedChanges())
+          await Promise.race([wakeup, setTimeout(50, undefined, { ref: false })])
+        this.servingState.setWakeupThreshold(0)
       }
     })()
   }

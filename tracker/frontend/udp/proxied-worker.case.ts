@@ -17,7 +17,6 @@ import { OutcomeRing } from '../../threads/outcome.ts'
 import { allocateFrontEndRings } from '../../threads/producer.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { createPacketFixture } from './packet-bench.case.ts'
-import { WakeupCoalescer } from './poll-delay.ts'
 import { ProxiedPort } from './protocol/proxied.ts'
 import { UDP_COUNTER_NAMES, type UdpCounter } from './socket/counters.ts'
 import { Inbox, Outbox, PROXY_ROUTE_WORDS } from './socket/slots.ts'
@@ -108,7 +107,6 @@ export function createProxiedWorker(host = '127.0.0.1', trustedProxies: readonly
   }
   const more = {
     counts,
-    coalescer: new WakeupCoalescer(0),
     maxAwaitingLeader: BATCH_SIZE,
     now,
   }

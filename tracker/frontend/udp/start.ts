@@ -37,6 +37,7 @@ export const SOCKET_BUFFER_BYTES = 16 << 20
 const DEFAULT_WORKER_LIMITS: WorkerLimits = {
   requestTimeoutMs: 3500,
   maxAwaitingLeader: 4096,
+  batchDelayMs: 0,
   maxResponseBytes: 1200,
   maxBatchSize: 128,
   receiveBufferBytes: SOCKET_BUFFER_BYTES,

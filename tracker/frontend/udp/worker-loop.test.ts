@@ -25,7 +25,6 @@ import { OutcomeRing } from '../../threads/outcome.ts'
 import { allocateFrontEndRings } from '../../threads/producer.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { createPacketFixture } from './packet-bench.case.ts'
-import { WakeupCoalescer } from './poll-delay.ts'
 import { SWARM_READ_CONFLICTS } from './socket/counters.ts'
 import { Inbox, Outbox } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'
@@ -102,7 +101,6 @@ function createWorker(replica = new LocalReplica(16 << 20)) {
   }
   const loop = new WorkerLoop({
     ...parts,
-    coalescer: new WakeupCoalescer(0),
     maxAwaitingLeader: BATCH_SIZE,
     now,
   })

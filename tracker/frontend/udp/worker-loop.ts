@@ -6,12 +6,12 @@
 
 import { EXPIRED, NO_LEADER } from '../../announce/outcomes.ts'
 import { MAX_PREFETCH_BATCH } from '../../swarm/machine/prefetch.ts'
+import { MAX_BATCH_SIZE } from '../../threads/batch-delay.ts'
 import { APPLIED, COMMIT_OUTCOME_UNKNOWN, type OutcomeRing } from '../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../threads/ring.ts'
 import { type SharedReplicaState, STOPPING } from '../../threads/state.ts'
 import { HeavySenderBacklog } from './filter/backlog.ts'
 import type { SenderFilter } from './filter/sender-filter.ts'
-import type { WakeupCoalescer } from './poll-delay.ts'
 import { ACTION_ANNOUNCE, isEventAnnounce, looksLikeConnect } from './protocol/constants.ts'
 import type { PacketHandler } from './protocol/packet.ts'
 import type { PendingCommits } from './protocol/pending.ts'
@@ -68,7 +68,6 @@ export type WorkerLoopOptions = {
   readonly commitResultRing: OutcomeRing
   readonly servingState: SharedReplicaState
   readonly counts: UdpCounterArray
-  readonly coalescer: WakeupCoalescer
   /** Drops or defers datagrams by their sender. */
   readonly senderFilter?: SenderFilter
   /** Maximum number of requests queued per socket while there is no leader. */
@@ -128,8 +127,8 @@ export class WorkerLoop {
   private publishedTail: number
   /** How long the caller may sleep after `runIteration` has returned false, in milliseconds. */
   suggestedSleepMs = MAX_SLEEP_MS
-  /** Number of datagrams received in the last `runIteration`. */
-  lastDatagramCount = 0
+  /** Number of datagrams received since the caller last reset it. */
+  datagramCount = 0
   /**
    * True if a retry found the replica thread still modifying its swarm. The worker should then yield the CPU.
    */
@@ -157,7 +156,6 @@ export class WorkerLoop {
     if (now - this.lastUpkeepMs >= UPKEEP_INTERVAL_MS || (serving && !this.hadLease)) this.runUpkeep(now)
     this.hadLease = serving
     let busy = false
-    this.lastDatagramCount = 0
     this.shouldYield = false
     this.suggestedSleepMs = state === STOPPING ? NO_LEASE_SLEEP_MS : MAX_SLEEP_MS
     if (this.hasForwardedResponse) this.sendForwardedResponses()
@@ -274,8 +272,7 @@ export class WorkerLoop {
     const { counts, senderFilter } = this.options
     counts[DATAGRAMS_RECEIVED]! += received
     if (received > 0) counts[RECEIVED_BATCHES]!++
-    this.lastDatagramCount += received
-    this.options.coalescer.recordDatagrams(received)
+    this.datagramCount += received
     if (this.isPastDeadline(arrivalTimes.batchArrivedMs)) this.dropExpiredRequests(socketState, received)
     const n =
       senderFilter?.filterBatch(socket.inbox, received, more, heavySenderBacklog, this.nowMs) ?? received
@@ -366,8 +363,13 @@ export class WorkerLoop {
       )
   }
 
-  /** Makes the next iteration poll every socket. Call after sleeping. */
-  scheduleFullPoll(): void {
+  /**
+   * Makes the next iteration poll every socket. Call after sleeping. `wasDelayed` is true if datagrams could
+   * not end that sleep.
+   */
+  scheduleFullPoll(wasDelayed = false): void {
+    const { senderFilter } = this.options
+    if (senderFilter) senderFilter.expectedDatagramCount = wasDelayed ? 2 * MAX_BATCH_SIZE : 0
     for (const socketState of this.socketStates) socketState.iterationsLeftToSkip = 0
   }
 
@@ -582,7 +584,7 @@ export class WorkerLoop {
     if (changeRing.tail !== this.publishedTail) {
       this.publishedTail = changeRing.tail
       changeRing.publishToConsumer()
-      servingState.wakeReplicaThread()
+      servingState.wakeReplicaThread(this.options.pendingCommits.usedSlotCount)
     } else if (
       peerRefreshRing.freeWordCount(peerRefreshRing.words.length >> 1) <
       peerRefreshRing.words.length >> 1

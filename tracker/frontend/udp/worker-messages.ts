@@ -10,6 +10,8 @@ export type WorkerLimits = {
   readonly requestTimeoutMs: number
   /** Maximum number of requests queued per listening address while there is no leader. */
   readonly maxAwaitingLeader: number
+  /** The value of `--batch-delay`. */
+  readonly batchDelayMs: number
   /** Maximum response size in bytes: an even number from 576 to 1472. */
   readonly maxResponseBytes: number
   /** Maximum number of datagrams per system call. */

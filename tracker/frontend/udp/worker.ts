@@ -10,11 +10,11 @@ import { RequestCounts } from '../../announce/counts.ts'
 import { ForwardQueue } from '../../shard/forward/queue.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { Store } from '../../swarm/table/store.ts'
+import { DELAY_FACTORS, idleBatchDelay, nextBatchAtMs, nextBatchDelay } from '../../threads/batch-delay.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { ChangeRing, WordRing } from '../../threads/ring.ts'
 import { monotonicMs, SharedReplicaState, STOPPING } from '../../threads/state.ts'
 import { SenderFilter } from './filter/sender-filter.ts'
-import { WakeupCoalescer } from './poll-delay.ts'
 import { ForwardedRequests } from './protocol/forwarded.ts'
 import { PacketHandler } from './protocol/packet.ts'
 import { PendingCommits } from './protocol/pending.ts'
@@ -34,15 +34,12 @@ const YIELD_TO_REPLICA_MICROSECONDS = 50
  * Sleep between iterations during shutdown, while the last announces wait for their commit, in milliseconds.
  */
 const SHUTDOWN_POLL_MS = 5
-/** How long to collect a steady stream of requests into one batch (poll-delay.ts). */
-const POLL_DELAY_MICROSECONDS = 200
 
 function createWorkerLoop(
   config: UdpWorkerConfig,
   opened: readonly UdpSocket[],
   proxied: UdpSocket | null,
   commitResultRing: OutcomeRing,
-  coalescer: WakeupCoalescer,
 ): WorkerLoop {
   const { limits, changeRingBuffers } = config
   const store = new Store(config.store)
@@ -84,7 +81,6 @@ function createWorkerLoop(
     sockets,
     packetHandler,
     commitResultRing,
-    coalescer,
     senderFilter,
     now: monotonicMs,
   })
@@ -122,13 +118,16 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
     all.map(({ fd }) => fd),
     config.changeRingBuffers.wakeupEventFd,
   )
+  const pollerWithoutSockets = new Poller([], config.changeRingBuffers.wakeupEventFd)
   const outcomes = new OutcomeRing(config.changeRingBuffers.commitResultRingBuffer)
   const counts = counterArrayOver(config.counters)
-  const coalescer = new WakeupCoalescer(POLL_DELAY_MICROSECONDS)
-  const loop = createWorkerLoop(config, sockets, proxied, outcomes, coalescer)
+  const servingState = new SharedReplicaState(config.servingState)
+  let pollDelay = idleBatchDelay(config.limits.batchDelayMs * DELAY_FACTORS.udpPoll)
+  const loop = createWorkerLoop(config, sockets, proxied, outcomes)
   const isStopping = createShutdownCheck(config)
   reportReady(sockets, proxied)
   let endMs = Infinity
+  let batchStartMs = monotonicMs()
   for (;;) {
     const busy = loop.runIteration()
     if (loop.shouldYield) sleepMicroseconds(YIELD_TO_REPLICA_MICROSECONDS)
@@ -137,15 +136,10 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
       endMs = Math.min(endMs, monotonicMs() + config.limits.requestTimeoutMs)
       if (loop.hasNoPendingAnnounces || monotonicMs() >= endMs) break
     }
-    const now = monotonicMs()
-    const microseconds = loop.lastDatagramCount > 0 ? coalescer.nextDelayMicroseconds(now) : 0
-    if (microseconds > 0) {
-      // Sleeping to collect more datagrams also delays the responses to committed announces. In return, the
-      // replica thread need not wake this worker.
-      sleepMicroseconds(microseconds)
-      coalescer.recordSleep(monotonicMs() - now)
-      continue
-    }
+    if (loop.datagramCount > 0)
+      pollDelay = nextBatchDelay(pollDelay, loop.datagramCount, batchStartMs, servingState.undelayedUntilMs)
+    loop.datagramCount = 0
+    const delayMs = Math.round(nextBatchAtMs(pollDelay) - monotonicMs())
     outcomes.setFrontEndSleeping(true)
     // Sleep, unless commit results have just arrived from the replica thread. If the loop asked for a short
     // sleep, it waits for a read lease or a retry and sleeps regardless.
@@ -154,12 +148,13 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
       (loop.suggestedSleepMs < MAX_SLEEP_MS || !outcomes.hasUnreadOutcome())
     ) {
       counts[WORKER_SLEEPS]!++
-      const from = monotonicMs()
-      poller.wait(endMs < Infinity ? SHUTDOWN_POLL_MS : loop.suggestedSleepMs)
-      coalescer.recordSleep(monotonicMs() - from)
+      const sleepMs = endMs < Infinity ? SHUTDOWN_POLL_MS : loop.suggestedSleepMs
+      if (delayMs > 0) pollerWithoutSockets.wait(Math.min(delayMs, sleepMs))
+      else poller.wait(sleepMs)
     }
     outcomes.setFrontEndSleeping(false)
-    loop.scheduleFullPoll()
+    batchStartMs = monotonicMs()
+    loop.scheduleFullPoll(delayMs > 0)
   }
   for (const socket of all) socket.close()
 }
@@ -170,7 +165,7 @@ async function runWithNodeDgram(config: UdpWorkerConfig): Promise<void> {
   const { sockets, proxied, all } = await openAllSocketsOrNone<EventDrivenSocket>(config, openDgram)
   const outcomes = new OutcomeRing(config.changeRingBuffers.commitResultRingBuffer)
   const counts = counterArrayOver(config.counters)
-  const loop = createWorkerLoop(config, sockets, proxied, outcomes, new WakeupCoalescer(0))
+  const loop = createWorkerLoop(config, sockets, proxied, outcomes)
   const isStopping = createShutdownCheck(config)
   const run = () => {
     loop.scheduleFullPoll()

@@ -16,10 +16,10 @@ export interface ChangeFeed<T> {
   /** True if changes are acknowledged when they enter a batch, without waiting for the commit. */
   readonly acknowledgesBeforeCommit: boolean
   /**
-   * Returns the time at which the next batch is due, if changes accumulate for `lingerMs` between batches. A
-   * result at or before `nowMs` means now. Infinity means that nothing is waiting.
+   * Returns the time at which the next batch is due. A result at or before `nowMs` means now. Infinity means
+   * that nothing is waiting.
    */
-  nextDueMs(nowMs: number, lingerMs: number): number
+  nextDueMs(nowMs: number): number
   /**
    * Builds this member's batch `number` from as many waiting changes as fit. Returns null if there are none.
    */

@@ -5,7 +5,6 @@
 
 import { InFlightBatches, isLaterBatchNumber, nextBatchNumber, packEpochAndNumber } from './batches.ts'
 import type { ChangeFeed } from './feed.ts'
-import type { Linger } from './linger.ts'
 
 /**
  * Maximum number of batches in flight to the leader. The first is sent when it is due. Further ones are sent
@@ -26,7 +25,6 @@ export type BatchForwarderOptions<T> = {
   readonly memberId: number
   readonly incarnation: number
   readonly feed: ChangeFeed<T>
-  readonly linger: Pick<Linger, 'lingerMs'>
   /** Sends a batch. Returns false if it was not sent and must be retried. */
   readonly sendBatch: (leaderId: number, wireNumber: number, section: Uint8Array) => boolean
   /** A batch that was neither applied nor rejected is resent to the same leader after this long. */
@@ -104,7 +102,7 @@ export class BatchForwarder<T> {
 
   /**
    * Sends the batches that are due to the leader. `piggyback` means that a write to the leader is happening
-   * anyway, so waiting changes are sent with it.
+   * anyway, so changes that are due are sent with it.
    */
   sendDueBatches(nowMs: number, piggyback = false): void {
     if (this.leaderId === 0 || nowMs < this.sendRetryAtMs) return
@@ -126,9 +124,7 @@ export class BatchForwarder<T> {
         : this.mustAwaitLeaderMessage
     )
       return
-    // Refreshes of known BitTorrent peers wait until they are due. If they were piggybacked on every
-    // acknowledgement, each would cause another append and acknowledgement, without end.
-    if (this.options.feed.nextDueMs(nowMs, piggyback ? 0 : this.options.linger.lingerMs) > nowMs) return
+    if (this.options.feed.nextDueMs(nowMs) > nowMs) return
     const batch = this.createBatch(nowMs)
     if (batch === null) return
     this.sendBatch(batch.number, batch.encodedBatch, nowMs)
@@ -176,9 +172,7 @@ export class BatchForwarder<T> {
       inFlightBatches.inFlightCount > 0
         ? this.lastSentAtMs + this.options.resendAfterMs
         : Number.POSITIVE_INFINITY
-    return this.mustAwaitLeaderMessage
-      ? again
-      : Math.min(again, this.options.feed.nextDueMs(nowMs, this.options.linger.lingerMs))
+    return this.mustAwaitLeaderMessage ? again : Math.min(again, this.options.feed.nextDueMs(nowMs))
   }
 
   /** Handles a rejection by the leader of `term`: no batch from `number` on was or will be appended. */

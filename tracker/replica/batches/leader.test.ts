@@ -11,13 +11,11 @@ import { LeaderBatcher } from './leader.ts'
 test('batches of a removed member are not appended after its removal', () => {
   const ledger = new LedgerMachine()
   const feed = new FakeClientFeed(1, 1, ledger)
-  const linger = { lingerMs: 2 }
   const onDuplicateProcess = (): void => assert.fail('this test must not create a batch')
   const forwarder = new BatchForwarder({
     memberId: 1,
     incarnation: 1,
     feed,
-    linger,
     sendBatch: () => true,
     resendAfterMs: 1000,
     requestTimeoutMs: 3500,
@@ -28,7 +26,6 @@ test('batches of a removed member are not appended after its removal', () => {
     incarnation: 1,
     feed,
     forwarder,
-    linger,
     hasUncommittedEntries: () => false,
     areProposalsPaused: () => false,
     sendRejection: () => {},
@@ -59,7 +56,6 @@ test('a follower piggybacks a batch on its append acknowledgement, unless the pe
     memberId: 2,
     incarnation: 1,
     feed,
-    linger: { lingerMs: 2 },
     resendAfterMs: 1000,
     requestTimeoutMs: 3500,
     onDuplicateProcess: () => {},

@@ -6,13 +6,10 @@ import { ExpectedBatches, packEpochAndNumber, unpackBatchNumber, unpackRejection
 import { ClusterClock } from './cluster-clock.ts'
 import type { ChangeFeed } from './feed.ts'
 import type { BatchForwarder } from './forward.ts'
-import type { Linger } from './linger.ts'
 import type { EntrySource } from './source.ts'
 
 /** Maximum total size of the batches in one log entry. A single batch may exceed it. */
 const MAX_ENTRY_BYTES = 1024 * 1024
-/** Once the queued batches reach this size, the leader proposes them without waiting for more. */
-const PROPOSE_THRESHOLD_BYTES = 64 * 1024
 /**
  * Maximum wait for the previous entry to commit. Waiting lets one append carry both the new commit index and
  * the next entry. If a commit takes longer, entries are pipelined.
@@ -43,7 +40,6 @@ export type LeaderBatcherOptions<T> = {
   readonly incarnation: number
   readonly feed: ChangeFeed<T>
   readonly forwarder: BatchForwarder<T>
-  readonly linger: Pick<Linger, 'lingerMs'>
   /** Returns true while proposals are not allowed. */
   readonly areProposalsPaused: () => boolean
   /** Returns true if the log has uncommitted entries. */
@@ -126,17 +122,12 @@ export class LeaderBatcher<T> implements EntrySource {
       return Number.POSITIVE_INFINITY
     const notBeforeMs = Math.max(this.proposalRetryAtMs, this.commitWaitEndsAtMs)
     if (nowMs < notBeforeMs) return notBeforeMs
-    const { feed, linger } = this.options
+    const { feed } = this.options
     if (feed.pendingBootstrapEntry() !== null)
       return this.isBootstrapProposed ? Number.POSITIVE_INFINITY : nowMs
-    if (this.queuedBatchBytes >= PROPOSE_THRESHOLD_BYTES) return nowMs
-    const lingerEndMs =
-      this.queuedBatches.length > 0 ? this.lastEntryAtMs + linger.lingerMs : Number.POSITIVE_INFINITY
-    return Math.min(
-      this.lastEntryAtMs + EMPTY_ENTRY_INTERVAL_WHEN_IDLE_MS,
-      lingerEndMs,
-      feed.nextDueMs(nowMs, linger.lingerMs),
-    )
+    // A queued batch has already waited at the member that created it.
+    if (this.queuedBatches.length > 0) return nowMs
+    return Math.min(this.lastEntryAtMs + EMPTY_ENTRY_INTERVAL_WHEN_IDLE_MS, feed.nextDueMs(nowMs))
   }
 
   nextEntry(nowMs: number): Uint8Array {

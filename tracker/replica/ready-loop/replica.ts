@@ -67,7 +67,7 @@ const RAFT_CORE_LIMITS = {
   maxInflightBytes: 8 * 1024 * 1024,
 } as const
 /** Maximum number of ticks to catch up on after the thread was blocked. */
-const MAX_MISSED_TICKS_TO_REPLAY = 3
+const MAX_MISSED_TICKS_TO_REPLAY = 5
 
 export class Replica {
   private readonly options: ReplicaOptions
@@ -184,11 +184,15 @@ export class Replica {
    * false, a Raft tick of the leader does not count as work.
    */
   nextDueMs(nowMs: number, needsLeaderTicks = true): number {
-    const tick = this.lastTickAtMs + this.options.tickMs
-    if (!this.isLeader) return tick
+    // Any iteration runs the elapsed ticks, so they need no wake-ups of their own. A leader's heartbeat is then
+    // at most one tick late, and a follower is woken by the next heartbeat.
+    const { tickMs, heartbeatTicks } = this.options
+    const tick = this.lastTickAtMs + heartbeatTicks * tickMs
+    if (!this.isLeader) return tick + (this.status.role === 'leader' ? 0 : tickMs)
     const entry = this.options.entrySource.nextDueMs(nowMs)
-    // Ticks continue while proposals are paused, so that the end of the pause is noticed.
-    return needsLeaderTicks || entry === Number.POSITIVE_INFINITY ? Math.min(tick, entry) : entry
+    // Every tick counts while proposals are paused, so that the end of the pause is noticed.
+    if (entry === Number.POSITIVE_INFINITY) return this.lastTickAtMs + tickMs
+    return needsLeaderTicks ? Math.min(tick, entry) : entry
   }
 
   /**

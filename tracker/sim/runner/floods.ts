@@ -181,6 +181,7 @@ export async function simulateFlood(
     silentPeersExpire: false,
     performsRollingUpgrade: false,
     preferHighest: false,
+    batchDelayMs: 50,
     injectedBug: null,
     printTraceLine: null,
     snapshotLogBytes: 64 * 1024,

@@ -85,6 +85,8 @@ export async function runSimulation(options: RunOptions): Promise<SimulationResu
     silentPeersExpire,
     snapshotLogBytes: random.pick([1, 2, 4, 16, 1000]) * 1024,
     preferHighest: random.chance(0.3),
+    // The clients are so few that only the longest delay fills batches often.
+    batchDelayMs: options.seed % 2 === 0 ? 200 : 50,
     performsRollingUpgrade: random.chance(0.6),
     maxVoters: options.memberCount + random.pick([0, 0, 2]),
     diskLatency: { syncMs: random.pick([0.2, 1, 8]), syncJitterMs: random.pick([0.1, 4]) },

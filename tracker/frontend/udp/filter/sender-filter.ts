@@ -73,6 +73,8 @@ export class SenderFilter {
   private readonly requestCountsBySender: SenderCounters
   private readonly deniedNetworks: DeniedNetworks
   private readonly counts: UdpCounterArray
+  /** Number of datagrams that may have queued up while the worker delayed its poll. They show no overload. */
+  expectedDatagramCount = 0
   private lastLargeBatchAtMs = Number.NEGATIVE_INFINITY
   private senderAddressWord0 = 0
   private senderAddressWord1 = 0
@@ -105,7 +107,12 @@ export class SenderFilter {
   filterBatch(inbox: Inbox, n: number, more: boolean, backlog: HeavySenderBacklog, nowMs: number): number {
     this.deniedNetworks.reloadIfChanged()
     if (this.deniedNetworks.hasEntries) this.dropDeniedNetworks(inbox, n)
-    if (n >= MIN_BATCH_INDICATING_OVERLOAD && this.rateLimiter !== null) this.lastLargeBatchAtMs = nowMs
+    this.expectedDatagramCount -= n
+    if (
+      Math.min(n, -this.expectedDatagramCount) >= MIN_BATCH_INDICATING_OVERLOAD &&
+      this.rateLimiter !== null
+    )
+      this.lastLargeBatchAtMs = nowMs
     let quota = more ? HEAVY_SENDER_BATCH_SIZE_BUSY : HEAVY_SENDER_BATCH_SIZE_IDLE
     if (nowMs - this.lastLargeBatchAtMs < TRACK_SENDERS_AFTER_OVERLOAD_MS) {
       this.requestCountsBySender.setTime(nowMs)
