@@ -22,7 +22,7 @@ export type CoreOptions = {
   /** Monotonic clock in milliseconds, used only by Go's garbage collector. Defaults to `performance.now`. */
   readonly now?: () => number
   /**
-   * Heap size at which Go runs its garbage collector. Defaults to 64 MiB. Use about four times the sum of
+   * Soft limit of Go's heap (GOMEMLIMIT). Defaults to 64 MiB. Use about four times the sum of
    * `keepBytes` over all groups.
    */
   readonly memoryLimitBytes?: number

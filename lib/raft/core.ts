@@ -40,9 +40,9 @@ export async function loadCore(options: CoreOptions = {}): Promise<Core> {
     now: options.now ?? ((): number => performance.now()),
   }
   const instance = startInstance(await compileCore(), environment, options.reserveBytes ?? limit)
-  // Collect only at the memory limit, with GOGC off (-1). GOGC would let the memory double, and growing the
-  // memory is expensive for the host.
-  instance.call('collect_by', -1, limit)
+  // Collect whenever the heap has doubled (GOGC=100), and more often near the limit. The memory is reserved in
+  // advance, because growing it is expensive for the host, but only the pages that Go uses become resident.
+  instance.call('collect_by', 100, limit)
   const binding = bindInstance(instance)
   const core: Core = {
     ...createGroupMethods(binding),

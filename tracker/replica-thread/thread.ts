@@ -29,7 +29,7 @@ function emitToMainThread(event: ReplicaThreadEvent): void {
   mainThreadPort.postMessage(event)
 }
 
-/** Memory limit of the Raft core (Go compiled to WebAssembly), at which it collects garbage. */
+/** Memory limit of the Raft core (Go compiled to WebAssembly), near which it collects garbage more often. */
 const RAFT_CORE_MEMORY_LIMIT_BYTES = 32 * 1024 * 1024
 
 async function main(): Promise<void> {

@@ -58,7 +58,7 @@ export type ReplicaOptions = {
  * Size of the core's cache of recent entries. Older ones are read from the log, which keeps its memory
  * bounded.
  */
-const CORE_ENTRY_CACHE_BYTES = 4 * 1024 * 1024
+const CORE_ENTRY_CACHE_BYTES = 2 * 1024 * 1024
 /** Raft flow control: limits on message size, uncommitted data, and unacknowledged appends per member. */
 const RAFT_CORE_LIMITS = {
   maxSizePerMessageBytes: 256 * 1024,
