@@ -8,6 +8,7 @@
 //
 // Each front end has its own pipeline. It has no sockets or timers, and allocates only failure messages.
 
+import { MAX_WEB_INTERVAL_SECONDS } from '@skep/wire/tracker/web-tracker.ts'
 import { PASSKEYS_OFF } from '../swarm/credentials/credentials.ts'
 import * as announces from '../swarm/queries/announce.ts'
 import { CONFIG_SHARD } from '../swarm/slots/ring/ring.ts'
@@ -36,8 +37,6 @@ const { ADMITTED, FORWARD, RETRY_READ, SERVED, SHED } = outcomes
 
 /** Maximum announce interval, in seconds, for a client whose join was shed. */
 const SHED_REANNOUNCE_SECONDS = 300
-/** Maximum announce interval of a browser, in seconds. It meets other peers only through announces. */
-const MAX_WEB_INTERVAL_SECONDS = 120
 
 export type PipelineOptions = {
   readonly store: Store
@@ -229,7 +228,7 @@ export class AnnouncePipeline {
     const verdict =
       this.admission?.decide(words, at, address[addressAt]!, isIpv6 ? address[addressAt + 1]! : 0, isIpv6) ??
       COMMIT_CHANGE
-    // A browser would not repeat a shed join, because it stays in the swarm for as long as it is connected.
+    // Shedding a browser's join would save nothing, because its replica stores missing peers again.
     if (verdict === REJECT_CHANGE || (verdict !== COMMIT_CHANGE && isWebPeer(words[at]!)))
       return outcomes.RATE_LIMITED
     if (verdict !== COMMIT_CHANGE) return this.serveWithoutChange(request, SHED)

@@ -143,6 +143,7 @@ test('responses have the fields that clients expect', () => {
     action: 'announce',
     info_hash: INFO_HASH,
     'failure reason': 'no',
+    interval: 120,
   })
   const passed = JSON.parse(encodeForwardedSignal('offer', INFO_HASH, PEER_ID, { id: 'o', sdp: 'v=0' }))
   assert.deepEqual(passed, { ...announceMessage, offer_id: 'o', offer: { type: 'offer', sdp: 'v=0' } })

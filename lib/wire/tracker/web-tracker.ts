@@ -7,6 +7,8 @@
 export const MAX_WEB_MESSAGE_BYTES = 64 * 1024
 /** Maximum number of offers accepted per announce. Clients send 5 to 10. */
 export const MAX_OFFERS = 10
+/** Maximum announce interval of a browser, in seconds. It meets other peers only through announces. */
+export const MAX_WEB_INTERVAL_SECONDS = 120
 /** Maximum number of torrents per scrape. */
 const MAX_WEB_SCRAPE_HASHES = 256
 /** Maximum length of the SDP (RFC 8866) in an offer or answer, in characters. */
@@ -167,11 +169,23 @@ export function scrapeReply(files: ReadonlyMap<string, WebCounts>, interval: num
   })
 }
 
-/** Encodes a failure. Clients display the reason and otherwise ignore the message. */
+/**
+ * Encodes a message that only sets the announce interval. After a reconnect, WebTorrent has no announce timer
+ * until a message without a failure gives it one.
+ */
+export function intervalReply(infoHash: string): string {
+  return JSON.stringify({ action: 'announce', info_hash: infoHash, interval: MAX_WEB_INTERVAL_SECONDS })
+}
+
+/**
+ * Encodes a failure. WebTorrent displays the reason and ignores the interval. libtorrent 2.1 ignores the
+ * reason, and does not announce again without an interval.
+ */
 export function failureReply(reason: string, action: string, infoHash: string): string {
   return JSON.stringify({
     ...(action === '' ? {} : { action }),
     'failure reason': reason,
+    interval: MAX_WEB_INTERVAL_SECONDS,
     ...(infoHash === '' ? {} : { info_hash: infoHash }),
   })
 }

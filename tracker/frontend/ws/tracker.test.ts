@@ -322,13 +322,60 @@ test('fails an announce whose commit is rejected or uncertain, and queues only `
   assert.equal(ann.takeReceived().length, 2)
 })
 
-test('keeps a peer that does not announce again as long as its socket is open', (t) => {
+test('keeps a peer whose timer is throttled, even if the lifetime of other peers is shorter', (t) => {
   const w = new Fixture(t, { settings: { intervalSeconds: 60, intervalMaxSeconds: 60 } })
   const ann = new FakeClient()
-  w.announce(ann, 'ann')
-  w.advanceSeconds(600)
+  for (let i = 0; i < 3; i++) {
+    w.announce(ann, 'ann')
+    w.advanceSeconds(290)
+  }
   assert.deepEqual([w.swarmCounts, w.counts.restored], [[0, 1], 0])
   assert.equal(w.replica.store.readCounter('joins'), 1)
+})
+
+test('expires the torrent that an open socket no longer announces, and keeps its other torrent', (t) => {
+  const w = new Fixture(t)
+  const ann = new FakeClient()
+  const announceOther = () => w.announce(ann, 'ann', {}, 'o'.repeat(20))
+  w.announce(ann, 'ann', { left: 0 })
+  announceOther()
+  w.advanceSeconds(200)
+  announceOther()
+  w.advanceSeconds(120)
+  assert.deepEqual([w.swarmCounts, w.replica.store.webPeerCount, w.counts.expired], [[0, 0], 1, 1])
+  assert.deepEqual(ann.takeReceived(), [{ action: 'announce', info_hash: INFO_HASH, interval: 120 }])
+  assert.equal(w.announce(ann, 'ann', { left: 0 })[0]!.complete, 1)
+})
+
+test('keeps a peer whose announces fail while there is no leader', (t) => {
+  const w = new Fixture(t, {}, 0)
+  const ann = new FakeClient()
+  w.announce(ann, 'ann')
+  w.replica.sharedState.setLeaseUntil(0)
+  for (let i = 0; i < 5; i++) {
+    w.nowMs += 120_000
+    const [reply] = w.announce(ann, 'ann')
+    assert.deepEqual([reply!['failure reason'], reply!.interval], ['tracker has no leader now', 120])
+  }
+  w.replica.sharedState.setLeaseUntil(Number.POSITIVE_INFINITY)
+  w.advanceSeconds(20)
+  assert.deepEqual([w.swarmCounts, w.counts.expired], [[0, 1], 0])
+})
+
+test('expires the silent half of 10,000 peers', (t) => {
+  const w = new Fixture(t, { maxPendingChanges: 256 })
+  const clients = Array.from({ length: 10_000 }, () => new FakeClient())
+  for (const [i, client] of clients.entries()) {
+    client.from.words[0] = 0x08 | (i << 8)
+    w.nowMs += 10
+    w.announce(client, `-p${i}`, { left: i % 2 })
+  }
+  assert.deepEqual(w.swarmCounts, [5000, 5000])
+  for (let round = 0; round < 3; round++) {
+    for (let i = 1; i < clients.length; i += 2) w.announce(clients[i]!, `-p${i}`)
+    w.advanceSeconds(120)
+  }
+  assert.deepEqual([w.swarmCounts, w.counts.expired, w.counts.restored], [[0, 5000], 5000, 0])
 })
 
 test('a peer_id that differs only in its first bytes cannot replace another peer', (t) => {

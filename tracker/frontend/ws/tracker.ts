@@ -7,6 +7,7 @@ import {
   announceReply,
   encodeForwardedSignal,
   failureReply,
+  intervalReply,
   isForwardedOffer,
   type Offer,
   readWebRequest,
@@ -58,6 +59,12 @@ const SPARE_OFFER_RECIPIENTS = 4
 const MAX_QUEUE_SHARE_FOR_REMOVALS = 0.5
 /** Number of `refreshPeers` calls, one per second, that it takes to visit all local peers. */
 const PEER_REFRESH_CYCLE_SECONDS = 16
+/**
+ * Time without an announce after which a peer expires although its socket is open, in milliseconds.
+ * libtorrent 2.1 leaves only in this way. The interval is at most two minutes, and a background tab can delay
+ * the timers for its announce and for its offers by one minute each.
+ */
+const WEB_PEER_LIFETIME_MS = 300_000
 
 export type WebTrackerOptions = Omit<PipelineOptions, 'commitQueue' | 'peerRefreshRing'> & {
   readonly changeRingBuffers: FrontEndRingBuffers
@@ -207,6 +214,7 @@ export class WebTracker {
     const isLeave = event === 'stopped'
     const flags = event === 'completed' ? COMPLETED_EVENT_FLAG : event === 'started' ? STARTED_EVENT_FLAG : 0
     const peer = registry.get(key)
+    if (peer !== undefined) peer.announcedAtMs = this.nowMs
     // Seeders send no offers to a seeder, so only the connection that gets the offers decides this.
     const isLaterConnection = peer !== undefined && peer.connections[0] !== client
     const state = isLaterConnection ? { ...announce, seeder: peer.announcedState.seeder } : announce
@@ -218,7 +226,7 @@ export class WebTracker {
 
     let result = pipeline.announce(request)
     if (result !== outcomes.SERVED && result !== outcomes.AWAIT_COMMIT) return result
-    if (!isLeave && !registry.register(key, client, state)) return outcomes.PEER_LIMIT
+    if (!isLeave && !registry.register(key, client, state, this.nowMs)) return outcomes.PEER_LIMIT
     // A stopped peer stays in the swarm if it has another WebSocket connection.
     if (isLeave && peer !== undefined && !registry.unregister(peer, client))
       result = pipeline.serveWithoutChange(request, outcomes.SERVED)
@@ -268,7 +276,7 @@ export class WebTracker {
 
   /**
    * Sends a failure response. After a `stopped` or a permanent failure, the peer is handled as if its socket
-   * had closed. It would otherwise be refreshed for as long as the socket stays open. `isQueuedLeave` is true
+   * had closed. It would otherwise be refreshed until it expires. `isQueuedLeave` is true
    * for a `stopped` that has already unregistered its peer, which may have joined again since.
    */
   reject(client: Client, request: WebRequest, outcome: number, isQueuedLeave = false): void {
@@ -578,7 +586,7 @@ export class WebTracker {
   }
 
   /**
-   * Keeps connected peers in the table for as long as their sockets are open. Call once per second. It
+   * Keeps connected peers in the table for as long as they announce. Call once per second. It expires or
    * refreshes the peers that are due, and stores missing peers again. It also refreshes at least one peer
    * every 8 seconds, which tells the cluster that this replica still holds its sockets (socket-owners.ts).
    */
@@ -589,6 +597,10 @@ export class WebTracker {
     if (this.pipeline.isStopping || !this.pipeline.hasLease) return
     const refreshAfterMs = store.settings.intervalMaxSeconds * 500
     for (const peer of registry.nextPeersRoundRobin(Math.ceil(registry.size / PEER_REFRESH_CYCLE_SECONDS))) {
+      if (nowMs - peer.announcedAtMs > WEB_PEER_LIFETIME_MS) {
+        this.expirePeer(peer)
+        continue
+      }
       this.writeChangeRecord(KIND_PUT_PEER, 0, peer.infoHashAndPeerId, peer.announcedState)
       if (!this.admitOnBehalfOf(peer.lastAnnouncingClient)) {
         if (registry.unregister(peer, peer.lastAnnouncingClient)) this.departedPeers.push(peer)
@@ -605,6 +617,19 @@ export class WebTracker {
     }
     this.peerRefreshRing.publishToConsumer()
     servingState.wakeReplicaThread()
+  }
+
+  private expirePeer(peer: WebPeer): void {
+    const { registry, counts, shardProxy } = this.options
+    counts.expired++
+    registry.removePeer(peer)
+    this.departedPeers.push(peer)
+    for (const client of peer.connections) {
+      // A browser that is still there, but has no announce timer, returns after this.
+      client.send(intervalReply(peer.infoHashAndPeerId.slice(0, 20)))
+      // After a permanent failure, the replica that holds the socket does not announce the peer again.
+      shardProxy?.onPeerOutcome(client, peer.infoHashAndPeerId, outcomes.INVALID)
+    }
   }
 
   private storeMissingPeerAgain(peer: WebPeer): void {

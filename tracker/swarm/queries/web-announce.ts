@@ -1,7 +1,7 @@
 // Read side of a WebSocket (WebTorrent) announce: decides whether it needs a change, and returns the counts
 // and the peers that can receive its offers. Its records are change records with the WEBSOCKET_PEER_FLAG
-// flag. An announce never refreshes such a peer. The peer lives as long as its socket, and the owning replica
-// refreshes it periodically (`encodeRefreshIfDue`).
+// flag. An announce never refreshes such a peer. The replica that holds its socket refreshes it periodically
+// (`encodeRefreshIfDue`), until the socket closes or the announces stop.
 
 import { encodePeerRefresh } from '../entries/refreshes.ts'
 import { ownerBitOf } from '../peers/socket-owners.ts'

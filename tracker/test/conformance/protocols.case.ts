@@ -185,6 +185,7 @@ async function openWebSocket({ httpPort }: Replica, identity: Identity): Promise
   type Counts = { complete: number; incomplete: number }
   type Message = Counts & {
     'failure reason'?: string
+    info_hash?: string
     interval: number
     files: Record<string, Counts>
     offer?: object
@@ -196,10 +197,15 @@ async function openWebSocket({ httpPort }: Replica, identity: Identity): Promise
     if (message.offer === undefined) pending.shift()?.(message)
     else offers.push(message.offer)
   })
-  const send = async <T>(request: object, convert: (message: Message) => T): Promise<T | Failure> => {
+  type Request = { action: string; info_hash: string; [field: string]: unknown }
+  const send = async <T>(request: Request, convert: (message: Message) => T): Promise<T | Failure> => {
     socket.send(JSON.stringify(request))
     const message = await new Promise<Message>((resolve) => pending.push(resolve))
-    return message['failure reason'] === undefined ? convert(message) : { failure: message['failure reason'] }
+    if (message['failure reason'] === undefined) return convert(message)
+    // libtorrent needs both fields to end its announce.
+    assert.ok(message.interval > 0, 'a failure has an interval')
+    if (request.action === 'announce') assert.equal(message.info_hash, request.info_hash)
+    return { failure: message['failure reason'] }
   }
   const countsOf = ({ complete, incomplete }: Counts) => ({ seeders: complete, leechers: incomplete })
   return {

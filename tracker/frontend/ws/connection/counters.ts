@@ -17,6 +17,7 @@ export const WEB_COUNTERS = {
   relayed: 'Offers and answers forwarded to another replica',
   relaysReceived: 'Offers and answers received from another replica',
   undelivered: 'Offers and answers that could not be delivered',
+  expired: 'Browser peers removed because they stopped announcing on an open WebSocket',
   restored: 'Browser peers stored again because they were missing from the table',
 } as const
 

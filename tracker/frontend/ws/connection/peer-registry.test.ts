@@ -20,7 +20,7 @@ test('one address gets a quarter of the peers, and ten addresses do not lock out
         send: () => true,
       }
       for (let i = 0; i < 1000; i++, count++)
-        if (!registry.register(`${address} ${count}`, client, state)) return count
+        if (!registry.register(`${address} ${count}`, client, state, 0)) return count
     }
   }
   const counts = Array.from({ length: 11 }, (_, address) => registerAll(address))

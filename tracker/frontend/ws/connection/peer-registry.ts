@@ -66,6 +66,8 @@ export type WebPeer = {
   /** The peer's connection that announced most recently. */
   lastAnnouncingClient: Client
   announcedState: AnnouncedState
+  /** When the peer last announced, even if that announce failed. */
+  announcedAtMs: number
   /** The peer_ids from which it recently received an offer or answer, newest last. */
   recentSignalSenders: { readonly from: string; readonly atMs: number; viaMember: number }[]
 }
@@ -115,7 +117,7 @@ export class PeerRegistry {
   }
 
   /** Registers or updates a peer for a connection. Returns false if a limit is reached. */
-  register(infoHashAndPeerId: string, client: Client, announce: AnnouncedState): boolean {
+  register(infoHashAndPeerId: string, client: Client, announce: AnnouncedState, nowMs: number): boolean {
     const announcedState = announcedStateOf(announce)
     let peer = this.peersByKey.get(infoHashAndPeerId)
     if (peer?.lastAnnouncingClient === client) {
@@ -135,6 +137,7 @@ export class PeerRegistry {
         connections: [],
         lastAnnouncingClient: client,
         announcedState,
+        announcedAtMs: nowMs,
         recentSignalSenders: [],
       }
       this.peersByKey.set(infoHashAndPeerId, peer)

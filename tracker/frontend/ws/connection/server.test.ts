@@ -127,6 +127,7 @@ test('keeps clients that respond to pings, and closes unresponsive ones and thos
       connections: [],
       lastAnnouncingClient: client,
       announcedState: ZERO_TRAFFIC_LEECHER_STATE,
+      announcedAtMs: 0,
       recentSignalSenders: [],
     })
   const pinged = once(alive, 'ping')
