@@ -47,9 +47,9 @@ export class DirectConnection implements ResponseRecipient, ConnectionSource, Tr
     if (unsent !== null) this.afterSend(unsent)
   }
 
-  respond(status: number, body: string): void {
+  respond(status: number, body: string, allowsAnyOrigin: boolean): void {
     if (this.disconnected) return
-    const response = httpResponse(status, body, this.closeAfterResponse)
+    const response = httpResponse(status, body, this.closeAfterResponse, allowsAnyOrigin)
     // Closing a descriptor with unread input would reset the connection and discard the response.
     const input = this.descriptor.receive()
     if (input === '') this.afterSend(this.descriptor.send(response, this.closeAfterResponse))

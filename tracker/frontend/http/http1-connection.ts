@@ -333,8 +333,9 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
     else done()
   }
 
-  respond(status: number, body: string): void {
-    this.finishPendingResponse(httpResponse(status, body, this.closeAfterResponse), this.closeAfterResponse)
+  respond(status: number, body: string, allowsAnyOrigin: boolean): void {
+    const close = this.closeAfterResponse
+    this.finishPendingResponse(httpResponse(status, body, close, allowsAnyOrigin), close)
   }
 
   /** Completes the pending request. `response` is the part of its response that has not been written yet. */

@@ -158,6 +158,7 @@ for (const [variantName, variant] of Object.entries(VARIANTS))
       assert.match(body, pattern)
       const length = Number(/Content-Length: (\d+)/.exec(head)![1])
       if (method !== 'HEAD') assert.equal(length, body.length)
+      assert.equal(head.includes('\r\nAccess-Control-Allow-Origin: *'), target.startsWith('/scrape'))
       if (got === 405) assert.match(head, /Allow: GET/)
     })
 

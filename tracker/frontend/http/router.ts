@@ -21,6 +21,7 @@ import { type ConnectionSource, PAGE_RENDER_WORK_UNITS } from './scheduling.ts'
 
 /** HTTP Strict Transport Security (RFC 6797) for 180 days. */
 const HSTS = { 'Strict-Transport-Security': 'max-age=15552000' }
+const ANY_ORIGIN = { 'Access-Control-Allow-Origin': '*' }
 
 export type HttpRequest = {
   readonly head: RequestHead
@@ -61,7 +62,12 @@ export class Router {
       arrivedAtMs,
     )
     return isReady
-      ? httpResponse(tracker.lastResponseStatus, tracker.lastResponseBody, request.closeAfterResponse)
+      ? httpResponse(
+          tracker.lastResponseStatus,
+          tracker.lastResponseBody,
+          request.closeAfterResponse,
+          tracker.lastResponseAllowsAnyOrigin,
+        )
       : ''
   }
 
@@ -150,10 +156,14 @@ export class Router {
         get disconnected() {
           return signal.aborted
         },
-        respond: (status, body) => resolve(bencodedHttpResponse(status, body)),
+        respond: (...response) => resolve(bencodedHttpResponse(...response)),
       }
       if (tracker.tryRespondNow(kind, query, 0, query.length, client, responder, monotonicMs()))
-        responder.respond(tracker.lastResponseStatus, tracker.lastResponseBody)
+        responder.respond(
+          tracker.lastResponseStatus,
+          tracker.lastResponseBody,
+          tracker.lastResponseAllowsAnyOrigin,
+        )
     })
   }
 
@@ -184,7 +194,7 @@ function redirectToTls({ host, path, query }: RequestHead): Page {
   const message = 'TLS is required: use https or wss'
   if (!/^[A-Za-z0-9.:[\]_-]{1,255}$/.test(host)) return textPage(400, message)
   const location = `https://${host}${encodeURI(path)}${query === '' ? '' : `?${query}`}`
-  return { ...textPage(307, message), extraHeaders: { Location: location } }
+  return { ...textPage(307, message), extraHeaders: { Location: location, ...ANY_ORIGIN } }
 }
 
 function pageResponse({ status, contentType, body, extraHeaders, omitDefaultHeaders }: Page): HttpResponse {
@@ -198,9 +208,10 @@ function pageResponse({ status, contentType, body, extraHeaders, omitDefaultHead
 }
 
 /** Builds an HTTP response from a bencoded `body` that has one character per byte. */
-function bencodedHttpResponse(status: number, body: string): HttpResponse {
+function bencodedHttpResponse(status: number, body: string, allowsAnyOrigin = false): HttpResponse {
   const bytes = Buffer.from(body, 'latin1')
-  return { status, headers: contentHeaders(status, 'text/plain', bytes), body: bytes }
+  const headers = { ...contentHeaders(status, 'text/plain', bytes), ...(allowsAnyOrigin && ANY_ORIGIN) }
+  return { status, headers, body: bytes }
 }
 
 function contentHeaders(status: number, type: string, body: Uint8Array): HttpResponse['headers'] {

@@ -131,6 +131,7 @@ test('redirects plaintext requests to HTTPS when TLS is required', async (t) => 
   assert.equal(sent.status, 307)
   assert.equal(sent.headers.location, `https://127.0.0.1:${port}${path}`)
   assert.match(sent.body.toString(), /TLS is required/)
+  assert.equal(sent.headers['access-control-allow-origin'], '*', 'a web page can follow the redirect')
   // HSTS must not be sent without TLS (RFC 6797, section 7.2).
   assert.equal(sent.headers['strict-transport-security'], undefined)
   assert.match(String((await getHttps(port, '/')).headers['strict-transport-security']), /^max-age=\d+$/)

@@ -13,7 +13,7 @@ export interface ResponseRecipient {
   readonly disconnected: boolean
   /** The request's codec. Null means a BEP 3 query with a bencoded response. */
   readonly codec: RequestCodec | null
-  respond(status: number, body: string): void
+  respond(status: number, body: string, allowsAnyOrigin: boolean): void
 }
 
 /** What is needed to respond to an announce later. */

@@ -103,9 +103,10 @@ export function scrapeResponse(entries: Map<string, SwarmCounts>, minRequestInte
   return `d5:filesd${files}e${flags}e`
 }
 
-/** Returns a complete HTTP/1.1 response with a plain text body. */
-export function httpResponse(status: number, body: string, close: boolean): string {
+/** Returns a complete HTTP/1.1 response with a plain text body. `allowsAnyOrigin` adds the CORS header. */
+export function httpResponse(status: number, body: string, close: boolean, allowsAnyOrigin = false): string {
   const extra =
+    (allowsAnyOrigin ? 'Access-Control-Allow-Origin: *\r\n' : '') +
     (status === HTTP_UNAVAILABLE ? `Retry-After: ${RETRY_AFTER_SECONDS}\r\n` : '') +
     (close ? 'Connection: close\r\n' : '')
   return `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nContent-Type: text/plain\r\nContent-Length: ${body.length}\r\n${extra}\r\n${body}`

@@ -78,6 +78,11 @@ export class HttpTracker {
   /** HTTP status and bencoded body of the response that was built last. */
   lastResponseStatus = HTTP_OK
   lastResponseBody = ''
+  /**
+   * True if any web page may read that response (CORS), as for a scrape. An announce would reveal addresses,
+   * and a full scrape the info-hashes of a tracker that only the page's visitor can reach.
+   */
+  lastResponseAllowsAnyOrigin = false
 
   readonly pipeline: AnnouncePipeline
   readonly pendingChanges: PendingChanges<AnnounceAwaitingCommit>
@@ -215,6 +220,7 @@ export class HttpTracker {
 
   private setCurrentRequest(kind: number, codec: RequestCodec | null): void {
     this.currentKind = kind
+    this.lastResponseAllowsAnyOrigin = kind === SCRAPE_REQUEST
     this.currentCodec = codec
   }
 
@@ -265,7 +271,7 @@ export class HttpTracker {
 
   private sendResponse(responder: ResponseRecipient): void {
     if (responder.disconnected) this.options.httpCounters.clientDisconnected++
-    else responder.respond(this.lastResponseStatus, this.lastResponseBody)
+    else responder.respond(this.lastResponseStatus, this.lastResponseBody, this.lastResponseAllowsAnyOrigin)
   }
 
   /**
@@ -387,6 +393,7 @@ export class HttpTracker {
 
   /** `body` is null if there are too many torrents. */
   private encodeFullScrape(body: string | null): number {
+    this.lastResponseAllowsAnyOrigin = body === null
     return body === null
       ? this.encodeFailure(outcomes.INVALID, 'too many torrents for a full scrape: specify each info_hash')
       : this.encodeSuccess(outcomes.SERVED, body)
