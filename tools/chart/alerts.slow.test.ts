@@ -118,6 +118,18 @@ test('reports a full table and a stuck migration if all shards have the same lab
   ])
 })
 
+test("reports a node's connection tracking table before it is full, if there are trackers", async () => {
+  const node = (entries: number): Series => ({
+    'node_nf_conntrack_entries{job="node",instance="n"}': changesTo(1000, entries),
+    'node_nf_conntrack_entries_limit{job="node",instance="n"}': changesTo(262_144, 262_144),
+  })
+  for (const seriesFor of Object.values(SETUPS)) {
+    await assertFires({ ...seriesFor([{}, {}]), ...node(200_000) }, 'SkepConntrackAlmostFull')
+    await assertFires({ ...seriesFor([{}, {}]), ...node(190_000) }, '')
+  }
+  await assertFires(node(200_000), '')
+})
+
 test('the runbook of each alert is a section that exists', () => {
   const { groups } = parse(readFileSync(ALERT_RULES_PATH, 'utf8')) as {
     groups: { rules: { alert: string; annotations: { runbook: string } }[] }[]

@@ -115,6 +115,17 @@ groups:
           summary: The kernel is dropping UDP datagrams for {{ or $labels.pod $labels.instance }}
           description: Raise net.core.rmem_max on the nodes, or add replicas.
           runbook: docs/kubernetes/runbooks.md#skepdatagramsdropped
+      - alert: SkepConntrackAlmostFull
+        # These are node_exporter's metrics. A tracker cannot report the table, because the entries for its Service
+        # or published port are in the node's network namespace. A node that only forwards traffic counts too.
+        expr: node_nf_conntrack_entries / node_nf_conntrack_entries_limit > 0.75 and on () skep_serving
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The connection tracking table of {{ $labels.instance }} is {{ $value | humanizePercentage }} full
+          description: When the table is full, the kernel drops packets from new clients. Raise net.netfilter.nf_conntrack_max on that node.
+          runbook: docs/kubernetes/runbooks.md#skepconntrackalmostfull
       - alert: SkepConnectionsRefused
         expr: increase(skep_http_events_total{event="connections_refused"}[10m]) > 0
         labels:

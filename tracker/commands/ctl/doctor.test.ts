@@ -57,7 +57,9 @@ test('flags a nearly full conntrack table, a small MTU, a slow or unset clock an
   assert.equal(conntrackFinding(null, null).verdict, 'good')
   assert.equal(conntrackFinding(0, 65536).verdict, 'good')
   assert.equal(conntrackFinding(500, 65536).verdict, 'fair')
-  assert.match(conntrackFinding(60_000, 65536).fix, /notrack/)
+  assert.match(conntrackFinding(0, 65536).message, /check the host/)
+  assert.match(conntrackFinding(60_000, 65536).fix, /^raise net.netfilter.nf_conntrack_max on the host/)
+  assert.doesNotMatch(conntrackFinding(60_000, 65536).fix, /notrack/)
   assert.equal(conntrackFinding(60_000, 65536).verdict, 'bad')
   assert.equal(mtuFinding([['eth0', 1500]]).verdict, 'good')
   assert.match(

@@ -18,8 +18,8 @@ import {
 /** Memory that a replica needs in addition to the swarm table. */
 const PROCESS_MEMORY_OVERHEAD_BYTES = 256 * 1024 ** 2
 /**
- * Minimum conntrack table size. It covers a busy tracker's clients during the lifetime of a UDP entry (30 s,
- * or 120 s after a reply).
+ * Minimum conntrack table size. It covers a busy tracker's clients during the lifetime of an entry: 30 s for
+ * UDP, and up to 120 s for TCP.
  */
 const MIN_CONNTRACK_TABLE_SIZE = 1_000_000
 /** The minimum IPv6 MTU. Responses of the default size fit without fragmentation. */
@@ -77,17 +77,21 @@ export function checkMemory(capacityBytes: number | null): DoctorFinding {
   return memoryFinding(capacityBytes, cgroupMemoryLimitBytes(), totalmem())
 }
 
-/** Checks the conntrack entry count against its limit. Both are null if connection tracking is not loaded. */
+/**
+ * Checks the conntrack entry count against its limit. Both are null if connection tracking is not loaded. The
+ * count is per network namespace, so a container does not see the entries of its published ports.
+ */
 export function conntrackFinding(count: number | null, limit: number | null): DoctorFinding {
   if (limit === null || count === null) return goodFinding('connection tracking is not loaded')
-  const message = `connection tracking: ${count} of ${limit} entries`
+  const message = `connection tracking: ${count} of ${limit} entries in this network namespace`
+  // An exemption with `notrack` would break DNAT, and with it Kubernetes Services and published Docker ports.
   const fix =
-    'exempt the tracker port (nft rule "udp dport 6969 notrack"), or raise net.netfilter.nf_conntrack_max'
+    'raise net.netfilter.nf_conntrack_max on the host (docs/performance/sizing.md#connection-tracking)'
   if (count > limit * 0.8)
     return failureFinding(`${message}: the kernel will soon drop packets from new clients`, fix)
   if (count > 0 && limit < MIN_CONNTRACK_TABLE_SIZE)
     return warningFinding(`${message}: each client uses an entry for up to two minutes`, fix)
-  return goodFinding(message)
+  return goodFinding(`${message}; for a container or pod, also check the host`)
 }
 
 export function checkConntrack(): DoctorFinding {
