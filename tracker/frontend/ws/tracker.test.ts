@@ -6,6 +6,8 @@ import { parseNetwork } from '@skep/wire/net/network.ts'
 import { encodePasskey } from '../../announce/auth/passkey.ts'
 import { PresentedCredential } from '../../announce/auth/presented-credential.ts'
 import { announceCount } from '../../announce/counts.case.ts'
+import type { ShardClient } from '../../shard/forward/client.ts'
+import { Channel } from '../../shard/transport/channels.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
 import {
@@ -24,6 +26,7 @@ import { WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { LocalReplica, type LocalReplicaOptions, MEMBER_ID } from '../http/local-replica.case.ts'
 import { createWebCounts } from './connection/counters.ts'
 import { type Client, PeerRegistry, type WebPeer } from './connection/peer-registry.ts'
+import { ShardProxy } from './shard-proxy.ts'
 import { WebTracker } from './tracker.ts'
 
 const INFO_HASH = 'h'.repeat(20)
@@ -55,7 +58,12 @@ class Fixture {
   nowMs = 1000
   private lastBatchNumber = 0
 
-  constructor(t: TestContext, options: LocalReplicaOptions = {}, maxAwaitingLeader = 2) {
+  constructor(
+    t: TestContext,
+    options: LocalReplicaOptions = {},
+    maxAwaitingLeader = 2,
+    shardProxy?: ShardProxy,
+  ) {
     this.replica = new LocalReplica(options)
     t.after(() => this.replica.stop())
     const { store, sharedState: servingState, changeRingBuffers } = this.replica
@@ -72,6 +80,7 @@ class Fixture {
       localMember: { id: MEMBER_ID, incarnation: 1 },
       sendToReplica: (to, body) => this.relayedMessages.push({ to, body }),
       floodThreshold: 100,
+      shardProxy,
     })
   }
 
@@ -360,6 +369,59 @@ test('keeps a peer whose announces fail while there is no leader', (t) => {
   w.replica.sharedState.setLeaseUntil(Number.POSITIVE_INFINITY)
   w.advanceSeconds(20)
   assert.deepEqual([w.swarmCounts, w.counts.expired], [[0, 1], 0])
+})
+
+test('the replica that holds the socket does not announce an expired peer again after a failover', (t) => {
+  const acceptors: ((channel: Channel, address: object) => void)[] = []
+  const [OWNER, FORWARDER] = [0, 1]
+  // The shards are connected in memory, because real processes would need five minutes.
+  const shards = [OWNER, FORWARDER].map((localShard) => {
+    const open = (shard: number): Channel => {
+      const [near, far] = Channel.createPair()
+      acceptors[shard]!(far, {})
+      return near
+    }
+    const proxy: ShardProxy = new ShardProxy({
+      shards: {
+        channels: { open, listen: (_: string, accept: (typeof acceptors)[0]) => acceptors.push(accept) },
+        queue: { routes: { version: 0, localShard }, servesTorrent: () => localShard === OWNER },
+        ownerOf: () => OWNER,
+      } as unknown as ShardClient,
+      counts: createWebCounts(),
+      requestTimeoutMs: 3000,
+      now: () => w.nowMs,
+      handleRequest: (client, request, arrivedAtMs) =>
+        localShard === OWNER
+          ? w.tracker.handleRequest(client, request, w.nowMs, arrivedAtMs)
+          : proxy.proxy(client, request as Parameters<ShardProxy['proxy']>[1], arrivedAtMs),
+      reject: () => assert.fail('a request was rejected'),
+      onClientClosed: (client) => w.tracker.onClientClosed(client),
+    })
+    return proxy
+  })
+  const w: Fixture = new Fixture(t, {}, 2, shards[OWNER])
+  const client = new FakeClient()
+  const announce = (peerId: string, seeder: boolean): void => {
+    const ids = { infoHash: INFO_HASH, peerId: peerId.padEnd(20, '-') }
+    const state = { seeder, downloadedBytes: 0, uploadedBytes: 0 }
+    shards[FORWARDER]!.proxy(
+      client,
+      { kind: 'announce', ...ids, ...state, event: 'none', offers: [] },
+      w.nowMs,
+    )
+  }
+  announce('silent', true)
+  for (let round = 0; round < 3; round++) {
+    announce('live', false)
+    w.advanceSeconds(120)
+  }
+  assert.deepEqual(w.swarmCounts, [0, 1])
+  shards[OWNER]!.closeRemoteClients('failover')
+  w.advanceSeconds(2)
+  assert.deepEqual(w.swarmCounts, [0, 0])
+  shards[FORWARDER]!.runPeriodicChecks(w.nowMs)
+  w.advanceSeconds(1)
+  assert.deepEqual(w.swarmCounts, [0, 1])
 })
 
 test('expires the silent half of 10,000 peers', (t) => {
