@@ -106,7 +106,7 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
     ['skep bench udp foo', 64, /foo has no port; use .*host:port/],
     ['skep bench udp 192.0.2.1:6969', 64, /is not this machine.*--i-own-this-tracker/],
     ['skep completion tcsh', 64, /no completion for the shell tcsh; expected one of bash, zsh, fish/],
-    ['npm run bench -- tracker nonsense', 64, /available: udp.*; see npm run bench -- tracker --help/],
+    ['npm run bench -- tracker nonsense', 64, /available: ordinary.*; see npm run bench -- tracker --help/],
     [
       'npm run bench -- cluster --nonsense',
       64,

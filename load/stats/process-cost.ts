@@ -1,4 +1,4 @@
-// Reads the CPU time and memory use of processes from /proc. On systems without /proc, the values are 0.
+// Reads the CPU time, memory use and disk writes of processes from /proc. On systems without /proc, the values are 0.
 
 import { readdirSync, readFileSync } from 'node:fs'
 
@@ -47,6 +47,14 @@ export function residentBytes(pids: readonly number[]): number {
   for (const pid of pids)
     bytes += Number(/VmRSS:\s+(\d+)/.exec(readFileOrEmpty(`/proc/${pid}/status`))?.[1] ?? 0) * 1024
   return bytes
+}
+
+/** Returns the number of bytes that the processes have written to disks, in whole pages. */
+export function writtenBytes(pids: readonly number[]): number {
+  return pids.reduce(
+    (sum, pid) => sum + Number(/^write_bytes: (\d+)/m.exec(readFileOrEmpty(`/proc/${pid}/io`))?.[1] ?? 0),
+    0,
+  )
 }
 
 /** Clock ticks per second in /proc/PID/stat. It is 100 on every Linux platform that Node.js supports. */

@@ -1,6 +1,6 @@
 // Many loopback addresses that send BEP 15 requests through one socket, each with its own connection ID.
 
-import { ANNOUNCE, CONNECT } from '@skep/wire/tracker/udp-tracker.ts'
+import { ANNOUNCE, CONNECT, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import type { PeerPopulation } from '../../generator/model.ts'
 import { writeAnnounce, writeConnect, writeScrape, writeScrapeHash } from '../../generator/requests.ts'
 import { SEGMENT_BYTES } from '../../generator/sockets.ts'
@@ -58,7 +58,7 @@ export class Sources {
       torrentIndex,
       peerIndexInTorrent,
       event,
-      numWant: this.numWant,
+      numWant: event === EVENT_STOPPED ? 0 : this.numWant,
       connectionIdHigh: this.connectionIds[2 * source]!,
       connectionIdLow: this.connectionIds[2 * source + 1]!,
     })
