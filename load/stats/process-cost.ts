@@ -1,4 +1,4 @@
-// Reads the CPU time, memory use and disk writes of processes from /proc. On systems without /proc, the values are 0.
+// Reads the CPU time, memory use and disk writes of processes from /proc. Without /proc, the values are 0.
 
 import { readdirSync, readFileSync } from 'node:fs'
 

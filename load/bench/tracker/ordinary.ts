@@ -32,7 +32,7 @@ const PRELOAD_IN_FLIGHT = { udp: 400, http: 32 }
 const SEEDBOX_ANNOUNCES_PER_CONNECT = 1000
 const IDLE_JOINS_PER_ROUND = 5
 const IDLE_MS = 300
-/** A change that is lost at a fixed rate is not repeated, so the number of stored peers may be a little off. */
+/** A change that is lost at a fixed rate is not repeated, so the number of stored peers may differ. */
 const STORED_PEERS_TOLERANCE = 0.01
 
 /** A tracker. Of a cluster, the first replica gets all announces, and `pids` has all replicas. */
