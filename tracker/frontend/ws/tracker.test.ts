@@ -6,6 +6,8 @@ import { parseNetwork } from '@skep/wire/net/network.ts'
 import { encodePasskey } from '../../announce/auth/passkey.ts'
 import { PresentedCredential } from '../../announce/auth/presented-credential.ts'
 import { announceCount } from '../../announce/counts.case.ts'
+import type { ShardClient } from '../../shard/forward/client.ts'
+import { Channel } from '../../shard/transport/channels.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
 import {
@@ -24,6 +26,7 @@ import { WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { LocalReplica, type LocalReplicaOptions, MEMBER_ID } from '../http/local-replica.case.ts'
 import { createWebCounts } from './connection/counters.ts'
 import { type Client, PeerRegistry, type WebPeer } from './connection/peer-registry.ts'
+import { ShardProxy } from './shard-proxy.ts'
 import { WebTracker } from './tracker.ts'
 
 const INFO_HASH = 'h'.repeat(20)
@@ -55,7 +58,12 @@ class Fixture {
   nowMs = 1000
   private lastBatchNumber = 0
 
-  constructor(t: TestContext, options: LocalReplicaOptions = {}, maxAwaitingLeader = 2) {
+  constructor(
+    t: TestContext,
+    options: LocalReplicaOptions = {},
+    maxAwaitingLeader = 2,
+    shardProxy?: ShardProxy,
+  ) {
     this.replica = new LocalReplica(options)
     t.after(() => this.replica.stop())
     const { store, sharedState: servingState, changeRingBuffers } = this.replica
@@ -72,6 +80,7 @@ class Fixture {
       localMember: { id: MEMBER_ID, incarnation: 1 },
       sendToReplica: (to, body) => this.relayedMessages.push({ to, body }),
       floodThreshold: 100,
+      shardProxy,
     })
   }
 
@@ -322,13 +331,113 @@ test('fails an announce whose commit is rejected or uncertain, and queues only `
   assert.equal(ann.takeReceived().length, 2)
 })
 
-test('keeps a peer that does not announce again as long as its socket is open', (t) => {
+test('keeps a peer whose timer is throttled, even if the lifetime of other peers is shorter', (t) => {
   const w = new Fixture(t, { settings: { intervalSeconds: 60, intervalMaxSeconds: 60 } })
   const ann = new FakeClient()
-  w.announce(ann, 'ann')
-  w.advanceSeconds(600)
+  for (let i = 0; i < 3; i++) {
+    w.announce(ann, 'ann')
+    w.advanceSeconds(290)
+  }
   assert.deepEqual([w.swarmCounts, w.counts.restored], [[0, 1], 0])
   assert.equal(w.replica.store.readCounter('joins'), 1)
+})
+
+test('expires the torrent that an open socket no longer announces, and keeps its other torrent', (t) => {
+  const w = new Fixture(t)
+  const ann = new FakeClient()
+  const announceOther = () => w.announce(ann, 'ann', {}, 'o'.repeat(20))
+  w.announce(ann, 'ann', { left: 0 })
+  announceOther()
+  w.advanceSeconds(200)
+  announceOther()
+  w.advanceSeconds(120)
+  assert.deepEqual([w.swarmCounts, w.replica.store.webPeerCount, w.counts.expired], [[0, 0], 1, 1])
+  assert.deepEqual(ann.takeReceived(), [{ action: 'announce', info_hash: INFO_HASH, interval: 120 }])
+  assert.equal(w.announce(ann, 'ann', { left: 0 })[0]!.complete, 1)
+})
+
+test('keeps a peer whose announces fail while there is no leader', (t) => {
+  const w = new Fixture(t, {}, 0)
+  const ann = new FakeClient()
+  w.announce(ann, 'ann')
+  w.replica.sharedState.setLeaseUntil(0)
+  for (let i = 0; i < 5; i++) {
+    w.nowMs += 120_000
+    const [reply] = w.announce(ann, 'ann')
+    assert.deepEqual([reply!['failure reason'], reply!.interval], ['tracker has no leader now', 120])
+  }
+  w.replica.sharedState.setLeaseUntil(Number.POSITIVE_INFINITY)
+  w.advanceSeconds(20)
+  assert.deepEqual([w.swarmCounts, w.counts.expired], [[0, 1], 0])
+})
+
+test('the replica that holds the socket does not announce an expired peer again after a failover', (t) => {
+  const acceptors: ((channel: Channel, address: object) => void)[] = []
+  const [OWNER, FORWARDER] = [0, 1]
+  // The shards are connected in memory, because real processes would need five minutes.
+  const shards = [OWNER, FORWARDER].map((localShard) => {
+    const open = (shard: number): Channel => {
+      const [near, far] = Channel.createPair()
+      acceptors[shard]!(far, {})
+      return near
+    }
+    const proxy: ShardProxy = new ShardProxy({
+      shards: {
+        channels: { open, listen: (_: string, accept: (typeof acceptors)[0]) => acceptors.push(accept) },
+        queue: { routes: { version: 0, localShard }, servesTorrent: () => localShard === OWNER },
+        ownerOf: () => OWNER,
+      } as unknown as ShardClient,
+      counts: createWebCounts(),
+      requestTimeoutMs: 3000,
+      now: () => w.nowMs,
+      handleRequest: (client, request, arrivedAtMs) =>
+        localShard === OWNER
+          ? w.tracker.handleRequest(client, request, w.nowMs, arrivedAtMs)
+          : proxy.proxy(client, request as Parameters<ShardProxy['proxy']>[1], arrivedAtMs),
+      reject: () => assert.fail('a request was rejected'),
+      onClientClosed: (client) => w.tracker.onClientClosed(client),
+    })
+    return proxy
+  })
+  const w: Fixture = new Fixture(t, {}, 2, shards[OWNER])
+  const client = new FakeClient()
+  const announce = (peerId: string, seeder: boolean): void => {
+    const ids = { infoHash: INFO_HASH, peerId: peerId.padEnd(20, '-') }
+    const state = { seeder, downloadedBytes: 0, uploadedBytes: 0 }
+    shards[FORWARDER]!.proxy(
+      client,
+      { kind: 'announce', ...ids, ...state, event: 'none', offers: [] },
+      w.nowMs,
+    )
+  }
+  announce('silent', true)
+  for (let round = 0; round < 3; round++) {
+    announce('live', false)
+    w.advanceSeconds(120)
+  }
+  assert.deepEqual(w.swarmCounts, [0, 1])
+  shards[OWNER]!.closeRemoteClients('failover')
+  w.advanceSeconds(2)
+  assert.deepEqual(w.swarmCounts, [0, 0])
+  shards[FORWARDER]!.runPeriodicChecks(w.nowMs)
+  w.advanceSeconds(1)
+  assert.deepEqual(w.swarmCounts, [0, 1])
+})
+
+test('expires the silent half of 10,000 peers', (t) => {
+  const w = new Fixture(t, { maxPendingChanges: 256 })
+  const clients = Array.from({ length: 10_000 }, () => new FakeClient())
+  for (const [i, client] of clients.entries()) {
+    client.from.words[0] = 0x08 | (i << 8)
+    w.nowMs += 10
+    w.announce(client, `-p${i}`, { left: i % 2 })
+  }
+  assert.deepEqual(w.swarmCounts, [5000, 5000])
+  for (let round = 0; round < 3; round++) {
+    for (let i = 1; i < clients.length; i += 2) w.announce(clients[i]!, `-p${i}`)
+    w.advanceSeconds(120)
+  }
+  assert.deepEqual([w.swarmCounts, w.counts.expired, w.counts.restored], [[0, 5000], 5000, 0])
 })
 
 test('a peer_id that differs only in its first bytes cannot replace another peer', (t) => {
