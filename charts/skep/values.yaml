@@ -131,6 +131,8 @@ cluster:
       annotations: {}
       # -- CIDR ranges of proxies whose X-Forwarded-For header is trusted. Required behind an Ingress or Gateway.
       trustedProxies: []
+      # -- ConfigMap whose key `networks` lists more trusted ranges, one per line. Reloaded on change.
+      trustedProxiesConfigMap: null
     perReplica:
       # -- Create a UDP and an HTTP Service for each replica, for use as announce URL tiers. They fail over to another replica while theirs is down. With type LoadBalancer, each one is a separate load balancer.
       enabled: false

@@ -28,19 +28,23 @@ export class ForcedExitError extends Error {}
 
 let installedSignals: Signals | undefined
 
-/** Installs the signal handlers on the first call. Later calls return the same object. */
-export function catchSignals(): Signals {
-  installedSignals ??= installSignalHandlers()
+/**
+ * Installs the signal handlers on the first call. Later calls return the same object. If `survivesHangup` is
+ * true in the first call, SIGHUP is caught but requests no shutdown.
+ */
+export function catchSignals(survivesHangup = false): Signals {
+  installedSignals ??= installSignalHandlers(survivesHangup)
   return installedSignals
 }
 
-function installSignalHandlers(): Signals {
+function installSignalHandlers(survivesHangup: boolean): Signals {
   const first = Promise.withResolvers<string>()
   const second = Promise.withResolvers<never>()
   second.promise.catch(() => {})
   const startup = new AbortController()
   let firstMs: number | null = null
   const onSignal = (signal: string): void => {
+    if (signal === 'SIGHUP' && survivesHangup) return
     const nowMs = performance.now()
     if (firstMs === null) {
       firstMs = nowMs

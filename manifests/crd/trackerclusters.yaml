@@ -342,6 +342,12 @@ spec:
                             maxLength: 50
                           x-kubernetes-list-type: atomic
                           maxItems: 64
+                        trustedProxiesConfigMap:
+                          description: Name of a ConfigMap whose key "networks" lists more trusted networks, one per line. Changes take
+                            effect without a restart.
+                          type: string
+                          pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                          maxLength: 253
                       x-kubernetes-validations:
                         - rule: "!has(self.nodePort) || self.type != 'ClusterIP'"
                           message: spec.services.http.nodePort cannot be set for a Service of type ClusterIP
@@ -564,7 +570,7 @@ spec:
                         'max-voters', 'prefer-highest', 'keepalive', 'consistency', 'data-dir',
                         'network-key-file', 'memory', 'allow-private-ips', 'passkeys', 'deny-networks', 'tls',
                         'tls-cert', 'tls-key', 'hsts', 'allow-list', 'deny-list', 'trusted-proxies',
-                        'config'])"
+                        'trusted-proxies-file', 'config'])"
                       message: spec.options contains an option that the operator manages; most such options have their own spec
                         field
                 purgeOnDelete:

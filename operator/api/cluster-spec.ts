@@ -183,6 +183,11 @@ const HTTP_SERVICE_SCHEMA = serviceSchema('http', {
     'Networks of proxies whose X-Forwarded-For header is trusted, in CIDR notation, such as the ' +
       "Ingress controller's pod network. By default no proxy is trusted.",
   ),
+  trustedProxiesConfigMap: optionalField(
+    objectNameSchema('ConfigMap'),
+    'Name of a ConfigMap whose key "networks" lists more trusted networks, one per line. Changes take ' +
+      'effect without a restart.',
+  ),
 })
 const PER_REPLICA_SERVICES_SCHEMA = v.object({
   enabled: fieldWithCrdDefault(

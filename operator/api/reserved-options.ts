@@ -38,5 +38,6 @@ export const SPEC_FIELD_BY_RESERVED_OPTION: Readonly<Record<string, string>> = {
   'allow-list': 'a TorrentPolicy',
   'deny-list': 'a TorrentPolicy',
   'trusted-proxies': 'spec.services.http.trustedProxies',
+  'trusted-proxies-file': 'spec.services.http.trustedProxiesConfigMap',
   config: '',
 }

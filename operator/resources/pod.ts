@@ -112,6 +112,9 @@ export function buildPodTemplate(
         { name: 'config', configMap: { name: configMapName(name) } },
         networkKeyVolume(name, s),
         ...certificateVolumes(name, s),
+        ...(s.services.http.trustedProxiesConfigMap
+          ? [{ name: 'proxies', configMap: { name: s.services.http.trustedProxiesConfigMap } }]
+          : []),
         { name: 'tmp', emptyDir: { medium: 'Memory', sizeLimit: '16Mi' } },
       ],
     },
@@ -148,8 +151,11 @@ export function networkKeyVolume(cluster: string, { networkKey }: SpecWithDefaul
   }
 }
 
+const PROXIES_MOUNT_PATH = '/etc/skep-proxies'
+
 function buildTrackerContainer(s: SpecWithDefaults, hidesStats: boolean): object {
   const { udp, http } = containerPorts(s)
+  const hasProxiesFile = Boolean(s.services.http.trustedProxiesConfigMap)
   return {
     name: 'tracker',
     image: imageReferenceOf(s),
@@ -159,6 +165,7 @@ function buildTrackerContainer(s: SpecWithDefaults, hidesStats: boolean): object
       '--config',
       `${CONFIG_MOUNT_PATH}/$(POD_NAME).json`,
       ...trackerTlsFlags(s),
+      ...(hasProxiesFile ? [`--trusted-proxies-file=${PROXIES_MOUNT_PATH}/networks`] : []),
       ...(hidesStats ? ['--stats-port=health'] : []),
     ],
     env: [{ name: 'POD_NAME', valueFrom: { fieldRef: { fieldPath: 'metadata.name' } } }],
@@ -199,6 +206,7 @@ function buildTrackerContainer(s: SpecWithDefaults, hidesStats: boolean): object
       { name: 'config', mountPath: CONFIG_MOUNT_PATH, readOnly: true },
       NETWORK_KEY_MOUNT,
       ...certificateMounts(s),
+      ...(hasProxiesFile ? [{ name: 'proxies', mountPath: PROXIES_MOUNT_PATH, readOnly: true }] : []),
       { name: 'tmp', mountPath: '/tmp' },
     ],
   }

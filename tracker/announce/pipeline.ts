@@ -163,7 +163,7 @@ export class AnnouncePipeline {
     if (this.rejectsNewRequests) return outcomes.SHUTTING_DOWN
     if (this.isExpired(request.arrivedMs)) return outcomes.EXPIRED
     if (!this.hasLease && !this.routes.isSharded) return outcomes.AWAIT_LEASE
-    if (this.deniedNetworks?.denies(request.isIpv6, request.address, request.addressAt) === true)
+    if (this.deniedNetworks?.has(request.isIpv6, request.address, request.addressAt) === true)
       return this.deny(outcomes.DENIED_NETWORK)
     this.credentialNumber = 0
     if (!this.checksCredentials) return ADMITTED

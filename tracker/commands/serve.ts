@@ -3,6 +3,7 @@
 
 import { type Command, ExitError, newCommand } from '@skep/runtime/command.ts'
 import { INTERNAL, OK, REMOVED, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
+import { fileChecks } from '@skep/runtime/files/watched-file.ts'
 import { registerInstance } from '@skep/runtime/instances.ts'
 import { type Logger, openLogger } from '@skep/runtime/log.ts'
 import { catchSignals, ForcedExitError, type Signals } from '@skep/runtime/signals.ts'
@@ -75,6 +76,11 @@ export async function serveReplica(
     log.info('stopped')
     return OK
   }
+  if (!isInteractive)
+    process.on('SIGHUP', () => {
+      log.info('SIGHUP: reloading the files that have changed')
+      for (const check of fileChecks) check()
+    })
   // This affects the whole process, so the library leaves it out.
   startMemoryTrimming()
   try {

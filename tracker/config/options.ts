@@ -128,7 +128,7 @@ export const OPTIONS = {
     type: PORT,
     default: 5557,
     description:
-      'UDP port for proxies and the multicast sidecar. Each datagram needs a PROXY v2 or SPP header. 0 disables it. Skipped if the default port is in use.',
+      'UDP port for proxies and the multicast sidecar. Each datagram needs a PROXY or SPP header. 0 disables it. Skipped if the default port is in use.',
   },
   controlHost: {
     flag: 'control-host',
@@ -266,7 +266,14 @@ export const OPTIONS = {
     type: NETWORKS,
     default: [],
     description:
-      'Networks that may report client addresses: by X-Forwarded-For (the rightmost untrusted address is the client), by the PROXY protocol, or through --proxied-udp-port.',
+      'Networks that may report client addresses: by X-Forwarded-For, by the PROXY protocol, or through --proxied-udp-port.',
+  },
+  trustedProxiesFile: {
+    flag: 'trusted-proxies-file',
+    group: 'http',
+    type: OPTIONAL_FILE,
+    default: null,
+    description: 'File of more trusted networks, one per line. Reloaded on change.',
   },
   fullScrape: {
     flag: 'full-scrape',

@@ -5,6 +5,8 @@
 import type { SystemClocks } from '@skep/native/process.ts'
 import { AF_INET, AF_INET6, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import type { Endpoint } from '@skep/runtime/options/values.ts'
+import { parseNetworks } from '@skep/wire/net/network.ts'
+import { NetworkSet } from '@skep/wire/net/network-set.ts'
 import { isMapped, mappedAddress } from '@skep/wire/net/proxy-header.ts'
 import {
   DISCOVERY_QUERY,
@@ -16,7 +18,6 @@ import {
 import { CONNECT, CONNECT_BYTES, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import { looksLikeRequest } from '../frontend/udp/protocol/request-queue.ts'
 import type { BatchSocket } from '../frontend/udp/socket/mmsg.ts'
-import { CidrSet } from '../frontend/udp/socket/networks.ts'
 import type { SidecarEventCounts } from './counters.ts'
 import type { NetworkInterface } from './links.ts'
 import type { ClusterMessageBuilder } from './presence.ts'
@@ -59,7 +60,7 @@ export class Relay {
   private readonly options: RelayOptions
   private readonly groupSockets: readonly GroupSocket[]
   private readonly replicaConnection: ReplicaUpstream
-  private readonly localSubnets: CidrSet
+  private readonly localSubnets = new NetworkSet()
   private readonly discoveryRateLimiter = new QueryRateLimiter()
   private readonly discoveryRequest = encodeRequest({ kind: 'connect', transactionId: 0 })
   /** Source address of the current datagram. */
@@ -76,7 +77,7 @@ export class Relay {
     const networks = networkInterface.addresses.map(
       ({ address, prefixLength }) => `${address}/${prefixLength}`,
     )
-    this.localSubnets = new CidrSet([...networks, 'fe80::/10'])
+    this.localSubnets.load(parseNetworks([...networks, 'fe80::/10']))
     this.replicaConnection = new ReplicaUpstream(replicaEndpoint)
     const groupSockets: GroupSocket[] = []
     this.groupSockets = groupSockets
@@ -116,9 +117,8 @@ export class Relay {
     systemClocks.readClocks()
     for (let i = 0; i < n; i++) {
       this.readClientAddress(groupSocket.socket, i)
-      const words = this.clientAddressWords
       const age = datagramAgeMs(groupSocket.socket, i, systemClocks)
-      if (!this.localSubnets.has(words[0]!, words[1]!, words[2]!, words[3]!)) eventCounts.offLink++
+      if (!this.localSubnets.has(true, this.clientAddressWords)) eventCounts.offLink++
       else if (age < 0) eventCounts.unknownAge++
       else this.handleDatagram(groupSocket, i, systemClocks.monotonicMs - age)
     }

@@ -100,11 +100,12 @@ export function udpOptionsOf(
   config: TrackerConfig,
   sources: ReadonlyMap<ConfigKey, Source>,
   ringBuffersByWorker: readonly FrontEndRingBuffers[],
+  trustedProxies: SharedArrayBuffer,
 ) {
   return {
     ringBuffersByWorker,
     port: config.udpPort,
-    proxied: proxyPortOf(config, sources),
+    proxied: proxyPortOf(config, sources, trustedProxies),
     limits: {
       requestTimeoutMs: requestTimeoutMsOf(config),
       maxResponseBytes: config.udpMaxResponseBytes,
@@ -117,13 +118,17 @@ export function udpOptionsOf(
  * Returns the UDP endpoint for proxies, or null if it is disabled. Startup continues if its port is in use,
  * unless it was configured explicitly.
  */
-function proxyPortOf(config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>) {
+function proxyPortOf(
+  config: TrackerConfig,
+  sources: ReadonlyMap<ConfigKey, Source>,
+  trustedProxies: SharedArrayBuffer,
+) {
   return config.proxiedUdpPort === 0
     ? null
     : {
         host: config.proxiedUdpHost,
         port: config.proxiedUdpPort,
-        trustedProxies: config.trustedProxies,
+        trustedProxies,
         skipIfUnavailable:
           sources.get('proxiedUdpPort') === 'default' && sources.get('proxiedUdpHost') === 'default',
       }

@@ -1,5 +1,5 @@
 // Tests that a stop signal at any stage of startup leads to a clean exit, for a single replica and for a
-// cluster.
+// cluster, and that SIGHUP stops `skep start` but not `skep tracker`.
 
 import assert from 'node:assert/strict'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
@@ -71,6 +71,34 @@ for (const [label, data] of [
       assert.doesNotMatch(started.text(), /"msg":"serving"\}\n(?!.*"stopping")/, stage)
     }
   })
+
+test('SIGHUP at any stage of startup does not stop skep tracker', LINUX_ONLY, async (t) => {
+  const dataDir = join(createTempDir(t), 'data')
+  const { child, ended, text, waitForLog } = spawnSkep(t, [
+    'tracker',
+    ...LOCAL_FLAGS_WITH_JSON_LOGS,
+    `--data-dir=${dataDir}`,
+  ])
+  for (const reached of Object.values(STARTUP_STAGE_DETECTORS)) {
+    while (child.exitCode === null && !reached(child.pid!, dataDir)) await new Promise(setImmediate)
+    child.kill('SIGHUP')
+  }
+  await waitForLog(/^serving$/)
+  await waitForLog(/^SIGHUP: reloading/)
+  child.kill('SIGTERM')
+  assert.equal((await ended).code, 0, text())
+  assert.match(text(), /"reason":"SIGTERM"/)
+})
+
+test('SIGHUP stops skep start, because its terminal has closed', LINUX_ONLY, async (t) => {
+  const args = ['start', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${createTempDir(t)}`]
+  const { child, ended, text } = spawnSkep(t, args)
+  const reached = STARTUP_STAGE_DETECTORS['signal handlers installed']!
+  while (child.exitCode === null && !reached(child.pid!, '')) await new Promise(setImmediate)
+  child.kill('SIGHUP')
+  assert.equal((await ended).code, 0, text())
+  assert.match(text(), /stopped/)
+})
 
 test('Ctrl-C during cluster startup exits with 0 and prints no announce URLs', LINUX_ONLY, async (t) => {
   const dataDir = createTempDir(t)

@@ -3,7 +3,7 @@
 {{- if not .Values.cluster.create }}
 {{- fail "ingress and gateway require this release's cluster: set cluster.create" }}
 {{- end }}
-{{- if not $http.trustedProxies }}
+{{- if not (or $http.trustedProxies $http.trustedProxiesConfigMap) }}
 {{- fail "cluster.services.http.trustedProxies: list the CIDR ranges of your proxies (such as the Ingress controller's pods); otherwise the tracker would record the proxy's address for every peer" }}
 {{- end }}
 {{- end -}}

@@ -6,6 +6,9 @@ import { SettledFile, type TextReadResult } from './settled-file.ts'
 /** Default polling interval in milliseconds. */
 const POLL_INTERVAL_MS = 1000
 
+/** For each file that this process watches, a function that checks it now and never rejects. */
+export const fileChecks = new Set<() => unknown>()
+
 export type WatchedFileOptions<T> = {
   /** Describes the file at the start of error messages, such as `network key`. */
   readonly label: string
@@ -13,7 +16,7 @@ export type WatchedFileOptions<T> = {
   /** Maximum size of each file. */
   readonly maxBytes: number
   /** Parses the contents, in the order of `paths`. Throws an error that names the file and the problem. */
-  readonly parse: (...texts: string[]) => T
+  readonly parse: (...texts: string[]) => T | Promise<T>
   /**
    * The initial value. `stamps` has the files' stamps at that time, with an empty string for a file that was
    * not read.
@@ -44,7 +47,8 @@ export class WatchedFile<T> {
     this.value = options.value
     this.lastStamps = options.stamps
     this.files = options.paths.map((path) => new SettledFile(path, options.maxBytes))
-    this.timer = setInterval(() => void this.checkNow(), options.intervalMs ?? POLL_INTERVAL_MS)
+    fileChecks.add(this.checkNow)
+    this.timer = setInterval(this.checkNow, options.intervalMs ?? POLL_INTERVAL_MS)
     this.timer.unref()
   }
 
@@ -57,7 +61,7 @@ export class WatchedFile<T> {
    * Checks the files now, serialized with other checks. Resolves when the current contents have been
    * processed.
    */
-  checkNow(): Promise<void> {
+  readonly checkNow = (): Promise<void> => {
     this.queuedCheck ??= this.currentCheck.then(() => {
       this.queuedCheck = null
       this.currentCheck = this.poll()
@@ -69,6 +73,7 @@ export class WatchedFile<T> {
   /** Stops polling without waiting for a read in progress, which may hang. */
   stop(): void {
     clearInterval(this.timer)
+    fileChecks.delete(this.checkNow)
     this.stopController.abort()
   }
 
@@ -90,7 +95,7 @@ export class WatchedFile<T> {
     }
     this.lastStamps = stamps
     try {
-      this.value = this.options.parse(...texts)
+      this.value = await this.options.parse(...texts)
       this.error = ''
       for (const listener of this.listeners) listener(this.value)
     } catch (error) {

@@ -1,4 +1,4 @@
-// Tests PROXY v2 and SPP headers with hand-written bytes and round trips.
+// Tests PROXY and SPP headers with hand-written bytes and round trips.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -44,6 +44,22 @@ function parseAndSummarize(bytes: Uint8Array): string {
 test('parses the client and destination of an IPv4 UDP header', () => {
   const head = `${SIGNATURE} 21 12 000c c0000201 cb007105 1ae1 15b4`
   assert.equal(parseAndSummarize(fromHex(`${head} 00ff`)), '28 proxy 192.0.2.1 6881 to 203.0.113.5 5556')
+})
+
+test('parses the PROXY v1 line that nginx puts in a datagram, and rejects an invalid or truncated one', () => {
+  const parse = (text: string) => parseAndSummarize(Buffer.from(text, 'latin1'))
+  const line = 'PROXY TCP4 192.0.2.1 203.0.113.5 6881 6969\r\n'
+  assert.equal(parse(`${line}\0\xff\r\n`), '44 proxy 192.0.2.1 6881 to 203.0.113.5 6969')
+  assert.equal(parse('PROXY TCP6 2001:db8::1 ::1 1 65535\r\n'), '36 proxy 2001:db8::1 1 to ::1 65535')
+  assert.equal(parse('PROXY UNKNOWN\r\n'), '15 local')
+  for (const invalid of [
+    ...Array.from(line, (_, length) => line.slice(0, length)),
+    line.replace('6881', '65536'),
+    line.replace('192.0.2.1', 'client'),
+    line.replace('203.0.113.5', '203.0.113'),
+    `PROXY UNKNOWN${' '.repeat(100)}\r\n`,
+  ])
+    assert.equal(parse(invalid), 'none', invalid)
 })
 
 test('parses an IPv6 header and skips unknown TLVs', () => {

@@ -1,7 +1,7 @@
-// Reads and writes the headers with which a proxy conveys the client's address: PROXY protocol v2 (HAProxy)
+// Reads and writes the headers with which a proxy conveys the client's address: the PROXY protocol (HAProxy)
 // for TCP and UDP, and Cloudflare's Simple Proxy Protocol (SPP) for UDP. Load balancers and the multicast
-// sidecar send them. Nothing is allocated per datagram. PROXY v1 and UNIX addresses are not supported. The
-// caller must first check that the sender is a trusted proxy.
+// sidecar send them. Only PROXY v1, which is text, allocates memory per datagram. UNIX addresses are not
+// supported. The caller must first check that the sender is a trusted proxy.
 //
 // Layouts as offset, field and size in bytes (big-endian):
 //   PROXY v2  0 signature 12, 12 version and command 1, 13 family and transport 1, 14 length 2
@@ -16,9 +16,17 @@ import { parseIPv4, parseIPv6 } from './ip.ts'
 
 /** Header kinds. */
 export const PROXY = 1
-/** PROXY v2's LOCAL command: the proxy itself is the client. */
+/** PROXY v2's LOCAL command or v1's UNKNOWN: the proxy itself is the client. */
 export const LOCAL = 2
 export const SPP = 3
+
+/**
+ * A PROXY v1 header is one line, such as `PROXY TCP4 192.0.2.1 203.0.113.5 6881 8168`. It has no keyword for
+ * UDP, so nginx writes TCP4 or TCP6 in a datagram too.
+ */
+const V1_LINE = /^PROXY (?:TCP[46] (\S+) (\S+) (\d{1,5}) (\d{1,5})|UNKNOWN[^\r]*)\r\n/
+const V1_FIRST_BYTE = 0x50
+export const MAX_PROXY_V1_BYTES = 107
 
 const SIGNATURE = Uint8Array.of(0x0d, 0x0a, 0x0d, 0x0a, 0x00, 0x0d, 0x0a, 0x51, 0x55, 0x49, 0x54, 0x0a)
 const V2_HEAD_BYTES = 16
@@ -59,7 +67,7 @@ export class ProxyHeader {
   /** Arrival time of the datagram in CLOCK_MONOTONIC milliseconds, or -1 if the header has none. */
   arrivedMs = -1
 
-  /** Headers for the other transport are rejected. */
+  /** PROXY v2 headers for the other transport are rejected. */
   constructor(transport: keyof typeof TRANSPORTS = 'datagram') {
     this.transport = TRANSPORTS[transport]
   }
@@ -72,6 +80,8 @@ export class ProxyHeader {
     this.arrivedMs = -1
     if (length >= SPP_BYTES && bytes[at] === SPP_MAGIC_HIGH && bytes[at + 1] === SPP_MAGIC_LOW)
       return this.readSpp(bytes, at)
+    if (bytes[at] === V1_FIRST_BYTE)
+      return this.readV1(bytes.subarray(at, at + Math.min(length, MAX_PROXY_V1_BYTES)))
     if (length < V2_HEAD_BYTES) return 0
     for (let i = 0; i < 12; i++) if (bytes[at + i] !== SIGNATURE[i]) return 0
     const total = V2_HEAD_BYTES + readU16(bytes, at + 14)
@@ -96,6 +106,21 @@ export class ProxyHeader {
     this.clientPort = readU16(bytes, at + tlvs - 4)
     this.destinationPort = readU16(bytes, at + tlvs - 2)
     return this.readTlvs(bytes, at, tlvs, total) ? total : 0
+  }
+
+  private readV1(bytes: Uint8Array): number {
+    const [line, client, destination, clientPort, destinationPort] = V1_LINE.exec(
+      Reflect.apply(String.fromCharCode, null, bytes),
+    ) ?? ['']
+    this.kind = client === undefined ? LOCAL : PROXY
+    if (client === undefined) return line.length
+    const [from, to] = [mappedAddress(client), mappedAddress(destination!)]
+    this.clientPort = Number(clientPort)
+    this.destinationPort = Number(destinationPort)
+    if (from === null || to === null || (this.clientPort | this.destinationPort) > 0xffff) return 0
+    this.addresses.set(from)
+    this.addresses.set(to, 16)
+    return line.length
   }
 
   private readSpp(bytes: Uint8Array, at: number): number {

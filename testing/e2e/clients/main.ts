@@ -27,6 +27,7 @@ import { LAN_HOST_COUNT, runLanTests, wantsLanTests } from './lan.ts'
 import { matrixHostCount, runMatrix } from './matrix.ts'
 import type { Part } from './part.ts'
 import { passkeyHostCount, runPasskeyTests, wantsPasskeyTests } from './passkeys.ts'
+import { installProxies, PROXY_HOST_COUNT, runProxyTests, wantsProxyTests } from './proxies.ts'
 
 const EXTERNAL_TRACKER_TIMEOUT_MS = 120_000
 /** Number of client pairs that run concurrently. The clients are mostly idle. */
@@ -36,7 +37,7 @@ type Options = { only?: string; tracker?: string; keep?: true; install: boolean 
 
 const command = suiteCommand(
   'clients',
-  'Test the tracker with aria2, Transmission, qBittorrent, rtorrent and libtorrent. The cluster, failure, passkey and LAN tests need root.',
+  'Test the tracker with aria2, Transmission, qBittorrent, rtorrent and libtorrent. The cluster, failure, passkey, proxy and LAN tests need root.',
 )
   .option('--only <text>', 'Run only the scenarios whose name contains this text.')
   .option('--no-install', 'Do not install missing clients.')
@@ -100,10 +101,11 @@ async function run(suite: Suite, options: Options): Promise<void> {
     ours && clusterRounds(only).length > 0 ? hostsNeeded(clients.length) : 0,
     ours && wantsPasskeyTests(only) ? passkeyHostCount(clients.length) : 0,
     ours && wantsLanTests(only) ? LAN_HOST_COUNT : 0,
+    ours && wantsProxyTests(only) ? PROXY_HOST_COUNT : 0,
   ]
   const total = counts.reduce((sum, count) => sum + count)
   const hosts = isolated ? (await setUpTestNetwork(true, total)).hosts : Array<Host>(total).fill(loopback)
-  const [pairs, matrix, cluster, passkeys, lan] = counts.map((count) => hosts.splice(0, count))
+  const [pairs, matrix, cluster, passkeys, lan, proxies] = counts.map((count) => hosts.splice(0, count))
   if (isolated) addTrackerHostName(join(folder, 'hosts'))
   const runPart = async (name: string, test: (part: Part) => Promise<void>, hosts: Host[] = []) => {
     if (hosts.length === 0) return
@@ -114,6 +116,7 @@ async function run(suite: Suite, options: Options): Promise<void> {
   const failures = runPart('failures', runMatrix, matrix)
   // Finish the pairs before starting more parts: two slow cores cannot start two dozen trackers in time.
   if (runs.length > 0) await runPairs(suite, runs, options, pairs!)
+  await runPart('proxies', runProxyTests, proxies)
   await Promise.all([
     failures,
     runPart('cluster', runClusterRounds, cluster),
@@ -128,7 +131,9 @@ async function run(suite: Suite, options: Options): Promise<void> {
 await runSuite<Options>(command, {
   namespaces: 'preferred',
   async prepare({ install }) {
-    if (install) await installClients(print)
+    if (!install) return
+    await installClients(print)
+    await installProxies(print)
   },
   run,
 })

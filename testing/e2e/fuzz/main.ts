@@ -28,6 +28,7 @@ import { originTargets } from './targets/origins.ts'
 import { pairingTargets } from './targets/pairing.ts'
 import {
   type FuzzTarget,
+  forwardedForTarget,
   metainfoTarget,
   packetTarget,
   parserTargets,
@@ -133,6 +134,7 @@ const PACKET_TARGET = packetTarget()
 const PARSER_TARGETS: FuzzTarget[] = [
   ...parserTargets(),
   proxyHeaderTarget(),
+  forwardedForTarget(),
   metainfoTarget(),
   restoreChunkTarget(),
   shardLinkTarget(),

@@ -7,6 +7,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
 import { SettledFile } from '@skep/runtime/files/settled-file.ts'
+import { fileChecks } from '@skep/runtime/files/watched-file.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import {
@@ -43,10 +44,7 @@ export type AccessFileOptions = {
 }
 
 export type AccessFileWatcher = {
-  /**
-   * Checks the access list file now and resolves when its content has been processed. Used by tests and
-   * signal handlers.
-   */
+  /** Checks the access list file now and resolves when its content has been processed. */
   checkNow(): Promise<void>
   /** Returns the reason why the list file's current content is not applied, or '' if it is applied. */
   loadError(): string
@@ -114,6 +112,7 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
   }
   const timer = setInterval(() => void checkNow(), FILE_POLL_INTERVAL_MS)
   timer.unref()
+  fileChecks.add(checkNow)
   void checkNow()
   return {
     checkNow,
@@ -122,6 +121,7 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
       stopped = true
       stopping.abort()
       clearInterval(timer)
+      fileChecks.delete(checkNow)
       folders.close()
     },
   }

@@ -80,11 +80,12 @@ test('reports an unready replica, hidden client IPs, disconnected members and un
     warnings: ['w'],
   })
   assert.match(checkReplica(waiting)[0]!.message, /not serving announces \(no response from r1\)/)
-  const counted = (all: bigint, privateCount: bigint) =>
+  const counted = (all: bigint, privateCount: bigint, warnings: string[] = []) =>
     checkClientIpsPreserved(
-      create(StatusResponseSchema, { load: { announces: all, announcesPrivate: privateCount } }),
+      create(StatusResponseSchema, { load: { announces: all, announcesPrivate: privateCount }, warnings }),
     )
   assert.deepEqual(counted(0n, 0n), [])
+  assert.deepEqual(counted(10n, 9n, ['10.0.0.1 sends announces with X-Forwarded-For but is not trusted']), [])
   assert.deepEqual([counted(10n, 1n)[0]!.verdict, counted(10n, 9n)[0]!.verdict], ['good', 'fair'])
   const status = create(StatusResponseSchema, {
     raft: {

@@ -126,17 +126,17 @@ export function checkReplica({ name, state, warnings, notReady }: StatusResponse
   return [serving, ...warnings.map((warning) => warningFinding(warning, ''))]
 }
 
-/** Checks whether client IP addresses are preserved. */
-export function checkClientIpsPreserved({ load }: Pick<StatusResponse, 'load'>): DoctorFinding[] {
+/** Checks whether NAT or a proxy hides client addresses, unless the replica's warnings name the proxy. */
+export function checkClientIpsPreserved({ load, warnings }: StatusResponse): DoctorFinding[] {
   const [all, privateCount] = [Number(load?.announces ?? 0n), Number(load?.announcesPrivate ?? 0n)]
-  if (all === 0) return []
+  if (all === 0 || warnings.some((warning) => warning.includes('X-Forwarded-For'))) return []
   const message = `${privateCount} of ${all} announces came from private addresses`
   return privateCount <= all * MAX_PRIVATE_ANNOUNCE_FRACTION
     ? [goodFinding(message)]
     : [
         warningFinding(
           `${message}: unless the clients are on the local network, a proxy or NAT hides their addresses and peers cannot reach each other`,
-          'preserve client addresses with host networking, externalTrafficPolicy: Local, or --trusted-proxies for HTTP',
+          'preserve client addresses with host networking, externalTrafficPolicy: Local, or a proxy that reports them',
         ),
       ]
 }

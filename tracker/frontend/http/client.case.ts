@@ -16,20 +16,25 @@ import {
 } from '@skep/wire/tracker/http-tracker.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import { trust } from '../../threads/trusted-proxies.case.ts'
 import type { RpcPermission } from '../rpc/permissions.ts'
 import { type TrackerServiceOptions, trackerRpcHandlerFactory } from '../rpc/tracker-service.ts'
 import type { TrackedConnection } from './connection-owner.ts'
 import { LocalReplica, type LocalReplicaOptions } from './local-replica.case.ts'
+import { ForwardingWarnings } from './request/forwarding-warnings.ts'
 import { connectErrorResponse } from './request/messages.ts'
 import { type HttpFrontEnd, type HttpOptions, startHttp } from './server.ts'
 
-export type HttpTestSetup = {
+export type HttpTestSetup = Pick<HttpOptions, 'trustedProxies' | 'forwardingWarnings'> & {
   readonly replica: LocalReplica
   readonly frontEnd: HttpFrontEnd
   readonly port: number
 }
 
-export type HttpTestOptions = Partial<HttpOptions & Pick<TrackerServiceOptions, 'serveSwarmListing'>>
+export type HttpTestOptions = Partial<
+  Omit<HttpOptions, 'trustedProxies'> &
+    Pick<TrackerServiceOptions, 'serveSwarmListing'> & { readonly trustedProxies: readonly string[] }
+>
 
 export async function setUp(
   t: TestContext | null,
@@ -37,6 +42,8 @@ export async function setUp(
   local: LocalReplicaOptions = {},
 ): Promise<HttpTestSetup> {
   const replica = new LocalReplica(local)
+  const trustedProxies = trust(http.trustedProxies ?? [])
+  const forwardingWarnings = new ForwardingWarnings(trustedProxies, () => {})
   const frontEnd = await startHttp({
     hosts: ['127.0.0.1'],
     port: 0,
@@ -48,7 +55,6 @@ export async function setUp(
     maxConnections: 100,
     minIntervalSeconds: 60,
     fullScrape: false,
-    trustedProxies: [],
     version: '9.9.9',
     udpPort: 6969,
     stats: () => ({ role: 'leader' }),
@@ -65,6 +71,8 @@ export async function setUp(
     }),
     webUiFile: () => null,
     ...http,
+    trustedProxies,
+    forwardingWarnings,
   })
   const end = async () => {
     replica.commitResultToReport = APPLIED
@@ -74,7 +82,7 @@ export async function setUp(
   }
   if (t === null) after(end)
   else t.after(end)
-  return { replica, frontEnd, port: frontEnd.port }
+  return { replica, frontEnd, port: frontEnd.port, trustedProxies, forwardingWarnings }
 }
 
 /** The RPC permission that each test token grants, by the value of the `authorization` header. */

@@ -6,7 +6,7 @@ import type { StallDetector } from '../../threads/stall-detector.ts'
 import type { HttpTracker } from './announce/tracker.ts'
 import type { FastPathParser } from './fast-path.ts'
 import type { PageDataSources } from './pages/pages.ts'
-import type { TrustedNetworks } from './request/address.ts'
+import type { ClientAddress } from './request/address.ts'
 import type { HttpCounts } from './request/counters.ts'
 import type { RequestHead, RpcHandler } from './request/messages.ts'
 import type { Router } from './router.ts'
@@ -30,7 +30,6 @@ export type TrackedConnection = Pick<ConnectionSource, 'client' | 'quota'> & {
 export type ConnectionOwner = {
   readonly tracker: HttpTracker
   readonly stallDetector: StallDetector
-  readonly trustedProxyNetworks: TrustedNetworks
   readonly httpCounters: HttpCounts
   readonly workBudget: EventLoopWorkBudget
   /**
@@ -48,6 +47,11 @@ export type ConnectionOwner = {
   readonly supportsWebSockets: boolean
   /** Whether TLS is disabled, accepted or required. */
   readonly tlsMode: 'off' | 'optional' | 'required'
+  /**
+   * Returns the result of `clientAddressOf` for a request. If `isAnnounce` is true, the request can also cause
+   * a warning about a misconfigured proxy.
+   */
+  clientOf(sender: ClientAddress, forwardedFor: string, isAnnounce: boolean): ClientAddress | null
   /** Calls `start` when a TLS handshake may begin, now or in a later event loop iteration. */
   scheduleTlsHandshake(quota: AddressQuota, start: () => void): void
   /**

@@ -2,9 +2,13 @@
 // case runs on the fast and the slow path.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { Agent, get as httpGet } from 'node:http'
+import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { externalIpText, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { announceCount } from '../../announce/counts.case.ts'
+import { trust } from '../../threads/trusted-proxies.case.ts'
 import { announce, get, scrape, setUp, testAnnounceQuery, twentyBytesFilledWith } from './client.case.ts'
 
 const { port, frontEnd: front } = await setUp(null, { trustedProxies: ['127.0.0.0/8', '10.0.0.0/8'] })
@@ -88,4 +92,44 @@ test('counts announces with an unusable X-Forwarded-For header', () => {
     announceCount(front, 'no_client_address'),
     Object.keys(HEADERS_BY_PARSER_PATH).length * unusableForwardedForCases.length * 4,
   )
+})
+
+for (const [variant, headers] of Object.entries(HEADERS_BY_PARSER_PATH))
+  test(`${variant}: only announces cause the warning about a missing X-Forwarded-For`, async (t) => {
+    const { port, forwardingWarnings } = await setUp(t, { trustedProxies: ['127.0.0.1'] })
+    const warningsAfter = async (path: string): Promise<number> => {
+      for (let i = 0; i < 5; i++) await get(port, path, { headers })
+      return forwardingWarnings.warnings().length
+    }
+    for (const path of [
+      '/',
+      '/readyz',
+      '/livez',
+      '/metrics',
+      '/stats',
+      '/announce',
+      `/scrape?info_hash=${'a'.repeat(20)}`,
+    ])
+      assert.equal(await warningsAfter(path), 0, path)
+    assert.equal(await warningsAfter(`/announce?${testAnnounceQuery(1)}`), 1)
+  })
+
+test('a change of the trusted networks applies to an open connection', async (t) => {
+  const { port, frontEnd, trustedProxies } = await setUp(t, { trustedProxies: ['127.0.0.1'] })
+  const agent = new Agent({ keepAlive: true })
+  t.after(() => agent.destroy())
+  const addresses: unknown[] = []
+  for (const networks of [['127.0.0.1'], [], ['127.0.0.1']]) {
+    trust(networks, trustedProxies)
+    const request = { port, agent, path: `/announce?${testAnnounceQuery(1)}`, host: '127.0.0.1' }
+    const [response] = await once(
+      httpGet({ ...request, headers: { 'X-Forwarded-For': '8.8.8.8' } }),
+      'response',
+    )
+    const reply = strictAnnounceReply(await buffer(response))
+    assert(reply.kind === 'announce')
+    addresses.push(externalIpText(reply.externalIp!))
+  }
+  assert.deepEqual(addresses, ['8.8.8.8', '127.0.0.1', '8.8.8.8'])
+  assert.equal(frontEnd.counters().connections, 1)
 })

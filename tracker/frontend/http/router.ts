@@ -47,15 +47,16 @@ export class Router {
     nowMs: number,
     arrivedAtMs?: number,
   ): string {
-    const { tracker, fastPathParser: request, trustedProxyNetworks } = this.owner
+    const { tracker, fastPathParser: request } = this.owner
+    // A request without a query is a load balancer's health check.
+    const isAnnounce =
+      request.announceOrScrape === ANNOUNCE_REQUEST && request.queryEndOffset > request.queryStartOffset
     const isReady = tracker.tryRespondNow(
       request.announceOrScrape,
       request.textContainingQuery,
       request.queryStartOffset,
       request.queryEndOffset,
-      connection.isTrustedProxy
-        ? trustedProxyNetworks.clientFromForwardedFor(request.forwardedFor)
-        : connection.client,
+      this.owner.clientOf(connection.client, request.forwardedFor, isAnnounce),
       connection,
       nowMs,
       arrivedAtMs,
@@ -72,7 +73,7 @@ export class Router {
 
   /** Returns the response to a request. Never rejects, but may never settle if the client disconnects. */
   async route(request: HttpRequest): Promise<HttpResponse> {
-    const { rpc, httpCounters, trustedProxyNetworks, tlsMode } = this.owner
+    const { rpc, httpCounters, tlsMode } = this.owner
     const { head, source } = request
     const isRpc = rpc.handlesPath(head.path)
     // RPCs over loopback need no TLS, because they do not cross a network.
@@ -80,12 +81,16 @@ export class Router {
       httpCounters.refusedPlain++
       return { ...pageResponse(redirectToTls(head)), closeConnection: true }
     }
-    const client = source.isTrustedProxy
-      ? trustedProxyNetworks.clientFromForwardedFor(headerValue(head.headerFields, 'x-forwarded-for'))
-      : source.client
+    const { method, path, query } = head
+    const route = matchTrackerRoute(path)
+    const forwardedFor = headerValue(head.headerFields, 'x-forwarded-for')
+    const client = this.owner.clientOf(
+      source.client,
+      forwardedFor,
+      route?.name === 'announce' && query !== '',
+    )
     if (isRpc) return this.routeRpc(request, client)
     httpCounters.slowPath++
-    const { method, path, query } = head
     if (path.length + query.length >= MAX_REQUEST_TARGET_BYTES) {
       httpCounters.badRequests++
       const page = textPage(
@@ -94,7 +99,6 @@ export class Router {
       )
       return { ...this.pageResponse(page, source), closeConnection: true }
     }
-    const route = matchTrackerRoute(path)
     if (method !== 'GET' && (route !== null || method !== 'HEAD')) {
       const extraHeaders = { Allow: route === null ? 'GET, HEAD' : 'GET' }
       return this.pageResponse(
@@ -124,7 +128,7 @@ export class Router {
     const { httpVersion, method, path, headerFields } = head
     const usesTls =
       source.usesTls ||
-      (source.isTrustedProxy &&
+      (client !== source.client &&
         headerFields.some(([name, value]) => name === 'x-forwarded-proto' && value === 'https'))
     httpCounters.calls++
     try {

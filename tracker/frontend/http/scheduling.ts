@@ -57,7 +57,7 @@ export class AddressQuota {
  */
 export type ConnectionSource = {
   readonly client: ClientAddress
-  /** True for a trusted proxy, whose X-Forwarded-For header is used. */
+  /** True if `client` was a trusted proxy when it connected. Limits then apply to the clients behind it. */
   readonly isTrustedProxy: boolean
   readonly quota: AddressQuota
   /** True if the connection uses TLS. */

@@ -14,6 +14,7 @@ import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { StallDetector } from '../../threads/stall-detector.ts'
 import { monotonicMs, SharedReplicaState } from '../../threads/state.ts'
 import { IDLE_SWEEP_INTERVAL_MS, PeriodicClientSweeper } from '../../threads/sweeper.ts'
+import type { TrustedProxies } from '../../threads/trusted-proxies.ts'
 import { httpResponse } from './announce/responses.ts'
 import { HttpTracker } from './announce/tracker.ts'
 import type { ConnectionOwner, ProtocolUpgradeTarget, TrackedConnection } from './connection-owner.ts'
@@ -25,13 +26,13 @@ import { Listeners, SOCKET_OPTIONS } from './listeners.ts'
 import { type PageDataSources, singleFlight } from './pages/pages.ts'
 import { readProxyPreamble } from './proxy-protocol.ts'
 import {
-  addressText,
   type ClientAddress,
   clientAddressFromBytes,
+  clientAddressOf,
   parseAddress,
-  TrustedNetworks,
 } from './request/address.ts'
 import { createHttpCounters, type HttpCounts } from './request/counters.ts'
+import type { ForwardingWarnings } from './request/forwarding-warnings.ts'
 import { headerValue, type RequestHead, type RpcHandler } from './request/messages.ts'
 import { Router } from './router.ts'
 import {
@@ -98,8 +99,8 @@ export type HttpOptions = PageDataSources & {
    * recorded.
    */
   readonly topTalkers?: SharedArrayBuffer
-  /** Addresses or CIDR blocks of proxies that are trusted to report client addresses. */
-  readonly trustedProxies: readonly string[]
+  readonly trustedProxies: TrustedProxies
+  readonly forwardingWarnings: ForwardingWarnings
   /** Creates the handler of the gRPC/Connect API. */
   readonly rpc: (context: RpcContext) => RpcHandler
   readonly onError?: (error: unknown) => void
@@ -156,7 +157,6 @@ export async function startHttp(options: HttpOptions): Promise<HttpFrontEnd> {
 
 class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   readonly tracker: HttpTracker
-  readonly trustedProxyNetworks: TrustedNetworks
   readonly fastPathParser = new FastPathParser()
   readonly workBudget = new EventLoopWorkBudget()
   readonly stallDetector = new StallDetector(IDLE_SWEEP_INTERVAL_MS)
@@ -187,7 +187,6 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.options = options
     this.servingState = new SharedReplicaState(options.servingState)
     this.tlsAcceptor = options.tls ? new TlsAcceptor(options.tls.certificate) : null
-    this.trustedProxyNetworks = new TrustedNetworks(options.trustedProxies)
     this.addressQuotas = new AddressQuotas(options.maxConnections)
     this.listeners = new Listeners(options.hosts, options.port, this)
     this.listenerFailure = new Promise((resolve) => {
@@ -267,9 +266,9 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     const client = clientAddressFromBytes(clientIp)
     // This may process other requests, so it must precede the use of the shared parser.
     this.timeoutCheckTimer?.resumeNormalRate()
-    const { fastPathParser, trustedProxyNetworks } = this
+    const { fastPathParser } = this
     const input = descriptor.receive()
-    const isTrustedProxy = trustedProxyNetworks.hasEntries && trustedProxyNetworks.has(addressText(client))
+    const isTrustedProxy = this.isTrusted(client)
     const quota = this.addressQuotas.get(client, isTrustedProxy)
     const source = { client, isTrustedProxy, quota, usesTls: false }
     if (
@@ -301,7 +300,6 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   onConnection(socket: Socket): void {
     this.stallDetector.noteQueuedInput()
     const remote = socket.remoteAddress
-    const trusted = remote !== undefined && this.trustedProxyNetworks.has(remote)
     const client = remote === undefined ? null : parseAddress(remote)
     if (client === null || this.stopped) {
       socket.on('error', () => {})
@@ -310,13 +308,13 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     }
     this.httpCounters.connections++
     this.timeoutCheckTimer?.resumeNormalRate()
-    if (trusted) this.readProxyHeader(socket, client)
+    if (this.isTrusted(client)) this.readProxyHeader(socket, client)
     else this.admitConnection(socket, client, false)
   }
 
   /**
-   * Reads an optional PROXY protocol header from a trusted proxy. If it names a client, the connection counts
-   * against that client's connection limit.
+   * Reads an optional PROXY protocol header from a trusted proxy. If it names an untrusted address, the
+   * connection counts against that address's connection limit.
    */
   private readProxyHeader(socket: Socket, client: ClientAddress): void {
     const quota = this.addressQuotas.get(client, true)
@@ -331,7 +329,8 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
         return
       }
       if (preamble.bytesAfterHeader.length > 0) socket.unshift(preamble.bytesAfterHeader)
-      this.admitConnection(socket, preamble.client ?? client, preamble.client === null)
+      const sender = preamble.client ?? client
+      this.admitConnection(socket, sender, this.isTrusted(sender))
     })
   }
 
@@ -359,7 +358,16 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
    * True if a connection is from a denied network. Clients behind a trusted proxy are checked per request.
    */
   private isDenied({ client, isTrustedProxy }: ConnectionSource): boolean {
-    return !isTrustedProxy && this.deniedNetworks.denies(client.v6, client.words)
+    return !isTrustedProxy && this.deniedNetworks.has(client.v6, client.words)
+  }
+
+  private isTrusted({ v6, words }: ClientAddress): boolean {
+    return this.options.trustedProxies.current.has(v6, words)
+  }
+
+  clientOf(sender: ClientAddress, forwardedFor: string, isAnnounce: boolean): ClientAddress | null {
+    if (isAnnounce) this.options.forwardingWarnings.observe(sender, forwardedFor)
+    return clientAddressOf(sender, forwardedFor, this.options.trustedProxies.current)
   }
 
   private isAtAddressLimit(quota: AddressQuota): boolean {
@@ -458,14 +466,13 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
    * against the connection limit of the X-Forwarded-For address.
    */
   private upgradeToWebSocket(
-    { client, quota, isTrustedProxy }: ConnectionSource,
+    { client, quota }: ConnectionSource,
     socket: Socket,
     head: RequestHead,
     rest: string,
   ): void {
-    const forwarded = isTrustedProxy
-      ? this.trustedProxyNetworks.clientFromForwardedFor(headerValue(head.headerFields, 'x-forwarded-for'))
-      : null
+    const found = this.clientOf(client, headerValue(head.headerFields, 'x-forwarded-for'), true)
+    const forwarded = this.isTrusted(client) ? found : null
     const forwardedQuota = forwarded === null ? null : this.addressQuotas.get(forwarded, false)
     const upgraded = new UpgradedConnection(socket, quota, client, (closed) => {
       if (forwardedQuota !== null) this.addressQuotas.countClosedConnection(forwardedQuota, forwarded!)
@@ -473,9 +480,9 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     })
     this.connections.add(upgraded)
     if (forwardedQuota !== null) this.addressQuotas.countOpenedConnection(forwardedQuota, forwarded!)
-    if (forwarded !== null && this.deniedNetworks.denies(forwarded.v6, forwarded.words))
+    if (forwarded !== null && this.deniedNetworks.has(forwarded.v6, forwarded.words))
       this.resetDeniedConnection(socket)
-    else if (isTrustedProxy && forwardedQuota === null) {
+    else if (found === null) {
       this.tracker.setNoClientAddressResponse()
       this.sendFailureAndClose(socket)
     } else if (

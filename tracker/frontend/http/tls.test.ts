@@ -16,6 +16,7 @@ import { announceCount } from '../../announce/counts.case.ts'
 import {
   announce,
   get,
+  type HttpTestOptions,
   rawGetRequest,
   sendRaw,
   setUp,
@@ -23,7 +24,7 @@ import {
   testAnnounceQuery,
   waitUntil,
 } from './client.case.ts'
-import type { HttpOptions, TlsOptions } from './server.ts'
+import type { TlsOptions } from './server.ts'
 
 const certificateAuthority = createCertificateAuthority('Test', 2)
 const ca = certificateAuthority.pair.cert
@@ -34,7 +35,7 @@ function issueTestCertificate(name: string): Certificate {
 }
 
 /** Starts a front end with TLS. The result includes a function that replaces the certificate. */
-async function setUpTls(t: TestContext, tls: Partial<TlsOptions> = {}, http: Partial<HttpOptions> = {}) {
+async function setUpTls(t: TestContext, tls: Partial<TlsOptions> = {}, http: HttpTestOptions = {}) {
   const certificate = { value: issueTestCertificate('first') }
   const options: TlsOptions = { mode: 'optional', hsts: false, certificate, ...tls }
   const setup = await setUp(t, { ...http, tls: options })
@@ -158,10 +159,10 @@ test('accepts a PROXY protocol header from a trusted proxy before TLS and before
     '0d0a0d0a000d0a515549540a 21 11 000c 08080808 cb007105 1ae1 15b4'.replaceAll(' ', ''),
     'hex',
   )
-  const announceRequest = (n: number) =>
-    rawGetRequest(`/announce?${testAnnounceQuery(n)}`, 'Connection: close\r\n')
-  const ipOf = async (socket: Socket, n: number): Promise<string> => {
-    socket.write(announceRequest(n))
+  const announceRequest = (n: number, headers = '') =>
+    rawGetRequest(`/announce?${testAnnounceQuery(n)}`, `${headers}Connection: close\r\n`)
+  const ipOf = async (socket: Socket, n: number, headers = ''): Promise<string> => {
+    socket.write(announceRequest(n, headers))
     const data = Buffer.concat(await Array.fromAsync(socket as AsyncIterable<Buffer>))
     const reply = strictAnnounceReply(data.subarray(data.indexOf('\r\n\r\n') + 4))
     assert(reply.kind === 'announce', JSON.stringify(reply))
@@ -182,6 +183,10 @@ test('accepts a PROXY protocol header from a trusted proxy before TLS and before
   const inner = tlsConnect({ socket: await connectWithProxyHeader(v2), ca, host: '127.0.0.1' })
   await once(inner, 'secureConnect')
   assert.equal(await ipOf(inner, 3), '8.8.8.8')
+  // The chain continues with X-Forwarded-For only if the PROXY header names a trusted address.
+  const forwardedFor = 'X-Forwarded-For: 1.1.1.1, 9.9.9.9\r\n'
+  assert.equal(await ipOf(await connectWithProxyHeader(v1('127.0.0.7')), 6, forwardedFor), '9.9.9.9')
+  assert.equal(await ipOf(await connectWithProxyHeader(v1('8.8.4.4')), 7, forwardedFor), '8.8.4.4')
   // Without a PROXY header, X-Forwarded-For is required. A malformed header closes the connection.
   assert.match(await sendRaw(port, announceRequest(4)), /X-Forwarded-For/)
   assert.equal(await sendRaw(port, `PROXY TCP4 invalid\r\n${announceRequest(5)}`), '')

@@ -5,8 +5,16 @@ import assert from 'node:assert/strict'
 import { connect, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { disableNativeCalls } from '@skep/testing/native.ts'
-import { announce, bufferedBytesOf, rawGetRequest, sendRaw, setUp, waitUntil } from './client.case.ts'
-import type { HttpOptions } from './server.ts'
+import {
+  announce,
+  bufferedBytesOf,
+  type HttpTestOptions,
+  rawGetRequest,
+  sendRaw,
+  setUp,
+  waitUntil,
+} from './client.case.ts'
+import { addressText } from './request/address.ts'
 import type { WebSocketWorkBudget } from './websocket-upgrade.ts'
 
 function upgradeRequest(more = '', path = '/announce') {
@@ -14,7 +22,7 @@ function upgradeRequest(more = '', path = '/announce') {
 }
 
 /** Starts a front end whose WebSocket handler responds with 101 and keeps each socket open. */
-async function setUpWebSockets(t: TestContext, http: Partial<HttpOptions> = {}) {
+async function setUpWebSockets(t: TestContext, http: HttpTestOptions = {}) {
   const handedOff: string[] = []
   const { frontEnd, port } = await setUp(t, {
     webSockets: (socket, _request, rest) => {
@@ -67,6 +75,22 @@ test('behind a trusted proxy, limits WebSockets per forwarded address and reject
   assert.match(other.reply, /101/)
   assert.match((await sendAndRead(upgradeRequest())).reply, /X-Forwarded-For/)
   assert.equal(front.counters().webSockets, 26)
+})
+
+test('finds the client of a WebSocket behind an HTTP proxy and a TCP balancer', async (t) => {
+  const clients: string[] = []
+  const { sendAndRead } = await setUpWebSockets(t, {
+    trustedProxies: ['127.0.0.1', '10.0.0.0/8'],
+    webSockets: (socket, _request, _rest, { clientAddress }) => {
+      clients.push(addressText(clientAddress))
+      socket.write('HTTP/1.1 101 yours\r\n\r\n')
+    },
+  })
+  for (const sender of ['10.0.0.1', '8.8.4.4'])
+    await sendAndRead(
+      `PROXY TCP4 ${sender} 10.0.0.2 1 2\r\n${upgradeRequest('X-Forwarded-For: 8.8.8.8\r\n')}`,
+    )
+  assert.deepEqual(clients, ['8.8.8.8', '8.8.4.4'])
 })
 
 test('WebSockets from one address share one work budget and do not affect other addresses', async (t) => {

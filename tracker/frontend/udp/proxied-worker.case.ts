@@ -15,6 +15,7 @@ import {
 import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { allocateFrontEndRings } from '../../threads/producer.ts'
+import { trust } from '../../threads/trusted-proxies.case.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { createPacketFixture } from './packet-bench.case.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
@@ -74,7 +75,7 @@ function socketInMemory() {
   return { socket, arriving, sent }
 }
 
-export function createProxiedWorker(host = '127.0.0.1', trustedProxies: readonly string[] = []) {
+export function createProxiedWorker(host = '127.0.0.1', trustedProxies = trust([])) {
   const replica = new LocalReplica(16 << 20)
   const changeRingBuffers = allocateFrontEndRings(256, 256)
   replica.attachWorkerRings(changeRingBuffers)
@@ -88,7 +89,7 @@ export function createProxiedWorker(host = '127.0.0.1', trustedProxies: readonly
   const { socket, arriving, sent } = socketInMemory()
   const clock = [10_000]
   const now = (): number => (clock.length > 1 ? clock.shift()! : clock[0]!)
-  const attachment = { host, port: 0, trustedProxies, skipIfUnavailable: false }
+  const attachment = { host, port: 0, trustedProxies: trustedProxies.buffer, skipIfUnavailable: false }
   const port = new ProxiedPort({
     socket,
     proxyPortOptions: attachment,

@@ -1,6 +1,6 @@
-// A replica's base services: the data directory and network key, TLS, the control API and the health port.
-// They start before the replica is a member and keep running in standby. The Raft log, the swarm table and
-// the front ends are started separately.
+// A replica's base services: the data directory and network key, TLS, the trusted proxies, the control API and
+// the health port. They start before the replica is a member and keep running in standby. The Raft log, the
+// swarm table and the front ends are started separately.
 
 import type { Logger } from '@skep/runtime/log.ts'
 import type { OverridableConfig } from '../../config/overrides.ts'
@@ -8,6 +8,7 @@ import { ControlListener } from '../listeners/control-listener.ts'
 import { openHealthListener } from '../listeners/health.ts'
 import { loadPublicTls } from '../listeners/tls.ts'
 import { prepareDataDirAndLoadKey } from './data-dir.ts'
+import { openTrustedProxies } from './trusted-proxies.ts'
 
 /** The bound addresses and ports on which a replica accepts announces. */
 export type AnnounceListeners = {
@@ -47,6 +48,8 @@ export async function openBaseServices(options: ReplicaRunOptions) {
     stops.push(networkKey.stop)
     const tls = await loadPublicTls(config, log, signal)
     stops.push(() => tls?.certificate.stop())
+    const proxies = await openTrustedProxies(config, log, signal)
+    stops.push(proxies.stop)
 
     // The control API starts early so that it can report what startup is waiting for. It closes late so that
     // it can still respond to the call that stops the replica.
@@ -59,7 +62,7 @@ export async function openBaseServices(options: ReplicaRunOptions) {
     const healthListener = await openHealthListener(controlListener)
     stops.push(healthListener.close)
 
-    return { ...options, networkKey, tls, controlListener, healthListener, close }
+    return { ...options, networkKey, tls, proxies, controlListener, healthListener, close }
   } catch (error) {
     await close()
     throw error

@@ -2,10 +2,8 @@
 // name. Any listed replica with the same network key introduces this one to the other members. A file with
 // any error is rejected as a whole, and the previous contents stay active.
 
-import { SettledFile } from '@skep/runtime/files/settled-file.ts'
-import { WatchedFile } from '@skep/runtime/files/watched-file.ts'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
-import { ReplicaFailed } from '../../replica-thread/handle.ts'
+import { openWatchedFile } from './watched-file.ts'
 
 /** Maximum number of addresses in the file. */
 const MAX_REPLICA_ADDRESSES = 64
@@ -56,26 +54,13 @@ function parseEntry(entry: unknown, fail: (problem: string) => never): string {
  * Reads the peers file and watches it for changes. Returns null if `path` is null. Rejects with
  * ReplicaFailed.
  */
-export async function openPeersFile(
-  path: string | null,
-  signal: AbortSignal,
-): Promise<WatchedFile<readonly string[]> | null> {
+export async function openPeersFile(path: string | null, signal: AbortSignal) {
   if (path === null) return null
-  const found = await new SettledFile(path, MAX_PEERS_FILE_BYTES).readNow(signal)
-  if (found.kind === 'error') throw new ReplicaFailed('refused', `peers file ${path}: ${found.error}`)
-  if (found.kind !== 'text') throw new ReplicaFailed('stopped', 'stopped during startup')
-  const parse = (text: string): readonly string[] => parsePeersFile(text, path)
-  try {
-    const value = parse(found.text)
-    return new WatchedFile({
-      label: 'peers file',
-      paths: [path],
-      maxBytes: MAX_PEERS_FILE_BYTES,
-      parse,
-      value,
-      stamps: [found.stamp],
-    })
-  } catch (error) {
-    throw new ReplicaFailed('refused', (error as Error).message)
-  }
+  return await openWatchedFile(
+    'peers file',
+    path,
+    MAX_PEERS_FILE_BYTES,
+    (text) => parsePeersFile(text, path),
+    signal,
+  )
 }

@@ -161,6 +161,7 @@ async function startReplicaThreadAndUdp(base: BaseServices, stops: StopFunctions
     forwardQueues,
     shards: new ShardClient(mainQueue, memory.shardChannels),
     topTalkers,
+    ...base.proxies.forHttp,
     store: replica.swarmTableBuffers,
 
     servingState: memory.forReplicaThread.servingStateBuffer,
@@ -169,7 +170,10 @@ async function startReplicaThreadAndUdp(base: BaseServices, stops: StopFunctions
   }
 
   // UDP workers respond from the shared swarm table. Requests that change it wait for their Raft commit.
-  const udp = await startUdpWorkers({ ...shared, ...udpOptionsOf(config, sources, memory.workers) })
+  const udp = await startUdpWorkers({
+    ...shared,
+    ...udpOptionsOf(config, sources, memory.workers, shared.trustedProxies.buffer),
+  })
   stops.push(() => udp.stop())
   const { servingState, forMainThread } = memory
   const backups = startPeriodicBackups(config, replica, () => servingState.state === SERVING, log)

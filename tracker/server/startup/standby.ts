@@ -77,7 +77,7 @@ export async function enterStandby<T>(
 
 /** Starts the standby HTTP server. Rejects with ListenError. */
 async function openStandbyHttp(
-  { controlListener, tls, overridableConfig, version, log }: BaseServices,
+  { controlListener, tls, proxies, overridableConfig, version, log }: BaseServices,
   { members, httpPort: port, hosts }: StateBeforeStandby,
 ): Promise<Pick<HttpFrontEnd, 'listenerFailure' | 'stop'>> {
   const { config } = overridableConfig
@@ -87,6 +87,7 @@ async function openStandbyHttp(
   const http = await startHttp({
     ...config,
     ...httpLimitsOf(config),
+    ...proxies.forHttp,
     hosts,
     port,
     udpPort: 0,

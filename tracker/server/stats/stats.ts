@@ -49,6 +49,7 @@ export type StatsSources = {
   http?: HttpPort
   readonly controlListener: ControlListener
   readonly accessFiles: AccessFileWatchers
+  readonly proxies: { warnings(): string[] }
   readonly backups: PeriodicBackups
   /** Warnings about the configuration and the host, collected once at startup. */
   readonly startupWarnings: readonly string[]
@@ -207,6 +208,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
     warnings: [
       ...warningsOf(sources, status),
       ...sources.udp.floodWarnings(),
+      ...sources.proxies.warnings(),
       ...(sources.http?.warnings() ?? []),
     ],
   }

@@ -30,7 +30,7 @@ test('the list of denied networks can be replaced, added to, removed from and tu
   const denied = new DeniedNetworks(store)
   const denies = (text: string): boolean => {
     denied.reloadIfChanged()
-    return denied.deniesIpv4(ipv4WordOf(text))
+    return denied.hasIpv4(ipv4WordOf(text))
   }
   const [near, far] = ['192.0.2.0/24', '198.51.100.0/24'].map((text) => parseNetwork(text)!)
   assert.equal(denied.hasEntries, false)
@@ -80,7 +80,7 @@ for (const seed of [1, 2, 3])
       // An IPv6 network never covers an IPv4 client, even if it contains the IPv4-mapped range.
       const candidates = rows.filter((row) => n % 2 !== 0 || row[3]! > 96)
       const expected = candidates.some((row) => covers(row, address))
-      const actual = n % 2 === 0 ? denied.deniesIpv4(a3!) : denied.deniesIpv6(a0!, a1!, a2!, a3!)
+      const actual = n % 2 === 0 ? denied.hasIpv4(a3!) : denied.hasIpv6(a0!, a1!, a2!, a3!)
       assert.equal(actual, expected, text)
       found[expected ? 'yes' : 'no']++
     }

@@ -8,6 +8,8 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import { accessListParser } from '@skep/tracker/admin/access/info-hash-list.ts'
 import { OPTION_TABLE } from '@skep/tracker/config/table.ts'
 import { AnnounceQuery, ScrapeQuery } from '@skep/tracker/frontend/http/announce/query.ts'
+import { parseProxyPreamble } from '@skep/tracker/frontend/http/proxy-protocol.ts'
+import { clientAddressOf, parseAddress } from '@skep/tracker/frontend/http/request/address.ts'
 import {
   checkResponseToFuzzedDatagram,
   createFuzzFixture,
@@ -16,6 +18,8 @@ import { parsePeersFile } from '@skep/tracker/server/startup/peers-file.ts'
 import { type Bencode, decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { decodePeers } from '@skep/wire/bittorrent/compact.ts'
 import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
+import { parseNetworks } from '@skep/wire/net/network.ts'
+import { NetworkSet } from '@skep/wire/net/network-set.ts'
 import { mappedAddress, ProxyHeader, writeProxyV2, writeSpp } from '@skep/wire/net/proxy-header.ts'
 import {
   announceQuery,
@@ -110,7 +114,7 @@ const validInputGenerators = {
     ),
 }
 
-/** Returns a UDP tracker request prefixed with a PROXY protocol v2 or Simple Proxy Protocol header. */
+/** Returns a UDP tracker request prefixed with a PROXY protocol or Simple Proxy Protocol header. */
 function randomRequestWithProxyHeader(random: Random): Uint8Array {
   const out = new Uint8Array(200)
   const v4 = random.below(2) === 0
@@ -122,6 +126,8 @@ function randomRequestWithProxyHeader(random: Random): Uint8Array {
       ? writeProxyV2(out, 0, client, 6881, group, 5556, arrived)
       : writeSpp(out, 0, client, 0, 6881, group, 0, 5556)
   const request = validRequests(random, 1n)[0]!.subarray(0, 100)
+  const line = `PROXY ${v4 ? 'TCP4 192.0.2.1 203.0.113.5' : 'TCP6 2001:db8::1 ::ffff:1.2.3.4'} 6881 6969\r\n`
+  if (random.below(3) === 0) return Buffer.concat([Buffer.from(line), request])
   out.set(request, head)
   return out.subarray(0, head + request.length)
 }
@@ -133,6 +139,28 @@ export function proxyHeaderTarget(): FuzzTarget {
     keep(bytes)
     const length = header.read(bytes, 0, bytes.length)
     if (length > bytes.length) throw new Error(`a header of ${length} bytes in ${bytes.length}`)
+    const preamble = parseProxyPreamble(Buffer.from(bytes))
+    if (bytes[0] !== 'P'.charCodeAt(0) || typeof preamble === 'string') return
+    if (preamble.bytesAfterHeader.length !== bytes.length - length)
+      throw new Error('TCP and UDP disagree on the length of a PROXY v1 header')
+  })
+}
+
+/** Returns a target that checks that nothing that a client puts in X-Forwarded-For changes its address. */
+export function forwardedForTarget(): FuzzTarget {
+  const trusted = new NetworkSet().load(parseNetworks(['10.0.0.0/8', 'fd00::/8']))
+  const [proxy, client] = [parseAddress('10.0.0.1')!, parseAddress('192.0.2.1')!]
+  const valid = Buffer.from('8.8.8.8:1, [2001:db8::1]:2, fe80::1%eth0, ::ffff:10.0.0.2, fd00::1, 10.0.0.3')
+  return defineTarget('X-Forwarded-For', (random, keep) => {
+    const bytes = mutateBytes(random, valid, MAX_DATAGRAM_BYTES)
+    keep(bytes)
+    const claim = Buffer.from(bytes).toString('latin1')
+    clientAddressOf(proxy, claim, trusted)
+    for (const found of [
+      clientAddressOf(client, claim, trusted),
+      clientAddressOf(proxy, `${claim}, 192.0.2.1, fd00::2`, trusted),
+    ])
+      if (found?.bencodedExternalIp !== client.bencodedExternalIp) throw new Error('the claim was believed')
   })
 }
 

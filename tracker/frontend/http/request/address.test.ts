@@ -1,8 +1,10 @@
-// Tests client address parsing, IPv4-mapped addresses and trusted proxy networks.
+// Tests client address parsing, IPv4-mapped addresses and the rule for a client behind proxies.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type ClientAddress, parseAddress, TrustedNetworks } from './address.ts'
+import { parseNetworks } from '@skep/wire/net/network.ts'
+import { NetworkSet } from '@skep/wire/net/network-set.ts'
+import { type ClientAddress, clientAddressOf, parseAddress } from './address.ts'
 
 function hex(client: ClientAddress | null) {
   return client === null
@@ -33,29 +35,15 @@ test('encodes the external IP as a bencoded string', () => {
   assert.equal(parseAddress('::ffff:65.66.67.68')!.bencodedExternalIp, '4:ABCD')
 })
 
-test('an invalid CIDR block among the trusted proxies throws a RangeError that quotes it', () => {
-  for (const bad of ['10.0.0.0/33', '10.0.0/8', 'proxy.example', '::/129', '1.2.3.4/', '1.2.3.4/x'])
-    assert.throws(() => new TrustedNetworks([bad]), {
-      name: 'RangeError',
-      message: new RegExp(bad.replaceAll('.', '\\.')),
-    })
-})
-
-const networks = new TrustedNetworks(['10.0.0.0/8', '2001:db8:1::/48', '192.0.2.7'])
-
-test('matches IPv4 and IPv6 networks, single addresses and IPv4-mapped addresses', () => {
-  for (const inside of ['10.1.2.3', '::ffff:10.1.2.3', '2001:db8:1:2::3', '192.0.2.7'])
-    assert(networks.has(inside), inside)
-  for (const outside of ['11.1.2.3', '::ffff:11.1.2.3', '2001:db8:2::3', '192.0.2.8', 'x'])
-    assert(!networks.has(outside), outside)
-  assert(!new TrustedNetworks([]).has('10.1.2.3'))
-})
+const trusted = new NetworkSet().load(parseNetworks(['10.0.0.0/8', '2001:db8:1::/48', '192.0.2.7']))
 
 const forwardedForCases: readonly (readonly [string, string, string | null])[] = [
   ['one client', '198.51.100.4', 'c6336404'],
   ['addresses that the client claims are ignored', '1.1.1.1, 198.51.100.4', 'c6336404'],
   ['trusted hops are skipped', '1.1.1.1, 198.51.100.4, 10.9.9.9, 2001:db8:1::5', 'c6336404'],
   ['the first hop if all are trusted', '10.2.2.2, 10.9.9.9', '0a020202'],
+  ['an IPv4-mapped trusted hop', '198.51.100.4, ::ffff:10.9.9.9', 'c6336404'],
+  ['a zone after IPv4', '198.51.100.4%eth0', null],
   ['a port', '198.51.100.4:5555', 'c6336404'],
   ['a port after IPv6', '[2001:db8:9::1]:5555', '20010db8000900000000000000000001'],
   ['an invalid port', '198.51.100.4:port', null],
@@ -68,5 +56,21 @@ const forwardedForCases: readonly (readonly [string, string, string | null])[] =
 ]
 for (const [name, header, expected] of forwardedForCases)
   test(`finds the client address in X-Forwarded-For, or none if it is malformed: ${name}`, () => {
-    assert.equal(hex(networks.clientFromForwardedFor(header)), expected)
+    assert.equal(hex(clientAddressOf(parseAddress('192.0.2.7')!, header, trusted)), expected)
   })
+
+test('ignores X-Forwarded-For from an untrusted address of a socket or a PROXY header', () => {
+  for (const isFromProxyHeader of [false, true])
+    for (const [, header] of forwardedForCases) {
+      const sender = { ...parseAddress('192.0.2.8')!, isFromProxyHeader }
+      assert.equal(clientAddressOf(sender, header, trusted), sender)
+    }
+})
+
+test('a trusted address in a PROXY header is the client only if X-Forwarded-For is absent', () => {
+  const sender = { ...parseAddress('10.0.0.1')!, isFromProxyHeader: true }
+  assert.deepEqual(
+    ['', '198.51.100.4', 'unknown'].map((header) => hex(clientAddressOf(sender, header, trusted))),
+    ['0a000001', 'c6336404', null],
+  )
+})

@@ -218,12 +218,12 @@ export class SenderFilter {
   private isDenied({ senders }: Inbox, i: number, v6: boolean): boolean {
     const f = i * SOCKADDR_WORDS
     return v6
-      ? this.deniedNetworks.deniesIpv6(
+      ? this.deniedNetworks.hasIpv6(
           this.senderAddressWord0,
           this.senderAddressWord1,
           senders[f + 4]!,
           senders[f + 5]!,
         )
-      : this.deniedNetworks.deniesIpv4(this.senderAddressWord0)
+      : this.deniedNetworks.hasIpv4(this.senderAddressWord0)
   }
 }

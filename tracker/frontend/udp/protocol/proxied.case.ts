@@ -21,6 +21,7 @@ import {
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { allocateFrontEndRings } from '../../../threads/producer.ts'
+import { trust } from '../../../threads/trusted-proxies.case.ts'
 import { LocalReplica } from '../local-replica.case.ts'
 import { createWakeupEventFd, startUdpWorkers, UdpOpenError } from '../start.ts'
 
@@ -42,7 +43,7 @@ async function setUp(
     servingState: replica.servingStateBuffer,
     ringBuffersByWorker,
   }
-  const proxied = { ...listener, trustedProxies: [] }
+  const proxied = { ...listener, trustedProxies: trust([]).buffer }
   const workers = await startUdpWorkers({ hosts: ['127.0.0.1'], port: 0, proxied, ...shared }).catch(
     async (error: unknown) => {
       await replica.stop()

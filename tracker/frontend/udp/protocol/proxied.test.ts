@@ -5,6 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../../threads/state.ts'
+import { trust } from '../../../threads/trusted-proxies.case.ts'
 import {
   connectionIdOf,
   connectRequest,
@@ -76,7 +77,7 @@ test('drops datagrams from untrusted senders and datagrams without a proxy heade
   assert.deepEqual(w.exchange(), [])
   assert.equal(w.count('proxiedUntrusted'), 1)
 
-  const open = createProxiedWorker('0.0.0.0', ['10.0.0.0/8'])
+  const open = createProxiedWorker('0.0.0.0', trust(['10.0.0.0/8']))
   assert.deepEqual(
     open.exchange(withProxyV2Header(connectRequest(1))),
     [],
@@ -84,6 +85,27 @@ test('drops datagrams from untrusted senders and datagrams without a proxy heade
   )
   open.arriving.push({ from: [10, 0, 0, 1], port: 9, bytes: withProxyV2Header(connectRequest(2)) })
   assert.deepEqual(describeResponses(open.exchange()), ['connect 2'])
+})
+
+test('serves a client that a PROXY v1 line names, and does not read a second line', () => {
+  const w = createProxiedWorker()
+  const withLine = (client: string, request: Uint8Array) =>
+    Buffer.concat([Buffer.from(`PROXY TCP4 ${client} 198.51.100.1 7000 6969\r\n`), request])
+  const id = connectionIdOf(w.exchange(withLine('5.6.7.7', connectRequest(1))))
+  assert.deepEqual(describeResponses(w.exchange(withProxyV2Header(scrapeRequest(id, 2)))), ['scrape 2'])
+  assert.deepEqual(w.exchange(withLine('5.6.7.8', scrapeRequest(id, 3))), [])
+  assert.deepEqual(w.exchange(withLine('5.6.7.8', withLine('5.6.7.7', scrapeRequest(id, 4)))), [])
+})
+
+test('follows changes of the trusted networks', () => {
+  const proxies = trust([])
+  const w = createProxiedWorker('0.0.0.0', proxies)
+  const others = Array.from({ length: 5000 }, (_, i) => `11.${i >> 7}.${(i & 127) * 2}.0/24`)
+  const served = [[...others, '127.0.0.1'], others, ['127.0.0.0/8'], []].map((networks) => {
+    trust(networks, proxies)
+    return w.exchange(withProxyV2Header(connectRequest(1))).length
+  })
+  assert.deepEqual(served, [1, 0, 1, 0])
 })
 
 test('only the leader responds to a multicast request', () => {

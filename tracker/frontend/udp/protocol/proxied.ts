@@ -11,14 +11,17 @@
 //   18-19  arrival time (float64)
 
 import { AF_INET6, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
+import { parseNetworks } from '@skep/wire/net/network.ts'
+import { IPV4_MAPPED_MARKER_WORD, NetworkSet } from '@skep/wire/net/network-set.ts'
 import { LOCAL, ProxyHeader, SPP, writeSpp } from '@skep/wire/net/proxy-header.ts'
+import { scopeOf } from '@skep/wire/net/scope.ts'
+import { TrustedProxies } from '../../../threads/trusted-proxies.ts'
 import {
   FROM_UNTRUSTED_PROXY,
   MALFORMED_PROXY_HEADERS,
   PROXIED_DATAGRAMS,
   type UdpCounterArray,
 } from '../socket/counters.ts'
-import { type CidrSet, trustedProxiesFor } from '../socket/networks.ts'
 import type { ProxyPortOptions } from '../socket/open.ts'
 import {
   ARRIVAL_TIME_WORD_OFFSET,
@@ -33,8 +36,7 @@ import type { UdpSocket } from '../socket/socket.ts'
 const ROUTE_DEST_IP_WORD_OFFSET = 12
 const ROUTE_DEST_PORT_WORD_OFFSET = 16
 const REPLY_WITH_PROXY_HEADER_FLAG = 0x10000
-/** The third 32-bit word of an IPv4-mapped IPv6 address (bytes 00 00 ff ff), read as little-endian. */
-const IPV4_MAPPED_MARKER_WORD = -65536
+const LOOPBACK = new NetworkSet().load(parseNetworks(['127.0.0.0/8', '::1']))
 
 export type ProxiedPortOptions = {
   /** The bound UDP socket that proxies send to. */
@@ -122,15 +124,16 @@ export class ProxiedPort {
   hasMoreQueued = false
   private readonly virtualSockets: readonly [VirtualSocket, VirtualSocket]
   private readonly options: ProxiedPortOptions
-  private readonly trustedProxyNetworks: CidrSet
+  private readonly trustedProxies: TrustedProxies
+  /** Only local processes can reach a port on loopback, so loopback addresses are trusted there. */
+  private readonly isOnLoopback: boolean
   private readonly proxyHeaderParser = new ProxyHeader()
 
   constructor(options: ProxiedPortOptions) {
     this.options = options
-    this.trustedProxyNetworks = trustedProxiesFor(
-      options.proxyPortOptions.host,
-      options.proxyPortOptions.trustedProxies,
-    )
+    const { host, trustedProxies } = options.proxyPortOptions
+    this.trustedProxies = new TrustedProxies(trustedProxies)
+    this.isOnLoopback = scopeOf(host) === 'loopback'
     this.socket = options.socket
     this.virtualSockets = [new VirtualSocket(this, options, false), new VirtualSocket(this, options, true)]
     this.unicastSocket = this.virtualSockets[0]
@@ -154,7 +157,7 @@ export class ProxiedPort {
 
   private routeToVirtualSocket(i: number, now: number): void {
     const { counts } = this.options
-    const { proxyHeaderParser, trustedProxyNetworks } = this
+    const { proxyHeaderParser } = this
     const { inbox } = this.socket
     const f = i * SOCKADDR_WORDS
     const v4 = inbox.family === 4
@@ -162,7 +165,10 @@ export class ProxiedPort {
     const p1 = v4 ? 0 : inbox.senders[f + 3]!
     const p2 = v4 ? IPV4_MAPPED_MARKER_WORD : inbox.senders[f + 4]!
     const p3 = v4 ? inbox.senders[f + 1]! : inbox.senders[f + 5]!
-    if (!trustedProxyNetworks.has(p0, p1, p2, p3)) {
+    if (
+      !(this.isOnLoopback && LOOPBACK.hasIpv6(p0, p1, p2, p3)) &&
+      !this.trustedProxies.current.hasIpv6(p0, p1, p2, p3)
+    ) {
       counts[FROM_UNTRUSTED_PROXY]!++
       return
     }

@@ -12,8 +12,8 @@ export type ProxyPortOptions = {
   readonly host: string
   /** 0 picks a free port. */
   readonly port: number
-  /** Networks whose proxy headers are trusted. If `host` is a loopback address, loopback is trusted too. */
-  readonly trustedProxies: readonly string[]
+  /** The buffer of `TrustedProxies`. If `host` is a loopback address, loopback is trusted too. */
+  readonly trustedProxies: SharedArrayBuffer
   /** True if the port was not explicitly configured. It is then skipped if it cannot be opened. */
   readonly skipIfUnavailable: boolean
 }
