@@ -242,10 +242,6 @@ async function testHttpProxy({ address4, address6 }: Host, ca: string): Promise<
 }
 
 async function testUdpProxy({ address4, address6 }: Host): Promise<void> {
-  const client = await UdpClient.open(address6, UDP_PORT)
-  const scraped = await client.tryScrape([new Uint8Array(20)], TIMEOUT_MS)
-  client.close()
-  assert.equal(scraped?.kind, 'scrape')
   await using socket = createSocket('udp4')
   const responses = on(socket, 'message', { signal: AbortSignal.timeout(TIMEOUT_MS) })
   const connect = (transactionId: number, header = '') =>
@@ -256,6 +252,10 @@ async function testUdpProxy({ address4, address6 }: Host): Promise<void> {
     connect(transactionId)
     assert.equal((await responses.next()).value[0].readUInt32BE(4), transactionId)
   }
+  const client = await UdpClient.open(address6, UDP_PORT)
+  const scraped = await client.tryScrape([new Uint8Array(20)], TIMEOUT_MS)
+  client.close()
+  assert.equal(scraped?.kind, 'scrape')
 }
 
 /** Sends a request with a forged X-Forwarded-For on a new connection. */
