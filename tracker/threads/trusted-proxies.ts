@@ -6,7 +6,7 @@ import { NetworkSet } from '@skep/wire/net/network-set.ts'
 
 /** Maximum number of trusted networks. */
 export const MAX_TRUSTED_PROXY_NETWORKS = 16_384
-/** The buffer starts with two words: the seqlock sequence, which is odd during a write, and the byte count. */
+/** The buffer starts with two words: the seqlock sequence (odd during a write) and the byte count. */
 const HEADER_BYTES = 8
 
 export class TrustedProxies {

@@ -1,4 +1,4 @@
-// A set of IP networks as sorted ranges. A lookup is a binary search, which is cheap enough for each datagram.
+// A set of IP networks as sorted ranges. A lookup is a binary search, cheap enough for each datagram.
 
 import { compareNetworks } from './network.ts'
 
@@ -15,7 +15,7 @@ export class NetworkSet {
   /** First and last address of each IPv6 range, with four words each. */
   private ipv6Ranges = new Uint32Array(0)
 
-  /** Replaces the content with networks in the encoding of network.ts, which may overlap. Returns this set. */
+  /** Replaces the content with encoded networks (network.ts), which may overlap. Returns this set. */
   load(networks: readonly Uint8Array[]): this {
     const ranges4: number[] = []
     const ranges6: number[] = []

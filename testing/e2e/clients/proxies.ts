@@ -1,5 +1,5 @@
 // Tests the configurations of docs/operations/proxies.md with real nginx and HAProxy. Only the certificate
-// paths are replaced. Each of the two proxies has a host with its own tracker, and a third host is a CDN and a
+// paths are replaced. Each proxy has a host with its own tracker, and a third host is a CDN and a
 // TCP balancer. A download completes only if the tracker has stored a client's own address.
 
 import assert from 'node:assert/strict'
@@ -250,7 +250,7 @@ async function testUdpProxy({ address4, address6 }: Host): Promise<void> {
   for (const transactionId of [1, 2, 3]) {
     for (let i = 0; i < 2; i++) connect(0, 'PROXY TCP4 8.8.8.8 8.8.4.4 1 2\r\n')
     connect(transactionId)
-    assert.equal((await responses.next()).value[0].readUInt32BE(4), transactionId)
+    assert.equal((await responses.next()).value![0].readUInt32BE(4), transactionId)
   }
   const client = await UdpClient.open(address6, UDP_PORT)
   const scraped = await client.tryScrape([new Uint8Array(20)], TIMEOUT_MS)

@@ -48,8 +48,8 @@ export type ConnectionOwner = {
   /** Whether TLS is disabled, accepted or required. */
   readonly tlsMode: 'off' | 'optional' | 'required'
   /**
-   * Returns the result of `clientAddressOf` for a request. If `isAnnounce` is true, the request can also cause
-   * a warning about a misconfigured proxy.
+   * Returns the result of `clientAddressOf` for a request. If `isAnnounce` is true, the request can cause a
+   * warning about a misconfigured proxy.
    */
   clientOf(sender: ClientAddress, forwardedFor: string, isAnnounce: boolean): ClientAddress | null
   /** Calls `start` when a TLS handshake may begin, now or in a later event loop iteration. */

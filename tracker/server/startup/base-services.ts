@@ -1,4 +1,4 @@
-// A replica's base services: the data directory and network key, TLS, the trusted proxies, the control API and
+// A replica's base services: the data directory and network key, TLS, trusted proxies, the control API and
 // the health port. They start before the replica is a member and keep running in standby. The Raft log, the
 // swarm table and the front ends are started separately.
 

@@ -53,8 +53,8 @@ export function addressText({ v6, words }: ClientAddress): string {
  * the PROXY header, and X-Forwarded-For from right to left. If all are trusted, it is the last one. Returns
  * null if a trusted proxy reports a malformed address, or if the chain has only a trusted socket address.
  *
- * `sender` is the address of the connection, or the one in its PROXY header, which is read only from a trusted
- * socket address. `forwardedFor` has all X-Forwarded-For values joined by commas, or is ''.
+ * `sender` is the address of the connection, or the one in its PROXY header, which is read only from a
+ * trusted socket address. `forwardedFor` has all X-Forwarded-For values joined by commas, or is ''.
  */
 export function clientAddressOf(
   sender: ClientAddress,
