@@ -94,6 +94,8 @@ export function nextBatchDelay(
   }
 
   if (phaseMs < 0) return { ...state, lastBatchAtMs: nowMs, phaseStartMs: nowMs }
+  // A saturated thread gets large batches without waiting.
+  if (size >= MAX_BATCH_SIZE / 2) return { ...state, lastBatchAtMs: nowMs, phaseStartMs: nowMs, count: 0 }
   if (phaseMs <= measureMs || count < MIN_SAMPLE_SIZE) return { ...state, lastBatchAtMs: nowMs, count }
   const requestsPerMs = count / phaseMs
   if (requestsPerMs * maxDelayMs < MIN_BATCH_SIZE) return measuring
