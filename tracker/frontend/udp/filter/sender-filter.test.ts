@@ -68,7 +68,7 @@ function setUp(family: 4 | 6, floodThreshold = 1000) {
     changeDeniedNetworks(store, 'add', 0, Buffer.concat(networks.map((text) => parseNetwork(text)!)))
     senderFilter.runUpkeep(0)
   }
-  return { counts, iterate, drainBacklog, dropDeniedNetworks }
+  return { senderFilter, counts, iterate, drainBacklog, dropDeniedNetworks }
 }
 
 test('drops datagrams from denied networks, including IPv4 clients on a dual-stack socket', () => {
@@ -80,6 +80,14 @@ test('drops datagrams from denied networks, including IPv4 clients on a dual-sta
   const served = both.iterate(['192.0.2.7', '2001:db8::7', '2001:db9::7', '10.0.0.1'])
   assert.deepEqual(served, ['2001:db9::7', '10.0.0.1'])
   assert.equal(both.counts[DENIED_NETWORK], 2)
+})
+
+test('datagrams that accumulated during a poll delay are no overload, but further ones are', () => {
+  const { senderFilter, iterate } = setUp(4)
+  const burst = arrayOfLength(100, () => '192.0.2.7')
+  senderFilter.expectedDatagramCount = 200
+  assert.deepEqual([iterate(burst).length, iterate(burst).length], [100, 100])
+  assert.ok(iterate(burst).length < 100)
 })
 
 for (const family of [4, 6] as const) {
