@@ -1,7 +1,9 @@
 // Tests `--trusted-proxies-file` and the warnings about proxies with a real process.
 
 import assert from 'node:assert/strict'
-import { utimesSync, writeFileSync } from 'node:fs'
+import { once } from 'node:events'
+import { rmSync, utimesSync, writeFileSync } from 'node:fs'
+import { connect } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -63,6 +65,8 @@ test('warns about an untrusted proxy until the file lists it, and keeps the list
     )
     assert.equal(await announce(), '8.8.8.8')
   }
+  rmSync(file)
+  await tracker.waitForLog(/proxies\.txt: .*(exist|ENOENT|no such).*keeping the current list/i)
   await reload('#\n', /"entries":0/)
   assert.equal(await announce(), '127.0.0.1')
   assert.doesNotMatch(await status(), /trusted-proxies-file/)
@@ -76,4 +80,27 @@ test('exits with 64 if the file is invalid at startup', async (t) => {
   const { ended, text } = spawnSkep(t, ['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, ...flags])
   assert.equal((await ended).code, 64)
   assert.match(text(), /--trusted-proxies-file .*line 1: .*is not a network/)
+})
+
+test('responds to a denied WebSocket client of a proxy, and warns about a proxy that names no client', async (t) => {
+  const folder = createTempDir(t)
+  const file = join(folder, 'denied.txt')
+  writeSettled(file, '8.8.4.0/24\n')
+  const flags = [`--deny-networks=${file}`, '--trusted-proxies=127.0.0.1']
+  const tracker = await startServingTracker(t, join(folder, 'data'), ...flags)
+  // After a reset, nginx would send no client's requests to this replica for 10 s.
+  const upgrade = async (forwardedFor: string): Promise<string> => {
+    const socket = connect(Number(tracker.ports.http), '127.0.0.1').setEncoding('latin1')
+    t.after(() => socket.destroy())
+    socket.write(
+      'GET / HTTP/1.1\r\nHost: tracker\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n' +
+        `Sec-WebSocket-Key: ${btoa('sixteen bytes ok')}\r\nX-Forwarded-For: ${forwardedFor}\r\n\r\n`,
+    )
+    return (await once(socket, 'data'))[0]
+  }
+  await until('the network is denied', TIMEOUT_MS, async () =>
+    /your network is denied/.test(await upgrade('8.8.4.4')),
+  )
+  for (let i = 0; i < 5; i++) assert.match(await upgrade('unknown'), /failure reason/)
+  await tracker.waitForLog(/^the trusted proxy 127\.0\.0\.1 sends announces without/)
 })

@@ -35,6 +35,8 @@ export class WatchedFile<T> {
   private readonly timer: NodeJS.Timeout
   private currentCheck: Promise<void> = Promise.resolve()
   private queuedCheck: Promise<void> | null = null
+  /** Called once for each new error. */
+  onError: ((message: string) => void) | undefined
   private lastStamps: readonly string[]
   /** The active value. */
   value: T
@@ -86,7 +88,7 @@ export class WatchedFile<T> {
     const stamps: string[] = []
     for (const [i, read] of reads.entries()) {
       if (read.kind === 'error') {
-        this.error = `${this.options.label} ${this.options.paths[i]}: ${read.error}`
+        this.setError(`${this.options.label} ${this.options.paths[i]}: ${read.error}`)
         this.lastStamps = []
       }
       if (read.kind !== 'text') return
@@ -99,8 +101,13 @@ export class WatchedFile<T> {
       this.error = ''
       for (const listener of this.listeners) listener(this.value)
     } catch (error) {
-      this.error = (error as Error).message
+      this.setError((error as Error).message)
     }
+  }
+
+  private setError(message: string): void {
+    if (message !== this.error) this.onError?.(message)
+    this.error = message
   }
 
   private readAll(seen: readonly string[]): Promise<TextReadResult[]> {

@@ -6,6 +6,7 @@ import type { Descriptor } from '@skep/native/tcp.ts'
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
 import { TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
 import type { RequestCounts } from '../../announce/counts.ts'
+import { DENIED_NETWORK, NO_CLIENT_ADDRESS } from '../../announce/outcomes.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { DeniedNetworks } from '../../swarm/table/networks.ts'
@@ -368,8 +369,10 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   clientOf(sender: ClientAddress, forwardedFor: string, isAnnounce: boolean): ClientAddress | null {
-    if (isAnnounce) this.options.forwardingWarnings.observe(sender, forwardedFor)
-    return clientAddressOf(sender, forwardedFor, this.options.trustedProxies.current)
+    const client = clientAddressOf(sender, forwardedFor, this.options.trustedProxies.current)
+    // A header without a usable address is as good as none.
+    if (isAnnounce) this.options.forwardingWarnings.observe(sender, client === null ? '' : forwardedFor)
+    return client
   }
 
   private isAtAddressLimit(quota: AddressQuota): boolean {
@@ -482,10 +485,9 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     })
     this.connections.add(upgraded)
     if (forwardedQuota !== null) this.addressQuotas.countOpenedConnection(forwardedQuota, forwarded!)
-    if (forwarded !== null && this.deniedNetworks.has(forwarded.v6, forwarded.words))
-      this.resetDeniedConnection(socket)
-    else if (found === null) {
-      this.tracker.setNoClientAddressResponse()
+    // The connection is the proxy's, and a reset would make the proxy avoid this replica.
+    if (found === null || (forwarded !== null && this.deniedNetworks.has(forwarded.v6, forwarded.words))) {
+      this.tracker.setRejectionResponse(found === null ? NO_CLIENT_ADDRESS : DENIED_NETWORK)
       this.sendFailureAndClose(socket)
     } else if (
       forwardedQuota !== null &&

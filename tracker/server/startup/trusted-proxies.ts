@@ -24,14 +24,12 @@ export async function openTrustedProxies(config: TrackerConfig, log: Logger, sig
   const trustedProxies = new TrustedProxies().replace(fixed)
   const forwardingWarnings = new ForwardingWarnings(trustedProxies, (warning) => log.warn(warning))
   const limit = MAX_TRUSTED_PROXY_NETWORKS - config.trustedProxies.length
-  let activeCount: number | undefined
+  let activeCount = 0
   const reject = (problem: string): never => {
-    const message = `${FLAG} ${path}: ${problem}`
-    if (activeCount !== undefined) log.warn(`${message}; keeping the current list`)
-    throw new Error(message)
+    throw new Error(`${FLAG} ${path}: ${problem}`)
   }
   const apply = async (text: string): Promise<void> => {
-    const read = await parseListFile(text, activeCount ?? 0, NETWORK_ENTRY_TYPE)
+    const read = await parseListFile(text, activeCount, NETWORK_ENTRY_TYPE)
     if (!read.ok) return reject(read.errors.join('; '))
     const { packedEntries, entryCount } = read.entries
     if (entryCount > limit) reject(`the file has ${entryCount} networks, but the limit is ${limit}`)
@@ -40,6 +38,7 @@ export async function openTrustedProxies(config: TrackerConfig, log: Logger, sig
     log.info({ file: path, entries: entryCount }, `${FLAG}: list applied`)
   }
   const file = path === null ? null : await openWatchedFile(FLAG, path, MAX_FILE_BYTES, apply, signal)
+  if (file !== null) file.onError = (error) => log.warn(`${error}; keeping the current list`)
   return {
     forHttp: { trustedProxies, forwardingWarnings },
     warnings: () => [

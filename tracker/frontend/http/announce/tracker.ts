@@ -471,10 +471,10 @@ export class HttpTracker {
     )
   }
 
-  /** Sets the failure response for a WebSocket whose client address the trusted proxy did not report. */
-  setNoClientAddressResponse(): void {
+  /** Sets the failure response for a WebSocket whose client address is missing or denied. */
+  setRejectionResponse(outcome: number): void {
     this.setCurrentRequest(ANNOUNCE_REQUEST, null)
-    this.encodeFailure(outcomes.NO_CLIENT_ADDRESS)
+    this.encodeFailure(outcome)
   }
 
   /** Sets the failure response for an address that is over its connection limit. */

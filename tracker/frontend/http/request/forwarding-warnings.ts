@@ -44,7 +44,7 @@ export class ForwardingWarnings {
     this.forgetResolved()
     if (this.suspects.size === MAX_ADDRESSES && !this.suspects.has(address)) return
     const warning = wasTrusted
-      ? `the trusted proxy ${address} sends announces without X-Forwarded-For; set that header in the proxy, or remove the address from --trusted-proxies`
+      ? `the trusted proxy ${address} sends announces without an address in X-Forwarded-For; set that header in the proxy, or remove the address from --trusted-proxies`
       : `${address} sends announces with X-Forwarded-For but is not trusted, so its clients are stored with its address; if it is your proxy, add it to --trusted-proxies`
     const suspect = this.suspects.getOrInsert(address, {
       sender,
