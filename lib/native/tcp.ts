@@ -106,15 +106,11 @@ export class DescriptorPoller {
 
   /**
    * Handles ready descriptors and returns their number. It fetches one event at a time, so that none is about
-   * a closed descriptor.
+   * a closed descriptor. `limit` is by default 0 unless the poller has reported work.
    */
-  dispatch(): number {
+  dispatch(limit = this.isReady ? MAX_EVENTS_PER_ITERATION : 0): number {
     let n = 0
-    for (
-      ;
-      this.isReady && n < MAX_EVENTS_PER_ITERATION && epollWait(this.fd, scratchAddress, 1, 0) === 1;
-      n++
-    )
+    for (; n < limit && epollWait(this.fd, scratchAddress, 1, 0) === 1; n++)
       this.callbacksByFd.get(scratch[EPOLL_DATA_WORD]!)?.()
     this.isReady = false
     return n

@@ -181,7 +181,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     if (published.changeCount > 0) changeRanges.push(published)
     const size = changeRanges.reduce((sum, { changeCount }) => sum + changeCount, 0)
     this.batchedChangeCount += size
-    this.batchDelay = nextBatchDelay(this.batchDelay, size, nowMs)
+    if (size > 0) this.batchDelay = nextBatchDelay(this.batchDelay, size, nowMs)
     this.roundRobinStartIndex++
     this.refreshFlushDueAtMs = Number.POSITIVE_INFINITY
     if (batchWriter.isEmpty) return null

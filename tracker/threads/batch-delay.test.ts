@@ -25,6 +25,8 @@ type Load = {
   readonly roundTripMs?: number
   /** The time at which the waiting clients start. */
   readonly waitingFromMs?: number
+  /** If true, one independent join arrives at time 0. */
+  readonly loneJoinAtStart?: boolean
 }
 type Announce = { readonly sentMs: number; readonly isChange: boolean; readonly waits: boolean }
 
@@ -49,9 +51,10 @@ function simulate(load: Load, delayMs = DEFAULT_DELAY_MS, seed = 1, durationMs =
   const polls = createStage(delayMs * DELAY_FACTORS.udpPoll)
   const commits = createStage(delayMs)
   const returningAtMs = new Array<number>(waitingClients).fill(load.waitingFromMs ?? 0)
+  if (load.loneJoinAtStart) polls.queue.push({ sentMs: 0, isChange: true, waits: false })
   const latenciesMs: number[] = []
   let commit = { announces: [] as Announce[], endsAtMs: 0 }
-  let untilArrival = 0
+  let untilArrival = random.exponential(1)
   let waitingClientResponses = 0
   for (let nowMs = 0; nowMs < durationMs; nowMs += STEP_MS) {
     const respond = ({ sentMs, waits }: Announce): void => {
@@ -115,6 +118,17 @@ test('clients that wait for each response keep their throughput', () => {
       const load = { waitingClients, roundTripMs }
       const [delayed, undelayed] = [DEFAULT_DELAY_MS, 0].map(
         (ms) => simulate(load, ms, 1, 20_000).waitingClientRate,
+      )
+      assert.ok(delayed! > 0.8 * undelayed!, JSON.stringify({ ...load, delayed, undelayed }))
+    }
+})
+
+test('clients that wait for each response keep their throughput whenever an earlier request came', () => {
+  for (const waitingClients of [10, 20, 50])
+    for (const waitingFromMs of [10, 30, 45, 100, 300, 900]) {
+      const load = { waitingClients, waitingFromMs, roundTripMs: 5, loneJoinAtStart: true }
+      const [delayed, undelayed] = [DEFAULT_DELAY_MS, 0].map(
+        (ms) => simulate(load, ms, 1, 8000).waitingClientRate,
       )
       assert.ok(delayed! > 0.8 * undelayed!, JSON.stringify({ ...load, delayed, undelayed }))
     }

@@ -16,7 +16,7 @@ export const DELAY_FACTORS = { udpPoll: 0.3, httpPoll: 0.6, clusterCommit: 1.8 }
 
 /** A delay must promise batches of this size, and it ends if they are less than half as large. */
 const MIN_BATCH_SIZE = 3
-/** Larger batches save little more. The smallest usual receive buffer holds four times as many datagrams. */
+/** Larger batches save little more. */
 export const MAX_BATCH_SIZE = 128
 /** Minimum number of requests from which a rate is estimated. */
 const MIN_SAMPLE_SIZE = 12
@@ -93,9 +93,10 @@ export function nextBatchDelay(
     return { ...state, lastBatchAtMs: nowMs, count: allowance, delayMs }
   }
 
-  if (phaseMs < 0) return { ...state, lastBatchAtMs: nowMs, phaseStartMs: nowMs }
-  // A saturated thread gets large batches without waiting.
-  if (size >= MAX_BATCH_SIZE / 2) return { ...state, lastBatchAtMs: nowMs, phaseStartMs: nowMs, count: 0 }
+  // A pause would make the rate look lower than it is, and a large batch needs no delay.
+  if (gapMs > maxDelayMs) return measuring
+  if (phaseMs < 0 || (state.count === 0 && gapMs > maxDelayMs / 2) || size >= MAX_BATCH_SIZE / 2)
+    return { ...state, lastBatchAtMs: nowMs, phaseStartMs: nowMs, count: 0 }
   if (phaseMs <= measureMs || count < MIN_SAMPLE_SIZE) return { ...state, lastBatchAtMs: nowMs, count }
   const requestsPerMs = count / phaseMs
   if (requestsPerMs * maxDelayMs < MIN_BATCH_SIZE) return measuring

@@ -78,6 +78,11 @@ export class Listeners {
     if (delayMs >= 1 && count < MAX_EVENTS_PER_ITERATION) this.poller!.pause(delayMs)
   }
 
+  /** Serves the connections that have accumulated, which closing the listening sockets would reset. */
+  acceptQueued(): void {
+    this.poller?.dispatch(LISTEN_BACKLOG)
+  }
+
   private async listen(host: string): Promise<void> {
     const { handler, poller } = this
     const address = {

@@ -315,6 +315,16 @@ test('on shutdown, completes pending requests and rejects new ones', async (t) =
   await assert.rejects(get(port, '/livez'), { code: 'ECONNREFUSED' })
 })
 
+test('on shutdown, serves a connection that waits to be accepted instead of resetting it', async (t) => {
+  const { port, frontEnd } = await setUp(t)
+  const queued = connect(port, '127.0.0.1')
+  await once(queued, 'connect')
+  queued.write(`GET /announce?${testAnnounceQuery(1)} HTTP/1.0\r\n\r\n`)
+  const stopped = frontEnd.stop()
+  assert.match(String((await once(queued, 'data'))[0]), /^HTTP\/1.1 200/)
+  await stopped
+})
+
 test('the error for a port in use names the port and --http-port', async () => {
   await assert.rejects(setUp(null, { port: sharedSetup.port }), {
     name: 'ListenError',

@@ -622,6 +622,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
 
   async stop(): Promise<void> {
     if (this.stopped) return
+    this.listeners.acceptQueued()
     this.stopped = true
     this.listeners.stopListening()
     this.tracker.rejectNewRequests()

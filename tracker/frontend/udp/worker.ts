@@ -34,6 +34,8 @@ const YIELD_TO_REPLICA_MICROSECONDS = 50
  * Sleep between iterations during shutdown, while the last announces wait for their commit, in milliseconds.
  */
 const SHUTDOWN_POLL_MS = 5
+/** During a poll delay, a receive buffer must hold a burst of 100,000 datagrams per second, of 1 KiB each. */
+const BURST_BYTES_PER_MS = 100 * 1024
 
 function createWorkerLoop(
   config: UdpWorkerConfig,
@@ -122,7 +124,12 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
   const outcomes = new OutcomeRing(config.changeRingBuffers.commitResultRingBuffer)
   const counts = counterArrayOver(config.counters)
   const servingState = new SharedReplicaState(config.servingState)
-  let pollDelay = idleBatchDelay(config.limits.batchDelayMs * DELAY_FACTORS.udpPoll)
+  let pollDelay = idleBatchDelay(
+    Math.min(
+      config.limits.batchDelayMs * DELAY_FACTORS.udpPoll,
+      ...all.map((socket) => socket.receiveBufferBytes / BURST_BYTES_PER_MS),
+    ),
+  )
   const loop = createWorkerLoop(config, sockets, proxied, outcomes)
   const isStopping = createShutdownCheck(config)
   reportReady(sockets, proxied)
