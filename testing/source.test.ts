@@ -157,3 +157,31 @@ for (const [rule, violation] of [
       [],
     )
   })
+
+/** The files that must read the text of an error, each with its sender, which gives no code. */
+const READERS_OF_ERROR_TEXT = {
+  'agent/discovery/trackers/udp-requests.ts': 'a UDP tracker (BEP 15)',
+  'agent/network/socks.ts': 'the package socks',
+  'load/k6/scripts/client.ts': 'k6',
+  'operator/kube/api.ts': 'the Kubernetes API',
+  'tracker/admin/client/leader.ts': 'a replica, which may run an earlier release',
+  'tracker/commands/ctl/subcommand.ts': 'a replica, which may run an earlier release',
+  'tracker/commands/swarms/api-client.ts': 'ConnectRPC',
+  'tracker/replica/log/leveldb.ts': 'LevelDB',
+  'tracker/replica/log/log.ts': 'LevelDB',
+  'tracker/replica/transport/accept.ts': 'a closed connection, whose reason ends in a `FrameError`',
+}
+
+test('no code classifies an error by its text', () => {
+  const readsText =
+    /\b(message|rawMessage|problem|reason)\b[?!)]*\.(includes|startsWith|endsWith|match)\(|\/i?\.(test|exec)\([\w.?!(]*\b(message|rawMessage|problem|reason(?=\)))\b/
+  const isProduct = (path: string): boolean =>
+    !/\.(test|case)\.ts$|(^|\/)(testing|test|tools|sim|e2e|bench)\//.test(path)
+  assert.deepEqual(
+    sourceFiles
+      .filter(({ path, text }) => isProduct(path) && readsText.test(text))
+      .map(({ path }) => path)
+      .sort(),
+    Object.keys(READERS_OF_ERROR_TEXT),
+  )
+})

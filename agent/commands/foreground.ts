@@ -25,6 +25,7 @@ import { CommandError } from '../session/state/command-error.ts'
 import { DataDirInUseError } from '../startup/agent.ts'
 import { AGENT_OPTION_TABLE } from '../startup/options.ts'
 import { PortInUseError } from '../startup/ports.ts'
+import { isDiskFullError } from '../storage/fs/free-space.ts'
 import { withOptionNames } from './format.ts'
 
 /** Minimum interval between status lines if standard error is not a terminal. */
@@ -144,12 +145,15 @@ export async function runInForeground(
 
 function toExitError(error: NodeJS.ErrnoException): Error {
   const { code = '', path, syscall } = error
-  const message = sanitizeForTerminal(withOptionNames(error.message))
-  const known = FILE_ERRORS[/\bENOSPC\b|\bEDQUOT\b|disk is full/.test(message) ? 'ENOSPC' : code]
+  const message = sanitizeForTerminal(
+    withOptionNames(error.message, (error.cause as NodeJS.ErrnoException | undefined)?.code),
+  )
+  const known = FILE_ERRORS[isDiskFullError(error) ? 'ENOSPC' : code]
+  if (known && !path && known[0] !== TEMPORARY) return new ExitError(message, known[0])
   if (known) return new ExitError(`${path ? `${sanitizeForTerminal(path)}: ` : ''}${known[1]}`, known[0])
   if (error instanceof CommandError) return new ExitError(message, code === 'malformed' ? USAGE : FAILURE)
   if (error instanceof PortInUseError) return new ExitError(message, UNAVAILABLE)
   if (error instanceof DataDirInUseError)
     return new ExitError('another skep download is writing this torrent to the same directory', IO)
-  return syscall === undefined ? error : new ExitError(message, IO)
+  return syscall === undefined && !/^E[A-Z]+$/.test(code) ? error : new ExitError(message, IO)
 }

@@ -19,7 +19,6 @@ import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
 import { isOnlySeed, seedingSecondsOf, shareRatioOf } from '@skep/wire/agent/seeding.ts'
 import { formatCount, formatNumber, formatSize } from '@skep/wire/format.ts'
 import type { TorrentStatus } from '../library/torrent.ts'
-import { CONFLICT_ADVICE } from '../storage/guard/errors.ts'
 import { formatReachabilitySummary } from './reachability.ts'
 
 /** Terminals narrower than this show only a prefix of the info-hash. All commands accept such a prefix. */
@@ -59,7 +58,8 @@ export function formatTorrentTable(torrents: readonly TorrentRow[], columns: num
   ).filter(([title]) => columns >= ALL_FIELDS_MIN_COLUMNS || !['size', 'info-hash'].includes(title))
   const { headerLine, formatRow } = fixedWidthTable(
     visibleColumns,
-    ({ name, problem }) => (problem === null ? name : `${name}: ${withOptionNames(problem)}`),
+    ({ name, problem, problemCode }) =>
+      problem === null ? name : `${name}: ${withOptionNames(problem, problemCode)}`,
     columns,
   )
   return [headerLine, ...torrents.map(formatRow)]
@@ -80,11 +80,10 @@ export function formatAgentSummary({ agent, torrents }: ListResult): string {
 }
 
 /** Adds the options that resolve a problem. The agent omits them, because the web UI has buttons. */
-export function withOptionNames(problem: string): string {
-  return problem.replace(
-    CONFLICT_ADVICE,
-    '$&, with --overwrite or --keep-both of skep agent verify or skep download',
-  )
+export function withOptionNames(problem: string, code: unknown): string {
+  return code === 'conflict'
+    ? `${problem}, with --overwrite or --keep-both of skep agent verify or skep download`
+    : problem
 }
 
 /** Returns a one-line progress report. `--wait` also uses it when the output is not a terminal. */
@@ -94,7 +93,7 @@ export function formatProgressLine(torrent: TorrentStatus): string {
     `${sanitizeForTerminal(name)}: ${state} ${formatPercent(progress)}${sizeBytes === 0 ? '' : ` of ${formatSize(sizeBytes)}`}`,
     `${formatRate(downBytesPerSecond)} from ${formatCount(peers, 'peer')}`,
     ...(secondsLeft === null ? [] : [`${formatRoughDuration(secondsLeft)} left`]),
-    ...(problem === null ? [] : [sanitizeForTerminal(withOptionNames(problem))]),
+    ...(problem === null ? [] : [sanitizeForTerminal(withOptionNames(problem, torrent.problemCode))]),
   ].join(', ')
 }
 

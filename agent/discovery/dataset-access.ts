@@ -18,8 +18,7 @@ import type { Network } from '../network/network.ts'
 export type DatasetRole = 'version' | 'source'
 
 /** The end of the error for an address that a source may not reach. */
-export const INTERNAL_ORIGIN_HINT =
-  'allow it with the chart value agents.internalOrigins (--internal-origins)'
+const INTERNAL_ORIGIN_HINT = 'allow it with the chart value agents.internalOrigins (--internal-origins)'
 
 /** Matches the DNS names of Services and pods, whose addresses can be global in an IPv6 cluster. */
 const CLUSTER_DNS_NAME_PATTERN = /(^[^.]+|\.svc|\.cluster\.local)\.?$/i

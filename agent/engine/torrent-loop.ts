@@ -461,13 +461,16 @@ export async function openTorrentRun(
     onPieceLost(piece, reason) {
       // A file that the user published is never repaired. Report a disk error instead of downloading again.
       if (options.published)
-        handleEvent({ kind: 'disk-failed', reason: `cannot read a published file: ${reason}` })
+        handleEvent({
+          kind: 'disk-failed',
+          problem: { code: 'other', message: `cannot read a published file: ${reason}` },
+        })
       handleEvent({ kind: 'lost', piece })
       run?.onPieceLost(piece)
     },
-    onDiskError(reason) {
-      options.events.logEvent?.('disk-error', reason)
-      handleEvent({ kind: 'disk-failed', reason })
+    onDiskError(problem) {
+      options.events.logEvent?.('disk-error', problem.message)
+      handleEvent({ kind: 'disk-failed', problem })
     },
     onDiskRecovered() {
       options.events.logEvent?.('disk-ready')

@@ -7,10 +7,10 @@ import type { FileRow, TorrentRow, TrackerRow } from '@skep/wire/agent/control.t
 import type { Session } from '../session/session.ts'
 import { filePrioritiesFromMagnet, peersInMagnetLink } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
+import { errorOfProblem } from '../session/state/errors.ts'
 import { nonPadFileIndexes } from '../session/state/priorities.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import type { ConflictChoice } from '../storage/ownership/inspect.ts'
-import { WAITING_FOR_PIECE_HASHES } from '../storage/store.ts'
 
 const PROGRESS_INTERVAL_MS = 250
 /** Interval at which a waiting call checks the torrent's state. */
@@ -24,6 +24,7 @@ export type TorrentStatus = Pick<
   | 'name'
   | 'state'
   | 'problem'
+  | 'problemCode'
   | 'path'
   | 'progress'
   | 'sizeBytes'
@@ -168,18 +169,16 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
       const { status } = this
       if (this.#session.torrents.get(status.infoHash) !== this.#handle)
         throw new CommandError('unknown', `${status.name} was removed`)
-      if (status.problem === WAITING_FOR_PIECE_HASHES) continue
-      if (status.problem !== null) throw errorOfProblem(status.problem)
+      const { problem } = this.#handle
+      if (problem?.code === 'piece-hashes') continue
+      if (problem !== null) {
+        const cause = errorOfProblem(problem)
+        // A file error has the system's code, so that callers can test for it.
+        throw problem.code.startsWith('E')
+          ? cause
+          : new CommandError('impossible', problem.message, { cause })
+      }
       if (isMet(status)) return
     }
   }
-}
-
-/**
- * The session reports problems as text. File errors get the system's code back, so callers can test for it.
- */
-function errorOfProblem(problem: string): Error {
-  const code = problem.startsWith('the disk is full') ? 'ENOSPC' : /\bE[A-Z]{3,}(?=: )/.exec(problem)?.[0]
-  if (code === undefined) return new CommandError('impossible', problem)
-  return Object.assign(new Error(problem), { code, path: /'(.*)'$/.exec(problem)?.[1] })
 }

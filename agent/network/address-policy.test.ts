@@ -52,10 +52,12 @@ test('allows a private host and port that the user configured, but not another p
   assert.deepEqual(await addressPolicy.resolveAllowedAddresses(hostPortOf('udp://10.0.0.1:1')!), {
     ok: false,
     reason: '10.0.0.1 is a private address; allow it with --tracker',
+    isForbidden: true,
   })
   assert.deepEqual(await addressPolicy.resolveAllowedAddresses(hostPortOf('http://rebound.example/')!), {
     ok: false,
     reason: 'rebound.example resolves to 10.1.1.1, which is a private address; allow it with --tracker',
+    isForbidden: true,
   })
 })
 

@@ -57,7 +57,7 @@ export type HostPort = { readonly host: string; readonly port: number }
 /** The allowed addresses of a host in resolver order, or the reason why there are none. */
 export type ResolveResult =
   | { readonly ok: true; readonly addresses: readonly string[] }
-  | { readonly ok: false; readonly reason: string }
+  | { readonly ok: false; readonly reason: string; readonly isForbidden?: boolean }
 
 export type AddressPolicy = {
   /** The network through which the allowed addresses must be dialed. */
@@ -194,7 +194,7 @@ export function newAddressPolicy(
       const resolvesTo = first === hostPort.host ? '' : `resolves to ${first}, which `
       const reason =
         first === undefined ? 'cannot be resolved' : `${resolvesTo}${rejectionReason(first, hostPort)}`
-      return { ok: false, reason: `${hostPort.host} ${reason}` }
+      return { ok: false, reason: `${hostPort.host} ${reason}`, isForbidden: first !== undefined }
     },
   }
 }

@@ -65,6 +65,9 @@ class FetchError extends Error {
   magnetRedirect?: MagnetRedirect
 }
 
+/** The address policy rejects all addresses of the host. */
+export class ForbiddenAddressError extends FetchError {}
+
 /**
  * Fetches a URL within the given limits. Never rejects. Any HTTP status counts as success and is left to the
  * caller.
@@ -134,7 +137,7 @@ export async function openFollowingRedirects(
       limits.addressPolicy.rejectionReason(INTERNAL_ADDRESS, hostPort) === null
         ? ({ ok: true, addresses: [hostPort.host] } as const)
         : await limits.addressPolicy.resolveAllowedAddresses(hostPort)
-    if (!resolved.ok) throw new FetchError(resolved.reason)
+    if (!resolved.ok) throw new (resolved.isForbidden ? ForbiddenAddressError : FetchError)(resolved.reason)
     const { family } = limits
     const addresses = resolved.addresses.filter(
       (address) => !family || address.includes(':') === (family === 6),

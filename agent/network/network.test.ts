@@ -182,6 +182,7 @@ test("the blocklist applies to datagrams and to a torrent's URLs, but not to the
   assert.deepEqual(await policy.resolveAllowedAddresses({ host: '8.8.8.8', port: 2 }), {
     ok: false,
     reason: '8.8.8.8 is on the blocklist',
+    isForbidden: true,
   })
 })
 

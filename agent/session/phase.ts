@@ -5,6 +5,7 @@
 // `stopped` can also lead to `checking`, or at startup to `dormant`. Waking passes through `checking`, which
 // can end in `failed`. Pausing leads to `stopped`. See docs/decisions/0053-dormant-torrents.md.
 
+import type { Problem } from '@skep/wire/agent/control.ts'
 import type { DormantTorrent } from '../engine/dormant-torrent.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
@@ -13,7 +14,7 @@ import type { TorrentRun } from '../engine/torrent-loop.ts'
 export const STOPPED = { kind: 'stopped' } as const
 
 /** Only the info-hash is known. `error` says why the received metadata is unusable. */
-type Metadata = { readonly kind: 'metadata'; readonly download: MetadataDownload; error: string | null }
+type Metadata = { readonly kind: 'metadata'; readonly download: MetadataDownload; error: Problem | null }
 
 /** The files are being checked or moved. */
 export type Checking = {
@@ -44,7 +45,7 @@ type Dormant = {
 
 export type Failed = {
   readonly kind: 'failed'
-  readonly error: string
+  readonly error: Problem
   /** The missing or changed files that stopped the torrent, with fingerprints to detect their restoration. */
   readonly unavailableFiles?: {
     readonly paths: readonly string[]

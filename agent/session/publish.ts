@@ -10,6 +10,7 @@ import { exportForSharing } from './export.ts'
 import type { Session } from './session.ts'
 import { readTorrent } from './sources.ts'
 import { CommandError } from './state/command-error.ts'
+import { errorOfProblem } from './state/errors.ts'
 import type { PublishDirOrigin } from './state/state-store.ts'
 import { distinctApiEndpoints, reportPublishedTorrent } from './tracker-api.ts'
 
@@ -64,9 +65,11 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   const entry = session.requireTorrent(infoHash)
   if (entry.record.paused && origin === null) await session.resume([entry])
   await entry.startOrStopAsConfigured()
-  const { state, problem } = entry.toStatusRow()
-  if (state === 'failed')
-    throw new CommandError('impossible', `cannot seed ${path} as ${infoHash}: ${problem}`)
+  const { problem } = entry
+  if (problem !== null && entry.toStatusRow().state === 'failed')
+    throw new CommandError('impossible', `cannot seed ${path} as ${infoHash}: ${problem.message}`, {
+      cause: errorOfProblem(problem),
+    })
   const localServices = trackers.length > 0 ? [] : trackerApiUrls
   reportPublishedTorrent(context, distinctApiEndpoints(localServices, trackerUrls), contents)
   const dht = context.dht?.isEnabled === true && !contents.private

@@ -17,7 +17,7 @@ import type { SessionContext } from './context.ts'
 import { TorrentScheduler } from './scheduler.ts'
 import { readStoredMetadata, type TorrentSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
-import { CommandError } from './state/command-error.ts'
+import { CommandError, UnknownTorrentError } from './state/command-error.ts'
 import { agentStoppingError } from './state/errors.ts'
 import type { SettingsStore, SettingsUpdate } from './state/settings.ts'
 import { type ActiveRateLimits, activeLimitsAt } from './state/speed-schedule.ts'
@@ -286,7 +286,7 @@ export class Session {
   /** Returns the torrent with this info-hash. Throws a `CommandError` if it does not exist. */
   requireTorrent(infoHash: string): TorrentHandle {
     const entry = this.torrents.get(infoHash)
-    if (entry === undefined) throw new CommandError('unknown', `unknown torrent ${infoHash}`)
+    if (entry === undefined) throw new UnknownTorrentError(infoHash)
     return entry
   }
 

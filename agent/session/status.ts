@@ -77,7 +77,15 @@ export function transferTotalsOf(
 
 type TorrentRowInput = Pick<
   TorrentRow,
-  'state' | 'problem' | 'hasConflict' | 'slowed' | 'goalReached' | 'path' | 'queuePosition' | 'peers'
+  | 'state'
+  | 'problem'
+  | 'problemCode'
+  | 'hasConflict'
+  | 'slowed'
+  | 'goalReached'
+  | 'path'
+  | 'queuePosition'
+  | 'peers'
 > & {
   readonly record: TorrentRecord
   readonly outline: ContentsOutline | undefined

@@ -8,6 +8,7 @@ import type {
   Details,
   DetailsPart,
   KeptFile,
+  Problem,
   TorrentRow,
   TorrentState,
 } from '@skep/wire/agent/control.ts'
@@ -17,9 +18,9 @@ import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { DormantTorrent } from '../engine/dormant-torrent.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { TorrentRun, TorrentRunCallbacks } from '../engine/torrent-loop.ts'
-import { DISK_IS_FULL, describeDiskError, requireFreeSpace } from '../storage/fs/free-space.ts'
+import { requireFreeSpace } from '../storage/fs/free-space.ts'
 import { mountPointOf } from '../storage/fs/mount-points.ts'
-import { DataUnavailableError } from '../storage/guard/errors.ts'
+import { DataUnavailableError, problemOf } from '../storage/guard/errors.ts'
 import type { ConflictChoice } from '../storage/ownership/inspect.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import { fullBitfield } from '../torrent/state/bitfield.ts'
@@ -115,7 +116,7 @@ export class TorrentHandle {
   private phase: Phase = STOPPED
   private queueStatus: QueueStatus = NOT_IN_QUEUE
   /** Why the move out of the incomplete directory failed, or null. The torrent seeds where it is. */
-  private finalMoveError: string | null = null
+  private finalMoveError: Problem | null = null
   /** True while the move out of the incomplete directory or the completion hook is in progress. */
   private isFinishingDownload = false
   private relocationCount = 0
@@ -213,13 +214,20 @@ export class TorrentHandle {
     return this.wasLastDormant && !(this.phase.kind === 'checking' && this.phase.progress > 0)
   }
 
-  private get errorMessage(): string | null {
+  private get failure(): Problem | null {
     return 'error' in this.phase ? this.phase.error : null
+  }
+
+  /** Why the torrent has failed or what it is waiting for, or null. */
+  get problem(): Problem | null {
+    return this.failure ?? this.finalMoveError ?? this.runningTorrent?.torrent.diskError ?? null
   }
 
   /** True if the torrent cannot start or continue because a disk is full. */
   get waitsForSpace(): boolean {
-    return (this.errorMessage ?? this.runningTorrent?.torrent.diskError ?? '').startsWith(DISK_IS_FULL)
+    return (
+      this.fileManager !== null && (this.failure ?? this.runningTorrent?.torrent.diskError)?.code === 'ENOSPC'
+    )
   }
 
   private get unavailableFiles() {
@@ -356,7 +364,7 @@ export class TorrentHandle {
     this.queueStatus = status
     this.enter(this.phase)
     // A failed torrent leaves the queue. Starting it for that reason would repeat its failing check forever.
-    return status.isQueued !== isQueued && this.errorMessage === null
+    return status.isQueued !== isQueued && this.failure === null
   }
 
   /**
@@ -422,10 +430,11 @@ export class TorrentHandle {
         await this.updateRecordOrLogError({ completionHookDue: false })
     } catch (error) {
       if (!this.shouldRun || !this.hasTemporaryPaths) return
-      this.finalMoveError = `cannot leave the incomplete directory: ${(error as Error).message}. To retry, resume or move the torrent`
+      const message = `cannot leave the incomplete directory: ${(error as Error).message}. To retry, resume or move the torrent`
+      this.finalMoveError = { ...problemOf(error as Error), message }
       this.cachedStatusRow = null
-      this.eventLog.add('failed', this.finalMoveError)
-      this.context.log.warn({ torrent: this.record.name }, this.finalMoveError)
+      this.eventLog.add('failed', message)
+      this.context.log.warn({ torrent: this.record.name }, message)
     } finally {
       this.isFinishingDownload = false
     }
@@ -614,7 +623,7 @@ export class TorrentHandle {
         const reason = aborted
           ? 'the operation was interrupted; run it again to finish'
           : (error as Error).message
-        throw error instanceof CommandError ? error : new CommandError('impossible', reason)
+        throw error instanceof CommandError ? error : new CommandError('impossible', reason, { cause: error })
       } finally {
         this.enter(STOPPED)
       }
@@ -667,7 +676,7 @@ export class TorrentHandle {
       infoHashV2: infoHashV2 === null ? null : Uint8Array.fromHex(infoHashV2),
       events: {
         onMetadata: (contents) => void this.onMetadata(contents),
-        onInvalidMetadata: (reason) => this.markFailed(new Error(reason)),
+        onInvalidMetadata: (reason) => this.markFailed({ code: 'other', message: reason }),
       },
     })
     this.enter({ kind: 'metadata', download, error: null })
@@ -684,7 +693,8 @@ export class TorrentHandle {
       if ('file' in source) await this.applyTorrentFile(source, false)
       else await this.setMetadata(source, buildTorrentFile(source, this.record.tiers), () => ({}))
     } catch (error) {
-      if (this.contents === null) this.markFailed(error as Error)
+      if (this.contents === null)
+        this.markFailed({ ...problemOf(error as Error), message: (error as Error).message })
       else this.context.log.warn({ torrent: this.record.name }, (error as Error).message)
     }
   }
@@ -796,8 +806,8 @@ export class TorrentHandle {
       if (error instanceof DataUnavailableError && !aborted) {
         const { missingOrChangedPaths: paths, fileStatsAtCheckStart } = error
         const fingerprintAtFailure = await fileMetadataFingerprint(paths, fileStatsAtCheckStart)
-        this.markFailed(error, { unavailableFiles: { paths, fingerprintAtFailure } })
-      } else if (!aborted) this.markFailed(new Error(describeDiskError(error as Error)))
+        this.markFailed(problemOf(error), { unavailableFiles: { paths, fingerprintAtFailure } })
+      } else if (!aborted) this.markFailed(problemOf(error as Error))
     }
     files.ledger.wasInterrupted = false
     if (previous.kind === 'metadata') this.context.peerManager.stopMetadataDownload(previous.download)
@@ -896,11 +906,11 @@ export class TorrentHandle {
     this.addCandidatePeers('resume', this.record.recentPeers)
   }
 
-  private markFailed({ message }: Error, details: Pick<Failed, 'unavailableFiles'> = {}): void {
+  private markFailed(error: Problem, details: Pick<Failed, 'unavailableFiles'> = {}): void {
     const { phase } = this
-    this.enter({ ...(phase.kind === 'metadata' ? phase : { kind: 'failed', ...details }), error: message })
-    this.eventLog.add('failed', message)
-    this.context.log.warn({ torrent: this.record.name, reason: message }, 'torrent failed')
+    this.enter({ ...(phase.kind === 'metadata' ? phase : { kind: 'failed', ...details }), error })
+    this.eventLog.add('failed', error.message)
+    this.context.log.warn({ torrent: this.record.name, reason: error.message }, 'torrent failed')
   }
 
   /** Stops a running or dormant torrent. The phase changes before the first `await`. */
@@ -1024,7 +1034,7 @@ export class TorrentHandle {
       await runningTorrent
         ?.setFilePriorities(numericFilePriorities(contents, updated))
         .catch((error: Error) => {
-          throw new CommandError('impossible', error.message)
+          throw new CommandError('impossible', error.message, { cause: error })
         })
       await this.resetCompletionIfIncomplete()
       if (addsFile) runningTorrent?.reportIfComplete()
@@ -1153,7 +1163,7 @@ export class TorrentHandle {
   private get state(): TorrentState {
     if (this.needsReopen) return 'checking'
     if (this.phase.kind === 'checking' && !this.isDormant) return 'checking'
-    if (this.errorMessage !== null) return 'failed'
+    if (this.failure !== null) return 'failed'
     if (this.record.paused) return 'paused'
     if (this.queueStatus.isQueued) return 'queued'
     const { isStalled } = this.queueStatus
@@ -1176,7 +1186,7 @@ export class TorrentHandle {
       peers + run.torrent.peers.size === 0 &&
       // A peer may have come and gone.
       this.record.uploadedBytes + run.torrent.uploadedBytes === uploadedBytes &&
-      (this.finalMoveError ?? run.torrent.diskError) === problem
+      (this.problem?.message ?? null) === problem
     )
   }
 
@@ -1202,7 +1212,8 @@ export class TorrentHandle {
       state,
       checkProgress:
         runningTorrent?.finalCheckProgress ?? (this.phase.kind === 'checking' ? this.phase.progress : 0),
-      problem: this.errorMessage ?? this.finalMoveError ?? runningTorrent?.torrent.diskError ?? null,
+      problem: this.problem?.message ?? null,
+      problemCode: this.problem?.code ?? null,
       hasConflict: state === 'failed' && this.fileManager?.hasConflict === true,
       activity,
       goalReached: record.stoppedByGoal || this.slowSeedingLimit !== null,

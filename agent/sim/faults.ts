@@ -17,7 +17,7 @@ const FAULT_INJECTORS: readonly FaultInjector[] = [
     return () => member.handleEvent({ kind: 'resume' })
   },
   (member) => {
-    member.handleEvent({ kind: 'disk-failed', reason: 'full' })
+    member.handleEvent({ kind: 'disk-failed', problem: { code: 'ENOSPC', message: 'full' } })
     return () => member.handleEvent({ kind: 'disk-ready' })
   },
   (member) => {

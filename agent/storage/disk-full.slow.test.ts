@@ -6,8 +6,10 @@ import { spawnSync } from 'node:child_process'
 import { mkdirSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import type { Problem } from '@skep/wire/agent/control.ts'
 import { createPreallocator } from './fs/preallocate.ts'
 import { SharedDiskResources } from './io/disk.ts'
+import type { OpenedStore } from './sim/restarts.ts'
 import {
   closeTestStore,
   downloadPieces,
@@ -41,8 +43,9 @@ test('pauses a download when the disk is full and resumes it automatically', asy
   const { bavail, bsize } = statfsSync(paths.downloadDir)
   writeFileSync(ballast, Buffer.alloc((bavail - 20) * bsize))
   await assert.rejects(downloadPieces(opened, integerRange(3, PIECE_COUNT)))
-  const [reason] = await opened.events.waitForEvent('onDiskError')
-  assert.equal(reason, 'the disk is full; the download resumes automatically when space is available')
+  const { code, message } = await nextProblem(opened)
+  assert.equal(code, 'ENOSPC')
+  assert.equal(message, 'the disk is full; the download resumes automatically when space is available')
   rmSync(ballast)
   await opened.events.waitForEvent('onDiskRecovered')
   await downloadPieces(opened, integerRange(verifiedPieces(opened).length, PIECE_COUNT))
@@ -67,7 +70,7 @@ test('preallocation waits until the whole file fits, and then keeps the space re
   )
   t.after(() => closeTestStore(opened))
   await assert.rejects(downloadPieces(opened, [3]))
-  assert.match(String(await opened.events.waitForEvent('onDiskError')), /free some space to continue/)
+  assert.match((await nextProblem(opened)).message, /free some space to continue/)
   assert.equal(statSync(file).blocks, 0)
   rmSync(ballast)
   await opened.events.waitForEvent('onDiskRecovered')
@@ -94,8 +97,12 @@ test('skipping a file that cannot be preallocated unblocks the download', async 
   )
   t.after(() => closeTestStore(opened))
   await assert.rejects(downloadPieces(opened, [3]))
-  assert.match(String(await opened.events.waitForEvent('onDiskError')), /needs 655360 more bytes/)
+  assert.match((await nextProblem(opened)).message, /needs 655360 more bytes/)
   await opened.store.setSkippedFiles(new Set([0]))
   await opened.events.waitForEvent('onDiskRecovered')
   await downloadPieces(opened, [3])
 })
+
+async function nextProblem({ events }: OpenedStore): Promise<Problem> {
+  return (await events.waitForEvent('onDiskError'))[0] as Problem
+}

@@ -3,11 +3,11 @@
 // download pauses until a retry succeeds.
 
 import { limitConcurrency, sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
+import type { Problem } from '@skep/wire/agent/control.ts'
 import { unpaddedPieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { LEAF_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { countSetBits, hasBit, setBit } from '../torrent/state/bitfield.ts'
-import { describeDiskError } from './fs/free-space.ts'
-import { FileChangedError } from './guard/errors.ts'
+import { FileChangedError, problemOf } from './guard/errors.ts'
 import type { PieceVerifier } from './io/digest.ts'
 import type { MemoryConsumer, SharedDiskResources } from './io/disk.ts'
 import { type DoubtedFileStats, DoubtedFiles } from './io/doubt.ts'
@@ -44,7 +44,7 @@ export type StoreEvents = {
    * Disk access fails, for example because the disk is full, missing or not writable. Pieces that cannot be
    * written fail without hashes. The torrent must discard its partial pieces, and wait for `onDiskRecovered`.
    */
-  onDiskError(reason: string): void
+  onDiskError(problem: Problem): void
   onDiskRecovered(): void
   /**
    * Called if another program has changed or removed `path`. Access to it waits until the store is reopened.
@@ -375,7 +375,7 @@ export class TorrentStore implements MemoryConsumer {
         if (!(await shouldWait(error))) throw error
         if (error instanceof FileChangedError && !this.closeController.signal.aborted)
           this.events.onFileChanged(error.path)
-        if (!waiting && this.retryingOperationCount++ === 0) this.events.onDiskError(describeDiskError(error))
+        if (!waiting && this.retryingOperationCount++ === 0) this.events.onDiskError(problemOf(error))
         waiting = true
         if (!(await sleepUnlessAborted(DISK_RETRY_INTERVAL_MS, this.closeController.signal)))
           throw new StoreClosedError('the torrent was closed during a disk error')

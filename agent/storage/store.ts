@@ -23,10 +23,6 @@ import { type StoreEvents, TorrentStore } from './storage.ts'
 const MAX_FILES_INSPECTED_AT_START = 10_000
 const SAMPLED_FILES = 200
 
-/** The problem of a v2 torrent from a magnet link. It ends by itself. */
-export const WAITING_FOR_PIECE_HASHES =
-  'waiting for peers to send the piece hashes that are needed to check the existing files'
-
 export type { StoreEvents, TorrentStore } from './storage.ts'
 
 export type TorrentFilesOptions = {
@@ -137,7 +133,10 @@ export async function openStore(
       ledger.files.map(() => null),
     )
     const found = { ...unhashed, have: noPieces(), partial: new Map(), unverifiedFiles: new Set<number>() }
-    events.onDiskError(WAITING_FOR_PIECE_HASHES)
+    events.onDiskError({
+      code: 'piece-hashes',
+      message: 'waiting for peers to send the piece hashes that are needed to check the existing files',
+    })
     return new TorrentStore(files, found, disk, events, null)
   }
   const open = async (knownStats: ResumeData['fileStats']) => {

@@ -21,8 +21,8 @@ import {
 } from './ownership.case.ts'
 import { testTorrent } from './seeder.case.ts'
 
-function isDiskFull({ problem }: TorrentRow): boolean {
-  return /^the disk is full/.test(problem ?? '')
+function isDiskFull({ problem, problemCode }: TorrentRow): boolean {
+  return problemCode === 'ENOSPC' && /^the disk is full/.test(problem ?? '')
 }
 
 const CASES: Record<string, (t: TestContext, mountDisk: typeof mountMergerfs) => Promise<void>> = {

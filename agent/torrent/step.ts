@@ -138,7 +138,7 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
       fillAllPipelines(t, effects)
       break
     case 'disk-failed':
-      t.diskError = event.reason
+      t.diskError = event.problem
       // All torrents share the piece buffers, and those on other disks need them.
       for (const peer of t.peers.values()) releaseOutstandingRequests(t, peer, effects)
       for (const partial of [...t.inFlightPieces])

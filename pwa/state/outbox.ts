@@ -103,8 +103,8 @@ function sendWhenDue(id: number, isStillWanted: () => Promise<boolean>): void {
 }
 
 /** Converts an error reply. The error for an unknown torrent gets a translated message. */
-function toError({ message }: { readonly message: string }): Error {
-  return new Error(message.startsWith('unknown torrent') ? messages.value.torrentNotFound : message)
+function toError({ message, infoHash }: Extract<Reply, { error: unknown }>['error']): Error {
+  return new Error(infoHash ? messages.value.torrentNotFound : message)
 }
 
 /** Resends the pending commands in order after a reconnect. */

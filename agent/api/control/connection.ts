@@ -13,7 +13,7 @@ import {
   readCommand,
 } from '@skep/wire/agent/control.ts'
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
-import { CommandError } from '../../session/state/command-error.ts'
+import { CommandError, UnknownTorrentError } from '../../session/state/command-error.ts'
 import type { CommandResult, ControlledAgent } from '../../session/state/controlled-agent.ts'
 import type { DeviceRegistry, Principal } from '../auth/devices.ts'
 import type { PushNotifier } from '../push/subscriptions.ts'
@@ -152,7 +152,11 @@ export class ControlConnection implements FeedSubscriber {
         id,
         error:
           error instanceof CommandError
-            ? { code: error.code, message: error.message }
+            ? {
+                code: error.code,
+                message: error.message,
+                ...(error instanceof UnknownTorrentError && { infoHash: error.infoHash }),
+              }
             : { code: 'internal', message: 'internal error; see the agent log' },
       }
     } finally {
@@ -237,8 +241,7 @@ export class ControlConnection implements FeedSubscriber {
   ): void {
     clearInterval(this.watchTimer)
     if (infoHash === null || this.closing.signal.aborted) return
-    if (this.options.agent.getTorrentDetails(infoHash, []) === null)
-      throw new CommandError('unknown', `unknown torrent ${infoHash}`)
+    if (this.options.agent.getTorrentDetails(infoHash, []) === null) throw new UnknownTorrentError(infoHash)
     const watched: WatchedTorrent = {
       infoHash,
       detailsParts,

@@ -35,7 +35,8 @@ function stateOf(row: TorrentRow): string {
   const { state, problem, forced } = row
   const phase = hasAllWantedData(row) ? 'UP' : 'DL'
   if (state === 'checking') return phase === 'UP' && row.finalFolder !== null ? 'moving' : `checking${phase}`
-  if (state === 'failed') return / (is|are) missing/.test(problem ?? '') ? 'missingFiles' : 'error'
+  if (state === 'failed')
+    return row.problemCode === 'missing-files' || row.problemCode === 'ENOENT' ? 'missingFiles' : 'error'
   if (state === 'paused') return `stopped${phase}`
   if (problem !== null) return 'error'
   if (state === 'queued') return `queued${phase}`

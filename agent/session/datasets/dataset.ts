@@ -11,9 +11,8 @@ import {
   type DatasetSpec,
   MAX_UNUSED_PATTERNS,
 } from '@skep/wire/agent/datasets.ts'
-import { INTERNAL_ORIGIN_HINT } from '../../discovery/dataset-access.ts'
 import { awaitFileClock } from '../../storage/fs/file-state.ts'
-import type { ClaimSpace } from '../../storage/fs/free-space.ts'
+import { type ClaimSpace, isDiskFullError } from '../../storage/fs/free-space.ts'
 import { writeFileAtomic } from '../../storage/fs/state-files.ts'
 import { createTorrent } from '../create/create.ts'
 import { OriginError } from '../origin/client.ts'
@@ -21,6 +20,7 @@ import { OriginFetch } from '../origin/fetch.ts'
 import type { Session } from '../session.ts'
 import { readTorrent, type TorrentSource } from '../sources.ts'
 import { CommandError } from '../state/command-error.ts'
+import { errorOfProblem } from '../state/errors.ts'
 import type { TorrentHandle } from '../torrent-handle.ts'
 import { DatasetFiles, removeTree, storedFilesOf } from './files.ts'
 import { fetchSource } from './origin.ts'
@@ -37,10 +37,9 @@ type Fetch = { row: DatasetFetchRow; readonly aborter: AbortController }
 
 function failureOf(error: Error): DatasetFailure {
   const { message } = error
-  if (error instanceof OriginError)
-    return { reason: message.endsWith(INTERNAL_ORIGIN_HINT) ? 'OriginForbidden' : error.reason, message }
+  if (error instanceof OriginError) return { reason: error.reason, message }
   if (error instanceof CommandError && error.code === 'malformed') return { reason: 'InvalidSource', message }
-  return { reason: /ENOSPC|EDQUOT|disk is full/.test(message) ? 'DiskFull' : 'StorageError', message }
+  return { reason: isDiskFullError(error) ? 'DiskFull' : 'StorageError', message }
 }
 
 function isSeeding(torrent: TorrentHandle | undefined): torrent is TorrentHandle {
@@ -146,10 +145,11 @@ export class Dataset {
 
   toRow(): DatasetRow {
     const { spec, fetch } = this
-    const row = this.versionOf(spec.infoHash)?.toStatusRow()
+    const version = this.versionOf(spec.infoHash)
+    const row = version?.toStatusRow()
     const isReady = row !== undefined && this.visible?.infoHash === spec.infoHash
     const hasTorrent = row !== undefined || this.pendingTorrent !== null
-    const failure = this.failure ?? (row?.problem ? failureOf(new Error(row.problem)) : null)
+    const failure = this.failure ?? (version?.problem ? failureOf(errorOfProblem(version.problem)) : null)
     return {
       ...spec,
       state: this.isRemoving ? 'removing' : isReady ? 'ready' : hasTorrent ? 'downloading' : 'waiting',
@@ -205,12 +205,13 @@ export class Dataset {
       return
     }
     this.pendingTorrent = null
-    const { state, problem, leftBytes } = version.toStatusRow()
+    const { problem } = version
+    const { state, leftBytes } = version.toStatusRow()
     if (state === 'downloading' || state === 'failed') this.visible = null
     if (state === 'failed') {
       // Start again from the files that are intact. The operator sends the .torrent file again.
       await this.dropVersion(infoHash)
-      throw new Error(problem!)
+      throw errorOfProblem(problem!)
     }
     try {
       // During a check, the missing bytes are unknown, and the previous claim stays.

@@ -16,6 +16,7 @@ import { OriginError } from '../origin/client.ts'
 import type { Fetched, FetchOptions, OriginFetch } from '../origin/fetch.ts'
 import type { Session } from '../session.ts'
 import { resolveTorrentSource, STORED_TORRENT_PARSE_LIMITS, type TorrentSource } from '../sources.ts'
+import { errorOfProblem } from '../state/errors.ts'
 import type { TorrentHandle } from '../torrent-handle.ts'
 import { storedFilesOf } from './files.ts'
 
@@ -98,8 +99,8 @@ async function fetchTorrent(found: TorrentSource, target: string, context: Fetch
   const torrent = session.requireTorrent(infoHash)
   try {
     for (let [countedBytes, lastProgressMs] = [0, performance.now()]; ; ) {
-      const { state, problem, downloadedBytes, progress, leftBytes } = torrent.toStatusRow()
-      if (problem !== null) throw new Error(problem)
+      const { state, downloadedBytes, progress, leftBytes } = torrent.toStatusRow()
+      if (torrent.problem !== null) throw errorOfProblem(torrent.problem)
       await context.claimSpace?.(leftBytes)
       if (downloadedBytes > countedBytes || state === 'checking') lastProgressMs = performance.now()
       onBytes(downloadedBytes - countedBytes, progress)

@@ -7,7 +7,12 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatasetFailure } from '@skep/wire/agent/datasets.ts'
 import type { OriginOptions } from '@skep/wire/agent/origin.ts'
 import type { AddressPolicy } from '../../network/address-policy.ts'
-import { describeFetchError, openFollowingRedirects, parseRetryAfterSeconds } from '../../network/fetch.ts'
+import {
+  describeFetchError,
+  ForbiddenAddressError,
+  openFollowingRedirects,
+  parseRetryAfterSeconds,
+} from '../../network/fetch.ts'
 import { type HttpsProxy, openHttpsProxy } from '../../network/https-proxy.ts'
 
 /** A request fails if the origin sends nothing for this long. */
@@ -113,7 +118,10 @@ export class OriginClient {
         if (failures++ === 0) failingSinceMs = Date.now()
         const isOutage = isBusy || (error.code !== undefined && this.respondingHosts.has(host))
         if (isOutage ? Date.now() > failingSinceMs + PATIENCE_MS : failures > MAX_REQUESTS_WITHOUT_PROGRESS)
-          throw new OriginError('OriginUnreachable', failure)
+          throw new OriginError(
+            caught instanceof ForbiddenAddressError ? 'OriginForbidden' : 'OriginUnreachable',
+            failure,
+          )
         if (isOutage) onWaiting?.(failure)
       } finally {
         clearTimeout(timer)

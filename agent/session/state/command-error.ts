@@ -5,8 +5,16 @@ import type { ErrorCode } from '@skep/wire/agent/control.ts'
 
 export class CommandError extends Error {
   readonly code: ErrorCode
-  constructor(code: ErrorCode, message: string) {
-    super(message)
+  constructor(code: ErrorCode, message: string, options?: ErrorOptions) {
+    super(message, options)
     this.code = code
+  }
+}
+
+export class UnknownTorrentError extends CommandError {
+  readonly infoHash: string
+  constructor(infoHash: string) {
+    super('unknown', `unknown torrent ${infoHash}`)
+    this.infoHash = infoHash
   }
 }

@@ -1,5 +1,6 @@
 // Errors for commands that cannot run in the current state of the torrent or the agent.
 
+import type { Problem } from '@skep/wire/agent/control.ts'
 import { CommandError } from './command-error.ts'
 
 export function metadataUnknownError(): CommandError {
@@ -11,6 +12,11 @@ export function notRunningError(): CommandError {
     'impossible',
     'the torrent is not running; start it with skep agent resume, and add --force if it is queued',
   )
+}
+
+/** Returns the error for a torrent's problem. It has the problem's `code` and `path`. */
+export function errorOfProblem({ message, code, path }: Problem): Error {
+  return Object.assign(new Error(message), { code, path })
 }
 
 export function agentStoppingError(): CommandError {

@@ -335,7 +335,7 @@ export class TorrentRecordStore {
 
 /** Writes a file, and reports a failure such as a full disk as a command error rather than a bug. */
 export function writeStateFile(path: string, bytes: string | Uint8Array): Promise<void> {
-  return writeFileAtomic(path, bytes).catch(({ message }: Error) => {
-    throw new CommandError('impossible', `cannot save the state: ${message}`)
+  return writeFileAtomic(path, bytes).catch((cause: Error) => {
+    throw new CommandError('impossible', `cannot save the state: ${cause.message}`, { cause })
   })
 }

@@ -2,6 +2,7 @@
 // that several writers respect together.
 
 import { statfs } from 'node:fs/promises'
+import { errnoError } from './file-state.ts'
 
 /** Minimum interval between refreshes, in milliseconds. */
 const MIN_REFRESH_INTERVAL_MS = 2000
@@ -87,27 +88,19 @@ export function createSpaceClaims(
     const others = claims.values().filter((claim) => claim.dataset !== dataset)
     const claimedBytes = others.reduce((sum, { bytes }) => sum + bytes, 0)
     if (blocks > 0 && bavail * bsize < neededBytes + reservedBytes + claimedBytes)
-      throw new Error(
-        `${DISK_IS_FULL}: ${neededBytes} bytes are needed and ${bavail * bsize} are free, but ${reservedBytes} must stay free (--dataset-reserve) and other datasets need ${claimedBytes}; free some space or delete a Torrent`,
+      throw errnoError(
+        'ENOSPC',
+        `the disk is full: ${neededBytes} bytes are needed and ${bavail * bsize} are free, but ${reservedBytes} must stay free (--dataset-reserve) and other datasets need ${claimedBytes}; free some space or delete a Torrent`,
       )
     claims.set(writer, { dataset, bytes: neededBytes })
   }
 }
 
-function isDiskFullError({ code }: NodeJS.ErrnoException): boolean {
-  return code === 'ENOSPC' || code === 'EDQUOT'
+/** True if the error or one of its causes is a full disk or an exceeded quota. */
+export function isDiskFullError({ code, cause }: NodeJS.ErrnoException): boolean {
+  return code === 'ENOSPC' || code === 'EDQUOT' || (cause instanceof Error && isDiskFullError(cause))
 }
 
 export function ignoreDiskFull(error: Error): void {
   if (!isDiskFullError(error)) throw error
-}
-
-/** The start of the problem of a torrent that waits for space. */
-export const DISK_IS_FULL = 'the disk is full'
-
-/** Returns an actionable message for a disk error. */
-export function describeDiskError(error: NodeJS.ErrnoException): string {
-  return isDiskFullError(error)
-    ? `${DISK_IS_FULL}${error.path ? ` at ${error.path}` : ''}; the download resumes automatically when space is available`
-    : error.message
 }

@@ -69,6 +69,7 @@ export class WriteBoundary {
       await writeFileAtomic(this.knownDisksPath, text).catch(() => {})
     if (missing.length > 0 && !forgetsMissingDisk)
       throw new DataUnavailableError(
+        'other',
         `cannot write to ${root}: the disk at ${missing[0]} is not mounted. Connect it. If it is gone for good, run skep agent verify --keep-both on a torrent in that directory`,
         missing,
       )

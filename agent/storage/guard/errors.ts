@@ -1,9 +1,21 @@
-// The errors with which the ownership checks stop a torrent.
+// The errors with which the ownership checks stop a torrent, and the problems that errors cause.
 
+import type { Problem } from '@skep/wire/agent/control.ts'
 import type { FileState } from '../fs/file-state.ts'
+import { isDiskFullError } from '../fs/free-space.ts'
 
-/** Ends the problem of a torrent that waits for the user. Each interface adds how to make the choice. */
-export const CONFLICT_ADVICE = 'Repair them in place or keep both versions'
+/** Returns the problem that an error causes for a torrent. */
+export function problemOf(error: NodeJS.ErrnoException): Problem {
+  const { code, message, path } = error
+  if (isDiskFullError(error))
+    return {
+      code: 'ENOSPC',
+      message: `the disk is full${path ? ` at ${path}` : ''}; the download resumes automatically when space is available`,
+      path,
+    }
+  const isKnown = error instanceof DataUnavailableError || /^E[A-Z]+$/.test(code ?? '')
+  return { code: isKnown ? (code as Problem['code']) : 'other', message, path }
+}
 
 /**
  * Thrown if another program has changed or removed a torrent's file. The torrent must be closed and its files
@@ -22,6 +34,8 @@ export class FileChangedError extends Error {
  * Thrown if missing or changed files keep a torrent from running until they are restored or the user acts.
  */
 export class DataUnavailableError extends Error {
+  readonly code: Problem['code']
+  readonly path: string
   /** Missing or changed paths. Opening the torrent again is worthwhile once one of them changes. */
   readonly missingOrChangedPaths: readonly string[]
   /**
@@ -31,11 +45,14 @@ export class DataUnavailableError extends Error {
   readonly fileStatsAtCheckStart: readonly (FileState | null)[] | undefined
 
   constructor(
+    code: Problem['code'],
     message: string,
     paths: readonly string[],
     states?: DataUnavailableError['fileStatsAtCheckStart'],
   ) {
     super(message)
+    this.code = code
+    this.path = paths[0]!
     this.missingOrChangedPaths = paths
     this.fileStatsAtCheckStart = states
   }

@@ -4,7 +4,7 @@
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { type FileState, hasSameSizeAndMtime, matchesStoredFileId } from '../fs/file-state.ts'
 import type { FileRange } from '../fs/layout.ts'
-import { DataUnavailableError } from '../guard/errors.ts'
+import { DataUnavailableError, problemOf } from '../guard/errors.ts'
 import { isWritableRole } from '../guard/ledger.ts'
 import type { TorrentFileSet } from '../io/file-set.ts'
 import type { FileHashEvidence } from './decide.ts'
@@ -153,11 +153,13 @@ export class FailedPieceAnalyzer {
    * Handles a read error. A system error on a file that the ledger records for this torrent aborts the check.
    * Otherwise `bytes` is filled with ones, so that the file is not mistaken for an empty one.
    */
-  private handleReadError(file: number, bytes: Buffer, { syscall, message }: NodeJS.ErrnoException): void {
+  private handleReadError(file: number, bytes: Buffer, error: NodeJS.ErrnoException): void {
+    const { syscall, message } = error
     const { ledger } = this.hashCheckResults
     const path = ledger.pathOf(file)
     if (syscall !== undefined && ledger.files[file]!.role !== 'none')
       throw new DataUnavailableError(
+        problemOf(error).code,
         `cannot check the files: ${message}. Check its permissions and its disk`,
         [path],
       )

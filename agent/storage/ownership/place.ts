@@ -4,7 +4,7 @@
 import { constants } from 'node:fs'
 import { join, sep } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ContentLayout } from '@skep/wire/agent/control.ts'
+import type { ContentLayout, Problem } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { clearBit, hasBit } from '../../torrent/state/bitfield.ts'
 import {
@@ -19,7 +19,7 @@ import {
 } from '../fs/file-state.ts'
 import { detectFileNameRules } from '../fs/name-rules.ts'
 import { pathsAsInTorrent, sanitizedFilePaths, withNumberSuffix } from '../fs/names.ts'
-import { CONFLICT_ADVICE, DataUnavailableError } from '../guard/errors.ts'
+import { DataUnavailableError } from '../guard/errors.ts'
 import { openIfStatAccepted } from '../guard/guard.ts'
 import { type FileLocation, isWritableRole } from '../guard/ledger.ts'
 import { TorrentPathManager } from '../guard/paths.ts'
@@ -262,6 +262,7 @@ function pathsHoldUnrelatedFiles(
 
 function missingDirectoryError(root: string): DataUnavailableError {
   return new DataUnavailableError(
+    'missing-files',
     `the directory ${root} is missing: is its disk connected? If the files are elsewhere now, move the torrent there`,
     [root],
   )
@@ -277,9 +278,14 @@ function throwIfFilesAreUnusable(
     [...verdicts.keys()].filter((file) => verdicts[file] === wanted)
   const describe = (files: readonly number[]): string =>
     ledger.pathOf(files[0]!) + (files.length > 1 ? ` and ${files.length - 1} more` : '')
-  const unavailable = (message: string, files: readonly number[]): DataUnavailableError => {
+  const unavailable = (
+    code: Problem['code'],
+    message: string,
+    files: readonly number[],
+  ): DataUnavailableError => {
     const watched = files.slice(0, MAX_UNAVAILABLE_FILES_TO_WATCH)
     return new DataUnavailableError(
+      code,
       message,
       watched.map((file) => ledger.pathOf(file)),
       watched.map((file) => fileStats[file]!),
@@ -291,6 +297,7 @@ function throwIfFilesAreUnusable(
   if (missing.length > 0) {
     const remedy = published ? '' : ', or verify the torrent to download them again'
     throw unavailable(
+      'missing-files',
       `files are missing: ${describe(missing)}. If their disk is not connected, connect it. Otherwise restore them, move the torrent to where they are now${remedy}`,
       missing,
     )
@@ -298,7 +305,8 @@ function throwIfFilesAreUnusable(
   const undecided = filesWithVerdict('conflict').filter((file) => ledger.files[file]!.differs)
   if (undecided.length > 0)
     throw unavailable(
-      `files differ from the torrent, and may hold your edits or have other hard links: ${describe(undecided)}. ${CONFLICT_ADVICE}`,
+      'conflict',
+      `files differ from the torrent, and may hold your edits or have other hard links: ${describe(undecided)}. Repair them in place or keep both versions`,
       undecided,
     )
   // In the error, prefer the published files whose size or timestamps changed. Others may fail their hash
@@ -310,6 +318,7 @@ function throwIfFilesAreUnusable(
       .find((files) => files.length > 0) ?? failing
   if (changed.length > 0)
     throw unavailable(
+      'other',
       `the torrent's files have changed since it was published: ${describe(changed)}. Restore them, or remove the torrent and publish them again`,
       changed,
     )

@@ -93,6 +93,7 @@ export function testConflicts(start: Start): void {
       f.writeFiles({ 'film.mkv': edited })
       const row = await f.runAndWaitForCheck('verify', torrent)
       assert.match(row.problem!, /film\.mkv.*keep both versions$/)
+      assert.equal(row.problemCode, 'conflict')
       assert.match(formatProgressLine(row), /--keep-both/)
       await f.restartAgent()
       assert.ok((await f.waitUntilChecked(torrent)).hasConflict)

@@ -4,6 +4,7 @@
 // `step` never retains an event, so callers may reuse event objects. Effects return nothing: the I/O layer
 // performs them asynchronously and reports the outcome as another event.
 
+import type { Problem } from '@skep/wire/agent/control.ts'
 import type { PexPeer } from '@skep/wire/bittorrent/extensions.ts'
 
 /** Identifies a peer connection within a torrent. Numbers start at 1 and are never reused. */
@@ -104,7 +105,7 @@ export type TorrentEvent =
   /** A piece that we had is missing or corrupt on disk and must be downloaded again. */
   | { kind: 'lost'; piece: number }
   /** A disk error, such as a full or missing volume. The torrent waits for `disk-ready`. */
-  | { kind: 'disk-failed'; reason: string }
+  | { kind: 'disk-failed'; problem: Problem }
   | { kind: 'disk-ready' }
   /** Sets the number of pieces that may be in memory at once, partial or waiting for the disk. */
   | { kind: 'buffers'; pieces: number }

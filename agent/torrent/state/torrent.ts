@@ -1,6 +1,7 @@
 // The state of one torrent: its pieces, peers and transfers. `agent/torrent/step.ts` modifies it, and the I/O
 // layer only reads it. Time and randomness are injected.
 
+import type { Problem } from '@skep/wire/agent/control.ts'
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { bitfieldByteLength, countSetBits, hasBit } from './bitfield.ts'
 import { CandidatePeerList } from './candidates.ts'
@@ -55,7 +56,7 @@ export class Torrent {
   sequentialRange: StreamingPieceRange | null = null
   isPaused = false
   /** The current disk error, or null if the disk is working. */
-  diskError: string | null = null
+  diskError: Problem | null = null
   /** True if all wanted pieces are complete. */
   hasAllWantedPieces: boolean
 

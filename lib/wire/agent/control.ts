@@ -423,6 +423,19 @@ export function readCommand(message: string): ReadCommandResult {
 
 export type Settings = v.InferOutput<v.StrictObjectSchema<typeof settingsFields, undefined>>
 
+/** What keeps a torrent from working. Programs decide by `code`, because `message` is for people. */
+export type Problem = {
+  /**
+   * - `missing-files`: files or their directory are gone.
+   * - `conflict`: files differ from the torrent, and the user must choose what to do.
+   * - `piece-hashes`: a v2 torrent from a magnet link waits for its hashes. This ends by itself.
+   * - The system's code for a file error. `ENOSPC` also stands for an exceeded quota.
+   */
+  readonly code: 'missing-files' | 'conflict' | 'piece-hashes' | 'other' | `E${string}`
+  readonly message: string
+  readonly path?: string | undefined
+}
+
 /** Summary of one torrent. Rates are averages over the last few seconds. */
 export type TorrentRow = {
   /** 40 hex digits: the v1 infohash if there is one, otherwise the truncated v2 infohash. */
@@ -431,6 +444,8 @@ export type TorrentRow = {
   readonly state: TorrentState
   /** Why the torrent failed or what it is waiting for, or null if there is no problem. */
   readonly problem: string | null
+  /** The kind of `problem`, or null if there is none. */
+  readonly problemCode?: Problem['code'] | null
   /** True if the torrent has failed because files differ, and `verify` must repair them or keep both. */
   readonly hasConflict?: boolean
   /** Fraction of the wanted data that is complete. While `checking`, the progress of the check. */
@@ -858,7 +873,8 @@ export type Reply =
   | {
       readonly kind: 'reply'
       readonly id: number
-      readonly error: { readonly code: ErrorCode; readonly message: string }
+      /** `infoHash` names the torrent if the error is that it does not exist. */
+      readonly error: { readonly code: ErrorCode; readonly message: string; readonly infoHash?: string }
     }
 
 /** A full snapshot, which replaces all earlier state. */

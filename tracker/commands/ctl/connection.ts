@@ -1,6 +1,7 @@
 // What `skep ctl` and `skep swarms` share to reach a tracker: which one is meant, where the token comes from,
 // and how a connection failure is explained. Errors name the token's source, never the token itself.
 
+import { access, constants } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import { Code, type ConnectError } from '@connectrpc/connect'
 import { addressesForHost, isLoopbackHost } from '@skep/runtime/addresses.ts'
@@ -110,7 +111,8 @@ export function credentialsOf(
         return (await readNetworkKeys(keyPath)).keys.map(derive)
       } catch (error) {
         if (!(error instanceof NetworkKeyError)) throw error
-        const hint = /permission denied/.test(error.message) ? 'Use sudo, or set --token-file' : TOKEN_HINT
+        const denied = await access(keyPath, constants.R_OK).catch(({ code }) => code === 'EACCES')
+        const hint = denied ? 'Use sudo, or set --token-file' : TOKEN_HINT
         throw new CallError(`no token: ${error.message}. ${hint}`, FAILURE, Code.Unauthenticated)
       }
     },
