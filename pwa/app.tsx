@@ -116,6 +116,7 @@ export function App() {
         <main class="split-view">
           <Lazy load={loadTable}>
             <KeptFiles />
+            <Warning />
           </Lazy>
           {current.screen === 'torrent' && (
             <div class="scroll-area" key={current.infoHash}>
@@ -193,6 +194,7 @@ function Screen({ route: current }: { route: Route }) {
       return (
         <Transfers>
           <KeptFiles />
+          <Warning />
         </Transfers>
       )
   }
@@ -200,6 +202,16 @@ function Screen({ route: current }: { route: Route }) {
 
 function KeptFiles() {
   return agent.value?.keptFiles?.[0] && <Lazy load={loadKeptFilesButton} />
+}
+
+function Warning() {
+  return (
+    agent.value?.warning && (
+      <p class="problem" role="alert">
+        {agent.value.warning}
+      </p>
+    )
+  )
 }
 
 function Header() {

@@ -76,6 +76,7 @@ export function formatAgentSummary({ agent, torrents }: ListResult): string {
     ...(alternative ? ['alternative limits'] : []),
     ...(freeBytes === null ? [] : [`${formatSize(freeBytes)} free`]),
     ...(agent.reachability ? [formatReachabilitySummary(agent.reachability)] : []),
+    ...(agent.warning ? [sanitizeForTerminal(agent.warning)] : []),
   ].join('; ')
 }
 

@@ -92,7 +92,9 @@ export class Agent implements AsyncDisposable {
     }
     try {
       // A saved torrent continues only when the caller adds it again. `done` promises verified files.
-      return new Agent(await openSession(context, { paused: true }, false), context)
+      const session = await openSession(context, { paused: true }, false)
+      if (session.context.warning) process.emitWarning(session.context.warning)
+      return new Agent(session, context)
     } catch (error) {
       await runShutdownCleanups(context)
       throw error

@@ -7,7 +7,7 @@ import { type Contents, sizeOf } from '@skep/wire/bittorrent/contents.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
 import { readStoredMetadata, STORED_TORRENT_PARSE_LIMITS } from './sources.ts'
-import type { TorrentRecord } from './state/state-store.ts'
+import type { TorrentRecord } from './state/record.ts'
 
 const TRACKER_BENCODE_KEYS = ['announce', 'announce-list']
 /** The top-level fields that describe the content. All others can contain a passkey. */

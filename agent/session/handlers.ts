@@ -26,7 +26,7 @@ import { resolveTorrentSource } from './sources.ts'
 import { CommandError } from './state/command-error.ts'
 import type { CommandResult, ControlledAgent, MediaFile, SessionCommand } from './state/controlled-agent.ts'
 import { parsePeerAddress } from './state/priorities.ts'
-import type { PublishDirOrigin } from './state/state-store.ts'
+import type { PublishDirOrigin } from './state/record.ts'
 import { summarizeKeptFiles } from './status.ts'
 
 type CommandOf<C extends SessionCommand['command']> = Extract<SessionCommand, { command: C }>
@@ -61,7 +61,7 @@ export class CommandHandler implements ControlledAgent {
   getAgentRow(): AgentRow {
     const { session } = this
     const { name, cluster, freeSpaceMonitor } = this.options
-    const { version, peerManager, portMapper, dht } = session.context
+    const { version, peerManager, portMapper, dht, warning } = session.context
     return {
       name,
       version,
@@ -74,6 +74,7 @@ export class CommandHandler implements ControlledAgent {
       keptFiles: session.keptFiles,
       dhtNodes: dht?.countGoodNodes() ?? null,
       ...session.transferSummary(),
+      ...(warning && { warning }),
     }
   }
 

@@ -7,14 +7,12 @@ import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { POSIX_RULES, sanitizedFilePaths } from '../storage/fs/names.ts'
 import type { LedgerRegistry } from '../storage/guard/registry.ts'
-import { encodeResumeData } from '../storage/io/resume.ts'
 import { type ImportedFiles, inspectImportedFiles } from '../storage/ownership/import.ts'
 import { hasBit, isValidBitfield } from '../torrent/state/bitfield.ts'
 import type { Session } from './session.ts'
 import { resolveTorrentSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
 import { CommandError } from './state/command-error.ts'
-import { writeStateFile } from './state/state-store.ts'
 
 /** Imports a torrent. With `dryRun`, it returns the same result or error, and changes nothing. */
 export async function importTorrent(
@@ -54,14 +52,7 @@ export async function importTorrent(
   }
   if (dryRun) return result
   if (torrent.category !== null) await session.settingsStore.ensureCategory(torrent.category)
-  if (contents && imported) {
-    await allowedPaths.boundary.createDownloadDir(root)
-    // Resume data counts only together with a ledger and a record, which `add` saves next.
-    await writeStateFile(
-      context.recordStore.pathOf(infoHash, 'resume'),
-      encodeResumeData(contents, imported.resumeData),
-    )
-  }
+  if (imported) await allowedPaths.boundary.createDownloadDir(root)
   const priorities = files.flatMap(({ priority }, file) =>
     priority === 'normal' || contents?.files[file]?.padding !== false ? [] : [[file, priority] as const],
   )

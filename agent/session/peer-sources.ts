@@ -14,7 +14,7 @@ import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
 import { isSourceAllowed } from '../torrent/state/private-sources.ts'
 import type { SessionContext } from './context.ts'
-import type { TorrentRecord } from './state/state-store.ts'
+import type { TorrentRecord } from './state/record.ts'
 import { bytesLeftToAnnounce, transferTotalsOf } from './status.ts'
 
 /** Target number of connected peers. An announce requests as many peers as are missing to reach it. */

@@ -11,7 +11,7 @@ import type { Session } from './session.ts'
 import { readTorrent } from './sources.ts'
 import { CommandError } from './state/command-error.ts'
 import { errorOfProblem } from './state/errors.ts'
-import type { PublishDirOrigin } from './state/state-store.ts'
+import type { PublishDirOrigin } from './state/record.ts'
 import { distinctApiEndpoints, reportPublishedTorrent } from './tracker-api.ts'
 
 const MAX_LISTED_SKIPPED_PATHS = 100
@@ -58,9 +58,10 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
     { folder: created.seedDirectory, published: true, customPaths, trackers, origin },
     { hashingStartedAtMs },
   )
-  // The user will share the stored .torrent file, whose path this command returns. If the torrent was added
-  // earlier, that file may contain passkeys, so overwrite it with the version made for sharing.
+  // If the torrent was added earlier, its .torrent file may contain passkeys, so replace it with the version
+  // made for sharing.
   if (known) await context.recordStore.saveTorrentFile(infoHash, bytes)
+  const torrent = await context.recordStore.exportTorrentFile(infoHash, bytes)
   // Wait until the torrent is seeding before its link is handed out.
   const entry = session.requireTorrent(infoHash)
   if (entry.record.paused && origin === null) await session.resume([entry])
@@ -78,7 +79,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   return {
     ...sharing,
     infoHash,
-    torrent: context.recordStore.pathOf(infoHash, 'torrent'),
+    torrent,
     audience: audienceOf({ hosts, dht, lsd: context.lsd !== null && !contents.private, reachability }),
     dht,
     skipped: skipped.slice(0, MAX_LISTED_SKIPPED_PATHS),

@@ -11,6 +11,7 @@ import { takeTurns } from '../discovery/turns.ts'
 import { exists } from '../storage/fs/file-state.ts'
 import { listMountPoints, mountPointOf } from '../storage/fs/mount-points.ts'
 import { fullPath } from '../storage/guard/ledger.ts'
+import { encodeResumeData } from '../storage/io/resume.ts'
 import { fillLedgerWithImportedFiles, type ImportedFiles } from '../storage/ownership/import.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import type { SessionContext } from './context.ts'
@@ -19,14 +20,9 @@ import { readStoredMetadata, type TorrentSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
 import { CommandError, UnknownTorrentError } from './state/command-error.ts'
 import { agentStoppingError } from './state/errors.ts'
+import { mergeNewTrackers, mergeNewWebSeeds, RECORD_DEFAULTS, type TorrentRecord } from './state/record.ts'
 import type { SettingsStore, SettingsUpdate } from './state/settings.ts'
 import { type ActiveRateLimits, activeLimitsAt } from './state/speed-schedule.ts'
-import {
-  mergeNewTrackers,
-  mergeNewWebSeeds,
-  RECORD_DEFAULTS,
-  type TorrentRecord,
-} from './state/state-store.ts'
 import { summarizeKeptFiles } from './status.ts'
 import { TorrentHandle, type TorrentIndexes } from './torrent-handle.ts'
 
@@ -34,7 +30,7 @@ import { TorrentHandle, type TorrentIndexes } from './torrent-handle.ts'
 const TICK_INTERVAL_MS = 1000
 /** Interval between saves of the transfer counters, in milliseconds. */
 const SAVE_COUNTERS_INTERVAL_MS = 5 * 60_000
-const SAVE_SUMMARIES_INTERVAL_MS = 3_600_000
+const SAVE_PROGRESS_INTERVAL_MS = 3_600_000
 /**
  * Every `FILE_SCAN_INTERVAL_MS`, up to `FILES_PER_SCAN` files of awake torrents are checked for changes by
  * other programs, and about as many of dormant ones.
@@ -98,20 +94,16 @@ export class Session {
   async loadAndStartTorrents(overrides: Partial<TorrentRecord> = {}): Promise<void> {
     const { log, recordStore } = this.context
     this.tick()
-    this.keptFiles = await recordStore.loadKeptFiles()
-    const all = await recordStore.loadAll((path, reason) =>
-      log.error({ path, reason }, 'cannot load a torrent'),
+    this.keptFiles = recordStore.loadKeptFiles()
+    const all = recordStore.loadAll((torrent, reason) =>
+      log.error({ torrent, reason }, 'cannot load a torrent'),
     )
-    const summaries = await recordStore.loadSummaries()
-    for (const record of all) {
-      const summary = summaries[record.infoHash]
-      const lead = summary?.addedAt === record.addedAt ? summary.seedingSeconds - record.seedingSeconds : -1
-      const { outline, ...times } = lead >= 0 ? summary! : {}
+    for (const { record, outline } of all) {
       let entry: TorrentHandle | undefined
       try {
-        const bytes = outline ? null : await recordStore.readTorrentFile(record.infoHash)
+        const bytes = outline ? null : recordStore.readTorrentFile(record.infoHash)
         entry = new TorrentHandle(
-          { ...record, ...(lead > 0 && times), ...overrides },
+          { ...record, ...overrides },
           bytes ? readStoredMetadata(bytes) : outline,
           this.context,
           this.indexes,
@@ -125,7 +117,7 @@ export class Session {
     }
     this.scheduler.planQueue()
     this.intervalTimers.push(setInterval(() => this.tick(), TICK_INTERVAL_MS))
-    this.intervalTimers.push(setInterval(() => void this.saveSummaries(), SAVE_SUMMARIES_INTERVAL_MS))
+    this.intervalTimers.push(setInterval(() => void this.saveProgress(), SAVE_PROGRESS_INTERVAL_MS))
     this.intervalTimers.push(setInterval(() => void this.saveTransferCounters(), SAVE_COUNTERS_INTERVAL_MS))
     // Finish removals that a crash interrupted. They delete only files that the agent created, even if
     // `--adopted` was given, because the user may have added files since.
@@ -166,19 +158,13 @@ export class Session {
   }
 
   private async saveTransferCounters(): Promise<void> {
-    for (const entry of [...this.indexes.awake]) await entry.saveTransferCounters()
+    await Promise.all(Array.from(this.indexes.awake, (entry) => entry.saveTransferCounters()))
   }
 
-  private async saveSummaries(): Promise<void> {
-    const { recordStore, now, log } = this.context
-    const summaries = Array.from(this.torrents.values(), ({ record, activity, fileManager }) => {
-      const { seedingSeconds, idleSeconds } = activity.fieldsToSave(now())
-      const outline = fileManager && 'fingerprint' in fileManager.outline ? fileManager.outline : undefined
-      return [record.infoHash, { addedAt: record.addedAt, seedingSeconds, idleSeconds, outline }]
-    })
-    await recordStore
-      .saveSummaries(Object.fromEntries(summaries))
-      .catch(({ message }: Error) => log.warn(message))
+  private async saveProgress(): Promise<void> {
+    await Promise.all(Array.from(this.torrents.values(), (entry) => entry.saveProgress())).catch(
+      ({ message }: Error) => this.context.log.warn(message),
+    )
   }
 
   /**
@@ -213,13 +199,16 @@ export class Session {
       throw new CommandError('busy', `the limit of ${MAX_TORRENTS} torrents is reached; remove some first`)
     const entry = new TorrentHandle(record, file?.contents, this.context, this.indexes)
     entry.hashingStartedAtMs = options.hashingStartedAtMs ?? null
-    if (options.importedFiles) fillLedgerWithImportedFiles(entry.fileManager!.ledger, options.importedFiles)
+    const { importedFiles } = options
+    if (importedFiles) fillLedgerWithImportedFiles(entry.fileManager!.ledger, importedFiles)
     // Register the torrent before the first await, so that concurrent `add` commands create it only once.
     this.torrents.set(infoHash, entry)
     try {
-      if (file !== null) await this.context.recordStore.saveTorrentFile(infoHash, file.bytes)
-      if (options.importedFiles) await entry.fileManager!.ledger.writePendingChanges()
-      await this.context.recordStore.save(entry.record)
+      const resumeData = importedFiles ? encodeResumeData(file!.contents, importedFiles.resumeData) : null
+      const saved = this.context.recordStore.add(record, file?.bytes ?? null, resumeData)
+      // The ledger of an import is in the same transaction, so `saved` reports its failure too.
+      entry.fileManager?.ledger.writePendingChanges().catch(() => {})
+      await saved
     } catch (error) {
       this.torrents.delete(infoHash)
       await entry.stopPermanently()
@@ -455,7 +444,7 @@ export class Session {
     const stopAll = (entries: Iterable<TorrentHandle>) =>
       Array.from(entries, (entry) => entry.stopPermanently())
     // Save all state before the `stopped` announces of the dormant torrents compete with it.
-    await Promise.all([this.saveSummaries(), ...stopAll(this.indexes.awake)])
+    await Promise.all([this.saveProgress(), ...stopAll(this.indexes.awake)])
     await Promise.all(stopAll(this.torrents.values()))
     await this.lastQueuedRemoval
   }

@@ -14,7 +14,7 @@ import { hash } from '../storage/io/hashing/hash.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 import type { SessionContext } from './context.ts'
 import { CommandError } from './state/command-error.ts'
-import type { TorrentRecord } from './state/state-store.ts'
+import type { TorrentRecord } from './state/record.ts'
 
 /**
  * Parser limits for the .torrent files that the agent stores. They are looser than `METAINFO_LIMITS`, because

@@ -25,7 +25,7 @@ import { priorityOfPieces } from '../torrent/state/priorities.ts'
 import type { Torrent } from '../torrent/state/torrent.ts'
 import type { TorrentActivity } from './policy/activity.ts'
 import { nonPadFileIndexes, numericFilePriorities, unskippedFilesBytes } from './state/priorities.ts'
-import type { TorrentRecord } from './state/state-store.ts'
+import type { TorrentRecord } from './state/record.ts'
 
 /** Maximum number of partial pieces listed in a piece map. */
 const MAX_LISTED_PARTIAL_PIECES = 1000

@@ -1,13 +1,12 @@
 // Connects a torrent of the session to its files. It loads the ownership ledger, and moves, renames and
 // deletes files while the torrent is closed. The ownership rules are in agent/storage/ownership/.
 
-import { readFileSync } from 'node:fs'
-import { writeFile } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { crc32 } from 'node:zlib'
 import type { Command, KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
+import type { SavedTorrent } from '../storage/database/database.ts'
 import type { FileState } from '../storage/fs/file-state.ts'
 import {
   directoryIdOf,
@@ -19,12 +18,11 @@ import {
 } from '../storage/fs/file-state.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { POSIX_RULES, pathAsInTorrent, sanitizeFileName } from '../storage/fs/names.ts'
-import { readFileIfExists } from '../storage/fs/state-files.ts'
 import { isWritableRole, OwnershipLedger } from '../storage/guard/ledger.ts'
 import { deletePartsFile } from '../storage/guard/paths.ts'
 import { firstPathComponent } from '../storage/guard/registry.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
-import { decodeResumeData, encodeResumeData } from '../storage/io/resume.ts'
+import { encodeResumeData } from '../storage/io/resume.ts'
 import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
 import {
   moveFiles,
@@ -35,7 +33,6 @@ import {
 import { hasTopLevelName, preferredFilePaths } from '../storage/ownership/place.ts'
 import { deleteFiles, type FileDeletionResult } from '../storage/ownership/remove.ts'
 import {
-  leftoverPathOf,
   loadResumeData,
   loadTorrentFilesContext,
   type StoreOptions,
@@ -46,7 +43,7 @@ import { PieceRoots } from '../torrent/state/piece-layers.ts'
 import type { SessionContext } from './context.ts'
 import { readStoredMetadata } from './sources.ts'
 import { CommandError } from './state/command-error.ts'
-import type { DormantOutline, TorrentRecord } from './state/state-store.ts'
+import type { DormantOutline, TorrentRecord } from './state/record.ts'
 
 /** Torrent metadata. A torrent from a magnet link initially has no piece layers. */
 export type KnownMetadata = Contents &
@@ -93,14 +90,15 @@ export class TorrentFiles {
   }
 
   private readContents(): KnownMetadata {
-    const path = this.context.recordStore.pathOf(this.owner.record.infoHash, 'torrent')
     try {
-      return readStoredMetadata(readFileSync(path))
+      return readStoredMetadata(
+        this.context.recordStore.readTorrentFile(this.owner.record.infoHash) ?? new Uint8Array(),
+      )
     } catch (error) {
       const { message } = error as Error
       throw new CommandError(
         'impossible',
-        `cannot read ${path}: ${message}. Remove and add the torrent again`,
+        `cannot read the stored .torrent file: ${message}. Remove and add the torrent again`,
       )
     }
   }
@@ -109,12 +107,8 @@ export class TorrentFiles {
     return this.context.peerManager.disk
   }
 
-  get ledgerPath(): string {
-    return this.context.recordStore.pathOf(this.owner.record.infoHash, 'files')
-  }
-
-  private get resumeDataPath(): string {
-    return this.context.recordStore.pathOf(this.owner.record.infoHash, 'resume')
+  get saved(): SavedTorrent {
+    return { database: this.context.recordStore.database, infoHash: this.owner.record.infoHash }
   }
 
   /** False for a dataset, whose files pods read directly. */
@@ -126,7 +120,7 @@ export class TorrentFiles {
   async loadOwnershipLedger(): Promise<void> {
     const { ledger } = this
     const { folder, previousFolders, published } = this.owner.record
-    await ledger.load()
+    ledger.load()
     if (previousFolders.length > 0) this.disk.registry.reserveMoveTargets(ledger, folder)
     if (published && !ledger.hasFinalPaths) {
       // A crash interrupted `publish` before the file paths were stored. Record the files as published now,
@@ -137,13 +131,13 @@ export class TorrentFiles {
   }
 
   /**
-   * The options for opening this torrent's storage: ownership ledger, resume data path and file selection.
+   * The options for opening this torrent's storage: ownership ledger, resume data and file selection.
    */
   get storeOptions(): StoreOptions {
     const { record } = this.owner
     return {
       ledger: this.ledger,
-      resumeDataPath: this.resumeDataPath,
+      saved: this.saved,
       customPaths: record.customPaths,
       contentLayout: record.contentLayout,
       published: record.published,
@@ -180,7 +174,7 @@ export class TorrentFiles {
 
   /** Returns the bitfield of verified pieces from the resume data, or null if there is no resume data. */
   async loadSavedBitfield(): Promise<Uint8Array | null> {
-    return (await loadResumeData(this.contents, this.resumeDataPath))?.have ?? null
+    return (await loadResumeData(this.contents, this.saved))?.have ?? null
   }
 
   /**
@@ -197,8 +191,7 @@ export class TorrentFiles {
     const fingerprint = await this.fingerprint(stats)
     if ('fingerprint' in outline && outline.fingerprint === fingerprint) return outline
     const { contents } = this
-    const bytes = await readFileIfExists(this.resumeDataPath)
-    const saved = bytes && decodeResumeData(contents, bytes)
+    const saved = await loadResumeData(contents, this.saved)
     if (saved === null || saved.unverifiedFiles.size > 0 || countSetBits(saved.have) < contents.piecesCount)
       return null
     const isTrusted = this.verifyLazily ? hasSameSize : isFileStatUnchanged
@@ -322,28 +315,28 @@ export class TorrentFiles {
   }
 
   /**
-   * Remembers the files of an unfinished download that is removed without its data. If it is added again, the
-   * unchanged ones resume in place, although their half-written pieces look like edits.
+   * Returns the resume data to keep of an unfinished download that is removed without its data. If it is
+   * added again, its unchanged files resume in place, although their half-written pieces look like edits.
    */
-  async saveLeftovers(): Promise<void> {
+  async encodeLeftover(): Promise<Uint8Array | null> {
     const { contents, files } = this.ledger
-    const saved = await loadResumeData(contents, this.resumeDataPath)
-    if (saved === null || countSetBits(saved.have) === contents.piecesCount) return
+    const saved = await loadResumeData(contents, this.saved)
+    if (saved === null || countSetBits(saved.have) === contents.piecesCount) return null
     const fileStats = files.map(({ role, inherited }, file) =>
       role === 'created' && !inherited ? saved.fileStats[file]! : null,
     )
-    await writeFile(leftoverPathOf(this.resumeDataPath), encodeResumeData(contents, { ...saved, fileStats }))
+    return encodeResumeData(contents, { ...saved, fileStats })
   }
 
   /**
-   * Deletes the torrent's ownership ledger, so that other torrents may use its paths. The downloaded files
+   * Gives up the torrent's ownership ledger, so that other torrents may use its paths. The downloaded files
    * stay. Only the parts file, which holds fragments of skipped files, is deleted.
    */
   async releaseOwnership(): Promise<void> {
     this.disk.registry.ledgers.delete(this.ledger)
     this.disk.registry.releaseMoveTargets(this.ledger)
     await deletePartsFile(this.ledger).catch(() => {})
-    await this.ledger.delete()
+    this.ledger.detach()
   }
 
   private loadTorrentData(operation: FileOperationControls): Promise<TorrentFilesContext> {

@@ -53,7 +53,6 @@ import {
   applySavedSettings,
   nonPadFileIndexes,
   numericFilePriorities,
-  type PeerSettings,
   parsePeerAddress,
   type RateLimitsUpdate,
   withFilePriorityChanges,
@@ -63,8 +62,9 @@ import {
   type DormantOutline,
   handshakeInfoHashes,
   mergeTorrentFileUrls,
+  type PeerSettings,
   type TorrentRecord,
-} from './state/state-store.ts'
+} from './state/record.ts'
 import { streamableFileOf } from './state/stream-reader.ts'
 import {
   fileRows,
@@ -593,11 +593,16 @@ export class TorrentHandle {
     operation: FileOperationControls,
     isAutomatic: boolean,
   ): Promise<KeptFile[]> {
-    const previousFolders = [...new Set([...this.record.previousFolders, this.record.folder])]
     const onPlanned = async (): Promise<void> => {
-      // An update applies even if it is not saved. On a full disk, this fails before the folder changes.
-      await this.updateRecord({})
-      await this.updateRecord({ folder, previousFolders, finalFolder: isAutomatic ? folder : null })
+      const { folder: from, previousFolders: earlier, finalFolder } = this.record
+      const previousFolders = [...new Set([...earlier, from])]
+      try {
+        await this.updateRecord({ folder, previousFolders, finalFolder: isAutomatic ? folder : null })
+      } catch (error) {
+        // An update applies even if it is not saved, but this move must not start.
+        void this.updateRecordOrLogError({ folder: from, previousFolders: earlier, finalFolder })
+        throw error
+      }
     }
     const kept = await files.move(folder, operation, onPlanned, isAutomatic)
     this.finalMoveError = null
@@ -930,7 +935,7 @@ export class TorrentHandle {
       isDiscoverable: false,
       intervalMs: run === null ? Infinity : 0,
     })
-    // At shutdown, the session saves the summaries of all dormant torrents in one file.
+    // At shutdown, the session has already saved all dormant torrents.
     if (run === null && this.isStoppedPermanently) return
     await Promise.all([this.saveRun(run), run && context.peerManager.closeTorrent(run)])
   }
@@ -949,16 +954,27 @@ export class TorrentHandle {
     return this.updateRecordOrLogError(this.countersOf(run))
   }
 
-  /** Saves the byte totals, the seeding time and the connected peers, to limit the loss in a crash. */
+  /** Saves the byte totals if they have changed, to limit the loss in a crash. */
   async saveTransferCounters(): Promise<void> {
     const { phase } = this
     if (phase.kind !== 'running') return
     const transferBytes = phase.run.torrent.downloadedBytes + phase.run.torrent.uploadedBytes
     if (transferBytes === phase.savedTransferBytes) return
     phase.savedTransferBytes = transferBytes
+    await this.saveProgress().catch(() => {})
+  }
+
+  /** Saves the seeding time, and the counters of a running torrent or the outline of a dormant one. */
+  async saveProgress(): Promise<void> {
+    const { runningTorrent: run, wasLastDormant, fileManager, context } = this
+    if (run === null && !wasLastDormant) return
+    const { outline } = fileManager!
     // Keep the times in the record, or its next update would save the older ones again.
-    this.record = { ...this.record, ...this.activity.fieldsToSave(this.context.now()) }
-    await this.context.recordStore.save({ ...this.record, ...this.countersOf(phase.run) }).catch(() => {})
+    this.record = { ...this.record, ...this.activity.fieldsToSave(context.now()) }
+    await context.recordStore.save(
+      { ...this.record, ...(run && this.countersOf(run)) },
+      'fingerprint' in outline ? outline : undefined,
+    )
   }
 
   /** Stops the torrent for the rest of this process, at removal or agent shutdown. */
@@ -978,9 +994,9 @@ export class TorrentHandle {
     this.isRemoved = true
     const failed = (error: Error): FileDeletionResult => ({ deleted: 0, kept: [], error })
     const deletion = deleteData ? await this.fileManager?.deleteDataFiles(includeAdopted).catch(failed) : null
-    if (!deleteData) await this.fileManager?.saveLeftovers().catch(() => {})
+    const leftover = deleteData ? null : await this.fileManager?.encodeLeftover().catch(() => null)
     await this.fileManager?.releaseOwnership()
-    await this.context.recordStore.deleteTorrentState(this.record.infoHash)
+    await this.context.recordStore.delete(this.record.infoHash, leftover ?? null)
     return deletion ?? null
   }
 
@@ -1079,7 +1095,7 @@ export class TorrentHandle {
 
   /** Returns the .torrent file and its metadata. Rejects while only the info-hash is known. */
   async torrentFile(): Promise<{ readonly contents: Contents; readonly bytes: Uint8Array }> {
-    const bytes = await this.context.recordStore.readTorrentFile(this.record.infoHash)
+    const bytes = this.context.recordStore.readTorrentFile(this.record.infoHash)
     if (bytes === null || this.contents === null) throw metadataUnknownError()
     return { contents: this.contents, bytes }
   }

@@ -2,7 +2,7 @@
 // directory at a time.
 
 import { realpath } from 'node:fs/promises'
-import { dirname, join, resolve } from 'node:path'
+import { dirname, resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
@@ -11,9 +11,8 @@ import { CommandHandler } from '../session/handlers.ts'
 import { Session } from '../session/session.ts'
 import { AllowedPaths } from '../session/state/allowed-paths.ts'
 import { agentStoppingError } from '../session/state/errors.ts'
+import type { TorrentRecord } from '../session/state/record.ts'
 import { SettingsStore } from '../session/state/settings.ts'
-import type { TorrentRecord } from '../session/state/state-store.ts'
-import { rejectOlderState } from '../session/state/upgrade.ts'
 import { distinctApiEndpoints, startReportingAgentName } from '../session/tracker-api.ts'
 import { watchPublishFolder } from '../session/watchers/publish-dir.ts'
 import { startWatchDirPolling } from '../session/watchers/watch-dir.ts'
@@ -23,8 +22,10 @@ import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
 import { WriteBoundary } from '../storage/guard/boundary.ts'
 import { openControlApi } from './api.ts'
 import { lockDataDir } from './data-dir-lock.ts'
+import { openStateDatabase } from './database.ts'
 import type { AgentConfig } from './options.ts'
 import { openSharedServices } from './services.ts'
+import { rejectOlderState } from './upgrade.ts'
 
 /**
  * The configuration and services for starting an agent. `isOptionAtDefault` tells whether the user left an
@@ -111,14 +112,15 @@ export async function openSession(
 ): Promise<Session> {
   const { config, log, shutdownCleanups } = context
   const { dataDir } = config
-  await rejectOlderState(dataDir)
+  rejectOlderState(dataDir)
   await makePrivateFolder(dataDir)
   const unlock = lockDataDir(dataDir)
   if (unlock === null) throw new DataDirInUseError(`${dataDir} is in use by another agent; change --data-dir`)
   shutdownCleanups.push(unlock)
+  const { database, warning } = await openStateDatabase(context)
 
   const boundary = directoryBoundaryOf(context)
-  await boundary.load(join(dataDir, 'mount-points'))
+  await boundary.load(database)
   for (const dir of [config.downloadDir, config.incompleteDir])
     if (dir !== null)
       await boundary.requireDisk(boundary.realDirOf(resolve(dir))).then(
@@ -126,13 +128,14 @@ export async function openSession(
         ({ message }: Error) => log.warn(message),
       )
   const allowedPaths = new AllowedPaths(boundary)
-  const settingsStore = await SettingsStore.load(config, allowedPaths, log)
+  const settingsStore = await SettingsStore.load(config, database, allowedPaths, log)
   const { listenPort, dht, encryption } = settingsStore.settings
   const shared = await openSharedServices(
     { ...context, config: { ...config, listenPort, dht, encryption } },
     boundary,
+    database,
   )
-  const session = new Session({ ...shared, verifiesLazily }, settingsStore, allowedPaths)
+  const session = new Session({ ...shared, verifiesLazily, warning }, settingsStore, allowedPaths)
   await session.loadAndStartTorrents(overrides)
   shutdownCleanups.push(() => session.stop())
   return session
@@ -187,7 +190,9 @@ async function openCommandHandler(
       listTorrents: () =>
         Array.from(session.torrents.values(), ({ record, fileManager }) => ({
           ...record,
-          customPaths: fileManager?.relativePaths ?? record.customPaths,
+          customPaths: fileManager
+            ? Object.fromEntries(fileManager.relativePaths.entries())
+            : record.customPaths,
         })),
       publish: (origin, hybridHash) => commands.publishAndGetMagnetLink(origin, hybridHash),
       removeTorrentKeepFiles: async (infoHash) =>

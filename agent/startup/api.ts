@@ -43,13 +43,17 @@ export async function openControlApi(
   sources: MetricSources,
 ): Promise<RunningControlApi> {
   const { config, isOptionAtDefault, log, shutdownCleanups, colocatedCluster = null } = context
-  const { agent, network } = sources
+  const {
+    agent,
+    network,
+    recordStore: { database },
+  } = sources
   const { controlHost: host, healthHost, healthPort, dataDir } = config
   const certificate = await loadTlsCertificate(config, log)
   shutdownCleanups.push(() => certificate?.stop())
   const handlers = probeHandlersOf(sources)
-  const push = await openPushNotifier(context, sources)
-  const devices = await loadPairedDevices(dataDir, log, (device) => push.onDeviceRevoked(device))
+  const push = openPushNotifier(context, sources)
+  const devices = loadPairedDevices(database, log, (device) => push.onDeviceRevoked(device))
   const names = [host, ...config.controlNames].map((name) => name.toLowerCase())
   const accessControl = new AccessControl(
     await loadOrCreateControlToken(config),
@@ -59,7 +63,7 @@ export async function openControlApi(
   )
   const control = new ControlServer({
     agent,
-    agentId: await loadOrCreateAgentId(dataDir),
+    agentId: await loadOrCreateAgentId(database),
     speedHistory: startSpeedHistory(context, sources),
     devices,
     push,

@@ -1,29 +1,20 @@
-// Persists the list of paired devices in the agent's data directory. A corrupt file fails startup instead of
-// being treated as empty, so that repairing it restores all devices.
+// Persists the list of paired devices.
 
-import { join } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { DeviceRegistry, type StoredDevice } from '../api/auth/devices.ts'
-import { writeStateFile } from '../session/state/state-store.ts'
-import { readFileIfExists } from '../storage/fs/state-files.ts'
+import { saveChanges } from '../session/state/state-store.ts'
+import type { StateDatabase } from '../storage/database/database.ts'
 
-const DEVICES_FILE = 'devices.json'
-
-/**
- * Loads the paired devices. `onRevoked` is called for each device that is later revoked. Rejects with a
- * `UsageError` if the file is invalid.
- */
-export async function loadPairedDevices(
-  dataDir: string,
+/** Loads the paired devices. `onRevoked` is called for each device that is later revoked. */
+export function loadPairedDevices(
+  database: StateDatabase,
   log: Logger,
   onRevoked: (device: string) => void,
-): Promise<DeviceRegistry> {
-  const path = join(dataDir, DEVICES_FILE)
-  const text = await readFileIfExists(path)
+): DeviceRegistry {
   return new DeviceRegistry({
-    stored: text === null ? [] : parseDevicesFile(String(text), path),
-    saveDevices: (devices) => writeStateFile(path, `${JSON.stringify(devices, null, 1)}\n`),
+    stored: JSON.parse(String(database.readSync('devices'))) ?? [],
+    saveDevices: (devices) => saveChanges(database, [['devices', JSON.stringify(devices)]]),
     onDeviceChange(device, change) {
       log.info({ device }, `device ${change}`)
       if (change === 'revoked') onRevoked(device)
@@ -31,7 +22,7 @@ export async function loadPairedDevices(
   })
 }
 
-/** Parses the devices file. Throws a `UsageError` if it is invalid. */
+/** Parses the devices file of release 0.6.0. Throws a `UsageError` if it is invalid. */
 export function parseDevicesFile(text: string, path: string): StoredDevice[] {
   try {
     const devices: unknown = JSON.parse(text)

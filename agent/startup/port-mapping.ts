@@ -1,14 +1,13 @@
 // Starts port mapping and connects it to the listener, the announces and the network's changes.
 
 import { randomBytes } from 'node:crypto'
-import { join } from 'node:path'
 import { PCP_NONCE_BYTES } from '@skep/wire/net/pcp.ts'
 import { watchNetworkChanges } from '../discovery/network-changes.ts'
 import type { PeerManager } from '../engine/peer-manager.ts'
 import type { Network } from '../network/network.ts'
 import { PortMapper } from '../network/port-mapping/port-mapper.ts'
 import type { UdpPort } from '../network/udp-port.ts'
-import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
+import type { StateDatabase } from '../storage/database/database.ts'
 import type { StartupContext } from './agent.ts'
 
 /** Maximum time that startup waits for the router, so that the first announces have the granted port. */
@@ -16,6 +15,7 @@ const STARTUP_WAIT_MS = 300
 
 export async function startPortMapper(
   { config, log, shutdownCleanups }: StartupContext,
+  database: StateDatabase,
   network: Network,
   peerManager: PeerManager,
   udpPort: UdpPort | null,
@@ -27,7 +27,7 @@ export async function startPortMapper(
     network,
     log,
     listenHost: config.listenHost,
-    pcpNonce: isEnabled ? await loadPcpNonce(config.dataDir) : new Uint8Array(),
+    pcpNonce: isEnabled ? await loadPcpNonce(database) : new Uint8Array(),
     getPorts: () => ({ tcp: peerManager.listenPort, udp: udpPort?.port ?? null }),
     onMappingChange: (mapping) => network.setExternalPort(peerManager.listenPort, mapping?.tcpPort),
   })
@@ -39,12 +39,11 @@ export async function startPortMapper(
 }
 
 /** Returns the stored nonce or a new one. With it, the agent can take over its mappings after a crash. */
-async function loadPcpNonce(dataDir: string): Promise<Uint8Array> {
-  const path = join(dataDir, 'pcp-nonce')
-  const stored = await readFileIfExists(path)
+async function loadPcpNonce(database: StateDatabase): Promise<Uint8Array> {
+  const stored = database.readSync('pcp-nonce')
   if (stored?.length === PCP_NONCE_BYTES) return stored
   const nonce = randomBytes(PCP_NONCE_BYTES)
-  // Port mapping works without the file, as on a full disk.
-  await writeFileAtomic(path, nonce).catch(() => {})
+  // Port mapping works without a stored nonce, as on a full disk.
+  await database.write([['pcp-nonce', nonce]]).catch(() => {})
   return nonce
 }

@@ -1,29 +1,22 @@
-// Loads the Web Push state from the data directory and sends a notification for each event. An
-// unreadable file is an error and is not replaced, because existing subscriptions depend on its key.
+// Loads the Web Push state, and sends a notification for each event.
 
-import { join } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { pushAddressPolicy } from '@skep/wire/agent/push.ts'
 import { notificationForEvent } from '../api/push/events.ts'
 import { PushNotifier, type StoredPushState } from '../api/push/subscriptions.ts'
 import type { SessionContext } from '../session/context.ts'
-import { writeStateFile } from '../session/state/state-store.ts'
-import { readFileIfExists } from '../storage/fs/state-files.ts'
+import { saveChanges } from '../session/state/state-store.ts'
 import type { StartupContext } from './agent.ts'
 
-const PUSH_STATE_FILE = 'push.json'
-
-/** Starts Web Push notifications. Rejects with `UsageError` if the state file is invalid. */
-export async function openPushNotifier(
+/** Starts Web Push notifications. */
+export function openPushNotifier(
   { config, log, shutdownCleanups }: StartupContext,
-  { network, hooks, now }: SessionContext,
-): Promise<PushNotifier> {
-  const path = join(config.dataDir, PUSH_STATE_FILE)
-  const text = await readFileIfExists(path)
+  { network, hooks, now, recordStore: { database } }: SessionContext,
+): PushNotifier {
   const notifier = new PushNotifier({
-    storedState: text === null ? null : parsePushState(String(text), path),
-    save: (state) => writeStateFile(path, `${JSON.stringify(state, null, 1)}\n`),
+    storedState: JSON.parse(String(database.readSync('push'))),
+    save: (state) => saveChanges(database, [['push', JSON.stringify(state)]]),
     contact: config.pushContact,
     agentName: config.name,
     checkAddress: pushAddressPolicy(config.pushServices, agentOptionName('push-services')),
@@ -40,8 +33,8 @@ export async function openPushNotifier(
   return notifier
 }
 
-/** Parses the state file. Throws `UsageError` if it is invalid. */
-function parsePushState(text: string, path: string): StoredPushState {
+/** Parses the state file of release 0.6.0. Throws `UsageError` if it is invalid. */
+export function parsePushState(text: string, path: string): StoredPushState {
   try {
     const { keys, browsers } = JSON.parse(text) as Partial<StoredPushState>
     if (typeof keys?.privateKey === 'string' && Array.isArray(browsers)) return { keys, browsers }

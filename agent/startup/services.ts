@@ -2,7 +2,6 @@
 // and LSD). The agent still starts if no UDP port can be opened.
 
 import { randomInt } from 'node:crypto'
-import { join } from 'node:path'
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { trustCaFile } from '@skep/runtime/tls/trust.ts'
 import { DatasetAccess } from '../discovery/dataset-access.ts'
@@ -19,8 +18,8 @@ import type { SessionContext } from '../session/context.ts'
 import { Hooks } from '../session/hooks.ts'
 import { MAX_CONCURRENT_XS_DOWNLOADS } from '../session/sources.ts'
 import { TorrentRecordStore } from '../session/state/state-store.ts'
+import type { StateDatabase } from '../storage/database/database.ts'
 import { createPreallocator } from '../storage/fs/preallocate.ts'
-import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { WriteBoundary } from '../storage/guard/boundary.ts'
 import { SharedDiskResources } from '../storage/io/disk.ts'
 import type { StartupContext } from './agent.ts'
@@ -39,7 +38,8 @@ const DHT_SAVE_INTERVAL_MS = 30 * 60_000
 export async function openSharedServices(
   context: StartupContext,
   boundary: WriteBoundary,
-): Promise<Omit<SessionContext, 'verifiesLazily'>> {
+  database: StateDatabase,
+): Promise<Omit<SessionContext, 'verifiesLazily' | 'warning'>> {
   const { config, version, log, shutdownCleanups } = context
   const network = await openNetwork(context)
   // `skep start` provides a key for its tracker. It is used only for configured trackers, never for a
@@ -64,8 +64,8 @@ export async function openSharedServices(
     () => udpPort?.close(),
     () => peerManager.stop(),
   )
-  const portMapper = await startPortMapper(context, network, peerManager, udpPort)
-  const found = await openTrackerCache(context)
+  const portMapper = await startPortMapper(context, database, network, peerManager, udpPort)
+  const found = openTrackerCache(context, database)
   const names = createDnsCache({
     lookup: network.lookup,
     savedAddressesByHost: found.names,
@@ -106,9 +106,9 @@ export async function openSharedServices(
     datasetAccess: new DatasetAccess(await loadOrCreateControlToken(config), config.internalOrigins, network),
     userAgent,
     xsDownloadLimit: limitConcurrency(MAX_CONCURRENT_XS_DOWNLOADS),
-    dht: udpPort && (await startDht(context, network, udpPort, peerManager)),
+    dht: udpPort && startDht(context, database, network, udpPort, peerManager),
     hooks: new Hooks({ targets, network, userAgent, log }),
-    recordStore: new TorrentRecordStore(config.dataDir),
+    recordStore: new TorrentRecordStore(database, config.dataDir),
     extraTrackerUrls: config.trackers,
   }
 }
@@ -169,19 +169,19 @@ function openUdpPort({ config, log }: StartupContext, network: Network, listenPo
 }
 
 /** Opens the DHT, even in the mode `off`, so that it can be turned on at run time. */
-async function startDht(
+function startDht(
   { config, log, shutdownCleanups }: StartupContext,
+  database: StateDatabase,
   network: Network,
   udpPort: UdpPort,
   peers: PeerManager,
-): Promise<Dht> {
-  const { dht: mode, dhtBootstrap, dataDir } = config
-  const path = join(dataDir, 'dht')
+): Dht {
+  const { dht: mode, dhtBootstrap } = config
   const dht = new Dht({
     network,
     udpPort,
     mode,
-    savedState: await readFileIfExists(path),
+    savedState: database.readSync('dht'),
     // Other nodes cannot rely on reaching a node behind a proxy.
     readOnly: config.dhtReadOnly || network.isProxied,
     bootstrapHostPorts: dhtBootstrap.length > 0 ? dhtBootstrap : DEFAULT_BOOTSTRAP_NODES,
@@ -189,9 +189,9 @@ async function startDht(
   if (dht.isEnabled) peers.dht = dht
   const save = async (): Promise<void> => {
     if (!dht.isEnabled) return
-    await writeFileAtomic(path, dht.encodeState()).catch((error: Error) =>
-      log.warn({ reason: error.message }, 'cannot save the DHT routing table'),
-    )
+    await database
+      .write([['dht', dht.encodeState()]])
+      .catch((error: Error) => log.warn({ reason: error.message }, 'cannot save the DHT routing table'))
   }
   const timer = setInterval(() => void save(), DHT_SAVE_INTERVAL_MS)
   shutdownCleanups.push(async () => {

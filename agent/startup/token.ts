@@ -4,6 +4,7 @@
 import { randomBytes, randomUUID } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { StateDatabase } from '../storage/database/database.ts'
 import { ignoreDiskFull } from '../storage/fs/free-space.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { AgentConfig } from './options.ts'
@@ -31,10 +32,9 @@ export async function loadOrCreateControlToken({ dataDir, controlTokenFile }: Ag
 }
 
 /** Returns the ID that tells this agent from another one at the same address. The first start creates it. */
-export async function loadOrCreateAgentId(dataDir: string): Promise<string> {
-  const path = join(dataDir, 'agent-id')
-  const stored = (await readFileIfExists(path))?.toString().trim()
+export async function loadOrCreateAgentId(database: StateDatabase): Promise<string> {
+  const stored = database.readSync('agent-id')?.toString().trim()
   const id = stored || randomUUID()
-  if (!stored) await writeFileAtomic(path, `${id}\n`).catch(ignoreDiskFull)
+  if (!stored) await database.write([['agent-id', id]]).catch(ignoreDiskFull)
   return id
 }

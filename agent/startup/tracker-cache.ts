@@ -1,11 +1,9 @@
 // Persists the resolved addresses of user-configured trackers, and the trackers discovered on the local
-// network. An agent can then reach its trackers even if it starts before DNS is available. A missing or
-// invalid file is ignored.
+// network. An agent can then reach its trackers even if it starts before DNS is available.
 
-import { join } from 'node:path'
 import type { AnnounceTiers } from '../discovery/local/clusters.ts'
 import { hostPortOf } from '../network/address-policy.ts'
-import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
+import type { StateDatabase } from '../storage/database/database.ts'
 import type { StartupContext } from './agent.ts'
 
 type SavedTrackerCache = {
@@ -23,14 +21,17 @@ export type TrackerCache = SavedTrackerCache & {
 }
 
 /** Loads the cache. */
-export async function openTrackerCache({ config, log }: StartupContext): Promise<TrackerCache> {
-  const path = join(config.dataDir, 'found-trackers.json')
+export function openTrackerCache({ config, log }: StartupContext, database: StateDatabase): TrackerCache {
   const hosts = new Set(config.trackers.map((url) => hostPortOf(url)?.host))
-  const saved = await readCacheFile(path).catch((): SavedTrackerCache => ({ names: {}, tiers: [] }))
+  const saved: SavedTrackerCache = {
+    names: {},
+    tiers: [],
+    ...JSON.parse(String(database.readSync('found-trackers'))),
+  }
   const save = (): void => {
-    writeFileAtomic(path, JSON.stringify(saved)).catch((error: Error) =>
-      log.warn({ reason: error.message }, 'cannot save the discovered trackers'),
-    )
+    database
+      .write([['found-trackers', JSON.stringify(saved)]])
+      .catch((error: Error) => log.warn({ reason: error.message }, 'cannot save the discovered trackers'))
   }
   return {
     ...saved,
@@ -45,12 +46,4 @@ export async function openTrackerCache({ config, log }: StartupContext): Promise
       save()
     },
   }
-}
-
-async function readCacheFile(path: string): Promise<SavedTrackerCache> {
-  const { names, tiers } = JSON.parse(String(await readFileIfExists(path))) as SavedTrackerCache
-  // The file may have been edited, so validate its shape.
-  if (![...Object.values(names), ...tiers].flat().every((one) => typeof one === 'string'))
-    throw new Error(`${path} is not a valid tracker cache`)
-  return { names, tiers }
 }

@@ -5,7 +5,6 @@ import { execFileSync } from 'node:child_process'
 import {
   appendFileSync,
   chmodSync,
-  copyFileSync,
   existsSync,
   mkdirSync,
   mkdtempSync,
@@ -39,6 +38,7 @@ import {
   verifiedPieces,
   withClosedTorrentFiles,
 } from './sim/restarts.ts'
+import { copyDatabase } from './sim/state.ts'
 import { readConcatenatedFiles } from './sim/torrent.ts'
 
 /** Moves the torrent and opens it at its new location. */
@@ -100,7 +100,7 @@ test('a download with a half-written piece stays a download after a crash during
 
 test("a move's copy of the good pieces of a file stays a download when its neighbor is deleted", async () => {
   const paths = newStoragePaths()
-  await downloadAllPiecesAndClose({ ...paths, resumeDataPath: `${paths.resumeDataPath}-of-other-client` })
+  await downloadAllPiecesAndClose({ ...paths, statePath: `${paths.statePath}-of-other-client` })
   writeFileSync(join(paths.downloadDir, 'torrent/in/1'), 'edit', { flag: 'r+' })
   const disk = new SharedDiskResources()
   await assert.rejects(openTestStore(paths, {}, disk), /files differ/).finally(() => disk.close())
@@ -126,14 +126,12 @@ test('copies files to another file system and resumes a move interrupted before 
   const otherDir = `${paths.downloadDir}-kept`
   execFileSync('cp', ['-al', paths.downloadDir, otherDir])
   const { ledger } = await withClosedTorrentFiles(paths, async (data) => data)
-  const crashed = { ...paths, resumeDataPath: `${paths.resumeDataPath}-crashed` }
-  copyFileSync(paths.resumeDataPath, crashed.resumeDataPath)
+  const crashed = { ...paths, statePath: `${paths.statePath}-crashed` }
   await withClosedTorrentFiles(paths, (data) => {
     const sync = data.ledger.writeAndFsyncChanges.bind(data.ledger)
     data.ledger.writeAndFsyncChanges = async () => {
       await sync()
-      if (!existsSync(`${crashed.resumeDataPath}.files`))
-        copyFileSync(`${paths.resumeDataPath}.files`, `${crashed.resumeDataPath}.files`)
+      if (!existsSync(crashed.statePath)) copyDatabase(paths.statePath, crashed.statePath)
     }
     return moveFiles(data, downloadDir, async () => {})
   })
@@ -174,7 +172,7 @@ test('a renamed file is not hashed again, and an interrupted rename is finished'
   // Simulate a crash after a file was renamed but before the ledger recorded its new path.
   await withClosedTorrentFiles(paths, ({ ledger }) => {
     ledger.updateFileRecord(0, { transfer: { root: paths.downloadDir, path: 'torrent/in/last' } })
-    return ledger.writeSnapshotIfChanged()
+    return ledger.writeUnlessDiskFull()
   })
   renameSync(join(paths.downloadDir, 'torrent/in/new'), join(paths.downloadDir, 'torrent/in/last'))
   writeFileSync(join(paths.downloadDir, 'torrent/in/new'), 'the user has reused the name')

@@ -15,10 +15,12 @@ import {
   openTestStore,
   PIECE_BYTES,
   PIECE_COUNT,
+  TEST_INFO_HASH,
   TEST_TORRENT_METADATA,
   TORRENT_DATA,
   verifiedPieces,
 } from './sim/restarts.ts'
+import { writeState } from './sim/state.ts'
 import { BLOCK_BYTES, deliverBlockToStore, readConcatenatedFiles } from './sim/torrent.ts'
 
 test('after a clean shutdown, rehashes nothing and keeps the blocks of partial pieces', async () => {
@@ -88,7 +90,7 @@ test('a file that changes between its hashing and the first start of a published
   await downloadAllPiecesAndClose(paths)
   const hashingStartedAtMs = Date.now()
   writeFileSync(join(paths.downloadDir, 'torrent/in/0'), 'edit', { flag: 'r+' })
-  const published = { ...paths, resumeDataPath: `${paths.resumeDataPath}-published` }
+  const published = { ...paths, statePath: `${paths.statePath}-published` }
   await assert.rejects(
     openTestStore(published, { published: true, hashingStartedAtMs }),
     /files have changed since it was published/,
@@ -155,12 +157,12 @@ test('a file that is replaced during the download is not written, and the downlo
   assert.ok(readFileSync(`${path} (2)`).equals(TORRENT_DATA.subarray(0, 10 * PIECE_BYTES)))
 })
 
-test('finds existing data when the resume file is missing or corrupt', async () => {
+test('finds existing data when the resume data is missing or corrupt', async () => {
   const paths = newStoragePaths()
   await downloadAllPiecesAndClose(paths)
   for (const damage of [
-    () => rmSync(paths.resumeDataPath),
-    () => writeFileSync(paths.resumeDataPath, 'skepres1 and more'),
+    () => writeState(paths.statePath, [['resume', null]]),
+    () => writeState(paths.statePath, [[`resume/${TEST_INFO_HASH}`, 'skepres1 and more']]),
   ]) {
     damage()
     const reopened = await openTestStore(paths)

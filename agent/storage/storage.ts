@@ -300,9 +300,8 @@ export class TorrentStore implements MemoryConsumer {
     await this.saveResumeData()
     const { ledger } = this.fileSet.fileGuard
     if (this.resumeWriter === null || this.fileSet.recentlyWrittenFiles.size > 0) return
-    for (const file of ledger.files.keys()) ledger.updateFileRecord(file, { dirty: undefined })
-    ledger.writes.writtenRegions.clear()
-    await ledger.writeSnapshotIfChanged()
+    ledger.forgetWrites()
+    await ledger.writeUnlessDiskFull()
   }
 
   private hasPiece(piece: number): boolean {
@@ -397,7 +396,7 @@ export class TorrentStore implements MemoryConsumer {
     this.scheduledSave = { atMs, timer: timer.unref() }
   }
 
-  /** Syncs the downloaded files and the ownership ledger to disk, then writes the resume data. */
+  /** Syncs the downloaded files, then saves the ownership ledger and the resume data in one transaction. */
   private async syncAndWriteResumeData(): Promise<void> {
     if (this.resumeWriter === null) return
     const { fileSet, pieceBuffers } = this
@@ -423,7 +422,6 @@ export class TorrentStore implements MemoryConsumer {
       throw error
     })
     if (fileSet.recentlyWrittenFiles.size > 0) this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS)
-    await fileGuard.ledger.writeAndFsyncChanges()
-    await this.resumeWriter(state)
+    await Promise.all([fileGuard.ledger.writePendingChanges(), this.resumeWriter(state)])
   }
 }

@@ -8,6 +8,7 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { OwnershipLedger } from './guard/ledger.ts'
 import { SharedDiskResources } from './io/disk.ts'
+import { openTestDatabase } from './sim/state.ts'
 import {
   BLOCK_BYTES,
   createTempDir,
@@ -64,7 +65,7 @@ test('verifies a piece without its padding, also if its blocks were received bef
   const contents = makeTorrentMetadata([data.length, `~${pieceLength - data.length}`, 1], pieceLength, bytes)
   const folder = createTempDir()
   const options = {
-    resumeDataPath: join(createTempDir(), 'resume'),
+    saved: { database: await openTestDatabase(join(createTempDir(), 'state')), infoHash: 'test' },
     ledger: new OwnershipLedger(contents),
   }
   const disk = new SharedDiskResources({ bufferMemoryBytes: 1024 * KIB })
@@ -149,13 +150,15 @@ test('pieces that consist only of padding are complete from the start, also afte
   ] as const) {
     const folder = createTempDir()
     const contents = makeTorrentMetadata(lengths, BLOCK_BYTES, new Random(4).bytes(5 * BLOCK_BYTES))
+    const database = await openTestDatabase(join(folder, 'state'))
     for (let run = 0; run < 2; run++) {
       const store = await openStore(contents, folder, disk, recordStoreEvents(), {
-        resumeDataPath: join(folder, 'state'),
+        saved: { database, infoHash: 'test' },
       })
       assert.deepEqual([...store.have], [have])
       await store.close()
     }
+    await database.close()
   }
   await disk.close()
 })

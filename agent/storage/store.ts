@@ -1,11 +1,10 @@
 // Opens a torrent's storage: loads its resume data, locates and checks its files, and returns the
 // `TorrentStore`.
 
-import { readFile } from 'node:fs/promises'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { bitfieldByteLength, countSetBits } from '../torrent/state/bitfield.ts'
 import type { PieceRoots } from '../torrent/state/piece-layers.ts'
-import { replaceFileAtomically } from './fs/atomic-write.ts'
+import type { SavedTorrent } from './database/database.ts'
 import { isFileStatUnchanged, statRegularFiles } from './fs/file-state.ts'
 import { FileLayout } from './fs/layout.ts'
 import { isWritableRole, OwnershipLedger } from './guard/ledger.ts'
@@ -26,8 +25,8 @@ const SAMPLED_FILES = 200
 export type { StoreEvents, TorrentStore } from './storage.ts'
 
 export type TorrentFilesOptions = {
-  /** Path of the resume data. Without it, the existing files are hashed at each start. */
-  readonly resumeDataPath?: string
+  /** Where the resume data is stored. Without it, the existing files are hashed at each start. */
+  readonly saved?: SavedTorrent
   /** The torrent's ledger. Without it, ownership is not remembered after the store is closed. */
   readonly ledger?: OwnershipLedger
   /** The piece hashes of a v2 torrent. */
@@ -48,15 +47,22 @@ function throwUnlessReadOnlyError(error: NodeJS.ErrnoException): void {
   if (error.code !== 'EROFS' && error.code !== 'EACCES') throw error
 }
 
-/** Returns the path of the resume data that outlives the removal of an unfinished download. */
-export function leftoverPathOf(resumeDataPath: string): string {
-  return `${resumeDataPath}-leftover`
+/** Returns the stored resume data, or null if it is missing or invalid. */
+export async function loadResumeData(
+  contents: Contents,
+  { database, infoHash }: SavedTorrent,
+): Promise<ResumeData | null> {
+  const bytes = await database.read(`resume/${infoHash}`)
+  return bytes && decodeResumeData(contents, bytes)
 }
 
-/** Returns the stored resume data, or null if it is missing or invalid. */
-export async function loadResumeData(contents: Contents, stateFile: string): Promise<ResumeData | null> {
-  const bytes = await readFile(stateFile).catch(() => null)
-  return bytes === null ? null : decodeResumeData(contents, bytes)
+/** Returns the resume data that has outlived the removal of an unfinished download, or null. */
+async function loadLeftover(
+  contents: Contents,
+  { database, infoHash }: SavedTorrent,
+): Promise<ResumeData | null> {
+  const leftover = JSON.parse(String(await database.read(`leftover/${infoHash}`)))
+  return leftover && decodeResumeData(contents, Uint8Array.fromBase64(leftover.resumeData))
 }
 
 /** Loads the resume data and builds the file layout and piece verifier, to open, move or delete the files. */
@@ -65,20 +71,18 @@ export async function loadTorrentFilesContext(
   disk: SharedDiskResources,
   options: TorrentFilesOptions,
 ): Promise<TorrentFilesContext> {
-  const { resumeDataPath, ledger = new OwnershipLedger(contents) } = options
-  const path = resumeDataPath && (ledger.hasFinalPaths ? resumeDataPath : leftoverPathOf(resumeDataPath))
-  const saved = path ? await loadResumeData(contents, path) : null
+  const { saved, ledger = new OwnershipLedger(contents) } = options
+  const found = saved ? await (ledger.hasFinalPaths ? loadResumeData : loadLeftover)(contents, saved) : null
   return {
     layout: new FileLayout(contents),
     ledger,
     disk,
     verifier: createPieceVerifier(contents, options.v2PieceRoots ?? null, disk.hashBatcher),
     // Ignore the resume data unless the ownership ledger has the file paths that it refers to.
-    resumeData: ledger.hasFinalPaths ? saved : null,
-    leftover: ledger.hasFinalPaths ? null : saved,
+    resumeData: ledger.hasFinalPaths ? found : null,
+    leftover: ledger.hasFinalPaths ? null : found,
     async saveResumeData(state) {
-      if (resumeDataPath === undefined) return
-      await replaceFileAtomically(resumeDataPath, encodeResumeData(contents, state))
+      await saved?.database.write([[`resume/${saved.infoHash}`, encodeResumeData(contents, state)]])
     },
     signal: options.signal ?? new AbortController().signal,
     progress: options.progress ?? (() => {}),
@@ -123,7 +127,7 @@ export async function openStore(
 ): Promise<TorrentStore> {
   const data = await loadTorrentFilesContext(contents, disk, options)
   const { ledger, verifier, resumeData } = data
-  const resumeWriter = options.resumeDataPath === undefined ? null : data.saveResumeData
+  const resumeWriter = options.saved ? data.saveResumeData : null
   const noPieces = (): Uint8Array => new Uint8Array(bitfieldByteLength(contents.piecesCount))
   const unhashed = { verifier, newlyVerified: noPieces() }
   if (await needsV2HashesToCheckFiles(data, root, options)) {

@@ -2,9 +2,10 @@
 // changes must survive a restart.
 
 import assert from 'node:assert/strict'
-import { mkdir, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { mkdir, rename, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { StateDatabase } from '../storage/database/database.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
 test('responds to each of several concurrent rate limit changes and applies the last one', async (t) => {
@@ -39,7 +40,10 @@ test('creates download directories according to the umask and the data directory
   await mkdir(join(baseDir, 'plain'))
   const plain = await mode('plain')
   assert.deepEqual([await mode('files'), await mode('watched')], [plain, plain])
-  assert.deepEqual([await mode('data'), await mode('data/torrents')], ['700', '700'])
+  assert.deepEqual(
+    [await mode('data'), await mode('data/state.db'), await mode('data/state.db-wal')],
+    ['700', '600', '600'],
+  )
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
   const { infoHash: torrent } = await client.request({ command: 'publish', path, version: 'v1' })
@@ -48,22 +52,22 @@ test('creates download directories according to the umask and the data directory
 })
 
 test('reports errors and keeps running while the data directory is unavailable', async (t) => {
+  const write = t.mock.method(StateDatabase.prototype, 'write')
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
   const { infoHash: torrent } = await client.request({ command: 'publish', path, version: 'v1' })
   await assert.rejects(client.request({ command: 'move', torrent, folder: path }), /EEXIST/)
-  const torrents = join(baseDir, 'data/torrents')
-  await rm(torrents, { recursive: true })
-  await writeFile(torrents, 'no folder')
+  // An open database would not notice that its directory is gone.
+  await (write.mock.calls[0]!.this as StateDatabase).release()
+  await rename(join(baseDir, 'data'), join(baseDir, 'away'))
   await assert.rejects(
     client.request({ command: 'pause', torrents: [torrent] }),
-    /cannot save the state: ENOTDIR/,
+    /cannot save the state in .*state.db: unable to open/,
   )
   await waitForTorrent(client, ({ state }) => state === 'paused')
-  await rm(torrents)
-  await mkdir(torrents)
+  await rename(join(baseDir, 'away'), join(baseDir, 'data'))
   await client.request({ command: 'resume', torrents: [torrent] })
   await waitForTorrent(client, isSeeding)
   await client.request({ command: 'pause', torrents: [torrent] })

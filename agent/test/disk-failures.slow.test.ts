@@ -40,9 +40,6 @@ const CASES: Record<string, (t: TestContext, mountDisk: typeof mountMergerfs) =>
     await f.addAndDownload(other)
     await f.addAndCheck(waiting)
     await f.stopAgent()
-    // After a crash, a ledger can end in an incomplete line, and the next start must rewrite it.
-    for (const { infoHash } of [large, other, waiting])
-      fs.appendFileSync(join(config.dataDir, 'torrents', `${infoHash}.files`), '{')
     fs.utimesSync(f.downloadPath(other.files[0]!.path), 1, 1)
     disk.fill()
     await f.restartAgent(config)

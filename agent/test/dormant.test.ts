@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import { cp, glob, mkdir, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
+import { mkdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -12,6 +12,7 @@ import type { Session } from '../session/session.ts'
 import { parseMagnetLink, readTorrent } from '../session/sources.ts'
 import { TorrentHandle } from '../session/torrent-handle.ts'
 import type { AgentConfig } from '../startup/options.ts'
+import { copyDatabase, editState } from '../storage/sim/state.ts'
 import { copyWithUserEdit, Fixture } from './ownership.case.ts'
 import { isSeeding, makeTempDir, startTestAgent, startTestSession } from './running-agent.case.ts'
 import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
@@ -174,7 +175,7 @@ test('a torrent whose file was cut before a restart does not become dormant', as
 
 test('a dormant torrent needs its .torrent file only to wake, and can be removed without it', async (t) => {
   const beforeRestart = async (path: string) => {
-    for await (const file of glob(join(path, '../../**/*.torrent'))) await writeFile(file, 'damaged')
+    editState(join(path, '../../data/state.db'), 'metainfo', () => 'damaged')
   }
   const { session, handle, data, path } = await startDormantSeed(t, { beforeRestart })
   const { state, sizeBytes, progress, path: contentPath } = handle.toStatusRow()
@@ -188,7 +189,7 @@ test('a dormant torrent needs its .torrent file only to wake, and can be removed
 
 test("a dormant torrent's damaged .torrent file does not fail another torrent of its length", async (t) => {
   const beforeRestart = async (path: string) => {
-    for await (const file of glob(join(path, '../../**/*.torrent'))) await writeFile(file, 'damaged')
+    editState(join(path, '../../data/state.db'), 'metainfo', () => 'damaged')
   }
   const { session, handle, data } = await startDormantSeed(t, { beforeRestart })
   const source = readTorrent(testTorrent('film', randomBytes(data.length)).torrentFileBytes)
@@ -198,35 +199,19 @@ test("a dormant torrent's damaged .torrent file does not fail another torrent of
   assert.equal(other.toStatusRow().problem, null)
 })
 
-test('summaries with a changed bit are ignored', async (t) => {
-  const { session, dir, stop } = await startLibrary(t, 1)
-  await stop()
-  const { recordStore } = session.context
-  const path = (await Array.fromAsync(glob(join(dir, 'data/summaries*'))))[0]!
-  const [bytes, summaries] = [await readFile(path), await recordStore.loadSummaries()]
-  assert.equal(Object.keys(summaries).length, 1)
-  for (const [i, byte] of bytes.entries()) {
-    await writeFile(path, Uint8Array.from(bytes).with(i, byte ^ 1))
-    const loaded = await recordStore.loadSummaries()
-    if (Object.keys(loaded).length > 0) assert.deepEqual(loaded, summaries)
-  }
-})
-
-test('after a crash, the summaries do not restore the idle time that `resume` has reset', async (t) => {
+test('after a crash, the idle time that `resume` has reset stays reset', async (t) => {
   const { session, dir, stop } = await startLibrary(t, 1)
   const [handle] = [...session.torrents.values()]
-  const { infoHash, addedAt } = handle!.record
+  const { infoHash } = handle!.record
   await session.pause([handle!])
   await stop()
   const times = { seedingSeconds: 900, idleSeconds: 900 }
-  await session.context.recordStore.save({ ...handle!.record, ...times })
-  await session.context.recordStore.saveSummaries({ [infoHash]: { addedAt, ...times } })
+  editState(join(dir, 'data/state.db'), 'record', (text) => JSON.stringify({ ...JSON.parse(text), ...times }))
   const resumed = (await startTestSession(dir)).session
   await resumed.resume([resumed.requireTorrent(infoHash)])
   const crashedDir = await makeTempDir(t)
-  for (const name of await readdir(join(dir, 'data')))
-    if (/^(torrents|summaries)/.test(name))
-      await cp(join(dir, 'data', name), join(crashedDir, 'data', name), { recursive: true })
+  await mkdir(join(crashedDir, 'data'))
+  copyDatabase(join(dir, 'data/state.db'), join(crashedDir, 'data/state.db'))
   const { activity } = (await startTestSession(crashedDir)).session.requireTorrent(infoHash)
   assert.ok(activity.idleSeconds(Date.now()) < 900)
 })

@@ -14,6 +14,7 @@ import type { AgentClient, AgentRequest } from '../commands/connection.ts'
 import { readTorrent } from '../session/sources.ts'
 import { POSIX_RULES, sanitizedFilePaths } from '../storage/fs/names.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
+import { writeState } from '../storage/sim/state.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
 const FILE_CONTENT = Buffer.from('hello')
@@ -62,7 +63,7 @@ test('stored metadata at the bencode depth limit loads after a restart, although
   await first.stop()
   // Write the .torrent file the way the agent stores metadata that it received from peers.
   const stored = Buffer.concat([Buffer.from('d4:info'), info, Buffer.from('e')])
-  await writeFile(join(baseDir, `data/torrents/${infoHash}.torrent`), stored)
+  writeState(join(baseDir, 'data/state.db'), [[`metainfo/${infoHash}`, stored]])
   assert.ok((await exportTorrentBytes((await startTestAgent(baseDir)).client, infoHash)).equals(stored))
 })
 

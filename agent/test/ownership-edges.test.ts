@@ -2,7 +2,6 @@
 // files.
 
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
@@ -12,7 +11,9 @@ import { until } from '@skep/testing/harness/wait.ts'
 import { TorrentRun } from '../engine/torrent-loop.ts'
 import { TorrentFiles } from '../session/torrent-files.ts'
 import { TorrentHandle } from '../session/torrent-handle.ts'
+import { StateDatabase } from '../storage/database/database.ts'
 import { LedgerRegistry } from '../storage/guard/registry.ts'
+import { readStateText, writeState } from '../storage/sim/state.ts'
 import {
   CONCURRENT_TEST_OPTIONS,
   copyWithUserEdit,
@@ -107,10 +108,9 @@ describe('files that share a piece', CONCURRENT_TEST_OPTIONS, () => {
   test('remove --data keeps a file edited after a crash, even if the edited piece spans a deleted file', async (t) => {
     const [f, torrent] = [await Fixture.startWithFiles(t), filmWithNfo()]
     await f.addAndDownload(torrent)
-    const ledger = join(f.baseDir, 'data/torrents', `${torrent.infoHash}.files`)
-    const beforeShutdown = fs.readFileSync(ledger)
+    const restoreLedger = f.captureState('ledger')
     await f.stopAgent()
-    fs.writeFileSync(ledger, beforeShutdown)
+    restoreLedger()
     const userData = { 'Film/film.mkv': copyWithUserEdit(torrent.files[0]!.data, 39_000) }
     f.writeFiles(userData)
     fs.rmSync(f.downloadPath('Film/z.nfo'))
@@ -122,14 +122,12 @@ describe('files that share a piece', CONCURRENT_TEST_OPTIONS, () => {
   test("after a crash, remove --data deletes a download that shares a piece with a user's file", async (t) => {
     const [f, torrent] = [await Fixture.startWithFiles(t), filmWithNfo()]
     await f.addAndCheck(torrent)
-    const base = join(f.baseDir, 'data/torrents', torrent.infoHash)
-    const resume = fs.readFileSync(`${base}.resume`)
-    // The link gets the appended changes, but not the snapshot that a clean stop writes.
-    fs.linkSync(`${base}.files`, join(f.baseDir, 'ledger'))
+    const restoreResumeData = f.captureState('resume')
     await f.fetchFromSeeder(torrent)
+    const restoreLedger = f.captureState('ledger')
     await f.stopAgent()
-    fs.writeFileSync(`${base}.resume`, resume)
-    fs.renameSync(join(f.baseDir, 'ledger'), `${base}.files`)
+    restoreResumeData()
+    restoreLedger()
     const userData = { 'Film/z.nfo': randomBytes(700) }
     fs.rmSync(f.downloadPath('Film/z.nfo'))
     f.writeFiles(userData)
@@ -142,13 +140,12 @@ describe('files that share a piece', CONCURRENT_TEST_OPTIONS, () => {
     test(`after a crash, remove --data keeps both files that share a piece if the user edited that piece in ${path}`, async (t) => {
       const [f, torrent] = [await Fixture.startWithFiles(t), filmWithNfo()]
       await f.addAndCheck(torrent)
-      const base = join(f.baseDir, 'data/torrents', torrent.infoHash)
-      const resume = fs.readFileSync(`${base}.resume`)
+      const restoreResumeData = f.captureState('resume')
       await f.fetchFromSeeder(torrent)
-      const ledger = fs.readFileSync(`${base}.files`)
+      const restoreLedger = f.captureState('ledger')
       await f.stopAgent()
-      fs.writeFileSync(`${base}.resume`, resume)
-      fs.writeFileSync(`${base}.files`, ledger)
+      restoreResumeData()
+      restoreLedger()
       const files = fileContentsByPath(torrent)
       const userData = { [path]: copyWithUserEdit(files[path]!, files[path]!.length - 100) }
       f.writeFiles(userData)
@@ -232,7 +229,7 @@ describe('files shared between torrents or found on disk', CONCURRENT_TEST_OPTIO
     // Pausing keeps the torrent from starting after the restart, as if it were still in the startup queue.
     await f.runAndWaitForCheck('pause', published)
     await f.stopAgent()
-    fs.rmSync(join(f.baseDir, 'data/torrents', `${published.infoHash}.files`))
+    writeState(f.statePath, [[`ledger/${published.infoHash}`, null]])
     await f.restartAgent()
     await f.removeWithData(torrent)
     f.assertExactFiles({ 'album/one.flac': torrent.files[0]!.data })
@@ -276,18 +273,18 @@ describe('files shared between torrents or found on disk', CONCURRENT_TEST_OPTIO
     await f.addAndDownload(torrent)
     await f.runAndWaitForCheck('pause', torrent)
     fs.rmSync(f.downloadPath('film.mkv'))
-    const [state, crashed] = [join(f.baseDir, 'data/torrents'), join(f.baseDir, 'crashed')]
-    // Replace the resume file with a FIFO, so that `verify` starts but blocks while it reads that file.
-    const resume = join(state, `${torrent.infoHash}.resume`)
-    fs.cpSync(state, crashed, { recursive: true })
-    fs.rmSync(resume)
-    execFileSync('mkfifo', [resume])
+    // The check waits for the resume data until the state after the command has been captured.
+    const [{ read }, gate] = [StateDatabase.prototype, Promise.withResolvers<void>()]
+    t.mock.method(StateDatabase.prototype, 'read', async function (this: StateDatabase, key: string) {
+      if (key === `resume/${torrent.infoHash}`) await gate.promise
+      return read.call(this, key)
+    })
     await f.client.request({ command: 'verify', torrents: [torrent.infoHash] })
-    fs.cpSync(join(state, `${torrent.infoHash}.json`), join(crashed, `${torrent.infoHash}.json`))
-    await fs.promises.writeFile(resume, '')
+    const restoreState = f.captureState()
+    gate.resolve()
     await f.waitUntilChecked(torrent)
     await f.stopAgent()
-    fs.cpSync(crashed, state, { recursive: true })
+    restoreState()
     await f.restartAgent()
     assert.equal((await f.runAndWaitForCheck('resume', torrent)).state, 'downloading')
     await f.fetchFromSeeder(torrent)
@@ -400,13 +397,12 @@ test('a torrent that was being paused at a crash is checked at the start, so tha
   await f.addAndCheck(torrent)
   await f.fetchFromSeeder(torrent, 1)
   // Restoring this ledger makes the stop look like a crash.
-  const ledgerPath = join(f.baseDir, `data/torrents/${torrent.infoHash}.files`)
-  const ledger = fs.readFileSync(ledgerPath)
+  const restoreLedger = f.captureState('ledger')
   await f.stopAgent()
-  fs.writeFileSync(ledgerPath, ledger)
+  restoreLedger()
   f.editStoredRecord(torrent, { paused: true })
   await f.restartAgent()
-  await until('the check has ended', 10_000, () => !fs.readFileSync(ledgerPath, 'utf8').includes('"dirty"'))
+  await until('the check has ended', 10_000, () => !readStateText(f.statePath, 'ledger').includes('"dirty"'))
   const edited = Buffer.alloc(torrent.data.length)
   fs.readFileSync(f.downloadPath('film.mkv')).copy(edited)
   edited.write('my edit', edited.length - 100)
@@ -447,15 +443,15 @@ test('an edit after a crash is kept if the torrent was reported as seeding', asy
   fs.writeFileSync(f.downloadPath('album/song'), torrent.files[0]!.data)
   await f.addAndCheck(torrent)
   // Restoring the state from the first moment of seeding makes the stop look like a crash.
-  const [state, crashed] = [join(f.baseDir, 'data/torrents'), join(f.baseDir, 'crashed')]
+  let restoreState: (() => void) | undefined
   const { reportIfComplete } = TorrentRun.prototype
   t.mock.method(TorrentRun.prototype, 'reportIfComplete', function (this: TorrentRun) {
-    if (this.isComplete && !fs.existsSync(crashed)) fs.cpSync(state, crashed, { recursive: true })
+    if (this.isComplete) restoreState ??= f.captureState()
     reportIfComplete.call(this)
   })
   await f.fetchFromSeeder(torrent)
   await f.stopAgent()
-  fs.cpSync(crashed, state, { recursive: true })
+  restoreState!()
   fs.writeFileSync(f.downloadPath('album/info.nfo'), 'my edit', { flag: 'r+' })
   await f.restartAgent()
   await f.waitUntilChecked(torrent)

@@ -11,6 +11,7 @@ import type { Removed, TorrentRow } from '@skep/wire/agent/control.ts'
 import type { AgentClient, AgentRequest } from '../commands/connection.ts'
 import { watchAgentState } from '../commands/watch.ts'
 import type { AgentConfig } from '../startup/options.ts'
+import { captureState, editState, writeState } from '../storage/sim/state.ts'
 import { startTestAgent } from './running-agent.case.ts'
 import { PIECE_BYTES, Seeder, type TestTorrent, testTorrent } from './seeder.case.ts'
 
@@ -279,8 +280,19 @@ export class Fixture {
 
   /** Changes fields of a torrent's stored record, as a crash could have left them. */
   editStoredRecord({ infoHash }: TorrentRef, fields: Record<string, unknown>): void {
-    const path = join(this.baseDir, 'data/torrents', `${infoHash}.json`)
-    fs.writeFileSync(path, JSON.stringify({ ...JSON.parse(fs.readFileSync(path, 'utf8')), ...fields }))
+    editState(this.statePath, `record/${infoHash}`, (text) =>
+      JSON.stringify({ ...JSON.parse(text), ...fields }),
+    )
+  }
+
+  get statePath(): string {
+    return join(this.baseDir, 'data/state.db')
+  }
+
+  /** Returns a function that puts the present stored state back, once the agent has stopped. */
+  captureState(prefix = ''): () => void {
+    const changes = captureState(this.statePath, prefix)
+    return () => writeState(this.statePath, changes)
   }
 }
 

@@ -6,6 +6,7 @@ import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { editState, readStateText } from '../storage/sim/state.ts'
 import {
   assertReportedKeptFiles,
   CONCURRENT_TEST_OPTIONS,
@@ -264,10 +265,8 @@ describe('remove --data', CONCURRENT_TEST_OPTIONS, () => {
     ]
     await f.addAndCheck(torrent)
     await f.stopAgent()
-    const ledger = join(f.baseDir, `data/torrents/${torrent.infoHash}.files`)
-    const stored = fs.readFileSync(ledger, 'utf8')
-    assert.match(stored, /"created"/)
-    fs.writeFileSync(ledger, stored.replaceAll('"created"', '"none"'))
+    assert.match(readStateText(f.statePath, 'ledger'), /"created"/)
+    editState(f.statePath, 'ledger', (text) => text.replaceAll('"created"', '"none"'))
     await f.restartAgent()
     await f.removeWithData(torrent)
     f.assertExactFiles({})

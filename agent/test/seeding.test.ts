@@ -11,6 +11,7 @@ import { isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import { notificationForEvent } from '../api/push/events.ts'
 import type { AllowedPaths } from '../session/state/allowed-paths.ts'
 import { SettingsStore } from '../session/state/settings.ts'
+import { openTestDatabase } from '../storage/sim/state.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
 const SEEDING_TORRENT_ROW: TorrentRow = {
@@ -98,9 +99,9 @@ test('ignores a stored slowSeeding rule, and never turns its ratio into a seedin
     [set, set],
   ]) {
     const dataDir = await makeTempDir(t)
-    await writeFile(join(dataDir, 'settings.json'), JSON.stringify({ slowSeeding, seedingGoal }))
+    const database = await openTestDatabase(join(dataDir, 'state'))
+    await database.write([['settings', JSON.stringify({ slowSeeding, seedingGoal })]])
     const options = {
-      dataDir,
       downloadDir: dataDir,
       incompleteDir: null,
       listenPort: 1,
@@ -110,9 +111,10 @@ test('ignores a stored slowSeeding rule, and never turns its ratio into a seedin
       encryption: 'allow',
     } as const
     const allowedPaths = { resolveGivenDirs: async () => {} } as unknown as AllowedPaths
-    const load = () => SettingsStore.load(options, allowedPaths, {} as Logger)
+    const load = () => SettingsStore.load(options, database, allowedPaths, {} as Logger)
     await (await load()).update({})
     assert.deepEqual((await load()).settings.seedingGoal, expected)
+    await database.close()
   }
 })
 

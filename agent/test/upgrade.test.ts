@@ -15,8 +15,10 @@ import { execFileSync } from 'node:child_process'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
+import { readStateText } from '../storage/sim/state.ts'
 import { assertReportedKeptFiles, CONCURRENT_TEST_OPTIONS, Fixture } from './ownership.case.ts'
 import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
+import { assertSurvivesCrashAtEachStep } from './state-crashes.case.ts'
 
 const ALBUM = testTorrent('album', {
   'one.flac': Buffer.alloc(20_000, 'one'),
@@ -128,6 +130,48 @@ describe('a data directory of release 0.6.0', CONCURRENT_TEST_OPTIONS, () => {
     assertReportedKeptFiles(await f.removeWithData(ALBUM), { 'renamed.flac': 'adopted' })
   })
 
+  test('keeps the changes that were appended to a ledger, up to an incomplete line', async (t) => {
+    const f = await restore(t)
+    const record = { root: f.downloadDir, path: 'book.pdf', role: 'adopted' }
+    fs.appendFileSync(
+      join(f.baseDir, `data/torrents/${BOOK.infoHash}.files`),
+      `${JSON.stringify({ file: 0, record })}\n{"file":0,`,
+    )
+    await f.restartAgent()
+    assertReportedKeptFiles(await f.removeWithData(BOOK), { 'book.pdf': 'adopted' })
+  })
+
+  test("keeps its devices, and moves only Skep's own files to the archive", async (t) => {
+    const f = await restore(t)
+    const data = join(f.baseDir, 'data')
+    fs.writeFileSync(join(data, 'devices.json'), '[{"name":"phone","tokenHash":"","pairedAt":1,"seenAt":1}]')
+    fs.writeFileSync(join(data, 'torrents/mine.json'), 'mine')
+    const record = fs.readFileSync(join(data, `torrents/${BOOK.infoHash}.json`))
+    await f.restartAgent()
+    assert.match(readStateText(f.statePath, 'devices'), /phone/)
+    assert.deepEqual(fs.globSync('**/*.json', { cwd: data, exclude: ['0.6.0'] }), ['torrents/mine.json'])
+    assert.deepEqual(fs.readFileSync(join(data, `0.6.0/torrents/${BOOK.infoHash}.json`)), record)
+  })
+
+  test('is not converted while its settings are invalid', async (t) => {
+    const f = await restore(t, (text) => text.replace('"categories":[]', '"categories":1'))
+    await assert.rejects(f.restartAgent(), /settings\.json.*fix it or delete it/)
+    fs.rmSync(join(f.baseDir, 'data/settings.json'))
+    await f.restartAgent()
+    await assertRemovesOnlyDownloads(f)
+  })
+
+  test('is converted again after a downgrade only if the user deletes the database', async (t) => {
+    const f = await restore(t)
+    await f.restartAgent()
+    await f.stopAgent()
+    fs.cpSync(join(f.baseDir, 'data/0.6.0'), join(f.baseDir, 'data'), { recursive: true })
+    await assert.rejects(f.restartAgent(), /0\.6\.0 has saved torrents there since the upgrade/)
+    fs.rmSync(f.statePath)
+    await f.restartAgent()
+    await assertRemovesOnlyDownloads(f)
+  })
+
   test('is rejected and left unchanged if a torrent has run without an ownership ledger', async (t) => {
     const f = await restore(t, (text) => text.replace('"hasLedger":true,', ''))
     fs.rmSync(join(f.baseDir, `data/torrents/${ALBUM.infoHash}.files`))
@@ -136,4 +180,8 @@ describe('a data directory of release 0.6.0', CONCURRENT_TEST_OPTIONS, () => {
     await assert.rejects(f.restartAgent(), new RegExp(`${ALBUM.infoHash} .* file ownership.*new --data-dir`))
     assert.deepEqual(changeTimes(), before)
   })
+})
+
+test('the conversion can be interrupted at each step', async (t) => {
+  await assertSurvivesCrashAtEachStep(t, join((await restore(t)).baseDir, 'data'), 50)
 })

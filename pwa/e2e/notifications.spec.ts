@@ -1,11 +1,12 @@
 // Tests push notifications, from a real agent through a local push service to the service worker.
 
-import { readFileSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type BrowserContext, expect, type Page } from '@playwright/test'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { startPushService } from '@skep/testing/push-service.ts'
+import { readStateText } from '../../agent/storage/sim/state.ts'
 import { openSettings } from './support/settings.ts'
 import { test } from './support/test.ts'
 import { PHONE, type Testbed } from './support/testbed.ts'
@@ -121,5 +122,5 @@ test('notifies of a completed download, opens the torrent on a click and deletes
   service.nextResponse.status = 410
   await agent.run('add', await seeder.publishRandom('song.bin', 1 << 18))
   await service.message(2)
-  await expect.poll(() => readFileSync(join(agent.dataDir, 'push.json'), 'utf8')).not.toContain(endpoint)
+  await expect.poll(() => readStateText(join(agent.dataDir, 'state.db'), 'push')).not.toContain(endpoint)
 })

@@ -1,6 +1,6 @@
 // Tests speed limits, the data saver and the settings screen.
 
-import { mkdirSync, rmSync } from 'node:fs'
+import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from '@playwright/test'
 import { assertNoOverflow } from './support/accessibility.ts'
@@ -24,17 +24,26 @@ test('the alternative speed button asks for limits when none are set, and never 
   expect(active).not.toMatch(/none|no limit/)
 })
 
-test('browser settings still work when the agent cannot access its settings file', async ({ testbed }) => {
+test('browser settings still work when the agent cannot access its state', async ({ testbed }) => {
   const agent = await testbed.startAgent()
-  const path = join(agent.dataDir, 'settings.json')
-  rmSync(path, { force: true })
-  // A directory at this path makes saving fail.
-  mkdirSync(path)
+  const path = join(agent.dataDir, 'state.db')
+  // The log disappears when the idle agent closes its database. Without the file, it cannot open it again.
+  await expect.poll(() => existsSync(`${path}-wal`), { timeout: 30_000 }).toBe(false)
+  rmSync(path)
   const page = await testbed.openPage(agent.url, PHONE)
   await openSettings(page, 'App')
   await expect(page.getByText(/^Failed: /)).toBeVisible()
   await page.getByLabel('Language').selectOption('Español')
   await expect(page.getByRole('heading', { name: 'Ajustes' })).toBeVisible()
+})
+
+test('the torrent list says that the agent has restored its state', async ({ testbed }) => {
+  const agent = await testbed.startAgent()
+  agent.kill()
+  rmSync(join(agent.dataDir, 'state.db'))
+  await agent.start()
+  const page = await testbed.openPage(agent.url, PHONE)
+  await expect(page.getByRole('alert').filter({ hasText: 'was damaged or missing' })).toBeVisible()
 })
 
 test('the settings say why peers cannot connect, in both languages', async ({ testbed }) => {

@@ -1,7 +1,7 @@
 // A torrent's seeding time, idle time and time of the last transfer. The time is an argument.
 
 import { seedingSecondsOf } from '@skep/wire/agent/seeding.ts'
-import type { TorrentRecord } from '../state/state-store.ts'
+import type { TorrentRecord } from '../state/record.ts'
 
 type SavedTimes = Pick<TorrentRecord, 'seedingSeconds' | 'idleSeconds' | 'lastActiveAt'>
 type TransferTotals = Pick<TorrentRecord, 'downloadedBytes' | 'uploadedBytes'>

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RECORD_DEFAULTS } from '../state/state-store.ts'
+import { RECORD_DEFAULTS } from '../state/record.ts'
 import { TorrentActivity } from './activity.ts'
 import { assignSlots, moveByOnePlace, type QueueEntry } from './queue.ts'
 import { applyTrackerEdit, withReplacedPasskey } from './tracker-edits.ts'

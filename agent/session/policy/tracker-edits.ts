@@ -5,7 +5,7 @@ import type { Command } from '@skep/wire/agent/control.ts'
 import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import { trackerOrigin } from '../../discovery/trackers/trackers.ts'
 import { CommandError } from '../state/command-error.ts'
-import { MAX_URLS_PER_LIST, type TorrentRecord } from '../state/state-store.ts'
+import { MAX_URLS_PER_LIST, type TorrentRecord } from '../state/record.ts'
 
 type TrackerLists = Pick<TorrentRecord, 'tiers' | 'trackers'>
 export type TrackerEdit = Pick<Extract<Command, { command: 'trackers' }>, 'add' | 'remove' | 'replace'>

@@ -7,7 +7,7 @@ import type { TorrentRun } from '../../engine/torrent-loop.ts'
 import type { ContentsOutline } from '../../storage/guard/ledger.ts'
 import type { Candidate, PeerRank } from '../../torrent/state/events.ts'
 import { CommandError } from './command-error.ts'
-import type { TorrentRecord } from './state-store.ts'
+import type { PeerSettings, TorrentRecord } from './record.ts'
 
 const PRIORITY_VALUES: { readonly [P in FilePriority]: number } = { skip: 0, low: 1, normal: 2, high: 3 }
 const RANK_BY_PEER_PRIORITY: { readonly [P in PeerPriority]: PeerRank } = {
@@ -21,19 +21,6 @@ const RANK_BY_PEER_PRIORITY: { readonly [P in PeerPriority]: PeerRank } = {
 export type RateLimitsUpdate = {
   readonly down?: number | null | undefined
   readonly up?: number | null | undefined
-}
-
-/**
- * Settings for a peer. They apply per IP address, because most peers use a new source port for each
- * connection.
- */
-export type PeerSettings = {
-  readonly priority: PeerPriority
-  /** The port from the user's most recent command for this peer. */
-  readonly port: number
-  /** Rate limits in bytes per second. Null means that the peer has no limit of its own. */
-  readonly down: number | null
-  readonly up: number | null
 }
 
 const DEFAULT_PEER_SETTINGS = { priority: 'normal', down: null, up: null } as const

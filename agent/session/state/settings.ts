@@ -1,17 +1,16 @@
-// The run-time settings and the categories, stored in settings.json. The file holds only the settings that
-// were changed at run time, so the startup options keep applying to all others.
+// The run-time settings and the categories. The state database holds only the settings that were changed at
+// run time, so the startup options keep applying to all others.
 
-import { join, resolve } from 'node:path'
+import { resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
-import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { Category, Settings } from '@skep/wire/agent/control.ts'
 import { categoryNameSchema, settingsFields } from '@skep/wire/agent/control-fields.ts'
 import * as v from 'valibot'
-import { readFileIfExists } from '../../storage/fs/state-files.ts'
+import type { StateDatabase } from '../../storage/database/database.ts'
 import type { AllowedPaths } from './allowed-paths.ts'
 import { CommandError } from './command-error.ts'
-import { writeStateFile } from './state-store.ts'
+import { saveChanges } from './state-store.ts'
 
 const MAX_CATEGORIES = 1000
 
@@ -19,7 +18,6 @@ const MAX_CATEGORIES = 1000
 const OPTION_SETTINGS = ['listenPort', 'downloadDir', 'incompleteDir', 'dht', 'encryption'] as const
 
 type StartupOptions = Pick<Settings, (typeof OPTION_SETTINGS)[number]> & {
-  readonly dataDir: string
   readonly maxDown: number | null
   readonly maxUp: number | null
 }
@@ -27,13 +25,20 @@ type StartupOptions = Pick<Settings, (typeof OPTION_SETTINGS)[number]> & {
 /** A settings update. Undefined fields stay unchanged. */
 export type SettingsUpdate = { readonly [K in keyof Settings]?: Settings[K] | undefined }
 
-const SettingsFile = v.object({
+const StoredSettings = v.object({
   format: v.optional(v.literal(1)),
   ...v.partial(v.object(settingsFields)).entries,
   categories: v.optional(v.array(v.object({ name: categoryNameSchema, folder: v.nullable(v.string()) })), []),
-  /** The values of the startup options when the file was written. */
+  /** The values of the startup options when the settings were saved. */
   options: v.optional(v.record(v.string(), v.unknown()), {}),
 })
+
+/** Parses stored settings. Throws a `UsageError` that names `path` if they are invalid. */
+export function parseSettings(text: string, path: string) {
+  const read = v.safeParse(v.pipe(v.string(), v.parseJson(), StoredSettings), text)
+  if (read.success) return read.output
+  throw new UsageError(`cannot read ${path}: ${read.issues[0].message}; fix it or delete it`)
+}
 
 function defaultSettings(options: StartupOptions): Settings {
   return {
@@ -54,31 +59,32 @@ export class SettingsStore {
   settings: Settings
   /** Sorted by name. The array is replaced only when a category changes. */
   categories: readonly Category[] = []
-  private readonly path: string
+  private readonly database: StateDatabase
   private readonly defaults: Settings
   private overrides: Partial<Settings> = {}
-  private readonly oneAtATime = limitConcurrency(1)
 
-  private constructor(options: StartupOptions) {
-    this.path = join(options.dataDir, 'settings.json')
+  private constructor(options: StartupOptions, database: StateDatabase) {
+    this.database = database
     this.settings = this.defaults = defaultSettings(options)
   }
 
-  /** Rejects with a `UsageError` if the file is invalid. */
   static async load(
     options: StartupOptions,
+    database: StateDatabase,
     allowedPaths: AllowedPaths,
     log: Logger,
   ): Promise<SettingsStore> {
-    const store = new SettingsStore(options)
-    const text = await readFileIfExists(store.path)
+    const store = new SettingsStore(options, database)
+    const text = database.readSync('settings')
     if (text === null) return store
-    const read = v.safeParse(v.pipe(v.string(), v.parseJson(), SettingsFile), String(text))
-    if (!read.success)
-      throw new UsageError(`cannot read ${store.path}: ${read.issues[0].message}; fix it or delete it`)
-    const { format, categories, options: earlierOptions, ...overrides } = read.output
+    const {
+      format,
+      categories,
+      options: earlierOptions,
+      ...overrides
+    } = v.parse(StoredSettings, JSON.parse(String(text)))
     if (format === undefined) {
-      // A file without `format` has these directories with their symbolic links resolved.
+      // Settings without `format` have these directories with their symbolic links resolved.
       for (const category of categories) category.folder &&= allowedPaths.asGiven(category.folder, [])
       overrides.downloadDir &&= allowedPaths.asGiven(overrides.downloadDir, [])
       overrides.incompleteDir &&= allowedPaths.asGiven(overrides.incompleteDir, [])
@@ -137,11 +143,7 @@ export class SettingsStore {
 
   private save(): Promise<void> {
     const options = Object.fromEntries(OPTION_SETTINGS.map((name) => [name, this.defaults[name]]))
-    return this.oneAtATime(() =>
-      writeStateFile(
-        this.path,
-        JSON.stringify({ format: 1, ...this.overrides, categories: this.categories, options }),
-      ),
-    )
+    const text = JSON.stringify({ format: 1, ...this.overrides, categories: this.categories, options })
+    return saveChanges(this.database, [['settings', text]])
   }
 }

@@ -1,13 +1,19 @@
 // The store of torrent records.
 
 import assert from 'node:assert/strict'
+import { join } from 'node:path'
 import { test } from 'node:test'
+import { StateDatabase } from '../../storage/database/database.ts'
+import { openTestDatabase } from '../../storage/sim/state.ts'
 import { makeTempDir } from '../../test/running-agent.case.ts'
-import { RECORD_DEFAULTS, type TorrentRecord, TorrentRecordStore } from './state-store.ts'
+import { RECORD_DEFAULTS, type TorrentRecord } from './record.ts'
+import { TorrentRecordStore } from './state-store.ts'
 
 test('concurrent saves of one torrent all reject if the record cannot be written', async (t) => {
-  // The directory for the records does not exist.
-  const store = new TorrentRecordStore(await makeTempDir(t))
+  // The database does not exist.
+  const dir = await makeTempDir(t)
+  const store = new TorrentRecordStore(new StateDatabase(join(dir, 'missing')), dir)
+  t.after(() => store.database.close())
   const record: TorrentRecord = {
     ...RECORD_DEFAULTS,
     infoHash: 'a'.repeat(40),
@@ -22,8 +28,9 @@ test('concurrent saves of one torrent all reject if the record cannot be written
   )
 })
 
-test('loads a record as it was saved', async (t) => {
-  const store = new TorrentRecordStore(await makeTempDir(t))
+test('loads a record as it was saved, and reports an invalid one', async (t) => {
+  const dir = await makeTempDir(t)
+  const store = new TorrentRecordStore(await openTestDatabase(join(dir, 'state')), dir)
   const text = 'a "\\\n\u2028\u{1f600}'
   const record: TorrentRecord = {
     ...RECORD_DEFAULTS,
@@ -39,7 +46,14 @@ test('loads a record as it was saved', async (t) => {
     customPaths: { 0: text },
     origin: { path: text, fingerprint: text },
   }
-  await store.loadAll(assert.fail)
   await store.save(record)
-  assert.deepEqual(await store.loadAll(assert.fail), [record])
+  assert.deepEqual(store.loadAll(assert.fail), [{ record, outline: undefined }])
+  await store.save({ ...record, paused: 'yes' as never })
+  const errors: string[] = []
+  assert.deepEqual(
+    store.loadAll((_, reason) => errors.push(reason)),
+    [],
+  )
+  assert.deepEqual(errors, ['the field paused is invalid'])
+  await store.database.close()
 })

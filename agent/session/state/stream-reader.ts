@@ -4,7 +4,7 @@
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import type { TorrentRun } from '../../engine/torrent-loop.ts'
 import type { MediaFile } from './controlled-agent.ts'
-import type { TorrentRecord } from './state-store.ts'
+import type { TorrentRecord } from './record.ts'
 
 /**
  * Maximum size of one read. Reads are aligned to this size within a piece, like the chunks of the read cache.

@@ -9,6 +9,7 @@ import { basename, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { openLogger } from '@skep/runtime/log.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
+import { editState } from '../../storage/sim/state.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../../test/running-agent.case.ts'
 import { type PublishDirWatcherOptions, watchPublishFolder } from './publish-dir.ts'
 
@@ -107,10 +108,12 @@ test('hybrid torrents published by an older Skep release keep their info-hash un
   await old.stop()
   // Add to each saved torrent record the `origin` field as --publish-dir wrote it in an older Skep release.
   for (const [i, name] of names.entries()) {
-    const [path, record] = [join(publishDir, name), join(baseDir, `data/torrents/${hashes[i]}.json`)]
+    const path = join(publishDir, name)
     const { size, mtimeNs } = await stat(path, { bigint: true })
     const origin = { path, scan: hash('sha256', `,${size},${mtimeNs}`) }
-    await writeFile(record, JSON.stringify({ ...JSON.parse(await readFile(record, 'utf8')), origin }))
+    editState(join(baseDir, 'data/state.db'), `record/${hashes[i]}`, (text) =>
+      JSON.stringify({ ...JSON.parse(text), origin }),
+    )
   }
   await utimes(join(publishDir, 'touched'), 1, 1)
   await appendFile(join(publishDir, 'edited'), '!')

@@ -9,7 +9,7 @@ import { setTimeout } from 'node:timers/promises'
 import type { Logger } from '@skep/runtime/log.ts'
 import { isWithin } from '../../storage/fs/mount-points.ts'
 import { isHiddenOrSystemFile, listSourceFiles } from '../create/files.ts'
-import type { PublishDirOrigin, TorrentRecord } from '../state/state-store.ts'
+import type { PublishDirOrigin, TorrentRecord } from '../state/record.ts'
 
 /**
  * Minimum interval between scans, in milliseconds. An entry that is the same in two consecutive scans counts

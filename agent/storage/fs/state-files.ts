@@ -1,7 +1,8 @@
-// Helpers for the agent's small state files, which are written atomically, and for creating directories.
+// Helpers for the few small files outside the state database, which are written atomically,
+// and for creating directories.
 
 import { readFileSync } from 'node:fs'
-import { mkdir, rm } from 'node:fs/promises'
+import { mkdir } from 'node:fs/promises'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import { replaceFileAtomically } from './atomic-write.ts'
 
@@ -25,10 +26,7 @@ export function writeFileAtomic(path: string, bytes: string | Uint8Array): Promi
   return writesByPath.run(path, () => replaceFileAtomically(path, bytes))
 }
 
-/**
- * Returns a file's contents, or null if it does not exist. The read is synchronous: a restart reads several
- * small files per torrent, and the thread pool would multiply their cost.
- */
+/** Returns a file's contents, or null if it does not exist. */
 export async function readFileIfExists(path: string): Promise<Buffer | null> {
   try {
     return readFileSync(path)
@@ -36,8 +34,4 @@ export async function readFileIfExists(path: string): Promise<Buffer | null> {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null
     throw error
   }
-}
-
-export function removeFile(path: string): Promise<void> {
-  return rm(path, { force: true })
 }

@@ -4,9 +4,9 @@
 import { mkdir, realpath } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { StateDatabase } from '../database/database.ts'
 import { directoryIdOf, errnoError } from '../fs/file-state.ts'
 import { isWithin, listMountPoints } from '../fs/mount-points.ts'
-import { readFileIfExists, writeFileAtomic } from '../fs/state-files.ts'
 import { DataUnavailableError } from './errors.ts'
 
 /** How long to wait for allowed directories that an operation does not name. Their disks may not respond. */
@@ -27,7 +27,7 @@ export class WriteBoundary {
   private pendingResolution: Promise<void> | null = null
   /** The mount points that the agent has seen above or below its directories. */
   private knownDisks: string[] = []
-  private knownDisksPath: string | null = null
+  private database: StateDatabase | undefined
 
   constructor(
     allowed: readonly string[] = [],
@@ -39,10 +39,10 @@ export class WriteBoundary {
     this.agentDataDirs = reserved
   }
 
-  /** Loads the known disks from the file at `path`, which also receives later changes. */
-  async load(path: string): Promise<void> {
-    this.knownDisksPath = path
-    this.knownDisks = (await readFileIfExists(path))?.toString().match(/.+/g) ?? []
+  /** Loads the known disks from the database, which also receives later changes. */
+  async load(database: StateDatabase): Promise<void> {
+    this.database = database
+    this.knownDisks = database.readSync('mount-points')?.toString().match(/.+/g) ?? []
     await this.resolveAllowedDirs()
   }
 
@@ -65,8 +65,7 @@ export class WriteBoundary {
       (disk) => !(forgetsMissingDisk && missing.includes(disk)),
     )
     const text = this.knownDisks.join('\n')
-    if (text !== before && this.knownDisksPath)
-      await writeFileAtomic(this.knownDisksPath, text).catch(() => {})
+    if (text !== before) await this.database?.write([['mount-points', text]]).catch(() => {})
     if (missing.length > 0 && !forgetsMissingDisk)
       throw new DataUnavailableError(
         'other',

@@ -131,7 +131,7 @@ export class FileGuard {
   }
 
   /**
-   * Creates and writes many files with one append to the ledger, and returns the files that it has written.
+   * Creates and writes many files with one write of the ledger, and returns the files that it has written.
    * The caller must pass the others to `write`, which handles existing files, conflicts and errors.
    */
   async writeNewFiles(writes: readonly NewFileWrite[], pool: HashPool): Promise<Set<number>> {

@@ -1,4 +1,4 @@
-// Tests that the ownership ledger survives its own encoding, as a snapshot and as appended changes.
+// Tests that the ownership ledger survives its own encoding, when all or only some of its parts are written.
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { makeTempDir } from '../../test/running-agent.case.ts'
 import { TEST_TORRENT_METADATA } from '../sim/restarts.ts'
+import { openTestDatabase } from '../sim/state.ts'
 import { type FileRecord, OwnershipLedger } from './ledger.ts'
 
 const name = fc
@@ -32,29 +33,38 @@ const fields: Record<keyof FileRecord, fc.Arbitrary<unknown>> = {
   wasDownloaded: flag,
 }
 const record = fc.record(fields, { requiredKeys: ['root', 'path', 'role'] }) as fc.Arbitrary<FileRecord>
-const change = fc.record({ file: fc.nat(3), record, directory: root, piece: fc.nat(2 ** 31) })
+const change = fc.record({
+  file: fc.nat(3),
+  record,
+  directory: root,
+  piece: fc.nat(2 ** 31),
+  forgets: fc.nat(40),
+})
 
 test('loads every ledger as it was saved', async (t) => {
-  const path = join(await makeTempDir(t), 'ledger')
+  const saved = { database: await openTestDatabase(join(await makeTempDir(t), 'state')), infoHash: 'test' }
   const stateOf = ({ root, files, directories, writes: { writtenRegions } }: OwnershipLedger) =>
-    structuredClone({ root, files, directories, writtenRegions })
-  const property = fc.asyncProperty(root, fc.array(change, { minLength: 1 }), async (root, changes) => {
-    const ledger = new OwnershipLedger(TEST_TORRENT_METADATA, path)
-    ledger.setTentativePaths(root, ['a', 'b', 'c'], 'none')
-    ledger.hasFinalPaths = true
-    await ledger.writeSnapshotIfChanged()
-    for (const { file, record, directory, piece } of changes) {
-      ledger.updateFileRecord(file, record)
-      ledger.recordCreatedDirectory(directory)
-      await ledger.recordWrite(piece)
-    }
-    for (const write of ['writePendingChanges', 'writeSnapshotIfChanged'] as const) {
-      await ledger[write]()
-      const loaded = new OwnershipLedger(TEST_TORRENT_METADATA, path)
-      await loaded.load()
-      assert.deepEqual(stateOf(loaded), stateOf(ledger))
-    }
-    await ledger.delete()
-  })
-  await fc.assert(property, { numRuns: 20 })
+    JSON.parse(JSON.stringify({ root, files, directories: [...directories], regions: [...writtenRegions] }))
+  const property = fc.asyncProperty(
+    root,
+    fc.array(change, { minLength: 1, maxLength: 100, size: 'max' }),
+    async (root, changes) => {
+      const ledger = new OwnershipLedger(TEST_TORRENT_METADATA, saved)
+      ledger.setTentativePaths(root, ['a', 'b', 'c'], 'none')
+      ledger.hasFinalPaths = true
+      await ledger.writeUnlessDiskFull()
+      for (const { file, record, directory, piece, forgets } of changes) {
+        ledger.updateFileRecord(file, record)
+        ledger.recordCreatedDirectory(directory)
+        await ledger.recordWrite(piece)
+        if (forgets === 0) ledger.forgetDirectory(ledger.directories.values().next().value!)
+        if (forgets === 1) ledger.forgetWrites()
+        await ledger.writePendingChanges()
+        const loaded = new OwnershipLedger(TEST_TORRENT_METADATA, saved)
+        loaded.load()
+        assert.deepEqual(stateOf(loaded), stateOf(ledger))
+      }
+    },
+  )
+  await fc.assert(property, { numRuns: 20 }).finally(() => saved.database.close())
 })

@@ -1,19 +1,18 @@
 // A torrent's ledger: where each of its files is, and what the agent may do with it. See
 // docs/decisions/0029-file-ownership.md.
 //
-// On disk, the ledger is a file of JSON lines. The first line is a snapshot, and each further line is one
-// change. Appends are synced in the background, so a power failure can lose the last second of changes. A
-// lost record only makes the agent treat a file that it created as the user's.
+// The state database stores a ledger in parts, so that a change rewrites little. Most changes are synced in
+// the background, so a power failure can lose those of the last second. A lost record only makes the agent
+// treat a file that it created as the user's.
 
-import { appendFile, open, rm } from 'node:fs/promises'
 import { isAbsolute, join, sep } from 'node:path'
 import { intern } from '@skep/runtime/intern.ts'
 import type { ContentFile, Contents } from '@skep/wire/bittorrent/contents.ts'
 import * as v from 'valibot'
-import { replaceFileAtomically } from '../fs/atomic-write.ts'
+import type { SavedTorrent } from '../database/database.ts'
+import type { Change } from '../database/table.ts'
 import type { FileStatSnapshot } from '../fs/file-state.ts'
 import { ignoreDiskFull } from '../fs/free-space.ts'
-import { readFileIfExists } from '../fs/state-files.ts'
 
 /**
  * | role      | the file                                                    | written | `remove --data` |
@@ -95,23 +94,18 @@ export function fullPath({ root, path }: FileLocation): string {
   return isAbsolute(root) && !/[/\\]\.{0,2}([/\\]|$)/.test(joined) ? joined : join(root, path)
 }
 
-const LedgerSnapshot = v.object({
+/** Part N holds entries `N * ENTRIES_PER_PART` and up of each list. */
+const LedgerPart = v.object({
   root: v.string(),
   files: v.array(StoredFileRecord),
   directories: v.array(v.string()),
   regions: v.optional(v.array(v.number()), []),
 })
-const LedgerChangeEntry = v.union([
-  v.object({
-    file: v.pipe(v.number(), v.integer(), v.minValue(0)),
-    record: v.required(StoredFileRecord, ['root']),
-  }),
-  v.object({ directory: v.string() }),
-  v.object({ region: v.number() }),
-])
+const StoredLedgerPart = v.pipe(v.string(), v.parseJson(), LedgerPart)
+const ENTRIES_PER_PART = 32
+const PARTS_DIR_NAME = '.skep-parts'
 
-const FSYNC_DELAY_MS = 1000
-/** Writes are recorded once per region of the torrent, so that a fast download needs few appends. */
+/** Writes are recorded once per region of the torrent, so that a fast download needs few transactions. */
 const REGION_BYTES = 16 * 1024 * 1024
 
 /** What a ledger knows about recent writes. Only `writtenRegions` is stored. */
@@ -139,7 +133,7 @@ export type ContentsOutline = Pick<Contents, 'private' | 'lengthBytes'> & {
 type LedgerOwner = {
   readonly outline: ContentsOutline
   readonly contents: Contents
-  readonly ledgerPath: string | null
+  readonly saved: SavedTorrent | null
 }
 
 const NO_WRITE = Promise.resolve()
@@ -169,23 +163,14 @@ export class OwnershipLedger {
   private createdDirectories: Set<string> | undefined
   private writeHistory: WriteHistory | undefined
   private isDeleted = false
-  private unwrittenChanges: object[] = []
-  /**
-   * True if the ledger file must be rewritten rather than appended to, for example because it is missing or
-   * may end in an incomplete line.
-   */
-  private needsSnapshot = true
-  private hasAppendedSinceSnapshot = false
-  private lastQueuedWrite = NO_WRITE
-  private syncTimer: NodeJS.Timeout | null = null
+  /** The parts that have changed since the last write. Null if all must be written, as after an error. */
+  private changedParts: number[] | null = null
+  private isSynced = true
+  private lastWrite = NO_WRITE
 
-  /** Without a path, the ledger is kept in memory only. */
-  constructor(owner: Contents | LedgerOwner, ledgerPath: string | null = null) {
-    this.owner = 'outline' in owner ? owner : { outline: owner, contents: owner, ledgerPath }
-  }
-
-  private get path(): string | null {
-    return this.isDeleted ? null : this.owner.ledgerPath
+  /** Without `saved`, the ledger is kept in memory only. */
+  constructor(owner: Contents | LedgerOwner, saved: SavedTorrent | null = null) {
+    this.owner = 'outline' in owner ? owner : { outline: owner, contents: owner, saved }
   }
 
   get contents(): Contents {
@@ -215,32 +200,27 @@ export class OwnershipLedger {
     return fullPath(this.files[file]!)
   }
 
-  /**
-   * Reads the ledger file. If it is missing or invalid, the ledger stays empty. Other read errors are thrown.
-   */
-  async load(): Promise<void> {
-    if (this.path === null) return
-    const text = String((await readFileIfExists(this.path)) ?? '')
-    const [first = '', ...rest] = text.split('\n')
-    const snapshot = parseJsonLine(LedgerSnapshot, first)
-    if (snapshot?.files.length !== this.partsFileIndex + 1) return
-    this.root = intern(snapshot.root)
-    for (const record of snapshot.files) record.root ??= this.root
-    // The parsed array has spare capacity, which would cost each dormant torrent over 100 bytes.
-    this.files = snapshot.files.slice() as FileRecord[]
-    for (const directory of snapshot.directories) this.directories.add(directory)
-    for (const region of snapshot.regions) this.writes.writtenRegions.add(region)
-    for (const line of rest) {
-      const change = line === '' ? null : parseJsonLine(LedgerChangeEntry, line)
-      if (change === null) break
-      if ('directory' in change) this.directories.add(change.directory)
-      else if ('region' in change) this.writes.writtenRegions.add(change.region)
-      else if (change.file < this.files.length) this.files[change.file] = change.record
+  /** Reads the stored ledger. If it is missing or invalid, the ledger stays empty. Read errors are thrown. */
+  load(): void {
+    const { saved } = this.owner
+    const values = saved?.database.readAllSync(`ledger/${saved.infoHash}`) ?? []
+    const { success, output: parts } = v.safeParse(v.array(StoredLedgerPart), values.map(String))
+    if (!success) return
+    for (const { root, files } of parts) for (const record of files) record.root ??= intern(root)
+    const files = parts.flatMap((part) => part.files)
+    if (files.length !== this.partsFileIndex + 1) return
+    this.root = intern(parts[0]!.root)
+    // The array has spare capacity, which would cost each dormant torrent over 100 bytes.
+    this.files = files.slice() as FileRecord[]
+    for (const { directories, regions } of parts) {
+      for (const directory of directories) this.directories.add(directory)
+      for (const region of regions) this.writes.writtenRegions.add(region)
     }
     this.hasFinalPaths = true
     this.isUncheckedSinceLoad = true
     this.wasInterrupted = this.files.some(({ dirty }) => dirty) && this.writes.writtenRegions.size > 0
-    this.needsSnapshot = rest.length !== 1 || rest[0] !== ''
+    // A converted ledger has only one part.
+    if (parts.length === this.partCount) this.changedParts = []
   }
 
   /** Sets a tentative path for each file of a torrent whose paths are not final yet. */
@@ -248,22 +228,33 @@ export class OwnershipLedger {
     const hash = (this.contents.infoHashV1 ?? this.contents.infoHashV2)!.toHex().slice(0, 40)
     this.root = root
     this.files = paths.map((path) => ({ root, path, role }))
-    this.files.push({ root, path: join('.skep-parts', hash), role: 'none' })
+    this.files.push({ root, path: join(PARTS_DIR_NAME, hash), role: 'none' })
   }
 
-  /** Updates a file's record in memory, and queues the change for the next write of the ledger file. */
+  /** Updates a file's record in memory, and queues the change for the next write. */
   updateFileRecord(file: number, change: Partial<FileRecord>): void {
     const before = this.files[file]!
     if ((Object.keys(change) as (keyof FileRecord)[]).every((key) => before[key] === change[key])) return
     const record = { ...before, ...change }
     this.files[file] = record
-    this.unwrittenChanges.push({ file, record })
+    this.markChanged(file)
   }
 
   recordCreatedDirectory(directory: string): void {
     if (this.directories.has(directory)) return
     this.directories.add(directory)
-    this.unwrittenChanges.push({ directory })
+    this.markChanged(this.directories.size - 1)
+  }
+
+  forgetDirectory(directory: string): void {
+    if (this.directories.delete(directory)) this.changedParts = null
+  }
+
+  /** Records that the resume data covers all writes so far. */
+  forgetWrites(): void {
+    for (const file of this.files.keys()) this.updateFileRecord(file, { dirty: undefined })
+    if (this.writes.writtenRegions.size > 0) this.changedParts = null
+    this.writes.writtenRegions.clear()
   }
 
   regionOf(piece: number): number {
@@ -275,12 +266,12 @@ export class OwnershipLedger {
     const region = this.regionOf(piece)
     if (this.writes.writtenRegions.has(region)) return
     this.writes.writtenRegions.add(region)
-    this.unwrittenChanges.push({ region })
+    this.markChanged(this.writes.writtenRegions.size - 1)
     await this.writePendingChanges()
   }
 
   setDownloadDir(root: string): void {
-    this.needsSnapshot ||= root !== this.root
+    if (root !== this.root) this.changedParts = null
     this.root = root
   }
 
@@ -288,87 +279,87 @@ export class OwnershipLedger {
    * Writes the pending changes without syncing them, so they survive a process crash but not a power failure.
    */
   writePendingChanges(): Promise<void> {
-    return this.enqueueWrite((path) => this.appendPendingChanges(path))
+    return this.write(false)
   }
 
   /** Writes the pending changes and syncs them, so that they survive a power failure. */
   writeAndFsyncChanges(): Promise<void> {
-    return this.enqueueWrite(async (path) => {
-      await this.appendPendingChanges(path)
-      if (!this.hasAppendedSinceSnapshot) return
-      await using file = await open(path, 'r+')
-      await file.datasync()
-    })
+    return this.write(true)
   }
 
   /**
-   * Atomically replaces the ledger file with a synced snapshot that includes all pending changes. A full disk
-   * is no error, so that torrents can be seeded and deleted. The next write then stores the snapshot.
+   * Like `writeAndFsyncChanges`, but a full disk is no error, so that torrents can be seeded and deleted. The
+   * next write then stores the changes.
    */
-  writeSnapshotIfChanged(): Promise<void> {
-    return this.enqueueWrite(async (path) => {
-      if (this.needsSnapshot || this.hasAppendedSinceSnapshot || this.unwrittenChanges.length > 0)
-        await this.writeSnapshot(path)
-    }).catch(ignoreDiskFull)
+  writeUnlessDiskFull(): Promise<void> {
+    return this.write(true).catch(ignoreDiskFull)
   }
 
-  /** Deletes the stored ledger. Later changes are not stored. */
-  async delete(): Promise<void> {
-    const { path } = this
+  /** Stops storing the ledger, because its torrent is being removed. */
+  detach(): void {
     this.isDeleted = true
-    await this.lastQueuedWrite
-    if (path !== null) await rm(path, { force: true })
   }
 
-  private enqueueWrite(work: (path: string) => Promise<void>): Promise<void> {
-    const done = this.lastQueuedWrite.then(async () => {
-      if (this.path !== null && this.hasFinalPaths) await work(this.path)
-      else this.unwrittenChanges = []
+  private get partCount(): number {
+    const sizes = [
+      this.files.length,
+      this.createdDirectories?.size ?? 0,
+      this.writeHistory?.writtenRegions.size ?? 0,
+    ]
+    return Math.ceil(Math.max(...sizes) / ENTRIES_PER_PART)
+  }
+
+  private markChanged(index: number): void {
+    const part = Math.floor(index / ENTRIES_PER_PART)
+    if (this.changedParts?.at(-1) !== part) this.changedParts?.push(part)
+  }
+
+  private write(isDurable: boolean): Promise<void> {
+    const { saved } = this.owner
+    if (saved === null || this.isDeleted || !this.hasFinalPaths) return NO_WRITE
+    if (this.changedParts?.length === 0 && (this.isSynced || !isDurable)) return this.lastWrite
+    this.isSynced = isDurable
+    this.lastWrite = saved.database.write(() => this.takeChanges(saved.infoHash), { isDurable })
+    this.lastWrite.catch(() => (this.changedParts = null))
+    return this.lastWrite
+  }
+
+  private takeChanges(infoHash: string): Change[] {
+    const { root, changedParts } = this
+    if (this.isDeleted || changedParts?.length === 0) return []
+    this.changedParts = []
+    const [directories, regions] = [
+      [...(this.createdDirectories ?? [])],
+      [...(this.writeHistory?.writtenRegions ?? [])],
+    ]
+    const changes = Array.from(new Set(changedParts ?? Array(this.partCount).keys()), (part): Change => {
+      const slice = <T>(all: T[]): T[] => all.slice(part * ENTRIES_PER_PART, (part + 1) * ENTRIES_PER_PART)
+      const files = slice(this.files).map((record) =>
+        record.root === root ? { ...record, root: undefined } : record,
+      )
+      return [
+        ledgerPartKey(infoHash, part),
+        JSON.stringify({ root, files, directories: slice(directories), regions: slice(regions) }),
+      ]
     })
-    this.lastQueuedWrite = done.catch((error) => {
-      // Name the file, because it may be on another disk than the download.
-      error.path ??= this.path
-      this.needsSnapshot = true
-    })
-    return done
-  }
-
-  private async appendPendingChanges(path: string): Promise<void> {
-    if (this.needsSnapshot) return await this.writeSnapshot(path)
-    if (this.unwrittenChanges.length === 0) return
-    await appendFile(
-      path,
-      this.unwrittenChanges
-        .splice(0)
-        .map((change) => `${JSON.stringify(change)}\n`)
-        .join(''),
-    )
-    this.hasAppendedSinceSnapshot = true
-    this.syncTimer ??= setTimeout(() => {
-      this.syncTimer = null
-      // Sync the appended lines in the background. If that fails, the next write rewrites the whole ledger
-      // file and reports any error.
-      this.writeAndFsyncChanges().catch(() => {})
-    }, FSYNC_DELAY_MS).unref()
-  }
-
-  private async writeSnapshot(path: string): Promise<void> {
-    const { root } = this
-    const files = this.files.map((record) => (record.root === root ? { ...record, root: undefined } : record))
-    this.unwrittenChanges = []
-    this.needsSnapshot = false
-    this.hasAppendedSinceSnapshot = false
-    await replaceFileAtomically(
-      path,
-      `${JSON.stringify({ root, files, directories: [...this.directories], regions: [...this.writes.writtenRegions] })}\n`,
-    )
+    return changedParts ? changes : [[`ledger/${infoHash}`, null], ...changes]
   }
 }
 
-function parseJsonLine<S extends v.GenericSchema>(schema: S, line: string): v.InferOutput<S> | null {
-  try {
-    return v.parse(schema, JSON.parse(line))
-  } catch {
-    return null
-  }
+export function ledgerPartKey(infoHash: string, part: number): string {
+  return `ledger/${infoHash}/${String(part).padStart(6, '0')}`
+}
+
+/** Returns a stored part in which all files and directories are the user's, and no transfer is pending. */
+export function withoutOwnership(text: string): string | null {
+  const { success, output: part } = v.safeParse(StoredLedgerPart, text)
+  if (!success) return null
+  const files = part.files.map(({ root, path, role, id }) => ({
+    root,
+    path,
+    // The ID would let an empty file count as created. Only the parts file needs it, to be recognized.
+    id: path.startsWith(PARTS_DIR_NAME + sep) ? id : undefined,
+    role: isWritableRole(role) ? 'adopted' : role,
+  }))
+  return JSON.stringify({ root: part.root, files, directories: [] })
 }

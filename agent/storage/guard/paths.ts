@@ -138,8 +138,7 @@ export class TorrentPathManager {
       const mayRemove = directory !== keep && (await this.isDirectoryAllowed(dirname(directory), root))
       if (mayRemove && !this.registry.othersNeedDirectory(this.ledger, directory))
         await rmdir(directory).catch(() => {})
-      if (!(await lstat(directory).catch(() => null))?.isDirectory())
-        this.ledger.directories.delete(directory)
+      if (!(await lstat(directory).catch(() => null))?.isDirectory()) this.ledger.forgetDirectory(directory)
     }
   }
 

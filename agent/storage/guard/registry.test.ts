@@ -9,6 +9,7 @@ import { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { SharedDiskResources } from '../io/disk.ts'
 import { renameTorrentFile } from '../ownership/move.ts'
+import { openTestDatabase } from '../sim/state.ts'
 import {
   BLOCK_BYTES,
   createTempDir,
@@ -26,11 +27,12 @@ async function openStoresInOneDirectory(t: TestContext, torrents: readonly Conte
   const [disk, top] = [new SharedDiskResources(), createTempDir()]
   const root = join(top, 'downloads')
   mkdirSync(root)
+  const database = await openTestDatabase(join(top, 'state'))
   const opened = []
   for (const [i, contents] of torrents.entries()) {
     const [ledger, events] = [new OwnershipLedger(contents), recordStoreEvents()]
     disk.registry.ledgers.add(ledger)
-    const options = { ledger, resumeDataPath: join(top, `state-${i}`) }
+    const options = { ledger, saved: { database, infoHash: String(i) } }
     const open = async () => {
       const store = await openStore(contents, root, disk, events, options)
       t.after(() => store.close())
@@ -88,7 +90,7 @@ for (const action of ['writes', 'is opened'])
     await (await download(first, 0)).close()
     let claim = Promise.resolve(second.store)
     // The rename saves the ledger between its search for other users and its first step.
-    t.mock.method(first.ledger, 'writeSnapshotIfChanged').mock.mockImplementationOnce(async () => {
+    t.mock.method(first.ledger, 'writeUnlessDiskFull').mock.mockImplementationOnce(async () => {
       claim = action === 'writes' ? download(second, 1) : second.store.close().then(second.open)
       await Promise.race([claim, sleep(300)])
     })

@@ -123,7 +123,7 @@ export async function recoverInterruptedTransfers(ledger: OwnershipLedger): Prom
       ledger.updateFileRecord(file, { transfer: undefined })
     }
   }
-  await ledger.writeSnapshotIfChanged()
+  await ledger.writeUnlessDiskFull()
 }
 
 /**

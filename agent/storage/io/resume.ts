@@ -54,6 +54,20 @@ export function encodeResumeData(contents: Contents, state: ResumeData): Uint8Ar
     unverified: [...state.unverifiedFiles],
     doubt: state.doubtProgress && [state.doubtProgress.fingerprint, state.doubtProgress.pieces],
   })
+  return withHeader(body)
+}
+
+/** Returns resume data with which all files are hashed, and lost ones count as missing, or null. */
+export function withoutFileStats(bytes: Uint8Array): Uint8Array | null {
+  const state = decodeDictionary(bytes)
+  const stats = state?.get('stats') ?? state?.get('marks')
+  if (!(stats instanceof Uint8Array)) return null
+  return withHeader(
+    encode({ ...Object.fromEntries(state!), stats: new Uint8Array(stats.length), doubt: undefined }),
+  )
+}
+
+function withHeader(body: Uint8Array): Uint8Array {
   const bytes = Buffer.alloc(HEADER_BYTES + body.length)
   bytes.set(MAGIC)
   bytes.writeUInt32BE(crc32(body), MAGIC.length)
@@ -61,15 +75,19 @@ export function encodeResumeData(contents: Contents, state: ResumeData): Uint8Ar
   return bytes
 }
 
-/** Decodes resume data. Returns null if it is invalid or belongs to another torrent. Never throws. */
-export function decodeResumeData(contents: Contents, bytes: Uint8Array): ResumeData | null {
+function decodeDictionary(bytes: Uint8Array): ReadonlyMap<string, Bencode> | null {
   const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
   if (all.length < HEADER_BYTES || !all.subarray(0, MAGIC.length).equals(MAGIC)) return null
   const body = all.subarray(HEADER_BYTES)
   if (all.readUInt32BE(MAGIC.length) !== crc32(body)) return null
   const decoded = decode(body, BENCODE_LIMITS)
-  if (!decoded.ok || !(decoded.value instanceof Map)) return null
-  const state: ReadonlyMap<string, Bencode> = decoded.value
+  return decoded.ok && decoded.value instanceof Map ? decoded.value : null
+}
+
+/** Decodes resume data. Returns null if it is invalid or belongs to another torrent. Never throws. */
+export function decodeResumeData(contents: Contents, bytes: Uint8Array): ResumeData | null {
+  const state = decodeDictionary(bytes)
+  if (state === null) return null
   const [torrent, have] = [state.get('torrent'), state.get('have')]
   // Resume data without `stats` has the keys `marks`, `aside` and `unproven` instead.
   const stats = state.get('stats') ?? state.get('marks')

@@ -226,7 +226,7 @@ export async function recordOwnershipInLedger(
   ledger.writes.inherited.clear()
   ledger.hasFinalPaths = true
   ledger.isUncheckedSinceLoad = false
-  await ledger.writeSnapshotIfChanged()
+  await ledger.writeUnlessDiskFull()
 }
 
 /** True for a pad file, and for a skipped file that the agent has not written to. */

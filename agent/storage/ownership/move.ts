@@ -204,10 +204,15 @@ async function relocateFiles(
   )
   const transfers = new Set(steps.filter(({ action }) => action === 'move' || action === 'duplicate'))
   if (transfers.size > 0) await throwIfTargetLacksSpace(ledger, inspection, transfers, root)
-  await onPlanned()
+  const previousRoot = ledger.root
   ledger.setDownloadDir(root)
   for (const { file, target } of transfers) ledger.updateFileRecord(file, { transfer: target })
-  await recordOwnershipInLedger(data, inspection)
+  // The torrent's record and its ledger get the plan in one transaction.
+  await Promise.all([onPlanned(), recordOwnershipInLedger(data, inspection)]).catch((error) => {
+    ledger.setDownloadDir(previousRoot)
+    for (const { file } of transfers) ledger.updateFileRecord(file, { transfer: undefined })
+    throw error
+  })
   const saved = await dropConflictsFromResumeData(data, inspection)
   const fileStats = [...(saved?.fileStats ?? [])]
   const unverifiedFiles = new Set(saved?.unverifiedFiles)
@@ -248,7 +253,7 @@ async function relocateFiles(
     )
   } finally {
     await recoverInterruptedTransfers(ledger)
-    await ledger.writeSnapshotIfChanged()
+    await ledger.writeUnlessDiskFull()
     if (saved !== null)
       await data.saveResumeData({
         ...withVerifiedPieces(saved, inspection),
@@ -485,7 +490,7 @@ async function transferFile(
   // after a crash it may no longer know the source's path.
   if (action === 'duplicate' && record.role === 'created') {
     passOwnershipToOtherTorrents(ledger, fullPath(record), state, users)
-    for (const user of users) await user.ledger.writePendingChanges()
+    await Promise.all(users.map((user) => user.ledger.writePendingChanges()))
   }
   // A hard link to an incomplete file would let two torrents write to it without knowing of each other.
   const mayLink = isFileComplete(data, inspection, file)

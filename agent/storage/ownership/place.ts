@@ -112,7 +112,7 @@ export async function checkFilesAndResolvePaths(
     } else if (isWritableRole(verdict) && file !== ledger.partsFileIndex)
       fileStats[file] = await truncateToTorrentLength(data, file, fileStats[file]!)
   }
-  await ledger.writeSnapshotIfChanged()
+  await ledger.writeUnlessDiskFull()
   return { ...inspection, fileStats }
 }
 

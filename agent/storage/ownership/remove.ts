@@ -98,7 +98,7 @@ export async function deleteFiles(
     if (result && !(result instanceof Error)) deleted++
     else kept.push({ path: doomedPaths[i]!, reason: result ? 'readonly' : 'modified' })
   const error = results.find((result) => result instanceof Error) ?? null
-  for (const user of [...users.values()].flat()) await user.ledger.writeSnapshotIfChanged()
+  await Promise.all([...users.values()].flat().map((user) => user.ledger.writeUnlessDiskFull()))
   // The inspection also recognizes a copy of the parts file.
   ledger.updateFileRecord(ledger.partsFileIndex, { id: inspection.fileStats.at(-1)?.fileId })
   await deletePartsFile(ledger)

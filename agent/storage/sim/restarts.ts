@@ -4,10 +4,12 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { Random } from '@skep/testing/sim/random.ts'
+import type { StateDatabase } from '../database/database.ts'
 import { OwnershipLedger } from '../guard/ledger.ts'
 import { SharedDiskResources } from '../io/disk.ts'
 import type { TorrentFilesContext } from '../ownership/inspect.ts'
 import { loadTorrentFilesContext, openStore, type StoreOptions, type TorrentStore } from '../store.ts'
+import { openTestDatabase } from './state.ts'
 import {
   BLOCK_BYTES,
   createTempDir,
@@ -25,23 +27,24 @@ export const TORRENT_DATA = new Random(3).bytes(FILE_LENGTHS.reduce((sum, length
 export const TEST_TORRENT_METADATA = makeTorrentMetadata(FILE_LENGTHS, PIECE_BYTES, TORRENT_DATA)
 export const PIECE_COUNT = TEST_TORRENT_METADATA.piecesCount
 
-export type StoragePaths = { readonly downloadDir: string; readonly resumeDataPath: string }
+export type StoragePaths = { readonly downloadDir: string; readonly statePath: string }
 
 export function newStoragePaths(): StoragePaths {
   const top = createTempDir()
-  return { downloadDir: join(top, 'downloads'), resumeDataPath: join(top, 'state') }
+  return { downloadDir: join(top, 'downloads'), statePath: join(top, 'state') }
 }
 
 export type OpenedStore = {
   readonly store: TorrentStore
   readonly disk: SharedDiskResources
+  readonly database: StateDatabase
   readonly events: RecordedStoreEvents
   readonly piecesHashedOnOpen: number
 }
 
 /** Opens the test torrent's store as a restarted agent would, and counts the pieces hashed while opening. */
 export async function openTestStore(
-  { downloadDir, resumeDataPath }: StoragePaths,
+  { downloadDir, statePath }: StoragePaths,
   options: StoreOptions = {},
   disk = new SharedDiskResources(),
 ): Promise<OpenedStore> {
@@ -49,44 +52,58 @@ export async function openTestStore(
   let piecesHashedOnOpen = 0
   // Count only hashing progress. Copies report progress in bytes, so their total exceeds the piece count.
   const progress = (_: number, total: number): unknown => total <= PIECE_COUNT && piecesHashedOnOpen++
+  const state = await loadState(statePath)
+  const { database } = state.saved
   const store = await openStore(TEST_TORRENT_METADATA, downloadDir, disk, events, {
-    resumeDataPath,
-    ledger: await loadLedger(resumeDataPath),
+    ...state,
     progress,
     ...options,
+  }).catch(async (error) => {
+    await database.close()
+    throw error
   })
-  return { store, disk, events, piecesHashedOnOpen }
+  return { store, disk, database, events, piecesHashedOnOpen }
 }
 
-async function loadLedger(stateFile: string): Promise<OwnershipLedger> {
-  const ledger = new OwnershipLedger(TEST_TORRENT_METADATA, `${stateFile}.files`)
-  await ledger.load()
-  return ledger
+/** The test torrent's name in its database. */
+export const TEST_INFO_HASH = 'test'
+const databasesByPath = new Map<string, StateDatabase>()
+
+async function loadState(path: string) {
+  // A store that is still open stands for a crashed process, which no longer holds the database.
+  await databasesByPath.get(path)?.close()
+  const saved = { database: await openTestDatabase(path), infoHash: TEST_INFO_HASH }
+  databasesByPath.set(path, saved.database)
+  const ledger = new OwnershipLedger(TEST_TORRENT_METADATA, saved)
+  ledger.load()
+  return { saved, ledger }
 }
 
 /** Runs `work` on the files of the closed torrent, as a new process would. */
 export async function withClosedTorrentFiles<T>(
-  { resumeDataPath }: StoragePaths,
+  { statePath }: StoragePaths,
   work: (data: TorrentFilesContext) => Promise<T>,
   options: StoreOptions = {},
 ): Promise<T> {
   const disk = new SharedDiskResources()
+  const state = await loadState(statePath)
   try {
     return await work(
       await loadTorrentFilesContext(TEST_TORRENT_METADATA, disk, {
-        resumeDataPath,
-        ledger: await loadLedger(resumeDataPath),
+        ...state,
         ...options,
       }),
     )
   } finally {
     await disk.close()
+    await state.saved.database.close()
   }
 }
 
-export async function closeTestStore({ store, disk }: OpenedStore): Promise<void> {
+export async function closeTestStore({ store, disk, database }: OpenedStore): Promise<void> {
   await store.close()
   await disk.close()
+  await database.close()
 }
 
 export async function downloadPieces(

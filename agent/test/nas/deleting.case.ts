@@ -230,10 +230,9 @@ export function testKeptFiles(start: Start): void {
     await f.addAndCheck(torrent)
     await f.fetchFromSeeder(torrent, 1)
     // Restoring this ledger makes the stop look like a crash.
-    const ledgerPath = join(f.baseDir, `data/torrents/${torrent.infoHash}.files`)
-    const ledger = fs.readFileSync(ledgerPath)
+    const restoreLedger = f.captureState('ledger')
     await f.stopAgent()
-    fs.writeFileSync(ledgerPath, ledger)
+    restoreLedger()
     f.writeFiles({ mine: torrent.data })
     fs.renameSync(f.downloadPath('mine'), f.downloadPath('film.mkv'))
     await f.restartAgent()

@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
-import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
 import { createTorrent } from '../../session/create/create.ts'
 import { readTorrent } from '../../session/sources.ts'
 import { HashPool } from '../../storage/io/hashing/pool.ts'
+import { writeState } from '../../storage/sim/state.ts'
 import { copyWithUserEdit, Fixture, fileContentsByPath, singleFileTorrent } from '../ownership.case.ts'
 import { PIECE_BYTES, type TestTorrent, testTorrent } from '../seeder.case.ts'
 import {
@@ -161,7 +161,7 @@ export function testDoubtedFiles(start: Start): void {
     const [f, slow, other] = [await start(t), largeTorrent(), singleFileTorrent('other.mkv')]
     for (const torrent of [slow, other]) await f.addAndDownload(torrent)
     await f.stopAgent()
-    fs.rmSync(join(f.baseDir, `data/torrents/${slow.infoHash}.resume`))
+    writeState(f.statePath, [[`resume/${slow.infoHash}`, null]])
     const [{ hash }, gate] = [HashPool.prototype, Promise.withResolvers<void>()]
     t.mock.method(HashPool.prototype, 'hash', function (this: HashPool, job: Parameters<typeof hash>[0]) {
       return gate.promise.then(() => hash.call(this, job))

@@ -71,7 +71,7 @@ const includePasskeysSchema = v.optional(v.boolean(), false)
  * Where a torrent's files go below its folder. `subfolder` gives a single file a directory with its name,
  * without the extension. `no-subfolder` leaves out the torrent's own directory.
  */
-const contentLayoutSchema = v.picklist(['original', 'subfolder', 'no-subfolder'])
+export const contentLayoutSchema = v.picklist(['original', 'subfolder', 'no-subfolder'])
 export type ContentLayout = v.InferOutput<typeof contentLayoutSchema>
 
 /** Lets the agent overwrite existing files that differ from the torrent, instead of using another name. */
@@ -540,6 +540,8 @@ export type AgentRow = {
   readonly categories: readonly Category[]
   /** The latest files that removals with data have kept, newest first. */
   readonly keptFiles?: readonly KeptFile[]
+  /** Tells the user for a week that the agent's state was damaged, and what was lost. */
+  readonly warning?: string
 }
 
 export type FileRow = {

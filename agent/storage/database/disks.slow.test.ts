@@ -1,0 +1,80 @@
+// The state database on real file systems that are full or lose power.
+
+import assert from 'node:assert/strict'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { mkdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { mountExt4, mountMergerfs, NEEDS_MERGERFS, NEEDS_ROOT } from '../../test/disks.case.ts'
+import { openTestDatabase, readStateText } from '../sim/state.ts'
+import { createTempDir } from '../sim/torrent.ts'
+
+const TORRENT_COUNT = 300
+
+function mountTmpfs(t: TestContext) {
+  const path = join(createTempDir(), 'disk')
+  mkdirSync(path)
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=24m', 'tmpfs', path])
+  t.after(() => execFileSync('umount', ['-l', path]))
+  const filler = join(path, 'filler')
+  return {
+    path,
+    fill: () =>
+      void spawnSync('dd', ['if=/dev/zero', `of=${filler}`, 'bs=4k', 'oflag=append', 'conv=notrunc']),
+    free: () => rmSync(filler),
+  }
+}
+
+for (const [name, mount, options] of [
+  ['tmpfs', mountTmpfs, NEEDS_ROOT],
+  ['ext4', (t: TestContext) => mountExt4(t, 32), NEEDS_ROOT],
+  ['mergerfs', (t: TestContext) => mountMergerfs(t, 32), NEEDS_MERGERFS],
+] as const)
+  for (const restarts of [false, true])
+    test(
+      `reads and deletes all torrents on a full ${name}${restarts ? ' after a restart' : ''}`,
+      options,
+      async (t) => {
+        const disk = mount(t)
+        const database = await openTestDatabase(join(disk.path, 'state.db'))
+        const keys = Array.from({ length: TORRENT_COUNT }, () => `metainfo/${randomBytes(20).toHex()}`)
+        try {
+          for (const key of keys) await database.write([[key, randomBytes(10_000)]])
+          if (restarts) await database.release()
+          disk.fill()
+          await assert.rejects(database.write([['large', randomBytes(3 << 20)]]), { code: 'ENOSPC' })
+          await assert.rejects(database.copy(), /too little space/)
+          for (const [i, key] of keys.entries()) {
+            // A download takes the space that a removal frees.
+            if (i % 100 === 99 && name === 'tmpfs') disk.fill()
+            assert.equal(database.readSync(key)?.length, 10_000)
+            await database.write([[key, null]], { usesReserve: true })
+          }
+          await database.release()
+          assert.deepEqual(database.readAllSync('metainfo'), [])
+          disk.free()
+          await database.write([['large', randomBytes(3 << 20)]])
+        } finally {
+          await database.close()
+        }
+      },
+    )
+
+test(
+  'a durable write that changes nothing makes the earlier writes survive a power failure',
+  NEEDS_ROOT,
+  async (t) => {
+    const disk = mountExt4(t)
+    const path = join(disk.path, 'state.db')
+    const database = await openTestDatabase(path)
+    await database.write([['same', 'value']])
+    await database.write([['earlier', 'value']], { isDurable: false })
+    await database.write([['same', 'value']])
+    disk.cutPower()
+    await database.close()
+    disk.unmount()
+    disk.mount()
+    assert.equal(readStateText(path, 'earlier'), 'value')
+  },
+)

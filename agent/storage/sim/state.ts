@@ -1,0 +1,58 @@
+// Test helpers that read and edit a state database, to build the state that a crash could have left.
+
+import { copyFileSync, existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { StateDatabase } from '../database/database.ts'
+import { type Change, createDatabase, Table } from '../database/table.ts'
+
+/** Opens the database at `path`, and creates it if it is missing. */
+export async function openTestDatabase(path: string): Promise<StateDatabase> {
+  if (!existsSync(path)) await createDatabase(path, () => {})
+  return new StateDatabase(path)
+}
+
+/** Copies a database, which may be in use, as a crash would leave it. */
+export function copyDatabase(from: string, to: string): void {
+  for (const suffix of ['', '-wal'])
+    try {
+      copyFileSync(from + suffix, to + suffix)
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ENOENT' || suffix === '') throw error
+    }
+}
+
+/** Returns the changes that restore all keys with this prefix to their present values. */
+export function captureState(path: string, prefix: string): Change[] {
+  const dir = mkdtempSync(join(tmpdir(), 'skep-state-'))
+  try {
+    copyDatabase(path, join(dir, 'db'))
+    using table = new Table(join(dir, 'db'))
+    const rows = [...table.pages()].flat().filter(([key]) => key.startsWith(prefix))
+    const prefixes = prefix === '' ? rows.map(([key]) => key.split('/')[0]!) : [prefix]
+    return [...prefixes.map((key): Change => [key, null]), ...rows]
+  } finally {
+    rmSync(dir, { recursive: true })
+  }
+}
+
+/** Returns the values of all keys with this prefix as one text. */
+export function readStateText(path: string, prefix: string): string {
+  return captureState(path, prefix)
+    .map(([, value]) => Buffer.from(value ?? '').toString())
+    .join('')
+}
+
+/** Changes a database that is not in use. */
+export function writeState(path: string, changes: readonly Change[]): void {
+  using table = new Table(path)
+  table.commit(changes)
+}
+
+/** Replaces each value whose key has this prefix, in a database that is not in use. */
+export function editState(path: string, prefix: string, edit: (text: string) => string): void {
+  writeState(
+    path,
+    captureState(path, prefix).map(([key, value]) => [key, value && edit(Buffer.from(value).toString())]),
+  )
+}

@@ -1,0 +1,183 @@
+// What the agent saves in one transaction, and how it recovers from a damaged state database.
+
+import assert from 'node:assert/strict'
+import * as fs from 'node:fs'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { formatAgentSummary } from '../commands/format.ts'
+import type { Change } from '../storage/database/table.ts'
+import { Table } from '../storage/database/table.ts'
+import { DatabaseThread } from '../storage/database/thread-client.ts'
+import { editState, readStateText, writeState } from '../storage/sim/state.ts'
+import {
+  assertReportedKeptFiles,
+  copyWithUserEdit,
+  Fixture,
+  fileContentsByPath,
+  singleFileTorrent,
+  twoFileTorrent,
+} from './ownership.case.ts'
+import { assertSurvivesCrashAtEachStep } from './state-crashes.case.ts'
+
+const DAMAGES: Record<string, (path: string) => void> = {
+  'has a damaged header': (path) => fs.writeFileSync(path, 'garbage', { flag: 'r+' }),
+  'is cut': (path) => fs.truncateSync(path, 5000),
+  'is empty': (path) => fs.truncateSync(path),
+  'is missing': (path) => fs.rmSync(path),
+  'has a changed value': (path) =>
+    fs.writeFileSync(path, fs.readFileSync(path, 'latin1').replaceAll('"removing"', '"removinG"'), 'latin1'),
+}
+
+/** Stops the agent, and makes its state the one that a restore finds. */
+async function stopAndCopy(f: Fixture, edit = () => {}): Promise<void> {
+  await f.stopAgent()
+  edit()
+  fs.copyFileSync(f.statePath, `${f.statePath}.copy`)
+}
+
+async function damageAndRestart(f: Fixture, damage = DAMAGES['is cut']!): Promise<void> {
+  await f.stopAgent()
+  damage(f.statePath)
+  await f.restartAgent()
+}
+
+for (const [name, damage] of Object.entries(DAMAGES))
+  test(`restores a database that ${name}, tells the user, and deletes no file afterwards`, async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    await f.addAndDownload(torrent)
+    await f.client.request({ command: 'settings', up: 1_000_000 })
+    assert.equal((await f.client.request({ command: 'list' })).agent.warning, undefined)
+    await stopAndCopy(f)
+    await damageAndRestart(f, damage)
+    await f.assertComplete(torrent)
+    await f.restartAgent()
+    assert.match(
+      formatAgentSummary(await f.client.request({ command: 'list' })),
+      /restored from its copy of 2/,
+    )
+    assert.equal((await f.client.request({ command: 'settings' })).up, 1_000_000)
+    assertReportedKeptFiles(await f.removeWithData(torrent), { 'film.mkv': 'adopted' })
+    f.assertExactFiles(fileContentsByPath(torrent))
+  })
+
+test('starts without torrents and says so if the copy is damaged too', async (t) => {
+  const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+  await f.addAndDownload(torrent)
+  await stopAndCopy(f)
+  DAMAGES['has a changed value']!(`${f.statePath}.copy`)
+  await damageAndRestart(f)
+  const { agent, torrents } = await f.client.request({ command: 'list' })
+  assert.deepEqual([torrents, fs.statSync(`${f.statePath}.damaged`).size], [[], 5000])
+  assert.match(agent.warning!, /no usable copy/)
+  f.assertExactFiles(fileContentsByPath(torrent))
+})
+
+test('resumes no removal or move after a restore, and the move can be repeated', async (t) => {
+  const [f, removed, moved] = [await Fixture.startWithFiles(t), singleFileTorrent(), twoFileTorrent()]
+  for (const torrent of [removed, moved]) await f.addAndDownload(torrent)
+  await stopAndCopy(f, () => {
+    f.editStoredRecord(removed, { removing: true })
+    f.editStoredRecord(moved, { folder: f.downloadPath('new'), previousFolders: [f.downloadDir] })
+  })
+  await damageAndRestart(f)
+  for (const torrent of [removed, moved]) await f.assertComplete(torrent)
+  f.assertExactFiles({ ...fileContentsByPath(removed), ...fileContentsByPath(moved) })
+  await f.move(moved, 'new')
+  await f.assertComplete(moved)
+  assert.deepEqual(fs.readdirSync(f.downloadDir).sort(), ['film.mkv', 'new'])
+})
+
+test('hashes every file after a restore, and does not download a deleted one again', async (t) => {
+  const [f, edited, deleted] = [await Fixture.startWithFiles(t), singleFileTorrent(), twoFileTorrent()]
+  for (const torrent of [edited, deleted]) await f.addAndDownload(torrent)
+  await stopAndCopy(f, () => f.editStoredRecord(edited, { overwrite: true }))
+  await f.restartAgent()
+  await f.removeWithData(deleted)
+  await f.stopAgent()
+  const userData = { 'film.mkv': copyWithUserEdit(edited.data) }
+  f.writeFiles(userData)
+  await damageAndRestart(f)
+  assert.equal((await f.waitUntilChecked(edited)).problemCode, 'conflict')
+  assert.equal((await f.waitUntilChecked(deleted)).problemCode, 'missing-files')
+  f.assertExactFiles(userData)
+})
+
+test('continues an unfinished download after a restore', async (t) => {
+  const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+  await f.addAndCheck(torrent)
+  await f.fetchFromSeeder(torrent, 1)
+  await stopAndCopy(f)
+  await damageAndRestart(f)
+  await f.waitUntilChecked(torrent)
+  await f.fetchFromSeeder(torrent)
+  f.assertExactFiles(fileContentsByPath(torrent))
+})
+
+test('forgets the paired devices and their subscriptions at a restore', async (t) => {
+  const f = await Fixture.startWithFiles(t)
+  await f.client.request({ command: 'push-key' })
+  const phone = { name: 'phone', tokenHash: 'a'.repeat(64), pairedAt: 1, seenAt: 1 }
+  await stopAndCopy(f, () => writeState(f.statePath, [['devices', JSON.stringify([phone])]]))
+  await f.restartAgent()
+  assert.equal((await f.client.request({ command: 'devices' })).devices.length, 1)
+  assert.notEqual(readStateText(f.statePath, 'push'), '')
+  await damageAndRestart(f)
+  assert.deepEqual((await f.client.request({ command: 'devices' })).devices, [])
+  assert.equal(readStateText(f.statePath, 'push'), '')
+})
+
+test('a restore can be interrupted at each step', async (t) => {
+  const f = await Fixture.startWithFiles(t)
+  await f.addAndDownload(singleFileTorrent())
+  await stopAndCopy(f)
+  DAMAGES['has a changed value']!(f.statePath)
+  t.mock.timers.enable({ apis: ['Date'], now: Date.now() })
+  await assertSurvivesCrashAtEachStep(t, join(f.baseDir, 'data'), 4)
+})
+
+test("rejects a newer release's database, and leaves it as it is", async (t) => {
+  const f = await Fixture.startWithFiles(t)
+  await stopAndCopy(f, () => {
+    using table = new Table(f.statePath)
+    table.exec('PRAGMA user_version = 2')
+  })
+  const before = fs.readFileSync(f.statePath)
+  await assert.rejects(f.restartAgent(), /a newer release has written it/)
+  assert.deepEqual(fs.readFileSync(f.statePath), before)
+})
+
+test('an invalid record does not keep the other torrents from loading', async (t) => {
+  const [f, invalid, valid] = [await Fixture.startWithFiles(t), singleFileTorrent(), twoFileTorrent()]
+  for (const torrent of [invalid, valid]) await f.addAndDownload(torrent)
+  await f.stopAgent()
+  editState(f.statePath, `record/${invalid.infoHash}`, (text) =>
+    text.replace('"removing":false', '"removing":1'),
+  )
+  await f.restartAgent()
+  assert.deepEqual(
+    (await f.client.request({ command: 'list' })).torrents.map(({ infoHash }) => infoHash),
+    [valid.infoHash],
+  )
+  f.assertExactFiles({ ...fileContentsByPath(invalid), ...fileContentsByPath(valid) })
+})
+
+/** Returns a function that gives the text of the first transaction that matches `pattern`. */
+function watchTransactions(t: TestContext): (pattern: RegExp) => string {
+  const { mock } = t.mock.method(DatabaseThread.prototype, 'call')
+  return (pattern) =>
+    mock.calls
+      .filter((call) => call.arguments[0] === 'commit')
+      .map((call) =>
+        (call.arguments[1] as Change[]).flatMap(([key, value]) => (value ? `${key}=${value}` : [])).join(),
+      )
+      .find((text) => pattern.test(text))!
+}
+
+test('an add is one transaction, and so is the plan of a move', async (t) => {
+  const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+  const firstWith = watchTransactions(t)
+  await f.addAndDownload(torrent)
+  assert.match(firstWith(/record\//), /metainfo\//)
+  await f.move(torrent, 'new')
+  assert.match(firstWith(/"previousFolders":\["/), /"transfer"/)
+})
