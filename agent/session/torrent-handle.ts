@@ -8,6 +8,7 @@ import type {
   Details,
   DetailsPart,
   KeptFile,
+  Problem,
   TorrentRow,
   TorrentState,
 } from '@skep/wire/agent/control.ts'
@@ -17,9 +18,9 @@ import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { DormantTorrent } from '../engine/dormant-torrent.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { TorrentRun, TorrentRunCallbacks } from '../engine/torrent-loop.ts'
-import { DISK_IS_FULL, describeDiskError, requireFreeSpace } from '../storage/fs/free-space.ts'
+import { requireFreeSpace } from '../storage/fs/free-space.ts'
 import { mountPointOf } from '../storage/fs/mount-points.ts'
-import { DataUnavailableError } from '../storage/guard/errors.ts'
+import { DataUnavailableError, problemOf } from '../storage/guard/errors.ts'
 import type { ConflictChoice } from '../storage/ownership/inspect.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import { fullBitfield } from '../torrent/state/bitfield.ts'
@@ -52,7 +53,6 @@ import {
   applySavedSettings,
   nonPadFileIndexes,
   numericFilePriorities,
-  type PeerSettings,
   parsePeerAddress,
   type RateLimitsUpdate,
   withFilePriorityChanges,
@@ -62,8 +62,9 @@ import {
   type DormantOutline,
   handshakeInfoHashes,
   mergeTorrentFileUrls,
+  type PeerSettings,
   type TorrentRecord,
-} from './state/state-store.ts'
+} from './state/record.ts'
 import { streamableFileOf } from './state/stream-reader.ts'
 import {
   fileRows,
@@ -115,7 +116,7 @@ export class TorrentHandle {
   private phase: Phase = STOPPED
   private queueStatus: QueueStatus = NOT_IN_QUEUE
   /** Why the move out of the incomplete directory failed, or null. The torrent seeds where it is. */
-  private finalMoveError: string | null = null
+  private finalMoveError: Problem | null = null
   /** True while the move out of the incomplete directory or the completion hook is in progress. */
   private isFinishingDownload = false
   private relocationCount = 0
@@ -213,13 +214,20 @@ export class TorrentHandle {
     return this.wasLastDormant && !(this.phase.kind === 'checking' && this.phase.progress > 0)
   }
 
-  private get errorMessage(): string | null {
+  private get failure(): Problem | null {
     return 'error' in this.phase ? this.phase.error : null
+  }
+
+  /** Why the torrent has failed or what it is waiting for, or null. */
+  get problem(): Problem | null {
+    return this.failure ?? this.finalMoveError ?? this.runningTorrent?.torrent.diskError ?? null
   }
 
   /** True if the torrent cannot start or continue because a disk is full. */
   get waitsForSpace(): boolean {
-    return (this.errorMessage ?? this.runningTorrent?.torrent.diskError ?? '').startsWith(DISK_IS_FULL)
+    return (
+      this.fileManager !== null && (this.failure ?? this.runningTorrent?.torrent.diskError)?.code === 'ENOSPC'
+    )
   }
 
   private get unavailableFiles() {
@@ -356,7 +364,7 @@ export class TorrentHandle {
     this.queueStatus = status
     this.enter(this.phase)
     // A failed torrent leaves the queue. Starting it for that reason would repeat its failing check forever.
-    return status.isQueued !== isQueued && this.errorMessage === null
+    return status.isQueued !== isQueued && this.failure === null
   }
 
   /**
@@ -422,10 +430,11 @@ export class TorrentHandle {
         await this.updateRecordOrLogError({ completionHookDue: false })
     } catch (error) {
       if (!this.shouldRun || !this.hasTemporaryPaths) return
-      this.finalMoveError = `cannot leave the incomplete directory: ${(error as Error).message}. To retry, resume or move the torrent`
+      const message = `cannot leave the incomplete directory: ${(error as Error).message}. To retry, resume or move the torrent`
+      this.finalMoveError = { ...problemOf(error as Error), message }
       this.cachedStatusRow = null
-      this.eventLog.add('failed', this.finalMoveError)
-      this.context.log.warn({ torrent: this.record.name }, this.finalMoveError)
+      this.eventLog.add('failed', message)
+      this.context.log.warn({ torrent: this.record.name }, message)
     } finally {
       this.isFinishingDownload = false
     }
@@ -584,11 +593,16 @@ export class TorrentHandle {
     operation: FileOperationControls,
     isAutomatic: boolean,
   ): Promise<KeptFile[]> {
-    const previousFolders = [...new Set([...this.record.previousFolders, this.record.folder])]
     const onPlanned = async (): Promise<void> => {
-      // An update applies even if it is not saved. On a full disk, this fails before the folder changes.
-      await this.updateRecord({})
-      await this.updateRecord({ folder, previousFolders, finalFolder: isAutomatic ? folder : null })
+      const { folder: from, previousFolders: earlier, finalFolder } = this.record
+      const previousFolders = [...new Set([...earlier, from])]
+      try {
+        await this.updateRecord({ folder, previousFolders, finalFolder: isAutomatic ? folder : null })
+      } catch (error) {
+        // An update applies even if it is not saved, but this move must not start.
+        void this.updateRecordOrLogError({ folder: from, previousFolders: earlier, finalFolder })
+        throw error
+      }
     }
     const kept = await files.move(folder, operation, onPlanned, isAutomatic)
     this.finalMoveError = null
@@ -614,7 +628,7 @@ export class TorrentHandle {
         const reason = aborted
           ? 'the operation was interrupted; run it again to finish'
           : (error as Error).message
-        throw error instanceof CommandError ? error : new CommandError('impossible', reason)
+        throw error instanceof CommandError ? error : new CommandError('impossible', reason, { cause: error })
       } finally {
         this.enter(STOPPED)
       }
@@ -667,7 +681,7 @@ export class TorrentHandle {
       infoHashV2: infoHashV2 === null ? null : Uint8Array.fromHex(infoHashV2),
       events: {
         onMetadata: (contents) => void this.onMetadata(contents),
-        onInvalidMetadata: (reason) => this.markFailed(new Error(reason)),
+        onInvalidMetadata: (reason) => this.markFailed({ code: 'other', message: reason }),
       },
     })
     this.enter({ kind: 'metadata', download, error: null })
@@ -684,7 +698,8 @@ export class TorrentHandle {
       if ('file' in source) await this.applyTorrentFile(source, false)
       else await this.setMetadata(source, buildTorrentFile(source, this.record.tiers), () => ({}))
     } catch (error) {
-      if (this.contents === null) this.markFailed(error as Error)
+      if (this.contents === null)
+        this.markFailed({ ...problemOf(error as Error), message: (error as Error).message })
       else this.context.log.warn({ torrent: this.record.name }, (error as Error).message)
     }
   }
@@ -796,8 +811,8 @@ export class TorrentHandle {
       if (error instanceof DataUnavailableError && !aborted) {
         const { missingOrChangedPaths: paths, fileStatsAtCheckStart } = error
         const fingerprintAtFailure = await fileMetadataFingerprint(paths, fileStatsAtCheckStart)
-        this.markFailed(error, { unavailableFiles: { paths, fingerprintAtFailure } })
-      } else if (!aborted) this.markFailed(new Error(describeDiskError(error as Error)))
+        this.markFailed(problemOf(error), { unavailableFiles: { paths, fingerprintAtFailure } })
+      } else if (!aborted) this.markFailed(problemOf(error as Error))
     }
     files.ledger.wasInterrupted = false
     if (previous.kind === 'metadata') this.context.peerManager.stopMetadataDownload(previous.download)
@@ -896,11 +911,11 @@ export class TorrentHandle {
     this.addCandidatePeers('resume', this.record.recentPeers)
   }
 
-  private markFailed({ message }: Error, details: Pick<Failed, 'unavailableFiles'> = {}): void {
+  private markFailed(error: Problem, details: Pick<Failed, 'unavailableFiles'> = {}): void {
     const { phase } = this
-    this.enter({ ...(phase.kind === 'metadata' ? phase : { kind: 'failed', ...details }), error: message })
-    this.eventLog.add('failed', message)
-    this.context.log.warn({ torrent: this.record.name, reason: message }, 'torrent failed')
+    this.enter({ ...(phase.kind === 'metadata' ? phase : { kind: 'failed', ...details }), error })
+    this.eventLog.add('failed', error.message)
+    this.context.log.warn({ torrent: this.record.name, reason: error.message }, 'torrent failed')
   }
 
   /** Stops a running or dormant torrent. The phase changes before the first `await`. */
@@ -920,7 +935,7 @@ export class TorrentHandle {
       isDiscoverable: false,
       intervalMs: run === null ? Infinity : 0,
     })
-    // At shutdown, the session saves the summaries of all dormant torrents in one file.
+    // At shutdown, the session has already saved all dormant torrents.
     if (run === null && this.isStoppedPermanently) return
     await Promise.all([this.saveRun(run), run && context.peerManager.closeTorrent(run)])
   }
@@ -939,16 +954,27 @@ export class TorrentHandle {
     return this.updateRecordOrLogError(this.countersOf(run))
   }
 
-  /** Saves the byte totals, the seeding time and the connected peers, to limit the loss in a crash. */
+  /** Saves the byte totals if they have changed, to limit the loss in a crash. */
   async saveTransferCounters(): Promise<void> {
     const { phase } = this
     if (phase.kind !== 'running') return
     const transferBytes = phase.run.torrent.downloadedBytes + phase.run.torrent.uploadedBytes
     if (transferBytes === phase.savedTransferBytes) return
     phase.savedTransferBytes = transferBytes
+    await this.saveProgress().catch(() => {})
+  }
+
+  /** Saves the seeding time, and the counters of a running torrent or the outline of a dormant one. */
+  async saveProgress(): Promise<void> {
+    const { runningTorrent: run, wasLastDormant, fileManager, context } = this
+    if (run === null && !wasLastDormant) return
+    const { outline } = fileManager!
     // Keep the times in the record, or its next update would save the older ones again.
-    this.record = { ...this.record, ...this.activity.fieldsToSave(this.context.now()) }
-    await this.context.recordStore.save({ ...this.record, ...this.countersOf(phase.run) }).catch(() => {})
+    this.record = { ...this.record, ...this.activity.fieldsToSave(context.now()) }
+    await context.recordStore.save(
+      { ...this.record, ...(run && this.countersOf(run)) },
+      'fingerprint' in outline ? outline : undefined,
+    )
   }
 
   /** Stops the torrent for the rest of this process, at removal or agent shutdown. */
@@ -968,9 +994,9 @@ export class TorrentHandle {
     this.isRemoved = true
     const failed = (error: Error): FileDeletionResult => ({ deleted: 0, kept: [], error })
     const deletion = deleteData ? await this.fileManager?.deleteDataFiles(includeAdopted).catch(failed) : null
-    if (!deleteData) await this.fileManager?.saveLeftovers().catch(() => {})
+    const leftover = deleteData ? null : await this.fileManager?.encodeLeftover().catch(() => null)
     await this.fileManager?.releaseOwnership()
-    await this.context.recordStore.deleteTorrentState(this.record.infoHash)
+    await this.context.recordStore.delete(this.record.infoHash, leftover ?? null)
     return deletion ?? null
   }
 
@@ -1024,7 +1050,7 @@ export class TorrentHandle {
       await runningTorrent
         ?.setFilePriorities(numericFilePriorities(contents, updated))
         .catch((error: Error) => {
-          throw new CommandError('impossible', error.message)
+          throw new CommandError('impossible', error.message, { cause: error })
         })
       await this.resetCompletionIfIncomplete()
       if (addsFile) runningTorrent?.reportIfComplete()
@@ -1069,7 +1095,7 @@ export class TorrentHandle {
 
   /** Returns the .torrent file and its metadata. Rejects while only the info-hash is known. */
   async torrentFile(): Promise<{ readonly contents: Contents; readonly bytes: Uint8Array }> {
-    const bytes = await this.context.recordStore.readTorrentFile(this.record.infoHash)
+    const bytes = this.context.recordStore.readTorrentFile(this.record.infoHash)
     if (bytes === null || this.contents === null) throw metadataUnknownError()
     return { contents: this.contents, bytes }
   }
@@ -1153,7 +1179,7 @@ export class TorrentHandle {
   private get state(): TorrentState {
     if (this.needsReopen) return 'checking'
     if (this.phase.kind === 'checking' && !this.isDormant) return 'checking'
-    if (this.errorMessage !== null) return 'failed'
+    if (this.failure !== null) return 'failed'
     if (this.record.paused) return 'paused'
     if (this.queueStatus.isQueued) return 'queued'
     const { isStalled } = this.queueStatus
@@ -1176,7 +1202,7 @@ export class TorrentHandle {
       peers + run.torrent.peers.size === 0 &&
       // A peer may have come and gone.
       this.record.uploadedBytes + run.torrent.uploadedBytes === uploadedBytes &&
-      (this.finalMoveError ?? run.torrent.diskError) === problem
+      (this.problem?.message ?? null) === problem
     )
   }
 
@@ -1202,7 +1228,8 @@ export class TorrentHandle {
       state,
       checkProgress:
         runningTorrent?.finalCheckProgress ?? (this.phase.kind === 'checking' ? this.phase.progress : 0),
-      problem: this.errorMessage ?? this.finalMoveError ?? runningTorrent?.torrent.diskError ?? null,
+      problem: this.problem?.message ?? null,
+      problemCode: this.problem?.code ?? null,
       hasConflict: state === 'failed' && this.fileManager?.hasConflict === true,
       activity,
       goalReached: record.stoppedByGoal || this.slowSeedingLimit !== null,

@@ -3,11 +3,11 @@
 // download pauses until a retry succeeds.
 
 import { limitConcurrency, sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
+import type { Problem } from '@skep/wire/agent/control.ts'
 import { unpaddedPieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { LEAF_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { countSetBits, hasBit, setBit } from '../torrent/state/bitfield.ts'
-import { describeDiskError } from './fs/free-space.ts'
-import { FileChangedError } from './guard/errors.ts'
+import { FileChangedError, problemOf } from './guard/errors.ts'
 import type { PieceVerifier } from './io/digest.ts'
 import type { MemoryConsumer, SharedDiskResources } from './io/disk.ts'
 import { type DoubtedFileStats, DoubtedFiles } from './io/doubt.ts'
@@ -44,7 +44,7 @@ export type StoreEvents = {
    * Disk access fails, for example because the disk is full, missing or not writable. Pieces that cannot be
    * written fail without hashes. The torrent must discard its partial pieces, and wait for `onDiskRecovered`.
    */
-  onDiskError(reason: string): void
+  onDiskError(problem: Problem): void
   onDiskRecovered(): void
   /**
    * Called if another program has changed or removed `path`. Access to it waits until the store is reopened.
@@ -300,9 +300,8 @@ export class TorrentStore implements MemoryConsumer {
     await this.saveResumeData()
     const { ledger } = this.fileSet.fileGuard
     if (this.resumeWriter === null || this.fileSet.recentlyWrittenFiles.size > 0) return
-    for (const file of ledger.files.keys()) ledger.updateFileRecord(file, { dirty: undefined })
-    ledger.writes.writtenRegions.clear()
-    await ledger.writeSnapshotIfChanged()
+    ledger.forgetWrites()
+    await ledger.writeUnlessDiskFull()
   }
 
   private hasPiece(piece: number): boolean {
@@ -375,7 +374,7 @@ export class TorrentStore implements MemoryConsumer {
         if (!(await shouldWait(error))) throw error
         if (error instanceof FileChangedError && !this.closeController.signal.aborted)
           this.events.onFileChanged(error.path)
-        if (!waiting && this.retryingOperationCount++ === 0) this.events.onDiskError(describeDiskError(error))
+        if (!waiting && this.retryingOperationCount++ === 0) this.events.onDiskError(problemOf(error))
         waiting = true
         if (!(await sleepUnlessAborted(DISK_RETRY_INTERVAL_MS, this.closeController.signal)))
           throw new StoreClosedError('the torrent was closed during a disk error')
@@ -397,7 +396,7 @@ export class TorrentStore implements MemoryConsumer {
     this.scheduledSave = { atMs, timer: timer.unref() }
   }
 
-  /** Syncs the downloaded files and the ownership ledger to disk, then writes the resume data. */
+  /** Syncs the downloaded files, then saves the ownership ledger and the resume data in one transaction. */
   private async syncAndWriteResumeData(): Promise<void> {
     if (this.resumeWriter === null) return
     const { fileSet, pieceBuffers } = this
@@ -423,7 +422,6 @@ export class TorrentStore implements MemoryConsumer {
       throw error
     })
     if (fileSet.recentlyWrittenFiles.size > 0) this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS)
-    await fileGuard.ledger.writeAndFsyncChanges()
-    await this.resumeWriter(state)
+    await Promise.all([fileGuard.ledger.writePendingChanges(), this.resumeWriter(state)])
   }
 }
