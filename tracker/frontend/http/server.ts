@@ -623,6 +623,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   async stop(): Promise<void> {
     if (this.stopped) return
     this.listeners.acceptQueued()
+    this.scheduleIterationEnd()
     this.stopped = true
     this.listeners.stopListening()
     this.tracker.rejectNewRequests()
