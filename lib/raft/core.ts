@@ -40,8 +40,9 @@ export async function loadCore(options: CoreOptions = {}): Promise<Core> {
     now: options.now ?? ((): number => performance.now()),
   }
   const instance = startInstance(await compileCore(), environment, options.reserveBytes ?? limit)
-  // Collect whenever the heap has doubled (GOGC=100), and more often near the limit. The memory is reserved in
-  // advance, because growing it is expensive for the host, but only the pages that Go uses become resident.
+  // Collect whenever the heap has doubled (GOGC=100), and more often near the limit. The memory is reserved
+  // in advance, because growing it is expensive for the host, but only the pages that Go uses become
+  // resident.
   instance.call('collect_by', 100, limit)
   const binding = bindInstance(instance)
   const core: Core = {

@@ -180,8 +180,8 @@ export class MainLoop implements MainLoopState {
 
   /**
    * Checks for changes that were not committed in time, and runs the shard controller's tick. Loop iterations
-   * call it, so that it needs no wake-up of its own. A timer takes over while the loop waits for the disk, and
-   * pauses only while a standalone replica sleeps.
+   * call it, so that it needs no wake-up of its own. A timer takes over while the loop waits for the disk,
+   * and pauses only while a standalone replica sleeps.
    */
   private checkCommitTimeouts(): void {
     const { clock, member, network } = this.components

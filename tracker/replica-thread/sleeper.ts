@@ -26,8 +26,8 @@ export class Sleeper {
   }
 
   /**
-   * Sleeps until work arrives or is due. A new change ends the sleep only if it could be sent at once. While a
-   * batch is delayed, only a backlog does, and while an earlier batch must commit first, nothing does.
+   * Sleeps until work arrives or is due. A new change ends the sleep only if it could be sent at once. While
+   * a batch is delayed, only a backlog does, and while an earlier batch must commit first, nothing does.
    */
   async sleep(
     feed: Pick<RingFeed, 'hasWaitingChanges' | 'delayEndsAtMs'>,

@@ -197,8 +197,8 @@ export class SharedReplicaState {
   }
 
   /**
-   * Asks the front ends to wake the replica thread once one of them has `changeCount` changes pending. 0 means
-   * never (replica thread only). The caller must then check the front ends' rings once more.
+   * Asks the front ends to wake the replica thread once one of them has `changeCount` changes pending. 0
+   * means never (replica thread only). The caller must then check the front ends' rings once more.
    */
   setWakeupThreshold(changeCount: number): void {
     Atomics.store(this.int32View, WAKEUP_THRESHOLD_WORD_INDEX, changeCount)

@@ -184,8 +184,8 @@ export class Replica {
    * false, a Raft tick of the leader does not count as work.
    */
   nextDueMs(nowMs: number, needsLeaderTicks = true): number {
-    // Any iteration runs the elapsed ticks, so they need no wake-ups of their own. A leader's heartbeat is then
-    // at most one tick late, and a follower is woken by the next heartbeat.
+    // Any iteration runs the elapsed ticks, so they need no wake-ups of their own. A leader's heartbeat is
+    // then at most one tick late, and a follower is woken by the next heartbeat.
     const { tickMs, heartbeatTicks } = this.options
     const tick = this.lastTickAtMs + heartbeatTicks * tickMs
     if (!this.isLeader) return tick + (this.status.role === 'leader' ? 0 : tickMs)
