@@ -341,6 +341,22 @@ function registerSnapshotTests(withLocation: RegisterTest, put: AppendEntries): 
     await again.close()
   })
 
+  withLocation('a local and a received snapshot of the same index never share a file', async (at) => {
+    const log = await openLog(at.openDisk())
+    await log.append({ hardState: null, entries: makeEntries(1, 10, 1) })
+    const position = { index: 5, term: 1, confState: SINGLE_VOTER_CONF_STATE }
+    const received = await log.createSnapshot(position, false)
+    await assert.rejects(log.createSnapshot(position, true), /in use/)
+    await received.abort()
+    const own = await log.createSnapshot(position, true)
+    await own.write(Buffer.from('own'))
+    await assert.rejects(log.createSnapshot(position, false), /in use/)
+    await own.commit()
+    await assert.rejects(log.createSnapshot(position, false), /in use/)
+    assert.equal(String((await Array.fromAsync(log.readSnapshot(log.snapshot!)))[0]), 'own')
+    await log.close()
+  })
+
   withLocation('the log restarts after the index of a received snapshot', async (at) => {
     const log = await openLog(at.openDisk())
     await put(log, makeEntries(1, 9, 1), { term: 1, vote: 1, commit: 5 })

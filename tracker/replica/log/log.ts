@@ -95,7 +95,8 @@ export interface LogStore {
   storeMemberStarts(incarnations: Uint8Array, sync: boolean): Promise<void>
   /**
    * Starts writing a snapshot. With `adopt`, used for local snapshots, it becomes the log's snapshot on
-   * commit. A snapshot from the leader is adopted through `append` instead.
+   * commit. A snapshot from the leader is adopted through `append` instead. Rejects while the log's snapshot
+   * or an unfinished one has the same index and term. After a failed `commit`, call `abort`.
    */
   createSnapshot(
     at: { index: number; term: number; confState: ConfState },

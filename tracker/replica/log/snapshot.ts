@@ -21,7 +21,6 @@ export function snapshotFileName(at: { index: number; term: number }): string {
 export async function createSnapshotWriter(
   disk: LogDisk,
   at: { index: number; term: number; confState: ConfState },
-  onCommitted: (record: SnapshotRecord) => Promise<void>,
 ): Promise<SnapshotWriter> {
   const blob = await disk.createSnapshotFile(snapshotFileName(at))
   let bytes = 0
@@ -53,9 +52,7 @@ export async function createSnapshotWriter(
     async commit() {
       await frames([new Uint8Array(0)])
       await blob.finish()
-      const record = { index: at.index, term: at.term, confState: at.confState, bytes, chunks, crc }
-      await onCommitted(record)
-      return record
+      return { index: at.index, term: at.term, confState: at.confState, bytes, chunks, crc }
     },
     abort: () => blob.abort(),
   }

@@ -75,6 +75,7 @@ class Log implements LogStore {
   private entrySizesBytes: number[]
   private totalEntryBytes: number
   private closed = false
+  private readonly unfinishedSnapshotFiles = new Set<string>()
   private pendingSpaceReclaim: Promise<void> = Promise.resolve()
   /** Index of the log's newest snapshot, including one whose record is still being written. */
   private newestSnapshotIndex: number
@@ -250,26 +251,46 @@ class Log implements LogStore {
     return this.enqueueWrite([{ key: RECORD_KEYS.incarnations, value }], [], sync, (m) => m, onWritten)
   }
 
-  createSnapshot: LogStore['createSnapshot'] = (at, adopt) =>
-    createSnapshotWriter(this.disk, at, async (record) => {
-      if (!adopt) return
-      // Do not adopt this local snapshot if one at least as new arrived from the leader while it was being
-      // written.
-      if (record.index <= this.newestSnapshotIndex) {
-        if (record.index < this.newestSnapshotIndex)
-          await this.disk.removeSnapshotFile(snapshotFileName(record))
-        return
-      }
-      this.newestSnapshotIndex = record.index
-      const puts = [{ key: RECORD_KEYS.snapshot, value: encodeSnapshotRecord(record) }]
-      const old = this.snapshot
-      const change = (m: LogMetadata): LogMetadata => ({ ...m, snapshotIndex: record.index })
-      await this.enqueueWrite(puts, [], true, change, () => {
-        this.snapshot = record
-      })
-      if (old !== null && snapshotFileName(old) !== snapshotFileName(record))
-        await this.disk.removeSnapshotFile(snapshotFileName(old))
+  createSnapshot: LogStore['createSnapshot'] = async (at, adopt) => {
+    // A follower can reach the index of a snapshot that it is still receiving, and take its own there.
+    const name = snapshotFileName(at)
+    if (this.unfinishedSnapshotFiles.has(name) || (this.snapshot && name === snapshotFileName(this.snapshot)))
+      throw new Error(`cannot write ${name}: the file is in use by another snapshot of the same index`)
+    this.unfinishedSnapshotFiles.add(name)
+    const release = (): void => void this.unfinishedSnapshotFiles.delete(name)
+    const writer = await createSnapshotWriter(this.disk, at).catch((error: unknown) => {
+      release()
+      throw error
     })
+    return {
+      write: writer.write,
+      abort: () => writer.abort().finally(release),
+      commit: async () => {
+        const record = await writer.commit()
+        if (adopt) await this.adoptLocalSnapshot(record)
+        release()
+        return record
+      },
+    }
+  }
+
+  private async adoptLocalSnapshot(record: SnapshotRecord): Promise<void> {
+    // Do not adopt this local snapshot if one at least as new arrived from the leader while it was being
+    // written.
+    if (record.index <= this.newestSnapshotIndex) {
+      if (record.index < this.newestSnapshotIndex)
+        await this.disk.removeSnapshotFile(snapshotFileName(record))
+      return
+    }
+    this.newestSnapshotIndex = record.index
+    const puts = [{ key: RECORD_KEYS.snapshot, value: encodeSnapshotRecord(record) }]
+    const old = this.snapshot
+    const change = (m: LogMetadata): LogMetadata => ({ ...m, snapshotIndex: record.index })
+    await this.enqueueWrite(puts, [], true, change, () => {
+      this.snapshot = record
+    })
+    if (old !== null) await this.disk.removeSnapshotFile(snapshotFileName(old))
+  }
 
   readSnapshot(record: SnapshotRecord): AsyncIterable<Uint8Array> {
     return readSnapshotFileChunks(this.disk, record)
