@@ -5,7 +5,7 @@ import { existsSync, renameSync, rmSync, statSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
 import type { TorrentRecord } from '../session/state/record.ts'
-import { Connection, copyPathOf } from '../storage/database/connection.ts'
+import { Connection, commitFileOf, copyPathOf } from '../storage/database/connection.ts'
 import { StateDatabase } from '../storage/database/database.ts'
 import { type Change, createDatabase, FORMAT, isDamage, type Row, Table } from '../storage/database/table.ts'
 import { fsyncDirectory } from '../storage/fs/atomic-write.ts'
@@ -43,13 +43,15 @@ async function createOrRestore(path: string): Promise<void> {
   if (existsSync(path)) {
     const connection = new Connection(path)
     try {
-      if (isIntact(path, () => connection.table)) return
+      if (isIntact(path, () => connection.table) && !connection.hasLostCommits) return
     } finally {
       connection.close()
     }
     // The log follows the database. Without its log, the database could look intact.
     renameSync(path, damaged)
-  } else if (!existsSync(copy) && !existsSync(damaged)) return await createDatabase(path, () => {})
+  }
+  rmSync(commitFileOf(path), { force: true })
+  if (!existsSync(copy) && !existsSync(damaged)) return await createDatabase(path, () => {})
   if (existsSync(`${path}-wal`)) renameSync(`${path}-wal`, `${damaged}-wal`)
   rmSync(`${path}.spare`, { force: true })
   const copiedAt = statSync(copy, { throwIfNoEntry: false })?.mtime.toISOString()

@@ -1,14 +1,14 @@
-// Converts the state files of release 0.6.0 into the database, and moves them to the directory `0.6.0`. The
-// files do not change until the database is complete, so a conversion can be interrupted at any point.
+// Converts the state files of release 0.6.0 into the database, and moves them to the directory `0.6.0`. An
+// interrupted conversion is undone and repeated, because 0.6.0 may have changed the files in between.
 
-import { existsSync, readdirSync, readFileSync, renameSync, rmSync, statSync } from 'node:fs'
-import { join } from 'node:path'
+import { existsSync, readdirSync, readFileSync, renameSync, statSync } from 'node:fs'
+import { basename, join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { UsageError } from '@skep/runtime/command.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { parseSettings } from '../session/state/settings.ts'
 import { leftoverChange } from '../session/state/state-store.ts'
-import { copyPathOf } from '../storage/database/connection.ts'
+import { commitFileOf, copyPathOf } from '../storage/database/connection.ts'
 import { type Change, createDatabase } from '../storage/database/table.ts'
 import { fsyncDirectory } from '../storage/fs/atomic-write.ts'
 import { makePrivateFolder } from '../storage/fs/state-files.ts'
@@ -63,31 +63,46 @@ export function rejectOlderState(dataDir: string): void {
 
 /** Creates the database at `path` if `dataDir` has state files. Rejects if it has both. */
 export async function convertStateFiles(dataDir: string, path: string, log: Logger): Promise<void> {
-  const [converted, archive] = [`${path}.converted`, join(dataDir, '0.6.0')]
-  // In this order, `rejectOlderState` never finds resume data whose ledger has already been moved.
-  const names = listTorrentFiles(dataDir).sort().reverse()
-  if (!existsSync(converted)) {
-    if (existsSync(path)) {
-      if (!names.some((name) => name.endsWith('.json'))) return
-      throw new UsageError(
-        `cannot open ${dataDir}: release 0.6.0 has saved torrents there since the upgrade. To continue with those, delete ${path}. Otherwise delete ${join(dataDir, 'torrents', '*.json')}`,
-      )
-    }
-    if (names.length === 0 && !existsSync(join(dataDir, 'agent-id'))) return
+  const [converted, moved] = [`${path}.converted`, `${path}.sources`]
+  if (!existsSync(path)) {
+    // In this order and its reverse, `rejectOlderState` never finds resume data without its ledger.
+    for (const name of stateFilesIn(moved, listTorrentFiles(moved).sort()))
+      if (!existsSync(join(dataDir, name))) renameSync(join(moved, name), join(dataDir, name))
+    const names = listTorrentFiles(dataDir).sort().reverse()
+    // Without torrents to convert, a database that has existed is restored instead.
+    const hadDatabase = existsSync(copyPathOf(path)) || existsSync(`${path}.damaged`)
+    if (!names.some(isRecord) && (hadDatabase || !existsSync(join(dataDir, 'agent-id')))) return
     await createDatabase(converted, (table) => table.commit(readStateFiles(dataDir, names, log)))
-    await fsyncDirectory(dataDir)
+    await makePrivateFolder(join(moved, 'torrents'))
+    const ofEarlierDatabase = [`${path}-wal`, copyPathOf(path), commitFileOf(path)].map((each) =>
+      basename(each),
+    )
+    for (const name of stateFilesIn(dataDir, names, ofEarlierDatabase))
+      renameSync(join(dataDir, name), join(moved, name))
+    for (const folder of [join(dataDir, 'torrents'), dataDir]) await fsyncDirectory(folder)
+    renameSync(converted, path)
   }
-  await makePrivateFolder(join(archive, 'torrents'))
-  for (const name of [
-    ...names.map((name) => join('torrents', name)),
-    ...Object.keys(GLOBAL_FILES),
-    SUMMARIES_FILE,
-  ])
-    if (existsSync(join(dataDir, name))) renameSync(join(dataDir, name), join(archive, name))
-  await fsyncDirectory(join(dataDir, 'torrents'))
-  for (const outdated of [`${path}-wal`, copyPathOf(path)]) rmSync(outdated, { force: true })
-  renameSync(converted, path)
+  if (listTorrentFiles(dataDir).some(isRecord))
+    throw new UsageError(
+      `cannot open ${dataDir}: release 0.6.0 has saved torrents there since the upgrade. To continue with only those, move ${path} elsewhere. To continue without them, move ${join(dataDir, 'torrents', '*.json')} elsewhere`,
+    )
+  if (!existsSync(moved)) return
+  let archive = join(dataDir, '0.6.0')
+  for (let n = 2; existsSync(archive); n++) archive = join(dataDir, `0.6.0-${n}`)
+  renameSync(moved, archive)
   log.info({ path, archive }, 'converted the state files of release 0.6.0 into a database')
+}
+
+function isRecord(name: string): boolean {
+  return name.endsWith('.json')
+}
+
+/** Returns the paths, relative to `dir`, of these files and of the global state files, if they exist. */
+function stateFilesIn(dir: string, torrentFiles: string[], otherFiles: string[] = []): string[] {
+  const inTorrents = torrentFiles.map((name) => join('torrents', name))
+  return [...inTorrents, ...Object.keys(GLOBAL_FILES), SUMMARIES_FILE, ...otherFiles].filter((name) =>
+    existsSync(join(dir, name)),
+  )
 }
 
 function* readStateFiles(dataDir: string, names: readonly string[], log: Logger): Generator<Change> {

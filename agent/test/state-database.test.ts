@@ -60,6 +60,18 @@ for (const [name, damage] of Object.entries(DAMAGES))
     f.assertExactFiles(fileContentsByPath(torrent))
   })
 
+test("notices that a damaged log has lost a removal, so that the kept file stays the user's", async (t) => {
+  const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+  await f.addAndDownload(torrent)
+  await stopAndCopy(f)
+  await f.restartAgent()
+  await f.client.request({ command: 'remove', torrents: [torrent.infoHash], data: false })
+  // SQLite drops the transactions of a damaged log, which leaves the database as it was before them.
+  await damageAndRestart(f, (path) => fs.copyFileSync(`${path}.copy`, path))
+  assert.match((await f.client.request({ command: 'list' })).agent.warning!, /restored/)
+  assertReportedKeptFiles(await f.removeWithData(torrent), { 'film.mkv': 'adopted' })
+})
+
 test('starts without torrents and says so if the copy is damaged too', async (t) => {
   const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
   await f.addAndDownload(torrent)

@@ -13,7 +13,7 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import * as fs from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import { readStateText } from '../storage/sim/state.ts'
 import { assertReportedKeptFiles, CONCURRENT_TEST_OPTIONS, Fixture } from './ownership.case.ts'
@@ -170,6 +170,39 @@ describe('a data directory of release 0.6.0', CONCURRENT_TEST_OPTIONS, () => {
     fs.rmSync(f.statePath)
     await f.restartAgent()
     await assertRemovesOnlyDownloads(f)
+  })
+
+  test("does not overwrite the user's own folder 0.6.0", async (t) => {
+    const f = await restore(t)
+    const own = join(f.baseDir, 'data/0.6.0/settings.json')
+    fs.mkdirSync(dirname(own))
+    fs.writeFileSync(own, 'mine')
+    await f.restartAgent()
+    assert.equal(fs.readFileSync(own, 'utf8'), 'mine')
+    assert.ok(fs.existsSync(join(f.baseDir, 'data/0.6.0-2/settings.json')))
+  })
+
+  test('does not bring back a torrent that 0.6.0 removed after an interrupted conversion', async (t) => {
+    const f = await restore(t)
+    const data = join(f.baseDir, 'data')
+    await f.restartAgent()
+    await f.stopAgent()
+    fs.renameSync(f.statePath, `${f.statePath}.converted`)
+    fs.cpSync(join(data, '0.6.0'), data, { recursive: true })
+    for (const path of fs.globSync(join(data, `torrents/${BOOK.infoHash}.*`))) fs.rmSync(path)
+    await f.restartAgent()
+    assert.equal(readStateText(f.statePath, `record/${BOOK.infoHash}`), '')
+    await f.waitForState(ALBUM, 'seeding')
+  })
+
+  test('restores a lost database although 0.6.0 has left its ID since the upgrade', async (t) => {
+    const f = await restore(t)
+    await f.restartAgent()
+    await f.stopAgent()
+    fs.renameSync(f.statePath, `${f.statePath}.copy`)
+    fs.writeFileSync(join(f.baseDir, 'data/agent-id'), 'id')
+    await f.restartAgent()
+    await f.waitForState(ALBUM, 'seeding')
   })
 
   test('is rejected and left unchanged if a torrent has run without an ownership ledger', async (t) => {

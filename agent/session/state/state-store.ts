@@ -90,7 +90,7 @@ export class TorrentRecordStore {
     await rm(this.exportPathOf(infoHash), { force: true }).catch(() => {})
     const changes = changesOf(infoHash, null, null, null)
     if (leftover) changes.push(leftoverChange(infoHash, leftover, Date.now()))
-    // Removals run one at a time, so they could not share a sync.
+    // Removals run one at a time, so `Session.remove` syncs once after all of them.
     await saveChanges(this.database, changes, { usesReserve: true, isDurable: false })
   }
 

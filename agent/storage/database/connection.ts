@@ -3,7 +3,9 @@
 import { randomBytes } from 'node:crypto'
 import {
   appendFileSync,
+  constants,
   linkSync,
+  readFileSync,
   renameSync,
   statfsSync,
   statSync,
@@ -30,6 +32,14 @@ export type WriteOptions = {
 
 export function copyPathOf(path: string): string {
   return `${path}.copy`
+}
+
+/**
+ * Returns the path of the file with the number of the last synced transaction. It is written after the sync, so
+ * it is never ahead of an intact database.
+ */
+export function commitFileOf(path: string): string {
+  return `${path}.commit`
 }
 
 function sizeOf(path: string): number | undefined {
@@ -87,7 +97,12 @@ export class Connection {
     for (let attempts = 1; ; attempts++)
       try {
         this.table.exec(`PRAGMA synchronous = ${isDurable ? 'FULL' : 'NORMAL'}`)
-        this.table.commit(changes)
+        const number = String(this.syncedCommitNumber + 1)
+        // The number also makes SQLite sync the earlier transactions if this one changes nothing else.
+        this.table.commit(isDurable ? [...changes, ['commit', number]] : changes)
+        // The file is overwritten in place, which a full disk allows.
+        const flag = constants.O_WRONLY | constants.O_CREAT
+        if (isDurable) attempt(() => writeFileSync(commitFileOf(this.path), number, { flag, mode: 0o600 }))
         break
       } catch (caught) {
         const error = this.toFileError('save', caught)
@@ -98,6 +113,16 @@ export class Connection {
       }
     if (!usesReserve && this.commitCount++ % COMMITS_PER_RESERVE_CHECK === 0)
       attempt(() => this.fillReserve())
+  }
+
+  /** True if a synced transaction is missing. SQLite silently drops those after damage in its log. */
+  get hasLostCommits(): boolean {
+    const path = commitFileOf(this.path)
+    return sizeOf(path) !== undefined && Number(readFileSync(path, 'latin1')) > this.syncedCommitNumber
+  }
+
+  private get syncedCommitNumber(): number {
+    return Number(Buffer.from(this.table.read('commit')[0] ?? []).toString())
   }
 
   /** Replaces the copy of the database, unless that is damaged. Other calls can run meanwhile. */

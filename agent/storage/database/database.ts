@@ -125,8 +125,7 @@ export class StateDatabase {
     const isDurable = writes.some((write) => write.isDurable)
     const usesReserve = writes.some((write) => write.usesReserve)
     const all = writes.flatMap(({ changes }) => (typeof changes === 'function' ? changes() : changes))
-    // SQLite would not sync the earlier transactions if this one changed nothing.
-    if (isDurable && !this.isSynced) all.push(['synced', String(Math.random())])
+    if (all.length === 0 && this.isSynced) return
     this.hasChangedSinceCopy = true
     await this.call('commit', all.map(withOwnBuffer), { isDurable, usesReserve })
     this.isSynced = isDurable
