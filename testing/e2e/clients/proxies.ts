@@ -96,7 +96,7 @@ async function startServers({ folder, hosts }: Part, root: string, programs: Pro
   const pem = write('certificate-and-key.pem', cert + key)
   const page = readFileSync(new URL('../../../docs/operations/proxies.md', import.meta.url), 'utf8')
   const blocks = page.replaceAll(/\/etc\/\S+\//g, `${folder}/`).match(/(?<=^```\w+\n).*?(?=^```)/gms)!
-  assert.equal(blocks.length, 3, 'each configuration on the page needs a test')
+  assert.equal(blocks.length, 3, 'each configuration in proxies.md needs a test')
   const [nginxHttp, haproxyHttp, nginxUdp] = blocks as [string, string, string]
 
   const cdnFile = write('cdn.txt', CDN_RANGES)

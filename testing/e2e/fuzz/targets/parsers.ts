@@ -160,7 +160,7 @@ export function forwardedForTarget(): FuzzTarget {
       clientAddressOf(client, claim, trusted),
       clientAddressOf(proxy, `${claim}, 192.0.2.1, fd00::2`, trusted),
     ])
-      if (found?.bencodedExternalIp !== client.bencodedExternalIp) throw new Error('the claim was believed')
+      if (found?.bencodedExternalIp !== client.bencodedExternalIp) throw new Error('the claim was trusted')
   })
 }
 

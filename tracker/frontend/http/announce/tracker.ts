@@ -80,7 +80,7 @@ export class HttpTracker {
   lastResponseBody = ''
   /**
    * True if any web page may read that response (CORS), as for a scrape. An announce would reveal addresses,
-   * and a full scrape the info-hashes of a tracker that only the page's visitor can reach.
+   * and a full scrape the info-hashes of a tracker that only the browser's user can reach.
    */
   lastResponseAllowsAnyOrigin = false
 
