@@ -335,7 +335,8 @@ export class Session {
     })
     await Promise.allSettled(removals)
     // One sync serves all removals. After a power failure, a torrent would otherwise own its files again.
-    await this.context.recordStore.database.write([], { usesReserve: true }).catch(() => {})
+    if (removals.length > 0)
+      await this.context.recordStore.database.write([], { usesReserve: true }).catch(() => {})
     const deletions = (await Promise.all(removals)).filter((one) => one !== null)
     const removed = await combineDeletionResults(deletions)
     const { kept, keptCount: count } = removed

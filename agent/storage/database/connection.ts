@@ -3,7 +3,6 @@
 import { randomBytes } from 'node:crypto'
 import {
   appendFileSync,
-  constants,
   linkSync,
   readFileSync,
   renameSync,
@@ -35,11 +34,16 @@ export function copyPathOf(path: string): string {
 }
 
 /**
- * Returns the path of the file with the number of the last synced transaction. It is written after the sync, so
- * it is never ahead of an intact database.
+ * Returns the path of the file with the number of the last synced transaction. It is written after the sync,
+ * so it is never ahead of an intact database.
  */
 export function commitFileOf(path: string): string {
   return `${path}.commit`
+}
+
+/** Unlike a replacement, this works on a full disk. */
+function overwriteInPlace(path: string, text: string): void {
+  writeFileSync(path, text, { flag: sizeOf(path) === undefined ? 'w' : 'r+', mode: 0o600 })
 }
 
 function sizeOf(path: string): number | undefined {
@@ -100,9 +104,7 @@ export class Connection {
         const number = String(this.syncedCommitNumber + 1)
         // The number also makes SQLite sync the earlier transactions if this one changes nothing else.
         this.table.commit(isDurable ? [...changes, ['commit', number]] : changes)
-        // The file is overwritten in place, which a full disk allows.
-        const flag = constants.O_WRONLY | constants.O_CREAT
-        if (isDurable) attempt(() => writeFileSync(commitFileOf(this.path), number, { flag, mode: 0o600 }))
+        if (isDurable) attempt(() => overwriteInPlace(commitFileOf(this.path), number))
         break
       } catch (caught) {
         const error = this.toFileError('save', caught)

@@ -3,6 +3,7 @@
 import { copyFileSync, existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { commitFileOf } from '../database/connection.ts'
 import { StateDatabase } from '../database/database.ts'
 import { type Change, createDatabase, Table } from '../database/table.ts'
 
@@ -43,8 +44,9 @@ export function readStateText(path: string, prefix: string): string {
     .join('')
 }
 
-/** Changes a database that is not in use. */
+/** Changes a database that is not in use. It may then be in an earlier state, as a crash would leave it. */
 export function writeState(path: string, changes: readonly Change[]): void {
+  rmSync(commitFileOf(path), { force: true })
   using table = new Table(path)
   table.commit(changes)
 }
