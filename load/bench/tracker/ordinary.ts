@@ -45,7 +45,7 @@ type Subject = Record<'udp' | 'http', Clients> & {
 export const ORDINARY_SCENARIOS: readonly Scenario[] = [
   {
     name: 'ordinary/mix',
-    description: 'Fixed low rates with a quarter joins and leaves, at one and three replicas',
+    description: 'Low rates with a quarter joins and leaves, at one and three replicas',
     rounds: ROUNDS,
     run: measureMix,
   },
