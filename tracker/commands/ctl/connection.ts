@@ -6,7 +6,7 @@ import { resolve } from 'node:path'
 import { Code, type ConnectError } from '@connectrpc/connect'
 import { addressesForHost, isLoopbackHost } from '@skep/runtime/addresses.ts'
 import { ExitError, UsageError } from '@skep/runtime/command.ts'
-import { FAILURE, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
+import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
 import { findInstance, type Instance, notRunningError } from '@skep/runtime/instances.ts'
 import { networkErrorCode } from '../../admin/client/failover.ts'
 import { explainTlsError } from '../../admin/client/tls-options.ts'
@@ -111,7 +111,10 @@ export function credentialsOf(
         return (await readNetworkKeys(keyPath)).keys.map(derive)
       } catch (error) {
         if (!(error instanceof NetworkKeyError)) throw error
-        const denied = await access(keyPath, constants.R_OK).catch(({ code }) => code === 'EACCES')
+        // After a temporary failure, the file system may hang.
+        const denied =
+          error.exitCode !== TEMPORARY &&
+          (await access(keyPath, constants.R_OK).catch(({ code }) => code === 'EACCES'))
         const hint = denied ? 'Use sudo, or set --token-file' : TOKEN_HINT
         throw new CallError(`no token: ${error.message}. ${hint}`, FAILURE, Code.Unauthenticated)
       }

@@ -238,6 +238,7 @@ export class SnapshotRestorer {
   private chunkCount = 0
   private manifest: Manifest | null = null
   private hasSeenLastChunk = false
+  private deniedNetworksSequence = 0
   private readonly tableBufferViews: Uint8Array[]
 
   constructor(store: Store) {
@@ -275,6 +276,9 @@ export class SnapshotRestorer {
     const words = new Int32Array(Uint8Array.from(data).buffer)
     const clusterVersion = words[CTRL_CLUSTER_VERSION_OFFSET]!
     words[CTRL_CLUSTER_VERSION_OFFSET] = 0
+    // Front ends load the denied networks once per sequence, so it must not appear before the networks do.
+    this.deniedNetworksSequence = words[CTRL_DENIED_NETWORKS_OFFSET]!
+    words[CTRL_DENIED_NETWORKS_OFFSET] = -2
     this.store.controlWords.set(words.subarray(0, CTRL_SHARD_SEQLOCK_OFFSET))
     Atomics.store(this.store.controlWords, CTRL_SHARD_SEQLOCK_OFFSET, words[CTRL_SHARD_SEQLOCK_OFFSET] ?? 0)
     Atomics.store(this.store.controlWords, CTRL_CLUSTER_VERSION_OFFSET, clusterVersion)
@@ -309,6 +313,7 @@ export class SnapshotRestorer {
       throw new SnapshotDamaged(`the snapshot is truncated after ${this.chunkCount} chunks`)
     if (this.store.clusterVersion > MAX_CLUSTER_VERSION)
       throw new ClusterVersionUnsupported(this.store.clusterVersion)
+    Atomics.store(this.store.controlWords, CTRL_DENIED_NETWORKS_OFFSET, this.deniedNetworksSequence)
     this.store.hashing.reloadHashKey()
     buildCredentialIndexes(this.store)
     buildAccessIndex(this.store)

@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import { deniedNetworksChangeEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
+import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from './layout.ts'
 import { DeniedNetworks, deniedNetworks, deniedNetworksStatus } from './networks.ts'
 import { Store } from './store.ts'
@@ -86,3 +87,18 @@ for (const seed of [1, 2, 3])
     }
     assert.ok(found.yes > 100 && found.no > 100)
   })
+
+test('a front end that looks at any moment of a snapshot installation ends with the whole list', async () => {
+  const [source, target] = [setUp(), setUp()]
+  source.change('add', parseNetwork('192.0.2.0/24')!)
+  const denied = new DeniedNetworks(target.store)
+  const restorer = new SnapshotRestorer(target.store)
+  for await (const chunk of takeSnapshot(source.store).chunks()) {
+    restorer.addChunk(chunk)
+    denied.reloadIfChanged()
+    assert.equal(denied.hasIpv6(0x120, 0, 0, 1), false)
+  }
+  restorer.finish()
+  denied.reloadIfChanged()
+  assert.equal(denied.hasIpv4(ipv4WordOf('192.0.2.9')), true)
+})

@@ -94,7 +94,8 @@ export class DeniedNetworks extends NetworkSet {
 
   reloadIfChanged(): void {
     const sequence = Atomics.load(this.store.controlWords, SEQLOCK_OFFSET)
-    if (sequence === this.loadedSeqlockValue || (sequence & 1) === 1) return
+    // The sequence is negative while a snapshot is being installed.
+    if (sequence === this.loadedSeqlockValue || sequence < 0 || (sequence & 1) === 1) return
     this.load(deniedNetworks(this.store))
     // Remember the seqlock sequence from before the list was read, so that a concurrent update causes another
     // reload.
