@@ -236,6 +236,7 @@ function createStatusReports(
     send: (to, body) => network?.transport.sendKeepalive(to, body),
     onObservedAddress: (observed) => network?.recordAdvertisedAddress(observed),
     ownReport: () => ({
+      ...member().leaderWatch.verdict,
       version: options.softwareVersion ?? '',
       applied: member().replica.appliedIndex,
       diskBytes: log.bytes + (log.snapshot?.bytes ?? 0),
@@ -300,7 +301,10 @@ export function routeNetworkEvents(parts: ReplicaComponents, network: Network): 
     onFrame: (frame) => {
       if (parts.webSocketRelay.tryDeliverRelayFrame(frame)) return
       const report = statusReports.storeReportFromFrame(frame)
-      if (report !== null) mergeIncarnations(parts, network, frame, report.incarnations)
+      if (report !== null) {
+        mergeIncarnations(parts, network, frame, report.incarnations)
+        member.leaderWatch.recordReport(frame.from, frame.term, report, clock.now())
+      }
       member.receiveFrame(frame, clock.now())
     },
     onReadFinished: () => mainLoopCallbacks.runAndWakeLoop(mainLoopCallbacks.publishServingState),

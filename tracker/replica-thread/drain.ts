@@ -51,13 +51,10 @@ export async function transferLeadershipForDrain(parts: ReplicaComponents): Prom
 
 /** Returns the best target for a leadership transfer, or 0 if no member is eligible. */
 function pickNextLeaderId(parts: ReplicaComponents): number {
-  const { statusReports, roster } = parts
+  const { statusReports, member, clock } = parts
   const view = buildClusterView(parts)
-  const { selfId, confState } = view
-  return (
-    confState.voters
-      .filter((id) => id !== selfId && isVoter(view, id) && isCaughtUp(view, id))
-      .filter((id) => statusReports.reportOf(id)?.draining !== true)
-      .sort((a, b) => roster.leaderPriorityOf(b) - roster.leaderPriorityOf(a))[0] ?? 0
+  return member.leadershipTransfers.pickNextLeaderId(
+    clock.now(),
+    (id) => isVoter(view, id) && isCaughtUp(view, id) && statusReports.reportOf(id)?.draining !== true,
   )
 }

@@ -23,6 +23,8 @@ const LOG_FLUSH_INTERVAL_MS = 1000
 /** Limits of the interval between checks for changes that were not committed in time. */
 const MIN_COMMIT_CHECK_INTERVAL_MS = 80
 const MAX_COMMIT_CHECK_INTERVAL_MS = 250
+/** During a long write, these checks also send the heartbeats. */
+const COMMIT_CHECKS_PER_KEEPALIVE = 4
 /** Interval between rounds of membership and network maintenance. */
 const MEMBERSHIP_UPKEEP_INTERVAL_MS = 200
 /**
@@ -168,7 +170,8 @@ export class MainLoop implements MainLoopState {
     void network?.findLostMembers(nowMs)
     this.components.webSocketRelay.reportReachableMembers()
     // Report a member's restart at once, so that all members can detect an old copy of its data directory.
-    statusReports.send(nowMs, incarnations.saveUrgency === 'now', isServing(this.components, nowMs))
+    const isUrgent = member.watchLeader(snapshotTransfers.receiver.isReceiving, nowMs) || incarnations.saveUrgency === 'now'
+    statusReports.send(nowMs, isUrgent, isServing(this.components, nowMs))
     void incarnations.save(log)
     if (!member.replica.isLeader) return
     // If reelected while draining, transfer leadership again.
@@ -184,17 +187,17 @@ export class MainLoop implements MainLoopState {
    * and pauses only while a standalone replica sleeps.
    */
   private checkCommitTimeouts(): void {
-    const { clock, member, network } = this.components
+    const { clock, member, network, keepaliveMs } = this.components
     const nowMs = clock.now()
     this.nextCommitTimeoutCheckAtMs = nowMs + MIN_COMMIT_CHECK_INTERVAL_MS
     clock.clearTimeout(this.commitTimeoutCheck)
     if (network !== null || !this.sleeper.isSleeping)
       this.commitTimeoutCheck = clock.setTimeout(
         () => this.checkCommitTimeouts(),
-        MAX_COMMIT_CHECK_INTERVAL_MS,
+        Math.min(MAX_COMMIT_CHECK_INTERVAL_MS, keepaliveMs / COMMIT_CHECKS_PER_KEEPALIVE),
       )
     else this.nextCommitTimeoutCheckAtMs = nowMs
-    member.timeOutWaitingChanges(nowMs)
+    member.checkTimeouts(nowMs)
     this.shardController?.tick()
   }
 

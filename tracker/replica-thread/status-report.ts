@@ -5,6 +5,7 @@
 import type { AdvertisedAddress } from '../replica/directory/advertised-addresses.ts'
 import { type KnownIncarnation, parseIncarnations } from '../replica/directory/incarnations.ts'
 import { MAX_MEMBER_NUMBER } from '../replica/directory/numbers.ts'
+import type { LeaderVerdict } from '../replica/leadership/leader-watch.ts'
 import { KEEPALIVE_FRAME } from '../replica/transport/frames/frame.ts'
 
 /** Interval between status reports. */
@@ -15,7 +16,7 @@ const MAX_REPORT_BYTES = 8192
 export const MAX_ADDRESSES_PER_REPORT = 4
 const MAX_ADDRESS_LENGTH = 260
 
-export type MemberReport = {
+export type MemberReport = LeaderVerdict & {
   readonly version: string
   readonly applied: number
   /** Disk space used by the Raft log and the current snapshot. */
@@ -72,6 +73,8 @@ function decodeReport(body: Uint8Array): MemberReport | null {
     const text = (key: string): string => (typeof n[key] === 'string' ? n[key].slice(0, 300) : '')
     if (n?.v !== 1) return null
     return {
+      leaderRequest: text('leaderRequest') as '',
+      trustedIds: Array.isArray(n.trustedIds) ? n.trustedIds : null,
       version: text('version'),
       applied: count('applied'),
       diskBytes: count('diskBytes'),

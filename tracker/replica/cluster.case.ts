@@ -374,7 +374,7 @@ export class Cluster {
       for (const node of this.liveNodes) {
         if (node.isPaused) continue
         if (await node.runOnce()) busy = true
-        node.member.timeOutWaitingChanges(node.localNowMs)
+        node.member.checkTimeouts(node.localNowMs)
         await node.member.replica.snapshots.snapshotInProgress
       }
       this.checkInvariants()

@@ -1,9 +1,10 @@
-// Handles a member whose disk writes fail. The member's Raft core is blocked until the write succeeds, so
-// this class sends the messages that need no persistence. A follower reports that it is alive but cannot
-// write. A leader transfers leadership or, if no majority can write, keeps sending heartbeats so that reads
-// continue and changes are rejected explicitly. This class also decides whether a majority can write.
+// Handles a member whose disk is slow, hangs or fails. The member's Raft core is blocked until a write
+// succeeds, so this class sends the messages that need no persistence. A follower reports that it is alive. A
+// leader transfers leadership if the others can do better. Otherwise it keeps sending heartbeats, so that
+// reads continue and no election starts. This class also decides whether a majority can write.
 
 import type { ConfState, Status } from '@skep/raft'
+import { WriteTimer } from './leadership/write-time.ts'
 import type { Member } from './member.ts'
 import { TICKS_PER_HEARTBEAT } from './member-options.ts'
 import { encodeHeartbeat, encodeHeartbeatResponse, encodeTimeoutNow } from './ready-loop/raft-message.ts'
@@ -14,8 +15,9 @@ import { encodeHeartbeat, encodeHeartbeatResponse, encodeTimeoutNow } from './re
  */
 const LEADERSHIP_TRANSFER_DELAY_MS = 20
 
-export class DiskFailureHandler<T> {
+export class DiskStallHandler<T> {
   private readonly member: Member<T>
+  readonly writeTimer = new WriteTimer()
   private membersNotifiedAtMs = Number.NEGATIVE_INFINITY
   /** Time of the first failed write, or null while the disk works. */
   failingSinceMs: number | null = null
@@ -44,7 +46,7 @@ export class DiskFailureHandler<T> {
   /** Rejects waiting changes and notifies the other members. Called periodically until the log recovers. */
   rejectAndNotify(status: Status, nowMs: number): void {
     const { forwarder, tickMs, options } = this.member
-    const { feed, transport } = options
+    const { feed } = options
     feed.rejectUnbatchedChanges()
     // Report the outcome of in-flight batches as unknown, because clients cannot wait for the disk to
     // recover.
@@ -53,13 +55,45 @@ export class DiskFailureHandler<T> {
     if (nowMs < this.membersNotifiedAtMs + TICKS_PER_HEARTBEAT * tickMs) return
     if (status.role === 'leader' && nowMs < this.failingSinceMs! + LEADERSHIP_TRANSFER_DELAY_MS) return
     this.membersNotifiedAtMs = nowMs
-    this.notifyMembers(status, nowMs)
-    transport.flush()
+    const hasSuccessor = status.role === 'leader' && !this.lacksWritableMajority
+    this.notifyMembers(status, hasSuccessor ? this.member.leadershipTransfers.pickNextLeaderId(nowMs) : 0, nowMs)
+  }
+
+  /**
+   * Transfers leadership if a majority has much faster disks, or else sends the heartbeats that a long write
+   * holds back. Called periodically, also during a write.
+   */
+  checkWriteTime(status: Status, nowMs: number): void {
+    const { writeTimer, member } = this
+    if (status.role !== 'leader' || this.isDiskFailing) return
+    const successor = writeTimer.isMuchSlowerThan(0, nowMs) ? this.pickFasterLeaderId(nowMs) : 0
+    if (successor !== 0 && !member.leadershipTransfers.timeoutNowSent) {
+      const reason = `log writes take ${Math.round(writeTimer.writeTimeMs(nowMs))} ms here`
+      member.events.add(nowMs, 'transfer', status.term, successor, reason)
+    }
+    if (successor !== 0 || this.isStalled(nowMs)) this.notifyMembers(status, successor, nowMs)
+  }
+
+  /** Returns a voter with a much faster disk, or 0 if commits need this disk whoever leads. */
+  private pickFasterLeaderId(nowMs: number): number {
+    const { replica, peers, voterIds, options, leadershipTransfers } = this.member
+    const faster = replica.progress().filter(({ id, match, isLearner }) => {
+      if (isLearner || match < replica.appliedIndex) return false
+      const contact = peers.wasHeardSince(id, nowMs - options.keepaliveMs) && peers.contactOf(id)
+      return contact && !contact.diskFailing && this.writeTimer.isMuchSlowerThan(contact.writeTimeMs, nowMs)
+    })
+    if (2 * faster.length <= voterIds.length) return 0
+    return leadershipTransfers.pickNextLeaderId(nowMs, (id) => faster.some((p) => p.id === id))
+  }
+
+  private isStalled(nowMs: number): boolean {
+    return this.isDiskFailing || nowMs > this.writeTimer.startedAtMs + this.member.tickMs
   }
 
   recordDiskFailure(term: number, nowMs: number, reason: string): void {
     if (this.failingSinceMs !== null) return
     this.failingSinceMs = nowMs
+    this.writeTimer.startedAtMs = Number.POSITIVE_INFINITY
     this.member.events.add(nowMs, 'disk failed', term, this.member.options.memberId, reason)
   }
 
@@ -71,27 +105,25 @@ export class DiskFailureHandler<T> {
     for (const to of this.member.otherMemberIds) transport.sendKeepalive(to)
   }
 
-  private notifyMembers({ role, term }: Status, nowMs: number): void {
-    const { transport, memberId } = this.member.options
-    const isLeader = role === 'leader'
-    const successor =
-      isLeader && !this.lacksWritableMajority ? this.member.leadershipTransfers.pickNextLeaderId(nowMs) : 0
-    if (successor !== 0) {
-      this.member.releaseLease()
-      transport.send(successor, encodeTimeoutNow(successor, memberId, term))
-    }
-    for (const to of this.member.otherMemberIds) {
-      if (isLeader && successor === 0) transport.send(to, encodeHeartbeat(to, memberId, term))
+  private notifyMembers({ role, term }: Status, successor: number, nowMs: number): void {
+    const { options, outgoingMessages, otherMemberIds } = this.member
+    const { transport, memberId } = options
+    if (successor !== 0) outgoingMessages.send(successor, encodeTimeoutNow(successor, memberId, term), nowMs)
+    for (const to of otherMemberIds) {
+      if (role === 'leader' && successor === 0)
+        outgoingMessages.send(to, encodeHeartbeat(to, memberId, term), nowMs)
       else transport.sendKeepalive(to)
     }
+    transport.flush()
   }
 
   /**
-   * Responds to a heartbeat in place of the Raft core, which is blocked by the failed write. The response
-   * promises nothing that must be persisted.
+   * Responds to a heartbeat in place of the Raft core if that is waiting for the disk. The response promises
+   * nothing but the term, which must already be on disk.
    */
-  respondToHeartbeat(leader: number, term: number): void {
-    const { transport, memberId } = this.member.options
-    transport.send(leader, encodeHeartbeatResponse(leader, memberId, term))
+  respondToHeartbeat(leader: number, term: number, nowMs: number): void {
+    const { transport, memberId, log } = this.member.options
+    if (this.isStalled(nowMs) && term === log.hardState?.term)
+      transport.send(leader, encodeHeartbeatResponse(leader, memberId, term))
   }
 }

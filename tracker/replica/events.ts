@@ -7,6 +7,7 @@ export type EventKind =
   | 'elected'
   | 'leader'
   | 'leader lost'
+  | 'unserved'
   | 'transfer'
   | 'transfer failed'
   | 'members changed'

@@ -16,11 +16,12 @@ import {
   IncarnationRejected,
   staleCopyErrorFromHeartbeat,
 } from './directory/incarnations.ts'
-import { DiskFailureHandler } from './disk-stall.ts'
+import { DiskStallHandler } from './disk-stall.ts'
 import { EventLog } from './events.ts'
 import { Candidacy } from './leadership/candidacy.ts'
 import { DiskHealth } from './leadership/disk-health.ts'
 import { LeaveJointGuard } from './leadership/joint-exit.ts'
+import { LeaderWatch } from './leadership/leader-watch.ts'
 import { leaseDurationMs } from './leadership/lease.ts'
 import { ReadLeaseTracker } from './leadership/leases.ts'
 import type { SnapshotRecord } from './log/log.ts'
@@ -28,7 +29,7 @@ import { type MemberOptions, TICKS_PER_HEARTBEAT, TICKS_PER_KEEPALIVE } from './
 import { MAX_EMPTY_APPEND_BYTES, OutgoingMessages } from './outgoing.ts'
 import { MemberContacts } from './peers.ts'
 import { LeadershipTransfers } from './planned-transfers.ts'
-import { Replica } from './ready-loop/replica.ts'
+import { ITERATION_AWAITS_WRITE, Replica } from './ready-loop/replica.ts'
 import { raftMessageType } from './transport/frames/echo.ts'
 import {
   BATCH_FRAME,
@@ -44,6 +45,7 @@ export class Member<T> {
   readonly diskHealth: DiskHealth
   readonly outgoingMessages: OutgoingMessages<T> = new OutgoingMessages(this)
   readonly candidacy: Candidacy
+  readonly leaderWatch: LeaderWatch
   raftStatus: Status
   /** The current time, as last passed in by the caller. The member has no clock of its own. */
   private nowMs: number
@@ -56,7 +58,7 @@ export class Member<T> {
   readonly leaderPriorityOf: (id: number) => number
   leaveJointGuard: LeaveJointGuard
   readonly leadershipTransfers: LeadershipTransfers<T> = new LeadershipTransfers(this)
-  private readonly diskFailureHandler: DiskFailureHandler<T> = new DiskFailureHandler(this)
+  readonly diskStallHandler: DiskStallHandler<T> = new DiskStallHandler(this)
   readonly leaseTracker: ReadLeaseTracker
   readonly forwarder: BatchForwarder<T>
   readonly batcher: LeaderBatcher<T>
@@ -85,6 +87,7 @@ export class Member<T> {
       transport.sendKeepalive(to),
     )
     this.diskHealth = new DiskHealth(electionTicks * tickMs)
+    this.leaderWatch = new LeaderWatch(memberId, options.keepaliveMs)
     this.forwarder = this.createForwarder()
     this.batcher = this.createBatcher()
     this.replica = new Replica(
@@ -161,7 +164,7 @@ export class Member<T> {
 
   /** True if changes are rejected because no majority can write to disk. */
   get lacksWritableMajority(): boolean {
-    return this.diskFailureHandler.lacksWritableMajority
+    return this.diskStallHandler.lacksWritableMajority
   }
 
   /** True while a leadership transfer is in progress. */
@@ -197,12 +200,13 @@ export class Member<T> {
     this.nowMs = nowMs
     this.replica.runElapsedTicks(nowMs)
     this.refreshStatus()
-    this.diskFailureHandler.checkMajority(this.replica.confState, this.raftStatus.term, nowMs)
+    this.diskStallHandler.checkMajority(this.replica.confState, this.raftStatus.term, nowMs)
     this.maybeCampaign()
     this.leadershipTransfers.advanceOrStartTransfer(this.raftStatus, nowMs)
     if (!this.hasJustReceivedEntries) this.forwarder.sendDueBatches(nowMs)
     this.hasJustReceivedEntries = false
     const didWork = this.replica.runOnce(nowMs)
+    if (didWork === ITERATION_AWAITS_WRITE) this.diskStallHandler.writeTimer.startedAtMs = nowMs
     this.outgoingMessages.sendDelayedAppends()
     this.refreshStatus()
     this.options.transport.flush()
@@ -213,6 +217,11 @@ export class Member<T> {
   finishAfterLogWrite(nowMs: number): void {
     this.nowMs = nowMs
     const installed = this.replica.snapshotBeingInstalled
+    const { writeTimer } = this.diskStallHandler
+    // A candidate's vote requests leave only now, and each voter needs a write of its own to respond.
+    if (this.raftStatus.role === 'candidate')
+      this.candidacy.electionTimer.postponeCampaign(nowMs + writeTimer.writeTimeMs(nowMs), this.voterIds.length)
+    writeTimer.recordEnd(nowMs)
     this.replica.finishAfterLogWrite(nowMs)
     if (installed !== null) {
       this.forwarder.onSnapshotRestored()
@@ -301,6 +310,8 @@ export class Member<T> {
     const type = raftMessageType(frame.body)
     const { nowMs } = this
     if (this.candidacy.ignoresAfterRestart(type, nowMs)) return false
+    const { timeoutEndsAtMs } = this.candidacy.electionTimer
+    if (this.leaderWatch.ignores(type, frame.from, frame.term, timeoutEndsAtMs, nowMs)) return false
     // A MsgSnap is valid only at the head of a stream, which carries its data.
     if (type === MSG_SNAP) return false
     if (type === MSG_HEARTBEAT)
@@ -308,12 +319,8 @@ export class Member<T> {
     if (this.duplicateOrStaleReason !== '') return false
     if (type === MSG_APP && frame.body.length >= MAX_EMPTY_APPEND_BYTES) this.hasJustReceivedEntries = true
     this.replica.step(frame.body, nowMs)
-    if (
-      this.diskFailureHandler.isDiskFailing &&
-      type === MSG_HEARTBEAT &&
-      frame.term === this.raftStatus.term
-    )
-      this.diskFailureHandler.respondToHeartbeat(frame.from, frame.term)
+    if (type === MSG_HEARTBEAT && frame.term === this.raftStatus.term)
+      this.diskStallHandler.respondToHeartbeat(frame.from, frame.term, nowMs)
     return true
   }
 
@@ -338,7 +345,8 @@ export class Member<T> {
    * Fills in this member's term, lease, commit index and disk health in the header of a frame to member `to`.
    */
   fillRaftHeaderFields(to: number, stamp: RaftHeaderFields): void {
-    stamp.diskFailing = this.diskFailureHandler.isDiskFailing
+    stamp.diskFailing = this.diskStallHandler.isDiskFailing
+    stamp.writeTimeMs = this.diskStallHandler.writeTimer.writeTimeMs(this.nowMs)
     this.leaseTracker.fillLeaseHeaderFields(to, stamp, this.raftStatus, this.nowMs)
   }
 
@@ -394,6 +402,7 @@ export class Member<T> {
           raftStatus.leader,
         )
     }
+    this.leadershipTransfers.onLeaderKnown(raftStatus, nowMs)
     this.candidacy.setLeader(raftStatus.leader)
     this.forwarder.setLeader(raftStatus.term, raftStatus.role === 'follower' ? raftStatus.leader : 0)
   }
@@ -406,7 +415,7 @@ export class Member<T> {
 
   private nextCampaignAtMs(): number {
     if (
-      this.diskFailureHandler.isDiskFailing ||
+      this.diskStallHandler.isDiskFailing ||
       this.isRemovedFromCluster ||
       this.replica.snapshotBeingInstalled !== null
     )
@@ -440,25 +449,52 @@ export class Member<T> {
   /** Must be called periodically while the log has failed and not yet recovered. */
   onDiskWriteFailing(nowMs: number): void {
     this.nowMs = nowMs
-    this.diskFailureHandler.recordDiskFailure(
+    this.diskStallHandler.recordDiskFailure(
       this.raftStatus.term,
       nowMs,
       this.options.log.writeFailure?.message ?? '',
     )
-    this.diskFailureHandler.checkMajority(this.replica.confState, this.raftStatus.term, nowMs)
+    this.diskStallHandler.checkMajority(this.replica.confState, this.raftStatus.term, nowMs)
     this.refreshStatus()
-    this.diskFailureHandler.rejectAndNotify(this.raftStatus, nowMs)
+    this.diskStallHandler.rejectAndNotify(this.raftStatus, nowMs)
   }
 
   /** Called when the log has recovered and the failed write is complete. Call `finishAfterLogWrite` next. */
   onDiskRecovered(nowMs: number): void {
     this.nowMs = nowMs
-    this.diskFailureHandler.recordDiskRecovery(this.raftStatus.term, nowMs)
+    this.diskStallHandler.recordDiskRecovery(this.raftStatus.term, nowMs)
   }
 
-  /** Reports the outcome of timed-out changes as unknown. Must be called periodically. */
-  timeOutWaitingChanges(nowMs: number): void {
+  /**
+   * Reports the outcome of timed-out changes as unknown, and reacts to a slow disk. Must be called
+   * periodically, also during a write.
+   */
+  checkTimeouts(nowMs: number): void {
+    this.nowMs = nowMs
     this.forwarder.timeOutChanges(nowMs)
+    this.diskStallHandler.checkWriteTime(this.raftStatus, nowMs)
+  }
+
+  /** Judges the leader (see leader-watch.ts). Returns true if a status report must be sent now. */
+  watchLeader(isReceivingSnapshot: boolean, nowMs: number): boolean {
+    const { leaderWatch, term } = this
+    const leaderId = this.candidacy.lastKnownLeaderId
+    const isLeaderHeard = this.peers.wasHeardSince(leaderId, nowMs - this.options.keepaliveMs)
+    const oldestChangeAtMs = this.forwarder.inFlightBatches.oldestBatch?.timeoutStartMs ?? nowMs
+    const hasChanged = leaderWatch.update({
+      nowMs,
+      term,
+      leaderId,
+      isLeaderHeard,
+      voterIds: this.voterIds,
+      appliedIndex: this.replica.appliedIndex,
+      waitingSinceMs: Math.min(this.leaseUntilMs, oldestChangeAtMs),
+      writeTimeMs: this.diskStallHandler.writeTimer.writeTimeMs(nowMs),
+      isReceivingSnapshot,
+    })
+    if (hasChanged && isLeaderHeard && leaderWatch.verdict.leaderRequest === 'unserved')
+      this.events.add(nowMs, 'unserved', term, leaderId)
+    return hasChanged
   }
 
   /**
@@ -468,9 +504,10 @@ export class Member<T> {
     if (member === this.raftStatus.leader) this.forwarder.scheduleResend()
   }
 
-  /** Discards the lease timestamps of `member`, which has restarted. */
+  /** Discards the lease timestamps and the failures of `member`, which has restarted. */
   onMemberRestarted(member: number): void {
     this.leaseTracker.forgetMemberTimestamps(member)
+    this.leaderWatch.forgetFailures(member)
   }
 
   /**

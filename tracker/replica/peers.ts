@@ -9,6 +9,8 @@ export type MemberContact = {
   lastContactAtMs: number
   /** True if the member reports that its disk writes fail. */
   diskFailing: boolean
+  /** How long the member's log writes take. */
+  writeTimeMs: number
   term: number
 }
 
@@ -19,16 +21,9 @@ export class MemberContacts {
   private readonly snapshotWithheldFrom = new Set<number>()
 
   recordContact(frame: Frame, nowMs: number): void {
-    const { from: id, diskFailing, maxClusterVersion: clusterVersion, term } = frame
+    const { from: id, diskFailing, writeTimeMs, maxClusterVersion: clusterVersion, term } = frame
     this.maxVersions.set(id, clusterVersion)
-    const known = this.contactsById.get(id)
-    if (known === undefined) {
-      this.contactsById.set(id, { id, lastContactAtMs: nowMs, diskFailing, term })
-      return
-    }
-    known.lastContactAtMs = nowMs
-    known.diskFailing = diskFailing
-    known.term = term
+    this.contactsById.set(id, { id, lastContactAtMs: nowMs, diskFailing, writeTimeMs, term })
   }
 
   /** Records the cluster version that a connecting member supports, even if it is then rejected. */
@@ -66,6 +61,11 @@ export class MemberContacts {
   describeLastContact(id: number, nowMs: number): string {
     const contact = this.contactOf(id)
     return contact === null ? '' : `silent for ${Math.round(nowMs - contact.lastContactAtMs)} ms`
+  }
+
+  /** Returns true if a frame from the member has arrived after `sinceMs`. */
+  wasHeardSince(id: number, sinceMs: number): boolean {
+    return (this.contactOf(id)?.lastContactAtMs ?? sinceMs) > sinceMs
   }
 
   contactOf(id: number): MemberContact | null {

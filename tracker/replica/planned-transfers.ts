@@ -1,6 +1,6 @@
-// Runs the leader's planned leadership transfers: on request, to a preferred member, or because an earlier
-// TimeoutNow in this term has ended the lease. An automatically chosen target must be active, nearly caught
-// up and able to write to disk.
+// Runs the leader's planned leadership transfers: on request, to a member that can serve more followers, to a
+// preferred member, or because an earlier TimeoutNow in this term has ended the lease. An automatically
+// chosen target must be active, nearly caught up and able to write to disk.
 
 import type { Status } from '@skep/raft'
 import { LeadershipTransfer, pickNextLeader } from './leadership/transfer.ts'
@@ -20,6 +20,8 @@ export class LeadershipTransfers<T> {
     readonly transfer: LeadershipTransfer
     readonly onFinished: (reason: string) => void
   } | null = null
+  /** The target of the last transfer until the next leader is known, otherwise 0. */
+  private unconfirmedTargetId = 0
   private timeoutNowSentAtMs = 0
   private priorityCheckedAtMs = Number.POSITIVE_INFINITY
   /**
@@ -48,6 +50,14 @@ export class LeadershipTransfers<T> {
     this.isLeaderByRequestedTransfer = false
   }
 
+  /** Records it as a failure of the last transfer's target if another member has won the election. */
+  onLeaderKnown({ leader, term }: Status, nowMs: number): void {
+    const targetId = this.unconfirmedTargetId
+    if (leader === 0 || targetId === 0) return
+    if (leader !== targetId) this.member.leaderWatch.recordFailure(targetId, term, nowMs)
+    this.unconfirmedTargetId = 0
+  }
+
   /**
    * Called after a membership change. From then on, a leader that an administrator chose yields to a
    * higher-priority member again.
@@ -73,28 +83,42 @@ export class LeadershipTransfers<T> {
     return this.beginTransfer(target, nowMs)
   }
 
-  private beginTransfer(target: number, nowMs: number): Promise<string> {
+  private beginTransfer(target: number, nowMs: number, reason = ''): Promise<string> {
     const { replica, events, candidacy } = this.member
     const { term } = replica.status
     const transfer = new LeadershipTransfer(target, term, nowMs + candidacy.electionTimer.timeoutMs)
     this.member.batcher.isPausedForTransfer = true
-    events.add(nowMs, 'transfer', term, target)
+    this.unconfirmedTargetId = target
+    events.add(nowMs, 'transfer', term, target, reason)
     return new Promise((onFinished) => {
       this.activeTransfer = { transfer, onFinished }
     })
   }
 
-  /** Returns the best member to take over leadership, or 0 if no member is eligible. */
-  pickNextLeaderId(nowMs: number): number {
+  /**
+   * Returns the best member among the `wanted` ones to take over leadership, or 0 if none is eligible. One
+   * that is not fit to lead is the last choice.
+   */
+  pickNextLeaderId(nowMs: number, wanted = (_id: number) => true): number {
     const { options, replica, diskHealth, leaderPriorityOf } = this.member
-    const fit = (other: number): boolean => diskHealth.canWriteToDisk(other, nowMs)
-    return pickNextLeader(
-      options.memberId,
-      replica.status.lastIndex,
-      MAX_NEXT_LEADER_LAG_ENTRIES,
-      replica.progress(),
-      fit,
-      leaderPriorityOf,
+    const pick = (eligible: (id: number) => boolean): number =>
+      pickNextLeader(
+        options.memberId,
+        replica.status.lastIndex,
+        MAX_NEXT_LEADER_LAG_ENTRIES,
+        replica.progress(),
+        (id) => eligible(id) && diskHealth.canWriteToDisk(id, nowMs),
+        leaderPriorityOf,
+      )
+    return pick((id) => wanted(id) && this.isFitToLead(id, nowMs)) || pick(wanted)
+  }
+
+  /** Returns true if a member's disk is not much slower than this one's, and the voters would accept it. */
+  isFitToLead(id: number, nowMs: number): boolean {
+    const { diskStallHandler, peers, leaderWatch } = this.member
+    return (
+      diskStallHandler.writeTimer.isMatchedBy(peers.contactOf(id)?.writeTimeMs ?? 0) &&
+      leaderWatch.isTrusted(id, nowMs)
     )
   }
 
@@ -127,13 +151,16 @@ export class LeadershipTransfers<T> {
       this.activeTransfer = null
       this.member.batcher.isPausedForTransfer = false
       const reason = step.kind === 'failed' ? step.reason : ''
-      if (reason !== '') events.add(nowMs, 'transfer failed', status.term, transfer.targetId, reason)
+      if (reason !== '') {
+        events.add(nowMs, 'transfer failed', status.term, transfer.targetId, reason)
+        this.member.leaderWatch.recordFailure(transfer.targetId, status.term, nowMs)
+      }
       onFinished(reason)
     }
   }
 
   private startAutomaticTransfer(nowMs: number): void {
-    const { replica, leaderPriorityOf, options } = this.member
+    const { replica, leaderPriorityOf, options, leaderWatch, diskStallHandler } = this.member
     if (!replica.isLeader) return
     // A sole voter may hold a lease again after TimeoutNow, because the target of that transfer is no longer
     // a voter and cannot campaign.
@@ -145,8 +172,13 @@ export class LeadershipTransfers<T> {
       if (to !== 0) void this.beginTransfer(to, nowMs)
       return
     }
+    const offers = (id: number): boolean => leaderWatch.offersToLead(id, replica.status.term, nowMs)
+    const volunteer = replica.confState.voters.some(offers) ? this.pickNextLeaderId(nowMs, offers) : 0
+    if (volunteer !== 0) return void this.beginTransfer(volunteer, nowMs, 'this leader does not serve a follower')
     if (
       !options.preferHighest ||
+      // With slow disks everywhere, the election would cause an outage.
+      diskStallHandler.writeTimer.isMuchSlowerThan(0, nowMs) ||
       nowMs < this.priorityCheckedAtMs + LEADER_PRIORITY_CHECK_KEEPALIVES * options.keepaliveMs
     )
       return
@@ -155,7 +187,7 @@ export class LeadershipTransfers<T> {
     if (this.isLeaderByRequestedTransfer) return
     this.priorityCheckedAtMs = nowMs
     const to = this.pickNextLeaderId(nowMs)
-    if (to !== 0 && leaderPriorityOf(to) > leaderPriorityOf(options.memberId))
+    if (to !== 0 && this.isFitToLead(to, nowMs) && leaderPriorityOf(to) > leaderPriorityOf(options.memberId))
       void this.beginTransfer(to, nowMs)
   }
 }

@@ -5,7 +5,7 @@
 import type { Core } from '@skep/raft'
 import { MemberClock, VirtualClock } from '@skep/testing/sim/clock.ts'
 import { type Crash, type DiskFault, VirtualDisk } from '@skep/testing/sim/disk.ts'
-import { Network, RELIABLE_CONDITIONS } from '@skep/testing/sim/network.ts'
+import { Network } from '@skep/testing/sim/network.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { IncarnationRejected } from '../replica/directory/incarnations.ts'
 import { leaseDurationMs } from '../replica/leadership/lease.ts'
@@ -49,6 +49,7 @@ const CLIENT_NETWORK_CONDITIONS = { delayMs: 1, jitterMs: 4, loss: 0.01, repeat:
 const RESTART_DELAY_MS = 1000
 /** Simulation time by which all replicas have begun a rolling upgrade. */
 const UPGRADE_START_DEADLINE_MS = 7000
+const MAX_AWAITED_SYNC_MS = 2000
 /** The shortest allowed announce interval, used in simulations in which silent peers expire. */
 const SHORT_INTERVALS = { intervalSeconds: 10, intervalMaxSeconds: 10 }
 
@@ -512,6 +513,11 @@ export class Cluster {
     this.trace.recordEvent(number, 'diskPace', syncMs * factor)
   }
 
+  setDiskSyncTime(number: number, syncMs: number): void {
+    this.node(number).disk.pace = { syncMs, syncJitterMs: this.options.diskLatency.syncJitterMs }
+    this.trace.recordEvent(number, 'diskPace', syncMs)
+  }
+
   jumpClock(number: number, ms: number): void {
     this.node(number).clock.jump(ms)
     this.trace.recordEvent(number, 'jumpClock', ms)
@@ -538,12 +544,13 @@ export class Cluster {
    */
   clearAllFaults(): void {
     this.trace.recordEvent(0, 'heal')
-    this.connections.network.heal()
-    this.connections.network.conditions = RELIABLE_CONDITIONS
+    this.connections.heal()
     for (const node of this.nodes) {
       if (node.copiedFromNodeNumber !== 0) this.crashNode(node.nodeNumber, 'process')
       node.isPermanentlyGone ||= node.copiedFromNodeNumber !== 0
       if (node.isPermanentlyGone) continue
+      // A sync that has begun keeps its duration, so only a reboot ends a long one.
+      if (node.disk.pace.syncMs > MAX_AWAITED_SYNC_MS) this.crashNode(node.nodeNumber, 'power')
       this.setDiskFault(node.nodeNumber, 'none')
       this.setDiskSlowdown(node.nodeNumber, 1)
       this.resumeNode(node.nodeNumber)

@@ -19,6 +19,9 @@ export type NodeConnectionState = {
   readonly member: SimulatedProcess | null
 }
 
+/** A lasting fault of one direction of a link. `loses` gets the type in a message's trace fields. */
+export type LinkFault = { readonly delayMs: number; readonly loses: (messageType: number) => boolean }
+
 export type ConnectionsOptions = {
   readonly clock: VirtualClock
   readonly random: Random
@@ -38,6 +41,7 @@ export class Connections {
   private readonly nodesThatHaveSentFrames = new Set<number>()
   /** Connections that are broken and being redialed. */
   private readonly brokenConnectionKeys = new Set<string>()
+  private readonly faultsByLink = new Map<string, LinkFault>()
 
   constructor(options: ConnectionsOptions) {
     this.options = options
@@ -54,7 +58,25 @@ export class Connections {
     this.network.conditions = RELIABLE_CONDITIONS
   }
 
+  setLinkFault(from: number, to: number, fault: LinkFault): void {
+    this.faultsByLink.set(`${from} ${to}`, fault)
+  }
+
+  /** Repairs all links. */
+  heal(): void {
+    this.faultsByLink.clear()
+    this.network.heal()
+    this.network.conditions = RELIABLE_CONDITIONS
+  }
+
   send(from: number, to: number, frame: Frame): void {
+    const fault = this.faultsByLink.size === 0 ? undefined : this.faultsByLink.get(`${from} ${to}`)
+    if (fault?.loses(frame.traceFields[0])) {
+      this.options.trace.recordEvent(from, 'lost', to, ...frame.traceFields)
+      if (frame.channel !== null) this.network.break(from, to, frame.channel)
+      return
+    }
+    if (fault !== undefined) this.network.stallLink(from, to, fault.delayMs)
     const { channel } = frame
     this.nodesThatHaveSentFrames.add(from)
     if (channel === null) this.network.send(from, to, frame)

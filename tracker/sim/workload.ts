@@ -100,6 +100,10 @@ export class Client implements SimulatedClient {
   private requestCount = 0
   /** Number of successful responses. */
   successfulResponseCount = 0
+  /** Time of the last response to `started`. */
+  lastJoinAtMs = Number.NEGATIVE_INFINITY
+  /** The only node that this client talks to, or 0 if it fails over. */
+  private pinnedNodeNumber = 0
 
   constructor(world: ClientEnvironment, options: WorkloadOptions, number: number) {
     this.clientEnvironment = world
@@ -123,6 +127,11 @@ export class Client implements SimulatedClient {
     this.scheduleNextRequest()
   }
 
+  /** Makes the client send only `started`, which always needs a commit, and only to one node. */
+  joinRepeatedlyAt(nodeNumber: number): void {
+    this.pinnedNodeNumber = nodeNumber
+  }
+
   /** Stops starting new requests. The current one continues. */
   stopRequesting(): void {
     this.hasStoppedRequesting = true
@@ -143,7 +152,7 @@ export class Client implements SimulatedClient {
   private startRequest(): void {
     const { random } = this
     this.currentRequestAttempts = 0
-    if (random.chance(0.4)) this.prepareRequest('scrape', null)
+    if (this.pinnedNodeNumber === 0 && random.chance(0.4)) this.prepareRequest('scrape', null)
     else this.prepareRequest('announce', this.planRandomAnnounce())
     this.sendOrRetryRequest()
   }
@@ -176,6 +185,7 @@ export class Client implements SimulatedClient {
       event: EVENT_STOPPED,
       left: this.swarmState === 'seeder' ? 0n : 1000n,
     }
+    if (this.pinnedNodeNumber !== 0) return this.swarmState === 'leecher' ? seed : join
     switch (this.swarmState) {
       case 'absent':
         return random.chance(0.3) ? seed : join
@@ -254,7 +264,7 @@ export class Client implements SimulatedClient {
       : { kind: 'connect', transactionId: currentOperation.transactionId }
     this.clientEnvironment.send(
       this.clientNumber,
-      this.targetNodeNumber,
+      this.pinnedNodeNumber || this.targetNodeNumber,
       this.endpoint,
       encodeRequest(request),
     )
@@ -304,6 +314,8 @@ export class Client implements SimulatedClient {
         if (this.plannedAnnounce !== null) this.transferCounter.markLastAnnounceAcknowledged()
         this.targetNodeNumber = member
         this.successfulResponseCount++
+        if (member === this.pinnedNodeNumber && this.plannedAnnounce?.event === EVENT_STARTED)
+          this.lastJoinAtMs = clientEnvironment.clock.now()
     }
     this.currentOperation = null
     if (this.switchesMemberAfterResponse && this.random.chance(MEMBER_SWITCH_PROBABILITY))

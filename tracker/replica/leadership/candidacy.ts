@@ -1,10 +1,8 @@
 // Decides when this member may vote and when it should campaign. Combines the timing rules in election.ts
 // with the member's state: the last leader, and the wait after a restart that protects that leader's lease.
 
-import { MSG_TIMEOUT_NOW, MSG_VOTE } from '@skep/raft/message.ts'
+import { MSG_PRE_VOTE, MSG_TIMEOUT_NOW, MSG_VOTE } from '@skep/raft/message.ts'
 import { campaignRank, type ElectionTimeoutOptions, ElectionTimer } from './election.ts'
-
-const MSG_PRE_VOTE = 17
 
 export type CandidacyOptions = ElectionTimeoutOptions & {
   readonly memberId: number
@@ -25,7 +23,7 @@ export class Candidacy {
    * on it.
    */
   private readonly noVotingUntilMs: number
-  private lastKnownLeaderId = 0
+  lastKnownLeaderId = 0
   /**
    * Number of vote requests and MsgTimeoutNow messages ignored because they came too soon after a restart.
    */

@@ -1,4 +1,4 @@
-// Encodes the three Raft messages that a member sends itself while its core is blocked on a failing disk:
+// Encodes the three Raft messages that a member sends itself while its core is waiting for the disk:
 // MsgHeartbeat, MsgHeartbeatResp and MsgTimeoutNow. None of them depends on unpersisted state.
 
 import { MSG_HEARTBEAT, MSG_HEARTBEAT_RESP, MSG_TIMEOUT_NOW } from '@skep/raft/message.ts'

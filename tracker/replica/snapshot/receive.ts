@@ -169,6 +169,10 @@ export class TransferReceiver {
     }
   }
 
+  get isReceiving(): boolean {
+    return Boolean(this.partialSnapshot?.activeStreamToken)
+  }
+
   /** Returns the time at which the partly received snapshot may expire, or Infinity if there is none. */
   nextExpiryCheckAtMs(): number {
     return this.partialSnapshot === null

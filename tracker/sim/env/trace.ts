@@ -101,12 +101,15 @@ function formatHex32(n: number): string {
   return (n >>> 0).toString(16).padStart(8, '0')
 }
 
+/** Returns the name of a message type in a frame's trace fields. */
+export function messageName(type: number): string {
+  return type >= FIRST_NON_RAFT_MESSAGE_TYPE
+    ? NON_RAFT_MESSAGE_NAMES[type - FIRST_NON_RAFT_MESSAGE_TYPE]!
+    : MESSAGE_TYPES[type]!
+}
+
 function describeMessage(type: number, [term, index, entries]: number[]): string {
-  const name =
-    type >= FIRST_NON_RAFT_MESSAGE_TYPE
-      ? NON_RAFT_MESSAGE_NAMES[type - FIRST_NON_RAFT_MESSAGE_TYPE]
-      : MESSAGE_TYPES[type]
-  return `${name} term=${term} at=${index}${entries! > 0 ? ` entries=${entries}` : ''}`
+  return `${messageName(type)} term=${term} at=${index}${entries! > 0 ? ` entries=${entries}` : ''}`
 }
 
 type TraceEvent = readonly [time: number, member: number, kind: EventKind, numbers: readonly number[]]

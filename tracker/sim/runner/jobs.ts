@@ -75,6 +75,7 @@ function crashedOutcome(firstViolation: string): SimulationResult {
     eventCountsByKind: new Map(),
     simulatedMs: 0,
     recoveryMs: 0,
+    longestJoinGapMs: 0,
   }
 }
 

@@ -21,6 +21,8 @@ Runs tracker clusters in a deterministic simulation with injected faults. The se
   --from N       First seed (default: 1).
   --seed N       Run only this seed.
   --members M    Cluster size: 3, 5 or mixed, which uses 5 for every third seed (default: mixed).
+  --mode M       safety: faults come and go. liveness: faults of a minority last, and joins at the
+                 majority must succeed. mixed: liveness for every fifth seed (default: mixed).
   --ticks N      Duration of the fault period, in ticks of 100 ms (default: 100).
   --jobs N       Number of worker processes (default: one per core).
   --hours H      Run for this many hours, starting from a seed based on the current time. Overrides --seeds.
@@ -34,10 +36,13 @@ ${Object.entries(INJECTED_BUG_DESCRIPTIONS)
 Exit codes: 0 if all seeds passed, 1 if any seed failed, 2 for invalid options.
 `
 
+const MODES = ['safety', 'liveness', 'mixed'] as const
+
 export type SimOptions = {
   readonly firstSeed: number
   readonly seedCount: number
   readonly members: 3 | 5 | 'mixed'
+  readonly mode: (typeof MODES)[number]
   readonly ticks: number
   readonly workerCount: number
   readonly soakHours: number
@@ -58,6 +63,7 @@ export function parseSimulatorArguments(args: readonly string[], nowSeconds: num
       seeds: { type: 'string' },
       from: { type: 'string' },
       members: { type: 'string', default: 'mixed' },
+      mode: { type: 'string' },
       ticks: { type: 'string', default: '100' },
       jobs: { type: 'string' },
       hours: { type: 'string', default: '0' },
@@ -74,6 +80,7 @@ export function parseSimulatorArguments(args: readonly string[], nowSeconds: num
     firstSeed: parseIntegerOption('from', values.seed ?? values.from ?? first, 0),
     seedCount: values.seed !== undefined ? 1 : parseIntegerOption('seeds', values.seeds ?? '200', 1),
     members: parseMembersOption(values.members),
+    mode: parseModeOption(values.mode ?? (values.faults === undefined ? 'mixed' : 'safety')),
     ticks: parseIntegerOption('ticks', values.ticks, 1),
     workerCount:
       values.trace || values.seed !== undefined
@@ -110,6 +117,12 @@ function parseMembersOption(text: string): 3 | 5 | 'mixed' {
   throw new RangeError(`--members must be 3, 5 or mixed, got "${text}"`)
 }
 
+function parseModeOption(text: string): SimOptions['mode'] {
+  const mode = MODES.find((m) => m === text)
+  if (mode === undefined) throw new RangeError(`--mode must be safety, liveness or mixed, got "${text}"`)
+  return mode
+}
+
 function parseCanaryOption(name: string | undefined): InjectedBug | null {
   if (name === undefined) return null
   if (!(name in INJECTED_BUG_DESCRIPTIONS)) throw new RangeError(`unknown canary ${name}: see --help`)
@@ -131,12 +144,13 @@ export function parseFaultsOption(names: string | undefined): readonly Fault[] |
 
 /** Returns the run options for a seed. With `mixed`, every third seed has five members. */
 export function runOptionsForSeed(
-  o: Pick<SimOptions, 'members' | 'ticks' | 'injectedBug' | 'faults'>,
+  o: Pick<SimOptions, 'members' | 'mode' | 'ticks' | 'injectedBug' | 'faults'>,
   seed: number,
 ): RunOptions {
   return {
     seed,
     memberCount: o.members === 'mixed' ? (seed % 3 === 0 ? 5 : 3) : o.members,
+    checksLiveness: o.mode === 'mixed' ? seed % 5 === 0 : o.mode === 'liveness',
     faultPeriodTicks: o.ticks,
     injectedBug: o.injectedBug,
     faults: o.faults,
@@ -149,7 +163,8 @@ type ReplayableRunOptions = Omit<RunOptions, 'printTraceLine'>
 /** Returns the command that replays a run. */
 export function formatReplayCommand(run: ReplayableRunOptions): string {
   return (
-    `npm run sim -- tracker --seed ${run.seed} --members ${run.memberCount} --ticks ${run.faultPeriodTicks}` +
+    `npm run sim -- tracker --seed ${run.seed} --members ${run.memberCount} ` +
+    (run.checksLiveness ? '--mode liveness' : `--mode safety --ticks ${run.faultPeriodTicks}`) +
     `${run.injectedBug === null ? '' : ` --canary ${run.injectedBug}`}` +
     `${run.faults === null ? '' : ` --faults ${run.faults.join(',')}`} --trace`
   )
@@ -200,6 +215,7 @@ export class RunTotals {
   private faultCount = 0
   private simulatedMs = 0
   private slowestRecovery = { recoveryMs: 0, seed: 0 }
+  private longestJoinGap = { ms: 0, seed: 0 }
   private readonly eventCountsByKind = new Map<EventKind, number>()
 
   get runCount(): number {
@@ -215,8 +231,10 @@ export class RunTotals {
       this.eventCountsByKind.set(kind, (this.eventCountsByKind.get(kind) ?? 0) + n)
     if (outcome.recoveryMs > this.slowestRecovery.recoveryMs)
       this.slowestRecovery = { recoveryMs: outcome.recoveryMs, seed: run.seed }
+    if (outcome.longestJoinGapMs > this.longestJoinGap.ms)
+      this.longestJoinGap = { ms: outcome.longestJoinGapMs, seed: run.seed }
     if (outcome.firstViolation === null) this.passedRunCount++
-    else this.failedRuns.push({ run, message: outcome.firstViolation.split('\n')[0]! })
+    else this.failedRuns.push({ run, message: `${outcome.firstViolation.split('\n')[0]} (${outcome.faultPlanDescription})` })
   }
 
   /** Returns a one-line progress report. */
@@ -225,7 +243,7 @@ export class RunTotals {
   }
 
   formatSummary(o: SimOptions, seconds: number): string[] {
-    const { runCount, eventCountsByKind, slowestRecovery, failedRuns } = this
+    const { runCount, eventCountsByKind, slowestRecovery, longestJoinGap, failedRuns } = this
     const members = o.members === 'mixed' ? '3 and 5' : o.members
     return [
       ...(failedRuns.length > 0 ? ['failed seeds:'] : []),
@@ -235,7 +253,8 @@ export class RunTotals {
       `${runCount} schedules of ${members} members in ${seconds.toFixed(1)} s, ${o.workerCount} in parallel: ` +
         `${(runCount / seconds).toFixed(1)} schedules/s; ${(this.simulatedMs / 3_600_000).toFixed(2)} hours simulated, ` +
         `${this.faultCount} faults, ${this.changeCount} changes, ${this.responseCount} responses; ` +
-        `slowest recovery: ${(slowestRecovery.recoveryMs / 1000).toFixed(1)} s (seed ${slowestRecovery.seed})`,
+        `slowest recovery: ${(slowestRecovery.recoveryMs / 1000).toFixed(1)} s (seed ${slowestRecovery.seed}); ` +
+        `longest gap between joins: ${(longestJoinGap.ms / 1000).toFixed(1)} s (seed ${longestJoinGap.seed})`,
       SUMMARY_LABEL_BY_EVENT.map(([kind, name]) => `${eventCountsByKind.get(kind) ?? 0} ${name}`).join(', '),
       `sim: ${this.passedRunCount} passed, ${failedRuns.length} failed`,
     ]

@@ -8,7 +8,8 @@ import { Cluster } from '../cluster.ts'
 import type { EventKind } from '../env/trace.ts'
 import type { InjectedBug } from '../host.ts'
 import { SimulatedImport } from '../passkeys.ts'
-import { describePlan, type Fault, FaultInjector, randomFaultPlan } from './faults.ts'
+import { describePlan, type Fault, FaultInjector, type FaultPlan, randomFaultPlan } from './faults.ts'
+import { LivenessScenario } from './liveness.ts'
 
 export type RunOptions = {
   readonly seed: number
@@ -18,6 +19,8 @@ export type RunOptions = {
   readonly injectedBug: InjectedBug | null
   /** The faults to inject, or null to draw them from the seed. */
   readonly faults: readonly Fault[] | null
+  /** If true, the run has the lasting faults of liveness.ts in place of the fault period. */
+  readonly checksLiveness?: boolean
   readonly printTraceLine: ((line: string) => void) | null
 }
 
@@ -37,6 +40,8 @@ export type SimulationResult = {
   /** Total simulated time. `recoveryMs` is the part from healing to full recovery. */
   readonly simulatedMs: number
   readonly recoveryMs: number
+  /** In liveness mode, the longest time without a successful join at a healthy member. */
+  readonly longestJoinGapMs: number
 }
 
 const RAFT_TICK_MS = 100
@@ -75,19 +80,20 @@ export async function runSimulation(options: RunOptions): Promise<SimulationResu
   const random = new Random(options.seed)
   const plan = randomFaultPlan(random, options.faults)
   const silentPeersExpire = random.chance(0.2)
+  const { checksLiveness = false } = options
   const jumps = plan.enabledFaultKinds.includes('jumpClock')
   const cluster = new Cluster({
     seed: random.nextUint32(),
     memberCount: options.memberCount,
-    clientCount: random.pick([4, 8, 14]),
+    clientCount: random.pick(checksLiveness ? [3, 4] : [4, 8, 14]),
     swarmCount: random.between(2, 4),
-    meanClientPauseMs: random.pick([150, 400, 1000]),
+    meanClientPauseMs: random.pick(checksLiveness ? [400] : [150, 400, 1000]),
     silentPeersExpire,
     snapshotLogBytes: random.pick([1, 2, 4, 16, 1000]) * 1024,
     preferHighest: random.chance(0.3),
     // The clients are so few that only the longest delay fills batches often.
     batchDelayMs: options.seed % 2 === 0 ? 200 : 50,
-    performsRollingUpgrade: random.chance(0.6),
+    performsRollingUpgrade: random.chance(0.6) && !checksLiveness,
     maxVoters: options.memberCount + random.pick([0, 0, 2]),
     diskLatency: { syncMs: random.pick([0.2, 1, 8]), syncJitterMs: random.pick([0.1, 4]) },
     // Clock jumps already use up the clock error that leases tolerate, so runs with jumps have no drift.
@@ -104,28 +110,43 @@ export async function runSimulation(options: RunOptions): Promise<SimulationResu
   cluster.sharedPasskey.import = features.chance(0.4) ? new SimulatedImport() : null
   cluster.startNodesAndClients()
   // In 80% of the runs, wait for the first leader before injecting faults.
-  if (random.chance(0.8))
+  if (random.chance(0.8) || checksLiveness)
     await runUntil(cluster, () => cluster.leaderNodeNumber() !== 0 || clock.now() > BOOTSTRAP_TIMEOUT_MS)
-  const faults = new FaultInjector(cluster, plan, random.fork())
-  const ends = clock.now() + options.faultPeriodTicks * RAFT_TICK_MS
-  await runUntil(cluster, () => clock.nextDueMs() > ends)
-  faults.stop()
+  const faultPeriod = checksLiveness
+    ? await runLastingFaults(cluster, random.fork())
+    : await runPassingFaults(cluster, plan, random.fork(), options.faultPeriodTicks)
   const recoveryMs = checkers.firstViolation === null ? await healAndAwaitRecovery(cluster) : 0
   cluster.destroyRaftGroups()
   if (checkers.firstViolation?.includes(RaftPanic.name)) sharedRaftCore = null
   return {
     firstViolation: checkers.firstViolation,
-    faultPlanDescription: `${describePlan(plan)}${silentPeersExpire ? '; peers expire' : ''}`,
+    faultPlanDescription: `${faultPeriod.description}${silentPeersExpire ? '; peers expire' : ''}`,
     trace: trace.formatRecentEvents(),
     traceHash: trace.traceHash,
     eventCount: trace.eventCount,
     responseCount: checkers.checkedResponseCount,
     committedChangeCount: checkers.committedChangeCount,
-    faultCount: faults.startedFaultCount,
+    faultCount: faultPeriod.faultCount,
+    longestJoinGapMs: faultPeriod.longestJoinGapMs,
     eventCountsByKind: trace.eventCountsByKind,
     simulatedMs: clock.now(),
     recoveryMs,
   }
+}
+
+async function runPassingFaults(cluster: Cluster, plan: FaultPlan, random: Random, ticks: number) {
+  const faults = new FaultInjector(cluster, plan, random)
+  const ends = cluster.clock.now() + ticks * RAFT_TICK_MS
+  await runUntil(cluster, () => cluster.clock.nextDueMs() > ends)
+  faults.stop()
+  return { description: describePlan(plan), faultCount: faults.startedFaultCount, longestJoinGapMs: 0 }
+}
+
+async function runLastingFaults(cluster: Cluster, random: Random) {
+  const scenario = new LivenessScenario(cluster, random, (done) => runUntil(cluster, done))
+  await scenario.run()
+  const { faultDescriptions: faults, longestJoinGapMs } = scenario
+  return { description: `lasting faults: ${faults.join('; ')}`, faultCount: faults.length, longestJoinGapMs }
 }
 
 /** Runs the simulation until `done` returns true or a violation is found. */

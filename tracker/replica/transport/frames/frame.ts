@@ -13,7 +13,7 @@
 //   8   u64  first 64 bits of the cluster ID, big-endian; 0 if there is no cluster yet
 //   16  u64  sender's member ID (52 bits)
 //   24  u64  recipient's member ID
-//   32  u32  reserved, 0
+//   32  u32  sender's write time in milliseconds (leadership/write-time.ts); 0 from release 0.6.0
 //   36  u32  age of the leader's lease in microseconds, rounded up; 2^32 - 1 if it has none
 //   40  u48  sender's term
 //   46  u48  leader's commit index
@@ -80,6 +80,8 @@ export type RaftHeaderFields = {
   isLeader: boolean
   /** True if the sender's disk writes fail. If a majority reports this, the leader rejects changes. */
   diskFailing: boolean
+  /** How long the sender's log writes take. */
+  writeTimeMs: number
   /**
    * Time since the leader's lease was last confirmed, or Infinity if it has none. Valid only if `isLeader`.
    */
@@ -114,6 +116,7 @@ export function newRaftHeaderFields(): RaftHeaderFields {
     term: 0,
     isLeader: false,
     diskFailing: false,
+    writeTimeMs: 0,
     leaseAgeMs: Number.POSITIVE_INFINITY,
     leaderCommitIndex: 0,
     echoedTimestampUs: -1,
@@ -186,7 +189,7 @@ export function writeHeader(
   view.setUint32(at + 12, head.clusterIdLowWord, false)
   writeMemberId(view, at + 16, head.from)
   writeMemberId(view, at + 24, head.to)
-  view.setUint32(at + 32, 0, true)
+  view.setUint32(at + 32, Math.min(stamp.writeTimeMs, TWO_POW_32 - 1), true)
   view.setUint32(
     at + 36,
     leaseUs >= 0 && leaseUs < LEASE_AGE_IF_NO_LEASE ? leaseUs : LEASE_AGE_IF_NO_LEASE,
@@ -230,6 +233,7 @@ export function readHeader(view: DataView, at: number, out: Frame): void {
   out.maxClusterVersion = view.getUint8(at + 5)
   out.isLeader = (flags & FLAG_SENDER_IS_LEADER) !== 0
   out.diskFailing = (flags & FLAG_DISK_FAILING) !== 0
+  out.writeTimeMs = view.getUint32(at + 32, true)
   out.clusterIdHighWord = view.getUint32(at + 8, false)
   out.clusterIdLowWord = view.getUint32(at + 12, false)
   out.from = readMemberId(view, at + 16)

@@ -1,0 +1,38 @@
+// Measures how long this member's log writes take, and compares that with another member's figure. Every
+// frame carries its sender's write time.
+
+/** Weight of the newest write in the moving average. */
+const NEWEST_WRITE_WEIGHT = 0.2
+/** A disk is slow if its write time exceeds `SLOW_FACTOR` times another disk's by `SLOW_MARGIN_MS`. */
+const SLOW_FACTOR = 4
+const SLOW_MARGIN_MS = 100
+/** A single write may take this much longer, because a healthy disk also stalls now and then. */
+const STALL_ALLOWANCE_MS = 400
+
+export class WriteTimer {
+  private averageMs = 0
+  /** Start of the unfinished write, or Infinity if there is none. */
+  startedAtMs = Number.POSITIVE_INFINITY
+
+  recordEnd(nowMs: number): void {
+    if (nowMs >= this.startedAtMs)
+      this.averageMs += (nowMs - this.startedAtMs - this.averageMs) * NEWEST_WRITE_WEIGHT
+    this.startedAtMs = Number.POSITIVE_INFINITY
+  }
+
+  /** Returns the average duration of recent writes, or the age of the unfinished one if that is greater. */
+  writeTimeMs(nowMs: number): number {
+    return Math.max(this.averageMs, nowMs - this.startedAtMs)
+  }
+
+  /** Returns true if this disk is so much slower than one with `otherMs` that this member should not lead. */
+  isMuchSlowerThan(otherMs: number, nowMs: number): boolean {
+    const ownMs = Math.max(this.averageMs, nowMs - this.startedAtMs - STALL_ALLOWANCE_MS)
+    return ownMs > SLOW_FACTOR * otherMs + SLOW_MARGIN_MS
+  }
+
+  /** Returns true if a member with `otherMs` is far from having to hand leadership back to this one. */
+  isMatchedBy(otherMs: number): boolean {
+    return otherMs < (SLOW_FACTOR * this.averageMs + SLOW_MARGIN_MS) / 2
+  }
+}
