@@ -170,7 +170,8 @@ export class MainLoop implements MainLoopState {
     void network?.findLostMembers(nowMs)
     this.components.webSocketRelay.reportReachableMembers()
     // Report a member's restart at once, so that all members can detect an old copy of its data directory.
-    const isUrgent = member.watchLeader(snapshotTransfers.receiver.isReceiving, nowMs) || incarnations.saveUrgency === 'now'
+    const isUrgent =
+      member.watchLeader(snapshotTransfers.receiver.isReceiving, nowMs) || incarnations.saveUrgency === 'now'
     statusReports.send(nowMs, isUrgent, isServing(this.components, nowMs))
     void incarnations.save(log)
     if (!member.replica.isLeader) return

@@ -56,7 +56,11 @@ export class DiskStallHandler<T> {
     if (status.role === 'leader' && nowMs < this.failingSinceMs! + LEADERSHIP_TRANSFER_DELAY_MS) return
     this.membersNotifiedAtMs = nowMs
     const hasSuccessor = status.role === 'leader' && !this.lacksWritableMajority
-    this.notifyMembers(status, hasSuccessor ? this.member.leadershipTransfers.pickNextLeaderId(nowMs) : 0, nowMs)
+    this.notifyMembers(
+      status,
+      hasSuccessor ? this.member.leadershipTransfers.pickNextLeaderId(nowMs) : 0,
+      nowMs,
+    )
   }
 
   /**

@@ -220,7 +220,10 @@ export class Member<T> {
     const { writeTimer } = this.diskStallHandler
     // A candidate's vote requests leave only now, and each voter needs a write of its own to respond.
     if (this.raftStatus.role === 'candidate')
-      this.candidacy.electionTimer.postponeCampaign(nowMs + writeTimer.writeTimeMs(nowMs), this.voterIds.length)
+      this.candidacy.electionTimer.postponeCampaign(
+        nowMs + writeTimer.writeTimeMs(nowMs),
+        this.voterIds.length,
+      )
     writeTimer.recordEnd(nowMs)
     this.replica.finishAfterLogWrite(nowMs)
     if (installed !== null) {
@@ -480,7 +483,6 @@ export class Member<T> {
     const { leaderWatch, term } = this
     const leaderId = this.candidacy.lastKnownLeaderId
     const isLeaderHeard = this.peers.wasHeardSince(leaderId, nowMs - this.options.keepaliveMs)
-    const oldestChangeAtMs = this.forwarder.inFlightBatches.oldestBatch?.timeoutStartMs ?? nowMs
     const hasChanged = leaderWatch.update({
       nowMs,
       term,
@@ -488,7 +490,8 @@ export class Member<T> {
       isLeaderHeard,
       voterIds: this.voterIds,
       appliedIndex: this.replica.appliedIndex,
-      waitingSinceMs: Math.min(this.leaseUntilMs, oldestChangeAtMs),
+      leaseUntilMs: this.leaseUntilMs,
+      oldestChangeAtMs: this.forwarder.inFlightBatches.oldestBatch?.timeoutStartMs ?? nowMs,
       writeTimeMs: this.diskStallHandler.writeTimer.writeTimeMs(nowMs),
       isReceivingSnapshot,
     })

@@ -174,7 +174,8 @@ export class LeadershipTransfers<T> {
     }
     const offers = (id: number): boolean => leaderWatch.offersToLead(id, replica.status.term, nowMs)
     const volunteer = replica.confState.voters.some(offers) ? this.pickNextLeaderId(nowMs, offers) : 0
-    if (volunteer !== 0) return void this.beginTransfer(volunteer, nowMs, 'this leader does not serve a follower')
+    if (volunteer !== 0)
+      return void this.beginTransfer(volunteer, nowMs, 'this leader does not serve a follower')
     if (
       !options.preferHighest ||
       // With slow disks everywhere, the election would cause an outage.

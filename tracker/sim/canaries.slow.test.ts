@@ -17,8 +17,8 @@ const EXPECTED_VIOLATIONS: Record<
   InjectedBug,
   readonly [
     check: RegExp,
-    faults?: readonly Fault[],
-    run?: { faultPeriodTicks?: number; memberCount?: number },
+    faults?: readonly Fault[] | null,
+    run?: { faultPeriodTicks?: number; memberCount?: number; checksLiveness?: boolean },
   ]
 > = {
   'acks-before-commit': [/its change is not in the history/],
@@ -49,6 +49,9 @@ const EXPECTED_VIOLATIONS: Record<
   ],
   'records-copy-address': [/at the address of a copy/, ['duplicate'], { memberCount: 5 }],
   'rejects-members': [/was notified of its removal but is still a member/],
+  'trusts-any-leader': [/no liveness/, null, { checksLiveness: true }],
+  'heartbeats-await-disk': [/flapping|no liveness/, null, { checksLiveness: true }],
+  'prefers-sick-members': [/flapping|no liveness/, null, { checksLiveness: true }],
   'skips-event-commit': [/lost update/],
   'serves-expired-requests': [/after it arrived: a stale request/, ['pause']],
   'resends-expired-changes': [

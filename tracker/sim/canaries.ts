@@ -75,6 +75,9 @@ const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents
     }),
   'records-copy-address': ({ incarnations }) => (incarnations.incarnationState = () => 'current'),
   'resends-expired-changes': ({ member }) => (member.forwarder.timeOutChanges = () => {}),
+  'trusts-any-leader': ({ member }) => (member.leaderWatch.update = () => false),
+  'heartbeats-await-disk': ({ member }) => (member.diskStallHandler.checkWriteTime = () => {}),
+  'prefers-sick-members': ({ member }) => (member.leadershipTransfers.isFitToLead = () => true),
   'snapshot-not-isolated': ({ swarmMachine, swarmTable }) =>
     callAfter(swarmMachine, 'snapshot', () => (swarmTable.cow.isSnapshotActive = false)),
   // All members skip the same entries, so that their tables are equal but wrong.

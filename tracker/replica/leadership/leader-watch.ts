@@ -26,8 +26,9 @@ export type LeaderWatchInput = {
   readonly isLeaderHeard: boolean
   readonly voterIds: readonly number[]
   readonly appliedIndex: number
-  /** The end of the lease or the arrival of the oldest uncommitted change, whichever is earlier. */
-  readonly waitingSinceMs: number
+  readonly leaseUntilMs: number
+  /** Arrival time of the oldest uncommitted change, or `nowMs` if there is none. */
+  readonly oldestChangeAtMs: number
   readonly writeTimeMs: number
   readonly isReceivingSnapshot: boolean
 }
@@ -39,8 +40,11 @@ const IGNORE_AFTER_OFFER = 1.5
 const REPORT_EXPIRY = 2.5
 /** A longer gap between two updates means that this member itself was stalled. */
 const MAX_UPDATE_GAP = 0.75
-/** An unserved member avoids a failed leader for this long after its first failure. */
-const FIRST_AVOIDANCE = 8
+/**
+ * An unserved member avoids a failed leader for this long, or for the second duration if it has not been
+ * served since. Both grow with each further failure.
+ */
+const [FIRST_AVOIDANCE, FIRST_AVOIDANCE_IF_NEVER_SERVED] = [4, 64]
 const AVOIDANCE_GROWTH_FACTOR = 4
 /** A served member avoids a failed leader for this long, and then forgets its failures. */
 const MAX_AVOIDANCE = 600
@@ -60,6 +64,9 @@ export class LeaderWatch {
   private readonly failures = new Map<number, { count: number; term: number; atMs: number }>()
   private last: LeaderWatchInput | null = null
   private watchingSinceMs = 0
+  /** The end of the last lease that had not already expired when it arrived. */
+  private leaseUntilMs = 0
+  private lastServedAtMs = 0
   private askedSinceMs = Number.POSITIVE_INFINITY
 
   constructor(memberId: number, keepaliveMs: number) {
@@ -91,12 +98,17 @@ export class LeaderWatch {
     const restarts = followers.length === 0 || !this.canJudgeLeader(input)
     this.last = input
     const isAsked = followers.some(
-      (id) => this.requestOf(id, term, nowMs) === 'unserved' && this.reports.get(id)!.trustedIds?.includes(memberId),
+      (id) =>
+        this.requestOf(id, term, nowMs) === 'unserved' &&
+        this.reports.get(id)!.trustedIds?.includes(memberId),
     )
     if (restarts) this.watchingSinceMs = nowMs
     this.askedSinceMs = isAsked && !restarts ? Math.min(this.askedSinceMs, nowMs) : Number.POSITIVE_INFINITY
 
-    const waitedMs = nowMs - Math.max(input.waitingSinceMs, this.watchingSinceMs)
+    if (input.leaseUntilMs > nowMs) this.leaseUntilMs = input.leaseUntilMs
+    const waitingSinceMs = Math.min(this.leaseUntilMs, input.oldestChangeAtMs)
+    if (waitingSinceMs >= nowMs - intervalMs / 2) this.lastServedAtMs = nowMs
+    const waitedMs = nowMs - Math.max(waitingSinceMs, this.watchingSinceMs)
     const isUnserved = waitedMs > UNSERVED_AFTER * intervalMs + WRITES_PER_COMMIT * input.writeTimeMs
     if (isUnserved && input.isLeaderHeard) this.recordFailure(leaderId, term, nowMs)
     const failed = voterIds.filter((id) => this.hasFailed(id, nowMs, isUnserved))
@@ -154,7 +166,8 @@ export class LeaderWatch {
   private hasFailed(id: number, nowMs: number, isUnserved = false): boolean {
     const failure = this.failures.get(id)
     if (failure === undefined) return false
-    const backoff = isUnserved ? FIRST_AVOIDANCE * AVOIDANCE_GROWTH_FACTOR ** (failure.count - 1) : Infinity
+    const first = failure.atMs < this.lastServedAtMs ? FIRST_AVOIDANCE : FIRST_AVOIDANCE_IF_NEVER_SERVED
+    const backoff = isUnserved ? first * AVOIDANCE_GROWTH_FACTOR ** (failure.count - 1) : Infinity
     return nowMs - failure.atMs < Math.min(backoff, MAX_AVOIDANCE) * this.intervalMs
   }
 

@@ -57,6 +57,7 @@ export class LivenessScenario {
     if (random.chance(0.1)) return this.slowAllDisks()
     if (random.chance(0.3)) {
       await this.faultMinority(EARLIER_FAULT_DURATION_MS)
+      if (this.cluster.checkers.firstViolation !== null) return
       this.cluster.clearAllFaults()
       await this.runFor(random.between(...HEALTHY_PERIOD_RANGE_MS))
     }
@@ -102,10 +103,12 @@ export class LivenessScenario {
     // Some healthy members have no clients, and so cannot tell from their own changes that the leader fails.
     const probed = nodes.slice(faulty.length).slice(0, random.between(1, clients.length))
     const probes = clients.slice(0, probed.length)
-    clients.forEach((client, i) => client.joinRepeatedlyAt(probed[i] ?? random.pick([...faulty, ...probed])))
+    for (const [i, client] of clients.entries())
+      client.joinRepeatedlyAt(probed[i] ?? random.pick([...faulty, ...probed]))
     this.isFaultActive = true
     // If two members each fail towards different others, there may be no leader that reaches the majority.
-    faulty.forEach((node, i) => this.faultDescriptions.push(`m${node} ${this.startFault(node, i === 0)}`))
+    for (const node of faulty)
+      this.faultDescriptions.push(`m${node} ${this.startFault(node, node === faulty[0])}`)
     const [startMs, electionsBefore] = [clock.now(), this.electionCount]
     while (clock.now() < startMs + durationMs && checkers.firstViolation === null) {
       clock.after(CHECK_INTERVAL_MS, () => {})
@@ -114,7 +117,9 @@ export class LivenessScenario {
         const gapMs = clock.now() - Math.max(startMs, lastJoinAtMs)
         this.longestJoinGapMs = Math.max(this.longestJoinGapMs, gapMs)
         if (gapMs > MAX_JOIN_GAP_MS)
-          checkers.recordViolation(`no liveness: no join succeeded at m${probed[i]} for ${MAX_JOIN_GAP_MS} ms`)
+          checkers.recordViolation(
+            `no liveness: no join succeeded at m${probed[i]} for ${MAX_JOIN_GAP_MS} ms`,
+          )
       })
     }
     this.isFaultActive = false

@@ -62,6 +62,7 @@ test('the summary lists failures by seed with replay commands, and ends with the
     faultCount: 0,
     simulatedMs: 0,
     recoveryMs: 0,
+    longestJoinGapMs: 0,
     eventCountsByKind: new Map(),
   }
   const end = { faultPlanDescription: '', trace: [], traceHash: 0, eventCount: 0 }
@@ -79,5 +80,5 @@ test('the summary lists failures by seed with replay commands, and ends with the
   assert.ok(
     failed.indexOf('violation on m2') < failed.indexOf('violation on m1') && !failed.includes('second line'),
   )
-  assert.match(failed, /--seed 4 --members 3 --ticks 100 --trace/)
+  assert.match(failed, /--seed 4 --members 3 --mode safety --ticks 100 --trace/)
 })

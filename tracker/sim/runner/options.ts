@@ -234,7 +234,11 @@ export class RunTotals {
     if (outcome.longestJoinGapMs > this.longestJoinGap.ms)
       this.longestJoinGap = { ms: outcome.longestJoinGapMs, seed: run.seed }
     if (outcome.firstViolation === null) this.passedRunCount++
-    else this.failedRuns.push({ run, message: `${outcome.firstViolation.split('\n')[0]} (${outcome.faultPlanDescription})` })
+    else
+      this.failedRuns.push({
+        run,
+        message: `${outcome.firstViolation.split('\n')[0]} (${outcome.faultPlanDescription})`,
+      })
   }
 
   /** Returns a one-line progress report. */

@@ -13,8 +13,9 @@ async function runOneSeed(
   memberCount: number,
   faultPeriodTicks: number,
   faults: readonly Fault[] | null,
+  checksLiveness = false,
 ) {
-  const options = { seed, memberCount, faultPeriodTicks, injectedBug: null, faults }
+  const options = { seed, memberCount, faultPeriodTicks, injectedBug: null, faults, checksLiveness }
   const outcome = await runSimulation({ ...options, printTraceLine: null })
   assert.equal(outcome.firstViolation, null, describeFailure(options, outcome))
 }
@@ -27,6 +28,12 @@ test('three members keep all invariants under faults and recover afterwards', ()
   runSeedRange(25, 60, 3, 30))
 
 test('five members keep all invariants under faults and recover afterwards', () => runSeedRange(7, 16, 5, 25))
+
+test('a healthy majority keeps serving joins while the other members are sick', async () => {
+  // The first five seeds once found a stale offer to lead, leases that arrived expired, and a slow backoff.
+  for (const seed of [15, 33, 102, 144, 265, 4, 5, 17, 28, 29, 43])
+    await runOneSeed(seed, seed % 3 === 0 ? 5 : 3, 0, null, true)
+})
 
 test('the regression seeds in testdata/seeds.txt pass', async () => {
   const lines = readFileSync(new URL('../testdata/seeds.txt', import.meta.url), 'utf8').split('\n')

@@ -52,6 +52,7 @@ const arbitraryRaftHeaderFields: fc.Arbitrary<RaftHeaderFields> = fc.record({
   term: arbitraryUint48,
   isLeader: fc.boolean(),
   diskFailing: fc.boolean(),
+  writeTimeMs: fc.nat(),
   leaseAgeMs: fc.oneof(
     fc.constant(Number.POSITIVE_INFINITY),
     // Multiples of 1/8 ms are whole microseconds and exact in binary.
@@ -168,6 +169,7 @@ test('the header has the documented layout', () => {
       term: 0x313233343536,
       isLeader: true,
       diskFailing: true,
+      writeTimeMs: 0,
       leaseAgeMs: 1.0001,
       leaderCommitIndex: 7,
       echoedTimestampUs: 9,
@@ -331,6 +333,7 @@ function sampleRaftHeaderFields(): RaftHeaderFields {
     term: 1,
     isLeader: false,
     diskFailing: false,
+    writeTimeMs: 0,
     leaseAgeMs: Number.POSITIVE_INFINITY,
     leaderCommitIndex: 0,
     echoedTimestampUs: -1,

@@ -1,0 +1,65 @@
+// Tests the cases of the leader watch that the simulator's liveness mode reaches rarely or never.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { MSG_HEARTBEAT } from '@skep/raft/message.ts'
+import { type LeaderVerdict, LeaderWatch, type LeaderWatchInput } from './leader-watch.ts'
+
+const [SELF, FOLLOWER, LEADER] = [1, 2, 3]
+const SERVED: LeaderVerdict = { leaderRequest: '', trustedIds: [SELF, FOLLOWER, LEADER] }
+const UNSERVED: LeaderVerdict = { leaderRequest: 'unserved', trustedIds: [SELF] }
+
+/** Runs a follower that has no lease for five seconds, while the leader has applied 1,000 entries. */
+function runWithoutLease(
+  other: LeaderVerdict | null,
+  changes: (nowMs: number) => Partial<LeaderWatchInput> = () => ({}),
+  stepMs = 200,
+): LeaderWatch {
+  const watch = new LeaderWatch(SELF, 1000)
+  for (let nowMs = 0; nowMs <= 5000; nowMs += stepMs) {
+    watch.recordReport(LEADER, 1, { ...SERVED, applied: 1000 }, nowMs)
+    if (other !== null) watch.recordReport(FOLLOWER, 1, { ...other, applied: 0 }, nowMs)
+    watch.update({
+      nowMs,
+      term: 1,
+      leaderId: LEADER,
+      isLeaderHeard: true,
+      voterIds: [SELF, FOLLOWER, LEADER],
+      appliedIndex: 0,
+      leaseUntilMs: Number.NEGATIVE_INFINITY,
+      oldestChangeAtMs: nowMs,
+      writeTimeMs: 1,
+      isReceivingSnapshot: false,
+      ...changes(nowMs),
+    })
+  }
+  return watch
+}
+
+test('a follower ignores the leader only together with a majority, and only in that term', () => {
+  const ignores = (watch: LeaderWatch, term: number) => watch.ignores(MSG_HEARTBEAT, LEADER, term, 0, 5000)
+  const alone = runWithoutLease(SERVED)
+  assert.deepEqual(alone.verdict, { leaderRequest: 'unserved', trustedIds: [FOLLOWER] })
+  assert.equal(ignores(alone, 1), false)
+  assert.equal(ignores(runWithoutLease(UNSERVED), 1), true)
+  assert.equal(ignores(runWithoutLease(UNSERVED), 2), false)
+})
+
+for (const [reason, run] of Object.entries({
+  'receives a snapshot': () => runWithoutLease(SERVED, () => ({ isReceivingSnapshot: true })),
+  'is catching up': () => runWithoutLease(SERVED, (nowMs) => ({ appliedIndex: nowMs / 100 })),
+  'has a slow disk': () => runWithoutLease(SERVED, () => ({ writeTimeMs: 1000 })),
+  'is starved of CPU': () => runWithoutLease(SERVED, undefined, 1000),
+  'is a learner': () => runWithoutLease(SERVED, () => ({ voterIds: [FOLLOWER, LEADER] })),
+  'hears no other follower': () => runWithoutLease(null),
+}))
+  test(`a follower that ${reason} does not blame the leader`, () =>
+    assert.equal(run().verdict.leaderRequest, ''))
+
+test('a failed leader is trusted again after ten minutes or a restart, and a silent one at once', () => {
+  const watch = runWithoutLease(SERVED)
+  assert.deepEqual([watch.isTrusted(LEADER, 600_000), watch.isTrusted(LEADER, 606_000)], [false, true])
+  watch.forgetFailures(LEADER)
+  assert.ok(watch.isTrusted(LEADER, 10_000))
+  assert.ok(runWithoutLease(SERVED, () => ({ isLeaderHeard: false })).isTrusted(LEADER, 10_000))
+})
