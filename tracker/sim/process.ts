@@ -72,6 +72,9 @@ export class SimulatedProcess {
   get isLeader(): boolean {
     return this.components?.member.replica.isLeader ?? false
   }
+  get hasLease(): boolean {
+    return this.components?.member.canServeReads(this.environment.clock.now()) ?? false
+  }
   get term(): number {
     return this.components?.member.replica.status.term ?? 0
   }

@@ -21,6 +21,8 @@ const MAX_ELECTIONS_PER_FAULTY_MEMBER = 3
 const PREFERRED_LEADER_WAIT_MS = 10_000
 /** With slower disks, a change times out even if there is a leader. */
 const MAX_SYNC_MS_FOR_ELECTION = 1000
+/** A member with this sync time must give up the leadership in this time, and never get it back. */
+const [MIN_UNFIT_SYNC_MS, MAX_HANDOVER_MS] = [300, 6000]
 const CHECK_INTERVAL_MS = 100
 const HUNG_SYNC_MS = 1e9
 /** Messages that belong together because they share a connection or a purpose. */
@@ -70,6 +72,15 @@ export class LivenessScenario {
     await this.runUntil(() => clock.nextDueMs() > endMs)
   }
 
+  /** Calls `check` at short intervals for `ms`, or until there is a violation. */
+  private async runChecking(ms: number, check: () => void): Promise<void> {
+    const { clock, checkers } = this.cluster
+    for (const endMs = clock.now() + ms; clock.now() < endMs && checkers.firstViolation === null; check()) {
+      clock.after(CHECK_INTERVAL_MS, () => {})
+      await this.runFor(CHECK_INTERVAL_MS)
+    }
+  }
+
   private get electionCount(): number {
     return this.cluster.trace.eventCountsByKind.get('elected') ?? 0
   }
@@ -83,7 +94,11 @@ export class LivenessScenario {
     const terms = (): string => cluster.nodes.map((node) => node.member?.term).join()
     const termsBefore = terms()
     for (const { nodeNumber } of cluster.nodes) cluster.setDiskSyncTime(nodeNumber, syncMs)
-    await this.runFor(FAULT_DURATION_MS)
+    const leader = cluster.node(cluster.leaderNodeNumber())
+    await this.runChecking(FAULT_DURATION_MS, () => {
+      if (!leader.member!.hasLease)
+        cluster.checkers.recordViolation('flapping: the leader has lost its lease')
+    })
     if (terms() !== termsBefore)
       cluster.checkers.recordViolation(`flapping: the terms went from ${termsBefore} to ${terms()}`)
     if (syncMs > MAX_SYNC_MS_FOR_ELECTION || cluster.checkers.firstViolation !== null) return
@@ -110,9 +125,13 @@ export class LivenessScenario {
     for (const node of faulty)
       this.faultDescriptions.push(`m${node} ${this.startFault(node, node === faulty[0])}`)
     const [startMs, electionsBefore] = [clock.now(), this.electionCount]
-    while (clock.now() < startMs + durationMs && checkers.firstViolation === null) {
-      clock.after(CHECK_INTERVAL_MS, () => {})
-      await this.runFor(CHECK_INTERVAL_MS)
+    await this.runChecking(durationMs, () => {
+      const { disk, member } = cluster.node(faulty[0]!)
+      const isUnfit = faulty.length === 1 && disk.pace.syncMs >= MIN_UNFIT_SYNC_MS
+      // A leader with a hung disk may never learn that it was replaced, so look only at the highest term.
+      const leads = member?.hasRaftLeaderRole && member.term >= cluster.node(probed[0]!).member!.term
+      if (isUnfit && leads && clock.now() > startMs + MAX_HANDOVER_MS)
+        checkers.recordViolation(`flapping: m${faulty[0]} leads although it syncs in ${disk.pace.syncMs} ms`)
       probes.forEach(({ lastJoinAtMs }, i) => {
         const gapMs = clock.now() - Math.max(startMs, lastJoinAtMs)
         this.longestJoinGapMs = Math.max(this.longestJoinGapMs, gapMs)
@@ -121,7 +140,7 @@ export class LivenessScenario {
             `no liveness: no join succeeded at m${probed[i]} for ${MAX_JOIN_GAP_MS} ms`,
           )
       })
-    }
+    })
     this.isFaultActive = false
     const elections = this.electionCount - electionsBefore
     if (elections > 1 + MAX_ELECTIONS_PER_FAULTY_MEMBER * faulty.length)

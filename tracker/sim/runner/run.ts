@@ -90,7 +90,7 @@ export async function runSimulation(options: RunOptions): Promise<SimulationResu
     meanClientPauseMs: random.pick(checksLiveness ? [400] : [150, 400, 1000]),
     silentPeersExpire,
     snapshotLogBytes: random.pick([1, 2, 4, 16, 1000]) * 1024,
-    preferHighest: random.chance(0.3),
+    preferHighest: random.chance(checksLiveness ? 0.6 : 0.3),
     // The clients are so few that only the longest delay fills batches often.
     batchDelayMs: options.seed % 2 === 0 ? 200 : 50,
     performsRollingUpgrade: random.chance(0.6) && !checksLiveness,
