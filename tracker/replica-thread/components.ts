@@ -159,6 +159,7 @@ function createServices(parts: MemberComponents, executorRings: FrontEndRingBuff
           ...options.shardFrontEnds!,
           store: parts.swarmTable,
           appliedIndex: () => member.replica.appliedIndex,
+          isSlow: () => member.isSlow(parts.clock.now()),
           rings: executorRings,
           servingState,
           transport: network!.transport,

@@ -478,6 +478,18 @@ export class Member<T> {
     this.diskStallHandler.checkWriteTime(this.raftStatus, nowMs)
   }
 
+  /** Returns true if this member's disk is slow, or if one of its changes has waited for a keepalive. */
+  isSlow(nowMs: number): boolean {
+    return (
+      this.diskStallHandler.writeTimer.isMuchSlowerThan(0, nowMs) ||
+      this.oldestChangeAtMs(nowMs) < nowMs - this.options.keepaliveMs
+    )
+  }
+
+  private oldestChangeAtMs(nowMs: number): number {
+    return this.forwarder.inFlightBatches.oldestBatch?.timeoutStartMs ?? nowMs
+  }
+
   /** Judges the leader (see leader-watch.ts). Returns true if a status report must be sent now. */
   watchLeader(isReceivingSnapshot: boolean, nowMs: number): boolean {
     const { leaderWatch, term } = this
@@ -491,7 +503,7 @@ export class Member<T> {
       voterIds: this.voterIds,
       appliedIndex: this.replica.appliedIndex,
       leaseUntilMs: this.leaseUntilMs,
-      oldestChangeAtMs: this.forwarder.inFlightBatches.oldestBatch?.timeoutStartMs ?? nowMs,
+      oldestChangeAtMs: this.oldestChangeAtMs(nowMs),
       writeTimeMs: this.diskStallHandler.writeTimer.writeTimeMs(nowMs),
       isReceivingSnapshot,
     })

@@ -41,6 +41,7 @@ export type ShardNetworkOptions = ShardFrontEnds & {
   readonly store: Store
   readonly servingState: SharedReplicaState
   readonly appliedIndex: () => number
+  readonly isSlow: () => boolean
   /** The rings through which the executor's changes enter the log. */
   readonly rings: FrontEndRingBuffers
   readonly transport: Pick<TcpTransport, 'acceptShardLink' | 'recordWrongKey'>
@@ -81,6 +82,7 @@ export class ShardNetwork {
       networkKeys,
       routes,
       isServing: () => options.servingState.canServeReads(monotonicMs()),
+      isSlow: options.isSlow,
       onChannel: (address, channel) => this.channels.accept(address, channel),
       onWrongKey: (address, key) => options.transport.recordWrongKey(address, key),
       onRequests: (words, sink) => this.execute(words, words.length, sink),

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import type { TransportCallbacks } from '../../replica/transport/frames/types.ts'
 import { NetworkKeys } from '../../replica/transport/psk.ts'
 import { TcpTransport } from '../../replica/transport/tcp.ts'
@@ -38,12 +39,13 @@ async function startReplica(
     keepaliveMs: 1000,
     maxMissedKeepalives: 2,
   })
-  const state = { isServing: true }
+  const state = { isServing: true, isSlow: false }
   const routes = { isSharded: true, localShard, deploymentId, version: 1, shards: () => shards }
   const links = new ShardLinks({
     networkKeys: keys,
     routes,
     isServing: () => state.isServing,
+    isSlow: () => state.isSlow,
     onChannel: (address, channel) => channels.accept(address, channel),
     onRequests: () => {},
     onResponses: () => {},
@@ -87,6 +89,20 @@ test('a call to a shard goes to a replica that serves requests, and a channel cl
     caller.channels.open(1, 'stream').receive({ onMessage: () => {}, onClose }),
   )
   assert.equal(reason, 'the connection to its replica was lost')
+})
+
+test('a slow replica gets requests only if its shard has no other', async (t) => {
+  const [slow, fast] = [await startReplica(t, [], 1), await startReplica(t, [], 1)]
+  slow.state.isSlow = true
+  const shards = [{ id: 1, addresses: [slow.address, fast.address] }]
+  const { channels, links } = await startReplica(t, shards, 0)
+  for (const { address } of [slow, fast])
+    await channels.call(address, 'echo', new Uint8Array(0), CALL_TIMEOUT_MS)
+  assert.equal(links.servingReplicasOf(1, monotonicMs()).length, 1)
+  assert.equal(await channels.callJson(1, 'address', null), fast.address)
+  await fast.stop()
+  while (links.servingReplicasOf(1, monotonicMs())[0]?.isSlow !== true) await setImmediate()
+  assert.equal(await channels.callJson(1, 'address', null), slow.address)
 })
 
 test('a replica with another network key or of another deployment gets no link', async (t) => {

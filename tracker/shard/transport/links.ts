@@ -41,6 +41,8 @@ export type LinksOptions = Pick<DialOptions, 'networkKeys' | 'onWrongKey'> & {
   }
   /** True if this replica holds a lease. */
   readonly isServing: () => boolean
+  /** True if this replica commits slowly. Other shards then use it only if they have no better one. */
+  readonly isSlow: () => boolean
   readonly onChannel: ChannelRouter
   readonly onRequests: (words: Int32Array, respond: (words: Int32Array, count: number) => void) => void
   readonly onResponses: (words: Int32Array) => void
@@ -61,6 +63,7 @@ export class RemoteReplica {
   /** The shard that the replica says it belongs to. */
   shard = -1
   isServing = false
+  isSlow = false
   /** A lower bound on the replica's monotonic clock minus this replica's, in milliseconds modulo 2^32. */
   clockOffsetMs = 0
   lastHeardMs = 0
@@ -105,12 +108,14 @@ export class ShardLinks {
   servingReplicasOf(shard: number, nowMs: number): RemoteReplica[] {
     this.followRoutingTable()
     const replicas = this.replicasByShard.get(shard) ?? []
-    return replicas
+    const serving = replicas
       .map((_, i) => replicas[(this.replicaChoice + i) % replicas.length]!)
       .filter((replica) => {
         const isAlive = replica.connection !== null && nowMs - replica.lastHeardMs < SUSPECT_AFTER_MS
         return isAlive && replica.isServing && replica.shard === shard
       })
+    const fast = serving.filter(({ isSlow }) => !isSlow)
+    return fast.length > 0 ? fast : serving
   }
 
   readonly route: ChannelRouter = (address, channel) => {
@@ -149,7 +154,7 @@ export class ShardLinks {
   }
 
   readonly accept: AcceptOptions['acceptShardLink'] = (hello, framed) => {
-    const { routes, onRequests, onChannel } = this.options
+    const { routes, onRequests, onChannel, isSlow } = this.options
     // A replica of a new shard learns the deployment ID only after it has registered. Until both sides know
     // the ID, the link carries only the calls that name this replica by its address.
     let callersId = new TextDecoder().decode(hello.body)
@@ -170,7 +175,10 @@ export class ShardLinks {
       if (kind === PING_FRAME) callersId ||= new TextDecoder().decode(frame.body)
       if (isForeign()) framed.close(OTHER_DEPLOYMENT)
       else if (kind === PING_FRAME)
-        connection.sendWords(PONG_FRAME, Int32Array.of(routes.localShard, isServing() ? 1 : 0, monotonicMs()))
+        connection.sendWords(
+          PONG_FRAME,
+          Int32Array.of(routes.localShard, +isServing(), monotonicMs(), +isSlow()),
+        )
       else if (kind === SHARD_REQUESTS_FRAME && isSameDeployment()) onRequests(wordsOf(frame), respond)
       else connection.receiveChannelFrame(frame)
     }
@@ -244,13 +252,14 @@ export class ShardLinks {
     const nowMs = (replica.lastHeardMs = framed.lastReceivedAtMs)
     if (frame.kind === SHARD_RESPONSES_FRAME) return void this.options.onResponses(wordsOf(frame))
     if (frame.kind !== PONG_FRAME) return void replica.connection?.receiveChannelFrame(frame)
-    const [shard = -1, isServing, clockMs = 0] = wordsOf(frame)
+    const [shard = -1, isServing, clockMs = 0, isSlow] = wordsOf(frame)
     // A pong that was delayed gives too low an offset. The old one is lowered slowly, to follow clock drift.
     const offsetMs = (clockMs - Math.ceil(nowMs)) | 0
     const isHigher = replica.connection === null || ((offsetMs - replica.clockOffsetMs) | 0) >= 0
     replica.clockOffsetMs = isHigher ? offsetMs : (replica.clockOffsetMs - 1) | 0
     replica.shard = shard
     replica.isServing = isServing === 1
+    replica.isSlow = isSlow === 1
     if (replica.connection === null) {
       replica.connection = new ShardConnection(framed, (_, channel) => channel.close())
       replica.linkNumber = ++this.lastLinkNumber
