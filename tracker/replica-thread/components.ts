@@ -226,7 +226,16 @@ function createIncarnationRegistry(
 }
 
 function createStatusReports(
-  { options, identity, log, network, clock, startedAtMs, maxClusterVersion }: ReplicaStartupResources,
+  {
+    options,
+    identity,
+    log,
+    network,
+    clock,
+    startedAtMs,
+    maxClusterVersion,
+    emitToMainThread,
+  }: ReplicaStartupResources,
   incarnations: IncarnationRegistry,
   member: () => Member<PendingRingBatch>,
 ): MemberReports {
@@ -235,6 +244,7 @@ function createStatusReports(
     otherMemberIds: () => member().otherMemberIds,
     send: (to, body) => network?.transport.sendKeepalive(to, body),
     onObservedAddress: (observed) => network?.recordAdvertisedAddress(observed),
+    warn: (message) => emitToMainThread({ kind: 'warning', message }),
     ownReport: () => ({
       version: options.softwareVersion ?? '',
       applied: member().replica.appliedIndex,

@@ -2,10 +2,12 @@
 // control API address, drain state and more. They feed the status output and the choice of a leadership
 // transfer target. Reports travel in keepalive frames and may be lost, so safety must not depend on them.
 
-import type { AdvertisedAddress } from '../replica/directory/advertised-addresses.ts'
-import { type KnownIncarnation, parseIncarnations } from '../replica/directory/incarnations.ts'
+import { count, decodeJson, encodeJson, flag, type Immutable, integer, text } from '@skep/wire/json.ts'
+import * as v from 'valibot'
+import { type AdvertisedAddress, advertisedAddressSchema } from '../replica/directory/advertised-addresses.ts'
 import { MAX_MEMBER_NUMBER } from '../replica/directory/numbers.ts'
 import { KEEPALIVE_FRAME } from '../replica/transport/frames/frame.ts'
+import { incarnationNonce, memberId } from '../replica/transport/frames/frame-body.ts'
 
 /** Interval between status reports. */
 const REPORT_INTERVAL_MS = 1000
@@ -13,95 +15,51 @@ const REPORT_INTERVAL_MS = 1000
 const MAX_REPORT_BYTES = 8192
 /** Maximum number of changed member addresses in one status report. */
 export const MAX_ADDRESSES_PER_REPORT = 4
-const MAX_ADDRESS_LENGTH = 260
 
-export type MemberReport = {
-  readonly version: string
-  readonly applied: number
+const reportSchema = v.object({
+  v: v.literal(1),
+  version: text,
+  applied: count,
   /** Disk space used by the Raft log and the current snapshot. */
-  readonly diskBytes: number
+  diskBytes: count,
   /** host:port of the control API, or '' if it listens on loopback only. */
-  readonly control: string
-  readonly draining: boolean
+  control: text,
+  draining: flag,
   /** True while the member holds a lease and serves announces. */
-  readonly serving: boolean
+  serving: flag,
   /** The cluster version that this member currently agrees to upgrade to, or 0 for none. */
-  readonly agreedUpgradeVersion: number
+  agreedUpgradeVersion: count,
   /** The member number configured with `--id`, or 0 for none. */
-  readonly number: number
+  number: integer(0, MAX_MEMBER_NUMBER),
   /** Members that the sender has seen at an address other than the one that the cluster has recorded. */
-  readonly observedAddresses: readonly AdvertisedAddress[]
+  observedAddresses: v.pipe(v.array(advertisedAddressSchema), v.maxLength(MAX_ADDRESSES_PER_REPORT)),
   /**
    * The Raft term in which the sender last started a requested leadership transfer, or 0 if it never did.
    */
-  readonly transferTerm: number
-  readonly transferTarget: number
-  /** The current incarnation (process start) of each member as known to the sender, its own first. */
-  readonly incarnations: readonly KnownIncarnation[]
-}
+  transferTerm: count,
+  transferTarget: count,
+  /**
+   * The current incarnation (process start) of each member as known to the sender, its own first. Arrays save
+   * space, because every report lists every member.
+   */
+  incarnations: v.array(
+    v.pipe(
+      v.tuple([memberId, incarnationNonce, count, count]),
+      v.transform(([id, nonce, incarnation, batch]) => ({ id, nonce, incarnation, batch })),
+    ),
+  ),
+})
+export type MemberReport = Immutable<Omit<v.InferOutput<typeof reportSchema>, 'v'>>
 
 /** Encodes a report as the body of a KEEPALIVE frame. */
 function encodeReport(report: MemberReport): Uint8Array {
-  return new TextEncoder().encode(
-    JSON.stringify({ v: 1, ...report, incarnations: report.incarnations.map(encodeIncarnation) }),
-  )
-}
-
-/**
- * Encodes the record of a member's incarnation (one start of its replica). An array saves space, because
- * every report lists every member.
- */
-function encodeIncarnation({ id, nonce, incarnation, batch }: KnownIncarnation): unknown {
-  return [id, nonce, incarnation, batch]
-}
-
-function decodeIncarnation(value: unknown): unknown {
-  const [id, nonce, incarnation, batch] = Array.isArray(value) ? value : []
-  return { id, nonce, incarnation, batch }
-}
-
-/** Decodes a report. Returns null if the body is empty or malformed. */
-function decodeReport(body: Uint8Array): MemberReport | null {
-  if (body.length === 0 || body.length > MAX_REPORT_BYTES) return null
-  try {
-    const n = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body)) as Record<string, unknown>
-    const count = (key: string): number => {
-      const value = n[key]
-      return typeof value === 'number' && Number.isSafeInteger(value) && value >= 0 ? value : 0
-    }
-    const text = (key: string): string => (typeof n[key] === 'string' ? n[key].slice(0, 300) : '')
-    if (n?.v !== 1) return null
-    return {
-      version: text('version'),
-      applied: count('applied'),
-      diskBytes: count('diskBytes'),
-      control: text('control'),
-      draining: n.draining === true,
-      serving: n.serving === true,
-      agreedUpgradeVersion: count('agreedUpgradeVersion'),
-      number: Math.min(count('number'), MAX_MEMBER_NUMBER),
-      observedAddresses: parseAddresses(n.observedAddresses),
-      transferTerm: count('transferTerm'),
-      transferTarget: count('transferTarget'),
-      incarnations: parseIncarnations(
-        Array.isArray(n.incarnations) ? n.incarnations.map(decodeIncarnation) : [],
-      ),
-    }
-  } catch {
-    return null
-  }
-}
-
-function parseAddresses(value: unknown): AdvertisedAddress[] {
-  return (Array.isArray(value) ? value.slice(0, MAX_ADDRESSES_PER_REPORT) : []).flatMap(
-    (m: Partial<AdvertisedAddress> | null) => {
-      const { id, address, incarnation, nonce } = m ?? {}
-      const hasIntegers = Number.isSafeInteger(id) && Number.isSafeInteger(incarnation)
-      if (!hasIntegers || typeof address !== 'string' || address.length > MAX_ADDRESS_LENGTH) return []
-      const start = typeof nonce === 'string' ? { nonce: nonce.slice(0, 64) } : {}
-      return [{ id: id!, address, incarnation: incarnation!, ...start }]
-    },
-  )
+  const incarnations = report.incarnations.map(({ id, nonce, incarnation, batch }) => [
+    id,
+    nonce,
+    incarnation,
+    batch,
+  ])
+  return encodeJson({ v: 1, ...report, incarnations })
 }
 
 export type MemberReportsOptions = {
@@ -110,6 +68,8 @@ export type MemberReportsOptions = {
   readonly send: (to: number, body: Uint8Array) => void
   /** Called when another member reports having seen a member at a new address. */
   readonly onObservedAddress?: (observed: AdvertisedAddress) => void
+  /** Called for the first malformed report of each member. */
+  readonly warn: (message: string) => void
   /** Returns this replica's current status. */
   readonly ownReport: () => Omit<MemberReport, 'draining' | 'serving' | 'transferTerm' | 'transferTarget'>
 }
@@ -118,6 +78,7 @@ export type MemberReportsOptions = {
 export class MemberReports {
   private readonly options: MemberReportsOptions
   private readonly reportsByMember = new Map<number, MemberReport>()
+  private readonly malformedReportSenders = new Set<number>()
   private lastReportSentAtMs = Number.NEGATIVE_INFINITY
   private lastLeadershipTransfer = { term: 0, to: 0 }
   draining = false
@@ -147,8 +108,17 @@ export class MemberReports {
     readonly body: Uint8Array
   }): MemberReport | null {
     if (frame.kind !== KEEPALIVE_FRAME || frame.body.length === 0) return null
-    const report = decodeReport(frame.body)
-    if (report === null || !this.options.otherMemberIds().includes(frame.from)) return null
+    if (frame.body.length > MAX_REPORT_BYTES || !this.options.otherMemberIds().includes(frame.from))
+      return null
+    let report: MemberReport
+    try {
+      report = decodeJson(reportSchema, frame.body)
+    } catch (error) {
+      if (!this.malformedReportSenders.has(frame.from))
+        this.options.warn(`ignoring a status report of member ${frame.from}: ${(error as Error).message}`)
+      this.malformedReportSenders.add(frame.from)
+      return null
+    }
     this.reportsByMember.set(frame.from, report)
     for (const observed of report.observedAddresses)
       if (observed.id !== this.options.memberId) this.options.onObservedAddress?.(observed)

@@ -3,6 +3,9 @@
 // WebRTC offers, which the tracker forwards to other browsers. Their WebRTC answers also arrive as announces.
 // Invalid messages yield an error description.
 
+import type { Message } from '../json.ts'
+import type { offerSchema, torrentRequestSchema } from './web-request.ts'
+
 /** Maximum message size in bytes. It fits ten offers from a browser with many addresses. */
 export const MAX_WEB_MESSAGE_BYTES = 64 * 1024
 /** Maximum number of offers accepted per announce. Clients send 5 to 10. */
@@ -16,32 +19,11 @@ const MAX_SDP_LENGTH = 32 * 1024
 /** Maximum length of a client-chosen offer ID. All known clients use 20 characters. */
 const MAX_OFFER_ID_LENGTH = 64
 
-export type WebEvent = 'started' | 'stopped' | 'completed' | 'none'
-export type Offer = { readonly id: string; readonly sdp: string }
+export type Offer = Message<typeof offerSchema>
 
 /** A client's request. `infoHash`, `peerId` and `to` are 20-character Latin-1 strings. */
 export type WebRequest =
-  | {
-      readonly kind: 'announce'
-      readonly infoHash: string
-      readonly peerId: string
-      readonly event: WebEvent
-      /** True if `left` is 0. */
-      readonly seeder: boolean
-      /** Byte counts as the client reports them, or 0 if absent. */
-      readonly downloadedBytes: number
-      readonly uploadedBytes: number
-      readonly offers: readonly Offer[]
-    }
-  | {
-      readonly kind: 'answer'
-      readonly infoHash: string
-      readonly peerId: string
-      /** Peer ID of the offer's sender. */
-      readonly to: string
-      readonly offer: Offer
-    }
-  | { readonly kind: 'scrape'; readonly infoHashes: readonly string[] }
+  Message<typeof torrentRequestSchema> | { readonly kind: 'scrape'; readonly infoHashes: readonly string[] }
 
 /**
  * An invalid message. `reason` is the error text. `action` and `infoHash` let the client match the failure

@@ -2,14 +2,21 @@
 // lifetime and identical on all replicas, so it serves as the tie-breaker. Rows are not retained; they are
 // reread when a page is served.
 
+import { flag, type Message, text } from '@skep/wire/json.ts'
+import * as v from 'valibot'
 import { SwarmRowReader } from '../../swarm/queries/row.ts'
 import { CTRL_TORRENT_HIGH_WATER_OFFSET, TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
 import { decodeName } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { SwarmFilter } from './filter.ts'
 
-export type SortOrder = 'size' | 'seeders' | 'leechers' | 'name' | 'age'
-export type ListQuery = { readonly order: SortOrder; readonly reverse: boolean; readonly filter: string }
+export const listQuerySchema = v.object({
+  order: v.picklist(['size', 'seeders', 'leechers', 'name', 'age']),
+  reverse: flag,
+  filter: text,
+})
+export type ListQuery = Message<typeof listQuerySchema>
+export type SortOrder = ListQuery['order']
 
 /** The largest numeric sort key, which places swarms without published metadata last. */
 const NO_METADATA_NUMERIC_SORT_KEY = 0xffffffff

@@ -3,37 +3,42 @@
 // shard caches its order for the following pages, so that no swarm is skipped when the ranking changes.
 
 import { randomBytes } from 'node:crypto'
-import { create, fromJson, type JsonValue, toJson } from '@bufbuild/protobuf'
+import { create, toJson } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
+import { count, type Message, text } from '@skep/wire/json.ts'
 import { ListedSwarmSchema, type ListSwarmsRequest } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import * as v from 'valibot'
 import { callAllShards, servedSlotsOf } from '../../shard/forward/fan-out.ts'
 import type { ShardChannels } from '../../shard/transport/channels.ts'
+import { protobufJson } from '../../shard/transport/protobuf.ts'
 import { SwarmRowReader } from '../../swarm/queries/row.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { slotList } from '../../swarm/slots/ring/schemas.ts'
 import { TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { SwarmFilter } from './filter.ts'
 import { DEFAULT_PAGE_SIZE, invalidPageTokenError, listedSwarmOf, listQueryOf } from './list.ts'
 import { LIST_SERVICE } from './messages.ts'
-import { forEachMatch, type ListQuery, sortKeyOf } from './order.ts'
+import { forEachMatch, type ListQuery, listQuerySchema, sortKeyOf } from './order.ts'
 import { queryHashOf, truncateSortKey } from './pages.ts'
 
 /** Maximum number of cached orders, and of their rows together. A row takes about 60 bytes. */
 const MAX_CACHED_LISTS = 64
 const MAX_CACHED_ROWS = 2_000_000
 
-type Position = readonly [sortKey: number | string, shard: number, torrentNumber: number]
-type PartRequest = {
-  readonly query: ListQuery
-  readonly listId: string
-  readonly after: Position | null
-  readonly size: number
+/** The sort key, the shard and the torrent number of a row. */
+const positionSchema = v.tuple([v.union([v.number(), text]), count, count])
+type Position = Message<typeof positionSchema>
+const PART_SERVICE = {
+  name: LIST_SERVICE,
+  request: v.object({ query: listQuerySchema, listId: text, after: v.nullable(positionSchema), size: count }),
+  response: v.object({
+    slots: slotList,
+    rows: v.array(v.object({ position: positionSchema, swarm: protobufJson(ListedSwarmSchema) })),
+    totalCount: count,
+  }),
 }
-type Part = {
-  readonly slots: number[]
-  readonly rows: { readonly position: Position; readonly swarm: JsonValue }[]
-  readonly totalCount: number
-}
+type PartRequest = Message<typeof PART_SERVICE.request>
 /** `slots` is the text of the slots that the shard served when it sorted the list. */
 type SortedList = { readonly slots: string; readonly positions: readonly Position[] }
 
@@ -52,7 +57,7 @@ export class ShardedList {
     this.store = store
     this.routes = routes
     this.channels = channels
-    channels.handleJsonCalls(LIST_SERVICE, (request: PartRequest) => this.readPart(request))
+    channels.handleJsonCalls(PART_SERVICE, (request) => this.readPart(request))
   }
 
   /** Returns the requested page. Throws `ConnectError` for an invalid page token or an unavailable shard. */
@@ -62,7 +67,7 @@ export class ShardedList {
     const { listId, after } = parsePageToken(request.pageToken, query)
     // One additional row shows whether there is another page.
     const partRequest: PartRequest = { query, listId, after, size: size + 1 }
-    const parts = await callAllShards<Part>(this.routes, this.channels, LIST_SERVICE, partRequest).catch(
+    const parts = await callAllShards(this.routes, this.channels, PART_SERVICE, partRequest).catch(
       ({ message }: Error) => {
         throw new ConnectError(`cannot list all swarms: ${message}`, Code.Unavailable)
       },
@@ -72,15 +77,13 @@ export class ShardedList {
     const token =
       rows.length > size ? [queryHashOf(query), listId, ...rows[size - 1]!.position.toReversed()] : []
     return {
-      swarms: rows
-        .slice(0, size)
-        .map(({ swarm }) => fromJson(ListedSwarmSchema, swarm, { ignoreUnknownFields: true })),
+      swarms: rows.slice(0, size).map(({ swarm }) => swarm),
       nextPageToken: Buffer.from(token.join(' ')).toString('base64url'),
       totalCount: parts.reduce((sum, part) => sum + part.totalCount, 0),
     }
   }
 
-  private readPart({ query, listId, after, size }: PartRequest): Part {
+  private readPart({ query, listId, after, size }: PartRequest) {
     const { store, routes } = this
     const slots = servedSlotsOf(routes)
     const cached = this.listsById.get(listId)
@@ -90,7 +93,7 @@ export class ShardedList {
     const compare = comparatorOf(query)
     const row = new SwarmRowReader(store)
     const filter = new SwarmFilter(query.filter, routes)
-    const rows: Part['rows'] = []
+    const rows = []
     for (const position of positions) {
       if (rows.length === size) break
       if (after !== null && compare(position, after) <= 0) continue

@@ -2,18 +2,22 @@
 // merges their messages. A shard sends its next message only on request, so nothing queues up for a slow
 // client. When a slot moves, the watch starts again with `reset`.
 
-import { create, fromJson, type JsonValue, toJson } from '@bufbuild/protobuf'
+import { create, toJson } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
+import { decodeJson, encodeJson } from '@skep/wire/json.ts'
 import {
   type WatchSwarmsRequest,
   WatchSwarmsRequestSchema,
   type WatchSwarmsResponse,
   WatchSwarmsResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import * as v from 'valibot'
 import { servedSlotsOf } from '../../shard/forward/fan-out.ts'
-import { type Channel, decodeJson, encodeJson, type ShardChannels } from '../../shard/transport/channels.ts'
+import type { Channel, ShardChannels } from '../../shard/transport/channels.ts'
+import { protobufJson } from '../../shard/transport/protobuf.ts'
 import { ALL_SLOTS } from '../../swarm/slots/ring/ring.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { slotList } from '../../swarm/slots/ring/schemas.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { WATCH_SERVICE } from './messages.ts'
 import { periodMsOf, type ShardedWatcher, type SwarmWatchStreams, sleepUnlessAborted } from './watchers.ts'
@@ -21,10 +25,12 @@ import { periodMsOf, type ShardedWatcher, type SwarmWatchStreams, sleepUnlessAbo
 /** Maximum number of watches that this replica serves for the replicas of all shards together. */
 const MAX_PARTS = 512
 const RESTART_DELAY_MS = 500
-const TOLERANT = { ignoreUnknownFields: true }
 
 /** `slots` is present in a shard's first message. `update` is null if the shard's slots have changed. */
-type PartMessage = { readonly slots?: number[]; readonly update: JsonValue }
+const partMessageSchema = v.object({
+  slots: v.optional(slotList, []),
+  update: v.nullable(protobufJson(WatchSwarmsResponseSchema)),
+})
 
 /** The watch of one shard, as the merging replica sees it. */
 type Part = {
@@ -77,13 +83,13 @@ export class ShardedWatch {
     const sendNextUpdate = async (message: Uint8Array): Promise<void> => {
       const first = updates === null ? { slots: servedSlotsOf(this.routes) } : {}
       updates ??= this.watchers.watchThisShard(
-        fromJson(WatchSwarmsRequestSchema, decodeJson(message), TOLERANT),
+        decodeJson(protobufJson(WatchSwarmsRequestSchema), message),
         closed.signal,
       )
       const { value, done } = await updates.next()
       const update =
         done === true ? null : toJson(WatchSwarmsResponseSchema, create(WatchSwarmsResponseSchema, value))
-      channel.send(encodeJson({ ...first, update } satisfies PartMessage))
+      channel.send(encodeJson({ ...first, update }))
     }
     channel.receive({
       onMessage: (message) =>
@@ -119,7 +125,7 @@ class WatchMerger {
       this.parts.push(part)
       part.channel.send(encodeJson(toJson(WatchSwarmsRequestSchema, request)))
       part.channel.receive({
-        onMessage: (message) => this.receive(part, decodeJson(message)),
+        onMessage: (message) => this.receive(part, message),
         onClose: (reason) => {
           // After a lost connection, another replica of the shard may serve the watch.
           if (part.slots !== null) this.mustRestart = true
@@ -134,10 +140,12 @@ class WatchMerger {
     }
   }
 
-  private receive(part: Part, { slots, update }: PartMessage): void {
-    part.unsent = update === null ? null : fromJson(WatchSwarmsResponseSchema, update, TOLERANT)
+  private receive(part: Part, message: Uint8Array): void {
+    const decoded = part.channel.decode(partMessageSchema, message)
+    if (decoded === null) return
+    part.unsent = decoded.update
     if (part.unsent === null || (part.unsent.reset && part.slots !== null)) this.mustRestart = true
-    part.slots ??= slots ?? []
+    part.slots ??= decoded.slots
     this.wake()
   }
 

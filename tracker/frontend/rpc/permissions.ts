@@ -9,7 +9,8 @@ import type { Settings } from '../../swarm/table/settings.ts'
  * replacing publications. `invalid`: the token is invalid. `rateLimited`: it is invalid, and the address has
  * exceeded its limit of invalid tokens.
  */
-export type RpcPermission = 'anonymous' | 'read' | 'write' | 'invalid' | 'rateLimited'
+export type RpcPermission = (typeof RPC_PERMISSIONS)[number]
+export const RPC_PERMISSIONS = ['anonymous', 'read', 'write', 'invalid', 'rateLimited'] as const
 
 const AUTH_HEADER_EXAMPLE = 'authorization: Bearer TOKEN'
 const READ_TOKEN_HINT = `${AUTH_HEADER_EXAMPLE}; skep ctl token prints a read-only token`

@@ -3,14 +3,18 @@
 // the `publish` setting does not allow, and addresses over their rate limit.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { create, fromJson, type JsonValue, type MessageInitShape, toJson } from '@bufbuild/protobuf'
+import { create, type MessageInitShape, toJson } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
+import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
+import { text } from '@skep/wire/json.ts'
 import {
   type PublishRequest,
   PublishRequestSchema,
   PublishResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import * as v from 'valibot'
 import type { ShardClient } from '../../shard/forward/client.ts'
+import { protobufJson, rpcErrorSchema } from '../../shard/transport/protobuf.ts'
 import { SwarmRowReader } from '../../swarm/queries/row.ts'
 import {
   decodePublication,
@@ -22,14 +26,31 @@ import { monotonicMs } from '../../threads/state.ts'
 import { addressText, type ClientAddress, parseAddress } from '../http/request/address.ts'
 import type { HttpCounts } from '../http/request/counters.ts'
 import { type AnnounceResponseInit, type RpcAnnounce, torrentMetadataToProto } from './message-codec.ts'
-import { assertMayPublish, type RpcPermission } from './permissions.ts'
+import { assertMayPublish, RPC_PERMISSIONS, type RpcPermission } from './permissions.ts'
 import { AddressTokenBuckets } from './token-buckets.ts'
 
 /** Number of torrents that one address may publish in a burst on one replica. Write tokens are exempt. */
 const MAX_PUBLISH_BURST_PER_ADDRESS = 1000
 /** After its burst, an address may publish one more torrent per this interval, in milliseconds. */
 const PUBLISH_TOKEN_REFILL_INTERVAL_MS = 60_000
-const PUBLISH_SERVICE = 'publish'
+const PUBLISH_SERVICE = {
+  name: 'publish',
+  request: v.object({
+    request: v.pipe(
+      protobufJson(PublishRequestSchema),
+      v.check(({ infoHash }) => infoHash.length === INFO_HASH_BYTES),
+    ),
+    address: v.pipe(
+      text,
+      v.check((address) => parseAddress(address) !== null),
+    ),
+    permission: v.picklist(RPC_PERMISSIONS),
+  }),
+  /** Null if the shard does not serve the torrent. */
+  response: v.nullable(
+    v.union([v.object({ registration: protobufJson(PublishResponseSchema) }), rpcErrorSchema]),
+  ),
+}
 /** Delay before a publication is routed again because its torrent is moving to another shard. */
 const MOVED_RETRY_DELAY_MS = 25
 
@@ -38,13 +59,6 @@ export type ProposePublication = (record: Int32Array) => Promise<'applied' | 're
 type PublishResult = MessageInitShape<typeof PublishResponseSchema>
 /** The part of the response that the torrent's shard supplies. */
 type Registration = Pick<PublishResult, 'publication' | 'known'>
-type ForwardedPublication = {
-  readonly request: JsonValue
-  readonly address: string
-  readonly permission: RpcPermission
-}
-type ForwardedResult =
-  { readonly registration: JsonValue } | { readonly code: Code; readonly message: string } | null
 
 export type PublisherOptions = {
   readonly shards?: ShardClient
@@ -103,28 +117,25 @@ export class Publisher {
     permission: RpcPermission,
   ): Promise<Registration | null> {
     const shards = this.options.shards!
-    const forwarded: ForwardedPublication = {
+    const forwarded = {
       request: toJson(PublishRequestSchema, { ...request, passkey: '' }),
       address: addressText(client),
       permission,
     }
     const result = await shards.channels
-      .callJson<ForwardedResult>(shards.ownerOf(wordsOf(request.infoHash)), PUBLISH_SERVICE, forwarded)
+      .callJson(shards.ownerOf(wordsOf(request.infoHash)), PUBLISH_SERVICE, forwarded)
       .catch(({ message }: Error) => ({ code: Code.Unavailable, message }))
     if (result !== null && 'code' in result) throw new ConnectError(result.message, result.code)
-    return result && fromJson(PublishResponseSchema, result.registration, { ignoreUnknownFields: true })
+    return result && result.registration
   }
 
-  private readonly registerForOtherReplica = async (
-    forwarded: ForwardedPublication,
-  ): Promise<ForwardedResult> => {
-    const request = fromJson(PublishRequestSchema, forwarded.request, { ignoreUnknownFields: true })
+  private readonly registerForOtherReplica = async ({
+    request,
+    address,
+    permission,
+  }: v.InferOutput<typeof PUBLISH_SERVICE.request>) => {
     try {
-      const registration = await this.register(
-        request,
-        parseAddress(forwarded.address)!,
-        forwarded.permission,
-      )
+      const registration = await this.register(request, parseAddress(address)!, permission)
       return (
         registration && {
           registration: toJson(

@@ -5,11 +5,14 @@
 // A migration does not copy browser peers. The replica that holds the socket announces them again, at the new
 // owner. It does the same if a channel is lost.
 
+import { arrayOfLength, count, encodeJson, flag, type Message, text, word } from '@skep/wire/json.ts'
+import { torrentRequestSchema } from '@skep/wire/tracker/web-request.ts'
 import type { WebRequest } from '@skep/wire/tracker/web-tracker.ts'
+import * as v from 'valibot'
 import { PresentedCredential } from '../../announce/auth/presented-credential.ts'
 import * as outcomes from '../../announce/outcomes.ts'
 import type { ShardClient, SwarmCounts } from '../../shard/forward/client.ts'
-import { type Channel, decodeJson, encodeJson } from '../../shard/transport/channels.ts'
+import type { Channel } from '../../shard/transport/channels.ts'
 import type { WebCounts } from './connection/counters.ts'
 import {
   type Client,
@@ -42,22 +45,24 @@ type TorrentRequest = Exclude<WebRequest, { kind: 'scrape' }>
 type Announce = Extract<WebRequest, { kind: 'announce' }>
 
 /** The first message on a channel. */
-type ClientDescription = { readonly v6: boolean; readonly words: number[]; readonly passkey: string | null }
+const clientSchema = v.object({ v6: flag, words: arrayOfLength(word, 4), passkey: v.nullable(text) })
+type ClientDescription = Message<typeof clientSchema>
 /**
  * A message toward the owning shard. Both times are on the sender's monotonic clock: when the client's
  * message arrived, and when it was passed on.
  */
-type ProxiedRequest = {
-  readonly request: TorrentRequest
-  readonly arrivedAtMs: number
-  readonly sentAtMs: number
-}
+const requestSchema = v.object({
+  request: torrentRequestSchema,
+  arrivedAtMs: v.number(),
+  sentAtMs: v.number(),
+})
 /** A message back: text for the client, an announce's outcome, an unserved request, or a moved peer's key. */
-type ProxiedResponse =
-  | { readonly text: string }
-  | { readonly key: string; readonly outcome: number }
-  | { readonly moved: TorrentRequest; readonly ageMs: number }
-  | { readonly movedPeer: string }
+const responseSchema = v.union([
+  v.object({ text }),
+  v.object({ key: text, outcome: count }),
+  v.object({ moved: torrentRequestSchema, ageMs: v.number() }),
+  v.object({ movedPeer: text }),
+])
 
 /** A client's peer in another shard. */
 type RemotePeer = {
@@ -114,7 +119,7 @@ class RemoteClient implements Client {
     return this.respond({ text })
   }
 
-  respond(response: ProxiedResponse): boolean {
+  respond(response: Message<typeof responseSchema>): boolean {
     this.channel.send(encodeJson(response))
     return !this.channel.isClosed
   }
@@ -183,7 +188,7 @@ export class ShardProxy {
     if (shard === shards.queue.routes.localShard) return void this.park(client, request, arrivedAtMs)
     counts.forwarded++
     this.channelOf(client, shard).send(
-      encodeJson({ request, arrivedAtMs, sentAtMs: now() } satisfies ProxiedRequest),
+      encodeJson({ request, arrivedAtMs, sentAtMs: now() } satisfies Message<typeof requestSchema>),
     )
   }
 
@@ -278,11 +283,14 @@ export class ShardProxy {
     channel.receive({
       onMessage: (message) => {
         if (client === null) {
-          client = new RemoteClient(channel, decodeJson(message), clockOffsetMs, now())
-          this.remoteClients.add(client)
+          const description = channel.decode(clientSchema, message)
+          client = description && new RemoteClient(channel, description, clockOffsetMs, now())
+          if (client !== null) this.remoteClients.add(client)
           return
         }
-        const { request, arrivedAtMs, sentAtMs } = decodeJson<ProxiedRequest>(message)
+        const proxied = channel.decode(requestSchema, message)
+        if (proxied === null) return
+        const { request, arrivedAtMs, sentAtMs } = proxied
         const nowMs = now()
         handleRequest(client, request, nowMs - client.transitMsOf(sentAtMs, nowMs) - (sentAtMs - arrivedAtMs))
       },
@@ -305,7 +313,7 @@ export class ShardProxy {
     state.channelsByShard.set(shard, channel)
     channel.send(encodeJson({ v6: from.v6, words: [...from.words], passkey } satisfies ClientDescription))
     channel.receive({
-      onMessage: (message) => this.receiveResponse(client, shard, decodeJson(message)),
+      onMessage: (message) => this.receiveResponse(client, shard, channel.decode(responseSchema, message)),
       onClose: () => {
         state.channelsByShard.delete(shard)
         state.registerAtMs = this.options.now() + RECONNECT_DELAY_MS
@@ -315,7 +323,12 @@ export class ShardProxy {
     return channel
   }
 
-  private receiveResponse(client: Client, shard: number, response: ProxiedResponse): void {
+  private receiveResponse(
+    client: Client,
+    shard: number,
+    response: Message<typeof responseSchema> | null,
+  ): void {
+    if (response === null) return
     if ('text' in response) client.send(response.text)
     else if ('outcome' in response) this.onPeerOutcome(client, response.key, response.outcome)
     else if ('moved' in response) this.park(client, response.moved, this.options.now() - response.ageMs)

@@ -5,16 +5,24 @@
 // tracker/replica/directory/incarnations.ts), because it might come from a copy of the member's data
 // directory.
 
+import { count, type Message, text } from '@skep/wire/json.ts'
+import * as v from 'valibot'
+import { incarnationNonce, memberId } from '../transport/frames/frame-body.ts'
 import { type Directory, MAX_MEMBERS, parseMemberAddress } from './directory.ts'
 
-export type AdvertisedAddress = {
-  readonly id: number
+const MAX_ADDRESS_LENGTH = 260
+
+export const advertisedAddressSchema = v.object({
+  id: memberId,
   /** The `host:port` at which the member says that it can be reached. */
-  readonly address: string
+  address: v.pipe(text, v.maxLength(MAX_ADDRESS_LENGTH)),
   /** The member's start count (incarnation) when it advertised the address. */
-  readonly incarnation: number
+  incarnation: count,
   /** A random value that identifies this start of the member. */
-  readonly nonce?: string
+  nonce: v.exactOptional(incarnationNonce),
+})
+
+export type AdvertisedAddress = Message<typeof advertisedAddressSchema> & {
   /**
    * True if the advertising process connected to this member directly, instead of being reported by another.
    */

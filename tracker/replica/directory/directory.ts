@@ -4,19 +4,22 @@
 
 import type { ConfState, Entry } from '@skep/raft'
 import { confChangeOf } from '@skep/raft/message.ts'
-import type { Rejection } from '../transport/frames/frame-body.ts'
+import { count, encodeJson, flag, type Message, relayedObject, text } from '@skep/wire/json.ts'
+import * as v from 'valibot'
+import { memberId, type Rejection } from '../transport/frames/frame-body.ts'
 import type { Address, Peer } from '../transport/frames/types.ts'
 
-export type Member = {
-  readonly id: number
-  readonly name: string
+export const memberSchema = relayedObject({
+  id: memberId,
+  name: text,
   /** `host:port` of the replica port, or '' for a standalone replica. */
-  readonly address: string
+  address: text,
   /** True for a permanent learner, which is never promoted automatically. */
-  readonly learner?: boolean
+  learner: v.exactOptional(flag),
   /** The short ID shown to users (`--id`), if it differs from the one derived from the member's name. */
-  readonly number?: number
-}
+  number: v.exactOptional(count),
+})
+export type Member = Message<typeof memberSchema>
 
 /** A removed member. Its ID is never reused. */
 export type RemovedMember = {
@@ -57,7 +60,7 @@ export function memberIdsOf(c: ConfState): number[] {
 
 /** Encodes the context of a configuration change: the records of new or updated members. */
 export function encodeConfChangeContext(members: readonly Member[]): Uint8Array {
-  return new TextEncoder().encode(JSON.stringify({ version: 1, members }))
+  return encodeJson({ version: 1, members })
 }
 
 /**

@@ -3,8 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { encodeJson } from '@skep/wire/json.ts'
 import fc from 'fast-check'
-import { decodeHello, encodeJson, type IncarnationInfo } from '../transport/frames/frame-body.ts'
+import { decodeHello, type IncarnationInfo } from '../transport/frames/frame-body.ts'
 import {
   type ConnectingMemberContext,
   IncarnationRegistry,
@@ -248,7 +249,7 @@ test('handshake messages with and without process start details are decoded', ()
   const told = { ...old, incarnationInfo: incarnationInfoOf('ab', 3, 7) }
   assert.deepEqual(decodeHello(encodeJson(told)), told)
   const odd = { ...old, incarnationInfo: { nonce: 7 } as unknown as IncarnationInfo }
-  assert.deepEqual(decodeHello(encodeJson(odd)), old)
+  assert.equal(decodeHello(encodeJson(odd)), null)
 })
 
 test('a data directory that is never rolled back is never rejected, across restarts and leader changes', () => {

@@ -8,24 +8,28 @@
 
 import { crc32 } from 'node:zlib'
 import { messageInfo } from '@skep/raft/message.ts'
+import { count, type Message } from '@skep/wire/json.ts'
+import * as v from 'valibot'
 import type { LogStore } from '../log/log.ts'
 import type { Replica } from '../ready-loop/replica.ts'
 import {
   type Hello,
   type IncarnationInfo,
-  isNonNegativeInteger,
+  incarnationNonce,
+  memberId,
   type Rejection,
 } from '../transport/frames/frame-body.ts'
 import type { AdvertisedAddress, IncarnationState } from './advertised-addresses.ts'
 
-/** What this replica has recorded about the current incarnation (process start) of a member. */
-export type KnownIncarnation = {
-  readonly id: number
-  readonly nonce: string
-  readonly incarnation: number
+const knownIncarnationSchema = v.object({
+  id: memberId,
+  nonce: incarnationNonce,
+  incarnation: count,
   /** Number of log write batches that the member has reported as synced to disk. */
-  readonly batch: number
-}
+  batch: count,
+})
+/** What this replica has recorded about the current incarnation (process start) of a member. */
+export type KnownIncarnation = Message<typeof knownIncarnationSchema>
 
 /**
  * The Raft and connection state that is needed to check whether a connecting member runs from a copied data
@@ -374,19 +378,9 @@ function decodeRegistry(stored: Uint8Array | null): {
   }
 }
 
-/** Parses received or stored records of members' process starts, and drops malformed ones. */
+/** Parses records of members' process starts, and drops malformed ones. */
 export function parseIncarnations(value: unknown): KnownIncarnation[] {
   return (Array.isArray(value) ? value : [])
     .slice(0, MAX_RECORDED_MEMBERS)
-    .flatMap((one): KnownIncarnation[] => {
-      const { id, nonce, incarnation, batch } = (one ?? {}) as Record<string, unknown>
-      if (
-        !isNonNegativeInteger(id) ||
-        !isNonNegativeInteger(incarnation) ||
-        !isNonNegativeInteger(batch) ||
-        typeof nonce !== 'string'
-      )
-        return []
-      return [{ id, nonce: nonce.slice(0, 64), incarnation, batch }]
-    })
+    .filter((one) => v.is(knownIncarnationSchema, one))
 }

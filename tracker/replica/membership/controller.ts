@@ -6,12 +6,7 @@ import type { ConfChange } from '@skep/raft'
 import type { ProposalOutcome } from '../batches/proposals.ts'
 import { memberDisplayName } from '../directory/directory.ts'
 import type { Identity } from './bootstrap/decide.ts'
-import {
-  decodeMembershipQuery,
-  encodeMembershipResponse,
-  type MembershipQuery,
-  type MembershipResponse,
-} from './bootstrap/messages.ts'
+import { type MembershipQuery, type MembershipResponse, serveMembershipQuery } from './bootstrap/messages.ts'
 import { versionTooOldMessage } from './cluster-version.ts'
 import { planMembershipChange } from './plan.ts'
 import { decideMembershipRequest, type MembershipRequest, notLeaderMessageFromView } from './requests.ts'
@@ -119,17 +114,8 @@ export class MembershipController {
   }
 
   /** Handles a request from a joining or leaving replica. */
-  async handleQuery(bytes: Uint8Array): Promise<Uint8Array> {
-    const query = decodeMembershipQuery(bytes)
-    return encodeMembershipResponse(
-      query === null
-        ? {
-            kind: 'rejected',
-            message: 'the membership request is malformed or from an unsupported version',
-            final: true,
-          }
-        : await this.respondToQuery(query),
-    )
+  handleQuery(bytes: Uint8Array): Promise<Uint8Array> {
+    return serveMembershipQuery(bytes, (query) => this.respondToQuery(query))
   }
 
   private async respondToQuery(query: MembershipQuery): Promise<MembershipResponse> {

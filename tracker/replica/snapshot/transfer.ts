@@ -12,6 +12,8 @@
 
 import { crc32 } from 'node:zlib'
 import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
+import { count, encodeJson, text, tryDecodeJson } from '@skep/wire/json.ts'
+import * as v from 'valibot'
 import type { SnapshotRecord } from '../log/log.ts'
 
 /**
@@ -38,26 +40,27 @@ export type SnapshotStreamHeader = {
   readonly term: number
 }
 
+/** The data of a MsgSnap's snapshot. The rest of the record is in the message itself. */
+const descriptorSchema = v.object({ bytes: count, chunks: count, crc: count })
+const headerSchema = v.object({
+  version: v.literal(1),
+  record: v.object({ ...descriptorSchema.entries, index: count, term: count }),
+  /** The MsgSnap in base64. */
+  message: text,
+})
+
 export function encodeStreamHeader(record: SnapshotRecord, message: Uint8Array): Uint8Array {
-  return new TextEncoder().encode(
-    JSON.stringify({ version: 1, record, message: Buffer.from(message).toString('base64') }),
-  )
+  return encodeJson({ version: 1, record, message: Buffer.from(message).toString('base64') })
 }
 
 /** Decodes the JSON header of a snapshot stream. Returns an error message if it is invalid. */
 export function decodeStreamHeader(bytes: Uint8Array): SnapshotStreamHeader | string {
-  let value: { version?: unknown; record?: SnapshotRecord; message?: unknown }
-  try {
-    value = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes)) ?? {}
-  } catch {
-    return 'the header of the snapshot stream is malformed'
-  }
-  if (value.version !== 1)
-    return `unsupported snapshot stream version ${value.version}: upgrade this replica first`
-  const message = typeof value.message === 'string' ? Buffer.from(value.message, 'base64') : Buffer.alloc(0)
+  const header = tryDecodeJson(headerSchema, bytes)
+  if (header === null)
+    return 'the header of the snapshot stream is malformed or has a newer version: upgrade this replica first'
+  const message = Buffer.from(header.message, 'base64')
   const named = parseSnapshotMessage(message)
-  const { record } = value
-  if (named === null || record === undefined || !isSameSnapshot(named.record, record))
+  if (named === null || !isSameSnapshot(named.record, header.record))
     return 'the snapshot stream does not match its MsgSnap message'
   return { record: named.record, message, term: named.term }
 }
@@ -70,16 +73,11 @@ export function parseSnapshotMessage(message: Uint8Array): { record: SnapshotRec
   const info = messageInfo(message)
   if (info?.type !== MSG_SNAP || info.snapshot === null) return null
   const { index, term, confState, data } = info.snapshot
-  try {
-    const { bytes, chunks, crc } = JSON.parse(Buffer.from(data).toString()) as SnapshotRecord
-    if (![bytes, chunks, crc].every((n) => Number.isSafeInteger(n) && n >= 0)) return null
-    return { record: { index, term, confState, bytes, chunks, crc }, term: info.term }
-  } catch {
-    return null
-  }
+  const descriptor = tryDecodeJson(descriptorSchema, data)
+  return descriptor && { record: { index, term, confState, ...descriptor }, term: info.term }
 }
 
-export function isSameSnapshot(a: SnapshotRecord, b: SnapshotRecord): boolean {
+export function isSameSnapshot(a: SnapshotRecord, b: Omit<SnapshotRecord, 'confState'>): boolean {
   return (
     a.index === b.index &&
     a.term === b.term &&

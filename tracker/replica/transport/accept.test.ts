@@ -8,6 +8,7 @@ import { type AddressInfo, connect } from 'node:net'
 import { test } from 'node:test'
 import { createServer as createTlsServer, connect as tlsConnect } from 'node:tls'
 import { MSG_APP } from '@skep/raft/message.ts'
+import { encodeJson } from '@skep/wire/json.ts'
 import { redialBackoffMs } from './backoff.ts'
 import {
   HELLO_FRAME,
@@ -17,7 +18,7 @@ import {
   REJECTED_FRAME,
   WELCOME_FRAME,
 } from './frames/frame.ts'
-import { encodeJson, type Hello } from './frames/frame-body.ts'
+import type { Hello } from './frames/frame-body.ts'
 import { APPENDS_CHANNEL, CONTROL_CHANNEL } from './frames/types.ts'
 import { derivePsk, NetworkKeys, pskClientOptions } from './psk.ts'
 import {

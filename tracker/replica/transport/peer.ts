@@ -3,6 +3,7 @@
 // caller is told.
 
 import { MSG_APP, MSG_APP_RESP } from '@skep/raft/message.ts'
+import { encodeJson } from '@skep/wire/json.ts'
 import { type FramedConnection, newTrafficCounters } from './connection.ts'
 import { formatAddress } from './dial.ts'
 import type { FrameWriter } from './frame-writer.ts'
@@ -19,7 +20,7 @@ import {
   STREAM_ACK_FRAME,
   WEBSOCKET_RELAY_FRAME,
 } from './frames/frame.ts'
-import { encodeBatchHeader, encodeJson, type Hello } from './frames/frame-body.ts'
+import { encodeBatchHeader, type Hello } from './frames/frame-body.ts'
 import {
   type Address,
   APPENDS_CHANNEL,

@@ -4,12 +4,15 @@
 // removed shards. They advance the position of their origin, so no transfer is delivered twice.
 
 import { Code, ConnectError } from '@connectrpc/connect'
+import { count, flag, hexInfoHash, integer, type Message, text, word } from '@skep/wire/json.ts'
+import * as v from 'valibot'
 import type { Transfer } from '../../swarm/accounting/feed.ts'
 import { type Credential, findCredentialByNumber } from '../../swarm/credentials/credentials.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { ShardInfo } from '../../swarm/slots/ring/topology.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { ShardChannels } from '../transport/channels.ts'
+import { rpcErrorSchema } from '../transport/protobuf.ts'
 
 /** One shard's transfers, each with the cursor after it, and the cursor before the first. */
 export type FeedPage = {
@@ -19,21 +22,46 @@ export type FeedPage = {
   readonly gap?: FeedGap
   readonly isUnreachable?: boolean
 }
-type FeedGap = { readonly reason: string; readonly code: Code }
+const gapSchema = v.object({ reason: text, code: v.enum(Code) })
+type FeedGap = Message<typeof gapSchema>
 /** Reads one shard's feed. A cursor is `FEED-SEQUENCE-CHECKSUM` in hex, or ''. Throws a `ConnectError`. */
 export type ReadFeed = (store: Store, cursor: string, limit: number) => FeedPage
 
-type Usage = Pick<Credential, 'peers' | 'announces' | 'downloadedBytes' | 'uploadedBytes' | 'seenSecondsAgo'>
-type UsageRequest = { readonly serials: string; readonly numbers: readonly number[] }
-type FeedRequest = { readonly cursor: string; readonly limit: number }
-type FeedResponse =
-  | (Omit<FeedPage, 'transfers'> & {
-      readonly transfers: (Omit<FeedPage['transfers'][number], 'infoHash'> & { infoHash: string })[]
-    })
-  | { readonly code: Code; readonly message: string }
+/** A sum of bytes can exceed the safe integers. */
+const byteCount = integer(0, 2 ** 63)
+const usageSchema = v.object({
+  peers: word,
+  announces: count,
+  downloadedBytes: byteCount,
+  uploadedBytes: byteCount,
+  seenSecondsAgo: v.nullable(word),
+})
+type Usage = Message<typeof usageSchema>
+const USAGE_SERVICE = {
+  name: 'credential-usage',
+  request: v.object({ serials: text, numbers: v.array(count) }),
+  response: v.array(v.nullable(usageSchema)),
+}
 
-const USAGE_SERVICE = 'credential-usage'
-const FEED_SERVICE = 'transfer-feed'
+const transferSchema = v.object({
+  name: text,
+  infoHash: hexInfoHash,
+  downloadedBytes: byteCount,
+  uploadedBytes: byteCount,
+  completed: flag,
+  seedSeconds: count,
+  checksum: count,
+  origin: v.exactOptional(v.object({ serial: count, sequence: count })),
+  cursor: text,
+})
+const FEED_SERVICE = {
+  name: 'transfer-feed',
+  request: v.object({ cursor: text, limit: count }),
+  response: v.union([
+    v.object({ startCursor: text, transfers: v.array(transferSchema), gap: v.exactOptional(gapSchema) }),
+    rpcErrorSchema,
+  ]),
+}
 const OTHER_SHARD_POSITION = /^(\d{1,9})_([\da-f]{8,16}-[\da-f]{1,13}-[\da-f]{1,8})?$/
 
 function cursorAt(clusterId: string, sequence: number): string {
@@ -66,8 +94,8 @@ export class ShardAccounting {
     this.routes = new ShardRoutes(store)
     this.channels = channels
     this.readFeed = readFeed
-    channels.handleJsonCalls(USAGE_SERVICE, (request: UsageRequest) => this.readOwnUsage(request))
-    channels.handleJsonCalls(FEED_SERVICE, (request: FeedRequest) => this.readOwnFeed(request))
+    channels.handleJsonCalls(USAGE_SERVICE, (request) => this.readOwnUsage(request))
+    channels.handleJsonCalls(FEED_SERVICE, (request) => this.readOwnFeed(request))
   }
 
   /**
@@ -77,9 +105,7 @@ export class ShardAccounting {
     if (!this.routes.isSharded) return credentials
     const request = { serials: this.countedSerials(), numbers: credentials.map(({ number }) => number) }
     const byShard = await Promise.all(
-      this.routes
-        .shards()
-        .map(({ id }) => this.channels.callJson<(Usage | null)[]>(id, USAGE_SERVICE, request)),
+      this.routes.shards().map(({ id }) => this.channels.callJson(id, USAGE_SERVICE, request)),
     ).catch((error: Error) => {
       throw new ConnectError(`cannot sum the totals of all shards: ${error.message}`, Code.Unavailable)
     })
@@ -176,7 +202,7 @@ export class ShardAccounting {
 
   private async readShardFeed({ id }: ShardInfo, cursor: string, limit: number): Promise<FeedPage> {
     const response = await this.channels
-      .callJson<FeedResponse>(id, FEED_SERVICE, { cursor, limit })
+      .callJson(id, FEED_SERVICE, { cursor, limit })
       .catch((error: Error) =>
         cursor === ''
           ? { code: Code.Unavailable, message: error.message }
@@ -189,7 +215,7 @@ export class ShardAccounting {
     }
   }
 
-  private readOwnFeed({ cursor, limit }: FeedRequest): FeedResponse {
+  private readOwnFeed({ cursor, limit }: Message<typeof FEED_SERVICE.request>) {
     try {
       const page = this.readFeed(this.store, cursor, limit)
       return {
@@ -202,7 +228,7 @@ export class ShardAccounting {
     }
   }
 
-  private readOwnUsage({ serials, numbers }: UsageRequest): (Usage | null)[] {
+  private readOwnUsage({ serials, numbers }: Message<typeof USAGE_SERVICE.request>): (Usage | null)[] {
     const usages = numbers.map((number) => {
       const credential = findCredentialByNumber(this.store, number)
       return credential && { ...credential, infoHash: null, tokenHash: null }

@@ -142,7 +142,7 @@ export class ShardAdmin {
       this.requireTopology()
       const { moves, topologyVersion } = await this.caller.callLeader(CONFIG_SHARD, 'admin', request)
       await this.awaitTopology(topologyVersion)
-      return { moves }
+      return { moves: moves as SlotMove[] }
     } catch (error) {
       if (error instanceof ShardRequestError) throw new ConnectError(error.message, ERROR_CODES[error.kind])
       throw ConnectError.from(error, Code.Unavailable)

@@ -1,99 +1,151 @@
 // The calls that control shards: their messages, and how a caller finds a shard's leader.
 
-import type { ReplicaState } from '@skep/wire/tracker/health.ts'
-import type { ConfigProgress } from '../../swarm/slots/commands.ts'
-import type { ConfigReport } from '../../swarm/slots/config.ts'
-import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
+import {
+  arrayOfLength,
+  count,
+  flag,
+  hexInfoHash,
+  type Message,
+  relayedObject,
+  text,
+  word,
+} from '@skep/wire/json.ts'
+import * as v from 'valibot'
+import { MAX_TOPOLOGY_BYTES } from '../../swarm/slots/applier.ts'
+import { configProgressSchema } from '../../swarm/slots/commands.ts'
+import { configReportSchema } from '../../swarm/slots/config.ts'
+import { CONFIG_SHARD, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import {
-  findShard,
-  type Migration,
-  type ShardState,
-  type SlotMove,
-  type Topology,
-} from '../../swarm/slots/ring/topology.ts'
-import { type Registration, ShardRequestError, type ShardSize } from './plan.ts'
+  migrationSchema,
+  registrationFields,
+  shardId,
+  slotList,
+  topologySchema,
+} from '../../swarm/slots/ring/schemas.ts'
+import { findShard } from '../../swarm/slots/ring/topology.ts'
+import { requestErrorKind, ShardRequestError, shardSizeSchema } from './plan.ts'
 
+const routingReportSchema = v.object({
+  topology: v.pipe(
+    topologySchema,
+    v.check((topology) => Buffer.byteLength(JSON.stringify(topology)) <= MAX_TOPOLOGY_BYTES),
+  ),
+  /** The owner and epoch of each slot. */
+  slotWords: arrayOfLength(word, SLOT_COUNT),
+  /** The shard has released the slots of this and all earlier attempts, or never will. */
+  finishedAttempt: count,
+  /** The clock from which connection IDs take their window. */
+  sharedTimeMs: v.pipe(v.number(), v.maxValue(2 ** 48)),
+})
 /**
  * The committed state of one shard, as it reports it to another. Its parts are read at the same log index.
  */
-export type RoutingReport = {
-  readonly topology: Topology
-  /** The owner and epoch of each slot. */
-  readonly slotWords: readonly number[]
-  /** The shard has released the slots of this and all earlier attempts, or never will. */
-  readonly finishedAttempt: number
-  /** The clock from which connection IDs take their window. */
-  readonly sharedTimeMs: number
-}
+export type RoutingReport = Message<typeof routingReportSchema>
 
-/** What the leaders of two shards tell each other. */
-export type Gossip = Registration & {
+const gossipSchema = v.object({
+  ...registrationFields,
   /** Null from a shard that has not registered yet. */
-  readonly report: RoutingReport | null
-  readonly config: ConfigReport
-  readonly isMigrating: boolean
+  report: v.nullable(routingReportSchema),
+  config: configReportSchema,
+  isMigrating: flag,
   /** The migration whose slots the shard is importing. */
-  readonly incoming: Pick<Migration, 'fromSerial' | 'attempt'> | null
+  incoming: v.nullable(v.pick(migrationSchema, ['fromSerial', 'attempt'])),
   /** Why the shard cannot import slots now, or ''. */
-  readonly importBlocker: string
-}
+  importBlocker: text,
+})
+/** What the leaders of two shards tell each other. */
+export type Gossip = Message<typeof gossipSchema>
 
-export type ReplicaReport = {
-  readonly name: string
-  readonly controlAddress: string
-  readonly isLeader: boolean
-  readonly members: readonly ReplicaState[]
-  readonly torrents: number
-  readonly peers: number
-  readonly fill: number
+const replicaReportSchema = v.object({
+  name: text,
+  controlAddress: text,
+  isLeader: flag,
+  members: v.array(
+    relayedObject({
+      name: text,
+      address: text,
+      voter: flag,
+      reachable: flag,
+      serving: flag,
+      diskFailing: flag,
+    }),
+  ),
+  torrents: count,
+  peers: count,
+  /** JSON has null for the NaN of a table that has no room for one address family. */
+  fill: v.fallback(v.number(), 0),
   /** Requests per second for each slot, and for the busiest info_hashes (hex). */
-  readonly slotRates: readonly number[]
-  readonly torrentRates: readonly (readonly [string, number])[]
-  readonly outgoing: Migration | null
-  readonly lastError: string
+  slotRates: arrayOfLength(v.number(), SLOT_COUNT),
+  torrentRates: v.array(v.tuple([hexInfoHash, v.number()])),
+  outgoing: v.nullable(migrationSchema),
+  lastError: text,
   /**
    * From shard 0's leader: the shards that have not confirmed its configuration for a while. A recovered
    * shard also lists itself until it has heard from all others.
    */
-  readonly shardsBehind: readonly number[]
-}
+  shardsBehind: v.array(shardId),
+})
+export type ReplicaReport = Message<typeof replicaReportSchema>
 
-export type AdminRequest =
-  | { readonly action: 'add'; readonly shards: readonly number[] }
-  | { readonly action: 'remove'; readonly shards: readonly number[]; readonly force: boolean }
-  | { readonly action: 'rebalance'; readonly isDryRun: boolean }
-  | { readonly action: 'cancel'; readonly reason: string }
+const adminRequestSchema = v.variant('action', [
+  v.object({ action: v.literal('add'), shards: v.array(count) }),
+  v.object({ action: v.literal('remove'), shards: v.array(count), force: flag }),
+  v.object({ action: v.literal('rebalance'), isDryRun: flag }),
+  v.object({ action: v.literal('cancel'), reason: text }),
+])
+export type AdminRequest = Message<typeof adminRequestSchema>
 
 /** The request and the result of each call. Only `report` and `config` are also served by followers. */
-type ShardMethods = {
-  readonly gossip: [Gossip, Gossip]
-  /** Commits the payload, which is a log entry. */
-  readonly commit: [null, Pick<ShardState, 'incoming' | 'handOvers'>]
-  readonly measure: [null, ShardSize]
-  readonly admin: [AdminRequest, { readonly moves: SlotMove[]; readonly topologyVersion: number }]
-  readonly report: [null, ReplicaReport]
-  readonly config: [null, ConfigReport]
-  readonly 'newest config': [null, ConfigProgress]
-}
-export type ShardMethod = keyof ShardMethods
-export type ResultOf<M extends ShardMethod> = ShardMethods[M][1]
+const METHODS = {
+  gossip: [gossipSchema, gossipSchema],
+  /** Commits the payload, which is a log entry. The result is a part of the `ShardState`. */
+  commit: [
+    v.null(),
+    v.object({
+      incoming: v.nullable(v.object({ ...migrationSchema.entries, chunks: count, isOverCapacity: flag })),
+      handOvers: v.record(text, count),
+    }),
+  ],
+  measure: [v.null(), shardSizeSchema],
+  admin: [
+    adminRequestSchema,
+    v.object({
+      moves: v.array(v.object({ from: shardId, to: shardId, slots: slotList })),
+      topologyVersion: word,
+    }),
+  ],
+  report: [v.null(), replicaReportSchema],
+  config: [v.null(), configReportSchema],
+  'newest config': [v.null(), configProgressSchema],
+} as const
+export type ShardMethod = keyof typeof METHODS
+type BodyOf<M extends ShardMethod> = Message<(typeof METHODS)[M][0]>
+export type ResultOf<M extends ShardMethod> = Message<(typeof METHODS)[M][1]>
 
-export type ShardCall = {
-  [M in ShardMethod]: {
-    readonly method: M
-    readonly body: ShardMethods[M][0]
-    /** The shard and cluster ID that the caller expects. The ID is '' if the caller does not know it yet. */
-    readonly shard: number
-    readonly clusterId: string
-  }
-}[ShardMethod]
+/** The shard and cluster ID that the caller expects. The ID is '' if the caller does not know it yet. */
+const recipientSchema = v.object({ shard: shardId, clusterId: text })
+export type ShardCall = Message<typeof recipientSchema> &
+  { [M in ShardMethod]: { readonly method: M; readonly body: BodyOf<M> } }[ShardMethod]
 
-export type ShardResponse =
-  | { readonly result: unknown }
-  | { readonly rejected: ShardRequestError['kind']; readonly message: string }
+export const callSchema = v.variant(
+  'method',
+  Object.entries(METHODS).map(([method, [body]]) =>
+    v.object({ ...recipientSchema.entries, method: v.literal(method), body }),
+  ),
+) as v.GenericSchema<unknown, ShardCall>
+
+const failureSchema = v.union([
+  v.object({ rejected: requestErrorKind, message: text }),
   /** The replica is not the leader. The address of the leader is '' if it is unknown. */
-  | { readonly leaderAddress: string }
+  v.object({ leaderAddress: text }),
+])
+export type ShardResponse<M extends ShardMethod = ShardMethod> =
+  { readonly result: ResultOf<M> } | Message<typeof failureSchema>
+
+export function responseSchemaOf(method: ShardMethod) {
+  return v.union([v.object({ result: METHODS[method][1] }), failureSchema])
+}
 
 /** Sends a call to the replica at `address`, which passes it to `ShardController.handleCall`. */
 export type SendCall = (address: string, call: ShardCall, payload?: Uint8Array) => Promise<ShardResponse>
@@ -116,11 +168,13 @@ export class ShardCaller {
     shard: number,
     address: string,
     method: M,
-    body: ShardMethods[M][0],
+    body: BodyOf<M>,
     payload?: Uint8Array,
-  ): Promise<ShardResponse> {
+  ): Promise<ShardResponse<M>> {
     const clusterId = findShard(this.routes.topology(), shard)?.clusterId ?? ''
-    return this.send(address, { method, body, shard, clusterId } as ShardCall, payload)
+    return this.send(address, { method, body, shard, clusterId } as ShardCall, payload) as Promise<
+      ShardResponse<M>
+    >
   }
 
   /**
@@ -130,7 +184,7 @@ export class ShardCaller {
   async callLeader<M extends ShardMethod>(
     shard: number,
     method: M,
-    body: ShardMethods[M][0],
+    body: BodyOf<M>,
     payload?: Uint8Array,
   ): Promise<ResultOf<M>> {
     const known = findShard(this.routes.topology(), shard)?.addresses ?? []
@@ -151,7 +205,7 @@ export class ShardCaller {
       }
       this.leaderAddressByShard.set(shard, address)
       if ('rejected' in response) throw new ShardRequestError(response.rejected, response.message)
-      return response.result as ResultOf<M>
+      return response.result
     }
     throw new Error(`cannot reach the leader of shard ${shard}: ${failure}`)
   }

@@ -6,7 +6,7 @@ import { configEntriesFor, configProgressOf, isConfigBehind } from '../../swarm/
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import type { ShardInfo } from '../../swarm/slots/ring/topology.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import type { ResultOf, ShardCaller } from './calls.ts'
+import type { ShardCaller } from './calls.ts'
 import type { ShardHost, ShardNode } from './node.ts'
 
 /** How long a replica relies on shard 0's word that it has the newest configuration. */
@@ -61,10 +61,12 @@ export async function awaitConfig(
     const { promise: followerTimeout, resolve } = Promise.withResolvers<void>()
     const awaitReplica = async (address: string): Promise<void> => {
       for (let tag: number | undefined; nowMs() < endMs; await pause(POLL_INTERVAL_MS)) {
-        const response = await caller.callReplica(id, address, 'config', null).catch(() => ({}))
+        const response = await caller
+          .callReplica(id, address, 'config', null)
+          .catch(() => ({ leaderAddress: '' }))
         if (!('result' in response) && hasConfig) return
         if (!('result' in response)) continue
-        const config = response.result as ResultOf<'config'>
+        const config = response.result
         if (!isConfigBehind(config, wanted)) {
           hasConfig = true
           return resolve(pause(FOLLOWER_WAIT_MS))

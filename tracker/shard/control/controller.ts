@@ -6,7 +6,7 @@ import { configProgressOf, configReportOf } from '../../swarm/slots/config.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { capacityOf, fillOf, measureSlots } from '../../swarm/slots/slot-data.ts'
-import type { ReplicaReport, ShardCall, ShardResponse } from './calls.ts'
+import type { ReplicaReport, ResultOf, ShardCall, ShardMethod, ShardResponse } from './calls.ts'
 import { copyConfigTo, renewConfigLease } from './config-sync.ts'
 import { Coordinator } from './coordinator.ts'
 import { LoadMeter } from './load.ts'
@@ -91,7 +91,7 @@ export class ShardController {
   private async handleLeaderCall(
     call: Exclude<ShardCall, { method: 'report' | 'config' }>,
     payload: Uint8Array,
-  ): Promise<unknown> {
+  ): Promise<ResultOf<ShardMethod>> {
     const { node } = this
     const { routes, host } = node
     switch (call.method) {

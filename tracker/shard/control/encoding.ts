@@ -1,8 +1,10 @@
 // Carries the calls of calls.ts over the channels between shards. A request is a line of JSON that is
 // followed by its payload, and a response is JSON.
 
-import { decodeJson, encodeJson, type ShardChannels } from '../transport/channels.ts'
-import type { SendCall, ShardCall, ShardResponse } from './calls.ts'
+import { decodeJson, encodeJson } from '@skep/wire/json.ts'
+import { assertForeignEntry } from '../../swarm/slots/foreign-entry.ts'
+import type { ShardChannels } from '../transport/channels.ts'
+import { callSchema, responseSchemaOf, type SendCall, type ShardCall, type ShardResponse } from './calls.ts'
 
 const SERVICE = 'shard-control'
 const NEWLINE = 10
@@ -22,7 +24,8 @@ const TIMEOUT_MS_BY_METHOD = {
 export function sendCallsOver(channels: ShardChannels): SendCall {
   return async (address, call, payload = new Uint8Array(0)) => {
     const request = Buffer.concat([encodeJson(call), Uint8Array.of(NEWLINE), payload])
-    return decodeJson(await channels.call(address, SERVICE, request, TIMEOUT_MS_BY_METHOD[call.method]))
+    const response = await channels.call(address, SERVICE, request, TIMEOUT_MS_BY_METHOD[call.method])
+    return decodeJson(responseSchemaOf(call.method), response)
   }
 }
 
@@ -32,8 +35,9 @@ export function serveCallsOver(
 ): void {
   channels.handleCalls(SERVICE, async (request) => {
     const end = request.indexOf(NEWLINE)
-    return encodeJson(
-      await handle(decodeJson(request.subarray(0, end)), new Uint8Array(request.subarray(end + 1))),
-    )
+    const call = decodeJson(callSchema, request.subarray(0, end))
+    const payload = new Uint8Array(request.subarray(end + 1))
+    if (call.method === 'commit') assertForeignEntry(payload)
+    return encodeJson(await handle(call, payload))
   })
 }

@@ -80,8 +80,8 @@ export type DeploymentLoad = {
 /** Asks every replica of every shard for its report. */
 export async function collectLoad(caller: ShardCaller): Promise<DeploymentLoad> {
   const ask = async (shard: number, address: string) => {
-    const response = await caller.callReplica(shard, address, 'report', null).catch(() => ({}))
-    return { shard, address, report: 'result' in response ? (response.result as ReplicaReport) : null }
+    const response = await caller.callReplica(shard, address, 'report', null).catch(() => null)
+    return { shard, address, report: response && 'result' in response ? response.result : null }
   }
   const replicas = await Promise.all(
     caller.routes.shards().flatMap(({ id, addresses }) => addresses.map((address) => ask(id, address))),

@@ -2,7 +2,6 @@
 // other shards. Time, the log and the network come from a `ShardHost`, so the
 // simulator runs the same code as a real replica.
 
-import type { ReplicaState } from '@skep/wire/tracker/health.ts'
 import type { TableWriter } from '../../swarm/peers/table.ts'
 import { importBlocker } from '../../swarm/slots/applier.ts'
 import { type ShardCommand, shardEntry } from '../../swarm/slots/commands.ts'
@@ -11,7 +10,7 @@ import { CONFIG_SHARD, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { findShard, supersedes } from '../../swarm/slots/ring/topology.ts'
 import type { SharedReplicaState } from '../../threads/state.ts'
-import { type Gossip, type RoutingReport, type SendCall, ShardCaller } from './calls.ts'
+import { type Gossip, type ReplicaReport, type RoutingReport, type SendCall, ShardCaller } from './calls.ts'
 import { reconciled, ShardRequestError } from './plan.ts'
 
 export type ShardHost = {
@@ -29,7 +28,7 @@ export type ShardHost = {
   leaderAddress(): string
   memberAddresses(): string[]
   /** Returns this shard's members as this replica sees them. */
-  memberStates(): ReplicaState[]
+  memberStates(): ReplicaReport['members']
   /** Resolves with true once the entry is applied. After false, it may still be applied. */
   propose(entry: Uint8Array): Promise<boolean>
   readonly call: SendCall

@@ -1,6 +1,9 @@
 // The coordinator's decisions, as pure functions from a topology to the next one.
 
+import { arrayOfLength, count, type Message } from '@skep/wire/json.ts'
+import * as v from 'valibot'
 import { ALL_SLOTS, CONFIG_SHARD, MAX_SHARDS, placeSlots, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
+import type { registrationFields } from '../../swarm/slots/ring/schemas.ts'
 import {
   findShard,
   generationOf,
@@ -12,7 +15,7 @@ import {
   supersedes,
   type Topology,
 } from '../../swarm/slots/ring/topology.ts'
-import { MAX_FILL_AFTER_MIGRATION, type TableUsage, USAGE_NAMES } from '../../swarm/slots/slot-data.ts'
+import { MAX_FILL_AFTER_MIGRATION, USAGE_NAMES } from '../../swarm/slots/slot-data.ts'
 
 /** A shard is overloaded above this multiple of the mean load, and then sheds slots down to the next one. */
 export const OVERLOAD_RATIO = 1.12
@@ -25,9 +28,11 @@ const MAX_COLD_SLOT_SHARE = 0.1
 const MIN_SLOT_SHARE = 0.25
 const MAX_READ_REPLICAS = 8
 
+export const requestErrorKind = v.picklist(['invalid', 'precondition', 'full', 'unavailable'])
+
 /** A request that the coordinator rejects. Only one that failed as `unavailable` may succeed unchanged. */
 export class ShardRequestError extends Error {
-  readonly kind: 'invalid' | 'precondition' | 'full' | 'unavailable'
+  readonly kind: Message<typeof requestErrorKind>
   constructor(kind: ShardRequestError['kind'], message: string) {
     super(message)
     this.kind = kind
@@ -59,10 +64,7 @@ export function withEvenPlacement(topology: Topology, owners: readonly number[])
   return withPlan(topology, owners, placeSlots(owners, shardsInPhase(topology, 'active')))
 }
 
-export type Registration = Pick<
-  ShardInfo,
-  'id' | 'clusterId' | 'addresses' | 'hybridCapacity' | 'accessCapacity'
->
+export type Registration = Pick<ShardInfo, keyof typeof registrationFields>
 
 /**
  * Records a new shard as `standby`, or the current addresses of a known one. `epoch` is that of shard 0's
@@ -257,8 +259,13 @@ export function readReplicasFor(current: number, rate: number, hotRate: number):
   return rate < (current * hotRate) / 2 ? current - 1 : current
 }
 
+const usageSchema = arrayOfLength(count, USAGE_NAMES.length)
+export const shardSizeSchema = v.object({
+  slots: arrayOfLength(usageSchema, SLOT_COUNT),
+  capacity: usageSchema,
+})
 /** The size of each slot in a shard's table, and the capacity of the table. */
-export type ShardSize = { readonly slots: readonly TableUsage[]; readonly capacity: TableUsage }
+export type ShardSize = Message<typeof shardSizeSchema>
 
 /** Throws if a shard would be too full after the plan. `sizes` must cover the plan's sources and targets. */
 export function assertPlanFits(

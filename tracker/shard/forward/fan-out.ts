@@ -2,9 +2,11 @@
 // in exactly one shard, which a migration can prevent for a moment.
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { Message } from '@skep/wire/json.ts'
+import type * as v from 'valibot'
 import { ALL_SLOTS, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
-import { ShardCallFailed, type ShardChannels } from '../transport/channels.ts'
+import { type JsonService, ShardCallFailed, type ShardChannels } from '../transport/channels.ts'
 
 const MAX_ATTEMPTS = 8
 const RETRY_DELAY_MS = 100
@@ -22,14 +24,16 @@ function owningShardsOf(routes: ShardRoutes): number[] {
  * Makes the same JSON call to every shard that owns slots, including this one. Each response lists the slots
  * that it covers. Rejects with ShardCallFailed if a shard is unavailable or slots keep moving.
  */
-export async function callAllShards<Response extends { readonly slots: readonly number[] }>(
+export async function callAllShards<
+  S extends JsonService & { response: v.GenericSchema<unknown, { slots: number[] }> },
+>(
   routes: ShardRoutes,
   channels: ShardChannels,
-  service: string,
-  request: unknown,
-): Promise<Response[]> {
+  service: S,
+  request: Message<S['request']>,
+): Promise<v.InferOutput<S['response']>[]> {
   for (let attempt = 1; attempt <= MAX_ATTEMPTS; attempt++) {
-    const calls = owningShardsOf(routes).map((shard) => channels.callJson<Response>(shard, service, request))
+    const calls = owningShardsOf(routes).map((shard) => channels.callJson(shard, service, request))
     const responses = await Promise.all(calls)
     const slots = responses.flatMap((response) => response.slots)
     if (slots.length === SLOT_COUNT && new Set(slots).size === SLOT_COUNT) return responses

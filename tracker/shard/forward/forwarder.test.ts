@@ -73,6 +73,20 @@ test('a request on a lost link is sent again, and its outcome is unknown if that
   assert.deepEqual(f.takeResponses(), [[entry, COMMIT_UNKNOWN]])
 })
 
+test('ignores a response that declares more peers than it has', () => {
+  const f = new ForwarderFixture()
+  const entry = f.announce(1)
+  const request = f.forward()[0]!.requests[0]!
+  const response = new Int32Array(records.RESPONSE_HEADER_WORDS + 2)
+  response.set([response.length, request[records.REQUEST_ID]!, request[records.REQUEST_ATTEMPT]!, SERVED])
+  const responsesTo = (ipv4PeerCount: number) => {
+    response[records.RESPONSE_PEER_COUNTS] = ipv4PeerCount
+    f.forwarder.receiveResponses(response, 0, response.length, f.nowMs)
+    return f.takeResponses()
+  }
+  assert.deepEqual([responsesTo(2), responsesTo(1)], [[], [[entry, SERVED]]])
+})
+
 test('a late response is not given to the next client that uses the same entry', () => {
   const f = new ForwarderFixture()
   const entry = f.announce(1)

@@ -235,6 +235,8 @@ export class Forwarder {
     for (let at = from; at + RESPONSE_HEADER_WORDS <= end; at += words[at]!) {
       const length = words[at]!
       if (length < RESPONSE_HEADER_WORDS || length > records.MAX_RESPONSE_WORDS || at + length > end) break
+      const counts = words[at + records.RESPONSE_PEER_COUNTS]!
+      if (RESPONSE_HEADER_WORDS + records.peerWordCount(counts & 0xffff, counts >>> 16) > length) break
       const id = words[at + RESPONSE_ID]!
       if (id < 0 || id >= this.queues.length * QUEUE_ENTRIES) break
       const { entries } = this.queueOf(id)

@@ -4,6 +4,8 @@
 // a link (links.ts). A message is lost only if its channel closes.
 
 import type { MessagePort } from 'node:worker_threads'
+import { count, decodeJson, encodeJson, type Message, text } from '@skep/wire/json.ts'
+import * as v from 'valibot'
 import {
   CHANNEL_MESSAGE_FRAME,
   CLOSE_CHANNEL_FRAME,
@@ -11,18 +13,26 @@ import {
   OPEN_CHANNEL_FRAME,
 } from '../../replica/transport/frames/frame.ts'
 
-/** A shard number selects any replica of that shard that serves requests. `host:port` selects one replica. */
-export type ChannelTarget = number | string
-export type ChannelAddress = {
-  readonly target: ChannelTarget
-  readonly service: string
+const addressSchema = v.object({
+  /** A shard number selects any replica of that shard that serves requests. `host:port` selects one replica. */
+  target: v.union([count, text]),
+  service: text,
   /** A lower bound on the target's monotonic clock minus the caller's, in milliseconds modulo 2^32. */
-  readonly clockOffsetMs?: number
+  clockOffsetMs: v.exactOptional(v.number()),
+})
+export type ChannelAddress = Message<typeof addressSchema>
+export type ChannelTarget = ChannelAddress['target']
+
+/** A kind of call with a JSON request and response. */
+export type JsonService = {
+  readonly name: string
+  readonly request: v.GenericSchema
+  readonly response: v.GenericSchema
 }
 
 export type ChannelHandlers = {
   readonly onMessage: (message: Uint8Array) => void
-  /** Called once if the other end closes the channel or becomes unreachable. */
+  /** Called once if the other end closes the channel or becomes unreachable, or if the channel fails. */
   readonly onClose: (reason: string) => void
 }
 
@@ -31,14 +41,6 @@ export const MAX_MESSAGE_BYTES = MAX_BODY_BYTES - CHANNEL_ID_BYTES
 const DEFAULT_CALL_TIMEOUT_MS = 5000
 /** Maximum number of messages that wait for a channel to be connected. */
 const MAX_WAITING_MESSAGES = 256
-
-export function encodeJson(value: unknown): Uint8Array {
-  return new TextEncoder().encode(JSON.stringify(value))
-}
-
-export function decodeJson<T>(bytes: Uint8Array): T {
-  return JSON.parse(new TextDecoder().decode(bytes)) as T
-}
 
 /** One end of a channel. Incoming messages wait until `receive` is called. */
 export class Channel {
@@ -61,7 +63,8 @@ export class Channel {
   receive(handlers: ChannelHandlers): void {
     const { closeReason } = this
     this.handlers = handlers
-    for (const message of this.waitingMessages.splice(0)) handlers.onMessage(message)
+    for (const message of this.waitingMessages.splice(0))
+      if (this.closeReason === closeReason) handlers.onMessage(message)
     if (closeReason !== null) handlers.onClose(closeReason)
   }
 
@@ -82,7 +85,18 @@ export class Channel {
     this.otherEnd.handlers?.onClose(reason)
   }
 
+  /** Decodes a received message. If it is malformed, closes both ends with the reason and returns null. */
+  decode<S extends v.GenericSchema>(schema: S, message: Uint8Array): v.InferOutput<S> | null {
+    try {
+      return decodeJson(schema, message)
+    } catch (error) {
+      this.fail((error as Error).message)
+      return null
+    }
+  }
+
   private fail(reason: string): void {
+    if (this.isClosed) return
     this.close(reason)
     this.handlers?.onClose(reason)
   }
@@ -134,10 +148,10 @@ export class Multiplexer {
   receiveFrame(kind: number, sendersChannelId: number, body: Uint8Array): void {
     const id = -sendersChannelId
     if (kind === OPEN_CHANNEL_FRAME) {
-      const { target, service, clockOffsetMs = 0 } = decodeJson<ChannelAddress>(body)
+      const address = decodeJson(addressSchema, body)
       const [near, far] = Channel.createPair()
       this.attach(id, near)
-      this.accept({ target, service: String(service), clockOffsetMs }, far)
+      this.accept(address, far)
     } else if (kind === CHANNEL_MESSAGE_FRAME) this.channelsById.get(id)?.send(body)
     else {
       const channel = this.channelsById.get(id)
@@ -229,13 +243,22 @@ export class ShardChannels {
     })
   }
 
-  /** Like `call`, with a JSON request and response. */
-  async callJson<Response>(target: ChannelTarget, service: string, request: unknown): Promise<Response> {
-    return decodeJson(await this.call(target, service, encodeJson(request)))
+  /** Like `call`, with a JSON request and response. It also rejects if either is malformed. */
+  async callJson<S extends JsonService>(
+    target: ChannelTarget,
+    { name, response }: S,
+    request: Message<S['request']>,
+  ): Promise<v.InferOutput<S['response']>> {
+    return decodeJson(response, await this.call(target, name, encodeJson(request)))
   }
 
-  handleJsonCalls<Request>(service: string, handle: (request: Request) => unknown): void {
-    this.handleCalls(service, async (request) => encodeJson(await handle(decodeJson(request))))
+  handleJsonCalls<S extends JsonService>(
+    { name, request }: S,
+    handle: (
+      request: v.InferOutput<S['request']>,
+    ) => Message<S['response']> | Promise<Message<S['response']>>,
+  ): void {
+    this.handleCalls(name, async (bytes) => encodeJson(await handle(decodeJson(request, bytes))))
   }
 }
 

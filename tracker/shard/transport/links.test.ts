@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
+import * as v from 'valibot'
 import type { TransportCallbacks } from '../../replica/transport/frames/types.ts'
 import { NetworkKeys } from '../../replica/transport/psk.ts'
 import { TcpTransport } from '../../replica/transport/tcp.ts'
@@ -14,6 +15,7 @@ import { type Channel, MAX_MESSAGE_BYTES, ShardChannels } from './channels.ts'
 import { ShardLinks } from './links.ts'
 
 const CALL_TIMEOUT_MS = 60_000
+const ADDRESS_SERVICE = { name: 'address', request: v.null(), response: v.string() }
 const DEPLOYMENT_ID = 'd'.repeat(32)
 const OTHER_DEPLOYMENT_ID = 'e'.repeat(32)
 
@@ -59,7 +61,7 @@ async function startReplica(
   }
   t.after(stop)
   channels.handleCalls('echo', (request) => request)
-  channels.handleJsonCalls('address', () => address)
+  channels.handleJsonCalls(ADDRESS_SERVICE, () => address)
   return { channels, links, routes, address, state, keys, stop }
 }
 
@@ -80,8 +82,8 @@ test('a call to a shard goes to a replica that serves requests, and a channel cl
   idle.state.isServing = false
   const caller = await startReplica(t, [{ id: 1, addresses: [idle.address, serving.address] }], 0)
   await caller.channels.call(serving.address, 'echo', new Uint8Array(0), CALL_TIMEOUT_MS)
-  assert.equal(await caller.channels.callJson(1, 'address', null), serving.address)
-  assert.equal(await caller.channels.callJson(0, 'address', null), caller.address)
+  assert.equal(await caller.channels.callJson(1, ADDRESS_SERVICE, null), serving.address)
+  assert.equal(await caller.channels.callJson(0, ADDRESS_SERVICE, null), caller.address)
   serving.channels.listen('stream', () => void serving.stop())
   const reason = await new Promise((onClose) =>
     caller.channels.open(1, 'stream').receive({ onMessage: () => {}, onClose }),
@@ -105,7 +107,7 @@ test('a replica with another network key or of another deployment gets no link',
 test('during a key rotation, a link falls back to a key that the other replica has', async (t) => {
   const [caller, { address }] = [await startReplica(t, [], 0), await startReplica(t, [], 1)]
   caller.keys.replace(['new key', 'key'])
-  assert.equal(await caller.channels.callJson(address, 'address', null), address)
+  assert.equal(await caller.channels.callJson(address, ADDRESS_SERVICE, null), address)
 })
 
 for (const side of ['dialing', 'accepting'] as const) {
@@ -134,7 +136,7 @@ for (const side of ['dialing', 'accepting'] as const) {
       return keys.primary
     }
     t.mock.method(keys, 'find', findAndRemove, { times: 1 })
-    await assert.rejects(replicas.dialing.channels.callJson(address, 'address', null), /is unavailable/)
+    await assert.rejects(replicas.dialing.channels.callJson(address, ADDRESS_SERVICE, null), /is unavailable/)
   })
 }
 
@@ -149,7 +151,7 @@ test('a new shard can only register until it has learned the deployment ID', asy
   const [member, stranger] = [await register(), await register()]
   member.routes.deploymentId = DEPLOYMENT_ID
   stranger.routes.deploymentId = OTHER_DEPLOYMENT_ID
-  assert.equal(await member.channels.callJson(0, 'address', null), address)
+  assert.equal(await member.channels.callJson(0, ADDRESS_SERVICE, null), address)
   await new Promise((onClose) =>
     stranger.channels.open(address, 'echo').receive({ onMessage: () => {}, onClose }),
   )

@@ -58,7 +58,7 @@ export class Workload {
   isStopping = false
   private readonly deployment: SimDeployment
   private readonly accountingByReplica = new Map<SimReplica, ShardAccounting>()
-  private readonly servicesByReplica = new Map<SimReplica, Map<string, (request: never) => unknown>>()
+  private readonly servicesByReplica = new Map<SimReplica, Map<object, (request: never) => unknown>>()
   private readonly batchWriter = new BatchWriter(4096)
   private feedCursor = ''
 
@@ -89,11 +89,11 @@ export class Workload {
 
   /** Returns the accounting of a replica, which reaches the other shards without delay. */
   accountingOf(replica: SimReplica): ShardAccounting {
-    const services = new Map<string, (request: never) => unknown>()
+    const services = new Map<object, (request: never) => unknown>()
     const channels = {
-      handleJsonCalls: (service: string, handle: (request: never) => unknown) =>
+      handleJsonCalls: (service: object, handle: (request: never) => unknown) =>
         void services.set(service, handle),
-      callJson: async <T>(shard: number | string, service: string, request: unknown): Promise<T> => {
+      callJson: async <T>(shard: number | string, service: object, request: unknown): Promise<T> => {
         const target = this.replicaOfShard(replica, shard as number)
         if (!target?.isConnected) throw new Error(`shard ${shard} is unavailable`)
         this.accountingOf(target)

@@ -341,7 +341,7 @@ export function replaceSwarmsEntry(
   return bytes
 }
 
-function entryKind(data: Uint8Array): number {
+export function entryKind(data: Uint8Array): number {
   return data.length >= 16 ? data[0]! : 0
 }
 

@@ -1,12 +1,15 @@
 // The log entries that change a shard's state. Such an entry is a JSON entry
 // (tracker/swarm/entries/entry.ts) that is followed by a payload of 32-bit words.
 
+import { count, flag, type Message, word } from '@skep/wire/json.ts'
+import * as v from 'valibot'
 import {
   decodeJsonEntry,
   jsonEntry,
   LOG_ENTRY_HEADER_WORDS,
   SHARD_ENTRY_KIND,
 } from '../../swarm/entries/entry.ts'
+import { migrationSchema } from './ring/schemas.ts'
 import type { Migration, Topology } from './ring/topology.ts'
 
 export const NO_PAYLOAD = new Int32Array(0)
@@ -25,38 +28,45 @@ export type MergeCommand = {
   readonly heardShard?: number
 }
 
-/** What the payload of an imported chunk holds (slot-data.ts). */
-export type ChunkKind = 'swarms' | 'accounts' | 'sessions' | 'lost sessions'
-
-export type ImportCommand = {
-  readonly action: 'import'
-  readonly migration: Migration
+const importSchema = v.object({
+  action: v.literal('import'),
+  migration: migrationSchema,
   /** The number of the chunk, from 0. */
-  readonly index: number
-  readonly kind: ChunkKind
+  index: count,
+  /** What the payload holds (slot-data.ts). */
+  kind: v.picklist(['swarms', 'accounts', 'sessions', 'lost sessions']),
   /**
    * The source's configuration version. The target needs it to know the passkeys of the imported accounts.
    */
-  readonly configVersion: number
-}
+  configVersion: word,
+})
+export type ImportCommand = Message<typeof importSchema>
+export type ChunkKind = ImportCommand['kind']
 
 /** How much of shard 0's configuration a shard has (config.ts). */
-export type ConfigProgress = { readonly epoch: number; readonly version: number }
+export const configProgressSchema = v.object({ epoch: word, version: word })
+export type ConfigProgress = Message<typeof configProgressSchema>
 
-export type ConfigPart =
-  | { readonly action: 'credentials' }
-  | { readonly action: 'hybrids'; readonly page: number }
-  | { readonly action: 'access' }
-  | { readonly action: 'networks'; readonly active: boolean; readonly revision: number }
-  | { readonly action: 'config'; readonly controlWords: readonly (readonly number[])[] }
+const configPartSchema = v.variant('action', [
+  v.object({ action: v.literal('credentials') }),
+  v.object({ action: v.literal('access') }),
+  v.object({ action: v.literal('hybrids'), page: count }),
+  v.object({ action: v.literal('networks'), active: flag, revision: word }),
+  v.object({ action: v.literal('config'), controlWords: v.array(v.array(word)) }),
+])
+export type ConfigPart = Message<typeof configPartSchema>
 
+const configSchema = v.intersect([
+  configPartSchema,
+  v.object({
+    after: word,
+    tag: word,
+    /** The bit mask of the access lists that have been active since the copy began. */
+    activeLists: word,
+  }),
+])
 /** A part of a copy of shard 0's configuration. `after` is the tag of the previous part. */
-export type ConfigCommand = ConfigPart & {
-  readonly after: number
-  readonly tag: number
-  /** The bit mask of the access lists that have been active since the copy began. */
-  readonly activeLists: number
-}
+export type ConfigCommand = Message<typeof configSchema>
 
 /** Tells shard 0 that it may have lost changes of the configuration. The other shards ignore it. */
 export type NewEpochCommand = {
@@ -69,15 +79,19 @@ export type NewEpochCommand = {
   readonly recoveredAtSeconds?: number
 }
 
-/** A part of a retiring shard's accounting, between two positions (hand-over.ts). */
-export type HandOverCommand = {
-  readonly action: 'hand over'
-  readonly serial: number
-  readonly from: number
-  readonly to: number
+const handOverSchema = v.object({
+  action: v.literal('hand over'),
+  serial: count,
+  from: count,
+  to: count,
   /** True if the retiring shard was ever recovered. A reader of its feed may not have learned that yet. */
-  readonly hadLoss?: boolean
-}
+  hadLoss: v.exactOptional(flag),
+})
+/** A part of a retiring shard's accounting, between two positions (hand-over.ts). */
+export type HandOverCommand = Message<typeof handOverSchema>
+
+/** The commands that one shard commits to the log of another. */
+export const foreignCommandSchema = v.union([configSchema, importSchema, handOverSchema])
 
 export type ShardCommand =
   /** Its payload is pairs of a slot and the slot's word (tracker/swarm/slots/ring/routes.ts). */

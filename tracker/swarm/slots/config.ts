@@ -8,6 +8,8 @@
 // Each part of a copy names the tag of the part before it, and is ignored after any other. Delayed, repeated
 // and interleaved parts therefore do no harm. The last part sets the version, so a failed copy restarts.
 
+import { type Message, text, word } from '@skep/wire/json.ts'
+import * as v from 'valibot'
 import { HYBRID_PAIRS_PER_PAGE } from '../../swarm/accounting/hybrid-pairs.ts'
 import { CONNECTION_ID_KEY_STATE_WORDS } from '../../swarm/credentials/connection-id.ts'
 import * as credentials from '../../swarm/credentials/credentials.ts'
@@ -25,6 +27,7 @@ import {
   type ConfigCommand,
   type ConfigPart,
   type ConfigProgress,
+  configProgressSchema,
   type NewEpochCommand,
   shardEntry,
   toWords,
@@ -37,7 +40,7 @@ const { ACTIVE_LISTS_MASK_OFFSET, ALLOW_LIST, DENY_LIST, REVISIONS_BASE_OFFSET }
 const { CREDENTIAL_CONFIG_VERSION_OFFSET, CREDENTIAL_KIND_OFFSET, CREDENTIAL_NUMBER_OFFSET } = credentials
 
 /** The control words that belong to the configuration, as [offset, count]. */
-const CONFIG_CONTROL_WORDS = [
+export const CONFIG_CONTROL_WORDS = [
   [layout.CTRL_SETTINGS_OFFSET, layout.CTRL_CONNECTION_ID_KEYS_OFFSET - layout.CTRL_SETTINGS_OFFSET],
   [layout.CTRL_CONNECTION_ID_KEYS_OFFSET, CONNECTION_ID_KEY_STATE_WORDS],
   // The number of committed passkey imports, which makes their staged rows valid.
@@ -62,10 +65,19 @@ export function isConfigBehind(other: ConfigProgress, own: ConfigProgress): bool
   return other.epoch !== own.epoch || other.version < own.version
 }
 
+export const configReportSchema = v.object({
+  ...configProgressSchema.entries,
+  tag: word,
+  accessRevisions: text,
+  networksRevision: word,
+  credentialRecords: word,
+  hybridRecords: word,
+  accessRecords: word,
+})
 /** What shard 0 must know about a shard to update it. */
-export type ConfigReport = ReturnType<typeof configReportOf>
+export type ConfigReport = Message<typeof configReportSchema>
 
-export function configReportOf({ store, accounting }: TableWriter) {
+export function configReportOf({ store, accounting }: TableWriter): ConfigReport {
   const c = store.controlWords
   return {
     ...configProgressOf(store),

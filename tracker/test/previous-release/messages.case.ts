@@ -6,9 +6,9 @@ import { join } from 'node:path'
 
 /**
  * `label` names the kind of message. For a binary message, it also has the bytes that are the same in each
- * run. `json` is the JSON part of the message, if it has one.
+ * run. `json` is the JSON part of the message, if it has one. `payload` follows the JSON of a call.
  */
-export type Message = { readonly label: string; readonly json?: unknown }
+export type Message = { readonly label: string; readonly json?: unknown; readonly payload?: Buffer }
 
 const HEADER_BYTES = 64
 const FRAME_NAMES =
@@ -81,6 +81,7 @@ export function readMessages(dir: string): Message[] {
       return {
         label: `${service} ${method} ${id > 0 ? 'request' : 'response'}`.replace('  ', ' '),
         json: parseJson(body.subarray(4)),
+        payload: body.subarray(body.indexOf('\n', 4) + 1 || body.length),
       }
     }),
   )

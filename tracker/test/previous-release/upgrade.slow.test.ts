@@ -7,11 +7,9 @@
 // file again to make a test pass.
 
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
-import { zstdDecompressSync } from 'node:zlib'
+import { test } from 'node:test'
 import { messageInfo } from '@skep/raft/message.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import {
@@ -24,9 +22,10 @@ import * as bodies from '../../replica/transport/frames/frame-body.ts'
 import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
 import { createTempDir, ctl, spawnSkep } from '../process.case.ts'
 import { Deployment } from './deployment.case.ts'
+import { unpackFixture } from './fixture.case.ts'
 import { findUnmatched, parseHeader, readFrames, readMessages } from './messages.case.ts'
 import { readEntryTypes, replayLog } from './replay.case.ts'
-import { announce, type Observed, observe, runCluster, runSingle, type Secrets } from './scenario.case.ts'
+import { announce, observe, runCluster, runSingle } from './scenario.case.ts'
 
 const UNSALTED_PASSKEY = 'AAEAAJrdwzRXiThcqk1UtE4VbgI'
 /** The labels of the messages that only some runs have: refreshes, probes, retries and temporary failures. */
@@ -41,19 +40,6 @@ const TIMING_DEPENDENT = [
 const COMPATIBLE_ADDITIONS: readonly string[] = []
 /** The first word of the log entries that 0.6.0 applies: the kind, and the format version 1. */
 const ENTRY_TYPES = new Set([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15].map((kind) => kind | (1 << 8)))
-
-type Expected = {
-  readonly secrets: Record<'single' | 'cluster', Secrets[]>
-  readonly observed: Record<'single' | 'cluster', Observed>
-  readonly digests: Record<string, string[]>
-}
-
-function unpackFixture(t: TestContext): Expected & { readonly folder: string } {
-  const folder = createTempDir(t)
-  const input = zstdDecompressSync(fs.readFileSync(join(import.meta.dirname, 'testdata/0.6.0.tar.zst')))
-  execFileSync('tar', ['-xf', '-', '-C', folder], { input })
-  return { folder, ...JSON.parse(fs.readFileSync(join(folder, 'expected.json'), 'utf8')) }
-}
 
 test("a tracker's data directory opens and serves the same as under 0.6.0", async (t) => {
   const { folder, secrets, observed } = unpackFixture(t)

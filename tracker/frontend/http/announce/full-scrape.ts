@@ -1,16 +1,23 @@
 // The full scrape over all shards.
 
+import { count } from '@skep/wire/json.ts'
+import { binaryId } from '@skep/wire/tracker/web-request.ts'
+import * as v from 'valibot'
 import type { ShardClient } from '../../../shard/forward/client.ts'
 import { callAllShards, servedSlotsOf } from '../../../shard/forward/fan-out.ts'
 import type { Announcer } from '../../../swarm/queries/announce.ts'
+import { slotList } from '../../../swarm/slots/ring/schemas.ts'
 import type { Store } from '../../../swarm/table/store.ts'
-import { type SwarmCounts, scrapeResponse } from './responses.ts'
+import { scrapeResponse } from './responses.ts'
 import { MAX_FULL_SCRAPE_TORRENTS, scrapeAllTorrents } from './scrape.ts'
 
-const FULL_SCRAPE_SERVICE = 'full-scrape'
-
-/** One shard's part: the slots that it serves, and their torrents. `files` is null if there are too many. */
-type FullScrapePart = { readonly slots: number[]; readonly files: [string, SwarmCounts][] | null }
+const countsSchema = v.object({ seeders: count, leechers: count, completed: v.number() })
+const FULL_SCRAPE_SERVICE = {
+  name: 'full-scrape',
+  request: v.object({}),
+  /** One shard's part: the slots that it serves, and their torrents. `files` is null if there are too many. */
+  response: v.object({ slots: slotList, files: v.nullable(v.array(v.tuple([binaryId, countsSchema]))) }),
+}
 
 export class ShardedFullScrape {
   private readonly shards: ShardClient
@@ -21,7 +28,7 @@ export class ShardedFullScrape {
     this.shards = shards
     this.minIntervalSeconds = minIntervalSeconds
     const { routes } = shards.queue
-    shards.channels.handleJsonCalls(FULL_SCRAPE_SERVICE, (): FullScrapePart => {
+    shards.channels.handleJsonCalls(FULL_SCRAPE_SERVICE, () => {
       const slotsBefore = servedSlotsOf(routes)
       const files = scrapeAllTorrents(announcer, store, (words, at) => routes.servesInfoHash(words, at))
       return { slots: slotsBefore.filter((slot) => routes.serves(slot)), files: files && [...files] }
@@ -41,7 +48,7 @@ export class ShardedFullScrape {
 
   private async mergeParts(): Promise<string | null> {
     const { routes } = this.shards.queue
-    const parts = await callAllShards<FullScrapePart>(routes, this.shards.channels, FULL_SCRAPE_SERVICE, {})
+    const parts = await callAllShards(routes, this.shards.channels, FULL_SCRAPE_SERVICE, {})
     if (parts.some(({ files }) => files === null)) return null
     const files = new Map(parts.flatMap((part) => part.files!))
     return files.size > MAX_FULL_SCRAPE_TORRENTS ? null : scrapeResponse(files, this.minIntervalSeconds)

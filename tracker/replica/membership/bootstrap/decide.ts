@@ -13,8 +13,10 @@
 // loses its disk before the start can therefore get its ID again. After the start, it must join as a new
 // member with a new ID.
 
+import type { Message } from '@skep/wire/json.ts'
 import type { Member } from '../../directory/directory.ts'
 import { largestOddUpTo, MAX_VOTERS } from '../../directory/voters.ts'
+import type { proposalSchema } from './messages.ts'
 
 /**
  * A replica's identity, stored in the log's identity record. Its IDs and name are fixed once it is a member.
@@ -48,14 +50,7 @@ export type Identity = {
    */
   readonly known?: readonly Member[]
 }
-export type InitialMember = {
-  readonly name: string
-  readonly id: number
-  /** `host:port` of the replica port. Absent for a standalone replica. */
-  readonly address?: string
-  /** True if the member starts as a learner, to keep the number of voters odd and within the maximum. */
-  readonly learner?: boolean
-}
+export type InitialMember = NewClusterProposal['initialMembers'][number]
 
 /** The result of querying another replica for its bootstrap state. */
 export type ProbeResult =
@@ -233,10 +228,7 @@ function clusterCreatorName(identity: Pick<Identity, 'initialMembers'>): string 
 }
 
 /** The record of a cluster that is being formed, as sent to an initial member. */
-export type NewClusterProposal = Pick<
-  Identity,
-  'clusterId' | 'initialMembers' | 'bootstrapRecord' | 'version'
->
+export type NewClusterProposal = Message<typeof proposalSchema>
 
 /**
  * Handles the bootstrap record sent by the creator of a new cluster. Returns this replica's new identity, or

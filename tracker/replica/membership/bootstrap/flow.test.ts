@@ -376,7 +376,7 @@ function fakeRunningCluster(
   }
   const members = [{ id: 7, name: 'c0', address: leader }]
   const reply = (at: string, bytes: Uint8Array): MembershipResponse => {
-    const q = decodeMembershipQuery(bytes)!
+    const q = decodeMembershipQuery(bytes)
     if (q.kind === 'get record')
       return { kind: 'record', clusterId: 'abc', bootstrapRecord: { room: 3 }, members }
     if (q.kind !== 'join') return { kind: 'member', name: 'c0', clusterId: 'abc', id: 7 }
@@ -475,13 +475,13 @@ test('malformed requests and responses decode to null', () => {
     '{"v":1,"kind":"toString"}',
     '{"v":1,"kind":"propose"}',
   ])
-    assert.equal(decodeMembershipQuery(Buffer.from(text)), null)
+    assert.throws(() => decodeMembershipQuery(Buffer.from(text)), /malformed message/)
   const bad = {
     v: 1,
     kind: 'propose',
     proposal: { clusterId: 'a', bootstrapRecord: 1, initialMembers: [{ name: 3 }] },
   }
-  assert.equal(decodeMembershipQuery(Buffer.from(JSON.stringify(bad))), null)
+  assert.throws(() => decodeMembershipQuery(Buffer.from(JSON.stringify(bad))), /malformed message/)
   assert.equal(
     decodeMembershipResponse(Buffer.from('{"v":1,"kind":"done","message":"x","members":{}}')),
     null,

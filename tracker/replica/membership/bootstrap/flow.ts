@@ -18,12 +18,11 @@ import {
   type ProbeResult,
 } from './decide.ts'
 import {
-  decodeMembershipQuery,
   decodeMembershipResponse,
   encodeMembershipQuery,
-  encodeMembershipResponse,
   type MembershipQuery,
   type MembershipResponse,
+  serveMembershipQuery,
 } from './messages.ts'
 
 /** Interval at which a starting replica queries the others for their bootstrap state. */
@@ -173,18 +172,11 @@ export class Bootstrap {
   /**
    * Handles requests from other replicas during bootstrap. The membership controller handles them afterwards.
    */
-  async handleQuery(bytes: Uint8Array): Promise<Uint8Array> {
-    const query = decodeMembershipQuery(bytes)
-    return encodeMembershipResponse(await this.respondToQuery(query))
+  handleQuery(bytes: Uint8Array): Promise<Uint8Array> {
+    return serveMembershipQuery(bytes, (query) => this.respondToQuery(query))
   }
 
-  private async respondToQuery(query: MembershipQuery | null): Promise<MembershipResponse> {
-    if (query === null)
-      return {
-        kind: 'rejected',
-        message: 'the membership request is malformed or from an unsupported version',
-        final: true,
-      }
+  private async respondToQuery(query: MembershipQuery): Promise<MembershipResponse> {
     if (query.kind === 'propose') {
       const incompatibility = this.options.findIncompatibility(query.proposal.bootstrapRecord)
       if (incompatibility !== null)

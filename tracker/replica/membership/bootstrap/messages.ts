@@ -1,155 +1,116 @@
 // Requests and responses that replicas exchange outside Raft to bootstrap, join and leave a cluster. Each
-// authenticated connection carries one JSON request and one response. The decoders return null for malformed
-// input.
+// authenticated connection carries one JSON request and one response.
 
-import type { Member } from '../../directory/directory.ts'
-import type { NewClusterProposal } from './decide.ts'
+import {
+  decodeJson,
+  encodeJson,
+  flag,
+  integer,
+  type Message,
+  relayedObject,
+  text,
+  tryDecodeJson,
+} from '@skep/wire/json.ts'
+import * as v from 'valibot'
+import { memberSchema } from '../../directory/directory.ts'
+import { MAX_MEMBER_NUMBER } from '../../directory/numbers.ts'
+import { memberId } from '../../transport/frames/frame-body.ts'
 
-/** A membership request to another replica. */
-export type MembershipQuery =
+const clusterId = v.pipe(text, v.regex(/^[0-9a-f]{32}$/))
+const clusterVersion = integer(1, 255)
+/** The state machine's bootstrap record, including its secret keys. It is opaque to this module. */
+const bootstrapRecord = v.nonNullish(v.unknown())
+const members = v.array(memberSchema)
+/** `maxClusterVersion` is the highest cluster version that the sender supports. */
+const candidate = { name: text, initialMembers: v.array(text), maxClusterVersion: clusterVersion }
+
+export const proposalSchema = v.object({
+  version: clusterVersion,
+  clusterId,
+  /**
+   * `address` is absent for a standalone replica. A member starts as a `learner` to keep the number of voters
+   * odd and within the maximum.
+   */
+  initialMembers: v.array(relayedObject({ ...memberSchema.entries, address: v.exactOptional(text) })),
+  bootstrapRecord,
+})
+
+const querySchema = v.variant('kind', [
   /** Asks for the replica's identity and bootstrap state. */
-  | { readonly kind: 'state' }
+  ofKind('state', {}),
   /** Delivers the bootstrap record of the cluster that is being formed. */
-  | { readonly kind: 'propose'; readonly proposal: NewClusterProposal }
+  ofKind('propose', { proposal: proposalSchema }),
   /** Asks for the cluster's bootstrap record. A joining replica sends this before it chooses an ID. */
-  | { readonly kind: 'get record'; readonly clusterId: string }
+  ofKind('get record', { clusterId }),
   /** Asks to add the sender as a member. Idempotent. */
-  | {
-      readonly kind: 'join'
-      readonly clusterId: string
-      readonly id: number
-      readonly name: string
-      readonly address: string
-      readonly learner: boolean
-      /** The highest cluster version that the sender supports. */
-      readonly maxClusterVersion: number
-      /** The requested member number (`--id`), if any. */
-      readonly number?: number
-    }
+  ofKind('join', {
+    clusterId,
+    id: memberId,
+    name: text,
+    address: text,
+    learner: flag,
+    maxClusterVersion: clusterVersion,
+    /** The requested member number (`--id`), if any. */
+    number: v.exactOptional(integer(1, MAX_MEMBER_NUMBER)),
+  }),
   /** Asks the cluster to remove the sender permanently. Idempotent. */
-  | { readonly kind: 'leave'; readonly clusterId: string; readonly id: number }
+  ofKind('leave', { clusterId, id: memberId }),
+])
+/** A membership request to another replica. */
+export type MembershipQuery = Message<typeof querySchema>
 
-/** The response to a membership request. */
-export type MembershipResponse =
-  | {
-      readonly kind: 'empty'
-      readonly name: string
-      readonly initialMembers: readonly string[]
-      /** The highest cluster version that the sender supports. */
-      readonly maxClusterVersion: number
-    }
-  | {
-      readonly kind: 'forming'
-      readonly name: string
-      readonly clusterId: string
-      readonly initialMembers: readonly string[]
-      readonly maxClusterVersion: number
-    }
-  | { readonly kind: 'member'; readonly name: string; readonly clusterId: string; readonly id: number }
-  /** The bootstrap record from the identity, including its secret keys. */
-  | {
-      readonly kind: 'record'
-      readonly clusterId: string
-      readonly bootstrapRecord: unknown
-      readonly members: readonly Member[]
-    }
+const responseSchema = v.variant('kind', [
+  ofKind('empty', candidate),
+  ofKind('forming', { ...candidate, clusterId }),
+  ofKind('member', { name: text, clusterId, id: memberId }),
+  ofKind('record', { clusterId, bootstrapRecord, members }),
   /** The member was added or removed. */
-  | { readonly kind: 'done'; readonly message: string; readonly members: readonly Member[] }
+  ofKind('done', { message: text, members }),
   /** Redirects to the leader. */
-  | { readonly kind: 'redirect'; readonly name: string; readonly address: string; readonly message: string }
+  ofKind('redirect', { name: text, address: text, message: text }),
   /** The request should be retried shortly. */
-  | { readonly kind: 'retry'; readonly message: string }
+  ofKind('retry', { message: text }),
   /** The request was rejected. If `final` is true, a retry will not help. */
-  | { readonly kind: 'rejected'; readonly message: string; readonly final: boolean }
+  ofKind('rejected', { message: text, final: flag }),
+])
+/** The response to a membership request. */
+export type MembershipResponse = Message<typeof responseSchema>
+
+const formatSchema = v.object({ v: v.literal(1) })
 
 export function encodeMembershipQuery(query: MembershipQuery): Uint8Array {
-  return encodeMessage(query)
+  return encodeJson({ v: 1, ...query })
 }
 
 export function encodeMembershipResponse(response: MembershipResponse): Uint8Array {
-  return encodeMessage(response)
+  return encodeJson({ v: 1, ...response })
 }
 
-function encodeMessage(value: unknown): Uint8Array {
-  return new TextEncoder().encode(JSON.stringify({ v: 1, ...(value as object) }))
+/** Throws if the query is malformed. */
+export function decodeMembershipQuery(bytes: Uint8Array): MembershipQuery {
+  return decodeJson(v.intersect([formatSchema, querySchema]), bytes)
 }
 
-type FieldsByKind = Record<string, Record<string, 'string' | 'number' | 'boolean' | 'object'>>
-
-const QUERY_FIELDS: FieldsByKind = {
-  state: {},
-  propose: { proposal: 'object' },
-  'get record': { clusterId: 'string' },
-  join: {
-    clusterId: 'string',
-    id: 'number',
-    name: 'string',
-    address: 'string',
-    learner: 'boolean',
-    maxClusterVersion: 'number',
-  },
-  leave: { clusterId: 'string', id: 'number' },
-}
-const RESPONSE_FIELDS: FieldsByKind = {
-  empty: { name: 'string', initialMembers: 'object', maxClusterVersion: 'number' },
-  forming: { name: 'string', clusterId: 'string', initialMembers: 'object', maxClusterVersion: 'number' },
-  member: { name: 'string', clusterId: 'string', id: 'number' },
-  record: { clusterId: 'string', bootstrapRecord: 'object', members: 'object' },
-  done: { message: 'string', members: 'object' },
-  redirect: { name: 'string', address: 'string', message: 'string' },
-  retry: { message: 'string' },
-  rejected: { message: 'string', final: 'boolean' },
-}
-
-export function decodeMembershipQuery(bytes: Uint8Array): MembershipQuery | null {
-  const value = parseJsonObject(bytes)
-  if (value === null || !hasRequiredFields(value, QUERY_FIELDS)) return null
-  if (!isPositiveIntegerOrAbsent(value.maxClusterVersion) || !isPositiveIntegerOrAbsent(value.number))
-    return null
-  if (value.kind === 'propose' && !isClusterProposal(value.proposal)) return null
-  return value as MembershipQuery
-}
-
-export function decodeMembershipResponse(bytes: Uint8Array): MembershipResponse | null {
-  const value = parseJsonObject(bytes)
-  if (value === null || !hasRequiredFields(value, RESPONSE_FIELDS)) return null
-  if (!isPositiveIntegerOrAbsent(value.maxClusterVersion)) return null
-  for (const key of ['members', 'initialMembers'])
-    if (value[key] !== undefined && !Array.isArray(value[key])) return null
-  return value as MembershipResponse
-}
-
-function hasRequiredFields(value: Record<string, unknown>, byKind: FieldsByKind): boolean {
-  const { kind } = value
-  const fields = typeof kind === 'string' && Object.hasOwn(byKind, kind) ? byKind[kind] : undefined
-  if (fields === undefined) return false
-  return Object.entries(fields).every(([key, type]) => typeof value[key] === type && value[key] !== null)
-}
-
-function isPositiveIntegerOrAbsent(n: unknown): boolean {
-  return n === undefined || (Number.isSafeInteger(n) && (n as number) > 0)
-}
-
-function isClusterProposal(value: unknown): boolean {
-  const p = value as Record<string, unknown>
-  if (p.version === undefined || !isPositiveIntegerOrAbsent(p.version)) return false
-  if (typeof p.clusterId !== 'string' || !Array.isArray(p.initialMembers) || p.bootstrapRecord === undefined)
-    return false
-  return p.initialMembers.every(
-    (m: unknown) =>
-      typeof m === 'object' &&
-      m !== null &&
-      typeof (m as Record<string, unknown>).name === 'string' &&
-      Number.isSafeInteger((m as Record<string, unknown>).id),
-  )
-}
-
-function parseJsonObject(bytes: Uint8Array): Record<string, unknown> | null {
+/** Resolves with the encoded response to an encoded query. A malformed query does not reach `respond`. */
+export async function serveMembershipQuery(
+  bytes: Uint8Array,
+  respond: (query: MembershipQuery) => Promise<MembershipResponse>,
+): Promise<Uint8Array> {
+  let query: MembershipQuery
   try {
-    const value: unknown = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes))
-    if (typeof value !== 'object' || value === null) return null
-    return (value as Record<string, unknown>).v === 1 ? (value as Record<string, unknown>) : null
-  } catch {
-    return null
+    query = decodeMembershipQuery(bytes)
+  } catch (error) {
+    const message = `the membership request is from an unsupported version, or is a ${(error as Error).message}`
+    return encodeMembershipResponse({ kind: 'rejected', message, final: true })
   }
+  return encodeMembershipResponse(await respond(query))
+}
+
+/** Returns null if the response is malformed. */
+export function decodeMembershipResponse(bytes: Uint8Array): MembershipResponse | null {
+  return tryDecodeJson(v.intersect([formatSchema, responseSchema]), bytes)
+}
+
+function ofKind<K extends string, E extends v.ObjectEntries>(kind: K, entries: E) {
+  return v.object({ kind: v.literal(kind), ...entries })
 }

@@ -2,12 +2,13 @@
 // replica uses them to discover the other initial members (see decide.ts). The connection must be
 // authenticated. Callers define the requests other than the identity query.
 
+import { tryDecodeJson } from '@skep/wire/json.ts'
 import { MAX_HANDSHAKE_BODY_BYTES } from '../../transport/connection.ts'
 import { Dial, type DialFailure, type DialOptions } from '../../transport/dial.ts'
 import { FrameWriter } from '../../transport/frame-writer.ts'
 import { QUERY_FRAME, QUERY_RESPONSE_FRAME } from '../../transport/frames/frame.ts'
-import type { Address, LocalIdentity } from '../../transport/frames/types.ts'
-import { IDENTITY_QUERY } from '../../transport/identity.ts'
+import type { Address } from '../../transport/frames/types.ts'
+import { IDENTITY_QUERY, identitySchema } from '../../transport/identity.ts'
 import type { ProbeResult } from './decide.ts'
 
 /** A query to another replica got no response. The message gives the reason. */
@@ -53,18 +54,12 @@ export type IdentityQueryResult =
 /** Asks the replica at `address` for its identity and cluster. Network failures are returned as results. */
 export async function queryIdentity(address: Address, o: DialOptions): Promise<IdentityQueryResult> {
   try {
-    const response = JSON.parse(
-      new TextDecoder().decode(await queryReplica(address, IDENTITY_QUERY, o)),
-    ) as Partial<LocalIdentity>
-    const { clusterId, id, name } = response
-    if (clusterId === '') return { kind: 'empty' }
-    if (typeof clusterId !== 'string' || typeof id !== 'number' || typeof name !== 'string')
-      return { kind: 'silent', reason: 'malformed response' }
-    return { kind: 'member', clusterId, id, name }
+    const identity = tryDecodeJson(identitySchema, await queryReplica(address, IDENTITY_QUERY, o))
+    if (identity === null) return { kind: 'silent', reason: 'malformed response' }
+    return identity.clusterId === '' ? { kind: 'empty' } : { kind: 'member', ...identity }
   } catch (error) {
     if (error instanceof ReplicaQueryFailed)
       return error.wrongKey ? { kind: 'wrong key' } : { kind: 'silent', reason: error.message }
-    if (error instanceof SyntaxError) return { kind: 'silent', reason: 'malformed response' }
     throw error
   }
 }

@@ -9,6 +9,8 @@
 //   STREAM_ACK    u32 stream, u8 status (0 continue, 1 complete, 2 rejected), 3 zero bytes,
 //                 u32 next chunk, rejection reason
 
+import { count, encodeJson, flag, integer, type Message, text, tryDecodeJson } from '@skep/wire/json.ts'
+import * as v from 'valibot'
 import { readUint48, writeUint48 } from './frame.ts'
 
 const BATCH_HEADER_BYTES = 12
@@ -90,13 +92,13 @@ export function decodeStreamChunkOrEnd(
 export type StreamAck = { streamId: number; status: number; nextChunkNumber: number; message: string }
 
 export function encodeStreamAck(ack: StreamAck): Uint8Array {
-  const text = new TextEncoder().encode(ack.message.slice(0, MAX_REJECTION_MESSAGE_LENGTH))
-  const bytes = new Uint8Array(12 + text.length)
+  const reason = new TextEncoder().encode(ack.message.slice(0, MAX_REJECTION_MESSAGE_LENGTH))
+  const bytes = new Uint8Array(12 + reason.length)
   const view = new DataView(bytes.buffer)
   view.setUint32(0, ack.streamId, true)
   view.setUint8(4, ack.status)
   view.setUint32(8, ack.nextChunkNumber, true)
-  bytes.set(text, 12)
+  bytes.set(reason, 12)
   return bytes
 }
 
@@ -109,82 +111,54 @@ export function decodeStreamAck(body: Uint8Array): StreamAck | null {
   return { streamId: view.getUint32(0, true), status, nextChunkNumber: view.getUint32(8, true), message }
 }
 
-/** Describes one incarnation (process start) of a replica (see directory/incarnations.ts). */
-export type IncarnationInfo = {
+/** A member's Raft ID, which has 52 bits in a frame's header. */
+export const memberId = integer(0, 2 ** 52 - 1)
+export const incarnationNonce = v.pipe(text, v.maxLength(64))
+
+const incarnationInfoSchema = v.object({
   /** A random value that is unique to this start, even among copies of a data directory. */
-  readonly nonce: string
+  nonce: v.pipe(incarnationNonce, v.nonEmpty()),
   /** Number of starts from this data directory. */
-  readonly incarnation: number
+  incarnation: count,
   /** Number of write batches in the log at startup. It decreases only if the directory is rolled back. */
-  readonly writeBatchCount: number
+  writeBatchCount: count,
   /** The log's last index at startup. */
-  readonly lastIndex: number
-}
+  lastIndex: count,
+})
+/** Describes one incarnation (process start) of a replica (see directory/incarnations.ts). */
+export type IncarnationInfo = Message<typeof incarnationInfoSchema>
 
-/** Parses the details of the sender's start in a HELLO frame. Returns null if it is absent or malformed. */
-function parseIncarnationInfo(value: unknown): IncarnationInfo | null {
-  const { nonce, incarnation, writeBatchCount, lastIndex } = (value ?? {}) as Record<string, unknown>
-  if (
-    !isNonNegativeInteger(incarnation) ||
-    !isNonNegativeInteger(writeBatchCount) ||
-    !isNonNegativeInteger(lastIndex)
-  )
-    return null
-  if (typeof nonce !== 'string' || nonce === '' || nonce.length > 64) return null
-  return { nonce, incarnation, writeBatchCount, lastIndex }
-}
-
-export function isNonNegativeInteger(n: unknown): n is number {
-  return Number.isSafeInteger(n) && (n as number) >= 0
-}
-
-/** The first frame of a connection, which identifies both members and the channel. */
-export type Hello = {
+const helloSchema = v.object({
   /** The full cluster ID: 32 hexadecimal digits. */
-  readonly clusterId: string
-  readonly from: number
-  readonly to: number
-  readonly name: string
+  clusterId: text,
+  from: memberId,
+  to: memberId,
+  name: text,
   /** The sender's advertised `host:port`, for receivers that do not know it yet. */
-  readonly address?: string
-  readonly channel: number
+  address: v.exactOptional(text),
+  channel: count,
   /** The highest cluster version that the sender supports. */
-  readonly maxClusterVersion: number
+  maxClusterVersion: count,
   /**
    * Number of times that the sender has started. Together with `dial`, the number of dials since the last
    * start, it identifies the newest connection.
    */
-  readonly incarnation: number
-  readonly dial: number
-  /**
-   * Details of the sender's current start, used to detect copied data directories.
-   */
-  readonly incarnationInfo?: IncarnationInfo
-}
+  incarnation: count,
+  dial: count,
+  /** Details of the sender's current start, used to detect copied data directories. */
+  incarnationInfo: v.exactOptional(incarnationInfoSchema),
+})
+/** The first frame of a connection, which identifies both members and the channel. */
+export type Hello = Message<typeof helloSchema>
 
 export function decodeHello(body: Uint8Array): Hello | null {
-  const h = parseJsonObject(body)
-  if (h === null || typeof h.clusterId !== 'string' || typeof h.name !== 'string') return null
-  if (h.address !== undefined && typeof h.address !== 'string') return null
-  for (const key of ['from', 'to', 'channel', 'maxClusterVersion', 'incarnation', 'dial'])
-    if (!isNonNegativeInteger(h[key])) return null
-  const { incarnationInfo: raw, ...hello } = h
-  const incarnationInfo = parseIncarnationInfo(raw)
-  return (incarnationInfo === null ? hello : { ...hello, incarnationInfo }) as unknown as Hello
+  return tryDecodeJson(helloSchema, body)
 }
 
-/** The reason for rejecting a connection: a machine-readable `code` and a human-readable message. */
-export type Rejection = {
-  readonly code: RejectionCode
-  readonly message: string
-  /** True if the dialing replica is rejected permanently and must stop. */
-  readonly final?: boolean
-}
 /**
  * The codes are part of the protocol. 'stale copy' is an outdated copy of a data directory, 'duplicate' a
  * second process of a running member, and 'possible duplicate' one whose original is still being checked.
  */
-export type RejectionCode = (typeof REJECTION_CODES)[number]
 const REJECTION_CODES = [
   'wrong cluster',
   'wrong member',
@@ -201,6 +175,16 @@ const REJECTION_CODES = [
   'duplicate',
 ] as const
 
+const rejectionSchema = v.object({
+  /** A newer release may have further codes. */
+  code: v.fallback(v.picklist(REJECTION_CODES), 'malformed'),
+  message: text,
+  /** True if the dialing replica is rejected permanently and must stop. */
+  final: v.exactOptional(flag),
+})
+/** The reason for rejecting a connection: a machine-readable `code` and a human-readable message. */
+export type Rejection = Message<typeof rejectionSchema>
+
 const MAX_REJECTION_MESSAGE_LENGTH = 1000
 
 /** Returns true for a rejection that ends without an administrator. */
@@ -213,23 +197,7 @@ export function encodeRejection({ message, ...rest }: Rejection): Uint8Array {
 }
 
 export function decodeRejection(body: Uint8Array): Rejection | null {
-  const r = parseJsonObject(body)
-  if (r === null || typeof r.message !== 'string' || typeof r.code !== 'string') return null
-  const code = REJECTION_CODES.find((c) => c === r.code) ?? 'malformed'
-  return { code, message: r.message, ...(r.final === true ? { final: true } : {}) }
-}
-
-export function encodeJson(value: unknown): Uint8Array {
-  return new TextEncoder().encode(JSON.stringify(value))
-}
-
-function parseJsonObject(body: Uint8Array): Record<string, unknown> | null {
-  try {
-    const value: unknown = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body))
-    return typeof value === 'object' && value !== null ? (value as Record<string, unknown>) : null
-  } catch {
-    return null
-  }
+  return tryDecodeJson(rejectionSchema, body)
 }
 
 export function dataViewOf(body: Uint8Array): DataView {

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { encodeJson } from '@skep/wire/json.ts'
 import fc from 'fast-check'
 import {
   BATCH_FRAME,
@@ -26,7 +27,6 @@ import {
   decodeStreamChunkOrEnd,
   encodeBatchHeader,
   encodeChunkId,
-  encodeJson,
   encodeRejection,
   encodeStreamAck,
   encodeStreamBegin,

@@ -1,6 +1,9 @@
 // The types of a sharded deployment's replicated state. They are stored as JSON in each shard's table, so
 // their field names are part of the stored format.
 
+import type { Message } from '@skep/wire/json.ts'
+import type { migrationSchema, topologySchema } from './schemas.ts'
+
 /**
  * - `standby`: the shard has registered and follows the configuration, but gets no slots.
  * - `active`: it gets its share of the slots.
@@ -8,58 +11,18 @@
  * - `retiring`: it owns no slots and hands its accounting over to shard 0.
  * - `removed`: its replicas can be deleted. A new cluster may then register with the same number.
  */
-export type ShardPhase = 'standby' | 'active' | 'draining' | 'retiring' | 'removed'
+export type ShardPhase = ShardInfo['phase']
 
-export type ShardInfo = {
-  readonly id: number
-  /** The ID of the shard's Raft group. */
-  readonly clusterId: string
-  /** Rises with each registration, from 0 for shard 0. It tells apart shards that had the same number. */
-  readonly serial: number
-  /** Is higher than that of the shard that had the number before. If it is absent, the serial stands in. */
-  readonly generation?: number
-  readonly phase: ShardPhase
-  /** The replica addresses (`host:port`) of its members, including learners. */
-  readonly addresses: readonly string[]
-  /** Number of learners that the coordinator requests for the shard because it has a hot torrent. */
-  readonly readReplicas: number
-  /** Number of hybrid torrents that the shard's table can hold. */
-  readonly hybridCapacity: number
-  /** Number of access list entries that it can hold. */
-  readonly accessCapacity: number
-}
+export type ShardInfo = Topology['shards'][number]
 
 /** Slots that are to move to the shard `to`. A slot that this shard already owns is done. */
-export type PlannedMove = { readonly to: number; readonly slots: readonly number[] }
+export type PlannedMove = Topology['plan'][number]
 
 /** The shards and the plan. Only shard 0 changes it, and the other shards keep the newest (`supersedes`). */
-export type Topology = {
-  /** The cluster ID of shard 0. */
-  readonly deploymentId: string
-  readonly version: number
-  /** The secret key of the hash that maps an info_hash to a position on the circle: four words. */
-  readonly ringKey: readonly number[]
-  readonly shards: readonly ShardInfo[]
-  readonly plan: readonly PlannedMove[]
-  /** Why automatic rebalancing is paused, or '' if it is not. */
-  readonly pauseReason: string
-  /** Number of shards that were removed by force, without their accounting. */
-  readonly lostShardCount?: number
-  /** The epoch of shard 0's configuration at the latest registration. A recovery starts another epoch. */
-  readonly registrationEpoch?: number
-}
+export type Topology = Message<typeof topologySchema>
 
 /** One attempt to move slots. The source numbers its attempts in ascending order. */
-export type Migration = {
-  readonly from: number
-  readonly fromSerial: number
-  readonly to: number
-  readonly toSerial: number
-  readonly attempt: number
-  /** The Raft term of the source's leader that runs the attempt. No other leader may continue it. */
-  readonly term: number
-  readonly slots: readonly number[]
-}
+export type Migration = Message<typeof migrationSchema>
 
 /** What a shard stores besides the owner of each slot. */
 export type ShardState = {
