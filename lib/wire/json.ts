@@ -31,7 +31,7 @@ export function encodeJson(value: unknown): Uint8Array {
   return new TextEncoder().encode(JSON.stringify(value))
 }
 
-/** Decodes a message. Throws if it is malformed. The error names the field, but not its possibly secret value. */
+/** Throws if the message is malformed. The error names the field, but not its value, which may be secret. */
 export function decodeJson<S extends v.GenericSchema>(schema: S, bytes: Uint8Array): v.InferOutput<S> {
   let problem = 'it is not JSON'
   try {

@@ -126,7 +126,7 @@ export class Publisher {
       .callJson(shards.ownerOf(wordsOf(request.infoHash)), PUBLISH_SERVICE, forwarded)
       .catch(({ message }: Error) => ({ code: Code.Unavailable, message }))
     if (result !== null && 'code' in result) throw new ConnectError(result.message, result.code)
-    return result && result.registration
+    return result?.registration ?? null
   }
 
   private readonly registerForOtherReplica = async ({

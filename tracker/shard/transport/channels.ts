@@ -14,7 +14,7 @@ import {
 } from '../../replica/transport/frames/frame.ts'
 
 const addressSchema = v.object({
-  /** A shard number selects any replica of that shard that serves requests. `host:port` selects one replica. */
+  /** A shard number selects any of its replicas that serves requests. `host:port` selects one replica. */
   target: v.union([count, text]),
   service: text,
   /** A lower bound on the target's monotonic clock minus the caller's, in milliseconds modulo 2^32. */

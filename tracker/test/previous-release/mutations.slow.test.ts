@@ -346,7 +346,8 @@ test('a malformed frame from a member is rejected or ignored', async (t) => {
     hello.dial++
     const replies = await exchange(header, [frames.HELLO_FRAME, bytesOf(hello)], [kind, body])
     await assertAlive({ kind, json, bytes: body.length })
-    assert.equal(replies[0], '', `the replica accepts the connection for a frame of kind ${kind}`)
+    // A truncated stream frame closes the connection before the replica has sent its WELCOME.
+    if (json !== undefined) assert.equal(replies[0], '', 'the replica accepts the connection')
   }
   const report = samplesOf(messages, /^keepalive/)[0]!.json
   const observedAddresses = [{ id: joining.id, address: joining.address, incarnation: 1, nonce: 'a' }]

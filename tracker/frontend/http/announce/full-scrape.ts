@@ -15,7 +15,7 @@ const countsSchema = v.object({ seeders: count, leechers: count, completed: v.nu
 const FULL_SCRAPE_SERVICE = {
   name: 'full-scrape',
   request: v.object({}),
-  /** One shard's part: the slots that it serves, and their torrents. `files` is null if there are too many. */
+  /** The slots that a shard serves, and their torrents. `files` is null if there are too many. */
   response: v.object({ slots: slotList, files: v.nullable(v.array(v.tuple([binaryId, countsSchema]))) }),
 }
 

@@ -17,6 +17,8 @@ import {
   type MembershipResponse,
 } from './messages.ts'
 
+const RUNNING_CLUSTER_ID = 'abcd'.repeat(8)
+
 class UnreachableError extends Error {
   readonly wrongKey: boolean
   constructor(wrongKey = false) {
@@ -378,8 +380,8 @@ function fakeRunningCluster(
   const reply = (at: string, bytes: Uint8Array): MembershipResponse => {
     const q = decodeMembershipQuery(bytes)
     if (q.kind === 'get record')
-      return { kind: 'record', clusterId: 'abc', bootstrapRecord: { room: 3 }, members }
-    if (q.kind !== 'join') return { kind: 'member', name: 'c0', clusterId: 'abc', id: 7 }
+      return { kind: 'record', clusterId: RUNNING_CLUSTER_ID, bootstrapRecord: { room: 3 }, members }
+    if (q.kind !== 'join') return { kind: 'member', name: 'c0', clusterId: RUNNING_CLUSTER_ID, id: 7 }
     if (at !== leader) return { kind: 'redirect', name: 'c0', address: leader, message: 'ask c0' }
     if (state.joinRejection !== null) return state.joinRejection
     state.joinedMemberIds.push(q.id)
@@ -405,7 +407,7 @@ test('a joining replica persists its identity first and is redirected to the lea
   assert.deepEqual(state.joinedMemberIds, [identity.memberId])
   assert.deepEqual(
     [identity.clusterId, identity.bootstrapRecord, identity.initialMembers],
-    ['abc', { room: 3 }, []],
+    [RUNNING_CLUSTER_ID, { room: 3 }, []],
   )
   assert.deepEqual(
     initialDirectory(identity)
@@ -437,7 +439,7 @@ test('an initial member with an empty disk joins the existing cluster as a new m
   fakeRunningCluster(cluster)
   await cluster.start('r5')
   for (let i = 0; i < 40; i++) await new Promise((resolve) => setImmediate(resolve))
-  assert.equal(cluster.replicasByName.get('r5')!.identity?.clusterId, 'abc')
+  assert.equal(cluster.replicasByName.get('r5')!.identity?.clusterId, RUNNING_CLUSTER_ID)
   cluster.stop()
 })
 

@@ -16,6 +16,7 @@ import { memberSchema } from '../../directory/directory.ts'
 import { MAX_MEMBER_NUMBER } from '../../directory/numbers.ts'
 import { memberId } from '../../transport/frames/frame-body.ts'
 
+/** A cluster ID that the recipient may store. One that it only compares is any text. */
 const clusterId = v.pipe(text, v.regex(/^[0-9a-f]{32}$/))
 const clusterVersion = integer(1, 255)
 /** The state machine's bootstrap record, including its secret keys. It is opaque to this module. */
@@ -41,10 +42,10 @@ const querySchema = v.variant('kind', [
   /** Delivers the bootstrap record of the cluster that is being formed. */
   ofKind('propose', { proposal: proposalSchema }),
   /** Asks for the cluster's bootstrap record. A joining replica sends this before it chooses an ID. */
-  ofKind('get record', { clusterId }),
+  ofKind('get record', { clusterId: text }),
   /** Asks to add the sender as a member. Idempotent. */
   ofKind('join', {
-    clusterId,
+    clusterId: text,
     id: memberId,
     name: text,
     address: text,
@@ -54,7 +55,7 @@ const querySchema = v.variant('kind', [
     number: v.exactOptional(integer(1, MAX_MEMBER_NUMBER)),
   }),
   /** Asks the cluster to remove the sender permanently. Idempotent. */
-  ofKind('leave', { clusterId, id: memberId }),
+  ofKind('leave', { clusterId: text, id: memberId }),
 ])
 /** A membership request to another replica. */
 export type MembershipQuery = Message<typeof querySchema>
