@@ -38,7 +38,9 @@ export function decodeJson<S extends v.GenericSchema>(schema: S, bytes: Uint8Arr
     const json = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes))
     const { issues, output } = v.safeParse(schema, json, { abortEarly: true })
     if (issues === undefined) return output
-    problem = `${v.getDotPath(issues[0].issues?.[0] ?? issues[0]) ?? 'its content'} is missing or invalid`
+    // A union has one issue for each of its options.
+    const paths = new Set((issues[0].issues ?? issues).map((issue) => v.getDotPath(issue) ?? 'its content'))
+    problem = `${[...paths].join(' or ')} is missing or invalid`
   } catch {
     // The parser's own error would quote the message.
   }

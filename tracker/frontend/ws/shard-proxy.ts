@@ -5,7 +5,7 @@
 // A migration does not copy browser peers. The replica that holds the socket announces them again, at the new
 // owner. It does the same if a channel is lost.
 
-import { arrayOfLength, count, encodeJson, flag, type Message, text, word } from '@skep/wire/json.ts'
+import { arrayOfLength, encodeJson, flag, type Message, text, word } from '@skep/wire/json.ts'
 import { torrentRequestSchema } from '@skep/wire/tracker/web-request.ts'
 import type { WebRequest } from '@skep/wire/tracker/web-tracker.ts'
 import * as v from 'valibot'
@@ -59,7 +59,7 @@ const requestSchema = v.object({
 /** A message back: text for the client, an announce's outcome, an unserved request, or a moved peer's key. */
 const responseSchema = v.union([
   v.object({ text }),
-  v.object({ key: text, outcome: count }),
+  v.object({ key: text, outcome: word }),
   v.object({ moved: torrentRequestSchema, ageMs: v.number() }),
   v.object({ movedPeer: text }),
 ])

@@ -12,7 +12,7 @@ import {
 } from '@skep/wire/json.ts'
 import * as v from 'valibot'
 import { MAX_TOPOLOGY_BYTES } from '../../swarm/slots/applier.ts'
-import { configProgressSchema } from '../../swarm/slots/commands.ts'
+import { configProgressSchema, handOverPosition } from '../../swarm/slots/commands.ts'
 import { configReportSchema } from '../../swarm/slots/config.ts'
 import { CONFIG_SHARD, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -104,7 +104,7 @@ const METHODS = {
     v.null(),
     v.object({
       incoming: v.nullable(v.object({ ...migrationSchema.entries, chunks: count, isOverCapacity: flag })),
-      handOvers: v.record(text, count),
+      handOvers: v.record(text, handOverPosition),
     }),
   ],
   measure: [v.null(), shardSizeSchema],

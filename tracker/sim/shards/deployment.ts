@@ -6,8 +6,14 @@
 import { setImmediate } from 'node:timers/promises'
 import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
+import { decodeJson, encodeJson } from '@skep/wire/json.ts'
 import { AnnouncePipeline } from '../../announce/pipeline.ts'
-import type { ShardCall, ShardResponse } from '../../shard/control/calls.ts'
+import {
+  callSchema,
+  responseSchemaOf,
+  type ShardCall,
+  type ShardResponse,
+} from '../../shard/control/calls.ts'
 import { CONFIG_LEASE_MS } from '../../shard/control/config-sync.ts'
 import { ShardController } from '../../shard/control/controller.ts'
 import { SMALL_LIMITS } from '../../swarm/accounting/site.case.ts'
@@ -15,6 +21,7 @@ import { clearCredentialIndexes } from '../../swarm/credentials/record-writer.ts
 import { batchEntry, bootstrapEntry, SHARD_ENTRY_KIND } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { recoveryEntry, toWords } from '../../swarm/slots/commands.ts'
+import { assertForeignEntry } from '../../swarm/slots/foreign-entry.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { SnapshotRestorer, takeSnapshot, usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
 import { clearAccessIndex } from '../../swarm/table/access.ts'
@@ -27,6 +34,7 @@ import { allocateSharedStateBuffer, SERVING, SharedReplicaState } from '../../th
 
 const LIMITS = { ...SMALL_LIMITS, details: true }
 const TIMEOUT_MS = 3000
+const CALLS_PER_SCHEMA_CHECK = 101
 const TICK_MS = 250
 
 /** Tables of finished runs. Reusing them is much faster than reserving their memory again. */
@@ -309,6 +317,7 @@ export class SimDeployment {
   /** Every shard that was ever started, including removed ones, which keep running. */
   readonly shards: SimShard[] = []
   private readonly replicasByAddress = new Map<string, SimReplica>()
+  private callCount = 0
   isNetworkFaulty = true
   /** The command whose commit often takes so long that the leader gossips meanwhile. */
   slowCommand = ''
@@ -368,6 +377,10 @@ export class SimDeployment {
     payload: Uint8Array = new Uint8Array(0),
   ): Promise<ShardResponse> {
     const { clock, random } = this
+    // A schema must accept whatever a shard really sends. Checking all periodic calls would be slow.
+    const isChecked = call.method === 'admin' || ++this.callCount % CALLS_PER_SCHEMA_CHECK === 0
+    if (isChecked) decodeJson(callSchema, encodeJson(call))
+    if (call.method === 'commit') assertForeignEntry(payload)
     const to = this.replicaAt(address)!
     const { promise, resolve, reject } = Promise.withResolvers<ShardResponse>()
     const isLate = (): boolean => this.isNetworkFaulty && random.chance(0.01)
@@ -385,7 +398,11 @@ export class SimDeployment {
       })
     const deliver = (): void =>
       void (to.controller?.handleCall(call, payload) ?? Promise.reject(new Error(`${address} is down`))).then(
-        (response) => respond(() => resolve(response)),
+        (response) => {
+          if (isChecked || call.method === 'commit')
+            decodeJson(responseSchemaOf(call.method), encodeJson(response))
+          respond(() => resolve(response))
+        },
         (error) => respond(() => reject(error)),
       )
     transmit(deliver)

@@ -1,7 +1,7 @@
 // The log entries that change a shard's state. Such an entry is a JSON entry
 // (tracker/swarm/entries/entry.ts) that is followed by a payload of 32-bit words.
 
-import { count, flag, type Message, word } from '@skep/wire/json.ts'
+import { count, flag, integer, type Message, word } from '@skep/wire/json.ts'
 import * as v from 'valibot'
 import {
   decodeJsonEntry,
@@ -79,11 +79,13 @@ export type NewEpochCommand = {
   readonly recoveredAtSeconds?: number
 }
 
+/** The position that a hand-over has reached, which is -1 once it is done. */
+export const handOverPosition = integer(-1, Number.MAX_SAFE_INTEGER)
 const handOverSchema = v.object({
   action: v.literal('hand over'),
   serial: count,
   from: count,
-  to: count,
+  to: handOverPosition,
   /** True if the retiring shard was ever recovered. A reader of its feed may not have learned that yet. */
   hadLoss: v.exactOptional(flag),
 })
