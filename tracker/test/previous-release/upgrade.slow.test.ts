@@ -12,6 +12,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { messageInfo } from '@skep/raft/message.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
+import { decodeJson, encodeJson } from '@skep/wire/json.ts'
 import {
   decodeMembershipQuery,
   decodeMembershipResponse,
@@ -20,6 +21,8 @@ import { decodeStreamHeader } from '../../replica/snapshot/transfer.ts'
 import * as frames from '../../replica/transport/frames/frame.ts'
 import * as bodies from '../../replica/transport/frames/frame-body.ts'
 import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
+import { callSchema, responseSchemaOf, type ShardMethod } from '../../shard/control/calls.ts'
+import { assertForeignEntry } from '../../swarm/slots/foreign-entry.ts'
 import { createTempDir, ctl, spawnSkep } from '../process.case.ts'
 import { Deployment } from './deployment.case.ts'
 import { unpackFixture } from './fixture.case.ts'
@@ -122,6 +125,18 @@ test('decodes the frames that 0.6.0 sent, and encodes the same headers', (t) => 
       const stamp = { ...frame, leaseAgeMs: frame.leaseAgeMs - 0.0005 }
       frames.writeHeader(bodies.dataViewOf(header), 0, frame, stamp, frame.body.length)
       assert.deepEqual(header, bytes.subarray(0, 64))
+    }
+})
+
+test('decodes the calls between shards that 0.6.0 sent, and loses no field', (t) => {
+  const { folder } = unpackFixture(t)
+  for (const name of ['sent-at-bootstrap', 'sent-by-release'])
+    for (const { label, json, payload } of readMessages(join(folder, name))) {
+      const [, method, direction] = /^shard-control (.+) (\w+)$/.exec(label) ?? []
+      if (method === undefined) continue
+      const schema = direction === 'request' ? callSchema : responseSchemaOf(method as ShardMethod)
+      assert.partialDeepStrictEqual(decodeJson(schema, encodeJson(json)), json)
+      if (label === 'shard-control commit request') assertForeignEntry(payload!)
     }
 })
 
