@@ -204,6 +204,10 @@ test('malformed gossip does not damage the stored topology', async (t) => {
     await assertAlive(body?.report?.topology)
     assertClear(response, body)
   }
+  const stored = (await control(callOf('gossip', { ...gossip.body, report: null }))).result.report.topology
+  assert.ok(stored.version > gossip.body.report.topology.version + 10, 'the valid topologies were stored')
+  assert.ok(stored.version <= version, `the stored topology has the version ${stored.version}`)
+  assert.equal(stored.ringKey.length, 4)
   await assertRestarts()
 })
 
