@@ -227,7 +227,16 @@ function createIncarnationRegistry(
 }
 
 function createStatusReports(
-  { options, identity, log, network, clock, startedAtMs, maxClusterVersion }: ReplicaStartupResources,
+  {
+    options,
+    identity,
+    log,
+    network,
+    clock,
+    startedAtMs,
+    maxClusterVersion,
+    emitToMainThread,
+  }: ReplicaStartupResources,
   incarnations: IncarnationRegistry,
   member: () => Member<PendingRingBatch>,
 ): MemberReports {
@@ -236,6 +245,7 @@ function createStatusReports(
     otherMemberIds: () => member().otherMemberIds,
     send: (to, body) => network?.transport.sendKeepalive(to, body),
     onObservedAddress: (observed) => network?.recordAdvertisedAddress(observed),
+    warn: (message) => emitToMainThread({ kind: 'warning', message }),
     ownReport: () => ({
       ...member().leaderWatch.verdict,
       version: options.softwareVersion ?? '',
