@@ -93,6 +93,7 @@ async function start(t: TestContext) {
       shards: () => [],
     },
     isServing: () => true,
+    isSlow: () => false,
     onChannel: (address, channel) => channels.accept(address, channel),
     onRequests: () => {},
     onResponses: () => {},
