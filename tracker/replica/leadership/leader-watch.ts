@@ -35,6 +35,8 @@ export type LeaderWatchInput = {
 
 // Durations in keepalive intervals, which count as at least the second between two status reports.
 const UNSERVED_AFTER = 1.5
+/** Longer than a lease, so that a single one does not count as being served again. */
+const SERVED_AFTER = 2.5
 const OFFER_AFTER = 1
 const IGNORE_AFTER_OFFER = 1.5
 const REPORT_EXPIRY = 2.5
@@ -66,6 +68,7 @@ export class LeaderWatch {
   private watchingSinceMs = 0
   /** The end of the last lease that had not already expired when it arrived. */
   private leaseUntilMs = 0
+  private lastWaitedAtMs = 0
   private lastServedAtMs = 0
   private askedSinceMs = Number.POSITIVE_INFINITY
 
@@ -107,7 +110,8 @@ export class LeaderWatch {
 
     if (input.leaseUntilMs > nowMs) this.leaseUntilMs = input.leaseUntilMs
     const waitingSinceMs = Math.min(this.leaseUntilMs, input.oldestChangeAtMs)
-    if (waitingSinceMs >= nowMs - intervalMs / 2) this.lastServedAtMs = nowMs
+    if (waitingSinceMs < nowMs - intervalMs / 2) this.lastWaitedAtMs = nowMs
+    if (this.lastWaitedAtMs < nowMs - SERVED_AFTER * intervalMs) this.lastServedAtMs = nowMs
     const waitedMs = nowMs - Math.max(waitingSinceMs, this.watchingSinceMs)
     const isUnserved = waitedMs > UNSERVED_AFTER * intervalMs + WRITES_PER_COMMIT * input.writeTimeMs
     if (isUnserved && input.isLeaderHeard) this.recordFailure(leaderId, term, nowMs)
