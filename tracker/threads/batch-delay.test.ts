@@ -154,6 +154,14 @@ test('at any rate, so few datagrams accumulate that a small receive buffer holds
   }
 })
 
+test('batches that are large by themselves are never delayed', () => {
+  let delay = idleBatchDelay(DEFAULT_DELAY_MS)
+  for (let batch = 0; batch < 1000; batch++) {
+    delay = nextBatchDelay(delay, batch % 4 === 0 ? 30 : 5, batch * COMMIT_MS)
+    assert.equal(delay.delayMs, 0)
+  }
+})
+
 test('a maximum of 0 turns the delay off', () => {
   assert.ok(simulate({ rateAt: () => 5600 }, 0, 1, 5000).maxLatencyMs < 2 * COMMIT_MS + 2 * STEP_MS)
 })

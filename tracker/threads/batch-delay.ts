@@ -18,6 +18,11 @@ export const DELAY_FACTORS = { udpPoll: 0.3, httpPoll: 0.6, clusterCommit: 1.8 }
 const MIN_BATCH_SIZE = 3
 /** Larger batches save little more. */
 export const MAX_BATCH_SIZE = 128
+/**
+ * Batches of this size already share the fixed cost. If they form quickly without a delay, the clients are
+ * often a bursty closed loop, whose rate a short measurement underestimates.
+ */
+const LARGE_BATCH_SIZE = 16
 /** Minimum number of requests from which a rate is estimated. */
 const MIN_SAMPLE_SIZE = 12
 /** A delay ends if it lowers the request rate below this fraction, apart from the sampling error. */
@@ -95,7 +100,8 @@ export function nextBatchDelay(
 
   // A pause would make the rate look lower than it is, and a large batch needs no delay.
   if (gapMs > maxDelayMs) return measuring
-  if (phaseMs < 0 || (state.count === 0 && gapMs > maxDelayMs / 2) || size >= MAX_BATCH_SIZE / 2)
+  const isLarge = size >= LARGE_BATCH_SIZE && delayAt(size / gapMs) < maxDelayMs / 2
+  if (phaseMs < 0 || (state.count === 0 && gapMs > maxDelayMs / 2) || isLarge)
     return { ...state, lastBatchAtMs: nowMs, phaseStartMs: nowMs, count: 0 }
   if (phaseMs <= measureMs || count < MIN_SAMPLE_SIZE) return { ...state, lastBatchAtMs: nowMs, count }
   const requestsPerMs = count / phaseMs
