@@ -26,6 +26,7 @@ import { Connections } from './connections.ts'
 import { simulatedLogDisk } from './env/disk.ts'
 import { DISK_FAULT_NAMES, Trace } from './env/trace.ts'
 import { type Datagram, type Endpoint, FrontEnd } from './front-end.ts'
+import { HealthDisplays } from './health.ts'
 import { addressOfNode, type Frame, KEEPALIVE_INTERVAL_MS } from './host.ts'
 import { type ClusterOptions, replicaOptionsOf, type SimulatedNode } from './node.ts'
 import { SimulatedPasskey } from './passkeys.ts'
@@ -64,6 +65,7 @@ export class Cluster {
   readonly infoHashes: readonly Uint8Array[]
   readonly clientEnvironment: ClientEnvironment
   readonly nodes: SimulatedNode[] = []
+  private readonly healthDisplays = new HealthDisplays(this.nodes)
   readonly backupRestores = new SimulatedBackupRestores()
   readonly sharedPasskey = new SimulatedPasskey()
   /** If true, nodes that are due for a version upgrade wait before they restart. */
@@ -235,6 +237,8 @@ export class Cluster {
     const more = this.clock.runNextEvent()
     // A tick that is scheduled from a promise callback runs after all other promise callbacks.
     await new Promise((resolve) => process.nextTick(resolve))
+    const wrongHealth = this.healthDisplays.checkIfDue(this.clock.now())
+    if (wrongHealth !== undefined) this.checkers.recordViolation(wrongHealth)
     return more
   }
 
@@ -254,6 +258,7 @@ export class Cluster {
     const view = new DataView(datagram.bytes.buffer, datagram.bytes.byteOffset)
     this.trace.recordEvent(to, 'request', client, view.getUint32(8), view.getUint32(12))
     if (view.getUint32(8) === 1) this.checkers.deadlines.recordArrival(to, view.getUint32(12))
+    this.healthDisplays.onRequest(node, view, this.clock.now())
     this.runNowOrAfterResume(node, () => frontEnd.receive(datagram))
   }
 
@@ -268,6 +273,7 @@ export class Cluster {
     const client = clientNumberOfTransactionId(transaction)
     this.trace.recordEvent(nodeNumber, 'answer', client, action, transaction, member.appliedLogIndex)
     this.checkers.checkResponse(nodeNumber, member.isLeader ? member.term : 0, bytes)
+    this.healthDisplays.onResponse(node, action, transaction)
     const recipient = this.clients[client - 1] ?? this.floodClients.get(client)!
     this.clientNetwork.send(nodeNumber, CLIENT_NETWORK_ID_OFFSET + client, () =>
       recipient.receive(nodeNumber, to, bytes),

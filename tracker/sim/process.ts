@@ -12,10 +12,12 @@ import type { Clock, ReplicaHost } from '../replica-thread/host.ts'
 import { createMainLoop, type MainLoop } from '../replica-thread/main-loop.ts'
 import type { ReplicaCommand, ReplicaThreadEvent } from '../replica-thread/messages.ts'
 import { startReplica } from '../replica-thread/startup.ts'
+import { collectReplicaStatus } from '../replica-thread/status.ts'
 import { clusterVersionEntry } from '../swarm/entries/entry.ts'
 import { plantBugInComponents, plantBugInHost, plantBugInLog } from './canaries.ts'
 import { callAfter, replaceMethod } from './env/patch.ts'
 import { MEMBERSHIP_CHANGE_KINDS } from './env/trace.ts'
+import type { FrontEnd } from './front-end.ts'
 import { type MemberObserver, type NodeEnvironment, nodeNumberOfAddress } from './host.ts'
 import { SimulatedTransport } from './transport.ts'
 
@@ -31,6 +33,7 @@ export class SimulatedProcess {
   private readonly environment: NodeEnvironment
   /** Null until the main loop runs. */
   private components: ReplicaComponents | null = null
+  private loop: MainLoop | null = null
   private observer: MemberObserver | null = null
   private isKilled = false
   private readonly commandListeners: ((command: ReplicaCommand) => void)[] = []
@@ -114,6 +117,12 @@ export class SimulatedProcess {
     return known && known.nonce === other.components?.incarnations.ownIncarnation.nonce ? known.batch : -1
   }
 
+  /** Returns the members as the status shows them. */
+  memberStates(_frontEnd: FrontEnd) {
+    const { members } = collectReplicaStatus(this.components!, this.loop!)
+    return members.map((member) => ({ ...member, voter: member.isVoter }))
+  }
+
   /** Runs a command of commands.ts. The promise never settles if the process ends first. */
   call<K extends keyof ReplicaCommands>(
     name: K,
@@ -151,6 +160,7 @@ export class SimulatedProcess {
     if (this.isKilled) return
     plantBugInComponents(injectedBug, loop.components)
     this.components = loop.components
+    this.loop = loop
     this.observe(loop)
     this.scheduleLeaderTasks()
     await loop.run()

@@ -1,0 +1,61 @@
+// Runs the check of the displayed health (health.ts) with faults that last longer than the random ones.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
+import { Cluster } from './cluster.ts'
+import { runUntil, sharedRaftCoreWithRandom } from './runner/run.ts'
+
+const FAULT_STARTS_AT_MS = 6000
+const FAULT_ENDS_AT_MS = 32_000
+
+/** The size of the cluster, and a function that starts the fault. A sync normally takes 1 ms. */
+const FAULTS: Record<string, [number, (cluster: Cluster) => void]> = {
+  "a single tracker's disk hangs": [1, (cluster) => cluster.setDiskSlowdown(1, 100_000)],
+  "a single tracker's syncs take 2 s": [1, (cluster) => cluster.setDiskSlowdown(1, 2000)],
+  "a single tracker's syncs take 5 s": [1, (cluster) => cluster.setDiskSlowdown(1, 5000)],
+  'all syncs take 0.7 s': [3, (cluster) => slowDownAllDisks(cluster, 700)],
+  'all syncs take 1.5 s': [3, (cluster) => slowDownAllDisks(cluster, 1500)],
+  'a follower reaches only the leader': [5, cutFollowerFromFollowers],
+}
+
+function slowDownAllDisks(cluster: Cluster, factor: number): void {
+  for (const { nodeNumber } of cluster.nodes) cluster.setDiskSlowdown(nodeNumber, factor)
+}
+
+function cutFollowerFromFollowers(cluster: Cluster): void {
+  const [first, ...others] = cluster.memberNodeNumbers().filter((n) => n !== cluster.leaderNodeNumber())
+  for (const other of others) {
+    cluster.cutLink(first!, other)
+    cluster.cutLink(other, first!)
+  }
+}
+
+for (const [fault, [memberCount, start]] of Object.entries(FAULTS))
+  test(`the health agrees with the clients if ${fault}`, async () => {
+    const cluster = new Cluster({
+      seed: 1,
+      memberCount,
+      clientCount: 14,
+      swarmCount: 2,
+      meanClientPauseMs: 150,
+      silentPeersExpire: false,
+      snapshotLogBytes: 2 ** 20,
+      preferHighest: false,
+      batchDelayMs: 50,
+      performsRollingUpgrade: false,
+      maxVoters: memberCount,
+      diskLatency: { syncMs: 1, syncJitterMs: 0 },
+      maxClockDriftFraction: 0,
+      injectedBug: null,
+      floodThreshold: 0,
+      raftCore: await sharedRaftCoreWithRandom(new Random(1)),
+      printTraceLine: null,
+    })
+    cluster.startNodesAndClients()
+    await runUntil(cluster, () => cluster.clock.now() > FAULT_STARTS_AT_MS)
+    start(cluster)
+    await runUntil(cluster, () => cluster.clock.now() > FAULT_ENDS_AT_MS)
+    cluster.destroyRaftGroups()
+    assert.equal(cluster.checkers.firstViolation, null)
+  })

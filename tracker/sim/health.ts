@@ -1,0 +1,63 @@
+// Reads the health that each simulated replica would display, once per second, and compares it with what the
+// clients get (testing/health-checker.ts). It schedules no events, so it does not change a run.
+
+import { HealthChecker, type Probe } from '@skep/testing/health-checker.ts'
+import { describeHealth, healthOf, SLOT_COUNT } from '@skep/wire/tracker/health.ts'
+import { REQUEST_TIMEOUT_MS } from './host.ts'
+import type { SimulatedNode } from './node.ts'
+
+const READ_INTERVAL_MS = 1000
+/** A reading is judged once the requests around it have their results. */
+const JUDGE_AFTER_MS = 2 * REQUEST_TIMEOUT_MS
+const ACTION_ANNOUNCE = 1
+const EVENT_OFFSET = 80
+
+export class HealthDisplays {
+  private readonly checker = new HealthChecker()
+  private readonly nodes: readonly SimulatedNode[]
+  private readonly attemptsByRequest = new Map<string, Probe[]>()
+  private nextReadAtMs = READ_INTERVAL_MS
+
+  constructor(nodes: readonly SimulatedNode[]) {
+    this.nodes = nodes
+  }
+
+  /** Records an announce with an event, which needs a commit. It has failed until it gets a response. */
+  onRequest(node: SimulatedNode, request: DataView, nowMs: number): void {
+    if (request.getUint32(8) !== ACTION_ANNOUNCE || request.getUint32(EVENT_OFFSET) === 0) return
+    const probe = this.checker.addProbe(processNameOf(node), nowMs)
+    probe.succeeded = false
+    this.attemptsByRequest.getOrInsert(`${node.nodeNumber} ${request.getUint32(12)}`, []).push(probe)
+  }
+
+  onResponse({ nodeNumber }: SimulatedNode, action: number, transaction: number): void {
+    if (action !== ACTION_ANNOUNCE) return
+    const attempts = this.attemptsByRequest.get(`${nodeNumber} ${transaction}`) ?? []
+    // If the client has retried, the response may belong to any attempt.
+    for (const probe of attempts) probe.succeeded = attempts.length === 1 || undefined
+  }
+
+  /** Reads the displays if that is due. Returns the first violation among the older readings. */
+  checkIfDue(nowMs: number): string | undefined {
+    if (nowMs < this.nextReadAtMs) return
+    this.nextReadAtMs = nowMs + READ_INTERVAL_MS
+    for (const node of this.nodes) {
+      const { member, frontEnd, clock } = node
+      if (member === null || frontEnd === null || clock.isPaused) continue
+      const replicas = member.memberStates(frontEnd)
+      this.checker.addReading({
+        replica: processNameOf(node),
+        display: 'the status',
+        text: describeHealth(healthOf([{ slots: SLOT_COUNT, replicas }]))[0],
+        members: member.memberNodeNumbers.map((number) => processNameOf(this.nodes[number - 1]!)),
+        fromMs: nowMs,
+        toMs: nowMs,
+      })
+    }
+    return this.checker.takeViolations(nowMs - JUDGE_AFTER_MS)[0]
+  }
+}
+
+function processNameOf({ nodeNumber, startCount }: SimulatedNode): string {
+  return `m${nodeNumber} (start ${startCount})`
+}

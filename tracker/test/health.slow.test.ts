@@ -1,0 +1,334 @@
+// Injects lasting faults into real trackers, and checks what clients get and what each display of health
+// says. `--verbose` prints both. HEALTH_TREE names another installation to run instead of this one.
+
+import assert from 'node:assert/strict'
+import { execFileSync, spawn, spawnSync } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { connect, type Socket } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { describe, type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { HealthWatcher, PROBE_TIMEOUT_MS, type ProbingClient } from '@skep/testing/harness/cluster/health.ts'
+import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import { THIS_TREE, treeAt } from '@skep/testing/harness/release.ts'
+import { httpGet, trackerStats } from '@skep/testing/harness/tracker.ts'
+import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
+import { forEachConcurrent, until, withTimeout } from '@skep/testing/harness/wait.ts'
+import { announcePath, ctl } from './process.case.ts'
+
+const TREE = process.env.HEALTH_TREE ? treeAt(process.env.HEALTH_TREE) : THIS_TREE
+/** Generous, because processes are slow on a busy machine. */
+const WAIT_MS = 60_000
+/** Long enough for several readings after clients have failed for 10 s. */
+const FAULT_MS = 17_000
+const FOREVER_MS = 600_000
+const MAX_HTTP_CONNECTIONS = 32
+
+/** The displays of one replica. `status` is the output of `skep ctl status`. */
+type Displays = Record<'readyz' | 'status' | 'stats' | 'metrics', string>
+
+class Trial {
+  replicas!: Replicas
+  readonly folder = mkdtempSync(join(tmpdir(), 'skep-health-'))
+  /** These run in reverse order when the test ends. */
+  readonly cleanups: (() => unknown)[] = [() => rmSync(this.folder, { recursive: true })]
+  private readonly t: TestContext
+
+  constructor(t: TestContext) {
+    this.t = t
+    t.after(async () => {
+      for (const cleanUp of this.cleanups.reverse()) await cleanUp()
+    })
+  }
+
+  async start(count: number, flags: string[] = []): Promise<Replica[]> {
+    const extraFlags = ['--allow-faults=on', ...flags]
+    this.replicas = await Replicas.startLocal(this.folder, count, { tree: TREE, extraFlags })
+    this.cleanups.push(() => this.replicas.killAll())
+    await this.waitUntilHealthy()
+    return this.replicas.all
+  }
+
+  /** Lets clients probe all replicas during the current fault, and returns the displays of `replica`. */
+  async observe(replica: Replica, probe: ProbingClient = joinsNewSwarm): Promise<Displays> {
+    const watcher = new HealthWatcher(() => this.replicas.all, probe)
+    await sleep(FAULT_MS)
+    const displays = await this.read(replica)
+    const violations = watcher.stop()
+    const clients = Object.fromEntries(watcher.lastResults)
+    this.t.diagnostic(JSON.stringify({ clients, ...displays, violations: violations.length }))
+    assert.deepEqual(violations.slice(0, 3), [])
+    for (const text of Object.values(displays)) assert.notEqual(text, 'no response')
+    return displays
+  }
+
+  /** Waits without sending announces, as if a load balancer had removed the replicas. */
+  async waitUntilHealthy(): Promise<void> {
+    for (const replica of this.replicas.all)
+      await until(
+        `${replica.name} is healthy and ready`,
+        WAIT_MS,
+        async () => {
+          const stats = await httpGet(`http://127.0.0.1:${replica.httpPort}/stats`)
+          return (
+            stats?.includes('"health": "healthy"') && (await this.readReadiness(replica)).startsWith('200')
+          )
+        },
+        500,
+      )
+  }
+
+  async status(replica: Replica): Promise<string> {
+    const flags = [`--control-port=${replica.controlPort}`, `--network-key-file=${this.replicas.keyFile}`]
+    return (
+      (await withTimeout('status', 10_000, ctl('status', ...flags)).catch(() => null))?.out || 'no response'
+    )
+  }
+
+  async read(replica: Replica): Promise<Displays> {
+    const get = async (path: string) =>
+      (await httpGet(`http://127.0.0.1:${healthPortOf(replica)}${path}`)) ??
+      (await httpGet(`http://127.0.0.1:${replica.httpPort}${path}`))
+    const [readyz, status, stats, metrics] = await Promise.all([
+      this.readReadiness(replica),
+      this.status(replica),
+      get('/stats'),
+      get('/metrics'),
+    ])
+    const { healthSummary = 'no response', healthProblems = [] } = JSON.parse(stats ?? '{}')
+    const labels = metrics?.matchAll(/^skep_health\w*\{\w+="(\w+)".* [1-9]$/gm).map(([, label]) => label)
+    return {
+      readyz,
+      status: status.replace(
+        /^(replica|raft|log|cluster|passkeys|torrents|peers|responses|announce) .*\n/gm,
+        '',
+      ),
+      stats: [healthSummary, ...healthProblems].join('; '),
+      metrics: labels?.toArray().join(' ') ?? 'no response',
+    }
+  }
+
+  private async readReadiness(replica: Replica): Promise<string> {
+    const response = await fetch(`http://127.0.0.1:${healthPortOf(replica)}/readyz`).catch(() => null)
+    return response === null ? 'no response' : `${response.status} ${await response.text()}`
+  }
+}
+
+/** Returns the port that the replica's latest process has logged. */
+function healthPortOf({ program }: Replica): string | undefined {
+  return readFileSync(program.log, 'utf8')
+    .match(/(?<="health":)\d+/g)
+    ?.at(-1)
+}
+
+/** True if a peer can join a new swarm over UDP, and is stored. */
+async function joinsNewSwarm({ address, udpPort }: Replica): Promise<boolean> {
+  const client = await UdpClient.open(address, udpPort)
+  const infoHash = randomBytes(20)
+  const joined = await client.tryAnnounce({ infoHash }, PROBE_TIMEOUT_MS)
+  const scraped = joined?.kind === 'announce' ? await client.tryScrape([infoHash], PROBE_TIMEOUT_MS) : joined
+  client.close()
+  return scraped?.kind === 'scrape' && scraped.counts[0]!.leechers === 1
+}
+
+function delayWrites(replica: Replica, delayMs: number, durationMs: number): Promise<unknown> {
+  return replica.control('InjectFault', { own: 'OWN_FAULT_SLOW_DISK', delayMs, durationMs })
+}
+
+/** Checks that the status and /stats name the cause, and that the metrics have these labels. */
+function assertNames({ status, stats, metrics }: Displays, cause: RegExp, labels: RegExp): void {
+  for (const text of [status, stats]) assert.match(text, cause)
+  assert.match(metrics, labels)
+}
+
+describe('health', { concurrency: 4 }, () => {
+  test('a hung disk of a single tracker is an outage, which ends without traffic', async (t) => {
+    const trial = new Trial(t)
+    const [tracker] = await trial.start(1)
+    await delayWrites(tracker!, FOREVER_MS, 2 * FAULT_MS)
+    const displays = await trial.observe(tracker!)
+    assertNames(displays, /a write to the disk hangs on r0/, /^outage disk_stalled$/)
+    assert.match(displays.readyz, /^503 .*disk/)
+    await trial.waitUntilHealthy()
+  })
+
+  test('a frozen file system blocks the thread pool, but no display', async (t) => {
+    const trial = new Trial(t)
+    const [image, disk] = [join(trial.folder, 'image'), join(trial.folder, 'r0')]
+    mkdirSync(disk)
+    const create = 'truncate -s 64M "$0" && mkfs.ext4 -q "$0" && mount -o loop "$0" "$1" && rmdir "$1"/*'
+    if (spawnSync('sh', ['-c', create, image, disk]).status !== 0)
+      return t.skip('root: needed to mount a file system')
+    trial.cleanups.push(() => execFileSync('umount', ['-l', disk]))
+    const [tracker] = await trial.start(1)
+    await trial.replicas.stopCleanly(tracker!)
+    restartWithEnvironment(tracker!, { UV_THREADPOOL_SIZE: '1' })
+    await trial.waitUntilHealthy()
+    // The file system thaws when the pipe closes, even if this process is killed.
+    const freezer = spawn('sh', ['-c', 'fsfreeze -f "$0"; echo; read _; fsfreeze -u "$0"', disk], {
+      detached: true,
+    })
+    trial.cleanups.push(() => freezer.stdin.end())
+    await once(freezer.stdout, 'data')
+    const displays = await trial.observe(tracker!)
+    assert.match(displays.metrics, /^outage \w+_stalled$/)
+    assert.match(displays.readyz, /^503 /)
+    freezer.stdin.end()
+    await trial.waitUntilHealthy()
+  })
+
+  test('a blocked replica thread is an outage', async (t) => {
+    const trial = new Trial(t)
+    const [tracker] = await trial.start(1)
+    await tracker!.control('InjectFault', { own: 'OWN_FAULT_PAUSE', durationMs: FAULT_MS + 10_000 })
+    const displays = await trial.observe(tracker!)
+    assertNames(displays, /changes are not committed in time on r0/, /^outage commits_stalled$/)
+    assert.match(displays.readyz, /^503 /)
+    await trial.waitUntilHealthy()
+  })
+
+  test('slow disks on all replicas are not healthy', async (t) => {
+    const trial = new Trial(t)
+    const replicas = await trial.start(3)
+    for (const replica of replicas) await delayWrites(replica, 2500, FOREVER_MS)
+    assert.match((await trial.observe(replicas[0]!)).metrics, /^(outage|degraded) /)
+    for (const replica of replicas) await delayWrites(replica, 1, 0)
+    await trial.waitUntilHealthy()
+  })
+
+  test('a full table degrades the health, and the tracker stays ready', async (t) => {
+    const trial = new Trial(t)
+    const [tracker] = await trial.start(1, ['--flood-threshold=0'])
+    const client = await UdpClient.open(tracker!.address, tracker!.udpPort)
+    trial.cleanups.push(() => client.close())
+    for (let first = 0; (await trackerStats(tracker!))!.events.torrents_refused_full === 0; first += 10_000) {
+      const hashes = Array.from({ length: 10_000 }, (_, i) => hashFromNumber(first + i))
+      await forEachConcurrent(hashes, 500, (infoHash) => client.tryAnnounce({ infoHash }, PROBE_TIMEOUT_MS))
+    }
+    const displays = await trial.observe(tracker!)
+    assertNames(displays, /new peers are not stored: the swarm table is full/, /^degraded table_full$/)
+    assert.match(displays.readyz, /^200 /)
+  })
+
+  test('a full HTTP port degrades the health, and the tracker stays ready', async (t) => {
+    const trial = new Trial(t)
+    const [tracker] = await trial.start(1, [`--max-http-connections=${MAX_HTTP_CONNECTIONS}`])
+    const sockets = new Set<Socket>()
+    const filler = setInterval(() => {
+      for (let i = sockets.size; i < MAX_HTTP_CONNECTIONS + 8; i++) {
+        const socket = connect({
+          port: tracker!.httpPort,
+          host: '127.0.0.1',
+          localAddress: `127.0.1.${i + 1}`,
+        })
+        sockets.add(
+          socket
+            .resume()
+            .on('error', () => {})
+            .on('close', () => sockets.delete(socket)),
+        )
+      }
+    }, 50)
+    const release = (): void => {
+      clearInterval(filler)
+      for (const socket of sockets) socket.destroy()
+    }
+    trial.cleanups.push(release)
+    // `fetch` would reuse a connection from before the fault.
+    const displays = await trial.observe(tracker!, ({ httpPort }) => {
+      const socket = connect(httpPort, '127.0.0.1').end(`GET ${announcePath(1)} HTTP/1.0\r\n\r\n`)
+      return once(socket, 'data').then(
+        () => true,
+        () => false,
+      )
+    })
+    assertNames(displays, /the HTTP port is full on r0/, /^degraded http_full$/)
+    assert.match(displays.readyz, /^200 /)
+    release()
+    await trial.waitUntilHealthy()
+  })
+
+  test('a flood degrades the health, and the tracker stays ready', async (t) => {
+    const trial = new Trial(t)
+    const [tracker] = await trial.start(1, ['--flood-threshold=1'])
+    const client = await (await UdpClient.open(tracker!.address, tracker!.udpPort)).connect()
+    const flood = setInterval(() => {
+      for (let i = 0; i < 50; i++) client.sendRaw(client.announceBytes({ infoHash: randomBytes(20) }, i))
+    }, 100)
+    trial.cleanups.push(
+      () => client.close(),
+      () => clearInterval(flood),
+    )
+    const displays = await trial.observe(tracker!)
+    assertNames(displays, /a flood or overload/, /^degraded overloaded$/)
+    assert.match(displays.readyz, /^200 /)
+    clearInterval(flood)
+    await trial.waitUntilHealthy()
+  })
+
+  test('a dead replica degrades the health and has no known lag, and a dead majority is an outage', async (t) => {
+    const trial = new Trial(t)
+    const replicas = await trial.start(3, ['--prefer-highest=off'])
+    const leader = await trial.replicas.waitForLeader()
+    const followers = replicas.filter((replica) => replica !== leader)
+    await trial.replicas.kill(followers[0]!)
+    const degraded = await trial.observe(leader)
+    await trial.replicas.kill(followers[1]!)
+    const outage = await trial.observe(leader)
+    assertNames(degraded, /all torrents are served/, /^degraded replica_down not_fault_tolerant$/)
+    assert.match(degraded.status, new RegExp(`member +${followers[0]!.name} .*, lag unknown$`, 'm'))
+    assert.match(degraded.readyz, /^200 /)
+    assertNames(outage, /no quorum/, /^outage no_quorum$/)
+    assert.match(outage.readyz, /^503 /)
+  })
+
+  test('a tracker that only rejects bad requests stays healthy', async (t) => {
+    const trial = new Trial(t)
+    const [tracker] = await trial.start(1, ['--passkeys=required'])
+    const client = await (await UdpClient.open(tracker!.address, tracker!.udpPort)).connect()
+    trial.cleanups.push(() => client.close())
+    for (let round = 0; round < 8; round++) {
+      client.sendRaw(randomBytes(98))
+      assert.equal((await client.announce({ infoHash: randomBytes(20) })).kind, 'error')
+      await httpGet(`http://127.0.0.1:${tracker!.httpPort}/announce?info_hash=short`)
+      await sleep(500)
+      assert.equal((await trial.read(tracker!)).stats, 'healthy')
+    }
+  })
+
+  test('SIGTERM ends a tracker whose disk hangs', async (t) => {
+    const trial = new Trial(t)
+    const [tracker] = await trial.start(1)
+    await delayWrites(tracker!, FOREVER_MS, FOREVER_MS)
+    assert.equal(await joinsNewSwarm(tracker!), false)
+    tracker!.program.kill('SIGTERM')
+    assert.match(await withTimeout('the exit', WAIT_MS, tracker!.program.exited), /did not stop within/)
+    tracker!.restart()
+    await until('a peer joins', WAIT_MS, () => joinsNewSwarm(tracker!))
+  })
+
+  test('the status warns of a replica whose clock differs', async (t) => {
+    const trial = new Trial(t)
+    const [first, second] = await trial.start(2)
+    assert.doesNotMatch(await trial.status(first!), /clock/)
+    const script = join(trial.folder, 'clock.cjs')
+    writeFileSync(script, 'const { now } = Date; Date.now = () => now() + 3_600_000')
+    await trial.replicas.stopCleanly(second!)
+    restartWithEnvironment(second!, { NODE_OPTIONS: `--require ${script}` })
+    for (const [replica, warning] of [
+      [first!, /warning +the clock of r1 differs .* by (3,600|3,599) s/],
+      [second!, /warning +the clock of r0 differs/],
+    ] as const)
+      await until('a warning', WAIT_MS, async () => warning.test(await trial.status(replica)), 500)
+  })
+})
+
+function restartWithEnvironment(replica: Replica, variables: NodeJS.ProcessEnv): void {
+  const { env } = process
+  process.env = { ...env, ...variables }
+  replica.restart()
+  process.env = env
+}
