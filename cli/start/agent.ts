@@ -22,7 +22,7 @@ import { addressRejectionNote, openCommandLine } from './banner.ts'
 
 const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 /** Time that the agent gets to send its `stopped` announces before it is killed. */
-const AGENT_STOP_TIMEOUT_MS = 23_000
+export const AGENT_STOP_TIMEOUT_MS = 23_000
 /**
  * Delay before a crashed agent is first restarted. It doubles with each crash, and is reset after a run that
  * lasted at least the maximum delay.

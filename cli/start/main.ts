@@ -6,7 +6,7 @@ import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
 import { networkKeyPath } from '@skep/tracker/admin/keys/network-key.ts'
 import { readConfig, serveReplica } from '@skep/tracker/commands/serve.ts'
 import { addConfigFlags } from '@skep/tracker/config/table.ts'
-import { type AgentSupervisor, addAgentFlags, agentArgs, startAgent } from './agent.ts'
+import { AGENT_STOP_TIMEOUT_MS, type AgentSupervisor, addAgentFlags, agentArgs, startAgent } from './agent.ts'
 import { singleReplicaBanner, startingMessage } from './banner.ts'
 import { addReplicasFlag, replicaCountOf, runCluster, shardCountOf } from './cluster.ts'
 
@@ -46,5 +46,6 @@ export async function startCommand(args: string[]): Promise<number> {
     },
     // The tracker still receives the agent's `stopped` announces.
     beforeStop: async () => (await agent)?.stop(),
+    beforeStopSeconds: AGENT_STOP_TIMEOUT_MS / 1000,
   })
 }

@@ -11,6 +11,8 @@ const syscall = declareFunction('int64_t syscall(int64_t number, int64_t, void *
 const clockGettime = declareFunction('int clock_gettime(int clock, uintptr_t time)')
 /** Exits the process immediately, even if threads are blocked. */
 export const exitNow: (code: number) => void = declareFunction('void _exit(int code)')
+/** Makes the kernel end the process with SIGALRM after the given time, whatever its threads do. */
+export const killAfterSeconds: (seconds: number) => void = declareFunction('uint32_t alarm(uint32_t)')
 /** Blocks the calling thread for the given time. */
 export const sleepMicroseconds: (microseconds: number) => void = declareFunction('int usleep(uint32_t)')
 

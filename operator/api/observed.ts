@@ -287,6 +287,8 @@ export type ReplicaStatusReport = {
   /** Fraction of the swarm table's capacity in use, from 0 to 1. */
   readonly swarmTableUsedFraction: number
   readonly isDiskFull: boolean
+  /** Why the replica fails requests (`ReplicaState.fault`). Absent or '' if it fails none. */
+  readonly fault?: string
   /** The number of shards, and of the read replicas that this one should have. Absent without sharding. */
   readonly shard?: { readonly shardCount: number; readonly readReplicas: number }
   readonly certificate: LoadedCertificateStatus | null

@@ -260,6 +260,7 @@ function toStatusReport(s: StatusResponse): ReplicaStatusReport {
     torrentCount: bigintToNumber(table?.torrents),
     peerCount: bigintToNumber(table?.peers),
     swarmTableUsedFraction: swarmTableUtilizationOf(table),
+    fault: raft?.members.find((m) => m.self)?.fault ?? '',
     isDiskFull: disk?.full ?? false,
     ...(s.shard === undefined ? {} : { shard: s.shard }),
     certificate: s.certificate

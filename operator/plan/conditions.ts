@@ -42,7 +42,7 @@ const MIN_ANNOUNCES_FOR_NAT_CHECK = 200
  * Reasons of the Ready condition that imply that all replicas of the cluster were ready at some earlier time.
  */
 const ONCE_READY_REASON_PATTERN =
-  /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated|DiskWriteFailed|HealthUnknown)$/
+  /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated|DiskWriteFailed|CommitsStalled|HealthUnknown)$/
 /** Matches the planner's reason codes that indicate a problem and set the Degraded condition. */
 const DEGRADED_REASON_PATTERN =
   /^(InvalidSpec|ForeignCluster|NoLeader|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
@@ -109,7 +109,7 @@ function readyCondition(v: PlannerView, { outage, message }: ClusterHealth, form
     return conditionState('False', 'Bootstrapping', 'the cluster has not bootstrapped yet')
   if (v.spec.hibernated && v.pods.size === 0)
     return conditionState('False', 'Hibernated', 'the cluster is hibernated: spec.hibernated is set')
-  if (formed && v.leader !== null && readyCount === 0)
+  if (formed && v.leader !== null && readyCount === 0 && outage?.reason !== 'CommitsStalled')
     return conditionState(
       'False',
       'NoEndpoint',

@@ -1,7 +1,13 @@
 // Translates the health of the deployment (`healthOf`) into what the conditions report. The rules for outages
 // and fault tolerance are all in that function; this file only chooses its input.
 
-import { describeHealth, healthOf, type ReplicaState, SLOT_COUNT } from '@skep/wire/tracker/health.ts'
+import {
+  describeHealth,
+  healthOf,
+  isStalled,
+  type ReplicaState,
+  SLOT_COUNT,
+} from '@skep/wire/tracker/health.ts'
 import { shardNumberOf } from '../api/labels.ts'
 import { type ConditionState, conditionState, type TrackerClusterStatus } from '../api/types.ts'
 import { type PlannerView, podAndNodeOf } from './view.ts'
@@ -19,7 +25,7 @@ export function clusterHealthOf(v: PlannerView, own: TrackerClusterStatus) {
   /** Returns a True condition if one of the problems is of these kinds. */
   const report = (kinds: RegExp, reason: string): ConditionState | null =>
     health.problems.some(({ kind }) => kinds.test(kind)) ? conditionState('True', reason, message) : null
-  const fullDisk = report(/disk/, 'DiskWriteFailed')
+  const uncommitted = report(/disk_f/, 'DiskWriteFailed') ?? report(/stalled/, 'CommitsStalled')
   return {
     /** The start of `message`. */
     summary,
@@ -27,10 +33,13 @@ export function clusterHealthOf(v: PlannerView, own: TrackerClusterStatus) {
     message: health.state === 'healthy' ? '' : message,
     outage:
       health.state === 'outage'
-        ? (report(/unreachable|no_quorum/, 'QuorumLost') ?? report(/no_leader/, 'NoLeader') ?? fullDisk)
+        ? (report(/unreachable|no_quorum/, 'QuorumLost') ?? report(/no_leader/, 'NoLeader') ?? uncommitted)
         : null,
     /** A problem that no restart of a pod explains. */
-    fault: fullDisk ?? report(/config_behind/, 'ConfigBehind'),
+    fault:
+      uncommitted ??
+      report(/config_behind/, 'ConfigBehind') ??
+      report(/table_full|http_full|overloaded|requests_failing/, 'RequestsFailing'),
     risk: report(/not_fault_tolerant/, 'NoFaultTolerance'),
   }
 }
@@ -45,13 +54,19 @@ function observedHealthOf(v: PlannerView, own: TrackerClusterStatus) {
     slots: v.status.shards?.find((shard) => shard.id === id)?.slots ?? 0,
     replicas: votersInStatus(cluster.status),
   }))
-  const members = v.raftMembers.map((m) => ({
-    name: m.podOrdinal === null ? m.name : podAndNodeOf(v, m.podOrdinal),
-    voter: m.isVoter,
-    reachable: m.isReachableFromLeader,
-    serving: m.isReachableFromLeader && v.pods.get(m.podOrdinal!)?.isReady === true,
-    diskFailing: m.isDiskFailing || v.reports.get(m.podOrdinal!)?.isDiskFull === true,
-  }))
+  const members = v.raftMembers.map((m) => {
+    const { isDiskFull = false, fault = '' } = v.reports.get(m.podOrdinal!) ?? {}
+    return {
+      name: m.podOrdinal === null ? m.name : podAndNodeOf(v, m.podOrdinal),
+      voter: m.isVoter,
+      reachable: m.isReachableFromLeader,
+      // A stalled replica is not ready, although it may have a lease.
+      serving:
+        m.isReachableFromLeader && (v.pods.get(m.podOrdinal!)?.isReady === true || isStalled({ fault })),
+      diskFailing: m.isDiskFailing || isDiskFull,
+      fault,
+    }
+  })
   const slots = others.reduce((rest, shard) => rest - shard.slots, SLOT_COUNT)
   return healthOf([{ slots, replicas: v.leader === null ? votersInStatus(own) : members }, ...others])
 }

@@ -18,8 +18,11 @@ import { trackerInstanceOf } from '../server/startup/instance.ts'
 import { type RunningReplica, runReplica } from '../server/startup/replica.ts'
 import type { StandbyReplica } from '../server/startup/standby.ts'
 import type { Settings } from '../swarm/table/settings.ts'
-import { forceExitIfFileReadHangs } from '../threads/exit.ts'
+import { forceExitIfFileReadHangs, setExitDeadline } from '../threads/exit.ts'
 import { startMemoryTrimming } from '../threads/release-memory.ts'
+
+/** Time from the first signal until the process exits, even if the replica has not stopped. */
+const STOP_TIMEOUT_SECONDS = 15
 
 /** Describes a replica that serves. `skep tracker` sends it to a parent process with an IPC channel. */
 export type ServingReplica = Pick<Settings, 'allowPrivate' | 'passkeys'> & {
@@ -38,6 +41,8 @@ type ServeOptions = {
   readonly onServing: (replica: ServingReplica, running: RunningReplica, log: Logger) => unknown
   /** Called before the replica stops for good. */
   readonly beforeStop?: () => Promise<void>
+  /** The longest time that `beforeStop` takes. */
+  readonly beforeStopSeconds?: number
 }
 
 /** Runs `skep tracker`, the server command. It logs its addresses in one line when it is ready. */
@@ -67,7 +72,7 @@ export async function serveReplica(
   options: ServeOptions,
 ): Promise<number> {
   const { config } = configured
-  const { isInteractive = false } = options
+  const { isInteractive = false, beforeStopSeconds = 0 } = options
   process.title = `skep ${config.name}`
   const logFormat = config.logFormat === 'auto' && isInteractive ? 'pretty' : config.logFormat
   const log = openLogger({ level: config.logLevel, format: logFormat, name: config.name })
@@ -76,6 +81,7 @@ export async function serveReplica(
     log.info('stopped')
     return OK
   }
+  void signals.first.then(() => setExitDeadline(STOP_TIMEOUT_SECONDS + beforeStopSeconds, log))
   if (!isInteractive)
     process.on('SIGHUP', () => {
       log.info('SIGHUP: reloading the files that have changed')

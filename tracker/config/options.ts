@@ -92,7 +92,7 @@ export const OPTIONS = {
     type: PORT,
     default: 8167,
     description:
-      'Dedicated TCP port for the /livez and /readyz probes. Skipped if the default port is in use.',
+      'Dedicated TCP port for /livez, /readyz, /stats and /metrics. Skipped if the default port is in use.',
   },
   statsPort: {
     flag: 'stats-port',
@@ -100,7 +100,7 @@ export const OPTIONS = {
     type: choiceOption('http', 'health'),
     default: 'http',
     description:
-      'Which port serves /stats and /metrics: http is --http-port, and health is --health-port, which hides them from tracker clients.',
+      'Ports that serve /stats and /metrics: http means --http-port and --health-port. health means only --health-port, which hides them from tracker clients.',
   },
   publicUrls: {
     flag: 'public-url',

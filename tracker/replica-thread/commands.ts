@@ -70,6 +70,8 @@ export function createCommands(
      * can lead. Resolves with a human-readable result.
      */
     setDraining: (on: boolean) => startOrCancelDrain(components, on),
+    /** Sets the fault that this member reports to the others. */
+    reportFault: (fault: string) => (components.statusReports.fault = fault),
     startBackup: (includeCredentials: boolean) => backups.startBackup(includeCredentials),
     readBackupChunk: (id: string) => backups.readNextChunk(id),
     endBackup: (id: string) => backups.endBackup(id),

@@ -131,6 +131,11 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     )
   }
 
+  /** Arrival time of the oldest change in a batch that has not been applied, or Infinity if there is none. */
+  get oldestChangeAtMs(): number {
+    return this.pendingBatches[0]?.oldestChangeAtMs ?? Number.POSITIVE_INFINITY
+  }
+
   /** The time until which a change would wait for others. */
   get delayEndsAtMs(): number {
     return nextBatchAtMs(this.batchDelay)

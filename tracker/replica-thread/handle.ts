@@ -188,6 +188,7 @@ function createCommandMethods(remote: Remote, control: SharedReplicaState) {
     clusterEventsAfter: remote('clusterEventsAfter'),
     injectNetworkFault: remote('injectNetworkFault'),
     setDraining: remote('setDraining'),
+    reportFault: remote('reportFault'),
     recordAuditEvent: (detail: string, replicate: boolean): void =>
       void remote('recordAuditEvent')(detail, replicate).catch(() => {}),
     injectLocalFault(fault: InjectedReplicaFault) {

@@ -16,7 +16,7 @@ import { createShardController } from './shard.ts'
 import { ReplicaShutdown } from './shutdown.ts'
 import { Sleeper } from './sleeper.ts'
 import type { ReplicaStartupResources } from './startup.ts'
-import { isServing, type MainLoopState } from './status.ts'
+import { isServing, isServingOrWaiting, type MainLoopState } from './status.ts'
 
 /** Interval between syncs of the log's checkpoint file. */
 const LOG_FLUSH_INTERVAL_MS = 1000
@@ -54,6 +54,7 @@ export class MainLoop implements MainLoopState {
   private readonly shardRoutes: ShardRoutes
   private shardController: ReturnType<typeof createShardController> = null
   diskError = ''
+  iterationStartedAtMs = Number.POSITIVE_INFINITY
   /** The reason why this replica was removed from the cluster, or '' while it is a member. */
   removalReason = ''
   /** The reason why another member rejects this process as a stale or duplicate copy, or ''. */
@@ -103,13 +104,15 @@ export class MainLoop implements MainLoopState {
         now: clock.now,
         beforeIteration: (nowMs) => this.beforeIteration(nowMs),
         publishMemberState: () => this.publishServingState(),
-        waitForWork: () =>
-          this.sleeper.sleep(
+        waitForWork: () => {
+          this.iterationStartedAtMs = Number.POSITIVE_INFINITY
+          return this.sleeper.sleep(
             changeFeed,
             servingState,
             (nowMs) => this.nextWakeupAtMs(nowMs),
             (nowMs) => member.isAwaitingEarlierCommit(nowMs),
-          ),
+          )
+        },
         pause: clock.pause,
         onWriteError: (error) => {
           this.diskError = error?.message ?? ''
@@ -158,6 +161,7 @@ export class MainLoop implements MainLoopState {
   private beforeIteration(nowMs: number): void {
     const { snapshotTransfers, membershipController, statusReports, member, incarnations, log, network } =
       this.components
+    this.iterationStartedAtMs = nowMs
     if (nowMs >= this.nextCommitTimeoutCheckAtMs) this.checkCommitTimeouts()
     if (snapshotTransfers === null) return
     network?.reportAddressChanges()
@@ -167,8 +171,9 @@ export class MainLoop implements MainLoopState {
     network?.checkForAddressChanges()
     void network?.findLostMembers(nowMs)
     this.components.webSocketRelay.reportReachableMembers()
+    if (isServing(this.components, nowMs)) statusReports.servedAtMs = nowMs
     // Report a member's restart at once, so that all members can detect an old copy of its data directory.
-    statusReports.send(nowMs, incarnations.saveUrgency === 'now', isServing(this.components, nowMs))
+    statusReports.send(nowMs, incarnations.saveUrgency === 'now', isServingOrWaiting(this.components, nowMs))
     void incarnations.save(log)
     if (!member.replica.isLeader) return
     // If reelected while draining, transfer leadership again.

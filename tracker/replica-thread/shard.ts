@@ -34,13 +34,14 @@ export function createShardController(
     memberAddresses: () => members().map(({ address }) => address),
     memberStates: () =>
       memberStatusesOf(components, components.log.writeFailure?.message ?? '', monotonicMs()).map(
-        ({ name, address, isVoter, reachable, serving, diskFailing }) => ({
+        ({ name, address, isVoter, reachable, serving, diskFailing, fault }) => ({
           name,
           address,
           voter: isVoter,
           reachable,
           serving,
           diskFailing,
+          fault,
         }),
       ),
     propose: async (entry) =>

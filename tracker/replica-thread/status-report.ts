@@ -23,8 +23,12 @@ export type MemberReport = {
   /** host:port of the control API, or '' if it listens on loopback only. */
   readonly control: string
   readonly draining: boolean
-  /** True while the member holds a lease and serves announces. */
+  /** True while the member serves announces, or its requests wait briefly for a lease. */
   readonly serving: boolean
+  /** Why the member fails requests (server/stats/results.ts), or ''. Older releases do not send it. */
+  readonly fault: string
+  /** The sender's Unix time in milliseconds, or 0 from older releases. */
+  readonly wallClockMs: number
   /** The cluster version that this member currently agrees to upgrade to, or 0 for none. */
   readonly agreedUpgradeVersion: number
   /** The member number configured with `--id`, or 0 for none. */
@@ -78,6 +82,8 @@ function decodeReport(body: Uint8Array): MemberReport | null {
       control: text('control'),
       draining: n.draining === true,
       serving: n.serving === true,
+      fault: text('fault'),
+      wallClockMs: count('wallClockMs'),
       agreedUpgradeVersion: count('agreedUpgradeVersion'),
       number: Math.min(count('number'), MAX_MEMBER_NUMBER),
       observedAddresses: parseAddresses(n.observedAddresses),
@@ -111,7 +117,10 @@ export type MemberReportsOptions = {
   /** Called when another member reports having seen a member at a new address. */
   readonly onObservedAddress?: (observed: AdvertisedAddress) => void
   /** Returns this replica's current status. */
-  readonly ownReport: () => Omit<MemberReport, 'draining' | 'serving' | 'transferTerm' | 'transferTarget'>
+  readonly ownReport: () => Omit<
+    MemberReport,
+    'draining' | 'serving' | 'fault' | 'wallClockMs' | 'transferTerm' | 'transferTarget'
+  >
 }
 
 /** Sends this member's status reports and stores the latest report of every other member. */
@@ -120,7 +129,12 @@ export class MemberReports {
   private readonly reportsByMember = new Map<number, MemberReport>()
   private lastReportSentAtMs = Number.NEGATIVE_INFINITY
   private lastLeadershipTransfer = { term: 0, to: 0 }
+  /** How far each member's wall clock was ahead of this one at its last report. */
+  readonly clockOffsetMsByMember = new Map<number, number>()
   draining = false
+  fault = ''
+  /** The last time at which this member was seen to hold a lease. */
+  servedAtMs = Number.NEGATIVE_INFINITY
   /** The serving state in the last report that was sent. */
   private serving = false
 
@@ -150,6 +164,7 @@ export class MemberReports {
     const report = decodeReport(frame.body)
     if (report === null || !this.options.otherMemberIds().includes(frame.from)) return null
     this.reportsByMember.set(frame.from, report)
+    this.clockOffsetMsByMember.set(frame.from, report.wallClockMs && report.wallClockMs - Date.now())
     for (const observed of report.observedAddresses)
       if (observed.id !== this.options.memberId) this.options.onObservedAddress?.(observed)
     return report
@@ -185,6 +200,8 @@ export class MemberReports {
       ...this.options.ownReport(),
       draining: this.draining,
       serving: this.serving,
+      fault: this.fault,
+      wallClockMs: Date.now(),
       transferTerm: term,
       transferTarget: to,
     }

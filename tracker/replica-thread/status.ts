@@ -17,6 +17,8 @@ export type MainLoopState = {
   /** The reason why this replica was removed from the cluster, or '' while it is a member. */
   readonly removalReason: string
   readonly loopStats: EventLoopStats
+  /** Start of the current iteration, which only a write to the log can prolong. Infinity between iterations. */
+  readonly iterationStartedAtMs: number
 }
 
 export type ReplicaStatus = ReturnType<typeof collectReplicaStatus>
@@ -28,6 +30,9 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
   const { replica } = member
   const nowMs = parts.clock.now()
   const isJointConfiguration = replica.confState.votersOutgoing.length > 0
+  // A full disk rejects changes instead of keeping them waiting.
+  const msSince = (atMs: number): number => (servingState.diskFull ? 0 : Math.max(0, nowMs - atMs))
+  const diskWaitMs = msSince(loopState.iterationStartedAtMs)
   return {
     id: identity.memberId,
     name: identity.name,
@@ -69,6 +74,10 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
     diskError: diskError || (replica.snapshots.lastError?.message ?? ''),
     /** True while the replica holds a lease and serves announces. */
     serving: isServing(parts, nowMs),
+    diskWaitMs,
+    /** How long the oldest change has waited for its commit, even if its client has given up. */
+    changeWaitMs: Math.max(diskWaitMs, msSince(changeFeed.oldestChangeAtMs)),
+    requestTimeoutMs: parts.requestTimeoutMs,
     busyLoopIterationCount: replica.processedReadyCount,
     logSyncCount: replica.logWriteCount,
     totalLogSyncSeconds: loopStats.totalSyncMs / 1000,
@@ -84,6 +93,14 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
 
 export function isServing({ servingState, member }: ReplicaComponents, nowMs: number): boolean {
   return servingState.state === SERVING && member.canServeReads(nowMs)
+}
+
+/**
+ * True if the replica serves announces, or has lost its lease so recently that its requests still wait, as in
+ * an election.
+ */
+export function isServingOrWaiting(parts: ReplicaComponents, nowMs: number): boolean {
+  return isServing(parts, nowMs) || nowMs < parts.statusReports.servedAtMs + parts.requestTimeoutMs
 }
 
 /** Returns the reason why this replica does not have the number requested with `--id`, or ''. */
@@ -162,11 +179,14 @@ export function memberStatusesOf(parts: ReplicaComponents, diskError: string, no
        * The member's Raft match index, or null if it is unknown, as it is on a follower for other members.
        */
       matchIndex,
-      lagInLogEntries: matchIndex === null ? null : Math.max(0, status.lastIndex - matchIndex),
+      lagInLogEntries: matchIndex === null || !reachable ? null : Math.max(0, status.lastIndex - matchIndex),
       /** Time since the last frame from the member, or null if none has arrived. */
       msSinceContact,
       reachable,
-      serving: isLocalReplica ? isServing(parts, nowMs) : reachable && report?.serving === true,
+      serving: isLocalReplica ? isServingOrWaiting(parts, nowMs) : reachable && report?.serving === true,
+      fault: report?.fault ?? '',
+      /** How far the member's wall clock is ahead of this replica's, or 0 if that is unknown. */
+      clockOffsetMs: (reachable && statusReports.clockOffsetMsByMember.get(id)) || 0,
       /** True if the member reports that its disk writes fail. */
       diskFailing: isLocalReplica ? diskError !== '' : (peerState?.diskFailing ?? false),
       /** The highest cluster version that the member supports, or 0 if it is unknown. */

@@ -3,6 +3,7 @@
 
 import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import type { MemberClock, Timer } from '@skep/testing/sim/clock.ts'
+import { RequestCounts } from '../announce/counts.ts'
 import { PacketHandler } from '../frontend/udp/protocol/packet.ts'
 import { PendingCommits } from '../frontend/udp/protocol/pending.ts'
 import {
@@ -113,6 +114,7 @@ export type FrontEndDependencies = {
 
 export class FrontEnd {
   readonly udpEventCounts: UdpCounterArray = counterArrayOver(createCounterBuffer())
+  readonly requestCounts = new RequestCounts()
   private readonly dependencies: FrontEndDependencies
   private readonly sockets: readonly InMemoryUdpSocket[]
   private readonly changeRing: ChangeRing
@@ -141,6 +143,7 @@ export class FrontEnd {
       peerRefreshRing,
       pendingCommits,
       counts: udpEventCounts,
+      requestCounts: this.requestCounts,
       seed,
       maxResponseBytes: MAX_RESPONSE_BYTES,
       requestTimeoutMs: parts.injectedBug === 'serves-expired-requests' ? Infinity : REQUEST_TIMEOUT_MS,

@@ -3,6 +3,8 @@
 
 import { HealthChecker, type Probe } from '@skep/testing/health-checker.ts'
 import { describeHealth, healthOf, SLOT_COUNT } from '@skep/wire/tracker/health.ts'
+import { sumRequestCounts } from '../announce/counts.ts'
+import { sumCounters } from '../frontend/udp/socket/counters.ts'
 import { REQUEST_TIMEOUT_MS } from './host.ts'
 import type { SimulatedNode } from './node.ts'
 
@@ -44,7 +46,11 @@ export class HealthDisplays {
     for (const node of this.nodes) {
       const { member, frontEnd, clock } = node
       if (member === null || frontEnd === null || clock.isPaused) continue
-      const replicas = member.memberStates(frontEnd)
+      const replicas = member.measureMemberStates({
+        ...sumRequestCounts([frontEnd.requestCounts]),
+        udp: sumCounters([frontEnd.udpEventCounts]),
+        http: undefined,
+      })
       this.checker.addReading({
         replica: processNameOf(node),
         display: 'the status',

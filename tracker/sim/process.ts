@@ -13,11 +13,11 @@ import { createMainLoop, type MainLoop } from '../replica-thread/main-loop.ts'
 import type { ReplicaCommand, ReplicaThreadEvent } from '../replica-thread/messages.ts'
 import { startReplica } from '../replica-thread/startup.ts'
 import { collectReplicaStatus } from '../replica-thread/status.ts'
+import { type ResultCounters, ResultMeter } from '../server/stats/results.ts'
 import { clusterVersionEntry } from '../swarm/entries/entry.ts'
 import { plantBugInComponents, plantBugInHost, plantBugInLog } from './canaries.ts'
 import { callAfter, replaceMethod } from './env/patch.ts'
 import { MEMBERSHIP_CHANGE_KINDS } from './env/trace.ts'
-import type { FrontEnd } from './front-end.ts'
 import { type MemberObserver, type NodeEnvironment, nodeNumberOfAddress } from './host.ts'
 import { SimulatedTransport } from './transport.ts'
 
@@ -34,6 +34,8 @@ export class SimulatedProcess {
   /** Null until the main loop runs. */
   private components: ReplicaComponents | null = null
   private loop: MainLoop | null = null
+  private readonly results = new ResultMeter()
+  private hasServed = false
   private observer: MemberObserver | null = null
   private isKilled = false
   private readonly commandListeners: ((command: ReplicaCommand) => void)[] = []
@@ -117,10 +119,18 @@ export class SimulatedProcess {
     return known && known.nonce === other.components?.incarnations.ownIncarnation.nonce ? known.batch : -1
   }
 
-  /** Returns the members as the status shows them. */
-  memberStates(_frontEnd: FrontEnd) {
-    const { members } = collectReplicaStatus(this.components!, this.loop!)
-    return members.map((member) => ({ ...member, voter: member.isVoter }))
+  /** Measures what the clients get as server/stats/tick.ts does. Returns the members as the status shows them. */
+  measureMemberStates(counters: ResultCounters) {
+    const { components, results } = this
+    const status = collectReplicaStatus(components!, this.loop!)
+    this.hasServed ||= status.serving
+    if (this.hasServed) results.update(counters, components!.swarmTable, status)
+    components!.statusReports.fault = results.fault
+    return status.members.map((m) => ({
+      ...m,
+      voter: m.isVoter,
+      fault: m.isLocalReplica ? results.fault : m.fault,
+    }))
   }
 
   /** Runs a command of commands.ts. The promise never settles if the process ends first. */

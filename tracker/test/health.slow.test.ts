@@ -25,6 +25,7 @@ const WAIT_MS = 60_000
 /** Long enough for several readings after clients have failed for 10 s. */
 const FAULT_MS = 17_000
 const FOREVER_MS = 600_000
+const MAX_DELAY_MS = 60_000
 const MAX_HTTP_CONNECTIONS = 32
 
 /** The displays of one replica. `status` is the output of `skep ctl status`. */
@@ -103,7 +104,7 @@ class Trial {
     return {
       readyz,
       status: status.replace(
-        /^(replica|raft|log|cluster|passkeys|torrents|peers|responses|announce) .*\n/gm,
+        /^(replica|raft|log|cluster|passkeys|torrents|peers|responses|announce| +tier) .*\n/gm,
         '',
       ),
       stats: [healthSummary, ...healthProblems].join('; '),
@@ -148,7 +149,7 @@ describe('health', { concurrency: 4 }, () => {
   test('a hung disk of a single tracker is an outage, which ends without traffic', async (t) => {
     const trial = new Trial(t)
     const [tracker] = await trial.start(1)
-    await delayWrites(tracker!, FOREVER_MS, 2 * FAULT_MS)
+    await delayWrites(tracker!, MAX_DELAY_MS, 2 * FAULT_MS)
     const displays = await trial.observe(tracker!)
     assertNames(displays, /a write to the disk hangs on r0/, /^outage disk_stalled$/)
     assert.match(displays.readyz, /^503 .*disk/)
@@ -302,7 +303,7 @@ describe('health', { concurrency: 4 }, () => {
   test('SIGTERM ends a tracker whose disk hangs', async (t) => {
     const trial = new Trial(t)
     const [tracker] = await trial.start(1)
-    await delayWrites(tracker!, FOREVER_MS, FOREVER_MS)
+    await delayWrites(tracker!, MAX_DELAY_MS, FOREVER_MS)
     assert.equal(await joinsNewSwarm(tracker!), false)
     tracker!.program.kill('SIGTERM')
     assert.match(await withTimeout('the exit', WAIT_MS, tracker!.program.exited), /did not stop within/)

@@ -7,7 +7,8 @@ export const SLOT_COUNT = 1024
 
 /** The fields of `ShardReplica` that matter for health. As in protobuf JSON, an absent flag is false. */
 export type ReplicaState = Partial<
-  Record<'name' | 'address', string> & Record<'voter' | 'reachable' | 'serving' | 'diskFailing', boolean>
+  Record<'name' | 'address' | 'fault', string> &
+    Record<'voter' | 'reachable' | 'serving' | 'diskFailing', boolean>
 >
 
 /** The fields of `Shard` that matter for health. */
@@ -17,6 +18,17 @@ export type ShardState = {
   readonly replicas?: readonly ReplicaState[]
   readonly configBehind?: boolean
 }
+
+/** The values of `ReplicaState.fault`: why a replica fails requests that are not the client's fault. */
+const FAULTS = [
+  'disk_stalled',
+  'commits_stalled',
+  'table_full',
+  'http_full',
+  'overloaded',
+  'requests_failing',
+] as const
+export type ReplicaFault = (typeof FAULTS)[number]
 
 export const HEALTH_STATES = ['healthy', 'degraded', 'outage', 'unknown'] as const
 
@@ -39,6 +51,7 @@ type Problem = {
 export const HEALTH_MESSAGES = {
   healthy: 'healthy',
   degraded: 'degraded, but all torrents are served',
+  failing: 'degraded: some requests fail',
   outage: 'outage: the tracker is unavailable',
   unknown: 'unknown: the state of the replicas cannot be read',
   slots: (n: string, all: string) => `outage: ${n} of ${all} slots are unavailable`,
@@ -52,6 +65,12 @@ export const HEALTH_MESSAGES = {
     disk_failing: (names: string) => `the disk is full or failing on ${names}`,
     not_fault_tolerant: () => 'one more failure loses the quorum',
     config_behind: () => 'the latest configuration is not in effect yet',
+    disk_stalled: (names: string) => `a write to the disk hangs on ${names}`,
+    commits_stalled: (names: string) => `changes are not committed in time on ${names}`,
+    table_full: (names: string) => `new peers are not stored: the swarm table is full on ${names}`,
+    http_full: (names: string) => `connections are refused: the HTTP port is full on ${names}`,
+    overloaded: (names: string) => `requests are dropped because of a flood or overload on ${names}`,
+    requests_failing: (names: string) => `requests have failed in the last 10 s on ${names}`,
   },
 }
 
@@ -72,7 +91,7 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
     else if (spareVotersOf(replicas, unreachable) < 0) add('no_quorum', unreachable)
     else if (spareVotersOf(replicas, [...unreachable, ...failing]) < 0) add('disk_full', failing)
     else if (down.length === replicas.length) add('no_leader')
-    else {
+    else if (replicas.some((replica) => replica.serving && !isStalled(replica))) {
       unavailableSlots -= slots
       if (down.length > 0) add('replica_down', down)
       if (failing.length > 0) add('disk_failing', failing)
@@ -83,16 +102,29 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
       )
         add('not_fault_tolerant')
     }
+    for (const kind of FAULTS) {
+      const affected = replicas.filter(({ reachable, fault }) => reachable && fault === kind)
+      if (affected.length > 0) add(kind, affected)
+    }
     // A shard that is cut off may still serve clients by its old configuration.
     if (configBehind) add('config_behind')
   }
   const known = unavailableSlots > 0 ? 'outage' : problems.length > 0 ? 'degraded' : 'healthy'
+  // These causes of an outage explain why changes wait and requests fail.
+  const hasCause = problems.some(({ kind }) => /^(unreachable|no_|disk_full)/.test(kind))
   return {
     state: shards.length === 0 ? 'unknown' : known,
     unavailableSlots,
     isSharded: shards.length > 1,
-    problems,
+    problems: problems.filter(
+      ({ kind }) => !(hasCause && known === 'outage' && /^(commits|requests)_/.test(kind)),
+    ),
   }
+}
+
+/** True if the replica cannot commit changes in time, although it may have a lease. */
+export function isStalled({ fault = '' }: ReplicaState): boolean {
+  return fault.endsWith('_stalled')
 }
 
 /** Returns how many voters may fail in addition to `failed`. It is negative without a quorum. */
@@ -107,10 +139,12 @@ export function describeHealth(
   messages = HEALTH_MESSAGES,
   format: (n: number) => string = formatNumber,
 ): [string, ...string[]] {
+  const failsRequests =
+    state === 'degraded' && problems.some(({ kind }) => FAULTS.includes(kind as ReplicaFault))
   return [
     isSharded && state === 'outage'
       ? messages.slots(format(unavailableSlots), format(SLOT_COUNT))
-      : messages[state],
+      : messages[failsRequests ? 'failing' : state],
     ...problems.map(
       ({ kind, shard, replicas }) =>
         `${isSharded ? `${messages.shard} ${shard}: ` : ''}${messages.problems[kind](replicas.join(', '))}`,

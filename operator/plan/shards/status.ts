@@ -11,6 +11,7 @@ const REASONS_BY_SEVERITY = [
   'SharedNode',
   'NoFaultTolerance',
   'DiskWriteFailed',
+  'CommitsStalled',
   'ControlAPIUnreachable',
   'NoLeader',
   'Recovering',

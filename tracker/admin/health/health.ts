@@ -12,8 +12,6 @@ export type HealthOptions = {
   readonly hosts: readonly string[]
   /** TCP port. 0 picks a free port, the same on all hosts. */
   readonly port: number
-  /** If true, the port also serves /stats and /metrics. */
-  readonly servesStats?: boolean
 }
 
 export type HealthThreadMessage =

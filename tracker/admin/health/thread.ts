@@ -41,7 +41,7 @@ const CONNECTION_TIMEOUT_MS = 2000
 const STATS_TIMEOUT_MS = 30_000
 const MAX_CONNECTIONS = 256
 
-const { hosts, port, servesStats } = workerData as HealthOptions
+const { hosts, port } = workerData as HealthOptions
 let lastProbeResults: LivenessAndReadiness = {
   live: { ok: true, reason: 'alive' },
   ready: { ok: false, reason: 'starting' },
@@ -121,7 +121,7 @@ function sendStats({ path, body }: StatsReply): void {
 
 async function handleRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
   const path = (request.url ?? '').replace(/\?.*$/, '')
-  if (servesStats && (path === '/stats' || path === '/metrics')) return requestStats(path, response)
+  if (path === '/stats' || path === '/metrics') return requestStats(path, response)
   const known = path === '/livez' || path === '/readyz'
   if (known) await refreshStatus()
   const {
@@ -132,7 +132,7 @@ async function handleRequest(request: IncomingMessage, response: ServerResponse)
     ? probeResult(path)
     : {
         ok: false,
-        reason: `Not found. The health port serves only ${servesStats ? '/stats, /metrics, ' : ''}/livez and /readyz`,
+        reason: 'Not found. The health port serves only /stats, /metrics, /livez and /readyz',
       }
   response.writeHead(ok ? 200 : known ? 503 : 404, {
     'Content-Type': 'text/plain; charset=utf-8',

@@ -148,6 +148,7 @@ function describeMember(m: Member, leader: bigint): string[] {
     ...(m.id === leader ? ['leader'] : []),
     ...(m.self ? ['this replica'] : m.connection === '' ? [] : [m.connection]),
     ...(m.lag === undefined || m.self ? [] : [`${formatCount(m.lag, 'entry', 'entries')} behind`]),
+    ...(m.matchIndex !== undefined && m.lag === undefined ? ['lag unknown'] : []),
     ...(m.diskFailing ? ['disk writes failing'] : []),
   ]
 }

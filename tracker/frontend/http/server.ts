@@ -614,6 +614,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     return {
       ...this.httpCounters,
       connectionsNow: this.connections.size,
+      refusingNow: Number(this.listeners.isRefusingConnections),
       callsNow: this.rpc.callsInFlight,
       pendingNow: this.tracker.pendingChanges.usedSlotCount,
       waitingNow: this.tracker.waitingRequestCount,

@@ -23,8 +23,7 @@ function disabledHealthListener(warning: string): HealthListener {
 export async function openHealthListener(controlListener: ControlListener): Promise<HealthListener> {
   const { config, sources } = controlListener.overridableConfig
   const { healthPort: port } = config
-  const servesStats = config.statsPort === 'health'
-  const explicit = servesStats || sources.get('healthPort') !== 'default'
+  const explicit = config.statsPort === 'health' || sources.get('healthPort') !== 'default'
   const own = [config.httpPort, config.controlPort, config.replicaPort]
   if (!explicit && own.includes(port))
     return disabledHealthListener(
@@ -32,7 +31,7 @@ export async function openHealthListener(controlListener: ControlListener): Prom
     )
   try {
     const server = await startHealthServer(
-      { hosts: listenHostsOf(config, sources), port, servesStats },
+      { hosts: listenHostsOf(config, sources), port },
       () => ({ live: controlListener.checkLiveness(), ready: controlListener.checkReadiness() }),
       (path) => controlListener.renderStats(path),
     )

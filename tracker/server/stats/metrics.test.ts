@@ -33,6 +33,8 @@ const SAMPLE_REPLICA_STATS = {
   totalLogSyncSeconds: 0.25,
   diskFull: false,
   serving: true,
+  changeWaitMs: 250,
+  failedShare: 0.5,
 } as ReplicaStats
 
 const requestCounts = new RequestCounts()

@@ -225,6 +225,16 @@ export const METRICS: readonly Metric<MetricValues>[] = [
     ({ health }) => (health.state === 'unknown' ? null : health.unavailableSlots),
   ),
   defineGauge(
+    'skep_oldest_change_wait_seconds',
+    'Time for which the oldest uncommitted change or unfinished log write of this replica has waited',
+    fromReplica((r) => r.changeWaitMs / 1000),
+  ),
+  defineGauge(
+    'skep_failed_request_ratio',
+    'Share of the requests in the last 10 seconds that failed through no fault of the client',
+    fromReplica((r) => r.failedShare),
+  ),
+  defineGauge(
     'skep_serving',
     '1 while the replica has a valid lease and serves announces',
     fromReplica((r) => Number(r.serving)),
@@ -372,10 +382,10 @@ export function createMetrics(
   let isStopped = false
   return {
     async text() {
-      // If the replica thread does not respond, its metrics are omitted.
-      const replicaStats = await readReplicaStats().catch(() => null)
+      // If the replica thread has exited, its metrics are omitted.
+      const [replicaStats, health] = await Promise.all([readReplicaStats().catch(() => null), readHealth()])
       const values: MetricValues = {
-        health: await readHealth(),
+        health,
         ...readLocalStats(),
         replicaStats,
         eventLoopDelaySeconds: {

@@ -11,16 +11,16 @@ import { startTicker } from './tick.ts'
 
 /** Starts the tick and the metrics. Returns the handlers of /stats, /metrics, the probes and Status. */
 export function startStatusReporter(sources: StatsSources, readHealth: () => Promise<Health>) {
-  const { config, replica, udp, controlListener } = sources
+  const { config, udp, controlListener } = sources
   const ticker = startTicker(sources)
   const metrics = createMetrics(
     () => localStatsOf(sources),
-    () => replica.status().then(replicaStatsOf),
+    async () => ({ ...replicaStatsOf(await ticker.readStatus()), failedShare: ticker.results.failedShare }),
     readHealth,
   )
   const shardRoutes = new ShardRoutes(sources.store)
   return {
-    stats: async () => statsJsonOf(sources, ticker, await readHealth()),
+    stats: () => statsJsonOf(sources, ticker, readHealth()),
     metricsText: metrics.text,
     ready: ticker.checkReadiness,
     live: ticker.checkLiveness,

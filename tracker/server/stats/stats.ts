@@ -2,9 +2,9 @@
 // table and the counters. No client or torrent is identified, except for flooding networks in the
 // authenticated status.
 
-import { statfs } from 'node:fs/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import type { Logger } from '@skep/runtime/log.ts'
+import { formatNumber } from '@skep/wire/format.ts'
 import {
   type MemberSchema,
   Role,
@@ -35,6 +35,9 @@ import { rejectedConnectionWarnings } from './rejected-connections.ts'
 import type { PeerTotalsScanner } from './table-scan.ts'
 import type { Ticker } from './tick.ts'
 
+/** The status warns of a member whose wall clock differs by more than this. */
+const MAX_CLOCK_OFFSET_MS = 5000
+
 /** The parts of a running replica that statistics and probes read. */
 export type StatsSources = {
   readonly config: TrackerConfig
@@ -60,6 +63,11 @@ export function requestCountsOf({ udp, http }: StatsSources) {
   return sumRequestCounts([...udp.requestCounts, ...(http?.requestCounts ?? [])])
 }
 
+/** Returns the counters from which the results of requests are measured. */
+export function countersOf(sources: StatsSources) {
+  return { ...requestCountsOf(sources), udp: sources.udp.counters(), http: sources.http?.counters() }
+}
+
 /** Returns the number of responses of all front ends. */
 export function responseCountOf({ udp, http }: StatsSources): number {
   return (
@@ -68,9 +76,14 @@ export function responseCountOf({ udp, http }: StatsSources): number {
 }
 
 /** Returns the JSON body of /stats. */
-export async function statsJsonOf(sources: StatsSources, ticker: Ticker, health: Health): Promise<object> {
+export async function statsJsonOf(
+  sources: StatsSources,
+  ticker: Ticker,
+  pendingHealth: Promise<Health>,
+): Promise<object> {
   const { store, servingState, peerTotals } = sources
-  const status = await sources.replica.status()
+  const [status, health] = await Promise.all([ticker.readStatus(), pendingHealth])
+  const [healthSummary, ...healthProblems] = describeHealth(health)
   const table = tableStatsOf(sources)
   return {
     name: sources.config.name,
@@ -84,7 +97,10 @@ export async function statsJsonOf(sources: StatsSources, ticker: Ticker, health:
     leader: memberLabel(status, status.leaderId),
     serving: status.serving,
     health: health.state,
-    healthSummary: describeHealth(health)[0],
+    healthSummary,
+    healthProblems,
+    oldestChangeWaitSeconds: Math.round(status.changeWaitMs) / 1000,
+    failedRequestShare: ticker.results.failedShare,
     torrents: table.torrentCount,
     peers: table.ipv4PeerCount + table.ipv6PeerCount + table.webTorrentPeerCount,
     browsers: table.webTorrentPeerCount,
@@ -109,9 +125,7 @@ export async function statsJsonOf(sources: StatsSources, ticker: Ticker, health:
     diskFull: status.diskFull,
     warnings: warningsOf(sources, status),
     events: store.readAllCounters(),
-    ...requestCountsOf(sources),
-    udp: sources.udp.counters(),
-    http: sources.http?.counters(),
+    ...countersOf(sources),
     webSocket: sources.http?.webSocketCounters(),
   }
 }
@@ -138,9 +152,8 @@ const PROTO_ROLE_BY_NAME = {
 /** Returns the control API's Status response. */
 export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Promise<StatusMessage> {
   const { store, servingState } = sources
-  const status = await sources.replica.status()
+  const [status, [disk]] = await Promise.all([ticker.readStatus(), ticker.readDisk()])
   const table = tableStatsOf(sources)
-  const disk = await statfs(sources.config.dataDir).catch(() => null)
   const requests = requestCountsOf(sources)
   const ready = ticker.checkReadiness()
   const leader = status.members.find((m) => m.id === status.leaderId)
@@ -238,6 +251,7 @@ function memberMessageOf(member: MemberStatus): MessageInitShape<typeof MemberSc
     draining: member.draining,
     reachable: member.reachable,
     serving: member.serving,
+    fault: member.fault,
     ...(member.appliedIndex !== null && { appliedIndex: BigInt(member.appliedIndex) }),
     ...(member.diskUsageBytes !== null && { diskBytes: BigInt(member.diskUsageBytes) }),
     ...(member.matchIndex !== null && { matchIndex: BigInt(member.matchIndex) }),
@@ -280,7 +294,7 @@ function tableStatsOf({ store, peerTotals }: StatsSources) {
 }
 
 export type LocalStats = ReturnType<typeof localStatsOf>
-export type ReplicaStats = ReturnType<typeof replicaStatsOf>
+export type ReplicaStats = ReturnType<typeof replicaStatsOf> & { readonly failedShare: number }
 
 /** Returns the values of the metrics that do not come from the replica thread. */
 export function localStatsOf(sources: StatsSources) {
@@ -315,7 +329,11 @@ export function replicaStatsOf(status: ReplicaStatus) {
   }
 }
 
-function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
+export function silentThreadMessage(silentMs: number): string {
+  return `the replica thread has not responded for ${Math.round(silentMs / 1000)} s`
+}
+
+function warningsOf(sources: StatsSources, status: ReplicaStatus & { silentMs: number }): string[] {
   const warnings = [
     ...sources.startupWarnings,
     ...[...Object.values(sources.accessFiles.errorsByList()), sources.backups.lastFailureMessage()].filter(
@@ -323,6 +341,8 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
     ),
   ]
   const table = tableStatsOf(sources)
+  if (status.silentMs > 0)
+    warnings.push(`${silentThreadMessage(status.silentMs)}, so the Raft state is outdated`)
   if (status.diskFull) warnings.push('the disk is full: changes are rejected until space is freed')
   if (status.diskError !== '') warnings.push(`disk writes are failing: ${status.diskError}`)
   if (status.removalReason !== '') warnings.push(status.removalReason)
@@ -330,9 +350,14 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
   if (status.shortIdConflictMessage !== '') warnings.push(status.shortIdConflictMessage)
   for (const { name, address } of status.membersWithNewAddress)
     warnings.push(`${name} has moved to ${address}; the leader will update its address automatically`)
-  for (const { name, connectionState, connectionDetail } of status.members)
+  for (const { name, connectionState, connectionDetail, clockOffsetMs } of status.members) {
     if (connectionState === 'refused')
       warnings.push(`${name} rejects connections from this replica: ${connectionDetail}`)
+    if (Math.abs(clockOffsetMs) > MAX_CLOCK_OFFSET_MS)
+      warnings.push(
+        `the clock of ${name} differs from this replica's by ${formatNumber(Math.round(Math.abs(clockOffsetMs) / 1000))} s, so passkeys expire at different times; synchronize the clocks`,
+      )
+  }
   if (status.consistency === 'relaxed')
     warnings.push('--consistency relaxed: acknowledged changes may be lost if a replica fails')
   for (const [label, used, capacity] of [

@@ -1,10 +1,12 @@
 // The main thread's once-per-second tick, and the readiness and liveness state. It adapts the announce
-// interval, advances the peer count scan and checks that the replica thread responds. On the leader it also
-// rotates the connection ID key and raises the cluster version.
+// interval, advances the peer count scan, measures what clients get and checks that the replica thread
+// responds. On the leader it also rotates the connection ID key and raises the cluster version.
 
 import { randomBytes } from 'node:crypto'
+import { statfs } from 'node:fs/promises'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
+import { HEALTH_MESSAGES } from '@skep/wire/tracker/health.ts'
 import { totalOf } from '../../announce/counts.ts'
 import { SHORT_INTERVAL_LOAD_FRACTION } from '../../announce/ratelimit/lonely-peers.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
@@ -14,9 +16,17 @@ import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import { withReadDeadline } from './deadline.ts'
 import { initialIntervalState, nextIntervalState, TARGET_RESPONSE_RATE } from './interval.ts'
 import { createRejectedReplicaWarner } from './rejected-connections.ts'
-import { requestCountsOf, responseCountOf, type StatsSources } from './stats.ts'
+import { ResultMeter } from './results.ts'
+import {
+  countersOf,
+  requestCountsOf,
+  responseCountOf,
+  type StatsSources,
+  silentThreadMessage,
+} from './stats.ts'
 
 const SECOND_MS = 1000
 /**
@@ -56,18 +66,7 @@ export function readinessGraceMsOf(
     : Math.min(silentMs, READY_WITHOUT_LEASE_GRACE_MS)
 }
 
-export type Ticker = {
-  /** Returns responses per second, smoothed over a few seconds for display. */
-  responsesPerSecond(): number
-  /**
-   * The readiness probe. It passes if the replica could serve announces recently and is neither draining nor
-   * removed.
-   */
-  checkReadiness(): ProbeResult
-  /** The liveness probe. It passes if the replica thread has responded recently. */
-  checkLiveness(): ProbeResult
-  stop(): void
-}
+export type Ticker = ReturnType<typeof startTicker>
 
 /** Minimum interval between warnings that announces were rejected because of their source address. */
 const BAD_SOURCE_IP_WARNING_INTERVAL_MS = 60_000
@@ -103,22 +102,22 @@ function refillShortIntervalBudget({ servingState, config }: StatsSources): void
   )
 }
 
-function readinessNotes({ accessFiles, store }: StatsSources): string {
-  return [
-    ...Object.values(accessFiles.errorsByList()).filter((error) => error !== ''),
-    ...tableNearlyFullNotes(store),
-  ].join('; ')
+function readinessNotes({ accessFiles, store }: StatsSources, fault: string): string {
+  return [fault, ...Object.values(accessFiles.errorsByList()), ...tableNearlyFullNotes(store)]
+    .filter((note) => note !== '')
+    .join('; ')
 }
 
-export function startTicker(sources: StatsSources): Ticker {
+export function startTicker(sources: StatsSources) {
   const { servingState, store, replica } = sources
 
   let interval = initialIntervalState({ ...store.settings, intervalSeconds: servingState.intervalSeconds })
   let previous = { responseCount: 0, atMs: monotonicMs() }
   let rate = 0
   let lastServingAtMs = Number.NEGATIVE_INFINITY
-  let lastResponseMs = monotonicMs()
-  let statusPending = false
+  let silentMs = 0
+  const readThreadStatus = withReadDeadline(replica.status)
+  const results = new ResultMeter()
   let readyGraceMs = READY_WITHOUT_LEASE_GRACE_MS
   const warnOfCopies = createDuplicateMemberWarner(sources.log)
   const warnOfRejectedPeers = createRejectedReplicaWarner(sources.log)
@@ -140,46 +139,68 @@ export function startTicker(sources: StatsSources): Ticker {
     refillShortIntervalBudget(sources)
     sources.peerTotals.scanNextSlice()
     warnOfRejections(now)
-    if (!statusPending) {
-      statusPending = true
-      replica.status().then(
-        (status) => {
-          statusPending = false
-          lastResponseMs = monotonicMs()
-          readyGraceMs = readinessGraceMsOf(status.members, sources.config.keepaliveMs)
-          warnOfCopies(status)
-          warnOfRejectedPeers(status)
-          if (status.role !== 'leader') return
-          if (ticks++ % KEY_AGE_CHECK_INTERVAL_SECONDS === 0) void rotateKeyIfExpired(sources)
-          const { targetVersion } = status.nextClusterVersionUpgrade
-          if (targetVersion > 0) void raiseClusterVersion(sources, status.clusterVersion, targetVersion)
-        },
-        () => {}, // The replica thread has exited. Its `failed` promise reports why.
-      )
+    // The read fails if the replica thread has exited. Its `failed` promise reports why.
+    readStatus().then(onStatus, () => {})
+  }
+
+  /** Returns the replica thread's status. While that thread does not respond, it is the last one. */
+  const readStatus = async () => {
+    const [status, overdueMs] = await readThreadStatus()
+    silentMs = overdueMs
+    return {
+      ...status,
+      silentMs,
+      serving: servingState.canServeReads(monotonicMs()),
+      changeWaitMs: Math.max(status.changeWaitMs, silentMs),
+      members: status.members.map((m) => (m.isLocalReplica ? { ...m, fault: results.fault } : m)),
     }
+  }
+
+  const onStatus = (status: ReplicaStatus): void => {
+    const { fault } = results
+    // Replaying the log repeats the table's old events.
+    if (lastServingAtMs !== Number.NEGATIVE_INFINITY) results.update(countersOf(sources), store, status)
+    if (results.fault !== fault) replica.reportFault(results.fault).catch(() => {})
+    readyGraceMs = readinessGraceMsOf(status.members, sources.config.keepaliveMs)
+    warnOfCopies(status)
+    warnOfRejectedPeers(status)
+    if (status.role !== 'leader' || silentMs > 0) return
+    if (ticks++ % KEY_AGE_CHECK_INTERVAL_SECONDS === 0) void rotateKeyIfExpired(sources)
+    const { targetVersion } = status.nextClusterVersionUpgrade
+    if (targetVersion > 0) void raiseClusterVersion(sources, status.clusterVersion, targetVersion)
   }
 
   const timer = setInterval(tick, SECOND_MS)
   refillShortIntervalBudget(sources)
   const shardRoutes = new ShardRoutes(sources.store)
   return {
+    results,
+    readStatus,
+    readDisk: withReadDeadline(() => statfs(sources.config.dataDir).catch(() => null), null),
+    /** Returns responses per second, smoothed over a few seconds for display. */
     responsesPerSecond: () => rate,
-    checkReadiness() {
+    /**
+     * The readiness probe. It passes if the replica could serve announces recently, and is neither stalled,
+     * draining nor removed.
+     */
+    checkReadiness(): ProbeResult {
       const now = monotonicMs()
       if (servingState.canServeReads(now)) lastServingAtMs = now
       if (sources.controlListener.draining)
         return { ok: false, reason: 'draining: still serving, but about to stop' }
       if (replica.removalReason() !== '') return { ok: false, reason: replica.removalReason() }
       if (shardRoutes.unavailableReason !== '') return { ok: false, reason: shardRoutes.unavailableReason }
-      if (now - lastServingAtMs < readyGraceMs)
-        return { ok: true, reason: 'serving', note: readinessNotes(sources) }
-      return { ok: false, reason: replica.copyRejectionReason() || notReadyReason(lastServingAtMs) }
+      const fault = results.fault && HEALTH_MESSAGES.problems[results.fault](sources.config.name)
+      if (now - lastServingAtMs >= readyGraceMs)
+        return { ok: false, reason: replica.copyRejectionReason() || notReadyReason(lastServingAtMs) }
+      if (results.isStalled) return { ok: false, reason: fault }
+      return { ok: true, reason: 'serving', note: readinessNotes(sources, fault) }
     },
-    checkLiveness() {
-      const silentMs = monotonicMs() - lastResponseMs
+    /** The liveness probe. It passes if the replica thread has responded recently. */
+    checkLiveness(): ProbeResult {
       return silentMs < LIVENESS_TIMEOUT_MS
         ? { ok: true, reason: 'alive' }
-        : { ok: false, reason: `the replica thread has not responded for ${Math.round(silentMs / 1000)} s` }
+        : { ok: false, reason: silentThreadMessage(silentMs) }
     },
     stop: () => clearInterval(timer),
   }

@@ -10,7 +10,8 @@ const NEWLINE = 10
  * A commit may take the replica's request timeout. A measurement scans the table, and `admin` waits for it.
  */
 const TIMEOUT_MS_BY_METHOD = {
-  report: 1000,
+  // The status and the metrics wait for the reports, and must respond within a second.
+  report: 750,
   config: 1000,
   'newest config': 1000,
   gossip: 2000,

@@ -77,8 +77,8 @@ export declare type StatusResponse = Message<"skep.cluster.v1.StatusResponse"> &
   warnings: string[];
 
   /**
-   * The result of GET /readyz: the replica has been able to serve announces within the last 10 seconds, and
-   * is not draining.
+   * The result of GET /readyz: the replica has been able to serve announces within the last 10 seconds, its
+   * commits are not stalled, and it is not draining.
    *
    * @generated from field: bool ready = 10;
    */
@@ -377,7 +377,7 @@ export declare type Member = Message<"skep.cluster.v1.Member"> & {
 
   /**
    * The member's highest replicated log index, and the number of entries by which it lags. Set only on the
-   * leader.
+   * leader. The lag of an unreachable member is unknown.
    *
    * @generated from field: optional uint64 match_index = 6;
    */
@@ -479,11 +479,19 @@ export declare type Member = Message<"skep.cluster.v1.Member"> & {
   reachable: boolean;
 
   /**
-   * The member is reachable and has a lease, so it serves announces.
+   * The member is reachable and has had a lease within the request timeout, so it serves announces.
    *
    * @generated from field: bool serving = 21;
    */
   serving: boolean;
+
+  /**
+   * Why the member fails requests that are not the client's fault: disk_stalled, commits_stalled, table_full,
+   * http_full, overloaded or requests_failing. Empty if it fails none, or if its version does not report it.
+   *
+   * @generated from field: string fault = 22;
+   */
+  fault: string;
 };
 
 /**
@@ -2947,6 +2955,11 @@ export declare type ShardReplica = Message<"skep.cluster.v1.ShardReplica"> & {
    * @generated from field: bool disk_failing = 8;
    */
   diskFailing: boolean;
+
+  /**
+   * @generated from field: string fault = 9;
+   */
+  fault: string;
 };
 
 /**

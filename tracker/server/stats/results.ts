@@ -1,0 +1,76 @@
+// Derives a replica's fault, an input of `healthOf`, from what its clients get: how long the oldest change has
+// waited, and which requests have failed through no fault of the client. It reads only existing counters.
+
+import type { ReplicaFault } from '@skep/wire/tracker/health.ts'
+import { type CountsByProtocol, totalOf } from '../../announce/counts.ts'
+import type { OutcomeName } from '../../announce/outcomes.ts'
+import type { UdpCounter } from '../../frontend/udp/socket/counters.ts'
+import type { ReplicaStatus } from '../../replica-thread/status.ts'
+import type { Store } from '../../swarm/table/store.ts'
+
+/** Number of updates, one per second, over which requests are counted. */
+const WINDOW_UPDATES = 10
+/** The share of failed requests above which a replica has a fault. */
+const MAX_FAILED_SHARE = 0.01
+/**
+ * The time that a commit may take before the replica is stalled. A flood cannot cause that: it delays a change
+ * in its queue, but at most for the request timeout, which is added to this.
+ */
+const MAX_COMMIT_MS = 4000
+
+export type ResultCounters = Record<'announces' | 'scrapes', CountsByProtocol> & {
+  readonly udp: Record<UdpCounter, number>
+  readonly http: Record<string, number> | undefined
+}
+
+export class ResultMeter {
+  fault: ReplicaFault | '' = ''
+  /** The share of the recent requests that failed through no fault of the client, from 0 to 1. */
+  failedShare = 0
+  /** True if commits take so long that the replica is not ready. It needs no requests to become false. */
+  isStalled = false
+  private readonly samples: ReturnType<typeof sampleOf>[] = []
+
+  /** Call it once per second, from the time that the replica first serves. */
+  update(counters: ResultCounters, store: Store, status: ReplicaStatus): void {
+    const { changeWaitMs, diskWaitMs, requestTimeoutMs } = status
+    const sample = sampleOf(counters, store)
+    if (this.samples.push(sample) > WINDOW_UPDATES + 1) this.samples.shift()
+    const recent = (name: keyof typeof sample): number => sample[name] - this.samples[0]![name]
+    const failed = recent('overloaded') + recent('unserved')
+    this.failedShare = Math.min(1, (failed + recent('unstored')) / (failed + recent('served') || 1))
+    this.isStalled = changeWaitMs > requestTimeoutMs + MAX_COMMIT_MS
+    if (diskWaitMs > requestTimeoutMs) this.fault = 'disk_stalled'
+    else if (this.isStalled || (changeWaitMs > requestTimeoutMs && recent('committed') === 0))
+      this.fault = 'commits_stalled'
+    // In a nearly full table, the joins of the busiest addresses are shed before they can be refused.
+    else if (recent('unstored') > 0 || (store.isNearlyFull && recent('overloaded') > 0))
+      this.fault = 'table_full'
+    else if (counters.http?.refusingNow || recent('portFull') > 0) this.fault = 'http_full'
+    else if (this.failedShare <= MAX_FAILED_SHARE) this.fault = ''
+    else this.fault = recent('overloaded') > recent('unserved') ? 'overloaded' : 'requests_failing'
+  }
+}
+
+/** Returns totals since the start. The requests that a client got wrong are in none of them. */
+function sampleOf({ announces, scrapes, udp, http }: ResultCounters, store: Store) {
+  const count = (...outcomes: OutcomeName[]) => totalOf(announces, outcomes) + totalOf(scrapes, outcomes)
+  return {
+    served: count('served', 'committed'),
+    committed: count('committed'),
+    unstored: store.readCounter('peers_refused_full') + store.readCounter('torrents_refused_full'),
+    portFull: http?.connectionsRefused ?? 0,
+    overloaded: count('shed', 'rate_limited', 'busy') + udp.socketDrops + udp.backlogDropped,
+    unserved:
+      udp.connectsDropped +
+      count(
+        'no_client_address',
+        'cannot_store',
+        'no_leader',
+        'shard_unavailable',
+        'expired',
+        'commit_unknown',
+        'config_outdated',
+      ),
+  }
+}
