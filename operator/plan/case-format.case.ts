@@ -311,6 +311,7 @@ function statusReportFromCase(
     peerCount: 100,
     swarmTableUsedFraction: Number(lines.get('table') ?? 0),
     isDiskFull: false,
+    fault: of('fault') ?? '',
   }
 }
 

@@ -87,6 +87,15 @@ for (const [setup, seriesFor] of Object.entries(SETUPS))
     test(`${setup}, ${failure} fires ${expected || 'nothing'}`, () =>
       assertFires(seriesFor(replicas), expected))
 
+test('reports failing requests, and no other problem under that name', async () => {
+  const seriesFor = (problem: string) => ({
+    [`skep_health_problems{job="t",instance="h0",problem="${problem}"}`]: changesTo(0, 1),
+  })
+  for (const problem of ['disk_stalled', 'table_full', 'http_full', 'overloaded'])
+    await assertFires(seriesFor(problem), 'SkepRequestsFailing')
+  await assertFires(seriesFor('replica_down'), '')
+})
+
 test('reports a tracker of the job skep that was never up', () =>
   assertFires({ 'up{job="skep",instance="h0"}': changesTo(0, 0) }, 'SkepDown'))
 

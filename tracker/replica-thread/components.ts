@@ -299,7 +299,7 @@ export function routeNetworkEvents(parts: ReplicaComponents, network: Network): 
   network.attachMember(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
     onFrame: (frame) => {
       if (parts.webSocketRelay.tryDeliverRelayFrame(frame)) return
-      const report = statusReports.storeReportFromFrame(frame)
+      const report = statusReports.storeReportFromFrame(frame, clock.now())
       if (report !== null) mergeIncarnations(parts, network, frame, report.incarnations)
       member.receiveFrame(frame, clock.now())
     },

@@ -52,7 +52,7 @@ export class MainLoop implements MainLoopState {
   private readonly backups: BackupStreams
   private readonly shutdown: ReplicaShutdown
   private readonly shardRoutes: ShardRoutes
-  private shardController: ReturnType<typeof createShardController> = null
+  shardController: ReturnType<typeof createShardController> = null
   diskError = ''
   iterationStartedAtMs = Number.POSITIVE_INFINITY
   /** The reason why this replica was removed from the cluster, or '' while it is a member. */

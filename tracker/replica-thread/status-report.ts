@@ -129,8 +129,7 @@ export class MemberReports {
   private readonly reportsByMember = new Map<number, MemberReport>()
   private lastReportSentAtMs = Number.NEGATIVE_INFINITY
   private lastLeadershipTransfer = { term: 0, to: 0 }
-  /** How far each member's wall clock was ahead of this one at its last report. */
-  readonly clockOffsetMsByMember = new Map<number, number>()
+  readonly reportedAtMsByMember = new Map<number, number>()
   draining = false
   fault = ''
   /** The last time at which this member was seen to hold a lease. */
@@ -155,16 +154,19 @@ export class MemberReports {
   }
 
   /** Stores and returns the report in `frame`. Returns null if the frame is not a member's report. */
-  storeReportFromFrame(frame: {
-    readonly kind: number
-    readonly from: number
-    readonly body: Uint8Array
-  }): MemberReport | null {
+  storeReportFromFrame(
+    frame: {
+      readonly kind: number
+      readonly from: number
+      readonly body: Uint8Array
+    },
+    nowMs: number,
+  ): MemberReport | null {
     if (frame.kind !== KEEPALIVE_FRAME || frame.body.length === 0) return null
     const report = decodeReport(frame.body)
     if (report === null || !this.options.otherMemberIds().includes(frame.from)) return null
     this.reportsByMember.set(frame.from, report)
-    this.clockOffsetMsByMember.set(frame.from, report.wallClockMs && report.wallClockMs - Date.now())
+    this.reportedAtMsByMember.set(frame.from, nowMs)
     for (const observed of report.observedAddresses)
       if (observed.id !== this.options.memberId) this.options.onObservedAddress?.(observed)
     return report

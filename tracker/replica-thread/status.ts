@@ -4,6 +4,7 @@
 import type { EventLoopStats } from '../replica/event-loop.ts'
 import { nextVersionUpgrade, type VersionUpgrade } from '../replica/membership/cluster-version.ts'
 import { numberTakenMessage } from '../replica/membership/renumber.ts'
+import type { ShardController } from '../shard/control/controller.ts'
 import { SERVING } from '../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import type { ReplicaComponents } from './components.ts'
@@ -17,6 +18,7 @@ export type MainLoopState = {
   /** The reason why this replica was removed from the cluster, or '' while it is a member. */
   readonly removalReason: string
   readonly loopStats: EventLoopStats
+  readonly shardController: ShardController | null
   /** Start of the current iteration, which only a write to the log can prolong. Infinity between iterations. */
   readonly iterationStartedAtMs: number
 }
@@ -28,6 +30,7 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
   const { options, log, identity, member, servingState, membershipController, changeFeed } = parts
   const { diskError, removalReason, loopStats } = loopState
   const { replica } = member
+  const shardNode = loopState.shardController?.node
   const nowMs = parts.clock.now()
   const isJointConfiguration = replica.confState.votersOutgoing.length > 0
   // A full disk rejects changes instead of keeping them waiting.
@@ -42,6 +45,11 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
     /** The leader's member ID, or 0 if it is unknown. */
     leaderId: replica.status.leader,
     members: memberStatusesOf(parts, diskError, nowMs),
+    /** The wall clocks of the other shards' leaders. Only a leader knows them. */
+    shardClocks: (shardNode?.routes.shards() ?? []).map(({ id }) => ({
+      name: `shard ${id}`,
+      clockOffsetMs: clockOffsetOf(shardNode!.recentGossipOf(id)),
+    })),
     clusterVersion: parts.swarmTable.clusterVersion,
     nextClusterVersionUpgrade: nextClusterVersionUpgrade(parts, nowMs),
     isJointConfiguration,
@@ -101,6 +109,11 @@ export function isServing({ servingState, member }: ReplicaComponents, nowMs: nu
  */
 export function isServingOrWaiting(parts: ReplicaComponents, nowMs: number): boolean {
   return isServing(parts, nowMs) || nowMs < parts.statusReports.servedAtMs + parts.requestTimeoutMs
+}
+
+/** Returns how far the clock in a message of the last few seconds is ahead of this one, or 0 without one. */
+function clockOffsetOf(message: { readonly wallClockMs?: number } | null): number {
+  return message?.wallClockMs ? message.wallClockMs - Date.now() : 0
 }
 
 /** Returns the reason why this replica does not have the number requested with `--id`, or ''. */
@@ -167,6 +180,8 @@ export function memberStatusesOf(parts: ReplicaComponents, diskError: string, no
     const msSinceContact = isLocalReplica ? 0 : peerState && nowMs - peerState.lastContactAtMs
     const reachable =
       isLocalReplica || (connection?.state === 'connected' && (msSinceContact ?? Infinity) < MAX_SILENCE_MS)
+    // A member whose main loop is blocked sends no reports, but may still respond to heartbeats.
+    const isReportRecent = nowMs - statusReports.reportedAtMsByMember.get(id)! < MAX_SILENCE_MS
     return {
       id,
       name: roster.nameOf(id),
@@ -183,10 +198,12 @@ export function memberStatusesOf(parts: ReplicaComponents, diskError: string, no
       /** Time since the last frame from the member, or null if none has arrived. */
       msSinceContact,
       reachable,
-      serving: isLocalReplica ? isServingOrWaiting(parts, nowMs) : reachable && report?.serving === true,
+      serving: isLocalReplica
+        ? isServingOrWaiting(parts, nowMs)
+        : reachable && report?.serving === true && (isReportRecent || peerState!.diskFailing),
       fault: report?.fault ?? '',
       /** How far the member's wall clock is ahead of this replica's, or 0 if that is unknown. */
-      clockOffsetMs: (reachable && statusReports.clockOffsetMsByMember.get(id)) || 0,
+      clockOffsetMs: isReportRecent ? clockOffsetOf(report) : 0,
       /** True if the member reports that its disk writes fail. */
       diskFailing: isLocalReplica ? diskError !== '' : (peerState?.diskFailing ?? false),
       /** The highest cluster version that the member supports, or 0 if it is unknown. */

@@ -129,6 +129,7 @@ export class SimulatedProcess {
     return status.members.map((m) => ({
       ...m,
       voter: m.isVoter,
+      isLeader: m.id === status.leaderId,
       fault: m.isLocalReplica ? results.fault : m.fault,
     }))
   }

@@ -11,8 +11,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { HealthWatcher, PROBE_TIMEOUT_MS, type ProbingClient } from '@skep/testing/harness/cluster/health.ts'
+import {
+  assertHonestHealth,
+  HealthWatcher,
+  PROBE_TIMEOUT_MS,
+  type ProbingClient,
+} from '@skep/testing/harness/cluster/health.ts'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
 import { THIS_TREE, treeAt } from '@skep/testing/harness/release.ts'
 import { httpGet, trackerStats } from '@skep/testing/harness/tracker.ts'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
@@ -61,7 +67,7 @@ class Trial {
     const violations = watcher.stop()
     const clients = Object.fromEntries(watcher.lastResults)
     this.t.diagnostic(JSON.stringify({ clients, ...displays, violations: violations.length }))
-    assert.deepEqual(violations.slice(0, 3), [])
+    assertHonestHealth(violations)
     for (const text of Object.values(displays)) assert.notEqual(text, 'no response')
     return displays
   }
@@ -151,7 +157,7 @@ describe('health', { concurrency: 4 }, () => {
     const [tracker] = await trial.start(1)
     await delayWrites(tracker!, MAX_DELAY_MS, 2 * FAULT_MS)
     const displays = await trial.observe(tracker!)
-    assertNames(displays, /a write to the disk hangs on r0/, /^outage disk_stalled$/)
+    assertNames(displays, /writes to the disk are stalled on r0/, /^outage disk_stalled$/)
     assert.match(displays.readyz, /^503 .*disk/)
     await trial.waitUntilHealthy()
   })
@@ -175,7 +181,7 @@ describe('health', { concurrency: 4 }, () => {
     trial.cleanups.push(() => freezer.stdin.end())
     await once(freezer.stdout, 'data')
     const displays = await trial.observe(tracker!)
-    assert.match(displays.metrics, /^outage \w+_stalled$/)
+    assertNames(displays, /outage/, /^outage \w+_stalled$/)
     assert.match(displays.readyz, /^503 /)
     freezer.stdin.end()
     await trial.waitUntilHealthy()
@@ -191,11 +197,11 @@ describe('health', { concurrency: 4 }, () => {
     await trial.waitUntilHealthy()
   })
 
-  test('slow disks on all replicas are not healthy', async (t) => {
+  test('slow disks on all replicas are named as the cause', async (t) => {
     const trial = new Trial(t)
     const replicas = await trial.start(3)
     for (const replica of replicas) await delayWrites(replica, 2500, FOREVER_MS)
-    assert.match((await trial.observe(replicas[0]!)).metrics, /^(outage|degraded) /)
+    assertNames(await trial.observe(replicas[0]!), /disk/, /^(outage|degraded) .*disk_s/)
     for (const replica of replicas) await delayWrites(replica, 1, 0)
     await trial.waitUntilHealthy()
   })
@@ -315,17 +321,41 @@ describe('health', { concurrency: 4 }, () => {
     const trial = new Trial(t)
     const [first, second] = await trial.start(2)
     assert.doesNotMatch(await trial.status(first!), /clock/)
-    const script = join(trial.folder, 'clock.cjs')
-    writeFileSync(script, 'const { now } = Date; Date.now = () => now() + 3_600_000')
-    await trial.replicas.stopCleanly(second!)
-    restartWithEnvironment(second!, { NODE_OPTIONS: `--require ${script}` })
+    await restartAnHourAhead(second!)
     for (const [replica, warning] of [
-      [first!, /warning +the clock of r1 differs .* by (3,600|3,599) s/],
+      [first!, /warning +the clock of r1 differs .* by about 3\d{3} s/],
       [second!, /warning +the clock of r0 differs/],
     ] as const)
       await until('a warning', WAIT_MS, async () => warning.test(await trial.status(replica)), 500)
   })
+
+  test('the fault and the clock of another shard are shown', async (t) => {
+    const trial = new Trial(t)
+    const cluster = new ShardedCluster(trial.folder, { tree: TREE, extraFlags: ['--allow-faults=on'] })
+    trial.cleanups.push(() => cluster.killAll())
+    for (const shard of [0, 1]) await cluster.startShard(shard, 1)
+    await cluster.addShards([1])
+    await cluster.waitUntilBalanced()
+    trial.replicas = cluster.shards.get(0)!
+    const [first, second] = cluster.replicas
+    await restartAnHourAhead(second!)
+    const isShown = (pattern: RegExp) =>
+      until(`${pattern}`, WAIT_MS, async () => pattern.test(await trial.status(first!)), 500)
+    await isShown(/warning +the clock of shard 1 differs/)
+    cluster.watchHealth()
+    await delayWrites(second!, MAX_DELAY_MS, FOREVER_MS)
+    await sleep(FAULT_MS)
+    await isShown(/outage: 512 of 1,024 slots.*(\n.*)*shard 1: writes to the disk are stalled on s1-r0/)
+    assert.match((await trial.read(first!)).readyz, /^200 /)
+  })
 })
+
+async function restartAnHourAhead(replica: Replica): Promise<void> {
+  const script = join(replica.folder, 'clock.cjs')
+  writeFileSync(script, 'const { now } = Date; Date.now = () => now() + 3_600_000')
+  await replica.program.stop()
+  restartWithEnvironment(replica, { NODE_OPTIONS: `--require ${script}` })
+}
 
 function restartWithEnvironment(replica: Replica, variables: NodeJS.ProcessEnv): void {
   const { env } = process

@@ -30,6 +30,7 @@ before(async () => {
   await cluster.addShards([1, 2])
   await cluster.waitUntilBalanced()
   await succeed('settings', 'set', 'passkeys=optional')
+  cluster.watchHealth()
 })
 
 after(async () => {

@@ -78,10 +78,7 @@ export class TestDeployment {
     const { replicas = 1, flags = [], restoreFrom } = options
     const deployment = new TestDeployment(shardCount, flags)
     const { cluster, folder } = deployment
-    t.after(async () => {
-      await Promise.all(Array.from(cluster.shards.values(), (shard) => shard.killAll()))
-      rmSync(folder, { recursive: true })
-    })
+    t.after(() => cluster.killAll().finally(() => rmSync(folder, { recursive: true })))
     const start = (id: number, more: string[] = []) =>
       cluster.startShard(id, id === shardCount - 1 ? replicas : 1, more)
     const others = Array.from({ length: shardCount - 1 }, (_, i) => i + 1)
@@ -90,6 +87,7 @@ export class TestDeployment {
     await cluster.addShards(others)
     await deployment.succeeds('shards rebalance --wait')
     deployment.succeededCommands.length = 0
+    cluster.watchHealth()
     return deployment
   }
 

@@ -41,8 +41,17 @@ groups:
           severity: warning
         annotations:
           summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.skep_cluster $labels.job }} has not been healthy for 5 minutes"
-          description: A replica is down, a disk is full, or a shard lacks the latest configuration. skep ctl status says which.
+          description: A replica is down, a disk is full, requests fail, or a shard lacks the latest configuration. skep ctl status says which.
           runbook: docs/kubernetes/runbooks.md#skepunhealthy
+      - alert: SkepRequestsFailing
+        expr: max by (namespace, job, skep_cluster, problem) (skep_health_problems{problem=~"disk_stalled|commits_stalled|disk_slow|table_full|http_full|overloaded|requests_failing"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Requests to {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.skep_cluster $labels.job }} fail: {{ $labels.problem }}"
+          description: Some clients are not served, through no fault of their own. skep ctl status names the replica.
+          runbook: docs/kubernetes/runbooks.md#skeprequestsfailing
       - alert: SkepReplicaNotServing
         expr: skep_serving == 0
         for: 5m

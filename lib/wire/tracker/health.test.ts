@@ -6,7 +6,7 @@ import fc from 'fast-check'
 import { describeHealth, healthOf, type ReplicaState, type ShardState } from './health.ts'
 
 const UP = { voter: true, reachable: true, serving: true }
-/** Replicas by letter: up, dead, waiting for a lease, full disk, learner, dead learner. */
+/** Replicas by letter: up, dead, waiting for a lease, full disk, learner, dead learner, leader, stalled, flooded. */
 const REPLICAS: Record<string, ReplicaState> = {
   U: UP,
   d: { voter: true },
@@ -14,6 +14,9 @@ const REPLICAS: Record<string, ReplicaState> = {
   f: { ...UP, diskFailing: true },
   L: { ...UP, voter: false },
   l: {},
+  P: { ...UP, isLeader: true },
+  s: { ...UP, fault: 'commits_stalled' },
+  o: { ...UP, fault: 'overloaded' },
 }
 
 function shard(letters: string, slots = 1024, id = 0): ShardState {
@@ -49,6 +52,15 @@ for (const [letters, expected] of Object.entries({
   Uff: 'outage 1024 disk_full',
   Ufd: 'outage 1024 disk_full',
   lll: 'outage 1024 unreachable',
+  s: 'outage 1024 commits_stalled',
+  ssd: 'outage 1024 commits_stalled',
+  UUs: 'degraded 0 commits_stalled',
+  ooo: 'degraded 0 overloaded',
+  sdd: 'outage 1024 no_quorum',
+  // The view of a follower that reaches only the leader.
+  UPddd: 'degraded 0 replica_down not_fault_tolerant',
+  Pdd: 'outage 1024 no_quorum',
+  Pfd: 'outage 1024 disk_full',
 }))
   test(`a shard with the replicas ${letters} is ${expected}`, () =>
     assert.equal(summaryOf(shard(letters)), expected))
@@ -59,6 +71,13 @@ test('counts the slots of all unavailable shards, and names the problem of each'
     'outage: 682 of 1,024 slots are unavailable',
     'shard 1: no quorum without r1, r2',
     'shard 2: no replica responds (10.0.2.1:5560)',
+  ])
+})
+
+test('does not say that all torrents are served while requests fail', () => {
+  assert.deepEqual(describeHealth(healthOf([shard('UUo')])), [
+    'degraded: some requests fail',
+    'requests are dropped because of a flood or overload on r2',
   ])
 })
 
@@ -87,7 +106,7 @@ test('a deployment with any faulty replica is not healthy', () => {
   fc.assert(
     fc.property(letters, letters, (first, second) => {
       const { state } = healthOf([shard(first, 512), shard(second, 512, 1)])
-      assert.ok(state !== 'healthy' || /^[UL]+$/.test(first + second))
+      assert.ok(state !== 'healthy' || /^[ULP]+$/.test(first + second))
     }),
   )
 })

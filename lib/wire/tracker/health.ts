@@ -8,7 +8,7 @@ export const SLOT_COUNT = 1024
 /** The fields of `ShardReplica` that matter for health. As in protobuf JSON, an absent flag is false. */
 export type ReplicaState = Partial<
   Record<'name' | 'address' | 'fault', string> &
-    Record<'voter' | 'reachable' | 'serving' | 'diskFailing', boolean>
+    Record<'voter' | 'reachable' | 'serving' | 'diskFailing' | 'isLeader', boolean>
 >
 
 /** The fields of `Shard` that matter for health. */
@@ -20,15 +20,16 @@ export type ShardState = {
 }
 
 /** The values of `ReplicaState.fault`: why a replica fails requests that are not the client's fault. */
-const FAULTS = [
-  'disk_stalled',
-  'commits_stalled',
-  'table_full',
-  'http_full',
-  'overloaded',
-  'requests_failing',
-] as const
-export type ReplicaFault = (typeof FAULTS)[number]
+const FAULT_MESSAGES = {
+  disk_stalled: (names: string) => `writes to the disk are stalled on ${names}`,
+  commits_stalled: (names: string) => `changes are not committed in time on ${names}`,
+  disk_slow: (names: string) => `the disk is too slow on ${names}`,
+  table_full: (names: string) => `new peers are not stored: the swarm table is full on ${names}`,
+  http_full: (names: string) => `connections are refused: the HTTP port is full on ${names}`,
+  overloaded: (names: string) => `requests are dropped because of a flood or overload on ${names}`,
+  requests_failing: (names: string) => `requests have failed in the last 10 s on ${names}`,
+}
+export type ReplicaFault = keyof typeof FAULT_MESSAGES
 
 export const HEALTH_STATES = ['healthy', 'degraded', 'outage', 'unknown'] as const
 
@@ -65,12 +66,7 @@ export const HEALTH_MESSAGES = {
     disk_failing: (names: string) => `the disk is full or failing on ${names}`,
     not_fault_tolerant: () => 'one more failure loses the quorum',
     config_behind: () => 'the latest configuration is not in effect yet',
-    disk_stalled: (names: string) => `a write to the disk hangs on ${names}`,
-    commits_stalled: (names: string) => `changes are not committed in time on ${names}`,
-    table_full: (names: string) => `new peers are not stored: the swarm table is full on ${names}`,
-    http_full: (names: string) => `connections are refused: the HTTP port is full on ${names}`,
-    overloaded: (names: string) => `requests are dropped because of a flood or overload on ${names}`,
-    requests_failing: (names: string) => `requests have failed in the last 10 s on ${names}`,
+    ...FAULT_MESSAGES,
   },
 }
 
@@ -84,9 +80,14 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
     if (slots + replicas.length === 0) continue
     const add = (kind: Problem['kind'], affected: readonly ReplicaState[] = []) =>
       problems.push({ kind, shard: id, replicas: affected.map(({ name, address = '' }) => name || address) })
-    const unreachable = replicas.filter(({ reachable }) => !reachable)
     const down = replicas.filter(({ serving }) => !serving)
     const failing = replicas.filter(({ diskFailing }) => diskFailing)
+    // A follower may reach only the leader. Their leases then prove that the leader reaches a majority.
+    const hasQuorum =
+      failing.length === 0 &&
+      replicas.length - down.length > 1 &&
+      replicas.some(({ isLeader, serving }) => isLeader && serving)
+    const unreachable = replicas.filter(({ reachable }) => !reachable && !hasQuorum)
     if (unreachable.length === replicas.length) add('unreachable', unreachable)
     else if (spareVotersOf(replicas, unreachable) < 0) add('no_quorum', unreachable)
     else if (spareVotersOf(replicas, [...unreachable, ...failing]) < 0) add('disk_full', failing)
@@ -102,7 +103,7 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
       )
         add('not_fault_tolerant')
     }
-    for (const kind of FAULTS) {
+    for (const kind of Object.keys(FAULT_MESSAGES) as ReplicaFault[]) {
       const affected = replicas.filter(({ reachable, fault }) => reachable && fault === kind)
       if (affected.length > 0) add(kind, affected)
     }
@@ -139,8 +140,7 @@ export function describeHealth(
   messages = HEALTH_MESSAGES,
   format: (n: number) => string = formatNumber,
 ): [string, ...string[]] {
-  const failsRequests =
-    state === 'degraded' && problems.some(({ kind }) => FAULTS.includes(kind as ReplicaFault))
+  const failsRequests = state === 'degraded' && problems.some(({ kind }) => kind in FAULT_MESSAGES)
   return [
     isSharded && state === 'outage'
       ? messages.slots(format(unavailableSlots), format(SLOT_COUNT))

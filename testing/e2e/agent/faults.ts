@@ -65,6 +65,7 @@ const leaderKillScenario: Scenario = {
     try {
       replicas.bootstrap(REPLICA_COUNT)
       await replicas.waitUntilServing(BOOTSTRAP_TIMEOUT_MS)
+      replicas.watchHealth()
       const leader = (await replicas.leader())!
       const others = replicas.all.filter((one) => one !== leader)
       const urls = [leader, ...others].map(({ address }) => `udp://${address}:${UDP_PORT}/announce`)

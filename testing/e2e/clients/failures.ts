@@ -152,7 +152,7 @@ export class FaultyTracker {
 
   constructor(failure: string, hosts: readonly Host[], folder: string, hashes: readonly string[]) {
     this.fault = FAULTS[failure]!
-    this.replicas = new Replicas(folder, hosts, false, [])
+    this.replicas = new Replicas(folder, hosts, false, []).watchHealth()
     this.replicas.extraFlags = this.fault.options?.({ folder, hashes }) ?? []
     this.context = { replicas: this.replicas, at: () => this.replicas.all[0]!, folder, hashes }
     this.replicas.bootstrap(hosts.length)

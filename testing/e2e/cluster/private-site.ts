@@ -290,6 +290,7 @@ export async function runPrivateSiteScenarios(suite: Suite, seed: number, minute
       '--backup-credentials=on',
     ],
   })
+  cluster.watchHealth()
   try {
     await suite.scenario('passkey import', () => importUsers(cluster, folder))
     if (suite.failed.length > 0) return

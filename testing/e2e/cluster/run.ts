@@ -104,6 +104,7 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
     replicas.bootstrap(options.replicas)
     await client.open(options.sources)
     await replicas.waitUntilServing()
+    replicas.watchHealth()
     load.start()
     await client.acknowledged(ACKS_BETWEEN_ROUNDS, RECOVERY_TIMEOUT_MS)
     while (rounds.length < options.rounds && performance.now() < options.untilMs) {
@@ -131,7 +132,7 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
         ),
       )
     }
-    await replicas.killAll()
+    await replicas.killAll().catch((error: Error) => faults.push(error.message))
   }
   const { checkedResponseCount, acknowledged, errors } = history
   return { rounds, responses: checkedResponseCount, acknowledged, errors: Object.fromEntries(errors), faults }

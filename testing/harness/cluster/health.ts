@@ -26,6 +26,7 @@ export class HealthWatcher {
   private readonly client: ProbingClient
   private readonly timer: NodeJS.Timeout
   private readonly replicasBeingRead = new Set<Replica>()
+  private readonly probes: Promise<void>[] = []
   private isSharded = false
 
   /** Starts watching the replicas that `listReplicas` returns at each moment. */
@@ -33,7 +34,7 @@ export class HealthWatcher {
     this.client = client ?? ((replica) => this.leaveSwarms(replica))
     this.timer = setInterval(() => {
       for (const replica of listReplicas()) {
-        void this.probe(replica)
+        this.probes.push(this.probe(replica))
         if (!this.replicasBeingRead.has(replica)) void this.readDisplays(replica)
       }
     }, INTERVAL_MS).unref()
@@ -45,9 +46,11 @@ export class HealthWatcher {
     return this.checker.takeViolations()
   }
 
-  /** Stops watching, and throws if a display has contradicted the clients. */
-  stopAndAssert(): void {
-    assert.deepEqual(this.stop().slice(0, 5), [])
+  /** Like `stop`, but first waits for the probes in flight, so that none reaches a replica afterwards. */
+  async finish(): Promise<string[]> {
+    clearInterval(this.timer)
+    await Promise.all(this.probes)
+    return this.stop()
   }
 
   private async probe(replica: Replica): Promise<void> {
@@ -101,4 +104,9 @@ export class HealthWatcher {
       if (text !== undefined && members.length > 0)
         this.checker.addReading({ replica: replica.name, display, text, members, fromMs, toMs })
   }
+}
+
+/** Throws if a watcher has found violations. */
+export function assertHonestHealth(violations: readonly string[] = []): void {
+  assert.ok(violations.length === 0, violations.slice(0, 5).join('\n'))
 }

@@ -12,6 +12,7 @@ import { THIS_TREE, type Tree } from '../release.ts'
 import { callControl, startTracker, trackerStats, waitForTrackerReady, writeNetworkKey } from '../tracker.ts'
 import { until } from '../wait.ts'
 import type { ReplicaEndpoint } from './client.ts'
+import { assertHonestHealth, HealthWatcher } from './health.ts'
 
 const DEFAULT_PORTS = {
   udpPort: 6969,
@@ -106,6 +107,7 @@ export class Replicas {
   extraFlags: readonly string[]
   /** Adapts the flags of a replica that is about to start on the version in `tree`. */
   flagsOf: (tree: Tree, flags: readonly string[]) => readonly string[] = (_, flags) => flags
+  private healthWatcher: HealthWatcher | undefined
   private readonly freeSlots: ReplicaSlot[]
   readonly keyFile: string
   /** The control API token that is derived from the network key. */
@@ -224,6 +226,12 @@ export class Replicas {
       detached: this.detached,
       extraFlags: this.flagsOf(tree, [...flags, ...this.extraFlags, ...args]),
     }).program
+  }
+
+  /** Compares the displayed health with what probing clients get. `stop` and `killAll` throw if they differ. */
+  watchHealth(): this {
+    this.healthWatcher = new HealthWatcher(() => this.all)
+    return this
   }
 
   running(): Replica[] {
@@ -380,13 +388,17 @@ export class Replicas {
   }
 
   async stop(): Promise<void> {
+    const violations = this.healthWatcher?.stop()
     await Promise.all(this.all.map((replica) => this.stopCleanly(replica)))
+    assertHonestHealth(violations)
   }
 
   async killAll(): Promise<void> {
+    const violations = this.healthWatcher?.stop()
     await Promise.all(this.all.map((replica) => this.kill(replica)))
     for (const { folder, small } of [...this.freeSlots, ...this.all])
       if (small) spawnSync('umount', ['-l', folder])
+    assertHonestHealth(violations)
   }
 }
 

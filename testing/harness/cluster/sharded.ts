@@ -1,6 +1,7 @@
 // A sharded deployment of replica processes on free loopback ports.
 
 import { until } from '../wait.ts'
+import { assertHonestHealth, HealthWatcher } from './health.ts'
 import { type LaunchOptions, type Replica, Replicas, replicaAddressOf } from './replicas.ts'
 
 /** Generous, because processes are slow on a busy machine and a stuck migration fails with any timeout. */
@@ -20,12 +21,19 @@ export type ShardList = {
 
 export class ShardedCluster {
   readonly shards = new Map<number, Replicas>()
+  private healthWatcher: HealthWatcher | undefined
   private readonly folder: string
   private readonly options: LaunchOptions
 
   constructor(folder: string, options: LaunchOptions = {}) {
     this.folder = folder
     this.options = options
+  }
+
+  /** Like `Replicas.watchHealth`, for all shards. */
+  watchHealth(): this {
+    this.healthWatcher = new HealthWatcher(() => this.replicas)
+    return this
   }
 
   get token(): string {
@@ -97,6 +105,14 @@ export class ShardedCluster {
   }
 
   async stop(): Promise<void> {
+    const violations = this.healthWatcher?.stop()
     await Promise.all([...this.shards.keys()].map((id) => this.stopShard(id)))
+    assertHonestHealth(violations)
+  }
+
+  async killAll(): Promise<void> {
+    const violations = this.healthWatcher?.stop()
+    await Promise.all(Array.from(this.shards.values(), (shard) => shard.killAll()))
+    assertHonestHealth(violations)
   }
 }

@@ -191,6 +191,8 @@ export class ControlServer {
       routes: options.registerRoutes,
       readMaxBytes: MAX_REQUEST_BYTES,
       grpcWeb: true,
+      // Compression runs in the thread pool, which a hung disk can block. The status must not wait for it.
+      compressMinBytes: 256 * 1024,
       contextValues: (request) =>
         createContextValues().set(CALLER_CONTEXT_KEY, this.callersByRequest.get(request)!),
       // Check the caller's role before the request body is read.

@@ -18,6 +18,9 @@ const MAX_FAILED_SHARE = 0.01
  */
 const MAX_COMMIT_MS = 4000
 
+/** If syncs take longer than this on average, the disk is named as the cause of failures. */
+const SLOW_SYNC_SECONDS = 0.5
+
 export type ResultCounters = Record<'announces' | 'scrapes', CountsByProtocol> & {
   readonly udp: Record<UdpCounter, number>
   readonly http: Record<string, number> | undefined
@@ -34,15 +37,17 @@ export class ResultMeter {
   /** Call it once per second, from the time that the replica first serves. */
   update(counters: ResultCounters, store: Store, status: ReplicaStatus): void {
     const { changeWaitMs, diskWaitMs, requestTimeoutMs } = status
-    const sample = sampleOf(counters, store)
+    const sample = sampleOf(counters, store, status)
     if (this.samples.push(sample) > WINDOW_UPDATES + 1) this.samples.shift()
     const recent = (name: keyof typeof sample): number => sample[name] - this.samples[0]![name]
     const failed = recent('overloaded') + recent('unserved')
     this.failedShare = Math.min(1, (failed + recent('unstored')) / (failed + recent('served') || 1))
     this.isStalled = changeWaitMs > requestTimeoutMs + MAX_COMMIT_MS
+    const isDiskSlow = recent('syncExcess') > 0
     if (diskWaitMs > requestTimeoutMs) this.fault = 'disk_stalled'
     else if (this.isStalled || (changeWaitMs > requestTimeoutMs && recent('committed') === 0))
-      this.fault = 'commits_stalled'
+      this.fault = isDiskSlow ? 'disk_stalled' : 'commits_stalled'
+    else if (isDiskSlow && (recent('unserved') > 0 || !status.serving)) this.fault = 'disk_slow'
     // In a nearly full table, the joins of the busiest addresses are shed before they can be refused.
     else if (recent('unstored') > 0 || (store.isNearlyFull && recent('overloaded') > 0))
       this.fault = 'table_full'
@@ -53,12 +58,14 @@ export class ResultMeter {
 }
 
 /** Returns totals since the start. The requests that a client got wrong are in none of them. */
-function sampleOf({ announces, scrapes, udp, http }: ResultCounters, store: Store) {
+function sampleOf({ announces, scrapes, udp, http }: ResultCounters, store: Store, status: ReplicaStatus) {
   const count = (...outcomes: OutcomeName[]) => totalOf(announces, outcomes) + totalOf(scrapes, outcomes)
   return {
     served: count('served', 'committed'),
     committed: count('committed'),
     unstored: store.readCounter('peers_refused_full') + store.readCounter('torrents_refused_full'),
+    // This grows only while the average sync is slow.
+    syncExcess: status.totalLogSyncSeconds - status.logSyncCount * SLOW_SYNC_SECONDS,
     portFull: http?.connectionsRefused ?? 0,
     overloaded: count('shed', 'rate_limited', 'busy') + udp.socketDrops + udp.backlogDropped,
     unserved:

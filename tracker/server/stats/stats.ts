@@ -4,7 +4,6 @@
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import type { Logger } from '@skep/runtime/log.ts'
-import { formatNumber } from '@skep/wire/format.ts'
 import {
   type MemberSchema,
   Role,
@@ -35,8 +34,8 @@ import { rejectedConnectionWarnings } from './rejected-connections.ts'
 import type { PeerTotalsScanner } from './table-scan.ts'
 import type { Ticker } from './tick.ts'
 
-/** The status warns of a member whose wall clock differs by more than this. */
-const MAX_CLOCK_OFFSET_MS = 5000
+/** The status warns of a member whose wall clock differs by more than this. A reading is up to 3 s old. */
+const MAX_CLOCK_OFFSET_MS = 10_000
 
 /** The parts of a running replica that statistics and probes read. */
 export type StatsSources = {
@@ -350,14 +349,14 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus & { silentMs: n
   if (status.shortIdConflictMessage !== '') warnings.push(status.shortIdConflictMessage)
   for (const { name, address } of status.membersWithNewAddress)
     warnings.push(`${name} has moved to ${address}; the leader will update its address automatically`)
-  for (const { name, connectionState, connectionDetail, clockOffsetMs } of status.members) {
+  for (const { name, connectionState, connectionDetail } of status.members)
     if (connectionState === 'refused')
       warnings.push(`${name} rejects connections from this replica: ${connectionDetail}`)
+  for (const { name, clockOffsetMs } of [...status.members, ...status.shardClocks])
     if (Math.abs(clockOffsetMs) > MAX_CLOCK_OFFSET_MS)
       warnings.push(
-        `the clock of ${name} differs from this replica's by ${formatNumber(Math.round(Math.abs(clockOffsetMs) / 1000))} s, so passkeys expire at different times; synchronize the clocks`,
+        `the clock of ${name} differs from this replica's by about ${Math.round(Math.abs(clockOffsetMs) / 1000)} s, so passkeys expire at different times; synchronize the clocks`,
       )
-  }
   if (status.consistency === 'relaxed')
     warnings.push('--consistency relaxed: acknowledged changes may be lost if a replica fails')
   for (const [label, used, capacity] of [

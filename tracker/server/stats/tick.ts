@@ -102,10 +102,8 @@ function refillShortIntervalBudget({ servingState, config }: StatsSources): void
   )
 }
 
-function readinessNotes({ accessFiles, store }: StatsSources, fault: string): string {
-  return [fault, ...Object.values(accessFiles.errorsByList()), ...tableNearlyFullNotes(store)]
-    .filter((note) => note !== '')
-    .join('; ')
+function readinessNotes({ accessFiles }: StatsSources, fault: string): string {
+  return [fault, ...Object.values(accessFiles.errorsByList())].filter((note) => note !== '').join('; ')
 }
 
 export function startTicker(sources: StatsSources) {
@@ -245,14 +243,4 @@ async function raiseClusterVersion({ replica, log }: StatsSources, from: number,
       { from, to },
       `cluster version raised to ${to}; a rollback to older releases is no longer possible`,
     )
-}
-
-/** Returns a note for the readiness response if the table is nearly full. It does not affect readiness. */
-function tableNearlyFullNotes(store: Store): string[] {
-  return store.isNearlyFull
-    ? [
-        'the swarm table is nearly full: once it is full, peers of new torrents get a response but are not stored, so ' +
-          'they cannot find each other (counted in peers_refused_full and torrents_refused_full)',
-      ]
-    : []
 }

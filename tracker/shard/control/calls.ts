@@ -37,6 +37,8 @@ export type Gossip = Registration & {
   readonly incoming: Pick<Migration, 'fromSerial' | 'attempt'> | null
   /** Why the shard cannot import slots now, or ''. */
   readonly importBlocker: string
+  /** The sender's Unix time in milliseconds. Older releases do not send it. */
+  readonly wallClockMs?: number
 }
 
 export type ReplicaReport = {

@@ -96,6 +96,7 @@ export class ShardNode extends ShardCaller {
       isMigrating: incoming !== null || outgoing !== null,
       incoming: incoming && { fromSerial: incoming.fromSerial, attempt: incoming.attempt },
       importBlocker: importBlocker(routes, 0, []),
+      wallClockMs: Date.now(),
     }
   }
 

@@ -70,6 +70,7 @@ for (const rule of RULES)
       ),
       [],
     )
+    if (FAULT_RULES.includes(rule)) await deployment.checkHealth()
   })
 
 /** Runs all cells of a rule at the same time. Returns the errors of the cells that failed. */

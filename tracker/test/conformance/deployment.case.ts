@@ -7,6 +7,8 @@ import { randomBytes } from 'node:crypto'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { assertHonestHealth, HealthWatcher } from '@skep/testing/harness/cluster/health.ts'
 import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
@@ -17,6 +19,8 @@ import { type Announce, type Connection, PROTOCOLS } from './protocols.case.ts'
 export const WAIT_MS = 30_000
 /** Longer than the default request timeout of 3.5 s. */
 export const PAST_DEADLINE_MS = 5000
+/** Long enough to find an outage that is still reported although clients succeed. */
+const HEALTH_CHECK_MS = 8500
 
 export function randomId(): Uint8Array<ArrayBuffer> {
   return new Uint8Array(randomBytes(20))
@@ -124,6 +128,13 @@ export class Deployment {
     }
     for (const shard of this.cluster.shards.values()) await shard.waitUntilReady()
     await this.waitForConfiguration()
+  }
+
+  /** Compares the displayed health with probing clients. It runs after a rule, whose counts must be exact. */
+  async checkHealth(): Promise<void> {
+    const watcher = new HealthWatcher(() => this.cluster.replicas)
+    await sleep(HEALTH_CHECK_MS)
+    assertHonestHealth(await watcher.finish())
   }
 
   async resetExpectedCounts(): Promise<void> {

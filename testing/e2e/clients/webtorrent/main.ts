@@ -116,6 +116,7 @@ await runSuite(command, {
   async run(suite) {
     const packages = await webTorrentPackages()
     const replicas = new Replicas(suite.folder, await buildNetwork(['r0', 'r1', 'r2']), false, [])
+    replicas.watchHealth()
     // Chromium exposes only the address of the default route to pages, so add one.
     spawnSync('ip', ['route', 'add', 'default', 'dev', 'hub'])
     replicas.bootstrap(3)

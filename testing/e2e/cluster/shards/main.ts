@@ -89,7 +89,7 @@ await runSuite<Options>(command, {
       '--udp-max-response-size=1472B',
       '--memory=64MiB',
     ]
-    const cluster = new ShardedCluster(folder, { extraFlags: flags })
+    const cluster = new ShardedCluster(folder, { extraFlags: flags }).watchHealth()
     const resharding = new Resharding(cluster, options.seed, options.rate)
     const small = options.full ? 3 : 1
     try {

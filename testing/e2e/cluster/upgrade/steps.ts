@@ -116,6 +116,7 @@ class UpgradeRun {
     replicas.tree = older
     replicas.bootstrap(3)
     await replicas.waitUntilServing()
+    replicas.watchHealth()
     this.users.start()
     await this.runStep('three replicas of the older version', async () => {})
     const oldClusterVersion = (await replicas.status(await this.waitForLeader()))!.raft!.clusterVersion!
@@ -216,7 +217,7 @@ class UpgradeRun {
           ({ name }) => `last log line of ${name}: ${logTail(join(folder, `${name}.log`), 1)}`,
         ),
       )
-    await replicas.killAll()
+    await replicas.killAll().catch((error: Error) => faults.push(error.message))
     const { checkedResponseCount, acknowledged } = history
     this.notes.push(`${checkedResponseCount} responses checked, ${acknowledged} announces acknowledged`)
     return faults

@@ -48,7 +48,7 @@ class LanFixture {
     this.folder = folder
     this.clientHost = client
     this.wrongKeyHost = wrongKeyHost
-    this.replicas = new Replicas(folder, slots, false, ['--prefer-highest', 'off'])
+    this.replicas = new Replicas(folder, slots, false, ['--prefer-highest', 'off']).watchHealth()
     this.clients = [
       startGroupClient(client.enter, client.address4),
       startGroupClient(client.enter, client.address6, { group: IPV6_MULTICAST_GROUP }),

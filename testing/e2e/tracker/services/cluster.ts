@@ -21,6 +21,7 @@ export async function testClusterApi(_: RunningTracker, folder: string): Promise
   const cluster = await Replicas.startLocal(dataDir, 3, {
     extraFlags: ['--keepalive=300ms', '--prefer-highest=off'],
   })
+  cluster.watchHealth()
   const steps: StepResult[] = []
   const step = async (name: string, run: () => Promise<unknown>): Promise<void> => {
     steps.push(await runStep(name, run))

@@ -486,8 +486,9 @@ export declare type Member = Message<"skep.cluster.v1.Member"> & {
   serving: boolean;
 
   /**
-   * Why the member fails requests that are not the client's fault: disk_stalled, commits_stalled, table_full,
-   * http_full, overloaded or requests_failing. Empty if it fails none, or if its version does not report it.
+   * Why the member fails requests that are not the client's fault: disk_stalled, commits_stalled, disk_slow,
+   * table_full, http_full, overloaded or requests_failing. Empty if it fails none, or if its version does not
+   * report it.
    *
    * @generated from field: string fault = 22;
    */
