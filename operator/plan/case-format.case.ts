@@ -268,7 +268,7 @@ function statusReportFromCase(
   const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
   for (const { key } of flags)
     if (
-      !/^(joining|removed|cluster|term|leader|changing|age|keys|commit|last|notready|draining|voters|id)$/.test(
+      !/^(joining|removed|cluster|term|leader|changing|age|keys|commit|last|notready|fault|draining|voters|id)$/.test(
         key,
       )
     )

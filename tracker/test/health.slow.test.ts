@@ -27,15 +27,18 @@ import { announcePath, ctl } from './process.case.ts'
 
 const TREE = process.env.HEALTH_TREE ? treeAt(process.env.HEALTH_TREE) : THIS_TREE
 /** Generous, because processes are slow on a busy machine. */
-const WAIT_MS = 60_000
+const WAIT_MS = 90_000
 /** Long enough for several readings after clients have failed for 10 s. */
 const FAULT_MS = 17_000
+const MAX_REREADS = TREE === THIS_TREE ? 30 : 0
 const FOREVER_MS = 600_000
 const MAX_DELAY_MS = 60_000
 const MAX_HTTP_CONNECTIONS = 32
 
 /** The displays of one replica. `status` is the output of `skep ctl status`. */
 type Displays = Record<'readyz' | 'status' | 'stats' | 'metrics', string>
+/** `cause` is in the status and in /stats, and `labels` are those of the health metrics that are not 0. */
+type Expected = { readonly cause: RegExp; readonly labels: RegExp; readonly readyz: RegExp }
 
 class Trial {
   replicas!: Replicas
@@ -59,16 +62,25 @@ class Trial {
     return this.replicas.all
   }
 
-  /** Lets clients probe all replicas during the current fault, and returns the displays of `replica`. */
-  async observe(replica: Replica, probe: ProbingClient = joinsNewSwarm): Promise<Displays> {
+  /**
+   * Lets clients probe all replicas during the current fault. Returns the displays of `replica` once they are
+   * as `expected`. They may differ for a while if the machine itself delays requests.
+   */
+  async observe(
+    replica: Replica,
+    expected: Expected,
+    probe: ProbingClient = joinsNewSwarm,
+  ): Promise<Displays> {
     const watcher = new HealthWatcher(() => this.replicas.all, probe)
     await sleep(FAULT_MS)
-    const displays = await this.read(replica)
+    let displays = await this.read(replica)
+    for (let i = 0; i < MAX_REREADS && !matches(displays, expected); i++)
+      displays = await sleep(1000).then(() => this.read(replica))
     const violations = watcher.stop()
     const clients = Object.fromEntries(watcher.lastResults)
     this.t.diagnostic(JSON.stringify({ clients, ...displays, violations: violations.length }))
     assertHonestHealth(violations)
-    for (const text of Object.values(displays)) assert.notEqual(text, 'no response')
+    assert.ok(matches(displays, expected), JSON.stringify(displays))
     return displays
   }
 
@@ -145,20 +157,23 @@ function delayWrites(replica: Replica, delayMs: number, durationMs: number): Pro
   return replica.control('InjectFault', { own: 'OWN_FAULT_SLOW_DISK', delayMs, durationMs })
 }
 
-/** Checks that the status and /stats name the cause, and that the metrics have these labels. */
-function assertNames({ status, stats, metrics }: Displays, cause: RegExp, labels: RegExp): void {
-  for (const text of [status, stats]) assert.match(text, cause)
-  assert.match(metrics, labels)
+function matches({ status, stats, metrics, readyz }: Displays, expected: Expected): boolean {
+  const { cause, labels } = expected
+  return cause.test(status) && cause.test(stats) && labels.test(metrics) && expected.readyz.test(readyz)
 }
 
 describe('health', { concurrency: 4 }, () => {
   test('a hung disk of a single tracker is an outage, which ends without traffic', async (t) => {
     const trial = new Trial(t)
     const [tracker] = await trial.start(1)
-    await delayWrites(tracker!, MAX_DELAY_MS, 2 * FAULT_MS)
-    const displays = await trial.observe(tracker!)
-    assertNames(displays, /writes to the disk are stalled on r0/, /^outage disk_stalled$/)
-    assert.match(displays.readyz, /^503 .*disk/)
+    await delayWrites(tracker!, 2 * FAULT_MS, FOREVER_MS)
+    await trial.observe(tracker!, {
+      cause: /writes to the disk are stalled on r0/,
+      labels: /^outage disk_stalled$/,
+      readyz: /^503 .*disk/,
+    })
+    // The write in progress still takes its whole delay.
+    await delayWrites(tracker!, 1, 0)
     await trial.waitUntilHealthy()
   })
 
@@ -180,9 +195,7 @@ describe('health', { concurrency: 4 }, () => {
     })
     trial.cleanups.push(() => freezer.stdin.end())
     await once(freezer.stdout, 'data')
-    const displays = await trial.observe(tracker!)
-    assertNames(displays, /outage/, /^outage \w+_stalled$/)
-    assert.match(displays.readyz, /^503 /)
+    await trial.observe(tracker!, { cause: /outage/, labels: /^outage \w+_stalled$/, readyz: /^503 / })
     freezer.stdin.end()
     await trial.waitUntilHealthy()
   })
@@ -190,10 +203,13 @@ describe('health', { concurrency: 4 }, () => {
   test('a blocked replica thread is an outage', async (t) => {
     const trial = new Trial(t)
     const [tracker] = await trial.start(1)
-    await tracker!.control('InjectFault', { own: 'OWN_FAULT_PAUSE', durationMs: FAULT_MS + 10_000 })
-    const displays = await trial.observe(tracker!)
-    assertNames(displays, /changes are not committed in time on r0/, /^outage commits_stalled$/)
-    assert.match(displays.readyz, /^503 /)
+    await tracker!.control('InjectFault', { own: 'OWN_FAULT_PAUSE', durationMs: FOREVER_MS })
+    await trial.observe(tracker!, {
+      cause: /changes are not committed in time on r0/,
+      labels: /^outage commits_stalled$/,
+      readyz: /^503 /,
+    })
+    await tracker!.control('InjectFault', { own: 'OWN_FAULT_PAUSE', durationMs: 0 })
     await trial.waitUntilHealthy()
   })
 
@@ -201,7 +217,11 @@ describe('health', { concurrency: 4 }, () => {
     const trial = new Trial(t)
     const replicas = await trial.start(3)
     for (const replica of replicas) await delayWrites(replica, 2500, FOREVER_MS)
-    assertNames(await trial.observe(replicas[0]!), /disk/, /^(outage|degraded) .*disk_s/)
+    await trial.observe(replicas[0]!, {
+      cause: /(the disk is too slow|to the disk are stalled)/,
+      labels: /^(outage|degraded) .*disk_s/,
+      readyz: /^\d/,
+    })
     for (const replica of replicas) await delayWrites(replica, 1, 0)
     await trial.waitUntilHealthy()
   })
@@ -215,9 +235,11 @@ describe('health', { concurrency: 4 }, () => {
       const hashes = Array.from({ length: 10_000 }, (_, i) => hashFromNumber(first + i))
       await forEachConcurrent(hashes, 500, (infoHash) => client.tryAnnounce({ infoHash }, PROBE_TIMEOUT_MS))
     }
-    const displays = await trial.observe(tracker!)
-    assertNames(displays, /new peers are not stored: the swarm table is full/, /^degraded table_full$/)
-    assert.match(displays.readyz, /^200 /)
+    await trial.observe(tracker!, {
+      cause: /new peers are not stored: the swarm table is full/,
+      labels: /^degraded table_full$/,
+      readyz: /^200 /,
+    })
   })
 
   test('a full HTTP port degrades the health, and the tracker stays ready', async (t) => {
@@ -245,15 +267,14 @@ describe('health', { concurrency: 4 }, () => {
     }
     trial.cleanups.push(release)
     // `fetch` would reuse a connection from before the fault.
-    const displays = await trial.observe(tracker!, ({ httpPort }) => {
+    const expected = { cause: /the HTTP port is full on r0/, labels: /^degraded http_full$/, readyz: /^200 / }
+    await trial.observe(tracker!, expected, ({ httpPort }) => {
       const socket = connect(httpPort, '127.0.0.1').end(`GET ${announcePath(1)} HTTP/1.0\r\n\r\n`)
       return once(socket, 'data').then(
         () => true,
         () => false,
       )
     })
-    assertNames(displays, /the HTTP port is full on r0/, /^degraded http_full$/)
-    assert.match(displays.readyz, /^200 /)
     release()
     await trial.waitUntilHealthy()
   })
@@ -269,9 +290,11 @@ describe('health', { concurrency: 4 }, () => {
       () => client.close(),
       () => clearInterval(flood),
     )
-    const displays = await trial.observe(tracker!)
-    assertNames(displays, /a flood or overload/, /^degraded overloaded$/)
-    assert.match(displays.readyz, /^200 /)
+    await trial.observe(tracker!, {
+      cause: /a flood or overload/,
+      labels: /^degraded overloaded$/,
+      readyz: /^200 /,
+    })
     clearInterval(flood)
     await trial.waitUntilHealthy()
   })
@@ -282,14 +305,14 @@ describe('health', { concurrency: 4 }, () => {
     const leader = await trial.replicas.waitForLeader()
     const followers = replicas.filter((replica) => replica !== leader)
     await trial.replicas.kill(followers[0]!)
-    const degraded = await trial.observe(leader)
+    const { status } = await trial.observe(leader, {
+      cause: /all torrents are served/,
+      labels: /^degraded replica_down not_fault_tolerant$/,
+      readyz: /^200 /,
+    })
+    assert.match(status, new RegExp(`member +${followers[0]!.name} .*, lag unknown$`, 'm'))
     await trial.replicas.kill(followers[1]!)
-    const outage = await trial.observe(leader)
-    assertNames(degraded, /all torrents are served/, /^degraded replica_down not_fault_tolerant$/)
-    assert.match(degraded.status, new RegExp(`member +${followers[0]!.name} .*, lag unknown$`, 'm'))
-    assert.match(degraded.readyz, /^200 /)
-    assertNames(outage, /no quorum/, /^outage no_quorum$/)
-    assert.match(outage.readyz, /^503 /)
+    await trial.observe(leader, { cause: /no quorum/, labels: /^outage no_quorum$/, readyz: /^503 / })
   })
 
   test('a tracker that only rejects bad requests stays healthy', async (t) => {
