@@ -26,12 +26,15 @@ export type Reading = {
 /** How long clients must have failed or succeeded, and the longest pause between their requests. */
 const FAILURE = { succeeded: false, forMs: 10_000, maxGapMs: 5000 }
 const SUCCESS = { succeeded: true, forMs: 4000, maxGapMs: 1500 }
+/** The request that confirms a reading must follow it this closely, or a new fault could have caused its result. */
+const MAX_CONFIRMATION_DELAY_MS = 1500
+/** An outage can fall between two requests, so it is false only after this many readings in a row. */
+const FALSE_OUTAGE_READINGS = 4
 
 export class HealthChecker {
   private readonly probesByReplica = new Map<string, Probe[]>()
   private readonly readings: Reading[] = []
-  /** The displays whose last judged reading was a false outage. A single one may be a reconnection. */
-  private readonly falseOutages = new Set<string>()
+  private readonly falseOutagesByDisplay = new Map<string, number>()
 
   /** Records a request when it is sent. The caller sets its result later. */
   addProbe(replica: string, sentMs: number): Probe {
@@ -59,11 +62,12 @@ export class HealthChecker {
   private contradictionOf(reading: Reading): string {
     const { replica, display, text, members } = reading
     const key = `${replica} ${display}`
-    const wasFalseOutage = this.falseOutages.delete(key)
+    const falseOutages = (this.falseOutagesByDisplay.get(key) ?? 0) + 1
+    this.falseOutagesByDisplay.delete(key)
     if (text.startsWith('outage')) {
       if (![replica, ...members].every((member) => this.hasLasted(SUCCESS, member, reading))) return ''
-      this.falseOutages.add(key)
-      return wasFalseOutage ? 'clients succeeded at every replica' : ''
+      this.falseOutagesByDisplay.set(key, falseOutages)
+      return falseOutages >= FALSE_OUTAGE_READINGS ? 'clients succeeded at every replica' : ''
     }
     const failing = members.filter((member) => this.hasLasted(FAILURE, member, reading))
     if (failing.length === 0) return ''
@@ -80,7 +84,7 @@ export class HealthChecker {
     const first = probes.findLastIndex(({ sentMs }) => sentMs <= fromMs - result.forMs)
     for (let i = first; i >= 0 && probes[i]?.succeeded === result.succeeded; i++) {
       if (i > first && probes[i]!.sentMs - probes[i - 1]!.sentMs > result.maxGapMs) return false
-      if (probes[i]!.sentMs >= toMs) return true
+      if (probes[i]!.sentMs >= toMs) return probes[i]!.sentMs <= toMs + MAX_CONFIRMATION_DELAY_MS
     }
     return false
   }

@@ -273,7 +273,7 @@ export class Cluster {
     const client = clientNumberOfTransactionId(transaction)
     this.trace.recordEvent(nodeNumber, 'answer', client, action, transaction, member.appliedLogIndex)
     this.checkers.checkResponse(nodeNumber, member.isLeader ? member.term : 0, bytes)
-    this.healthDisplays.onResponse(node, action, transaction)
+    this.healthDisplays.onResponse(node, bytes, this.clock.now())
     const recipient = this.clients[client - 1] ?? this.floodClients.get(client)!
     this.clientNetwork.send(nodeNumber, CLIENT_NETWORK_ID_OFFSET + client, () =>
       recipient.receive(nodeNumber, to, bytes),

@@ -6,8 +6,8 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { Cluster } from './cluster.ts'
 import { runUntil, sharedRaftCoreWithRandom } from './runner/run.ts'
 
-const FAULT_STARTS_AT_MS = 6000
-const FAULT_ENDS_AT_MS = 32_000
+const FAULT_STARTS_AT_MS = 4000
+const FAULT_ENDS_AT_MS = 28_000
 
 /** The size of the cluster, and a function that starts the fault. A sync normally takes 1 ms. */
 const FAULTS: Record<string, [number, (cluster: Cluster) => void]> = {
@@ -36,9 +36,9 @@ for (const [fault, [memberCount, start]] of Object.entries(FAULTS))
     const cluster = new Cluster({
       seed: 1,
       memberCount,
-      clientCount: 14,
+      clientCount: 8 * memberCount,
       swarmCount: 2,
-      meanClientPauseMs: 150,
+      meanClientPauseMs: 200,
       silentPeersExpire: false,
       snapshotLogBytes: 2 ** 20,
       preferHighest: false,

@@ -11,7 +11,10 @@ import type { SimulatedNode } from './node.ts'
 const READ_INTERVAL_MS = 1000
 /** A reading is judged once the requests around it have their results. */
 const JUDGE_AFTER_MS = 2 * REQUEST_TIMEOUT_MS
+/** Clients do not retry before this time. */
+const PROMPT_RESPONSE_MS = 1000
 const ACTION_ANNOUNCE = 1
+const ACTION_ERROR = 3
 const EVENT_OFFSET = 80
 
 export class HealthDisplays {
@@ -32,11 +35,16 @@ export class HealthDisplays {
     this.attemptsByRequest.getOrInsert(`${node.nodeNumber} ${request.getUint32(12)}`, []).push(probe)
   }
 
-  onResponse({ nodeNumber }: SimulatedNode, action: number, transaction: number): void {
-    if (action !== ACTION_ANNOUNCE) return
-    const attempts = this.attemptsByRequest.get(`${nodeNumber} ${transaction}`) ?? []
-    // If the client has retried, the response may belong to any attempt.
-    for (const probe of attempts) probe.succeeded = attempts.length === 1 || undefined
+  onResponse({ nodeNumber }: SimulatedNode, bytes: Uint8Array, nowMs: number): void {
+    const response = new DataView(bytes.buffer, bytes.byteOffset)
+    const attempts = this.attemptsByRequest.get(`${nodeNumber} ${response.getUint32(4)}`) ?? []
+    const action = response.getUint32(0)
+    // A late response may belong to a retry, and the other errors are the client's fault.
+    for (const probe of attempts)
+      if (action === ACTION_ANNOUNCE)
+        probe.succeeded ||= nowMs - probe.sentMs < PROMPT_RESPONSE_MS || undefined
+      else if (action === ACTION_ERROR && !new TextDecoder().decode(bytes).includes('try again'))
+        probe.succeeded = undefined
   }
 
   /** Reads the displays if that is due. Returns the first violation among the older readings. */

@@ -20,7 +20,7 @@ export const WAIT_MS = 30_000
 /** Longer than the default request timeout of 3.5 s. */
 export const PAST_DEADLINE_MS = 5000
 /** Long enough to find an outage that is still reported although clients succeed. */
-const HEALTH_CHECK_MS = 8500
+const HEALTH_CHECK_MS = 10_500
 
 export function randomId(): Uint8Array<ArrayBuffer> {
   return new Uint8Array(randomBytes(20))
