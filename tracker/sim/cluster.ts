@@ -65,7 +65,7 @@ export class Cluster {
   readonly infoHashes: readonly Uint8Array[]
   readonly clientEnvironment: ClientEnvironment
   readonly nodes: SimulatedNode[] = []
-  private readonly healthDisplays = new HealthDisplays(this.nodes)
+  readonly healthDisplays = new HealthDisplays(this.nodes)
   readonly backupRestores = new SimulatedBackupRestores()
   readonly sharedPasskey = new SimulatedPasskey()
   /** If true, nodes that are due for a version upgrade wait before they restart. */

@@ -6,7 +6,7 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { Cluster } from './cluster.ts'
 import { runUntil, sharedRaftCoreWithRandom } from './runner/run.ts'
 
-const FAULT_STARTS_AT_MS = 4000
+const FAULT_STARTS_AT_MS = 5000
 const FAULT_ENDS_AT_MS = 28_000
 
 /** The size of the cluster, and a function that starts the fault. A sync normally takes 1 ms. */
@@ -54,6 +54,7 @@ for (const [fault, [memberCount, start]] of Object.entries(FAULTS))
     })
     cluster.startNodesAndClients()
     await runUntil(cluster, () => cluster.clock.now() > FAULT_STARTS_AT_MS)
+    assert.equal(cluster.healthDisplays.lastText, 'healthy')
     start(cluster)
     await runUntil(cluster, () => cluster.clock.now() > FAULT_ENDS_AT_MS)
     cluster.destroyRaftGroups()

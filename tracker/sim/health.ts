@@ -18,6 +18,8 @@ const ACTION_ERROR = 3
 const EVENT_OFFSET = 80
 
 export class HealthDisplays {
+  /** The summary that the last replica to be read has displayed. */
+  lastText = ''
   private readonly checker = new HealthChecker()
   private readonly nodes: readonly SimulatedNode[]
   private readonly attemptsByRequest = new Map<string, Probe[]>()
@@ -59,10 +61,11 @@ export class HealthDisplays {
         udp: sumCounters([frontEnd.udpEventCounts]),
         http: undefined,
       })
+      this.lastText = describeHealth(healthOf([{ slots: SLOT_COUNT, replicas }]))[0]
       this.checker.addReading({
         replica: processNameOf(node),
         display: 'the status',
-        text: describeHealth(healthOf([{ slots: SLOT_COUNT, replicas }]))[0],
+        text: this.lastText,
         members: member.memberNodeNumbers.map((number) => processNameOf(this.nodes[number - 1]!)),
         fromMs: nowMs,
         toMs: nowMs,

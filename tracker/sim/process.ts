@@ -122,7 +122,7 @@ export class SimulatedProcess {
   /** Measures what the clients get as server/stats/tick.ts does. Returns the members as the status shows them. */
   measureMemberStates(counters: ResultCounters) {
     const { components, results } = this
-    const status = collectReplicaStatus(components!, this.loop!)
+    const status = this.transport!.withConnectionStates(() => collectReplicaStatus(components!, this.loop!))
     this.hasServed ||= status.serving
     if (this.hasServed) results.update(counters, components!.swarmTable, status)
     components!.statusReports.fault = results.fault

@@ -28,6 +28,7 @@ import {
   type LocalIdentity,
   type OutgoingStream,
   type Peer,
+  type PeerStatus,
   type TransportCallbacks,
 } from '../replica/transport/frames/types.ts'
 import type { StreamConnection } from '../replica/transport/stream.ts'
@@ -115,7 +116,7 @@ export class SimulatedTransport implements ReplicaTransport {
   sendWebSocketRelay = () => false
   relayReachableMemberIds = () => []
   setFault = () => false
-  status = () => []
+  status = (): PeerStatus[] => []
   recordWrongKey = () => {}
 
   constructor(environment: NodeEnvironment, { localIdentity, callbacks, now, random }: TcpOptions) {
@@ -151,6 +152,20 @@ export class SimulatedTransport implements ReplicaTransport {
     const before = this.nodesById
     this.nodesById = new Map(peers.map((p) => [p.id, [nodeAt(p.address), nodeAt(p.alternativeAddress)]]))
     for (const id of before.keys()) if (!this.nodesById.has(id)) this.closeSuperseded(id)
+  }
+
+  /** Runs `read` while `status` shows the connections. Otherwise it shows none, so no member seems lost. */
+  withConnectionStates<T>(read: () => T): T {
+    const { status } = this
+    this.status = () =>
+      Array.from(this.nodesById.keys(), (id) => {
+        const node = this.findNodeToReachMember(id)
+        const isDown = !node || this.environment.isConnectionDown(node, APPENDS_CHANNEL)
+        return { id, state: isDown ? 'dialing' : 'connected' } as PeerStatus
+      })
+    const result = read()
+    this.status = status
+    return result
   }
 
   nodeNumberOfMember(id: number): number {

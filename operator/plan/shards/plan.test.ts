@@ -248,7 +248,11 @@ test('no condition is green during an outage, even if the status of the failed s
   for (const [replica, reason, problem] of [
     [{ address: 'a:1' }, 'QuorumLost', 'no replica responds (a:1)'],
     [{ ...SERVING, serving: false }, 'NoLeader', 'no leader'],
-    [{ ...SERVING, name: 'a', fault: 'disk_stalled' }, 'CommitsStalled', 'writes to the disk are stalled on a'],
+    [
+      { ...SERVING, name: 'a', fault: 'disk_stalled' },
+      'CommitsStalled',
+      'writes to the disk are stalled on a',
+    ],
     [
       { ...SERVING, name: 'a', diskFailing: true },
       'DiskWriteFailed',
