@@ -26,7 +26,10 @@ export type Reading = {
 /** How long clients must have failed or succeeded, and the longest pause between their requests. */
 const FAILURE = { succeeded: false, forMs: 10_000, maxGapMs: 5000 }
 const SUCCESS = { succeeded: true, forMs: 4000, maxGapMs: 1500 }
-/** The request that confirms a reading must follow it this closely, or a new fault could have caused its result. */
+/**
+ * The request that confirms a reading must follow it this closely, or a new fault could have caused its
+ * result.
+ */
 const MAX_CONFIRMATION_DELAY_MS = 1500
 /** An outage can fall between two requests, so it is false only after this many readings in a row. */
 const FALSE_OUTAGE_READINGS = 4

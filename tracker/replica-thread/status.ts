@@ -19,7 +19,9 @@ export type MainLoopState = {
   readonly removalReason: string
   readonly loopStats: EventLoopStats
   readonly shardController: ShardController | null
-  /** Start of the current iteration, which only a write to the log can prolong. Infinity between iterations. */
+  /**
+   * Start of the current iteration, which only a write to the log can prolong. Infinity between iterations.
+   */
   readonly iterationStartedAtMs: number
 }
 

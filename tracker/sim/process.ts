@@ -119,7 +119,9 @@ export class SimulatedProcess {
     return known && known.nonce === other.components?.incarnations.ownIncarnation.nonce ? known.batch : -1
   }
 
-  /** Measures what the clients get as server/stats/tick.ts does. Returns the members as the status shows them. */
+  /**
+   * Measures what the clients get as server/stats/tick.ts does. Returns the members as the status shows them.
+   */
   measureMemberStates(counters: ResultCounters) {
     const { components, results } = this
     const status = this.transport!.withConnectionStates(() => collectReplicaStatus(components!, this.loop!))

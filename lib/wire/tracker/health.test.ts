@@ -6,7 +6,10 @@ import fc from 'fast-check'
 import { describeHealth, healthOf, type ReplicaState, type ShardState } from './health.ts'
 
 const UP = { voter: true, reachable: true, serving: true }
-/** Replicas by letter: up, dead, waiting for a lease, full disk, learner, dead learner, leader, stalled, flooded. */
+/**
+ * Replicas by letter: up, dead, waiting for a lease, full disk, learner, dead learner, leader, stalled,
+ * flooded.
+ */
 const REPLICAS: Record<string, ReplicaState> = {
   U: UP,
   d: { voter: true },

@@ -228,7 +228,9 @@ export class Replicas {
     }).program
   }
 
-  /** Compares the displayed health with what probing clients get. `stop` and `killAll` throw if they differ. */
+  /**
+   * Compares the displayed health with what probing clients get. `stop` and `killAll` throw if they differ.
+   */
   watchHealth(): this {
     this.healthWatcher = new HealthWatcher(() => this.all)
     return this

@@ -1,6 +1,6 @@
-// Worker thread that serves the probes and statistics on a separate port, even while the main thread is busy. Each
-// probe requests the status from the main thread. If that does not reply in time, the last known status is
-// used, and after a longer silence the probe fails. At the connection limit an old connection is closed,
+// Worker thread that serves the probes and statistics on a separate port, even while the main thread is busy.
+// Each probe requests the status from the main thread. If that does not reply in time, the last known status
+// is used, and after a longer silence the probe fails. At the connection limit an old connection is closed,
 // so idle clients cannot lock out a probe.
 
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'

@@ -1,5 +1,5 @@
-// Derives a replica's fault, an input of `healthOf`, from what its clients get: how long the oldest change has
-// waited, and which requests have failed through no fault of the client. It reads only existing counters.
+// Derives a replica's fault, an input of `healthOf`, from what its clients get: how long the oldest change
+// has waited, and which requests have failed through no fault of the client. It reads only existing counters.
 
 import type { ReplicaFault } from '@skep/wire/tracker/health.ts'
 import { type CountsByProtocol, totalOf } from '../../announce/counts.ts'
@@ -13,8 +13,8 @@ const WINDOW_UPDATES = 10
 /** The share of failed requests above which a replica has a fault. */
 const MAX_FAILED_SHARE = 0.01
 /**
- * The time that a commit may take before the replica is stalled. A flood cannot cause that: it delays a change
- * in its queue, but at most for the request timeout, which is added to this.
+ * The time that a commit may take before the replica is stalled. A flood cannot cause that: it delays a
+ * change in its queue, but at most for the request timeout, which is added to this.
  */
 const MAX_COMMIT_MS = 4000
 
