@@ -25,8 +25,12 @@ const reportSchema = v.object({
   /** host:port of the control API, or '' if it listens on loopback only. */
   control: text,
   draining: flag,
-  /** True while the member holds a lease and serves announces. */
+  /** True while the member serves announces, or its requests wait briefly for a lease. */
   serving: flag,
+  /** Why the member fails requests (server/stats/results.ts), or ''. Older releases do not send it. */
+  fault: v.optional(text, ''),
+  /** The sender's Unix time in milliseconds, or 0 from older releases. */
+  wallClockMs: v.optional(count, 0),
   /** The cluster version that this member currently agrees to upgrade to, or 0 for none. */
   agreedUpgradeVersion: count,
   /** The member number configured with `--id`, or 0 for none. */
@@ -74,7 +78,10 @@ export type MemberReportsOptions = {
   /** Called for the first malformed report of each member. */
   readonly warn: (message: string) => void
   /** Returns this replica's current status. */
-  readonly ownReport: () => Omit<MemberReport, 'draining' | 'serving' | 'transferTerm' | 'transferTarget'>
+  readonly ownReport: () => Omit<
+    MemberReport,
+    'draining' | 'serving' | 'fault' | 'wallClockMs' | 'transferTerm' | 'transferTarget'
+  >
 }
 
 /** Sends this member's status reports and stores the latest report of every other member. */
@@ -84,7 +91,11 @@ export class MemberReports {
   private readonly malformedReportSenders = new Set<number>()
   private lastReportSentAtMs = Number.NEGATIVE_INFINITY
   private lastLeadershipTransfer = { term: 0, to: 0 }
+  readonly reportedAtMsByMember = new Map<number, number>()
   draining = false
+  fault = ''
+  /** The last time at which this member was seen to hold a lease. */
+  servedAtMs = Number.NEGATIVE_INFINITY
   /** The serving state in the last report that was sent. */
   private serving = false
 
@@ -105,11 +116,14 @@ export class MemberReports {
   }
 
   /** Stores and returns the report in `frame`. Returns null if the frame is not a member's report. */
-  storeReportFromFrame(frame: {
-    readonly kind: number
-    readonly from: number
-    readonly body: Uint8Array
-  }): MemberReport | null {
+  storeReportFromFrame(
+    frame: {
+      readonly kind: number
+      readonly from: number
+      readonly body: Uint8Array
+    },
+    nowMs: number,
+  ): MemberReport | null {
     if (frame.kind !== KEEPALIVE_FRAME || frame.body.length === 0) return null
     if (frame.body.length > MAX_REPORT_BYTES || !this.options.otherMemberIds().includes(frame.from))
       return null
@@ -123,6 +137,7 @@ export class MemberReports {
       return null
     }
     this.reportsByMember.set(frame.from, report)
+    this.reportedAtMsByMember.set(frame.from, nowMs)
     for (const observed of report.observedAddresses)
       if (observed.id !== this.options.memberId) this.options.onObservedAddress?.(observed)
     return report
@@ -158,6 +173,8 @@ export class MemberReports {
       ...this.options.ownReport(),
       draining: this.draining,
       serving: this.serving,
+      fault: this.fault,
+      wallClockMs: Date.now(),
       transferTerm: term,
       transferTarget: to,
     }

@@ -4,6 +4,7 @@
 import type { EventLoopStats } from '../replica/event-loop.ts'
 import { nextVersionUpgrade, type VersionUpgrade } from '../replica/membership/cluster-version.ts'
 import { numberTakenMessage } from '../replica/membership/renumber.ts'
+import type { ShardController } from '../shard/control/controller.ts'
 import { SERVING } from '../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import type { ReplicaComponents } from './components.ts'
@@ -17,6 +18,11 @@ export type MainLoopState = {
   /** The reason why this replica was removed from the cluster, or '' while it is a member. */
   readonly removalReason: string
   readonly loopStats: EventLoopStats
+  readonly shardController: ShardController | null
+  /**
+   * Start of the current iteration, which only a write to the log can prolong. Infinity between iterations.
+   */
+  readonly iterationStartedAtMs: number
 }
 
 export type ReplicaStatus = ReturnType<typeof collectReplicaStatus>
@@ -26,8 +32,12 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
   const { options, log, identity, member, servingState, membershipController, changeFeed } = parts
   const { diskError, removalReason, loopStats } = loopState
   const { replica } = member
+  const shardNode = loopState.shardController?.node
   const nowMs = parts.clock.now()
   const isJointConfiguration = replica.confState.votersOutgoing.length > 0
+  // A full disk rejects changes instead of keeping them waiting.
+  const msSince = (atMs: number): number => (servingState.diskFull ? 0 : Math.max(0, nowMs - atMs))
+  const diskWaitMs = msSince(loopState.iterationStartedAtMs)
   return {
     id: identity.memberId,
     name: identity.name,
@@ -37,6 +47,11 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
     /** The leader's member ID, or 0 if it is unknown. */
     leaderId: replica.status.leader,
     members: memberStatusesOf(parts, diskError, nowMs),
+    /** The wall clocks of the other shards' leaders. Only a leader knows them. */
+    shardClocks: (shardNode?.routes.shards() ?? []).map(({ id }) => ({
+      name: `shard ${id}`,
+      clockOffsetMs: clockOffsetOf(shardNode!.recentGossipOf(id)),
+    })),
     clusterVersion: parts.swarmTable.clusterVersion,
     nextClusterVersionUpgrade: nextClusterVersionUpgrade(parts, nowMs),
     isJointConfiguration,
@@ -69,6 +84,10 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
     diskError: diskError || (replica.snapshots.lastError?.message ?? ''),
     /** True while the replica holds a lease and serves announces. */
     serving: isServing(parts, nowMs),
+    diskWaitMs,
+    /** How long the oldest change has waited for its commit, even if its client has given up. */
+    changeWaitMs: Math.max(diskWaitMs, msSince(changeFeed.oldestChangeAtMs)),
+    requestTimeoutMs: parts.requestTimeoutMs,
     busyLoopIterationCount: replica.processedReadyCount,
     logSyncCount: replica.logWriteCount,
     totalLogSyncSeconds: loopStats.totalSyncMs / 1000,
@@ -84,6 +103,19 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
 
 export function isServing({ servingState, member }: ReplicaComponents, nowMs: number): boolean {
   return servingState.state === SERVING && member.canServeReads(nowMs)
+}
+
+/**
+ * True if the replica serves announces, or has lost its lease so recently that its requests still wait, as in
+ * an election.
+ */
+export function isServingOrWaiting(parts: ReplicaComponents, nowMs: number): boolean {
+  return isServing(parts, nowMs) || nowMs < parts.statusReports.servedAtMs + parts.requestTimeoutMs
+}
+
+/** Returns how far the clock in a message of the last few seconds is ahead of this one, or 0 without one. */
+function clockOffsetOf(message: { readonly wallClockMs?: number } | null): number {
+  return message?.wallClockMs ? message.wallClockMs - Date.now() : 0
 }
 
 /** Returns the reason why this replica does not have the number requested with `--id`, or ''. */
@@ -150,6 +182,8 @@ export function memberStatusesOf(parts: ReplicaComponents, diskError: string, no
     const msSinceContact = isLocalReplica ? 0 : peerState && nowMs - peerState.lastContactAtMs
     const reachable =
       isLocalReplica || (connection?.state === 'connected' && (msSinceContact ?? Infinity) < MAX_SILENCE_MS)
+    // A member whose main loop is blocked sends no reports, but may still respond to heartbeats.
+    const isReportRecent = nowMs - statusReports.reportedAtMsByMember.get(id)! < MAX_SILENCE_MS
     return {
       id,
       name: roster.nameOf(id),
@@ -162,11 +196,16 @@ export function memberStatusesOf(parts: ReplicaComponents, diskError: string, no
        * The member's Raft match index, or null if it is unknown, as it is on a follower for other members.
        */
       matchIndex,
-      lagInLogEntries: matchIndex === null ? null : Math.max(0, status.lastIndex - matchIndex),
+      lagInLogEntries: matchIndex === null || !reachable ? null : Math.max(0, status.lastIndex - matchIndex),
       /** Time since the last frame from the member, or null if none has arrived. */
       msSinceContact,
       reachable,
-      serving: isLocalReplica ? isServing(parts, nowMs) : reachable && report?.serving === true,
+      serving: isLocalReplica
+        ? isServingOrWaiting(parts, nowMs)
+        : reachable && report?.serving === true && (isReportRecent || peerState!.diskFailing),
+      fault: report?.fault ?? '',
+      /** How far the member's wall clock is ahead of this replica's, or 0 if that is unknown. */
+      clockOffsetMs: isReportRecent ? clockOffsetOf(report) : 0,
       /** True if the member reports that its disk writes fail. */
       diskFailing: isLocalReplica ? diskError !== '' : (peerState?.diskFailing ?? false),
       /** The highest cluster version that the member supports, or 0 if it is unknown. */

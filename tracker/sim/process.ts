@@ -12,6 +12,8 @@ import type { Clock, ReplicaHost } from '../replica-thread/host.ts'
 import { createMainLoop, type MainLoop } from '../replica-thread/main-loop.ts'
 import type { ReplicaCommand, ReplicaThreadEvent } from '../replica-thread/messages.ts'
 import { startReplica } from '../replica-thread/startup.ts'
+import { collectReplicaStatus } from '../replica-thread/status.ts'
+import { type ResultCounters, ResultMeter } from '../server/stats/results.ts'
 import { clusterVersionEntry } from '../swarm/entries/entry.ts'
 import { plantBugInComponents, plantBugInHost, plantBugInLog } from './canaries.ts'
 import { callAfter, replaceMethod } from './env/patch.ts'
@@ -31,6 +33,9 @@ export class SimulatedProcess {
   private readonly environment: NodeEnvironment
   /** Null until the main loop runs. */
   private components: ReplicaComponents | null = null
+  private loop: MainLoop | null = null
+  private readonly results = new ResultMeter()
+  private hasServed = false
   private observer: MemberObserver | null = null
   private isKilled = false
   private readonly commandListeners: ((command: ReplicaCommand) => void)[] = []
@@ -117,6 +122,23 @@ export class SimulatedProcess {
     return known && known.nonce === other.components?.incarnations.ownIncarnation.nonce ? known.batch : -1
   }
 
+  /**
+   * Measures what the clients get as server/stats/tick.ts does. Returns the members as the status shows them.
+   */
+  measureMemberStates(counters: ResultCounters) {
+    const { components, results } = this
+    const status = this.transport!.withConnectionStates(() => collectReplicaStatus(components!, this.loop!))
+    this.hasServed ||= status.serving
+    if (this.hasServed) results.update(counters, components!.swarmTable, status)
+    components!.statusReports.fault = results.fault
+    return status.members.map((m) => ({
+      ...m,
+      voter: m.isVoter,
+      isLeader: m.id === status.leaderId,
+      fault: m.isLocalReplica ? results.fault : m.fault,
+    }))
+  }
+
   /** Runs a command of commands.ts. The promise never settles if the process ends first. */
   call<K extends keyof ReplicaCommands>(
     name: K,
@@ -154,6 +176,7 @@ export class SimulatedProcess {
     if (this.isKilled) return
     plantBugInComponents(injectedBug, loop.components)
     this.components = loop.components
+    this.loop = loop
     this.observe(loop)
     this.scheduleLeaderTasks()
     await loop.run()

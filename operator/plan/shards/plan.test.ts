@@ -249,6 +249,11 @@ test('no condition is green during an outage, even if the status of the failed s
     [{ address: 'a:1' }, 'QuorumLost', 'no replica responds (a:1)'],
     [{ ...SERVING, serving: false }, 'NoLeader', 'no leader'],
     [
+      { ...SERVING, name: 'a', fault: 'disk_stalled' },
+      'CommitsStalled',
+      'writes to the disk are stalled on a',
+    ],
+    [
       { ...SERVING, name: 'a', diskFailing: true },
       'DiskWriteFailed',
       'new peers are rejected: the disk is full or failing on a',

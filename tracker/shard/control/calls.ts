@@ -53,6 +53,8 @@ const gossipSchema = v.object({
   incoming: v.nullable(v.pick(migrationSchema, ['fromSerial', 'attempt'])),
   /** Why the shard cannot import slots now, or ''. */
   importBlocker: text,
+  /** The sender's Unix time in milliseconds. Older releases do not send it. */
+  wallClockMs: v.optional(count),
 })
 /** What the leaders of two shards tell each other. */
 export type Gossip = Message<typeof gossipSchema>
@@ -69,6 +71,7 @@ const replicaReportSchema = v.object({
       reachable: flag,
       serving: flag,
       diskFailing: flag,
+      fault: v.optional(text),
     }),
   ),
   torrents: count,
