@@ -54,7 +54,7 @@ const gossipSchema = v.object({
   /** Why the shard cannot import slots now, or ''. */
   importBlocker: text,
   /** The sender's Unix time in milliseconds. Older releases do not send it. */
-  wallClockMs: v.optional(count),
+  wallClockMs: v.exactOptional(count),
 })
 /** What the leaders of two shards tell each other. */
 export type Gossip = Message<typeof gossipSchema>
@@ -71,7 +71,7 @@ const replicaReportSchema = v.object({
       reachable: flag,
       serving: flag,
       diskFailing: flag,
-      fault: v.optional(text),
+      fault: v.exactOptional(text),
     }),
   ),
   torrents: count,
