@@ -7,6 +7,7 @@ import { mkdirSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } f
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
+import { withoutOtherBackupFormats } from '@skep/runtime/backup-signature.ts'
 import { printErrorLines } from '@skep/runtime/errors.ts'
 import { FAILURE, OK, USAGE } from '@skep/runtime/exit-codes.ts'
 
@@ -83,7 +84,7 @@ export async function runBackupJob(args: string[]): Promise<number> {
       const bytes = statSync(part).size
       // Give the file its final name only now, so that a partial download is never mistaken for a backup.
       renameSync(part, join(folder, name))
-      pruneBackups(folder, cluster, Math.max(1, Number(keep) || 1))
+      await pruneBackups(folder, cluster, Math.max(1, Number(keep) || 1))
       writeTerminationMessage(JSON.stringify({ file: name, bytes }))
       return OK
     }
@@ -94,8 +95,9 @@ export async function runBackupJob(args: string[]): Promise<number> {
   return FAILURE
 }
 
-function pruneBackups(folder: string, cluster: string, keep: number): void {
-  for (const name of backupsNewestFirst(readdirSync(folder), cluster).slice(keep)) {
+async function pruneBackups(folder: string, cluster: string, keep: number): Promise<void> {
+  const names = await withoutOtherBackupFormats(folder, backupsNewestFirst(readdirSync(folder), cluster))
+  for (const name of names.slice(keep)) {
     rmSync(join(folder, name), { force: true })
     process.stdout.write(`deleted ${name}: keeping the newest ${keep}\n`)
   }

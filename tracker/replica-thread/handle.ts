@@ -194,10 +194,7 @@ function createCommandMethods(remote: Remote, control: SharedReplicaState) {
       control.unblockReplicaThread()
       return remote('injectLocalFault')(fault)
     },
-    /**
-     * Takes a snapshot and streams it in chunks as a backup file, without secrets other than the requested
-     * credentials.
-     */
+    /** Streams a backup file in pieces, without secrets other than the requested credentials. */
     async startBackup(includeCredentials = false) {
       const { id, totalBytes } = await remote('startBackup')(includeCredentials)
       return { totalBytes, chunks: pullBackupChunks(remote, id) }

@@ -73,7 +73,7 @@ export class MainLoop implements MainLoopState {
     this.sleeper = sleeper
     this.shardRoutes = new ShardRoutes(parts.swarmTable)
     this.backups = new BackupStreams(parts)
-    this.shutdown = new ReplicaShutdown(parts, this.backups)
+    this.shutdown = new ReplicaShutdown(parts)
   }
 
   /**

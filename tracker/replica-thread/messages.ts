@@ -84,7 +84,6 @@ export type ReplicaFailureKind =
 /** A started backup, whose chunks are fetched by `id`. */
 export type StartedBackup = {
   readonly id: string
-  readonly snapshotIndex: number
   readonly totalBytes: number
 }
 

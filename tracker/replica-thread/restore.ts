@@ -1,23 +1,30 @@
-// Implements `--restore-from`: bootstraps a cluster from a backup file, with a new cluster ID and new keys.
-// Before writing anything, rejects a file that is incomplete or whose table does not fit this replica's
-// memory.
+// Bootstraps a single-member cluster from a backup file, for `--restore-from` and `skep ctl snapshot restore`.
+// The cluster gets a new ID and new keys, so that it cannot be confused with the source. The whole table is
+// built in memory before anything is written.
 
 import { randomBytes } from 'node:crypto'
 import { describeFileError } from '@skep/runtime/errors.ts'
+import { formatCount } from '@skep/wire/format.ts'
+import { directoryOf } from '../replica/directory/directory.ts'
+import { encodeDirectory } from '../replica/directory/members-machine.ts'
 import type { LogStore } from '../replica/log/log.ts'
-import { memberIdFromRandomWords } from '../replica/membership/bootstrap/decide.ts'
-import { type BackupRestore, BootstrapError } from '../replica/membership/bootstrap/flow.ts'
 import {
-  describeMissingShards,
-  NO_CREDENTIALS_WARNING,
-  readFileAsStream,
-  restoreBackup,
-  snapshotChunksInBackup,
-  verifyBackupFile,
-} from '../replica/snapshot/backup-file.ts'
-import { loadTableFromChunks, newRestoredClusterIdentity } from '../swarm/machine/backup-conversion.ts'
-import { resizeTable } from '../swarm/machine/merge.ts'
+  encodeIdentity,
+  type Identity,
+  memberIdFromRandomWords,
+} from '../replica/membership/bootstrap/decide.ts'
+import { type BackupRestore, BootstrapError } from '../replica/membership/bootstrap/flow.ts'
+import { emptyClusterFor, importBackup, type NewCluster } from '../swarm/backup/import.ts'
+import { toWords } from '../swarm/slots/commands.ts'
+import { takeSnapshot } from '../swarm/snapshot/snapshot.ts'
+import { describeMissingShards, openBackupFile } from './backup-file.ts'
 import type { ReplicaOptions } from './messages.ts'
+
+/** A merged backup may need more capacity than its header says. It is doubled up to this factor. */
+const MAX_CAPACITY_FACTOR = 64
+
+/** The table that was built from a backup, and the log index of that backup. */
+export type LoadedBackup = NewCluster & { readonly index: number }
 
 /** Creates the restore step for a backup file. The new cluster gets the capacity of `--memory`. */
 export function createRestoreStep(
@@ -26,28 +33,96 @@ export function createRestoreStep(
   log: LogStore,
   warn: (message: string) => void,
 ): BackupRestore {
-  const openBackupStream = () => readFileAsStream(backupFilePath)
-  const begin: BackupRestore['restoreBackup'] = async () => {
-    const fail = (error: unknown): never => {
-      throw new BootstrapError(`--restore-from ${backupFilePath}: ${describeFileError(error)}`)
-    }
-    const header = await verifyBackupFile(openBackupStream()).catch(fail)
-    const missing = describeMissingShards(header)
-    if (missing !== null) warn(`--restore-from ${backupFilePath}: ${missing}`)
-    if (!header.hasCredentials) warn(`--restore-from ${backupFilePath}: ${NO_CREDENTIALS_WARNING}`)
-    const words = new Int32Array(new Uint8Array(randomBytes(48)).buffer)
-    const table = await loadTableFromChunks(snapshotChunksInBackup(openBackupStream()))
-      .then((backup) => resizeTable(backup, memoryBytes, [...words.subarray(6, 10)]))
-      .catch(fail)
-    const memberId = memberIdFromRandomWords(words[10]!, words[11]!)
-    const own = {
-      log,
-      name,
-      address: cluster?.address ?? '',
-      memberId,
-      openBackupStream,
-    }
-    return await restoreBackup({ ...newRestoredClusterIdentity(words, table), ...own })
+  const option = `--restore-from ${backupFilePath}`
+  return {
+    backupFilePath,
+    async restoreBackup() {
+      const loaded = await loadBackupFile(backupFilePath, memoryBytes, (text) =>
+        warn(`${option}: ${text}`),
+      ).catch((error) => {
+        throw new BootstrapError(`${option}: ${describeFileError(error)}`)
+      })
+      return await writeRestoredLog(log, loaded, name, cluster?.address ?? '')
+    },
   }
-  return { backupFilePath, restoreBackup: begin }
+}
+
+/**
+ * Builds a new cluster's table with the capacity of `memoryBytes`, or else of the backup. Rejects if the file
+ * is invalid or does not fit.
+ */
+export async function loadBackupFile(
+  path: string,
+  memoryBytes: number | undefined,
+  warn: (message: string) => void,
+): Promise<LoadedBackup> {
+  for (let factor = 1; ; factor *= 2) {
+    const { header, chunks } = await openBackupFile(path)
+    const bytes = memoryBytes ?? header.memoryBytes * factor
+    const cluster = emptyClusterFor(header, bytes, toWords(randomBytes(40)))
+    const lostPeers = await importBackup(cluster.table, header, chunks)
+    if (lostPeers === null) {
+      if (memoryBytes === undefined && factor < MAX_CAPACITY_FACTOR) continue
+      throw new Error(
+        `--memory ${Math.floor(bytes / 2 ** 20)}MiB is too small for the backup, which has ${header.torrents} torrents and ${header.peers} peers, or for its lists or accounts; use a higher value`,
+      )
+    }
+    const missing = describeMissingShards(header)
+    if (missing !== null) warn(missing)
+    if (lostPeers > 0)
+      warn(
+        `the table is full, so it lacks ${formatCount(lostPeers, 'peer')} of the backup; use more --memory`,
+      )
+    if (!header.hasCredentials)
+      warn(
+        'the backup has no credentials, so all passkeys, client keys and tokens of the old cluster become invalid; to keep them, restore a backup from skep ctl snapshot save --with-credentials',
+      )
+    cluster.table.accounting.ledger.recordRollback()
+    return { ...cluster, index: header.index }
+  }
+}
+
+/**
+ * Writes the table as the first snapshot of a member. `address` is '' for a standalone replica. After a crash,
+ * the log cannot start until the restore is repeated. Rejects if the log belongs to a cluster.
+ */
+export async function writeRestoredLog(
+  log: LogStore,
+  { table, bootstrapRecord, index }: LoadedBackup,
+  name: string,
+  address: string,
+): Promise<Identity> {
+  const known: Identity | null =
+    log.encodedIdentity && JSON.parse(Buffer.from(log.encodedIdentity).toString())
+  if (known === null ? log.lastIndex > 0 : known.phase !== 'restoring')
+    throw new Error(
+      'this data directory already belongs to a cluster: restore the backup into an empty directory (--data-dir), then let the other replicas join with empty directories',
+    )
+  const [low, high] = toWords(randomBytes(8))
+  const id = memberIdFromRandomWords(low!, high!)
+  const identity: Identity = {
+    version: bootstrapRecord.clusterVersion,
+    clusterId: bootstrapRecord.clusterId,
+    memberId: id,
+    name,
+    initialMembers: [{ name, id, ...(address === '' ? {} : { address }) }],
+    bootstrapRecord,
+  }
+  await log.setIdentity(encodeIdentity({ ...identity, phase: 'restoring' }))
+  const confState = { voters: [id], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false }
+  const writer = await log.createSnapshot({ index, term: 1, confState }, false)
+  try {
+    await writer.write(encodeDirectory(directoryOf([{ id, name, address }])))
+    for (const chunk of takeSnapshot(table.store).chunks()) await writer.write(chunk)
+  } catch (error) {
+    await writer.abort()
+    throw error
+  }
+  await log.append({
+    hardState: { term: 1, vote: 0, commit: index },
+    entries: [],
+    snapshot: await writer.commit(),
+  })
+  await log.setIdentity(encodeIdentity(identity))
+  return identity
 }

@@ -4,7 +4,6 @@
 
 import { leaveCluster } from '../replica/membership/leave.ts'
 import { STOPPING } from '../threads/state.ts'
-import type { BackupStreams } from './backup.ts'
 import type { ReplicaComponents } from './components.ts'
 import type { ReplicaCommand } from './messages.ts'
 import { buildClusterView } from './view.ts'
@@ -23,12 +22,10 @@ type StopRequest = {
 
 export class ReplicaShutdown {
   private readonly components: ReplicaComponents
-  private readonly backups: BackupStreams
   private stopRequest: StopRequest | null = null
 
-  constructor(parts: ReplicaComponents, backups: BackupStreams) {
+  constructor(parts: ReplicaComponents) {
     this.components = parts
-    this.backups = backups
   }
 
   get isShuttingDown(): boolean {
@@ -105,7 +102,6 @@ export class ReplicaShutdown {
     member.replica.proposals.resolveAllAsUnknown()
     changeFeed.rejectUnbatchedChanges()
     changeFeed.notifyFrontEnds()
-    this.backups.endAllBackups()
     await snapshotTransfers?.stop()
     this.components.shardNetwork?.close()
     await network?.transport.close()

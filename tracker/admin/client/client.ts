@@ -5,7 +5,7 @@
 import type { AgentOptions } from 'node:https'
 import { type Client, Code, ConnectError, createClient, type Interceptor } from '@connectrpc/connect'
 import { createConnectTransport } from '@connectrpc/connect-node'
-import { Cluster, type SaveSnapshotResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type FailoverOptions, failoverInterceptor } from './failover.ts'
 import { leaderForwardingInterceptor } from './leader.ts'
 
@@ -58,12 +58,6 @@ export function bearerInterceptor(tokens: readonly string[]): Interceptor {
       }
     }
   }
-}
-
-export async function* backupChunksOf(
-  messages: AsyncIterable<SaveSnapshotResponse>,
-): AsyncGenerator<Uint8Array> {
-  for await (const { chunk } of messages) yield chunk
 }
 
 async function* toAsyncGenerator<T>(messages: readonly T[]): AsyncGenerator<T> {

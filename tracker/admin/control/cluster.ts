@@ -116,10 +116,15 @@ export function clusterServiceRoutes(replica: ControlledReplica) {
       saveSnapshot: ({ includeCredentials }, { values }) =>
         backupMessages(requireMember(), includeCredentials, values.get(CALLER_CONTEXT_KEY).caller),
       async restoreSwarms(requests) {
-        const { stateEditor } = requireMember()
-        assertChangeSucceeded(await stateEditor.restoreBackup(requests))
+        const { stateEditor, replica: handle } = requireMember()
+        const freeBytes = (await replica.status()).disk?.freeBytes
+        const result = await stateEditor.restoreBackup(requests, {
+          startBackup: handle.startBackup,
+          freeBytes,
+        })
+        assertChangeSucceeded(result)
         const { torrentCount, peerCount } = stateEditor.store
-        return { torrents: BigInt(torrentCount), peers: BigInt(peerCount) }
+        return { torrents: BigInt(torrentCount), peers: BigInt(peerCount), preview: result.preview }
       },
       ...lifecycleHandlers(replica, requireMember),
     }

@@ -1,19 +1,32 @@
 // Restores a backup into a running cluster, driven by the leader. The chunks are committed to the log one by
 // one, and a final entry activates them (swarm/snapshot/replace.ts). Both kinds of entry are idempotent, so
 // they can be proposed again. A non-empty table is replaced only if the caller names the cluster ID.
-// Malformed chunks, concurrent restores and backups that are incomplete or do not fit are rejected.
+// Malformed chunks, concurrent restores and backups that are incomplete or do not fit the table or the disk
+// are rejected.
 
 import { randomBytes } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
+import { formatSize } from '@skep/wire/format.ts'
 import { BackupCoverage, type RestoreSwarmsRequest } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { openBackup } from '../../replica-thread/backup-file.ts'
+import type { ReplicaHandle } from '../../replica-thread/handle.ts'
+import { ACCOUNT_PASSKEY_OFFSET } from '../../swarm/accounting/accounts.ts'
+import * as credentials from '../../swarm/credentials/credentials.ts'
 import { replaceSwarmsEntry, restoreChunkEntry } from '../../swarm/entries/entry.ts'
+import { toWords } from '../../swarm/slots/commands.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
-import { RestoreChunkValidator } from '../../swarm/snapshot/restore-chunks.ts'
+import { restoreDifference } from '../../swarm/snapshot/difference.ts'
+import { ACCOUNTS_CHUNK_MARKER, RestoreChunkValidator } from '../../swarm/snapshot/restore-chunks.ts'
 import { RestoreTrial } from '../../swarm/snapshot/trial.ts'
-import { CTRL_LAST_RESTORE_ID_OFFSET, CTRL_LAST_RESTORE_SHORTFALL_OFFSET } from '../../swarm/table/layout.ts'
+import {
+  ACCOUNT_WORDS,
+  CREDENTIAL_WORDS,
+  CTRL_LAST_RESTORE_ID_OFFSET,
+  CTRL_LAST_RESTORE_SHORTFALL_OFFSET,
+} from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import type { AdminChangeResult, ProposeEntry } from './changes.ts'
+import type { AdminChangeFailure, AdminChangeResult, ProposeEntry } from './changes.ts'
 
 /**
  * How long to keep proposing one Raft log entry of a restore. The state machine discards an unfinished
@@ -21,8 +34,15 @@ import type { AdminChangeResult, ProposeEntry } from './changes.ts'
  */
 const PROPOSE_TIMEOUT_MS = 30_000
 const PROPOSE_RETRY_DELAY_MS = 50
+/** Free disk space that a restore needs, as a multiple of its chunks: one copy in the log and two snapshots. */
+const FREE_DISK_TO_BACKUP_SIZE_RATIO = 3
 
 type RestoreRequest = Pick<RestoreSwarmsRequest, 'replaceClusterId' | 'chunk'> & Partial<RestoreSwarmsRequest>
+/** What a restore needs from its replica: the free disk space, if known, and the current swarms. */
+type RestoreHost = Pick<ReplicaHandle, 'startBackup'> & { readonly freeBytes: bigint | undefined }
+type RestoreResult =
+  | { readonly kind: 'done'; readonly preview?: Awaited<ReturnType<typeof restoreDifference>> }
+  | AdminChangeFailure
 
 export function createRestoreFunction(
   store: Store,
@@ -30,7 +50,7 @@ export function createRestoreFunction(
   leaderHint: () => Promise<string>,
 ) {
   let busy = false
-  return async (requests: AsyncIterable<RestoreRequest>): Promise<AdminChangeResult> => {
+  return async (requests: AsyncIterable<RestoreRequest>, host: RestoreHost): Promise<RestoreResult> => {
     if (busy)
       return {
         kind: 'refused',
@@ -38,7 +58,7 @@ export function createRestoreFunction(
       }
     busy = true
     try {
-      return await new RestoreOperation(store, propose, leaderHint).run(requests)
+      return await new RestoreOperation(store, propose, leaderHint).run(requests, host)
     } finally {
       busy = false
     }
@@ -53,6 +73,8 @@ class RestoreOperation {
   private readonly chunkValidator = new RestoreChunkValidator()
   private readonly routes: ShardRoutes
   private readonly ownersAtStart: string
+  /** The numbers of the backup's passkeys that belong to other users in this cluster. */
+  private readonly foreignPasskeys = new Set<number>()
 
   constructor(store: Store, propose: ProposeEntry, leaderHint: () => Promise<string>) {
     this.store = store
@@ -64,10 +86,11 @@ class RestoreOperation {
     this.restoreId = [bytes.readInt32LE(0), bytes.readInt32LE(4)]
   }
 
-  async run(requests: AsyncIterable<RestoreRequest>): Promise<AdminChangeResult> {
+  async run(requests: AsyncIterable<RestoreRequest>, host: RestoreHost): Promise<RestoreResult> {
     const trial = new RestoreTrial(this.store)
     let first: RestoreRequest | undefined
     let number = 0
+    let neededBytes = 0
     for await (const request of requests) {
       const { chunk, chunkCount } = request
       if (first === undefined) {
@@ -76,27 +99,52 @@ class RestoreOperation {
         first = request
       }
       if (chunkCount !== undefined) {
-        if (chunkCount === number) return await this.finish(first, trial, number)
+        if (chunkCount === number) return await this.finish(first, trial, number, host)
         return {
           kind: 'invalid',
           reason: `expected ${chunkCount} chunks but received ${number}; nothing was replaced`,
         }
       }
-      const words = new Int32Array(Uint8Array.from(chunk.subarray(0, chunk.length & ~3)).buffer)
+      const words = toWords(chunk)
       const problem =
         chunk.length % 4 === 0
           ? this.chunkValidator.validate(words)
           : 'its length is not a multiple of 4 bytes'
       if (problem !== null)
         return { kind: 'invalid', reason: `chunk ${number}: ${problem}; nothing was replaced` }
+      neededBytes += chunk.length * FREE_DISK_TO_BACKUP_SIZE_RATIO
+      if (host.freeBytes && neededBytes > host.freeBytes)
+        return {
+          kind: 'refused',
+          reason: `the disk has ${formatSize(host.freeBytes)} free, but the restore temporarily needs ${FREE_DISK_TO_BACKUP_SIZE_RATIO} times the size of the backup; nothing was replaced`,
+        }
+      this.findForeignPasskeys(toWords(request.credentials ?? new Uint8Array()))
       trial.addChunk(words)
       const outcome = first.dryRun
         ? ''
-        : await this.proposeWithRetry(restoreChunkEntry(this.restoreId, number, words), () => false)
+        : await this.proposeWithRetry(
+            restoreChunkEntry(this.restoreId, number, this.withoutForeignAccounts(words)),
+            () => false,
+          )
       if (outcome !== '') return { kind: 'refused', reason: `nothing was replaced: ${outcome}` }
       number++
     }
     return { kind: 'invalid', reason: 'the upload ended before the last chunk; nothing was replaced' }
+  }
+
+  private findForeignPasskeys(records: Int32Array): void {
+    for (let at = 0; at < records.length; at += CREDENTIAL_WORDS) {
+      const number = records[at + credentials.CREDENTIAL_NUMBER_OFFSET]!
+      const own = credentials.findCredentialByNumber(this.store, number)
+      if (own !== null && own.name !== credentials.decodeName(records.slice(at, at + CREDENTIAL_WORDS)))
+        this.foreignPasskeys.add(number)
+    }
+  }
+
+  private withoutForeignAccounts(chunk: Int32Array): Int32Array {
+    if (chunk[0] !== ACCOUNTS_CHUNK_MARKER) return chunk
+    const passkeyOf = (at: number): number => chunk[at - ((at - 1) % ACCOUNT_WORDS) + ACCOUNT_PASSKEY_OFFSET]!
+    return chunk.filter((_, at) => at === 0 || !this.foreignPasskeys.has(passkeyOf(at)))
   }
 
   /** Returns why the restore cannot start, or null if it can. */
@@ -107,7 +155,7 @@ class RestoreOperation {
     if (leader !== '') return { kind: 'refused', reason: leader }
     // Bootstrap sets the hash key, so swarms that are stored before it could not be found.
     if (store.clusterId === '') return { kind: 'refused', reason: 'the cluster is starting; try again' }
-    if (replace !== '' && replace !== store.clusterId)
+    if (!['', store.clusterId, ...this.routes.shards().map(({ clusterId }) => clusterId)].includes(replace))
       return {
         kind: 'invalid',
         reason: `${replace} is not the ID of this cluster (see skep ctl status); nothing was replaced`,
@@ -135,7 +183,8 @@ class RestoreOperation {
     request: RestoreRequest,
     trial: RestoreTrial,
     chunkCount: number,
-  ): Promise<AdminChangeResult> {
+    host: RestoreHost,
+  ): Promise<RestoreResult> {
     const { routes, store } = this
     const haveSlotsMoved = (): boolean =>
       routes.pendingMoves().length > 0 || routes.owners().join() !== this.ownersAtStart
@@ -156,7 +205,10 @@ class RestoreOperation {
         kind: 'full',
         reason: `the table has no room for ${shortfall} of the backup; nothing was replaced. Add a shard, or restore into a new cluster with more --memory`,
       }
-    if (request.dryRun) return { kind: 'done' }
+    if (request.dryRun) {
+      const current = await openBackup((await host.startBackup()).chunks)
+      return { kind: 'done', preview: await restoreDifference(current.chunks, trial.trialTable) }
+    }
     const result = await this.activateRestoredTable(chunkCount, request.replaceClusterId === '')
     // The settings, the access lists or the slots may have changed since the trial.
     return result.kind === 'done' &&

@@ -5,7 +5,8 @@ import { ShardPhase, type StatusResponse } from '@skep/wire/proto/gen/skep/clust
 import type { ClusterClient } from '../../admin/client/client.ts'
 import type { CtlContext } from './subcommand.ts'
 
-export type ShardLeader = { readonly id: number; readonly client: ClusterClient }
+/** A cluster to call. It has no `id` if it is the only one. */
+export type ShardLeader = { readonly id?: number; readonly client: ClusterClient }
 
 export type ShardLeaders = {
   /** The leader of each shard that has data, shard 0 first. */
@@ -59,10 +60,10 @@ export async function findShardLeaders({ client, clientAt }: CtlContext): Promis
   }
 }
 
-/** Runs a call at one shard, and names the shard in its error. `note` ends the error message. */
-export function atShard<T>(id: number, call: Promise<T>, note = ''): Promise<T> {
+/** Runs a call at one shard, and names the shard in its error if it has an `id`. `note` ends the error message. */
+export function atShard<T>(id: number | undefined, call: Promise<T>, note = ''): Promise<T> {
   return call.catch((error: unknown) => {
-    if (!(error instanceof ConnectError)) throw error
+    if (id === undefined || !(error instanceof ConnectError)) throw error
     // A network error is reworded, because `skep ctl` would attribute it to the replica that it was given.
     const reason = error.cause === undefined ? error.rawMessage : 'the connection to its leader failed'
     throw new ConnectError(`shard ${id}: ${reason}${note}`, error.code)

@@ -1,4 +1,4 @@
-// Implements `skep ctl snapshot`: take a Raft snapshot, save a backup file, or verify one. Restoring is in
+// Implements `skep ctl snapshot`: take a Raft snapshot, save a backup file, merge several, or verify one. Restoring is in
 // restore.ts.
 
 import { existsSync, statSync } from 'node:fs'
@@ -7,23 +7,20 @@ import { IO } from '@skep/runtime/exit-codes.ts'
 import { parseChoice } from '@skep/runtime/options/arguments.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 import { SnapshotResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { backupChunksOf } from '../../admin/client/client.ts'
 import {
-  type BackupHeader,
   describeMissingShards,
-  encodeBackupWithChecksum,
+  encodeBackup,
+  type OpenedBackup,
   openBackup,
-  readFileAsStream,
-  verifyBackupFile,
+  openBackupFile,
   writeBackup,
-} from '../../replica/snapshot/backup-file.ts'
-import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
-import { rehashSnapshot } from '../../swarm/machine/backup-conversion.ts'
-import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
+} from '../../replica-thread/backup-file.ts'
+import { mergeChunks, mergeHeaders } from '../../swarm/backup/merge.ts'
+import type { BackupHeader } from '../../swarm/backup/records.ts'
+import { tableLimitsForMemory, UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { protoJson } from './format.ts'
 import { readBackupHeader, runRestore } from './restore.ts'
-import { backupOfAllShards, loadBackup, mergeBackups, randomHashKey, shardOfBackup } from './shard-backup.ts'
-import { hasOtherShards } from './shard-leaders.ts'
+import { atShard, findShardLeaders, hasOtherShards, type ShardLeader } from './shard-leaders.ts'
 import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './subcommand.ts'
 
 export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
@@ -93,12 +90,52 @@ async function takeSnapshot({ client, printResult }: CtlContext): Promise<void> 
   )
 }
 
+/** Yields a backup file. With shards, it fails if one is unreachable or a slot moves meanwhile. */
 async function* backupOfRunningCluster(context: CtlContext): AsyncGenerator<Uint8Array> {
   const { client, options } = context
-  const includeCredentials = options.withCredentials === true
-  if (options.shardOnly !== true && hasOtherShards(await client.status({})))
-    yield* backupOfAllShards(context, includeCredentials)
-  else yield* rehashBackup(backupChunksOf(client.saveSnapshot({ includeCredentials })))
+  const shards =
+    options.shardOnly !== true && hasOtherShards(await client.status({}))
+      ? await findShardLeaders(context)
+      : null
+  const download = async function* ({ id, client }: ShardLeader) {
+    const messages = client
+      .saveSnapshot({ includeCredentials: options.withCredentials })
+      [Symbol.asyncIterator]()
+    for (;;) {
+      const { done, value } = await atShard(id, messages.next())
+      if (done) return
+      yield value.chunk
+    }
+  }
+  yield* mergeBackups(
+    await Promise.all(
+      (shards?.leaders ?? [{ client }]).map((source) =>
+        openBackup(
+          download(source),
+          'a replica still runs 0.6.0, so use skep ctl 0.6.0 or finish the upgrade',
+        ),
+      ),
+    ),
+  )
+  await shards?.assertNoSlotMoved('no backup was saved, so try again')
+}
+
+/** Returns one backup file in pieces. `backups` starts with that of shard 0, unless there is only one. */
+function mergeBackups(backups: readonly OpenedBackup[]): AsyncIterable<Uint8Array> {
+  const headers = backups.map(({ header }) => header)
+  const header = mergeHeaders(headers)
+  const foreign = headers.find(({ deploymentId }) => deploymentId !== header.deploymentId)
+  if (foreign !== undefined)
+    throw new UsageError(
+      `the backup of shard ${foreign.shard} is from another deployment than that of shard 0`,
+    )
+  return encodeBackup(
+    header,
+    mergeChunks(
+      header,
+      backups.map(({ chunks }) => chunks),
+    ),
+  )
 }
 
 async function mergeBackupFiles(context: CtlContext, file: string, parts: string[]): Promise<void> {
@@ -106,34 +143,24 @@ async function mergeBackupFiles(context: CtlContext, file: string, parts: string
   if (existsSync(file))
     throw new UsageError(`snapshot merge writes to its first file, but ${file} already exists`)
   const shards: number[] = []
-  for (const part of parts) {
-    const header = await readBackupHeader(part)
-    shards.push(shardOfBackup(header))
-  }
+  for (const part of parts) shards.push((await readBackupHeader(part)).shard)
   if (shards[0] !== 0 || new Set(shards).size < shards.length)
     throw new UsageError(
       `snapshot merge needs one backup of each shard, starting with shard 0, but these are of shards ${shards.join(', ')}`,
     )
-  const backups = await Promise.all(parts.map((part) => loadBackup(readFileAsStream(part))))
-  const { clusterId } = backups[0]!.header
-  const foreign = backups.findIndex(({ header }) => (header.deploymentId ?? clusterId) !== clusterId)
-  if (foreign >= 0)
-    throw new UsageError(`snapshot merge: ${parts[foreign]} is from another deployment than ${parts[0]}`)
-  return await saveBackup(context, file, mergeBackups(backups))
+  await saveBackup(context, file, mergeBackups(await Promise.all(parts.map(openBackupFile))))
 }
 
 async function saveBackup(
-  { printResult }: CtlContext,
+  context: CtlContext,
   file: string,
   pieces: AsyncIterable<Uint8Array>,
 ): Promise<void> {
-  const bytes = await writeBackup(file, pieces).catch((error: unknown) => {
+  await writeBackup(file, pieces).catch((error: unknown) => {
     if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
     throw new ExitError(`${file}: ${describeSaveError(error as NodeJS.ErrnoException)}`, IO)
   })
-  const header = await verifyBackupFile(readFileAsStream(file))
-
-  printResult({ file, ...header, bytes }, `${file}: ${describeBackup(header, bytes)}`)
+  await checkBackup(context, file)
 }
 
 function describeSaveError({ code, message }: NodeJS.ErrnoException): string {
@@ -141,25 +168,17 @@ function describeSaveError({ code, message }: NodeJS.ErrnoException): string {
   return code === 'EACCES' ? 'permission denied; choose a writable directory' : message
 }
 
-/**
- * Rehashes the backup's swarm table with a random key, because its original order would leak information
- * about the cluster's hash key.
- */
-async function* rehashBackup(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  const { header, chunks } = await openBackup(source)
-  yield* encodeBackupWithChecksum(header, rehashSnapshot(chunks, randomHashKey()))
-}
-
 /** Describes a backup file: its size, cluster ID, log index and table capacity. */
 function describeBackup(header: BackupHeader, fileBytes: number): string {
-  const { clusterId, index, bootstrapRecord, hasCredentials } = header
+  const { clusterId, index, memoryBytes, peerDetails, hasCredentials } = header
   const missing = describeMissingShards(header)
-  const { limits } = bootstrapRecord as BootstrapRecord
+  const limits = tableLimitsForMemory(memoryBytes, peerDetails)
   const capacity = `${formatCount(limits.torrents, 'torrent')} and ${formatCount(limits.pages4 * UNITS_PER_PAGE, 'IPv4 peer')}`
   return `${formatSize(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}, ${hasCredentials ? 'with' : 'without'} credentials${missing === null ? '' : `\nwarning: ${missing}`}`
 }
 
 async function checkBackup({ printResult }: CtlContext, file: string): Promise<void> {
   const header = await readBackupHeader(file)
-  printResult({ file, ...header }, `${file}: ${describeBackup(header, statSync(file).size)}`)
+  const bytes = statSync(file).size
+  printResult({ file, ...header, bytes }, `${file}: ${describeBackup(header, bytes)}`)
 }

@@ -17,7 +17,7 @@ const MAX_KEPT_FRACTION_OF_LOG_LIMIT = 0.25
 /** Delay before retrying a failed snapshot. */
 const SNAPSHOT_RETRY_MS = 10_000
 /**
- * Maximum log size while a snapshot transfer or backup delays compaction, as a multiple of the normal limit.
+ * Maximum log size while a snapshot transfer delays compaction, as a multiple of the normal limit.
  */
 const PINNED_LOG_SIZE_LIMIT_MULTIPLIER = 4
 

@@ -7,10 +7,11 @@
 
 import { readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
+import { withoutOtherBackupFormats } from '@skep/runtime/backup-signature.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { formatMilliseconds } from '@skep/runtime/options/values.ts'
 import type { TrackerConfig } from '../../config/options.ts'
-import { writeBackup } from '../../replica/snapshot/backup-file.ts'
+import { writeBackup } from '../../replica-thread/backup-file.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 
 /** Maximum delay before retrying a failed backup. */
@@ -67,7 +68,8 @@ export function startPeriodicBackups(
     const file = backupFileName(name, Date.now())
     const sizeBytes = await writeBackup(join(backupDir, file), untilStopped(chunks))
     last = { writtenAtMs: Date.now(), sizeBytes }
-    for (const old of backupFilesToDelete(await readdir(backupDir), name, file, maxBackupFiles))
+    const files = await withoutOtherBackupFormats(backupDir, await readdir(backupDir))
+    for (const old of backupFilesToDelete(files, name, file, maxBackupFiles))
       await rm(join(backupDir, old), { force: true })
     if (lastError !== '') log.info(`backups to ${backupDir} are succeeding again`)
     lastError = ''
@@ -152,7 +154,7 @@ export function backupFilesToDelete(
 
 async function findNewestBackup(folder: string, name: string): Promise<BackupTimeAndSize | null> {
   const files = await readdir(folder).catch(() => [])
-  const newest = files
+  const newest = (await withoutOtherBackupFormats(folder, files))
     .filter((file) => isBackupFileOfReplica(file, name))
     .sort()
     .at(-1)

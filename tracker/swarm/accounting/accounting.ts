@@ -34,7 +34,6 @@ import {
   CREDENTIAL_WORDS,
   CTRL_ACCOUNTS_OFFSET,
   CTRL_REVOCATION_BACKLOG_OFFSET,
-  CTRL_TRANSFER_FEED_LENGTH_OFFSET,
   firstAccountOffset,
 } from '../table/layout.ts'
 import { bufferIndexOf, type Store } from '../table/store.ts'
@@ -423,25 +422,6 @@ export class Accounting extends Accounts {
       if (revoked || isStale) this.closeAccount(a)
     }
     c[SWEEP_CURSOR_OFFSET] = at
-  }
-
-  /**
-   * Copies the accounts, sessions and hybrid torrents into a table that has no readers yet and uses another
-   * hash key (tracker/swarm/machine/copy.ts). The transfer feed starts empty, because it belongs to a
-   * cluster.
-   */
-  copyFrom(from: Store): void {
-    this.ledger.table.copyFrom(new SessionLedger(from).table)
-    this.hybridPairs.table.copyFrom(new HybridPairs(from).table)
-    this.store.controlAsFloat64[CTRL_TRANSFER_FEED_LENGTH_OFFSET / 2] = 0
-    const theirs = new Int32Array(from.buffers.trafficAccounts)
-    for (let number = 1; number <= from.controlWords[ACCOUNT_HIGH_WATER_OFFSET]!; number++) {
-      const b = this.accountOffsetOf(number)
-      if (theirs[b + ACCOUNT_PASSKEY_OFFSET] === 0) continue
-      const a = this.allocateAccount()
-      this.accountWords.set(theirs.subarray(b + 1, b + ACCOUNT_WORDS), a + 1)
-      this.linkIntoHashChain(a)
-    }
   }
 
   /** Number of accounts that have ever been used. */

@@ -39,10 +39,11 @@ export class HybridPairs {
 
   /**
    * Registers or removes pairs, with ten words each: the v1 and then the v2 info_hash. Registering a v2
-   * info_hash again replaces its pair. The proposer checks that the pairs fit.
+   * info_hash again replaces its pair. The proposer checks that the pairs fit. Returns false if one did not.
    */
-  applyChange(isRemoval: boolean, pairs: Int32Array): void {
+  applyChange(isRemoval: boolean, pairs: Int32Array): boolean {
     const { table } = this
+    let fits = true
     for (let v1 = 0; v1 < pairs.length; v1 += 2 * INFO_HASH_WORDS) {
       const v2 = v1 + INFO_HASH_WORDS
       for (const record of table.find(pairs, v2)) {
@@ -50,10 +51,24 @@ export class HybridPairs {
         this.stampPageOf(record)
       }
       const record = isRemoval ? -1 : table.insert(pairs, v2)
+      fits &&= isRemoval || record >= 0
       if (record < 0) continue
       table.words.set(pairs.subarray(v1, v2), record + V1_HASH_OFFSET)
       this.stampPageOf(record)
     }
+    return fits
+  }
+
+  /** Returns all pairs, in the form that `applyChange` takes. */
+  listPairs(): Int32Array {
+    const { table } = this
+    const pairs: number[] = []
+    for (let number = 0; number < table.highWaterMark; number++) {
+      const words = table.words.subarray(table.offsetOf(number) + 1, table.offsetOf(number + 1))
+      if (words.some(Boolean))
+        pairs.push(...words.subarray(INFO_HASH_WORDS), ...words.subarray(0, INFO_HASH_WORDS))
+    }
+    return Int32Array.from(pairs)
   }
 
   /** Returns a copy of a page's records below the number `max`, for other shards. */

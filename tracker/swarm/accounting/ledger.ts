@@ -11,8 +11,7 @@
 //   15     one bit for each of SESSION_FLAGS | spareStarts << 8
 //   16-25  downloaded, uploaded, their uncredited parts, and left (float64)
 //
-// The table's extra words are three arrays with one word per record of capacity. None depends on the
-// cluster's hash key, so a backup can copy them:
+// The table's extra words are three arrays with one word per record of capacity:
 //   1. The number of sessions, by a hash of the passkey number.
 //   2. Two Bloom filters of the clients whose unfinished session was dropped. When one is full, the other is
 //      cleared and takes over, so that false positives stay rare.

@@ -110,22 +110,6 @@ export class RecordTable {
     c[layout.controlOffset + FREE_LIST_OFFSET] = 0
   }
 
-  /**
-   * Copies the records and extra words of a table with the same layout and another hash key into this empty
-   * table. It does not need the hash key of `from`.
-   */
-  copyFrom(from: RecordTable): void {
-    const { capacity, recordWords, controlOffset } = this.layout
-    this.store.controlWords.fill(0, controlOffset, controlOffset + COUNT_OFFSET + 1)
-    if (from.count === 0) return
-    this.words.set(from.words.subarray(capacity, this.firstRecordOffset), capacity)
-    for (let number = 0; number < from.highWaterMark; number++) {
-      const record = from.offsetOf(number)
-      const content = from.words.subarray(record + 1, record + recordWords)
-      if (content.some((word) => word !== 0)) this.words.set(content, this.insert(content, 0) + 1)
-    }
-  }
-
   /** Call before modifying words, to preserve them for a running snapshot. */
   copyBeforeWrite(from: number, count: number): void {
     const { cow } = this.store

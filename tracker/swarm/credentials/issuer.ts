@@ -4,18 +4,13 @@
 // local clock.
 
 import {
-  ALL_SIGNING_KEYS_WORDS,
   CREDENTIAL_WORDS,
-  CTRL_CREDENTIALS_OFFSET,
-  CTRL_PASSKEY_IMPORT_OFFSET,
   CTRL_SIGNING_KEY_GENERATION_OFFSET,
   CTRL_SIGNING_KEYS_OFFSET,
-  PASSKEY_IMPORT_STATE_WORDS,
 } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import type { CredentialChange } from './credential-entry.ts'
 import {
-  CREDENTIAL_CONFIG_VERSION_OFFSET,
   CREDENTIAL_CREATED_AT_OFFSET,
   CREDENTIAL_EXPIRY_OFFSET,
   CREDENTIAL_HASH_OFFSET,
@@ -27,21 +22,11 @@ import {
   CREDENTIAL_SALT_OFFSET,
   CredentialLookup,
   encodeName,
-  hasStoredHash,
-  IMPORTED_FLAG,
   isHiddenRecord,
-  KIND_API_TOKEN,
   ROLES,
 } from './credentials.ts'
 import { PasskeyImporter } from './passkey-import.ts'
-import {
-  buildCredentialIndexes,
-  CREDENTIAL_HIGH_WATER_OFFSET,
-  changeCredentials,
-  insertRecord,
-  removeRecord,
-  revokeRecord,
-} from './record-writer.ts'
+import { changeCredentials, insertRecord, revokeRecord } from './record-writer.ts'
 
 /**
  * Size of each key in the control block: the passkey signing key, its predecessor, and the secret for client
@@ -117,39 +102,6 @@ export class CredentialIssuer {
     c.set(key, CTRL_SIGNING_KEYS_OFFSET)
     c[CTRL_SIGNING_KEY_GENERATION_OFFSET]!++
   }
-}
-
-/**
- * Copies the credentials and signing keys into a table that has no readers yet
- * (tracker/swarm/machine/copy.ts). Tokens whose hash was removed for a backup are left out.
- */
-export function copyCredentials(from: Store, to: Store): void {
-  for (const [start, end] of [
-    [CTRL_PASSKEY_IMPORT_OFFSET, CTRL_PASSKEY_IMPORT_OFFSET + PASSKEY_IMPORT_STATE_WORDS],
-    [CTRL_CREDENTIALS_OFFSET, CTRL_SIGNING_KEYS_OFFSET + ALL_SIGNING_KEYS_WORDS],
-  ])
-    to.controlWords.set(from.controlWords.subarray(start, end), start)
-  const C = to.credentialRecords
-  const usedWords = to.controlWords[CREDENTIAL_HIGH_WATER_OFFSET]! * CREDENTIAL_WORDS
-  C.set(from.credentialRecords.subarray(0, usedWords))
-  buildCredentialIndexes(to)
-  for (let k = 0; k < usedWords; k += CREDENTIAL_WORDS) {
-    C[k + CREDENTIAL_CONFIG_VERSION_OFFSET] = 0
-    if ((C[k + CREDENTIAL_KIND_OFFSET]! & 0xff) === KIND_API_TOKEN && !hasStoredHash(C, k))
-      removeRecord(to, k)
-  }
-}
-
-/** Returns a copy of credential records with the hashes of API tokens and imported passkeys zeroed. */
-export function withCredentialHashesZeroed(records: Uint8Array): Uint8Array {
-  const copy = new Uint8Array(records)
-  const words = new Int32Array(copy.buffer)
-  for (let k = 0; k < words.length; k += CREDENTIAL_WORDS) {
-    const kindWord = words[k + CREDENTIAL_KIND_OFFSET]!
-    if ((kindWord & 0xff) === KIND_API_TOKEN || (kindWord & IMPORTED_FLAG) !== 0)
-      words.fill(0, k + CREDENTIAL_HASH_OFFSET, k + CREDENTIAL_NAME_OFFSET)
-  }
-  return copy
 }
 
 function isKeyUnset(c: Int32Array, at: number): boolean {

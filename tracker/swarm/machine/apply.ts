@@ -462,7 +462,7 @@ export class EntryApplier {
 }
 
 /** Initializes the control words of an empty table. */
-export function initializeTable(store: Store): void {
+function initializeTable(store: Store): void {
   store.controlWords[CTRL_MAGIC_OFFSET] = TABLE_MAGIC
   store.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET] = INITIAL_INDEX_LOG2_SIZE
 }

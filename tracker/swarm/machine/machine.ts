@@ -8,6 +8,8 @@ import type { Store } from '../table/store.ts'
 import { type ApplierEvents, EntryApplier } from './apply.ts'
 
 export class SwarmMachine {
+  /** Changes when a snapshot replaces the table. It is null while one is being loaded. */
+  generation: symbol | null = Symbol()
   private readonly store: Store
   private readonly applier: EntryApplier
   private readonly restoreStaging: RestoreStaging
@@ -53,11 +55,13 @@ export class SwarmMachine {
 
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
     const restorer = new SnapshotRestorer(this.store)
+    this.generation = null
     this.restoreStaging.clear()
     for await (const chunk of chunks)
       if (isPendingRestoreChunk(chunk)) this.restoreStaging.stageFromSnapshotChunk(chunk)
       else restorer.addChunk(chunk)
     restorer.finish()
+    this.generation = Symbol()
   }
 
   get tableWriter(): TableWriter {

@@ -230,17 +230,11 @@ function buildTagIndex(store: Store, k: number): void {
   }
 }
 
-/** Rebuilds the tag index after the hash function has changed. */
-export function rebuildTagIndex(store: Store, k: number): void {
-  store.identityTags.clearSet(store.extensionRecords, store.extensionOffsetOf(k) + EXT_TAG_INDEX_OFFSET)
-  buildTagIndex(store, k)
-}
-
 /**
  * Recounts the clients that are in a swarm with both IPv4 and IPv6, after peers were added or removed without
  * updating that count.
  */
-export function recountDualStackClients(store: Store, k: number): void {
+function recountDualStackClients(store: Store, k: number): void {
   const e = store.extensionOffsetOf(k)
   if (e < 0) return
   store.extensionRecords[e + EXT_DUAL_STACK_LEECHERS_OFFSET] = 0

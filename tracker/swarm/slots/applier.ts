@@ -164,11 +164,8 @@ export class ShardApplier {
     const { routes } = this
     const state = routes.state()
     if (state.purgeCursor === null) return
-    const importing = new Set(state.incoming?.slots)
-    const isForeign = (slot: number): boolean =>
-      routes.ownerOf(slot) !== routes.localShard && !importing.has(slot)
     const purgeCursor = purgeRecords(this.table, state.purgeCursor, (words, at) =>
-      isForeign(routes.slotOf(words, at)),
+      routes.isLeftover(words, at),
     )
     this.routes.update(() => ({ ...state, purgeCursor }))
   }

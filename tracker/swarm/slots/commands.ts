@@ -94,10 +94,7 @@ export type ShardCommand =
   | HandOverCommand
 
 export function shardEntry(command: ShardCommand, payload: Int32Array = NO_PAYLOAD): Uint8Array {
-  return Buffer.concat([
-    jsonEntry(SHARD_ENTRY_KIND, 0, command),
-    new Uint8Array(payload.buffer, payload.byteOffset, payload.byteLength),
-  ])
+  return Buffer.concat([jsonEntry(SHARD_ENTRY_KIND, 0, command), toBytes(payload)])
 }
 
 /** Returns the entry that `skep ctl recover` appends. `epoch` is a random word, and `nowMs` the Unix time. */
@@ -116,4 +113,9 @@ export function decodeShardEntry(words: Int32Array): [ShardCommand, Int32Array] 
 /** Returns a copy of `bytes` as words. */
 export function toWords(bytes: Uint8Array): Int32Array {
   return new Int32Array(new Uint8Array(bytes).buffer, 0, bytes.length >>> 2)
+}
+
+/** Returns a view of `words` as bytes. */
+export function toBytes({ buffer, byteOffset, byteLength }: ArrayBufferView): Uint8Array {
+  return new Uint8Array(buffer, byteOffset, byteLength)
 }

@@ -47,8 +47,7 @@ export function readHandOverChunk(
 
 export function applyHandOver(store: Store, { serial, from }: HandOverCommand, payload: Int32Array): void {
   if (from < MAX_CREDENTIALS) {
-    for (let at = 0; at < payload.length; at += CREDENTIAL_WORDS)
-      addTotals(store, payload.slice(at, at + CREDENTIAL_WORDS))
+    addTotals(store, payload)
     return
   }
   const feed = new TransferFeed(store)
@@ -59,17 +58,13 @@ export function applyHandOver(store: Store, { serial, from }: HandOverCommand, p
     })
 }
 
-/** Adds the totals of each credential in another shard's table to those in `store`. */
-export function addCredentialTotals(store: Store, other: Store): void {
-  for (let from = 0; from < MAX_CREDENTIALS; ) {
-    const { to, payload } = readHandOverChunk(other, from, 0)
-    for (let at = 0; at < payload.length; at += CREDENTIAL_WORDS)
-      addTotals(store, payload.slice(at, at + CREDENTIAL_WORDS))
-    from = to
-  }
+/** Adds the totals in credential records from `readHandOverChunk` to those in `store`. */
+export function addTotals(store: Store, records: Int32Array): void {
+  for (let at = 0; at < records.length; at += CREDENTIAL_WORDS)
+    addTotalsOfRecord(store, records.slice(at, at + CREDENTIAL_WORDS))
 }
 
-function addTotals(store: Store, record: Int32Array): void {
+function addTotalsOfRecord(store: Store, record: Int32Array): void {
   const { credentialRecords: C, cow } = store
   const k = credentials.credentialOffsetOf(store, record[credentials.CREDENTIAL_NUMBER_OFFSET]!)
   if (k < 0 || record[CREDENTIAL_LAST_SEEN_OFFSET] === 0) return

@@ -74,10 +74,8 @@ export function* measureSlots(store: Store, routes: ShardRoutes, usage: number[]
  * yields, because records never move and frozen slots get no new ones. Swarms come first, because an account
  * without its peer would be closed.
  */
-export function* exportSlots(
-  { store, accounting }: TableWriter,
-  isSelected: InfoHashFilter,
-): Generator<SlotChunk | null> {
+export function* exportSlots(table: TableWriter, isSelected: InfoHashFilter): Generator<SlotChunk | null> {
+  const { store } = table
   const writer = new chunks.RestoreChunkWriter(store)
   for (
     let first = 0;
@@ -89,6 +87,14 @@ export function* exportSlots(
     for (const words of full) yield { kind: 'swarms', words }
   }
   for (const words of writer.flushChunk()) yield { kind: 'swarms', words }
+  yield* exportAccounting(table, isSelected)
+}
+
+/** Yields the selected accounts and sessions, and null after each step. */
+export function* exportAccounting(
+  { accounting }: TableWriter,
+  isSelected: InfoHashFilter,
+): Generator<SlotChunk | null> {
   const { ledger } = accounting
   if (ledger.lostSessionSeconds > 0)
     yield { kind: 'lost sessions', words: Int32Array.of(ledger.lostSessionSeconds) }

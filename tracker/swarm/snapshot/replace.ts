@@ -37,12 +37,12 @@ import type { Store } from '../table/store.ts'
 import {
   ACCOUNTS_CHUNK_MARKER,
   CONTINUES_TORRENT_FLAG,
-  HAS_DETAILS_FLAG,
+  forEachPeerOfRecord,
+  loadPeerLookupKey,
   PEER_AGE_MASK,
   RECORD_HEADER_WORDS,
   SEEDER_MASK,
   torrentRecordWordCount,
-  wordsPerPeer,
 } from './restore-chunks.ts'
 
 /**
@@ -207,7 +207,8 @@ export class SwarmBuilder {
         this.installRestoredSwarm()
         if (isDue(at)) this.beginTorrent(chunk, at)
       }
-      if (this.torrentOffset >= 0) this.addPeers(chunk, at)
+      if (this.torrentOffset >= 0)
+        forEachPeerOfRecord(chunk, at, (peer, v6, detailed) => this.addPeer(chunk, peer, v6, detailed))
     })
   }
 
@@ -221,40 +222,17 @@ export class SwarmBuilder {
     this.torrentFlags = 0
   }
 
-  private addPeers(chunk: Int32Array, at: number): void {
-    const { peers4, peers6 } = this.table.store
-    const detailed = (chunk[at]! & HAS_DETAILS_FLAG) !== 0
-    let o = at + RECORD_HEADER_WORDS + chunk[at + 10]!
-    for (let i = chunk[at + 8]!; i > 0; i--, o += wordsPerPeer(false, detailed))
-      this.addPeer(peers4, chunk, o, 1, 0, detailed)
-    for (let i = chunk[at + 9]!; i > 0; i--, o += wordsPerPeer(true, detailed))
-      this.addPeer(peers6, chunk, o, 4, IPV6_SETS_OFFSET, detailed)
-  }
-
-  /**
-   * Adds one peer from a backup record. `words` is the size of its address, and `first` is the offset of its
-   * address family's leecher set in `restoredPeerSets`.
-   */
-  private addPeer(
-    family: PeerSetPool,
-    chunk: Int32Array,
-    o: number,
-    words: number,
-    first: number,
-    detailed: boolean,
-  ): void {
+  /** Adds the peer at chunk[o..]. */
+  private addPeer(chunk: Int32Array, o: number, v6: boolean, detailed: boolean): void {
     const { store } = this.table
+    const words = v6 ? 4 : 1
     const stateWord = chunk[o + words]!
     const age = stateWord & PEER_AGE_MASK
     if (age > this.peerLifetimeBuckets) return
-    for (let i = 0; i < words; i++) {
-      family.lookupKey[2 * i] = chunk[o + i]!
-      family.lookupKey[2 * i + 1] = chunk[o + i]! >>> 16
-    }
-    family.lookupKey[2 * words] = stateWord >>> 16
+    const family = loadPeerLookupKey(store, chunk, o, v6)
     const unit = family.insertLookupKey(
       this.restoredPeerSets,
-      first + ((stateWord & SEEDER_MASK) !== 0 ? 2 : 0),
+      (v6 ? IPV6_SETS_OFFSET : 0) + ((stateWord & SEEDER_MASK) !== 0 ? 2 : 0),
     )
     if (unit < 0) {
       store.incrementCounter('peers_refused_full')

@@ -20,8 +20,8 @@
 // The last chunks start with ACCOUNTS_CHUNK_MARKER instead. They hold the accounts of the peers with a
 // passkey (tracker/swarm/accounting/accounts.ts), through which a revocation finds them.
 
-import type { Accounting } from '../accounting/accounting.ts'
 import { ACCOUNT_PASSKEY_OFFSET } from '../accounting/accounts.ts'
+import type { InfoHashFilter } from '../accounting/ledger.ts'
 import { identityTagOf } from '../peers/dual-stack.ts'
 import { PEER_DETAIL_WORDS } from '../table/change.ts'
 import type { PeerSetPool } from '../table/family.ts'
@@ -65,35 +65,39 @@ export function wordsPerPeer(v6: boolean, detailed: boolean): number {
   return (v6 ? 4 : 1) + 2 + (detailed ? PEER_DETAIL_WORDS : 0)
 }
 
-/** Yields the restore chunks of a table, which must not change meanwhile. Each chunk is a new array. */
-export function* restoreChunksOf(store: Store): Generator<Int32Array<ArrayBuffer>> {
+/**
+ * Yields the restore chunks of the selected torrents. Each chunk is a new array. The table may change whenever
+ * it yields: each swarm is read at one time, and every torrent that exists throughout is included once.
+ */
+export function* restoreChunksOf(
+  store: Store,
+  isSelected: InfoHashFilter = () => true,
+): Generator<Int32Array<ArrayBuffer>> {
   const writer = new RestoreChunkWriter(store)
-  for (const k of sortedTorrentOffsets(store)) yield* writer.writeTorrent(k)
+  const T = store.torrentRecords
+  // Sorting all torrents at once would block the thread for too long.
+  const offsetsByFirstByte = Array.from({ length: 256 }, (): number[] => [])
+  for (
+    let k = 0;
+    k < store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS;
+    k += TORRENT_RECORD_WORDS
+  )
+    offsetsByFirstByte[T[k]! & 0xff]!.push(k)
+  for (const [firstByte, offsets] of offsetsByFirstByte.entries()) {
+    const infoHashes = offsets
+      .filter((k) => T[k + TORRENT_IN_USE_OFFSET] === 1 && (T[k]! & 0xff) === firstByte)
+      .sort((a, b) => compareHashes(T, a, T, b))
+      .map((k) => T.slice(k, k + 5))
+    for (const infoHash of infoHashes) {
+      const k = store.findTorrentOffset(infoHash, 0)
+      if (k >= 0 && isSelected(infoHash, 0)) yield* [...writer.writeTorrent(k)]
+    }
+  }
   yield* writer.flushChunk()
 }
 
-/** Yields the chunks with the accounts of the passkeys whose numbers `isSelected` accepts. */
-export function* accountChunksOf(accounting: Accounting, isSelected: (passkey: number) => boolean) {
-  const words: number[] = []
-  for (let left = accounting.accountHighWaterMark; left-- > 0; ) {
-    const account = accounting.exportAccount(left, () => true)
-    if (account !== null && isSelected(account[ACCOUNT_PASSKEY_OFFSET]!)) words.push(...account)
-    if (left === 0 || words.length + ACCOUNT_WORDS >= MAX_CHUNK_WORDS)
-      yield Int32Array.from([ACCOUNTS_CHUNK_MARKER, ...words.splice(0)])
-  }
-}
-
-/** Returns the word offsets of all torrents, sorted by info_hash. */
-export function sortedTorrentOffsets(store: Store): number[] {
-  const found: number[] = []
-  for (let number = 0; number < store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!; number++)
-    if (store.torrentRecords[number * TORRENT_RECORD_WORDS + TORRENT_IN_USE_OFFSET] === 1)
-      found.push(number * TORRENT_RECORD_WORDS)
-  return found.sort((a, b) => compareHashes(store.torrentRecords, a, store.torrentRecords, b))
-}
-
 /** Compares two info_hashes in byte order. */
-function compareHashes(a: Int32Array, at: number, b: Int32Array, bt: number): number {
+export function compareHashes(a: Int32Array, at: number, b: Int32Array, bt: number): number {
   for (let i = 0; i < 5; i++) {
     const x = a[at + i]!
     const y = b[bt + i]!
@@ -165,6 +169,13 @@ export class RestoreChunkWriter {
     }
   }
 
+  /** Appends a record of another chunk. */
+  *copyRecord(record: Int32Array): Generator<Int32Array<ArrayBuffer>> {
+    if (this.writeOffset + record.length > MAX_CHUNK_WORDS) yield* this.flushChunk()
+    this.chunk.set(record, this.writeOffset)
+    this.writeOffset += record.length
+  }
+
   private writeRecordHeader(k: number, more: number, words: number, ageSeconds: number): number {
     const { chunk, writeOffset, store } = this
     const since = store.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET]!
@@ -230,7 +241,6 @@ export class RestoreChunkWriter {
   *flushChunk(): Generator<Int32Array<ArrayBuffer>> {
     if (this.writeOffset === 0) return
     yield this.chunk.slice(0, this.writeOffset)
-    this.chunk.fill(0)
     this.writeOffset = 0
   }
 }
@@ -255,25 +265,29 @@ export class RestoreChunkValidator {
    * must not be used any more.
    */
   validate(chunk: Int32Array): string | null {
+    if (chunk[0] !== ACCOUNTS_CHUNK_MARKER || chunk.length > MAX_CHUNK_WORDS)
+      return this.validateSwarms(chunk)
+    return chunk.length % ACCOUNT_WORDS === 1 &&
+      chunk.every((word, at) => word !== 0 || at % ACCOUNT_WORDS !== 1 + ACCOUNT_PASSKEY_OFFSET)
+      ? null
+      : 'an account is truncated or has no passkey'
+  }
+
+  /** Like `validate`, but rejects a chunk of accounts. */
+  validateSwarms(chunk: Int32Array): string | null {
     if (chunk.length === 0 || chunk.length > MAX_CHUNK_WORDS)
       return `a restore chunk must have 1 to ${MAX_CHUNK_WORDS} words, got ${chunk.length}`
-    if (chunk[0] === ACCOUNTS_CHUNK_MARKER)
-      return chunk.length % ACCOUNT_WORDS === 1 &&
-        chunk.every((word, at) => word !== 0 || at % ACCOUNT_WORDS !== 1 + ACCOUNT_PASSKEY_OFFSET)
-        ? null
-        : 'an account is truncated or has no passkey'
     for (let at = 0; at < chunk.length; ) {
       if (at + RECORD_HEADER_WORDS > chunk.length) return 'a torrent record is truncated'
       const error = this.validateRecordHeader(chunk, at)
       if (error !== null) return error
       const end = at + torrentRecordWordCount(chunk, at)
       if (!(end <= chunk.length)) return 'a torrent record extends beyond its restore chunk'
-      const detailed = (chunk[at]! & HAS_DETAILS_FLAG) !== 0
-      let peer = at + RECORD_HEADER_WORDS + chunk[at + 10]!
-      for (const v6 of [false, true])
-        for (let i = chunk[at + (v6 ? 9 : 8)]!; i > 0; i--, peer += wordsPerPeer(v6, detailed))
-          if (!this.validatePeer(chunk, peer, v6))
-            return 'the peers of a torrent are not sorted, or one has an invalid age'
+      let arePeersValid = true
+      forEachPeerOfRecord(chunk, at, (peer, v6) => {
+        arePeersValid &&= this.validatePeer(chunk, peer, v6)
+      })
+      if (!arePeersValid) return 'the peers of a torrent are not sorted, or one has an invalid age'
       at = end
     }
     return null
@@ -330,4 +344,29 @@ export function torrentRecordWordCount(chunk: Int32Array, at: number): number {
   const detailed = (chunk[at]! & HAS_DETAILS_FLAG) !== 0
   const peers = chunk[at + 8]! * wordsPerPeer(false, detailed) + chunk[at + 9]! * wordsPerPeer(true, detailed)
   return RECORD_HEADER_WORDS + chunk[at + 10]! + peers
+}
+
+/** Calls `visit` with the word offset of each peer of the record at chunk[at..]. */
+export function forEachPeerOfRecord(
+  chunk: Int32Array,
+  at: number,
+  visit: (peer: number, v6: boolean, detailed: boolean) => void,
+): void {
+  const detailed = (chunk[at]! & HAS_DETAILS_FLAG) !== 0
+  let peer = at + RECORD_HEADER_WORDS + chunk[at + 10]!
+  for (const v6 of [false, true])
+    for (let left = chunk[at + (v6 ? 9 : 8)]!; left > 0; left--, peer += wordsPerPeer(v6, detailed))
+      visit(peer, v6, detailed)
+}
+
+/** Sets the lookup key of a table's address family to the peer at chunk[peer..], and returns that family. */
+export function loadPeerLookupKey(store: Store, chunk: Int32Array, peer: number, v6: boolean): PeerSetPool {
+  const family = v6 ? store.peers6 : store.peers4
+  const words = v6 ? 4 : 1
+  for (let i = 0; i < words; i++) {
+    family.lookupKey[2 * i] = chunk[peer + i]!
+    family.lookupKey[2 * i + 1] = chunk[peer + i]! >>> 16
+  }
+  family.lookupKey[2 * words] = chunk[peer + words]! >>> 16
+  return family
 }

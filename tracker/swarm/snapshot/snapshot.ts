@@ -224,14 +224,6 @@ export function isPendingRestoreChunk(chunk: Uint8Array): boolean {
   return chunk[4] === PENDING_RESTORE_CHUNK_MARKER && chunk[5] === 0
 }
 
-/** Returns the table limits from a snapshot's first chunk. */
-export function readSnapshotLimits(first: Uint8Array): TableLimits {
-  const { buffer, data } = verifyAndDecodeChunk(first)
-  if (buffer !== FIRST_CHUNK_MARKER)
-    throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
-  return (JSON.parse(new TextDecoder().decode(data)) as Manifest).limits
-}
-
 /** Replaces the whole table with snapshot chunks, which must be added in order. */
 export class SnapshotRestorer {
   private readonly store: Store

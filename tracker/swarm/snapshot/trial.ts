@@ -18,7 +18,7 @@ export class RestoreTrial {
   /** True if the chunks so far have a torrent that this shard does not serve. */
   hasOtherSlots = false
   private readonly store: Store
-  private readonly trialTable: Store
+  readonly trialTable: Store
   private readonly builder: SwarmBuilder
 
   constructor(store: Store) {

@@ -245,25 +245,6 @@ export class PeerSetPool {
     return unit
   }
 
-  /**
-   * Copies one stored peer and its details (peer_id, key, transfer totals) from the same family of another
-   * table.
-   */
-  copyPeerFrom(unit: number, from: PeerSetPool, source: number): void {
-    const { uint16sPerUnit } = this
-    this.copyBeforeWrite(unit, 1)
-    this.unitUint16s.set(
-      from.unitUint16s.subarray(source * uint16sPerUnit, (source + 1) * uint16sPerUnit),
-      unit * uint16sPerUnit,
-    )
-    if (this.peerDetailWords.length === 0) return
-    const at = source * PEER_DETAIL_WORDS
-    this.peerDetailWords.set(
-      from.peerDetailWords.subarray(at, at + PEER_DETAIL_WORDS),
-      unit * PEER_DETAIL_WORDS,
-    )
-  }
-
   /** Removes a unit (peer or tag) from a set. The last unit of the same block or page moves into the gap. */
   removeUnit(set: Int32Array, at: number, unit: number): void {
     const word = set[at + 1]!

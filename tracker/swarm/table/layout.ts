@@ -215,7 +215,6 @@ export const CTRL_WEB_PEER_COUNT_OFFSET = 642
  * import.
  */
 export const CTRL_PASSKEY_IMPORT_OFFSET = 644
-export const PASSKEY_IMPORT_STATE_WORDS = 6
 /**
  * Credential table state (tracker/swarm/credentials/credentials.ts): revision, high-water mark, free list,
  * records in use.
@@ -255,7 +254,7 @@ export const CTRL_LOST_SESSIONS_UNTIL_OFFSET = 780
  */
 export const CTRL_FEED_LOSSES_OFFSET = 781
 export const CTRL_FEED_LENGTH_AT_LOSS_OFFSET = 782
-/** Size of the part of the control block that backups copy. */
+/** Size of the control block without the state of a shard. */
 export const CONTROL_BLOCK_WORDS = 1024
 
 /**
@@ -362,6 +361,7 @@ export const CREDENTIAL_INDEX_BUCKETS = 1 << 21
 export const CREDENTIAL_INDEX_WORDS = CREDENTIAL_INDEX_BUCKETS + MAX_CREDENTIALS
 export const CREDENTIAL_WORDS = 32
 export const ACCOUNT_WORDS = 16
+export const SESSION_WORDS = 26
 /** Unused words before the first account. They are part of the layout in snapshots. */
 const RESERVED_ACCOUNT_WORDS = 16_384
 /** Maximum number of denied networks. */
@@ -416,6 +416,16 @@ export function tableLimitsForMemory(bytes: number, details: boolean): TableLimi
 }
 
 /**
+ * Returns a `--memory` that gives these limits, in bytes. It is the inverse of `tableLimitsForMemory`, and
+ * exact for whole MiB.
+ */
+export function memoryForTableLimits({ torrents }: TableLimits): number {
+  const bytes = (torrents * 80) / MEMORY_FRACTIONS_BY_TABLE_PART[0]
+  const wholeMiB = Math.ceil(bytes / 2 ** 20) * 2 ** 20
+  return tableLimitsForMemory(wholeMiB, false).torrents === torrents ? wholeMiB : Math.ceil(bytes)
+}
+
+/**
  * Returns the number of 64-byte blocks for published torrent metadata. The default is one per eight torrents.
  */
 export function publicationBlockCapacity({ publications, torrents }: TableLimits): number {
@@ -455,7 +465,7 @@ export function sessionTableLayout(limits: TableLimits): RecordTableLayout {
     buffer: 'transferSessions',
     controlOffset: CTRL_SESSIONS_OFFSET,
     capacity: maxTrafficAccounts(limits),
-    recordWords: 26,
+    recordWords: SESSION_WORDS,
     extraWords: 3 * maxTrafficAccounts(limits) + 2,
   }
 }

@@ -14,7 +14,7 @@ import { bufferIndexOf, type Store } from './store.ts'
  */
 const SEQLOCK_OFFSET = CTRL_DENIED_NETWORKS_OFFSET
 const NETWORK_COUNT_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 1
-const LIST_ACTIVE_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 2
+export const NETWORKS_ACTIVE_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 2
 export const NETWORKS_REVISION_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 3
 /** Identifies the list of denied networks, as ALLOW_LIST and DENY_LIST identify the info_hash lists. */
 export const DENIED_NETWORKS_LIST = 3
@@ -22,7 +22,7 @@ export type AccessOrNetworkList = AccessList | typeof DENIED_NETWORKS_LIST
 
 export function deniedNetworksStatus({ controlWords }: Store) {
   return {
-    active: controlWords[LIST_ACTIVE_OFFSET] === 1,
+    active: controlWords[NETWORKS_ACTIVE_OFFSET] === 1,
     entries: controlWords[NETWORK_COUNT_OFFSET]!,
     revision: controlWords[NETWORKS_REVISION_OFFSET]! >>> 0,
   }
@@ -74,7 +74,7 @@ export function changeDeniedNetworks(
     bytes.set(row, i * 20)
   })
   controlWords[NETWORK_COUNT_OFFSET] = sorted.length
-  controlWords[LIST_ACTIVE_OFFSET] =
+  controlWords[NETWORKS_ACTIVE_OFFSET] =
     operation === 'off' || (operation === 'remove' && sorted.length === 0) ? 0 : 1
   controlWords[NETWORKS_REVISION_OFFSET] = revision === 0 ? now + 1 : revision
   Atomics.add(controlWords, SEQLOCK_OFFSET, 1)

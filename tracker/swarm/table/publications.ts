@@ -193,17 +193,6 @@ function copyBlockBeforeWrite(store: Store, number: number): void {
     )
 }
 
-/** Copies a publication into a table that has no readers yet (tracker/swarm/machine/copy.ts). */
-export function copyPublication(from: Store, k: number, to: Store, at: number): void {
-  const read = readPublication(from, k)
-  if (read === null) return
-  const words = encodePublicationRecord(new Uint8Array(20), read)
-  if (!writePublication(to, at, words, 0)) return
-  to.publicationBlocks[
-    (to.torrentRecords[at + TORRENT_METADATA_LINK_OFFSET]! - 1) * TORRENT_RECORD_WORDS + 6
-  ] = read.publishedSeconds
-}
-
 /**
  * Returns the publication of torrent `k`, or null if it has none. It is safe during a concurrent write, but
  * the result is valid only if the torrent's sequence number did not change.

@@ -64,7 +64,7 @@ function settingsToWords(settings: Settings): number[] {
     settings.numwantMax,
     ALLOW_PRIVATE_IP_MODES.indexOf(settings.allowPrivate),
     PUBLISH_MODES.indexOf(settings.publish),
-    0, // Unused. Backups store these words, so the next one must keep its position.
+    0, // Unused. Snapshots store these words, so the next one must keep its position.
     PASSKEY_MODES.indexOf(settings.passkeys),
   ]
 }

@@ -1599,8 +1599,8 @@ export declare const SaveSnapshotResponseSchema: GenMessage<SaveSnapshotResponse
  */
 export declare type RestoreSwarmsRequest = Message<"skep.cluster.v1.RestoreSwarmsRequest"> & {
   /**
-   * In the first message: the ID of the cluster whose swarms may be replaced. If empty, the restore succeeds
-   * only if the cluster has no swarms.
+   * In the first message: the ID of the cluster whose swarms may be replaced, or of another of its
+   * deployment's shards. If empty, the restore succeeds only if the cluster has no swarms.
    *
    * @generated from field: string replace_cluster_id = 1;
    */
@@ -1636,11 +1636,19 @@ export declare type RestoreSwarmsRequest = Message<"skep.cluster.v1.RestoreSwarm
   ownSlotsOnly: boolean;
 
   /**
-   * Runs all checks and changes nothing. Any replica serves it.
+   * Runs all checks, returns a preview and changes nothing. Any replica serves it.
    *
    * @generated from field: bool dry_run = 6;
    */
   dryRun: boolean;
+
+  /**
+   * In any message before the accounts: credential records of the backup (tracker/swarm/backup/records.ts).
+   * The accounts of a passkey are skipped if its number has another name in this cluster.
+   *
+   * @generated from field: bytes credentials = 7;
+   */
+  credentials: Uint8Array;
 };
 
 /**
@@ -1664,6 +1672,13 @@ export declare type RestoreSwarmsResponse = Message<"skep.cluster.v1.RestoreSwar
    * @generated from field: uint64 peers = 2;
    */
   peers: bigint;
+
+  /**
+   * Only for a dry run.
+   *
+   * @generated from field: skep.cluster.v1.RestorePreview preview = 3;
+   */
+  preview?: RestorePreview | undefined;
 };
 
 /**
@@ -1671,6 +1686,78 @@ export declare type RestoreSwarmsResponse = Message<"skep.cluster.v1.RestoreSwar
  * Use `create(RestoreSwarmsResponseSchema)` to create a new message.
  */
 export declare const RestoreSwarmsResponseSchema: GenMessage<RestoreSwarmsResponse>;
+
+/**
+ * How a restore would change the peers of one shard. Each address of a dual-stack client counts separately.
+ *
+ * @generated from message skep.cluster.v1.RestorePreview
+ */
+export declare type RestorePreview = Message<"skep.cluster.v1.RestorePreview"> & {
+  /**
+   * @generated from field: uint32 removed = 1;
+   */
+  removed: number;
+
+  /**
+   * @generated from field: uint32 added = 2;
+   */
+  added: number;
+
+  /**
+   * @generated from field: uint32 kept = 3;
+   */
+  kept: number;
+
+  /**
+   * The number of torrents that would lose peers.
+   *
+   * @generated from field: uint32 torrents = 4;
+   */
+  torrents: number;
+
+  /**
+   * The first few of those torrents.
+   *
+   * @generated from field: repeated skep.cluster.v1.LostPeers examples = 5;
+   */
+  examples: LostPeers[];
+};
+
+/**
+ * Describes the message skep.cluster.v1.RestorePreview.
+ * Use `create(RestorePreviewSchema)` to create a new message.
+ */
+export declare const RestorePreviewSchema: GenMessage<RestorePreview>;
+
+/**
+ * @generated from message skep.cluster.v1.LostPeers
+ */
+export declare type LostPeers = Message<"skep.cluster.v1.LostPeers"> & {
+  /**
+   * 40 hex digits.
+   *
+   * @generated from field: string info_hash = 1;
+   */
+  infoHash: string;
+
+  /**
+   * @generated from field: uint32 peers = 2;
+   */
+  peers: number;
+
+  /**
+   * The addresses and ports of the first few.
+   *
+   * @generated from field: repeated string addresses = 3;
+   */
+  addresses: string[];
+};
+
+/**
+ * Describes the message skep.cluster.v1.LostPeers.
+ * Use `create(LostPeersSchema)` to create a new message.
+ */
+export declare const LostPeersSchema: GenMessage<LostPeers>;
 
 /**
  * @generated from message skep.cluster.v1.StopRequest
@@ -3916,7 +4003,7 @@ export declare const Cluster: GenService<{
   },
   /**
    * Streams a backup of the swarm table in chunks. The backup never contains the member list, and contains
-   * credentials only on request.
+   * credentials only on request. The stream fails if a restore is applied or a slot leaves the shard meanwhile.
    *
    * @generated from rpc skep.cluster.v1.Cluster.SaveSnapshot
    */

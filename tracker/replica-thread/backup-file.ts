@@ -1,0 +1,193 @@
+// Reads and writes backup files, as streams. swarm/backup/records.ts describes their contents.
+//
+// Format, little-endian: "SKEPSNAP", u32 version (3), frames (u32 length, bytes), a u32 0, and the SHA-256 of
+// everything before it. The first frame is the JSON header. Each other one is a chunk: u32 kind, records.
+
+import { createHash } from 'node:crypto'
+import { createReadStream } from 'node:fs'
+import { open, rename, rm } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { BACKUP_FORMAT_VERSION, BACKUP_MAGIC } from '@skep/runtime/backup-signature.ts'
+import * as v from 'valibot'
+import {
+  BACKUP_HEADER_SCHEMA,
+  type BackupChunk,
+  type BackupHeader,
+  findChunkError,
+  RECORD_KINDS,
+} from '../swarm/backup/records.ts'
+import { toBytes, toWords } from '../swarm/slots/commands.ts'
+import { RestoreChunkValidator } from '../swarm/snapshot/restore-chunks.ts'
+
+const SHA256_DIGEST_BYTES = 32
+const MAX_FRAME_BYTES = 1024 * 1024
+const FSYNC_INTERVAL_BYTES = 4 * 1024 * 1024
+/** The format of Skep 0.6.0, which was an image of the table's memory. */
+const IMAGE_FORMAT_VERSION = 2
+
+/** A backup that is being read. Its checksum is verified only after the last chunk. */
+export type OpenedBackup = { readonly header: BackupHeader; readonly chunks: AsyncGenerator<BackupChunk> }
+
+export class BackupDamaged extends Error {
+  override readonly name = 'BackupDamaged'
+  constructor(what: string, advice = 'use another copy of the file') {
+    super(`invalid backup file: ${what}. Nothing was changed; ${advice}.`)
+  }
+}
+
+/** Returns a message if the backup lacks the torrents of some shards, or else null. */
+export function describeMissingShards({ missingShards }: BackupHeader): string | null {
+  return missingShards.length === 0
+    ? null
+    : `the backup lacks the torrents of shard ${missingShards.join(' and shard ')}; skep ctl snapshot merge combines the backups of all shards`
+}
+
+/** Yields a backup file in pieces: one for each chunk, and an empty one for each null. */
+export async function* encodeBackup(
+  header: BackupHeader,
+  chunks: AsyncIterable<BackupChunk | null> | Iterable<BackupChunk | null>,
+): AsyncGenerator<Uint8Array> {
+  const sha = createHash('sha256')
+  const hashed = (...parts: ArrayBufferView[]): Uint8Array => {
+    const piece = Buffer.concat(parts.map(toBytes))
+    sha.update(piece)
+    return piece
+  }
+  const json = Buffer.from(JSON.stringify(header))
+  yield hashed(Buffer.from(BACKUP_MAGIC), Int32Array.of(BACKUP_FORMAT_VERSION, json.length), json)
+  for await (const chunk of chunks)
+    yield chunk === null
+      ? hashed()
+      : hashed(Int32Array.of(4 + chunk.words.byteLength, RECORD_KINDS.indexOf(chunk.kind)), chunk.words)
+  yield hashed(Int32Array.of(0))
+  yield sha.digest()
+}
+
+/** Writes a backup to `path` atomically and durably. Returns the file's size. */
+export async function writeBackup(path: string, pieces: AsyncIterable<Uint8Array>): Promise<number> {
+  const part = `${path}.part`
+  const file = await open(part, 'w', 0o600)
+  let bytes = 0
+  try {
+    let unsynced = 0
+    for await (const piece of pieces) {
+      for (let at = 0; at < piece.byteLength; ) at += (await file.write(piece, at)).bytesWritten
+      bytes += piece.byteLength
+      unsynced += piece.byteLength
+      if (unsynced < FSYNC_INTERVAL_BYTES) continue
+      unsynced = 0
+      await file.datasync()
+    }
+    await file.sync()
+    await file.close()
+    await rename(part, path)
+  } catch (error) {
+    await file.close().catch(() => {})
+    await rm(part, { force: true })
+    throw error
+  }
+  const dir = await open(dirname(path), 'r')
+  await dir.sync().finally(() => dir.close())
+  return bytes
+}
+
+/** Verifies a whole backup file and returns its header. Rejects with BackupDamaged or an I/O error. */
+export async function verifyBackupFile(path: string): Promise<BackupHeader> {
+  const { header, chunks } = await openBackupFile(path)
+  for await (const _ of chunks);
+  return header
+}
+
+export function openBackupFile(path: string): Promise<OpenedBackup> {
+  return openBackup(createReadStream(path), 'restore it with 0.6.0, then upgrade')
+}
+
+/**
+ * Reads a backup's header. This and the chunks reject with BackupDamaged. `adviceForImage` ends the error
+ * for a backup of Skep 0.6.0.
+ */
+export async function openBackup(
+  pieces: AsyncIterable<Uint8Array>,
+  adviceForImage?: string,
+): Promise<OpenedBackup> {
+  const frames = readFrames(pieces, adviceForImage)
+  const { value } = await frames.next()
+  try {
+    return { header: v.parse(BACKUP_HEADER_SCHEMA, JSON.parse(`${value}`)), chunks: decodeChunks(frames) }
+  } catch {
+    await frames.return(undefined)
+    throw new BackupDamaged('the header is malformed')
+  }
+}
+
+async function* decodeChunks(frames: AsyncIterable<Buffer>): AsyncGenerator<BackupChunk> {
+  const swarms = new RestoreChunkValidator()
+  for await (const frame of frames) {
+    const words = toWords(frame)
+    const kind = RECORD_KINDS[words[0]!]
+    if (kind === undefined || frame.length % 4 !== 0)
+      throw new BackupDamaged('a chunk has an unknown kind or an invalid length')
+    const chunk = { kind, words: words.subarray(1) }
+    const error = findChunkError(chunk, swarms)
+    if (error !== null) throw new BackupDamaged(error)
+    yield chunk
+  }
+}
+
+/** Yields the frames of a backup file. Each is valid until the next is requested. */
+async function* readFrames(
+  pieces: AsyncIterable<Uint8Array>,
+  adviceForImage?: string,
+): AsyncGenerator<Buffer> {
+  const sha = createHash('sha256')
+  const source = pieces[Symbol.asyncIterator]()
+  const taken = Buffer.alloc(MAX_FRAME_BYTES)
+  let rest: Uint8Array = Buffer.alloc(0)
+  /** Returns false at the end of the file. */
+  const hasMore = async (): Promise<boolean> => {
+    while (rest.length === 0) {
+      const next = await source.next()
+      if (next.done) return false
+      rest = next.value
+    }
+    return true
+  }
+  const take = async (bytes: number): Promise<Buffer> => {
+    for (let at = 0; at < bytes; ) {
+      if (!(await hasMore())) throw new BackupDamaged('the file is truncated')
+      const part = rest.subarray(0, bytes - at)
+      taken.set(part, at)
+      sha.update(part)
+      at += part.length
+      rest = rest.subarray(part.length)
+    }
+    return taken.subarray(0, bytes)
+  }
+  const takeNumber = async (): Promise<number> => (await take(4)).readUInt32LE()
+  try {
+    if (`${await take(BACKUP_MAGIC.length)}` !== BACKUP_MAGIC)
+      throw new BackupDamaged('the file does not start with the backup signature')
+    const version = await takeNumber()
+    if (version === IMAGE_FORMAT_VERSION)
+      throw new BackupDamaged('it has the format of Skep 0.6.0', adviceForImage)
+    if (version !== BACKUP_FORMAT_VERSION)
+      throw new BackupDamaged(
+        `the file has format version ${version}, but this release reads version ${BACKUP_FORMAT_VERSION}`,
+        'restore it with a release that reads it; see docs/operations/upgrades.md',
+      )
+    for (let bytes = await takeNumber(); bytes > 0; bytes = await takeNumber()) {
+      if (bytes > MAX_FRAME_BYTES) throw new BackupDamaged(`a chunk has an invalid length of ${bytes} bytes`)
+      yield await take(bytes)
+    }
+    if (
+      !sha
+        .copy()
+        .digest()
+        .equals(await take(SHA256_DIGEST_BYTES))
+    )
+      throw new BackupDamaged('the checksum does not match')
+    if (await hasMore()) throw new BackupDamaged('the file has extra data after its checksum')
+  } finally {
+    await source.return?.()
+  }
+}

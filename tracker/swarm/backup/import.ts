@@ -1,0 +1,104 @@
+// Builds the table of a new cluster from the records of a backup (records.ts), in any capacity that holds them.
+
+import { CREDENTIAL_KIND_OFFSET } from '../credentials/credentials.ts'
+import * as records from '../credentials/record-writer.ts'
+import { type BootstrapRecord, bootstrapEntry } from '../entries/entry.ts'
+import { EntryApplier } from '../machine/apply.ts'
+import type { TableWriter } from '../peers/table.ts'
+import { toBytes } from '../slots/commands.ts'
+import { addTotals } from '../slots/hand-over.ts'
+import { fillOf, importChunk, MAX_FILL_AFTER_MIGRATION, type SlotChunk } from '../slots/slot-data.ts'
+import { SwarmBuilder } from '../snapshot/replace.ts'
+import { ALLOW_LIST, accessEntryCount, changeAccessList, DENY_LIST } from '../table/access.ts'
+import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
+import * as layout from '../table/layout.ts'
+import { changeDeniedNetworks } from '../table/networks.ts'
+import { Store } from '../table/store.ts'
+import { type BackupChunk, type BackupHeader, STATE_OFFSETS } from './records.ts'
+
+const { CREDENTIAL_WORDS } = layout
+
+export type NewCluster = { readonly table: TableWriter; readonly bootstrapRecord: BootstrapRecord }
+
+/** Returns an empty table with the settings and clock of a backup. Ten `random` words are its ID and keys. */
+export function emptyClusterFor(header: BackupHeader, memoryBytes: number, random: Int32Array): NewCluster {
+  const bootstrapRecord: BootstrapRecord = {
+    clusterId: Buffer.from(random.slice(0, 4).buffer).toString('hex'),
+    idKey: [random[4]!, random[5]!],
+    hashKey: [...random.subarray(6, 10)],
+    limits: layout.tableLimitsForMemory(memoryBytes, header.peerDetails),
+    settings: header.settings,
+    clusterVersion: MAX_CLUSTER_VERSION,
+  }
+  const store = new Store(layout.allocateTableBuffers(bootstrapRecord.limits, true))
+  const applier = new EntryApplier(store, { onChangesApplied() {}, onBatch() {} })
+  applier.apply(bootstrapEntry(bootstrapRecord))
+  store.controlAsFloat64[layout.CTRL_CLUSTER_TIME_OFFSET / 2] = header.timeMs
+  store.controlWords[layout.CTRL_TIME_BUCKET_OFFSET] = (header.timeMs / layout.TIME_BUCKET_MS) & 0xffff
+  return { table: applier.tableWriter, bootstrapRecord }
+}
+
+/**
+ * Stores the valid chunks of a backup in a table from `emptyClusterFor`. Returns null if they do not fit.
+ * Otherwise returns the number of peers that were left out. That happens only if the backup is of one full
+ * table, which may need more pages under another hash key.
+ */
+export async function importBackup(
+  table: TableWriter,
+  header: BackupHeader,
+  chunks: AsyncIterable<BackupChunk>,
+): Promise<number | null> {
+  const { store } = table
+  const builder = new SwarmBuilder(table)
+  let state: Int32Array | undefined
+  for await (const chunk of chunks)
+    if (chunk.kind === 'state') state = chunk.words
+    else if (chunk.kind === 'swarms') builder.addChunk(chunk.words, () => true)
+    else if (!importRecords(table, chunk)) return null
+  builder.installRestoredSwarm()
+  const lostPeers = store.readCounter('peers_refused_full')
+  const isSmaller = layout.memoryForTableLimits(store.buffers.limits) < header.memoryBytes
+  if (
+    store.readCounter('torrents_refused_full') + store.readCounter('publications_refused_full') > 0 ||
+    (lostPeers > 0 && (isSmaller || header.isMerged)) ||
+    (isSmaller && fillOf(store) > MAX_FILL_AFTER_MIGRATION)
+  )
+    return null
+  for (const [i, at] of STATE_OFFSETS.entries()) store.controlWords[at] = state?.[i] ?? 0
+  return lostPeers
+}
+
+/** Returns false if the records do not fit. */
+function importRecords(table: TableWriter, { kind, words }: BackupChunk): boolean {
+  const { store, accounting } = table
+  const c = store.controlWords
+  switch (kind) {
+    case 'credentials':
+      for (let at = 0; at < words.length; at += CREDENTIAL_WORDS) {
+        if (c[records.CREDENTIAL_HIGH_WATER_OFFSET] === layout.MAX_CREDENTIALS) return false
+        const k = c[records.CREDENTIAL_HIGH_WATER_OFFSET]!++ * CREDENTIAL_WORDS
+        c[records.CREDENTIAL_COUNT_OFFSET]!++
+        records.replaceRecord(store, k, words.subarray(at))
+        if (words[at + CREDENTIAL_KIND_OFFSET] === 0) records.removeRecord(store, k)
+      }
+      return true
+    case 'signing keys':
+      c.set(words.subarray(0, layout.ALL_SIGNING_KEYS_WORDS), layout.CTRL_SIGNING_KEYS_OFFSET)
+      return true
+    case 'allowed':
+    case 'denied': {
+      const fits = accessEntryCount(store) + words.length / 5 <= store.buffers.limits.access
+      changeAccessList(store, kind === 'allowed' ? ALLOW_LIST : DENY_LIST, 'insert', 0, words)
+      return fits
+    }
+    case 'networks':
+      return changeDeniedNetworks(store, 'add', 0, toBytes(words))
+    case 'hybrids':
+      return accounting.hybridPairs.applyChange(false, words)
+    case 'totals':
+      addTotals(store, words)
+      return true
+    default:
+      return importChunk(table, kind as SlotChunk['kind'], words)
+  }
+}

@@ -1,0 +1,86 @@
+// Merges the backups of several shards into one, while they are read. The result has the configuration of the
+// first, and the swarms, accounts, sessions and passkey totals of all. Each backup is sorted by info_hash, so
+// only one chunk of each is in memory, and a torrent that several have is found.
+
+import { invariant } from '@skep/wire/invariant.ts'
+import { importChunk } from '../slots/slot-data.ts'
+import * as chunks from '../snapshot/restore-chunks.ts'
+import { TORRENT_DOWNLOAD_COUNT_OFFSET } from '../table/layout.ts'
+import { emptyClusterFor } from './import.ts'
+import { type BackupChunk, type BackupHeader, RECORD_KINDS } from './records.ts'
+
+/** The capacity of a merged backup is chosen so that its table is at most about this full. */
+const TARGET_FILL = 0.8
+
+/** Returns the header of a merged backup. Its capacity is a multiple of that of the first. */
+export function mergeHeaders(headers: readonly BackupHeader[]): BackupHeader {
+  const first = headers[0]!
+  if (headers.length === 1) return first
+  const sum = (field: 'torrents' | 'peers' | 'neededBytes'): number =>
+    headers.reduce((total, header) => total + header[field], 0)
+  const neededBytes = sum('neededBytes')
+  return {
+    ...first,
+    isMerged: true,
+    missingShards: first.missingShards.filter((id) => !headers.some(({ shard }) => shard === id)),
+    memoryBytes: first.memoryBytes * (Math.ceil(neededBytes / TARGET_FILL / first.memoryBytes) || 1),
+    torrents: sum('torrents'),
+    peers: sum('peers'),
+    neededBytes,
+  }
+}
+
+/**
+ * Yields the chunks of a merged backup, whose header is from `mergeHeaders`. Backups from different times may
+ * have the same torrent. It gets the peers of all and the highest number of completions.
+ */
+export async function* mergeChunks(
+  header: BackupHeader,
+  backups: readonly AsyncIterator<BackupChunk>[],
+): AsyncGenerator<BackupChunk> {
+  // The records of such a torrent are combined in this table.
+  const { table } = emptyClusterFor(header, header.memoryBytes, new Int32Array(10))
+  const writer = new chunks.RestoreChunkWriter(table.store)
+  const sources = backups.map((backup) => ({ backup, words: new Int32Array(0) as Int32Array }))
+  /** Reads up to the source's next chunk of swarms, and yields the chunks before it. */
+  async function* refill(source: (typeof sources)[number]): AsyncGenerator<BackupChunk> {
+    while (source.words.length === 0) {
+      const { done, value } = await source.backup.next()
+      if (done) return
+      if (value.kind === 'swarms') source.words = value.words
+      else if (
+        source === sources[0] ||
+        RECORD_KINDS.indexOf(value.kind) < RECORD_KINDS.indexOf('credentials')
+      )
+        yield value
+    }
+  }
+  for (const source of sources) yield* refill(source)
+  for (;;) {
+    const [first, ...others] = sources.filter(({ words }) => words.length > 0).sort(compareSources)
+    if (first === undefined) break
+    const repeats = others.filter((other) => compareSources(first, other) === 0)
+    let completions = 0
+    const infoHash = first.words.subarray(1, 6)
+    for (const source of [first, ...repeats])
+      do {
+        const record = source.words.subarray(0, chunks.torrentRecordWordCount(source.words, 0))
+        completions = Math.max(completions, record[6]!)
+        if (repeats.length > 0) importChunk(table, 'swarms', record)
+        else for (const words of writer.copyRecord(record)) yield { kind: 'swarms', words }
+        source.words = source.words.subarray(record.length)
+        if (source.words.length === 0) yield* refill(source)
+      } while ((source.words[0]! & chunks.CONTINUES_TORRENT_FLAG) !== 0)
+    if (repeats.length === 0) continue
+    const k = table.store.findTorrentOffset(infoHash, 0)
+    invariant(k >= 0, 'an empty table has room for a torrent', k)
+    table.store.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET] = completions
+    for (const words of writer.writeTorrent(k)) yield { kind: 'swarms', words }
+    table.dropTorrent(k)
+  }
+  for (const words of writer.flushChunk()) yield { kind: 'swarms', words }
+}
+
+function compareSources(a: Pick<BackupChunk, 'words'>, b: Pick<BackupChunk, 'words'>): number {
+  return chunks.compareHashes(a.words, 1, b.words, 1)
+}

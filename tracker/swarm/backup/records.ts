@@ -1,0 +1,86 @@
+// The contents of a backup: a header, and then chunks that each hold records of one kind
+// (docs/decisions/0060-backups-are-records.md). The records have the formats of the log entries and migrations
+// that carry the same data, so they depend on neither the hash key nor the capacity of a table.
+
+import * as v from 'valibot'
+import { ACCOUNT_PASSKEY_OFFSET } from '../accounting/accounts.ts'
+import type { RestoreChunkValidator } from '../snapshot/restore-chunks.ts'
+import { ACTIVE_LISTS_MASK_OFFSET, ALLOW_LIST, DENY_LIST, REVISIONS_BASE_OFFSET } from '../table/access.ts'
+import * as layout from '../table/layout.ts'
+import { NETWORKS_ACTIVE_OFFSET, NETWORKS_REVISION_OFFSET } from '../table/networks.ts'
+import { type Settings, validateSettings } from '../table/settings.ts'
+
+/** The size of a record of each kind, in words. A file stores a kind's position, so add new ones at the end. */
+export const RECORD_WORDS = {
+  // The swarms of one backup are sorted by info_hash, and vary in size (snapshot/restore-chunks.ts).
+  swarms: 1,
+  // These are the records of a migration (slots/slot-data.ts).
+  accounts: layout.ACCOUNT_WORDS,
+  sessions: layout.SESSION_WORDS,
+  'lost sessions': 1,
+  // The usage counters of a credential, as in a hand-over (slots/hand-over.ts).
+  totals: layout.CREDENTIAL_WORDS,
+  // The remaining kinds are the configuration. It comes first in a backup.
+  credentials: layout.CREDENTIAL_WORDS,
+  'signing keys': layout.ALL_SIGNING_KEYS_WORDS,
+  allowed: 5,
+  denied: 5,
+  networks: layout.DENIED_NETWORK_WORDS,
+  hybrids: 10,
+  state: 1,
+}
+
+export type RecordKind = keyof typeof RECORD_WORDS
+export const RECORD_KINDS = Object.keys(RECORD_WORDS) as readonly RecordKind[]
+export type BackupChunk = { readonly kind: RecordKind; readonly words: Int32Array }
+
+/** The control words in the `state` chunk. None is a secret. Add new ones at the end. */
+export const STATE_OFFSETS = [
+  ACTIVE_LISTS_MASK_OFFSET,
+  REVISIONS_BASE_OFFSET + ALLOW_LIST,
+  REVISIONS_BASE_OFFSET + DENY_LIST,
+  NETWORKS_ACTIVE_OFFSET,
+  NETWORKS_REVISION_OFFSET,
+  layout.CTRL_SIGNING_KEY_GENERATION_OFFSET,
+  ...layout.COUNTER_NAMES.map((_, i) => layout.counterOffsetOf(i)),
+]
+
+const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0))
+const positive = v.pipe(count, v.minValue(1))
+
+export const BACKUP_HEADER_SCHEMA = v.object({
+  /** The cluster that supplied the configuration, its applied log index, and its cluster time. */
+  clusterId: v.string(),
+  index: positive,
+  timeMs: count,
+  /** The number of that cluster's shard, and the cluster ID of shard 0. */
+  shard: count,
+  deploymentId: v.string(),
+  /** The shards whose torrents the backup lacks. */
+  missingShards: v.array(count),
+  /** True if the backup was merged from those of several shards. */
+  isMerged: v.boolean(),
+  /** True if the backup has the signing keys and the hashes of tokens and imported passkeys. */
+  hasCredentials: v.boolean(),
+  settings: v.custom<Settings>((settings) => validateSettings({ ...(settings as Settings) }) === null),
+  /** The `--memory` and `--peer-details` of a table that holds the backup. */
+  memoryBytes: count,
+  peerDetails: v.boolean(),
+  /** The size when the backup began. `neededBytes` is the `--memory` whose table the swarms would fill. */
+  torrents: count,
+  peers: count,
+  neededBytes: count,
+})
+
+export type BackupHeader = v.InferOutput<typeof BACKUP_HEADER_SCHEMA>
+
+/** Returns why the next chunk of a backup is invalid, or null. `swarms` validated the earlier chunks. */
+export function findChunkError({ kind, words }: BackupChunk, swarms: RestoreChunkValidator): string | null {
+  if (kind === 'swarms') return swarms.validateSwarms(words)
+  const size = RECORD_WORDS[kind]
+  if (words.length % size !== 0) return `a record of ${kind} is truncated`
+  // A session has its passkey at the same offset as an account.
+  for (let at = 0; (kind === 'accounts' || kind === 'sessions') && at < words.length; at += size)
+    if (words[at + ACCOUNT_PASSKEY_OFFSET] === 0) return `a record of ${kind} has no passkey`
+  return null
+}
