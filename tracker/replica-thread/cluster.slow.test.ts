@@ -5,12 +5,12 @@ import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { MembershipReply } from '../replica/membership/controller.ts'
-import { verifyBackupFile } from '../replica/snapshot/backup-file.ts'
 import { settingsEntry } from '../swarm/entries/entry.ts'
 import { readSettings } from '../swarm/table/settings.ts'
 import { Store } from '../swarm/table/store.ts'
 import { APPLIED } from '../threads/outcome.ts'
 import { monotonicMs } from '../threads/state.ts'
+import { openBackup } from './backup-file.ts'
 import { countSeeders } from './front-end.case.ts'
 import { addPeersAndAssertApplied, type TestReplica, withTestCluster } from './group.case.ts'
 
@@ -116,16 +116,9 @@ test('a drained leader transfers leadership and keeps serving; status reports, b
     assert.match(await first.handle.setDraining(false), /drain was canceled/)
 
     const { totalBytes, chunks } = await next.handle.startBackup()
-    let bytes = 0
-    const counted = async function* () {
-      for await (const piece of chunks) {
-        bytes += piece.length
-        yield piece
-      }
-    }
-    const header = await verifyBackupFile(counted())
-    assert.equal(header.clusterId, (await next.handle.status()).clusterId)
-    assert.ok(totalBytes > 0 && bytes > totalBytes * 0.9)
+    const backup = await openBackup(chunks)
+    assert.equal(backup.header.clusterId, (await next.handle.status()).clusterId)
+    assert.ok(totalBytes > 0 && (await Array.fromAsync(backup.chunks)).some(({ kind }) => kind === 'swarms'))
 
     const leader = await leading()
     const gone = all.find((one) => one !== leader)!

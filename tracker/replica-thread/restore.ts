@@ -17,7 +17,7 @@ import { type BackupRestore, BootstrapError } from '../replica/membership/bootst
 import { emptyClusterFor, importBackup, type NewCluster } from '../swarm/backup/import.ts'
 import { toWords } from '../swarm/slots/commands.ts'
 import { takeSnapshot } from '../swarm/snapshot/snapshot.ts'
-import { describeMissingShards, openBackupFile } from './backup-file.ts'
+import { describeMissingShards, openBackupFile, verifyBackupFile } from './backup-file.ts'
 import type { ReplicaOptions } from './messages.ts'
 
 /** A merged backup may need more capacity than its header says. It is doubled up to this factor. */
@@ -56,6 +56,7 @@ export async function loadBackupFile(
   memoryBytes: number | undefined,
   warn: (message: string) => void,
 ): Promise<LoadedBackup> {
+  await verifyBackupFile(path)
   for (let factor = 1; ; factor *= 2) {
     const { header, chunks } = await openBackupFile(path)
     const bytes = memoryBytes ?? header.memoryBytes * factor
@@ -77,7 +78,6 @@ export async function loadBackupFile(
       warn(
         'the backup has no credentials, so all passkeys, client keys and tokens of the old cluster become invalid; to keep them, restore a backup from skep ctl snapshot save --with-credentials',
       )
-    cluster.table.accounting.ledger.recordRollback()
     return { ...cluster, index: header.index }
   }
 }

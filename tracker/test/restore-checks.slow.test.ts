@@ -8,11 +8,11 @@ import { pipeline } from 'node:stream/promises'
 import { test } from 'node:test'
 import { Code } from '@connectrpc/connect'
 import { BackupCoverage } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { encodeBackupWithChecksum } from '../replica/snapshot/backup-file.ts'
+import { encodeBackup } from '../replica-thread/backup-file.ts'
+import { backupOf } from '../swarm/backup/backup.case.ts'
 import { bootstrappedTable } from '../swarm/bootstrap.case.ts'
 import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
 import { restoreChunksOf } from '../swarm/snapshot/restore-chunks.ts'
-import { takeSnapshot } from '../swarm/snapshot/snapshot.ts'
 import { KIND_PUT_PEER } from '../swarm/table/change.ts'
 import { tableLimitsForMemory } from '../swarm/table/layout.ts'
 import { createTempDir, ctl as runCtl, startServingTracker } from './process.case.ts'
@@ -38,20 +38,8 @@ function tableOf(torrents: number) {
 }
 
 async function writeBackupOf(file: string, torrents: number): Promise<string> {
-  const store = tableOf(torrents)
-  const bootstrapRecord = { limits: store.buffers.limits, settings: store.settings }
-  const header = {
-    clusterId: 'a'.repeat(32),
-    index: 9,
-    term: 1,
-    bytes: 0,
-    bootstrapRecord,
-    hasCredentials: false,
-  }
-  const chunks = async function* () {
-    yield* takeSnapshot(store).chunks()
-  }
-  await pipeline(encodeBackupWithChecksum(header, chunks()), createWriteStream(file))
+  const { header, chunks } = backupOf(tableOf(torrents))
+  await pipeline(encodeBackup(header, chunks), createWriteStream(file))
   return file
 }
 
@@ -107,6 +95,10 @@ testOnOneAndThreeShards(
         await assert.rejects(
           callRestore(d, 200, { coverage: BackupCoverage.PARTIAL }),
           /has only some shards/,
+        )
+        await assert.rejects(
+          callRestore(d, 200, { replaceClusterId: 'c'.repeat(32) }),
+          /not the ID of this cluster/,
         )
         await callRestore(d, 200, { coverage, ownSlotsOnly: true, dryRun: true })
         if (d.shardCount === 1) return

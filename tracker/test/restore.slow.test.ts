@@ -9,11 +9,10 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { clusterClient } from '../admin/client/client.ts'
-import { snapshotChunksInBackup } from '../replica/snapshot/backup-file.ts'
+import { openBackup } from '../replica-thread/backup-file.ts'
 import { bootstrappedTable } from '../swarm/bootstrap.case.ts'
 import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
-import { loadTableFromChunks } from '../swarm/machine/backup-conversion.ts'
-import { type RestoreDifference, restoreDifference } from '../swarm/snapshot/difference.ts'
+import { restoreDifference } from '../swarm/snapshot/difference.ts'
 import { restoreChunksOf } from '../swarm/snapshot/restore-chunks.ts'
 import { KIND_PUT_PEER, SEEDER_FLAG } from '../swarm/table/change.ts'
 import { tableLimitsForMemory } from '../swarm/table/layout.ts'
@@ -205,11 +204,11 @@ async function waitForLeader(replicas: readonly Replica[]): Promise<Replica> {
 }
 
 /** Returns the difference between a replica's table and the expected one. */
-async function diffReplicaTableAgainst({ client }: Replica, expected: Store): Promise<RestoreDifference> {
+async function diffReplicaTableAgainst({ client }: Replica, expected: Store) {
   const chunks = async function* () {
     for await (const { chunk } of client.saveSnapshot({})) yield chunk
   }
-  return restoreDifference([await loadTableFromChunks(snapshotChunksInBackup(chunks()))], expected, 1)
+  return await restoreDifference((await openBackup(chunks())).chunks, expected)
 }
 
 test('a restore interrupted by killing the leader changes nothing, and a retry reaches all three replicas', {

@@ -19,6 +19,7 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { profileTargets } from '../agent/import/fuzz-targets.ts'
 import { shardLinkTarget } from './shard-links.ts'
 import { fuzzSocket } from './socket.ts'
+import { backupFileTarget } from './targets/backup-file.ts'
 import { credentialTargets } from './targets/credentials.ts'
 import { dhtTargets } from './targets/dht.ts'
 import { localDiscoveryTargets } from './targets/local-discovery.ts'
@@ -137,6 +138,7 @@ const PARSER_TARGETS: FuzzTarget[] = [
   forwardedForTarget(),
   metainfoTarget(),
   restoreChunkTarget(),
+  backupFileTarget(),
   shardLinkTarget(),
   webTorrentTarget(),
   ...rpcTargets(),

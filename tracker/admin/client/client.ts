@@ -30,7 +30,14 @@ export function clusterClient(
   ]
   const client: ClusterClient = createClient(
     Cluster,
-    createConnectTransport({ baseUrl: url, httpVersion: '1.1', interceptors, nodeOptions: secure ?? {} }),
+    // Compression would take most of the time of a backup.
+    createConnectTransport({
+      acceptCompression: [],
+      baseUrl: url,
+      httpVersion: '1.1',
+      interceptors,
+      nodeOptions: secure ?? {},
+    }),
   )
   return client
 }

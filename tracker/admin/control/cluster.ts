@@ -148,9 +148,12 @@ async function* backupMessages(
       `a backup with credentials requires the admin role, but token "${name}" has the ${role} role`,
       Code.PermissionDenied,
     )
-  const { totalBytes, chunks } = await member.replica.startBackup(includeCredentials)
-  for await (const chunk of chunks)
-    yield { chunk: chunk as Uint8Array<ArrayBuffer>, totalBytes: BigInt(totalBytes) }
+  try {
+    const { totalBytes, chunks } = await member.replica.startBackup(includeCredentials)
+    for await (const chunk of chunks) yield { chunk, totalBytes: BigInt(totalBytes) }
+  } catch (error) {
+    throw ConnectError.from(error, Code.Unavailable)
+  }
 }
 
 /** Returns the handlers that drain, stop, reconfigure and start this replica. */

@@ -69,7 +69,7 @@ class RestoreOperation {
   private readonly store: Store
   private readonly propose: ProposeEntry
   private readonly leaderRedirectMessage: () => Promise<string>
-  private readonly restoreId: readonly [number, number]
+  private readonly restoreId = [randomBytes(4).readInt32LE(), randomBytes(4).readInt32LE()] as const
   private readonly chunkValidator = new RestoreChunkValidator()
   private readonly routes: ShardRoutes
   private readonly ownersAtStart: string
@@ -82,8 +82,6 @@ class RestoreOperation {
     this.leaderRedirectMessage = leaderHint
     this.routes = new ShardRoutes(store)
     this.ownersAtStart = this.routes.owners().join()
-    const bytes = randomBytes(8)
-    this.restoreId = [bytes.readInt32LE(0), bytes.readInt32LE(4)]
   }
 
   async run(requests: AsyncIterable<RestoreRequest>, host: RestoreHost): Promise<RestoreResult> {
@@ -133,7 +131,7 @@ class RestoreOperation {
   }
 
   private findForeignPasskeys(records: Int32Array): void {
-    for (let at = 0; at < records.length; at += CREDENTIAL_WORDS) {
+    for (let at = 0; at + CREDENTIAL_WORDS <= records.length; at += CREDENTIAL_WORDS) {
       const number = records[at + credentials.CREDENTIAL_NUMBER_OFFSET]!
       const own = credentials.findCredentialByNumber(this.store, number)
       if (own !== null && own.name !== credentials.decodeName(records.slice(at, at + CREDENTIAL_WORDS)))
@@ -205,10 +203,13 @@ class RestoreOperation {
         kind: 'full',
         reason: `the table has no room for ${shortfall} of the backup; nothing was replaced. Add a shard, or restore into a new cluster with more --memory`,
       }
-    if (request.dryRun) {
-      const current = await openBackup((await host.startBackup()).chunks)
-      return { kind: 'done', preview: await restoreDifference(current.chunks, trial.trialTable) }
-    }
+    if (request.dryRun)
+      try {
+        const current = await openBackup((await host.startBackup()).chunks)
+        return { kind: 'done', preview: await restoreDifference(current.chunks, trial.trialTable) }
+      } catch (error) {
+        return { kind: 'refused', reason: `cannot preview the restore: ${(error as Error).message}` }
+      }
     const result = await this.activateRestoredTable(chunkCount, request.replaceClusterId === '')
     // The settings, the access lists or the slots may have changed since the trial.
     return result.kind === 'done' &&

@@ -8,13 +8,6 @@ import type { CtlContext } from './subcommand.ts'
 /** A cluster to call. It has no `id` if it is the only one. */
 export type ShardLeader = { readonly id?: number; readonly client: ClusterClient }
 
-export type ShardLeaders = {
-  /** The leader of each shard that has data, shard 0 first. */
-  readonly leaders: readonly ShardLeader[]
-  /** Rejects if a slot has moved since the leaders were found. `advice` ends the error message. */
-  assertNoSlotMoved(advice: string): Promise<void>
-}
-
 /** True if a replica's table is not the whole deployment. */
 export function hasOtherShards({ shard }: StatusResponse): boolean {
   return shard !== undefined && (shard.id !== 0 || shard.shardCount > 1)
@@ -24,8 +17,11 @@ function unavailable(message: string): ConnectError {
   return new ConnectError(message, Code.Unavailable)
 }
 
-/** Rejects with the code Unavailable if slots are moving or a shard has no reachable leader. */
-export async function findShardLeaders({ client, clientAt }: CtlContext): Promise<ShardLeaders> {
+/**
+ * Returns the leader of each shard that has data, shard 0 first. Rejects with the code Unavailable if slots are
+ * moving or a shard has no reachable leader.
+ */
+export async function findShardLeaders({ client, clientAt }: CtlContext) {
   const listSettledShards = async (advice: string) => {
     const list = await client.listShards({})
     const isRemoving = list.shards.some(({ phase }) =>
@@ -52,7 +48,8 @@ export async function findShardLeaders({ client, clientAt }: CtlContext): Promis
   })
   return {
     leaders,
-    async assertNoSlotMoved(advice) {
+    /** Rejects if a slot has moved since the leaders were found. `advice` ends the error message. */
+    async assertNoSlotMoved(advice: string) {
       const after = await listSettledShards(advice)
       if (`${after.slotOwners}` !== `${before.slotOwners}`)
         throw unavailable(`slots moved between shards meanwhile; ${advice}`)

@@ -95,6 +95,20 @@ test('backups to a missing directory are reported and retried, leave no partial 
   assert.deepEqual([backups.stats()!.sizeBytes! >= 6, backups.stats()!.ageSeconds! < 60], [true, true])
 })
 
+test('backups of an earlier release are kept', async (t) => {
+  const path = createTempFolder(t)
+  const [earlier, current] = [0, 1000].map((ms) => backupFileName('r0', ms)) as [string, string]
+  writeFileSync(join(path, earlier), 'SKEPSNAP\x02\0\0\0')
+  writeFileSync(join(path, current), 'SKEPSNAP\x03\0\0\0')
+  const { backups, saved } = startFakeBackups(t, path, 1)
+  await saved(2)
+  await backups.stop()
+  assert.deepEqual(
+    [earlier, current].map((name) => readdirSync(path).includes(name)),
+    [true, false],
+  )
+})
+
 test('takes no backups if no directory is configured', () => {
   const options = {
     name: 'r0',

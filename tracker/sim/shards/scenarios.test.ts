@@ -2,18 +2,19 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { readLiveTable } from '../../replica-thread/backup.ts'
+import { backupOf, bytesOfBackup, mergedBackupOf, restoredTable } from '../../swarm/backup/backup.case.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import * as credentialEntries from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
 import * as entries from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
-import { chunkWithoutSecrets, loadTableFromChunks } from '../../swarm/machine/backup-conversion.ts'
+import { SwarmMachine } from '../../swarm/machine/machine.ts'
 import { toWords } from '../../swarm/slots/commands.ts'
 import { configEntriesFor, configReportOf } from '../../swarm/slots/config.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
-import { takeSnapshot } from '../../swarm/snapshot/snapshot.ts'
 import { ALLOW_LIST, accessListStatus, isTorrentAllowed } from '../../swarm/table/access.ts'
 import { allocateTableBuffers } from '../../swarm/table/layout.ts'
 import { encodePublicationRecord } from '../../swarm/table/publications.ts'
@@ -202,11 +203,50 @@ test('a lost shard is removed only by force, and a fresh cluster can then take i
 test('a backup of a shard contains neither the ring key nor the routing table', async () => {
   const scenario = new Scenario()
   const { store } = (await scenario.add(1)).learner
-  async function* backup() {
-    for (const chunk of takeSnapshot(store).chunks()) yield chunkWithoutSecrets(chunk)
-  }
-  const routes = new ShardRoutes(await loadTableFromChunks(backup()))
+  const backup = backupOf(store, true)
+  const ringKey = Int32Array.from(scenario.routes.topology()!.ringKey)
+  assert.equal(bytesOfBackup(backup).includes(new Uint8Array(ringKey.buffer)), false)
+  const routes = new ShardRoutes(await restoredTable(backup))
   assert.deepEqual([routes.isSharded, routes.topology()], [false, null])
+})
+
+test('at every step of a migration, the backups of both shards have each torrent once after a merge', async () => {
+  const scenario = new Scenario()
+  const second = await scenario.add(1)
+  for (const shard of [scenario.first, second])
+    for (let i = 0; i < 20; i++) scenario.addPeers(shard, scenario.infoHashIn(shard.id), 3)
+  const backUp = () =>
+    [scenario.first, second].map(({ leader, learner }) => backupOf((leader ?? learner).store))
+  const moments = [backUp()]
+  scenario.onStep = () => void moments.push(backUp())
+  await scenario.change({ action: 'remove', shards: [1], force: false })
+  assert.ok(moments.length > 3)
+  for (const backups of moments) {
+    const store = await restoredTable(await mergedBackupOf(...backups))
+    assert.deepEqual([store.torrentCount, store.peerCount], [40, 120])
+  }
+})
+
+test('a backup fails if a slot leaves its shard meanwhile, but not if one arrives', async () => {
+  const scenario = new Scenario()
+  const second = await scenario.add(1)
+  const [target, source] = [scenario.first, second].map(({ learner }) => {
+    const events = { onChangesApplied() {}, onBatch() {} }
+    const chunks = readLiveTable(
+      new SwarmMachine(
+        learner.store,
+        events,
+        () => {},
+        () => null,
+      ),
+      false,
+    )
+    chunks.next()
+    return chunks
+  })
+  await scenario.change({ action: 'remove', shards: [1], force: false })
+  assert.throws(() => source!.toArray(), /slots moved to another shard/)
+  target!.toArray()
 })
 
 test('slots that reached a lost shard unknown to the coordinator get a new owner after its removal', async () => {

@@ -4,11 +4,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
+import { backupOf, restoredTable } from '../backup/backup.case.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../credentials/credential-entry.ts'
 import { findCredentialByName } from '../credentials/credentials.ts'
 import { BatchWriter, batchEntry, bootstrapEntry, hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { loadTableFromChunks, rehashTable } from '../machine/backup-conversion.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
 import {
   CHANGE_PASSKEY_OFFSET,
@@ -162,12 +162,7 @@ class AccountingHarness {
 
   /** Continues in a new cluster that is restored from a backup. */
   async restoreIntoNewCluster(random: Random): Promise<void> {
-    const chunks = Array.from(takeSnapshot(this.store).chunks(), (chunk) => chunk.slice())
-    async function* each(): AsyncGenerator<Uint8Array> {
-      yield* chunks
-    }
-    const key = [random.nextUint32() | 0, random.nextUint32() | 0, 3, 4]
-    this.store = rehashTable(await loadTableFromChunks(each()), key)
+    this.store = await restoredTable(backupOf(this.store, true), { seed: random.nextUint32() })
     this.applier = new EntryApplier(this.store, NOOP_APPLIER_CALLBACKS)
   }
 }

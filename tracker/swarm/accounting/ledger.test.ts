@@ -3,10 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { backupOf, restoredTable } from '../backup/backup.case.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../credentials/credential-entry.ts'
 import { hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
-import { loadTableFromChunks, newRestoredClusterIdentity, rehashTable } from '../machine/backup-conversion.ts'
-import { resizeTable } from '../machine/merge.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
 import { allocateTableBuffers, maxTrafficAccounts, tableLimitsForMemory } from '../table/layout.ts'
 import { Store } from '../table/store.ts'
@@ -179,7 +178,7 @@ test('a crashed client replaces its old peer from a new port, but a client at an
   }
 })
 
-test('a snapshot holds the state from when it began, and a backup keeps sessions and pairs but not the feed', () => {
+test('a snapshot holds the state from when it began, and a backup keeps sessions and pairs but not the feed', async () => {
   const site = new TestSite()
   site.applier.apply(HYBRID_PAIR_ENTRY)
   site.announce({}, START, { down: 100 })
@@ -192,7 +191,7 @@ test('a snapshot holds the state from when it began, and a backup keeps sessions
   for (const chunk of snapshot.chunks()) restorer.addChunk(chunk)
   restorer.finish()
   assert.equal(tableChecksum(copy), checksum)
-  const restored = new TestSite(rehashTable(copy, [5, 6, 7, 8]))
+  const restored = new TestSite(await restoredTable(backupOf(copy)))
   restored.announce({ torrent: 2, down: 130 })
   assert.deepEqual([restored.totalsOf().down, new TransferFeed(restored.store).length], [130, 1])
 })
@@ -216,11 +215,7 @@ test('a forgotten client is not credited again in a new cluster with another cap
   site.applier.apply(settingsEntry({ intervalSeconds: 60, intervalMaxSeconds: 60 }))
   for (let peerId = 2; peerId < 400; peerId++) site.announce({ peerId }, START)
   site.advanceSeconds(300)
-  const resized = resizeTable(site.store, 16 << 20, [5, 6, 7, 8])
-  const chunks = newRestoredClusterIdentity(new Int32Array(10).fill(7), resized).convertChunks(
-    ReadableStream.from([]),
-  )
-  const restored = new TestSite(await loadTableFromChunks(chunks))
+  const restored = new TestSite(await restoredTable(backupOf(site.store), { memoryBytes: 16 << 20 }))
   restored.announce({}, { down: 6 }, START)
   assert.equal(restored.totalsOf().down, 4)
 })

@@ -65,6 +65,7 @@ export async function importBackup(
   )
     return null
   for (const [i, at] of STATE_OFFSETS.entries()) store.controlWords[at] = state?.[i] ?? 0
+  table.accounting.ledger.recordRollback()
   return lostPeers
 }
 

@@ -3,9 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { backupOf, bytesOfBackup, restoredTable } from '../backup/backup.case.ts'
 import { bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { chunkWithoutSecrets, rehashSnapshot } from '../machine/backup-conversion.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../table/layout.ts'
@@ -166,16 +166,10 @@ test('a snapshot keeps all credentials, and a backup keeps passkeys but drops si
   restorer.finish()
   assert.equal(tableChecksum(copy), tableChecksum(store))
 
-  const left = Buffer.concat(chunks.map((chunk) => chunkWithoutSecrets(chunk)))
+  const left = bytesOfBackup(backupOf(store))
   for (const keys of [filledBytes(8, 0x5c), filledBytes(8, 9)]) assert.equal(left.includes(keys), false)
 
-  async function* all(): AsyncGenerator<Uint8Array> {
-    for (const chunk of chunks) yield chunkWithoutSecrets(chunk)
-  }
-  const restored = new Store(allocateTableBuffers(LIMITS, true))
-  const again = new SnapshotRestorer(restored)
-  for await (const chunk of rehashSnapshot(all(), [1, 2, 3, 4])) again.addChunk(chunk)
-  again.finish()
+  const restored = await restoredTable(backupOf(store))
   assert.deepEqual(listCredentials(restored, 'token'), [])
   assert.deepEqual(listCredentials(restored, 'passkey'), listCredentials(store, 'passkey'))
   assert.deepEqual([readSigningKeys(restored).signingKey, readSigningKeys(restored).generation], [null, 1])

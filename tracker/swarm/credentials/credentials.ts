@@ -423,10 +423,7 @@ function decodeCredential(store: Store, words: Int32Array<ArrayBuffer>): Credent
 
 /** Decodes the name of a record. */
 export function decodeName(words: Int32Array<ArrayBuffer>): string {
-  const bytes = new Uint8Array(words.buffer).subarray(
-    CREDENTIAL_NAME_OFFSET * 4,
-    (CREDENTIAL_NAME_OFFSET + NAME_WORDS) * 4,
-  )
+  const bytes = new Uint8Array(words.buffer, CREDENTIAL_NAME_OFFSET * 4, NAME_WORDS * 4)
   const end = bytes.indexOf(0)
   return decoder.decode(end < 0 ? bytes : bytes.subarray(0, end))
 }

@@ -6,9 +6,9 @@ import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
+import { backupOf, restoredTable } from '../backup/backup.case.ts'
 import { batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { chunkWithoutSecrets, loadTableFromChunks, rehashTable } from '../machine/backup-conversion.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '../table/layout.ts'
@@ -150,14 +150,10 @@ test('a backup has the hashes only on request, and a new import gives them back 
   const source = setUp()
   source.stage(1, ['ada', 'bob'])
   source.commit(1)
-  const restore = async (keepCredentials: boolean) => {
-    async function* chunks() {
-      for (const chunk of takeSnapshot(source.store).chunks())
-        yield chunkWithoutSecrets(chunk, { keepCredentials })
-    }
-    const hashKey = [5, 6, 7, 8]
-    return tableOver(rehashTable(await loadTableFromChunks(chunks()), hashKey))
-  }
+  source.stage(4, ['eve'])
+  const restore = async (keepCredentials: boolean) =>
+    tableOver(await restoredTable(backupOf(source.store, keepCredentials)))
+  assert.equal((await restore(true)).isValid('eve'), false)
   assert.equal((await restore(true)).isValid('ada'), true)
   const { store, stage, commit, isValid, waitForDiscard } = await restore(false)
   assert.equal(isValid('ada'), false)

@@ -148,22 +148,19 @@ const changeRecord = new Int32Array(24)
 
 /** Stores the peers of the torrent record at chunk[at], each as a change record in the log's format. */
 function importPeers(table: TableWriter, k: number, chunk: Int32Array, at: number): boolean {
-  const hasDetails = (chunk[at]! & chunks.HAS_DETAILS_FLAG) !== 0
-  let peer = at + chunks.RECORD_HEADER_WORDS + chunk[at + 10]!
-  for (const v6 of [false, true]) {
+  let fits = true
+  chunks.forEachPeerOfRecord(chunk, at, (peer, v6, hasDetails) => {
     const [addressWords, peerWords] = [v6 ? 4 : 1, chunks.wordsPerPeer(v6, hasDetails)]
     const flags = (v6 ? change.IPV6_FLAG : 0) | (hasDetails ? change.HAS_PEER_DETAILS_FLAG : 0)
-    for (let left = chunk[at + (v6 ? 9 : 8)]!; left > 0; left--, peer += peerWords) {
-      const state = chunk[peer + addressWords]!
-      changeRecord[0] =
-        (state & 0xffff0000) | flags | ((state & chunks.SEEDER_MASK) !== 0 ? change.SEEDER_FLAG : 0)
-      for (let i = 0; i < addressWords; i++) changeRecord[1 + i] = chunk[peer + i]!
-      // The tag and the details follow the info_hash, which `importPeer` does not read.
-      for (let i = addressWords + 1; i < peerWords; i++) changeRecord[5 + i] = chunk[peer + i]!
-      if (!table.importPeer(k, changeRecord, state & chunks.PEER_AGE_MASK)) return false
-    }
-  }
-  return true
+    const state = chunk[peer + addressWords]!
+    changeRecord[0] =
+      (state & 0xffff0000) | flags | ((state & chunks.SEEDER_MASK) !== 0 ? change.SEEDER_FLAG : 0)
+    for (let i = 0; i < addressWords; i++) changeRecord[1 + i] = chunk[peer + i]!
+    // The tag and the details follow the info_hash, which `importPeer` does not read.
+    for (let i = addressWords + 1; i < peerWords; i++) changeRecord[5 + i] = chunk[peer + i]!
+    fits &&= table.importPeer(k, changeRecord, state & chunks.PEER_AGE_MASK)
+  })
+  return fits
 }
 
 /** Deletes the selected records of one step. Returns the number at which to continue, or null at the end. */

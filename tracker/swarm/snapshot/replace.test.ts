@@ -28,14 +28,17 @@ import {
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import {
   allocateTableBuffers,
+  CTRL_TORRENT_HIGH_WATER_OFFSET,
   type TableLimits,
   TIME_BUCKET_MS,
+  TORRENT_IN_USE_OFFSET,
+  TORRENT_RECORD_WORDS,
   tableLimitsForMemory,
 } from '../table/layout.ts'
 import { encodePublicationRecord } from '../table/publications.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
-import { RestoreChunkValidator, restoreChunksOf, sortedTorrentOffsets } from './restore-chunks.ts'
+import { compareHashes, RestoreChunkValidator, restoreChunksOf } from './restore-chunks.ts'
 import { tableChecksum } from './snapshot.ts'
 
 const LIMITS = tableLimitsForMemory(24 << 20, false)
@@ -171,6 +174,16 @@ class RestoreHarness {
 
 function chunksAsArrays(restoreChunks: Iterable<Int32Array>): number[][] {
   return [...restoreChunks].map((restoreChunk) => [...restoreChunk])
+}
+
+/** Returns the word offsets of all torrents, sorted by info_hash. */
+function sortedTorrentOffsets({ torrentRecords: T, controlWords }: Store): number[] {
+  return Array.from(
+    { length: controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]! },
+    (_, i) => i * TORRENT_RECORD_WORDS,
+  )
+    .filter((k) => T[k + TORRENT_IN_USE_OFFSET] === 1)
+    .sort((a, b) => compareHashes(T, a, T, b))
 }
 
 function swarmCountsOf(store: Store): number[][] {

@@ -52,7 +52,7 @@ export const MAX_CHUNK_WORDS = 32 * 1024
 
 export const RECORD_HEADER_WORDS = 12
 export const CONTINUES_TORRENT_FLAG = 1
-export const HAS_DETAILS_FLAG = 2
+const HAS_DETAILS_FLAG = 2
 export const ACCOUNTS_CHUNK_MARKER = 4
 /** The bit that marks a seeder in the word after a peer's address. The bits below it hold the peer's age. */
 export const SEEDER_MASK = 0x8000

@@ -239,7 +239,6 @@ export class SnapshotRestorer {
   }
 
   addChunk(bytes: Uint8Array): void {
-    if (isPendingRestoreChunk(bytes)) return
     const { buffer, block, data } = verifyAndDecodeChunk(bytes)
     if (this.manifest === null) {
       if (buffer !== FIRST_CHUNK_MARKER)

@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
+import { backupOf, bytesOfBackup, restoredTable } from '../backup/backup.case.ts'
 import {
   accessListChangeEntry,
   BatchWriter,
@@ -13,7 +14,6 @@ import {
   type HashKey,
 } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { rehashSnapshot } from '../machine/backup-conversion.ts'
 import { Announcer } from '../queries/announce.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { DENY_LIST, isTorrentAllowed } from './access.ts'
@@ -267,15 +267,12 @@ test('two tables with the same contents and different hash keys produce identica
     world.applyChanges(peers)
     world.applyChanges(peers.slice(2900, 3100), KIND_REMOVE_PEER)
     world.applier.apply(accessListChangeEntry(DENY_LIST, 'replace', 1, list))
-    const chunks: Uint8Array[] = []
-    for await (const chunk of rehashSnapshot(toAsyncChunks(takeSnapshot(world.store).chunks()), [7, 7, 7, 7]))
-      chunks.push(Uint8Array.from(chunk))
-    files.push(Buffer.concat(chunks))
+    const backup = backupOf(world.store, true)
+    files.push(bytesOfBackup(backup))
     // A table restored from the backup has all the data.
     const again = new HashingHarness()
     const restorer = new SnapshotRestorer(again.store)
-    for await (const chunk of rehashSnapshot(toAsyncChunks(chunks), [4, 3, 2, 1]))
-      restorer.addChunk(Uint8Array.from(chunk))
+    for (const chunk of takeSnapshot(await restoredTable(backup)).chunks()) restorer.addChunk(chunk)
     restorer.finish()
     for (const { infoHashWords } of peers)
       if (rng.chance(0.05))
@@ -286,7 +283,3 @@ test('two tables with the same contents and different hash keys produce identica
   }
   assert.ok(files[0]!.equals(files[1]!))
 })
-
-async function* toAsyncChunks(chunks: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  for (const chunk of chunks) yield Uint8Array.from(chunk)
-}

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
+import { backupOf, restoredTable } from '../backup/backup.case.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { rehashSnapshot } from '../machine/backup-conversion.ts'
 import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER } from './change.ts'
 import { MAX_CLUSTER_VERSION } from './cluster-version.ts'
@@ -183,13 +183,7 @@ test('snapshots and backups contain the publications as of the start of the snap
   restorer.finish()
   assert.equal(tableChecksum(copy), before)
   assert.deepEqual(withZeroPublishTime(findPublication(copy, 1)), { ...first, publishedSeconds: 0 })
-  async function* all() {
-    yield* chunks
-  }
-  const restored = new Store(allocateTableBuffers(LIMITS, true))
-  const again = new SnapshotRestorer(restored)
-  for await (const chunk of rehashSnapshot(all(), [1, 2, 3, 4])) again.addChunk(chunk)
-  again.finish()
+  const restored = await restoredTable(backupOf(copy))
   assert.deepEqual(findPublication(restored, 2), findPublication(copy, 2))
   assert.deepEqual(findPublication(restored, 1), findPublication(copy, 1))
 })

@@ -6,8 +6,9 @@ import { decodeDirectory } from '../../replica/directory/members-machine.ts'
 import { levelDbDisk } from '../../replica/log/leveldb.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { BATCH_ENTRY_KIND } from '../../swarm/entries/entry.ts'
-import { loadTableFromChunks } from '../../swarm/machine/backup-conversion.ts'
 import { SwarmMachine } from '../../swarm/machine/machine.ts'
+import { allocateTableBuffers } from '../../swarm/table/layout.ts'
+import { Store } from '../../swarm/table/store.ts'
 
 const IGNORED_EVENTS = { onChangesApplied: () => {}, onBatch: () => {} }
 const CLOCK_STEP_MS = 2000
@@ -25,13 +26,15 @@ export async function replayLog(dataDir: string): Promise<string[]> {
       if (decodeDirectory(chunk) === null) yield chunk
   }
   const entryAt = (index: number) => log.readEntries(index, index + 1, 0)![0]!
-  const table = await loadTableFromChunks(chunks())
+  const { limits } = JSON.parse(Buffer.from(log.encodedIdentity!).toString()).bootstrapRecord
+  const table = new Store(allocateTableBuffers(limits, true))
   const machine = new SwarmMachine(
     table,
     IGNORED_EVENTS,
     () => {},
     (index) => entryAt(index).data,
   )
+  await machine.restore(chunks())
   const lines: string[] = []
   const addDigest = async (label: string): Promise<void> => {
     const hash = createHash('sha256')

@@ -22,6 +22,9 @@ import { decodeStreamHeader } from '../../replica/snapshot/transfer.ts'
 import * as frames from '../../replica/transport/frames/frame.ts'
 import * as bodies from '../../replica/transport/frames/frame-body.ts'
 import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
+import { encodeBackup, writeBackup } from '../../replica-thread/backup-file.ts'
+import { bootstrappedStore } from '../../swarm/accounting/site.case.ts'
+import { backupOf } from '../../swarm/backup/backup.case.ts'
 import { createTempDir, ctl, spawnSkep } from '../process.case.ts'
 import { Deployment } from './deployment.case.ts'
 import { findUnmatched, parseHeader, readFrames, readMessages } from './messages.case.ts'
@@ -139,8 +142,39 @@ test('decodes the frames that 0.6.0 sent, and encodes the same headers', (t) => 
     }
 })
 
-test('the backups of 0.6.0 restore with their passkeys, also those of single shards after a merge', async (t) => {
+test('every command rejects a backup of 0.6.0, says what to do and creates nothing', async (t) => {
+  const { folder } = unpackFixture(t)
+  const [file, dataDir] = [join(folder, 'all.skep'), createTempDir(t)]
+  const advice = /format of Skep 0\.6\.0\. Nothing was changed; restore it with 0\.6\.0, then upgrade/
+  for (const args of [
+    ['check', file],
+    ['merge', join(dataDir, 'merged.skep'), join(folder, 'r2.skep'), join(folder, 's1.skep')],
+    ['restore', file, `--data-dir=${dataDir}`],
+    ['restore', file, '--dry-run', '--control-port=1', `--data-dir=${dataDir}`],
+  ])
+    assert.match((await ctl('snapshot', ...args)).err, advice)
+  assert.deepEqual(fs.readdirSync(dataDir), [])
+  const skep = spawnSkep(t, ['tracker', ...LOCAL_FLAGS, `--data-dir=${dataDir}`, `--restore-from=${file}`])
+  assert.equal((await skep.ended).code, 64)
+  assert.match(skep.text(), advice)
+})
+
+test('a tracker that was bootstrapped from a backup of 0.6.0 starts although --restore-from is still set', async (t) => {
+  const { folder } = unpackFixture(t)
+  await using d = await Deployment.open(folder)
+  await d.start(['single'], `--restore-from=${folder}/all.skep`)
+})
+
+test('the upgraded shards restore with their passkeys, also from backups of single shards after a merge', async (t) => {
   const { folder, secrets, observed } = unpackFixture(t)
+  {
+    await using d = await Deployment.open(folder)
+    await d.start(['r0', 'r1', 'r2', 's1'])
+    await d.waitForPreferredLeader()
+    await d.ctl('r2', `snapshot save ${folder}/all.skep --with-credentials`)
+    for (const name of ['r2', 's1'] as const)
+      await d.ctl(name, `snapshot save ${folder}/${name}.skep --with-credentials --shard-only`)
+  }
   const merge = await ctl(
     'snapshot',
     'merge',
@@ -165,7 +199,9 @@ test('rejects a backup of format 1, and says what to do', async (t) => {
 })
 
 test('every command rejects a data directory of log format 1 and leaves it unchanged', async (t) => {
-  const backup = join(unpackFixture(t).folder, 'all.skep')
+  const backup = join(createTempDir(t), 'empty.skep')
+  const { header, chunks } = backupOf(bootstrappedStore())
+  await writeBackup(backup, encodeBackup(header, chunks))
   for (const [folder, ...args] of [
     ['', 'tracker', ...LOCAL_FLAGS],
     ['', 'start', '--agent=off', ...LOCAL_FLAGS],

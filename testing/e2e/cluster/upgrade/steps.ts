@@ -345,7 +345,7 @@ class UpgradeRun {
   private async takeBackup(
     tree: Tree,
     name: string,
-  ): Promise<{ file: string; torrents: number; peers: number }> {
+  ): Promise<{ tree: Tree; file: string; torrents: number; peers: number }> {
     const file = join(this.options.folder, name)
     const leader = await this.waitForLeader()
     return await this.users.withLoadPaused(async () => {
@@ -353,21 +353,26 @@ class UpgradeRun {
       const connectionFlags = ['--control-host', address, '--network-key-file', this.replicas.keyFile]
       await runSkep(['ctl', 'snapshot', 'save', file, ...connectionFlags], { tree })
       const stats = await trackerStats({ httpPort: 8168 }, address)
-      return { file, torrents: stats!.torrents, peers: stats!.peers }
+      return { tree, file, torrents: stats!.torrents, peers: stats!.peers }
     })
   }
 
-  /** Restores a backup into a new single-replica cluster and checks its torrent and peer counts. */
+  /**
+   * Restores a backup into a new single-replica cluster and checks its torrent and peer counts. If `tree` has
+   * another backup format, it must say so. The version that wrote the file then creates the data directory.
+   */
   private async restoreBackup(
     tree: Tree,
-    saved: { file: string; torrents: number; peers: number },
+    saved: { tree: Tree; file: string; torrents: number; peers: number },
     what: string,
   ): Promise<void> {
     const dataDir = `${saved.file}.data`
     const host = this.spareHost!
     await this.runStep(what, async () => {
-      await runSkep(['ctl', 'snapshot', 'restore', saved.file, '--data-dir', dataDir, '--name', 's0'], {
-        tree,
+      const restore = ['ctl', 'snapshot', 'restore', saved.file, '--data-dir', dataDir, '--name', 's0']
+      await runSkep(restore, { tree }).catch((error: Error) => {
+        if (!/format.*Nothing was changed; restore it with/.test(error.message)) throw error
+        return runSkep(restore, { tree: saved.tree })
       })
       const tracker = startTracker({
         tree,
