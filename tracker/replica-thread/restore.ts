@@ -78,6 +78,8 @@ export async function loadBackupFile(
       warn(
         'the backup has no credentials, so all passkeys, client keys and tokens of the old cluster become invalid; to keep them, restore a backup from skep ctl snapshot save --with-credentials',
       )
+    // Clients have announced since the backup, and a consumer of the old feed may have those bytes.
+    cluster.table.accounting.ledger.recordRollback()
     return { ...cluster, index: header.index }
   }
 }

@@ -215,13 +215,14 @@ test('at every step of a migration, the backups of both shards have each torrent
   const second = await scenario.add(1)
   for (const shard of [scenario.first, second])
     for (let i = 0; i < 20; i++) scenario.addPeers(shard, scenario.infoHashIn(shard.id), 3)
-  const backUp = () =>
-    [scenario.first, second].map(({ leader, learner }) => backupOf((leader ?? learner).store))
-  const moments = [backUp()]
-  scenario.onStep = () => void moments.push(backUp())
+  const backUp = () => [scenario.first, second].map(({ learner }) => backupOf(learner.store))
+  const backupsByStep = new Map([['start', backUp()]])
+  scenario.onStep = (step) => {
+    if (!backupsByStep.has(step)) backupsByStep.set(step, backUp())
+  }
   await scenario.change({ action: 'remove', shards: [1], force: false })
-  assert.ok(moments.length > 3)
-  for (const backups of moments) {
+  assert.ok(backupsByStep.size > 3)
+  for (const backups of backupsByStep.values()) {
     const store = await restoredTable(await mergedBackupOf(...backups))
     assert.deepEqual([store.torrentCount, store.peerCount], [40, 120])
   }

@@ -163,6 +163,7 @@ class AccountingHarness {
   /** Continues in a new cluster that is restored from a backup. */
   async restoreIntoNewCluster(random: Random): Promise<void> {
     this.store = await restoredTable(backupOf(this.store, true), { seed: random.nextUint32() })
+    this.lastBatchNumber = 0
     this.applier = new EntryApplier(this.store, NOOP_APPLIER_CALLBACKS)
   }
 }

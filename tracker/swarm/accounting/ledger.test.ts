@@ -216,6 +216,7 @@ test('a forgotten client is not credited again in a new cluster with another cap
   for (let peerId = 2; peerId < 400; peerId++) site.announce({ peerId }, START)
   site.advanceSeconds(300)
   const restored = new TestSite(await restoredTable(backupOf(site.store), { memoryBytes: 16 << 20 }))
+  restored.applier.tableWriter.accounting.ledger.recordRollback()
   restored.announce({}, { down: 6 }, START)
   assert.equal(restored.totalsOf().down, 4)
 })

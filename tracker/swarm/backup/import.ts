@@ -65,7 +65,6 @@ export async function importBackup(
   )
     return null
   for (const [i, at] of STATE_OFFSETS.entries()) store.controlWords[at] = state?.[i] ?? 0
-  table.accounting.ledger.recordRollback()
   return lostPeers
 }
 

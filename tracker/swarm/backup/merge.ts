@@ -2,7 +2,6 @@
 // first, and the swarms, accounts, sessions and passkey totals of all. Each backup is sorted by info_hash, so
 // only one chunk of each is in memory, and a torrent that several have is found.
 
-import { invariant } from '@skep/wire/invariant.ts'
 import { importChunk } from '../slots/slot-data.ts'
 import * as chunks from '../snapshot/restore-chunks.ts'
 import { TORRENT_DOWNLOAD_COUNT_OFFSET } from '../table/layout.ts'
@@ -11,6 +10,8 @@ import { type BackupChunk, type BackupHeader, RECORD_KINDS } from './records.ts'
 
 /** The capacity of a merged backup is chosen so that its table is at most about this full. */
 const TARGET_FILL = 0.8
+/** The size of the table in which one torrent of several backups is combined. It holds over 3 million peers. */
+const UNION_TABLE_BYTES = 512 << 20
 
 /** Returns the header of a merged backup. Its capacity is a multiple of that of the first. */
 export function mergeHeaders(headers: readonly BackupHeader[]): BackupHeader {
@@ -38,8 +39,7 @@ export async function* mergeChunks(
   header: BackupHeader,
   backups: readonly AsyncIterator<BackupChunk>[],
 ): AsyncGenerator<BackupChunk> {
-  // The records of such a torrent are combined in this table.
-  const { table } = emptyClusterFor(header, header.memoryBytes, new Int32Array(10))
+  const { table } = emptyClusterFor(header, UNION_TABLE_BYTES, new Int32Array(10))
   const writer = new chunks.RestoreChunkWriter(table.store)
   const sources = backups.map((backup) => ({ backup, words: new Int32Array(0) as Int32Array }))
   /** Reads up to the source's next chunk of swarms, and yields the chunks before it. */
@@ -66,14 +66,15 @@ export async function* mergeChunks(
       do {
         const record = source.words.subarray(0, chunks.torrentRecordWordCount(source.words, 0))
         completions = Math.max(completions, record[6]!)
-        if (repeats.length > 0) importChunk(table, 'swarms', record)
-        else for (const words of writer.copyRecord(record)) yield { kind: 'swarms', words }
+        if (repeats.length === 0)
+          for (const words of writer.copyRecord(record)) yield { kind: 'swarms', words }
+        else if (!importChunk(table, 'swarms', record))
+          throw new RangeError('a torrent that several of the backups have is too large to merge')
         source.words = source.words.subarray(record.length)
         if (source.words.length === 0) yield* refill(source)
       } while ((source.words[0]! & chunks.CONTINUES_TORRENT_FLAG) !== 0)
     if (repeats.length === 0) continue
     const k = table.store.findTorrentOffset(infoHash, 0)
-    invariant(k >= 0, 'an empty table has room for a torrent', k)
     table.store.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET] = completions
     for (const words of writer.writeTorrent(k)) yield { kind: 'swarms', words }
     table.dropTorrent(k)

@@ -1,0 +1,48 @@
+// Tests the checks that a leader makes during a restore. restore-checks.slow.test.ts covers real processes.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { TestSite } from '../../swarm/accounting/site.case.ts'
+import { backupOf } from '../../swarm/backup/backup.case.ts'
+import { CREDENTIAL_NAME_OFFSET, encodeName } from '../../swarm/credentials/credentials.ts'
+import { toBytes } from '../../swarm/slots/commands.ts'
+import { ACCOUNTS_CHUNK_MARKER } from '../../swarm/snapshot/restore-chunks.ts'
+import { createRestoreFunction } from './restore.ts'
+
+/** Restores a backup with one peer each of `ada` and `solo` into a new site. In the backup, ada has `name`. */
+async function restore(name: string, freeBytes: bigint) {
+  const [source, target] = [new TestSite(), new TestSite()]
+  source.announce({ event: 'started' }, { user: 'ada' }, { user: 'solo', peerId: 2, port: 2 })
+  const { chunks } = backupOf(source.store)
+  const wordsOf = (kind: string) => chunks.find((chunk) => chunk.kind === kind)!.words
+  wordsOf('credentials').set(encodeName(name), CREDENTIAL_NAME_OFFSET)
+  const requests = [
+    { chunk: toBytes(wordsOf('swarms')), credentials: toBytes(wordsOf('credentials')) },
+    { chunk: toBytes(Int32Array.of(ACCOUNTS_CHUNK_MARKER, ...wordsOf('accounts'))) },
+    { chunk: new Uint8Array(), chunkCount: 2 },
+  ].map((request) => ({ replaceClusterId: '', ...request }))
+  const propose = async (entry: Uint8Array) => {
+    target.applier.apply(entry)
+    return 'committed' as const
+  }
+  const run = createRestoreFunction(target.store, propose, async () => '')
+  const result = await run(ReadableStream.from(requests), {
+    freeBytes,
+    startBackup: () => assert.fail('read'),
+  })
+  return {
+    result,
+    peers: [target.store.peerCount, target.totalsOf('ada').peers, target.totalsOf('solo').peers],
+  }
+}
+
+test("a restored peer counts for its passkey only if the passkey's number has the same name here", async () => {
+  assert.deepEqual(await restore('ada', 10_000n), { result: { kind: 'done' }, peers: [2, 1, 1] })
+  assert.deepEqual(await restore('eve', 10_000n), { result: { kind: 'done' }, peers: [2, 0, 1] })
+})
+
+test('a restore is refused if the disk has less than three times its size free', async () => {
+  const { result, peers } = await restore('ada', 500n)
+  assert.match('reason' in result ? result.reason : '', /500 B free.*nothing was replaced/)
+  assert.deepEqual(peers, [0, 0, 0])
+})
