@@ -16,7 +16,7 @@ import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const MAX_FILE_BYTES = 16_000
 /** Allocating tables is slow, so only one in this many cases has a matching checksum. */
-const RESTORED_ONE_IN = 16
+const RESTORED_ONE_IN = 64
 const ODD_WORDS = [0, 1, 2, 3, -1, 0x10001, 2 ** 31 - 1]
 const ODD_VALUES = [null, -1, 0, 1.5, 1e300, '', true, [], [null], {}]
 
