@@ -59,6 +59,7 @@ export const SEEDER_MASK = 0x8000
 export const PEER_AGE_MASK = 0x7fff
 /** Age in 16-second time buckets (48 hours) beyond which a peer has expired under any settings. */
 const MAX_PEER_AGE_TIME_BUCKETS = 10_800
+const MIN_PEERS_FOR_NATIVE_SORT = 256
 
 /** Returns the size of one peer in a restore chunk, in 32-bit words. */
 export function wordsPerPeer(v6: boolean, detailed: boolean): number {
@@ -203,6 +204,17 @@ export class RestoreChunkWriter {
     family.forEachUnit(set, leechers, take(0))
     family.forEachUnit(set, seeders, take(1))
     const { uint16sPerUnit, uint16sPerKey, unitUint16s } = family
+    // The native sort by the first 32 bits of the address leaves little work for the slow comparison below.
+    if (found.length > MIN_PEERS_FOR_NATIVE_SORT) {
+      const pairs = new Uint32Array(2 * found.length)
+      found.forEach((peer, i) => {
+        const q = (peer >>> 1) * uint16sPerUnit
+        pairs[2 * i] = peer
+        pairs[2 * i + 1] = (unitUint16s[q]! << 16) | unitUint16s[q + 1]!
+      })
+      new BigUint64Array(pairs.buffer).sort()
+      for (const i of found.keys()) found[i] = pairs[2 * i]!
+    }
     return found.sort((a, b) => {
       const x = (a >>> 1) * uint16sPerUnit
       const y = (b >>> 1) * uint16sPerUnit
@@ -228,12 +240,8 @@ export class RestoreChunkWriter {
       chunk[this.writeOffset++] =
         (unitUint16s[q + uint16sPerKey - 1]! << 16) | ((found[i]! & 1) * SEEDER_MASK) | age
       chunk[this.writeOffset++] = identityTagOf(family, unit)
-      if (!hasPeerDetails) continue
-      chunk.set(
-        peerDetailWords.subarray(unit * PEER_DETAIL_WORDS, (unit + 1) * PEER_DETAIL_WORDS),
-        this.writeOffset,
-      )
-      this.writeOffset += PEER_DETAIL_WORDS
+      for (let j = 0; hasPeerDetails && j < PEER_DETAIL_WORDS; j++)
+        chunk[this.writeOffset++] = peerDetailWords[unit * PEER_DETAIL_WORDS + j]!
     }
     return count
   }
