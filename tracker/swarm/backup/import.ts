@@ -64,7 +64,10 @@ export async function importBackup(
     (isSmaller && fillOf(store) > MAX_FILL_AFTER_MIGRATION)
   )
     return null
-  for (const [i, at] of STATE_OFFSETS.entries()) store.controlWords[at] = state?.[i] ?? 0
+  // Front ends load the signing keys only when the revision of the credentials changes.
+  records.changeCredentials(store, () => {
+    for (const [i, at] of STATE_OFFSETS.entries()) store.controlWords[at] = state?.[i] ?? 0
+  })
   return lostPeers
 }
 
