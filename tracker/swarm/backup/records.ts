@@ -42,6 +42,7 @@ export const STATE_OFFSETS = [
   NETWORKS_ACTIVE_OFFSET,
   NETWORKS_REVISION_OFFSET,
   layout.CTRL_SIGNING_KEY_GENERATION_OFFSET,
+  layout.CTRL_PASSKEY_IMPORT_OFFSET,
   ...layout.COUNTER_NAMES.map((_, i) => layout.counterOffsetOf(i)),
 ]
 
