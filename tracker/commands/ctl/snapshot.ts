@@ -8,6 +8,7 @@ import { parseChoice } from '@skep/runtime/options/arguments.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 import { SnapshotResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import {
+  BackupDamaged,
   describeMissingShards,
   encodeBackup,
   type OpenedBackup,
@@ -157,6 +158,7 @@ async function saveBackup(
   pieces: AsyncIterable<Uint8Array>,
 ): Promise<void> {
   await writeBackup(file, pieces).catch((error: unknown) => {
+    if (error instanceof BackupDamaged) throw new ExitError(error.message)
     if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
     throw new ExitError(`${file}: ${describeSaveError(error as NodeJS.ErrnoException)}`, IO)
   })

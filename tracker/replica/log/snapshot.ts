@@ -9,7 +9,7 @@ import type { SnapshotRecord, SnapshotWriter } from './log.ts'
 import { LogDamaged } from './log.ts'
 
 /** Maximum chunk size, which bounds a reader's memory. */
-export const MAX_SNAPSHOT_CHUNK_BYTES = 16 * 1024 * 1024
+const MAX_SNAPSHOT_CHUNK_BYTES = 16 * 1024 * 1024
 
 /** Size of a frame header: length and CRC. */
 const CHUNK_HEADER_BYTES = 8

@@ -48,7 +48,7 @@ const LAST_CHUNK_MARKER = 0xf2
 export const PENDING_RESTORE_CHUNK_MARKER = 0xf3
 const CHUNK_HEADER_BYTES = 20
 
-export class SnapshotDamaged extends Error {
+class SnapshotDamaged extends Error {
   override name = 'SnapshotDamaged'
 }
 

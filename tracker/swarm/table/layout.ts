@@ -240,7 +240,7 @@ export const CTRL_DENIED_NETWORKS_OFFSET = 692
  */
 export const CTRL_REVOCATION_BACKLOG_OFFSET = 696
 /** Offset of the 21st and later event counters, which do not fit at CTRL_COUNTERS_OFFSET. */
-export const CTRL_EXTRA_COUNTERS_OFFSET = 704
+const CTRL_EXTRA_COUNTERS_OFFSET = 704
 /** Offset of the number of records ever appended to the transfer feed (float64). */
 export const CTRL_TRANSFER_FEED_LENGTH_OFFSET = 752
 export const CTRL_SESSION_SWEEP_CURSOR_OFFSET = 754

@@ -371,7 +371,7 @@ class UpgradeRun {
     await this.runStep(what, async () => {
       const restore = ['ctl', 'snapshot', 'restore', saved.file, '--data-dir', dataDir, '--name', 's0']
       await runSkep(restore, { tree }).catch((error: Error) => {
-        if (!/format.*Nothing was changed; restore it with/.test(error.message)) throw error
+        if (!/format.*Nothing was changed/.test(error.message)) throw error
         return runSkep(restore, { tree: saved.tree })
       })
       const tracker = startTracker({

@@ -4003,7 +4003,7 @@ export declare const Cluster: GenService<{
   },
   /**
    * Streams a backup of the swarm table in chunks. The backup never contains the member list, and contains
-   * credentials only on request. The stream fails if a restore is applied or a slot leaves the shard meanwhile.
+   * credentials only on request. It fails if a restore is applied or a slot leaves the shard meanwhile.
    *
    * @generated from rpc skep.cluster.v1.Cluster.SaveSnapshot
    */
