@@ -7,8 +7,9 @@ export const BACKUP_MAGIC = 'SKEPSNAP'
 export const BACKUP_FORMAT_VERSION = 3
 
 /**
- * Returns the backups among the `names` in `folder`, except for those in another format version. Only the release that wrote
- * those can restore them, as after a rollback, so they neither count as backups nor are deleted.
+ * Returns the backups among the `names` in `folder`, except for those in another format version. Only the
+ * release that wrote those can restore them, as after a rollback, so they neither count as backups nor are
+ * deleted.
  */
 export async function withoutOtherBackupFormats(folder: string, names: readonly string[]): Promise<string[]> {
   const kept: string[] = []

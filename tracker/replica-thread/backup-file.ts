@@ -124,7 +124,8 @@ async function* decodeChunks(frames: AsyncIterable<Buffer>): AsyncGenerator<Back
   const swarms = new RestoreChunkValidator()
   for await (const frame of frames) {
     const words = toWords(frame)
-    // V8 collects used buffers only after about 64 MB of them, unless its own heap fills. This array fills it.
+    // V8 collects used buffers only after about 64 MB of them, unless its own heap fills. This array fills
+    // it.
     new Array(words.length).fill(0)
     const kind = RECORD_KINDS[words[0]!]
     if (kind === undefined || frame.length % 4 !== 0)

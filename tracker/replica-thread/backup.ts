@@ -1,5 +1,6 @@
-// Streams backup files to the main thread, which pulls pieces at the client's pace. Each piece is read from the
-// live table between log entries. The number of concurrent backups is limited, and idle ones are abandoned.
+// Streams backup files to the main thread, which pulls pieces at the client's pace. Each piece is read from
+// the live table between log entries. The number of concurrent backups is limited, and idle ones are
+// abandoned.
 
 import { randomUUID } from 'node:crypto'
 import { backupHeaderOf, exportBackup } from '../swarm/backup/export.ts'
@@ -69,8 +70,8 @@ export class BackupStreams {
 }
 
 /**
- * Returns the chunks of a backup of the table as it is now. Reading them throws if the table was replaced or a
- * slot has left it, because the backup would then be a mixture or lack torrents.
+ * Returns the chunks of a backup of the table as it is now. Reading them throws if the table was replaced or
+ * a slot has left it, because the backup would then be a mixture or lack torrents.
  */
 export function readLiveTable(machine: SwarmMachine, includeCredentials: boolean) {
   const { generation, tableWriter } = machine

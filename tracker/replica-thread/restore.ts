@@ -1,6 +1,6 @@
-// Bootstraps a single-member cluster from a backup file, for `--restore-from` and `skep ctl snapshot restore`.
-// The cluster gets a new ID and new keys, so that it cannot be confused with the source. The whole table is
-// built in memory before anything is written.
+// Bootstraps a single-member cluster from a backup file, for `--restore-from` and `skep ctl snapshot
+// restore`. The cluster gets a new ID and new keys, so that it cannot be confused with the source. The whole
+// table is built in memory before anything is written.
 
 import { randomBytes } from 'node:crypto'
 import { describeFileError } from '@skep/runtime/errors.ts'
@@ -85,8 +85,8 @@ export async function loadBackupFile(
 }
 
 /**
- * Writes the table as the first snapshot of a member. `address` is '' for a standalone replica. After a crash,
- * the log cannot start until the restore is repeated. Rejects if the log belongs to a cluster.
+ * Writes the table as the first snapshot of a member. `address` is '' for a standalone replica. After a
+ * crash, the log cannot start until the restore is repeated. Rejects if the log belongs to a cluster.
  */
 export async function writeRestoredLog(
   log: LogStore,

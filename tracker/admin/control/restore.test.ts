@@ -9,7 +9,9 @@ import { toBytes } from '../../swarm/slots/commands.ts'
 import { ACCOUNTS_CHUNK_MARKER } from '../../swarm/snapshot/restore-chunks.ts'
 import { createRestoreFunction } from './restore.ts'
 
-/** Restores a backup with one peer each of `ada` and `solo` into a new site. In the backup, ada has `name`. */
+/**
+ * Restores a backup with one peer each of `ada` and `solo` into a new site. In the backup, ada has `name`.
+ */
 async function restore(name: string, freeBytes: bigint) {
   const [source, target] = [new TestSite(), new TestSite()]
   source.announce({ event: 'started' }, { user: 'ada' }, { user: 'solo', peerId: 2, port: 2 })

@@ -34,7 +34,9 @@ import type { AdminChangeFailure, AdminChangeResult, ProposeEntry } from './chan
  */
 const PROPOSE_TIMEOUT_MS = 30_000
 const PROPOSE_RETRY_DELAY_MS = 50
-/** Free disk space that a restore needs, as a multiple of its chunks: one copy in the log and two snapshots. */
+/**
+ * Free disk space that a restore needs, as a multiple of its chunks: one copy in the log and two snapshots.
+ */
 const FREE_DISK_TO_BACKUP_SIZE_RATIO = 3
 
 type RestoreRequest = Pick<RestoreSwarmsRequest, 'replaceClusterId' | 'chunk'> & Partial<RestoreSwarmsRequest>

@@ -18,8 +18,8 @@ function unavailable(message: string): ConnectError {
 }
 
 /**
- * Returns the leader of each shard that has data, shard 0 first. Rejects with the code Unavailable if slots are
- * moving or a shard has no reachable leader.
+ * Returns the leader of each shard that has data, shard 0 first. Rejects with the code Unavailable if slots
+ * are moving or a shard has no reachable leader.
  */
 export async function findShardLeaders({ client, clientAt }: CtlContext) {
   const listSettledShards = async (advice: string) => {
@@ -57,7 +57,10 @@ export async function findShardLeaders({ client, clientAt }: CtlContext) {
   }
 }
 
-/** Runs a call at one shard, and names the shard in its error if it has an `id`. `note` ends the error message. */
+/**
+ * Runs a call at one shard, and names the shard in its error if it has an `id`. `note` ends the error
+ * message.
+ */
 export function atShard<T>(id: number | undefined, call: Promise<T>, note = ''): Promise<T> {
   return call.catch((error: unknown) => {
     if (id === undefined || !(error instanceof ConnectError)) throw error

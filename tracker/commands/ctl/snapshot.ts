@@ -1,5 +1,5 @@
-// Implements `skep ctl snapshot`: take a Raft snapshot, save a backup file, merge several, or verify one. Restoring is in
-// restore.ts.
+// Implements `skep ctl snapshot`: take a Raft snapshot, save a backup file, merge several, or verify one.
+// Restoring is in restore.ts.
 
 import { existsSync, statSync } from 'node:fs'
 import { ExitError, UsageError } from '@skep/runtime/command.ts'

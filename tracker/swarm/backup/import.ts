@@ -1,4 +1,5 @@
-// Builds the table of a new cluster from the records of a backup (records.ts), in any capacity that holds them.
+// Builds the table of a new cluster from the records of a backup (records.ts), in any capacity that holds
+// them.
 
 import { CREDENTIAL_KIND_OFFSET } from '../credentials/credentials.ts'
 import * as records from '../credentials/record-writer.ts'

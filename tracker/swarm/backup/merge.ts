@@ -10,7 +10,9 @@ import { type BackupChunk, type BackupHeader, RECORD_KINDS } from './records.ts'
 
 /** The capacity of a merged backup is chosen so that its table is at most about this full. */
 const TARGET_FILL = 0.8
-/** The size of the table in which one torrent of several backups is combined. It holds over 3 million peers. */
+/**
+ * The size of the table in which one torrent of several backups is combined. It holds over 3 million peers.
+ */
 const UNION_TABLE_BYTES = 512 << 20
 
 /** Returns the header of a merged backup. Its capacity is a multiple of that of the first. */

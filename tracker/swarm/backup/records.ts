@@ -1,6 +1,6 @@
 // The contents of a backup: a header, and then chunks that each hold records of one kind
-// (docs/decisions/0056-backups-are-records.md). The records have the formats of the log entries and migrations
-// that carry the same data, so they depend on neither the hash key nor the capacity of a table.
+// (docs/decisions/0056-backups-are-records.md). The records have the formats of the log entries and
+// migrations that carry the same data, so they depend on neither the hash key nor the capacity of a table.
 
 import * as v from 'valibot'
 import { ACCOUNT_PASSKEY_OFFSET } from '../accounting/accounts.ts'
@@ -10,7 +10,9 @@ import * as layout from '../table/layout.ts'
 import { NETWORKS_ACTIVE_OFFSET, NETWORKS_REVISION_OFFSET } from '../table/networks.ts'
 import { type Settings, validateSettings } from '../table/settings.ts'
 
-/** The size of a record of each kind, in words. A file stores a kind's position, so add new ones at the end. */
+/**
+ * The size of a record of each kind, in words. A file stores a kind's position, so add new ones at the end.
+ */
 export const RECORD_WORDS = {
   // The swarms of one backup are sorted by info_hash, and vary in size (snapshot/restore-chunks.ts).
   swarms: 1,

@@ -15,12 +15,12 @@
 //   8-9    bytes downloaded (float64)
 //   10-11  bytes uploaded (float64)
 //   12     cluster time of the last accounted announce in seconds + 1, 0 for never
-//   13     mark that identifies the proposal that created it; for an imported passkey, the serial of its import
-//   14-18  info_hash, all zero for any torrent; for a token or an imported passkey, 14-21 hold its hash
-//   21     salt of a passkey or client key that Skep issued, or 0 if it is unsalted
-//   22-29  name in UTF-8, zero-padded
-//   30     hour of cluster time << 21 | transfer feed lines in that hour; in a free slot, the free list link
-//   31     in a sharded deployment, the configuration version of the last change (tracker/swarm/slots/config.ts)
+//   13     mark that identifies the proposal that created it; for an imported passkey, the serial of its
+// import   14-18  info_hash, all zero for any torrent; for a token or an imported passkey, 14-21 hold its
+// hash   21     salt of a passkey or client key that Skep issued, or 0 if it is unsalted   22-29  name in
+// UTF-8, zero-padded   30     hour of cluster time << 21 | transfer feed lines in that hour; in a free slot,
+// the free list link   31     in a sharded deployment, the configuration version of the last change
+// (tracker/swarm/slots/config.ts)
 //
 // A reused slot gets a new generation, so an old passkey matches no record. After a recovery or a restore,
 // the numbers of lost credentials are issued again. The salt keeps their secrets invalid.

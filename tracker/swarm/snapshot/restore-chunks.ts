@@ -67,8 +67,9 @@ export function wordsPerPeer(v6: boolean, detailed: boolean): number {
 }
 
 /**
- * Yields the restore chunks of the selected torrents. Each chunk is a new array. The table may change whenever
- * it yields: each swarm is read at one time, and every torrent that exists throughout is included once.
+ * Yields the restore chunks of the selected torrents. Each chunk is a new array. The table may change
+ * whenever it yields: each swarm is read at one time, and every torrent that exists throughout is included
+ * once.
  */
 export function* restoreChunksOf(
   store: Store,

@@ -122,7 +122,9 @@ export class ShardRoutes {
     return !this.isSharded || this.serves(this.slotOf(words, at))
   }
 
-  /** True if the info_hash at words[at] is in a slot that has moved away, and a purge will delete its data. */
+  /**
+   * True if the info_hash at words[at] is in a slot that has moved away, and a purge will delete its data.
+   */
   isLeftover(words: Int32Array, at: number): boolean {
     const { purgeCursor, incoming } = this.state()
     if (purgeCursor === null) return false
