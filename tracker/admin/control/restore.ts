@@ -208,7 +208,8 @@ class RestoreOperation {
     if (request.dryRun)
       try {
         const current = await openBackup((await host.startBackup()).chunks)
-        return { kind: 'done', preview: await restoreDifference(current.chunks, trial.trialTable) }
+        const preview = await restoreDifference(current.chunks, trial.trialTable)
+        return { kind: 'done', preview: { ...preview, added: preview.added - trial.strayPeerCount } }
       } catch (error) {
         return { kind: 'refused', reason: `cannot preview the restore: ${(error as Error).message}` }
       }

@@ -155,7 +155,7 @@ function combinePreviews(previews: readonly (RestorePreview | undefined)[]) {
     )
   return {
     removed: sumOf(previews, 'removed'),
-    added: sumOf(previews, 'added'),
+    added: Math.max(0, sumOf(previews, 'added')),
     kept: sumOf(previews, 'kept'),
     torrents: sumOf(previews, 'torrents'),
     examples: previews

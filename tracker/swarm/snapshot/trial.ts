@@ -17,6 +17,13 @@ const { CTRL_HASH_KEY_OFFSET } = layout
 export class RestoreTrial {
   /** True if the chunks so far have a torrent that this shard does not serve. */
   hasOtherSlots = false
+  /**
+   * The number of peers in `trialTable` that another shard will restore. They are there for the preview,
+   * because this shard still stores their torrent, as after the late registration of a hybrid torrent.
+   */
+  strayPeerCount = 0
+  /** The table's number of peers before the current torrent, if that is such a torrent. */
+  private peersBeforeStray: number | null = null
   private readonly store: Store
   readonly trialTable: Store
   private readonly builder: SwarmBuilder
@@ -43,13 +50,23 @@ export class RestoreTrial {
     this.builder.addChunk(chunk, (at) => {
       const isServed = routes.servesInfoHash(chunk, at + 1)
       this.hasOtherSlots ||= !isServed
-      return isServed && isTorrentAllowed(this.store, chunk, at + 1)
+      const isStray =
+        !isServed && this.store.findTorrentOffset(chunk, at + 1) >= 0 && !routes.isLeftover(chunk, at + 1)
+      this.countStrayPeers(isStray)
+      return (isServed || isStray) && isTorrentAllowed(this.store, chunk, at + 1)
     })
+  }
+
+  private countStrayPeers(isNextStray: boolean): void {
+    const { peerCount } = this.trialTable
+    this.strayPeerCount += peerCount - (this.peersBeforeStray ?? peerCount)
+    this.peersBeforeStray = isNextStray ? peerCount : null
   }
 
   /** Returns what did not fit, such as "3 torrents", or '' if everything did. */
   finish(): string {
     this.builder.installRestoredSwarm()
+    this.countStrayPeers(false)
     return RESTORED_PARTS.flatMap((part) => {
       const count = this.trialTable.readCounter(`${part}s_refused_full`)
       return count === 0 ? [] : formatCount(count, part)

@@ -1699,7 +1699,9 @@ export declare type RestorePreview = Message<"skep.cluster.v1.RestorePreview"> &
   removed: number;
 
   /**
-   * @generated from field: uint32 added = 2;
+   * Negative if peers that count as kept here go to another shard, which counts them as added.
+   *
+   * @generated from field: int32 added = 2;
    */
   added: number;
 
