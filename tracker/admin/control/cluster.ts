@@ -116,10 +116,15 @@ export function clusterServiceRoutes(replica: ControlledReplica) {
       saveSnapshot: ({ includeCredentials }, { values }) =>
         backupMessages(requireMember(), includeCredentials, values.get(CALLER_CONTEXT_KEY).caller),
       async restoreSwarms(requests) {
-        const { stateEditor } = requireMember()
-        assertChangeSucceeded(await stateEditor.restoreBackup(requests))
+        const { stateEditor, replica: handle } = requireMember()
+        const freeBytes = (await replica.status()).disk?.freeBytes
+        const result = await stateEditor.restoreBackup(requests, {
+          startBackup: handle.startBackup,
+          freeBytes,
+        })
+        assertChangeSucceeded(result)
         const { torrentCount, peerCount } = stateEditor.store
-        return { torrents: BigInt(torrentCount), peers: BigInt(peerCount) }
+        return { torrents: BigInt(torrentCount), peers: BigInt(peerCount), preview: result.preview }
       },
       ...lifecycleHandlers(replica, requireMember),
     }
@@ -143,9 +148,12 @@ async function* backupMessages(
       `a backup with credentials requires the admin role, but token "${name}" has the ${role} role`,
       Code.PermissionDenied,
     )
-  const { totalBytes, chunks } = await member.replica.startBackup(includeCredentials)
-  for await (const chunk of chunks)
-    yield { chunk: chunk as Uint8Array<ArrayBuffer>, totalBytes: BigInt(totalBytes) }
+  try {
+    const { totalBytes, chunks } = await member.replica.startBackup(includeCredentials)
+    for await (const chunk of chunks) yield { chunk, totalBytes: BigInt(totalBytes) }
+  } catch (error) {
+    throw ConnectError.from(error, Code.Unavailable)
+  }
 }
 
 /** Returns the handlers that drain, stop, reconfigure and start this replica. */

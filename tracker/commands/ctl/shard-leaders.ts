@@ -5,14 +5,8 @@ import { ShardPhase, type StatusResponse } from '@skep/wire/proto/gen/skep/clust
 import type { ClusterClient } from '../../admin/client/client.ts'
 import type { CtlContext } from './subcommand.ts'
 
-export type ShardLeader = { readonly id: number; readonly client: ClusterClient }
-
-export type ShardLeaders = {
-  /** The leader of each shard that has data, shard 0 first. */
-  readonly leaders: readonly ShardLeader[]
-  /** Rejects if a slot has moved since the leaders were found. `advice` ends the error message. */
-  assertNoSlotMoved(advice: string): Promise<void>
-}
+/** A cluster to call. It has no `id` if it is the only one. */
+export type ShardLeader = { readonly id?: number; readonly client: ClusterClient }
 
 /** True if a replica's table is not the whole deployment. */
 export function hasOtherShards({ shard }: StatusResponse): boolean {
@@ -23,8 +17,11 @@ function unavailable(message: string): ConnectError {
   return new ConnectError(message, Code.Unavailable)
 }
 
-/** Rejects with the code Unavailable if slots are moving or a shard has no reachable leader. */
-export async function findShardLeaders({ client, clientAt }: CtlContext): Promise<ShardLeaders> {
+/**
+ * Returns the leader of each shard that has data, shard 0 first. Rejects with the code Unavailable if slots
+ * are moving or a shard has no reachable leader.
+ */
+export async function findShardLeaders({ client, clientAt }: CtlContext) {
   const listSettledShards = async (advice: string) => {
     const list = await client.listShards({})
     const isRemoving = list.shards.some(({ phase }) =>
@@ -51,7 +48,8 @@ export async function findShardLeaders({ client, clientAt }: CtlContext): Promis
   })
   return {
     leaders,
-    async assertNoSlotMoved(advice) {
+    /** Rejects if a slot has moved since the leaders were found. `advice` ends the error message. */
+    async assertNoSlotMoved(advice: string) {
       const after = await listSettledShards(advice)
       if (`${after.slotOwners}` !== `${before.slotOwners}`)
         throw unavailable(`slots moved between shards meanwhile; ${advice}`)
@@ -59,10 +57,13 @@ export async function findShardLeaders({ client, clientAt }: CtlContext): Promis
   }
 }
 
-/** Runs a call at one shard, and names the shard in its error. `note` ends the error message. */
-export function atShard<T>(id: number, call: Promise<T>, note = ''): Promise<T> {
+/**
+ * Runs a call at one shard, and names the shard in its error if it has an `id`. `note` ends the error
+ * message.
+ */
+export function atShard<T>(id: number | undefined, call: Promise<T>, note = ''): Promise<T> {
   return call.catch((error: unknown) => {
-    if (!(error instanceof ConnectError)) throw error
+    if (id === undefined || !(error instanceof ConnectError)) throw error
     // A network error is reworded, because `skep ctl` would attribute it to the replica that it was given.
     const reason = error.cause === undefined ? error.rawMessage : 'the connection to its leader failed'
     throw new ConnectError(`shard ${id}: ${reason}${note}`, error.code)
