@@ -14,6 +14,12 @@ import { encodeHeartbeat, encodeHeartbeatResponse, encodeTimeoutNow } from './re
  * first. TimeoutNow uses another connection, and a target that lacks an entry cannot win the election.
  */
 const LEADERSHIP_TRANSFER_DELAY_MS = 20
+/** After a write has taken this long, the messages of the Raft core count as held back. */
+const MAX_PROMPT_WRITE_MS = 100
+/** After this long, a member falls silent, because its core keeps every response until the write ends. */
+const HUNG_AFTER_MS = 60_000
+/** Stands in for the write time of a release that reports none, so that only a stalled leader yields to it. */
+const UNKNOWN_WRITE_TIME_MS = 250
 
 export class DiskStallHandler<T> {
   private readonly member: Member<T>
@@ -69,7 +75,7 @@ export class DiskStallHandler<T> {
    */
   checkWriteTime(status: Status, nowMs: number): void {
     const { writeTimer, member } = this
-    if (status.role !== 'leader' || this.isDiskFailing) return
+    if (status.role !== 'leader' || this.isDiskFailing || this.isHung(nowMs)) return
     const successor = writeTimer.isMuchSlowerThan(0, nowMs) ? this.pickFasterLeaderId(nowMs) : 0
     if (successor !== 0 && !member.leadershipTransfers.timeoutNowSent) {
       const reason = `log writes take ${Math.round(writeTimer.writeTimeMs(nowMs))} ms here`
@@ -84,14 +90,24 @@ export class DiskStallHandler<T> {
     const faster = replica.progress().filter(({ id, match, isLearner }) => {
       if (isLearner || match < replica.appliedIndex) return false
       const contact = peers.wasHeardSince(id, nowMs - options.keepaliveMs) && peers.contactOf(id)
-      return contact && !contact.diskFailing && this.writeTimer.isMuchSlowerThan(contact.writeTimeMs, nowMs)
+      if (!contact || contact.diskFailing) return false
+      // The other disk may have stalled since, so compare the two as they were then.
+      return this.writeTimer.isMuchSlowerThan(
+        contact.writeTimeMs || UNKNOWN_WRITE_TIME_MS,
+        contact.lastContactAtMs,
+      )
     })
     if (2 * faster.length <= voterIds.length) return 0
     return leadershipTransfers.pickNextLeaderId(nowMs, (id) => faster.some((p) => p.id === id))
   }
 
   private isStalled(nowMs: number): boolean {
-    return this.isDiskFailing || nowMs > this.writeTimer.startedAtMs + this.member.tickMs
+    const promptMs = Math.min(this.member.tickMs, MAX_PROMPT_WRITE_MS)
+    return this.isDiskFailing || nowMs > this.writeTimer.startedAtMs + promptMs
+  }
+
+  isHung(nowMs: number): boolean {
+    return nowMs > this.writeTimer.startedAtMs + HUNG_AFTER_MS
   }
 
   recordDiskFailure(term: number, nowMs: number, reason: string): void {

@@ -313,6 +313,7 @@ export class Member<T> {
     const type = raftMessageType(frame.body)
     const { nowMs } = this
     if (this.candidacy.ignoresAfterRestart(type, nowMs)) return false
+    if (this.diskStallHandler.isHung(nowMs) && frame.term <= this.term) return false
     const { timeoutEndsAtMs } = this.candidacy.electionTimer
     if (this.leaderWatch.ignores(type, frame.from, frame.term, timeoutEndsAtMs, nowMs)) return false
     // A MsgSnap is valid only at the head of a stream, which carries its data.
@@ -349,7 +350,7 @@ export class Member<T> {
    */
   fillRaftHeaderFields(to: number, stamp: RaftHeaderFields): void {
     stamp.diskFailing = this.diskStallHandler.isDiskFailing
-    stamp.writeTimeMs = this.diskStallHandler.writeTimer.writeTimeMs(this.nowMs)
+    stamp.writeTimeMs = Math.max(1, this.diskStallHandler.writeTimer.writeTimeMs(this.nowMs))
     this.leaseTracker.fillLeaseHeaderFields(to, stamp, this.raftStatus, this.nowMs)
   }
 
@@ -406,7 +407,7 @@ export class Member<T> {
         )
     }
     this.leadershipTransfers.onLeaderKnown(raftStatus, nowMs)
-    this.candidacy.setLeader(raftStatus.leader)
+    this.candidacy.setLeader(raftStatus.leader, raftStatus.term)
     this.forwarder.setLeader(raftStatus.term, raftStatus.role === 'follower' ? raftStatus.leader : 0)
   }
 
@@ -493,7 +494,7 @@ export class Member<T> {
   /** Judges the leader (see leader-watch.ts). Returns true if a status report must be sent now. */
   watchLeader(isReceivingSnapshot: boolean, nowMs: number): boolean {
     const { leaderWatch, term } = this
-    const leaderId = this.candidacy.lastKnownLeaderId
+    const leaderId = this.candidacy.leaderOf(term)
     const isLeaderHeard = this.peers.wasHeardSince(leaderId, nowMs - this.options.keepaliveMs)
     const hasChanged = leaderWatch.update({
       nowMs,
@@ -506,6 +507,7 @@ export class Member<T> {
       oldestChangeAtMs: this.oldestChangeAtMs(nowMs),
       writeTimeMs: this.diskStallHandler.writeTimer.writeTimeMs(nowMs),
       isReceivingSnapshot,
+      isDraining: this.leaderPriorityOf(this.options.memberId) < 0,
     })
     if (hasChanged && isLeaderHeard && leaderWatch.verdict.leaderRequest === 'unserved')
       this.events.add(nowMs, 'unserved', term, leaderId)

@@ -18,6 +18,7 @@ const durationMs = 10 * WAIT_MS
 async function startCluster(t: TestContext, ...flags: string[]) {
   const folder = mkdtempSync(join(tmpdir(), 'skep-sick-'))
   const cluster = await Replicas.startLocal(folder, 3, { extraFlags: ['--allow-faults', ...flags] })
+  cluster.watchHealth()
   t.after(async () => {
     await cluster.killAll()
     rmSync(folder, { recursive: true, force: true })
@@ -60,6 +61,15 @@ for (const [description, inject] of Object.entries(FAULTS))
     })
     await Promise.all(others.map(joinAt))
   })
+
+test('a follower that has never heard the new leader is served again', async (t) => {
+  const cluster = await startCluster(t, '--prefer-highest=off')
+  const leader = await cluster.waitForLeader()
+  const [next, follower] = cluster.all.filter((replica) => replica !== leader) as [Replica, Replica]
+  await next.control('InjectFault', { member: follower.name, cut: 'CUT_BOTH', durationMs })
+  await cluster.transferLeadershipTo(next)
+  await joinAt(follower)
+})
 
 test('the leader stays while all disks take longer than an election timeout', async (t) => {
   const cluster = await startCluster(t, '--prefer-highest=off')

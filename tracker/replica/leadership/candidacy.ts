@@ -23,7 +23,8 @@ export class Candidacy {
    * on it.
    */
   private readonly noVotingUntilMs: number
-  lastKnownLeaderId = 0
+  private lastKnownLeaderId = 0
+  private lastKnownLeaderTerm = 0
   /**
    * Number of vote requests and MsgTimeoutNow messages ignored because they came too soon after a restart.
    */
@@ -39,8 +40,13 @@ export class Candidacy {
   }
 
   /** Records the current leader's ID. 0 (no leader) is ignored, so that the failed leader stays known. */
-  setLeader(leader: number): void {
-    if (leader !== 0) this.lastKnownLeaderId = leader
+  setLeader(leader: number, term: number): void {
+    if (leader !== 0) [this.lastKnownLeaderId, this.lastKnownLeaderTerm] = [leader, term]
+  }
+
+  /** Returns the leader of the current `term`, even if it has become silent, or 0 if it was never heard. */
+  leaderOf(term: number): number {
+    return term === this.lastKnownLeaderTerm ? this.lastKnownLeaderId : 0
   }
 
   /** Returns true if a message of this type must be ignored because the member has just restarted. */

@@ -30,6 +30,7 @@ function runWithoutLease(
       oldestChangeAtMs: nowMs,
       writeTimeMs: 1,
       isReceivingSnapshot: false,
+      isDraining: false,
       ...changes(nowMs),
     })
   }
@@ -55,6 +56,12 @@ for (const [reason, run] of Object.entries({
 }))
   test(`a follower that ${reason} does not blame the leader`, () =>
     assert.equal(run().verdict.leaderRequest, ''))
+
+test('a served follower offers to lead for an unserved one, unless it is draining', () => {
+  const request = (isDraining: boolean) =>
+    runWithoutLease(UNSERVED, () => ({ leaseUntilMs: Infinity, isDraining })).verdict.leaderRequest
+  assert.deepEqual([request(false), request(true)], ['offer', ''])
+})
 
 test('a failed leader is trusted again after ten minutes or a restart, and a silent one at once', () => {
   const watch = runWithoutLease(SERVED)

@@ -20,7 +20,7 @@ export type LeaderVerdict = {
 export type LeaderWatchInput = {
   readonly nowMs: number
   readonly term: number
-  /** The last known leader, or 0. */
+  /** The leader of this term, or 0 if it was never heard. */
   readonly leaderId: number
   /** False for a leader that is silent. It is not avoided later, because its absence is plain to see. */
   readonly isLeaderHeard: boolean
@@ -31,6 +31,7 @@ export type LeaderWatchInput = {
   readonly oldestChangeAtMs: number
   readonly writeTimeMs: number
   readonly isReceivingSnapshot: boolean
+  readonly isDraining: boolean
 }
 
 // Durations in keepalive intervals, which count as at least the second between two status reports.
@@ -100,11 +101,13 @@ export class LeaderWatch {
     const followers = heard.filter((id) => id !== leaderId)
     const restarts = followers.length === 0 || !this.canJudgeLeader(input)
     this.last = input
-    const isAsked = followers.some(
-      (id) =>
-        this.requestOf(id, term, nowMs) === 'unserved' &&
-        this.reports.get(id)!.trustedIds?.includes(memberId),
-    )
+    const isAsked =
+      !input.isDraining &&
+      followers.some(
+        (id) =>
+          this.requestOf(id, term, nowMs) === 'unserved' &&
+          this.reports.get(id)!.trustedIds?.includes(memberId),
+      )
     if (restarts) this.watchingSinceMs = nowMs
     this.askedSinceMs = isAsked && !restarts ? Math.min(this.askedSinceMs, nowMs) : Number.POSITIVE_INFINITY
 

@@ -124,9 +124,16 @@ export class LivenessScenario {
     // If two members each fail towards different others, there may be no leader that reaches the majority.
     for (const node of faulty)
       this.faultDescriptions.push(`m${node} ${this.startFault(node, node === faulty[0])}`)
+    // An administrator, or an election for another reason, may give the leadership to a faulty member later.
+    const isHandedBack = durationMs === FAULT_DURATION_MS && faulty.length === 1 && random.chance(0.3)
+    const target = cluster.node(faulty[0]!)
+    if (isHandedBack && target.disk.pace.syncMs < MIN_UNFIT_SYNC_MS)
+      clock.after(durationMs / 2, () =>
+        cluster.requestMembershipChange({ kind: 'transfer', to: target.name }),
+      )
     const [startMs, electionsBefore] = [clock.now(), this.electionCount]
     await this.runChecking(durationMs, () => {
-      const { disk, member } = cluster.node(faulty[0]!)
+      const { disk, member } = target
       const isUnfit = faulty.length === 1 && disk.pace.syncMs >= MIN_UNFIT_SYNC_MS
       // A leader with a hung disk may never learn that it was replaced, so look only at the highest term.
       const leads = member?.hasRaftLeaderRole && member.term >= cluster.node(probed[0]!).member!.term
@@ -143,7 +150,7 @@ export class LivenessScenario {
     })
     this.isFaultActive = false
     const elections = this.electionCount - electionsBefore
-    if (elections > 1 + MAX_ELECTIONS_PER_FAULTY_MEMBER * faulty.length)
+    if (elections > 1 + MAX_ELECTIONS_PER_FAULTY_MEMBER * (faulty.length + Number(isHandedBack)))
       checkers.recordViolation(`flapping: ${elections} elections in ${durationMs} ms`)
   }
 
