@@ -493,9 +493,11 @@ export class Member<T> {
 
   /** Judges the leader (see leader-watch.ts). Returns true if a status report must be sent now. */
   watchLeader(isReceivingSnapshot: boolean, nowMs: number): boolean {
-    const { leaderWatch, term } = this
+    const { leaderWatch, term, peers, options } = this
     const leaderId = this.candidacy.leaderOf(term)
-    const isLeaderHeard = this.peers.wasHeardSince(leaderId, nowMs - this.options.keepaliveMs)
+    // A leader that is already in a later term has handed over, and has not failed.
+    const isLeaderHeard =
+      peers.wasHeardSince(leaderId, nowMs - options.keepaliveMs) && peers.contactOf(leaderId)!.term === term
     const hasChanged = leaderWatch.update({
       nowMs,
       term,

@@ -202,7 +202,7 @@ export class LivenessScenario {
   private faultLinks(node: number, maySpareLinks: boolean): string {
     const { cluster, random } = this
     const others = random.shuffle(cluster.survivingOriginalNodeNumbers().filter((n) => n !== node))
-    if (maySpareLinks && random.chance(0.4)) others.length = random.between(1, others.length - 1)
+    if (maySpareLinks && random.chance(0.5)) others.length = random.between(1, others.length - 1)
     const direction = random.pick(['to', 'from', 'to and from'])
     const [description, fault] = this.randomLinkFault()
     for (const other of others) {
