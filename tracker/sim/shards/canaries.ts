@@ -141,3 +141,6 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
       },
   ),
 }
+
+/** The bugs that the comparison with a single cluster must find. */
+export const COMPARISON_CANARIES: Readonly<Record<string, Canary>> = {}

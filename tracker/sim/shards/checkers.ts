@@ -14,9 +14,11 @@ import type { SimDeployment, SimReplica, SimShard } from './deployment.ts'
 import { changeRecordOf, USERS, type Workload } from './workload.ts'
 
 /** Returns the committed state of each shard that shard 0 lists as not removed. */
-function currentLearners({ shards }: SimDeployment): SimReplica[] {
+export function currentLearners({ shards }: SimDeployment): SimReplica[] {
   const current = shards[0]!.learner.routes.shards().map(({ clusterId }) => clusterId)
-  return shards.filter(({ clusterId }) => current.includes(clusterId)).map(({ learner }) => learner)
+  return shards
+    .filter(({ id, clusterId }) => id === 0 || current.includes(clusterId))
+    .map(({ learner }) => learner)
 }
 
 /** Holds until a shard loses data: no other shard's log lets it serve a slot that `changed` serves. */
@@ -187,7 +189,7 @@ async function checkAccounting(learners: readonly SimReplica[], workload: Worklo
   const reader = learners.at(-1)!
   while (await workload.readFeed(reader));
   assert.equal(workload.feedGaps, 0, 'the feed reported a gap although no data was lost')
-  const totals = await workload.accountingOf(reader).withTotals(listCredentials(reader.store, 'passkey'))
+  const totals = await reader.services.accounting.withTotals(listCredentials(reader.store, 'passkey'))
   for (const user of USERS) {
     const clients = workload.clients.filter((client) => client.user === user)
     const uploaded = workload.uploadedBytesOf(user)

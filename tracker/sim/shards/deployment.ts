@@ -12,25 +12,32 @@ import { CONFIG_LEASE_MS } from '../../shard/control/config-sync.ts'
 import { ShardController } from '../../shard/control/controller.ts'
 import { SMALL_LIMITS } from '../../swarm/accounting/site.case.ts'
 import { clearCredentialIndexes } from '../../swarm/credentials/record-writer.ts'
-import { batchEntry, bootstrapEntry, SHARD_ENTRY_KIND } from '../../swarm/entries/entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry, SHARD_ENTRY_KIND } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { recoveryEntry, toWords } from '../../swarm/slots/commands.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { SnapshotRestorer, takeSnapshot, usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
 import { clearAccessIndex } from '../../swarm/table/access.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
-import { allocateTableBuffers, type StoreBuffers } from '../../swarm/table/layout.ts'
+import { allocateTableBuffers, type StoreBuffers, type TableLimits } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { BUFFER_NAMES, Store } from '../../swarm/table/store.ts'
 import { allocateWordRingBuffer, WordRing } from '../../threads/ring.ts'
 import { allocateSharedStateBuffer, SERVING, SharedReplicaState } from '../../threads/state.ts'
+import { SimServices } from './services.ts'
 
-const LIMITS = { ...SMALL_LIMITS, details: true }
+const MEMBER_ID = 7
 const TIMEOUT_MS = 3000
 const TICK_MS = 250
 
 /** Tables of finished runs. Reusing them is much faster than reserving their memory again. */
 const spareTables: StoreBuffers[] = []
+const batchWriter = new BatchWriter(4096)
+
+function tableWith(limits: TableLimits): StoreBuffers {
+  const spare = spareTables.findLastIndex((table) => table.limits.details === limits.details)
+  return spare < 0 ? allocateTableBuffers(limits, true) : spareTables.splice(spare, 1)[0]!
+}
 
 function copySnapshot(from: Store, to: Store): void {
   const restorer = new SnapshotRestorer(to)
@@ -48,7 +55,9 @@ export class SimReplica {
   readonly routes: ShardRoutes
   readonly applier: EntryApplier
   readonly servingState = new SharedReplicaState(allocateSharedStateBuffer())
+  readonly peerRefreshRing = new WordRing(allocateWordRingBuffer(64))
   private pipeline: AnnouncePipeline | null = null
+  private startedServices: SimServices | null = null
   /** Null while the process is down. */
   controller: ShardController | null = null
   appliedCount = 0
@@ -62,7 +71,7 @@ export class SimReplica {
   constructor(shard: SimShard, index: number) {
     this.shard = shard
     this.address = `${shard.clusterId.slice(0, 8)}-${index}:5560`
-    this.store = new Store(spareTables.pop() ?? allocateTableBuffers(LIMITS, true))
+    this.store = new Store(tableWith(shard.limits))
     this.routes = new ShardRoutes(this.store)
     this.applier = new EntryApplier(this.store, {
       onChangesApplied: (_member, _incarnation, _producer, _first, _count, wasMoved) => {
@@ -76,6 +85,20 @@ export class SimReplica {
     return this.controller !== null && !this.isCutFromOwnShard
   }
 
+  get services(): SimServices {
+    this.startedServices ??= new SimServices(this)
+    return this.startedServices
+  }
+
+  /** Returns a random replica of a shard, according to the routing table of this one. */
+  replicaOfShard(shard: number): SimReplica | undefined {
+    const { deployment } = this.shard
+    const addresses = this.routes.shards().find(({ id }) => id === shard)?.addresses
+    if (addresses === undefined) return this.routes.isSharded ? undefined : this
+    const replica = deployment.replicaAt(deployment.random.pick(addresses))!
+    return replica.appliedCount === 0 || replica.routes.unavailableReason !== '' ? undefined : replica
+  }
+
   /** Returns the announce pipeline, ready for a request. A connected replica that may serve has a lease. */
   beginRequest(): AnnouncePipeline {
     const { store, servingState } = this
@@ -83,7 +106,7 @@ export class SimReplica {
       store,
       servingState,
       commitQueue: { capacity: 1, usedSlotCount: 0 },
-      peerRefreshRing: new WordRing(allocateWordRingBuffer(64)),
+      peerRefreshRing: this.peerRefreshRing,
       requestTimeoutMs: TIMEOUT_MS,
       seed: 1,
     })
@@ -142,6 +165,7 @@ export class SimShard {
   readonly deployment: SimDeployment
   readonly id: number
   readonly clusterId: string
+  readonly limits: TableLimits
   readonly log: Uint8Array[] = []
   replicas: SimReplica[]
   /** The replicas that a recovery has replaced. */
@@ -156,10 +180,11 @@ export class SimShard {
   recoveries = 0
   private term = 0
 
-  constructor(deployment: SimDeployment, id: number) {
+  constructor(deployment: SimDeployment, id: number, hasPeerDetails = true) {
     const { random } = deployment
     this.deployment = deployment
     this.id = id
+    this.limits = { ...SMALL_LIMITS, details: hasPeerDetails }
     this.clusterId = random.bytes(16).toHex()
     this.replicas = [0, 1, 2].map((index) => new SimReplica(this, index))
     this.learner = this.replicas[2]!
@@ -173,7 +198,7 @@ export class SimShard {
     this.commit(
       bootstrapEntry({
         ...keys,
-        limits: LIMITS,
+        limits: this.limits,
         settings,
         clusterVersion: MAX_CLUSTER_VERSION,
         ...(id === 0 ? {} : { shard: id }),
@@ -181,12 +206,21 @@ export class SimShard {
     )
     // Each shard has its own cluster time.
     for (let i = random.below(4); i > 0; i--) this.advanceTime(2000)
+    deployment.onShardCreated(this)
   }
 
   commit(entry: Uint8Array): void {
     this.log.push(entry)
     this.learner.catchUp()
+    this.deployment.onCommit(this, entry)
     if (entry[0] === SHARD_ENTRY_KIND) this.deployment.onRoutingChange(this)
+  }
+
+  /** Commits a small batch of changes. */
+  commitBatch(fill: (writer: BatchWriter) => void): void {
+    batchWriter.beginBatch(MEMBER_ID, 1, this.learner.applier.lastBatch(MEMBER_ID).number + 1)
+    fill(batchWriter)
+    this.commit(batchEntry(0, [batchWriter.bytes()]))
   }
 
   advanceTime(ms: number): void {
@@ -314,6 +348,14 @@ export class SimDeployment {
   slowCommand = ''
   /** True after the loss or recovery of a shard. Peers and accounting may then be missing. */
   hasLostData = false
+  /** A shard that stays cut off from the others, whatever other faults begin or end. */
+  isolatedShard: SimShard | null = null
+  /** False if the run advances the cluster time of the shards itself. */
+  advancesClusterTime = true
+  /** Clusters that are not part of the deployment. Their tables are released with its own. */
+  readonly otherClusters: SimShard[] = []
+  onShardCreated: (shard: SimShard) => void = () => {}
+  onCommit: (shard: SimShard, entry: Uint8Array) => void = () => {}
   onStep: StepListener = () => {}
   onRoutingChange: (shard: SimShard) => void = () => {}
   readonly trace: (line: string) => void
@@ -324,14 +366,15 @@ export class SimDeployment {
     this.clock.every(TICK_MS, () => {
       for (const shard of this.shards) {
         shard.tick()
-        if (shard.leader !== null && random.chance(TICK_MS / 4000)) shard.advanceTime(2000)
+        if (this.advancesClusterTime && shard.leader !== null && random.chance(TICK_MS / 4000))
+          shard.advanceTime(2000)
         for (const { controller, believedTerm } of shard.replicas) if (believedTerm !== 0) controller?.tick()
       }
     })
   }
 
-  startShard(id: number): SimShard {
-    const shard = new SimShard(this, id)
+  startShard(id: number, hasPeerDetails = true): SimShard {
+    const shard = new SimShard(this, id, hasPeerDetails)
     this.shards.push(shard)
     this.startReplicas(shard)
     return shard
@@ -360,6 +403,14 @@ export class SimDeployment {
     return this.replicasByAddress.get(address)
   }
 
+  /** Returns a random replica, or null if that one does not serve clients. */
+  pickServingReplica(): SimReplica | null {
+    const replica = this.random.pick(this.random.pick(this.shards).replicas)
+    return replica.isConnected && replica.appliedCount > 0 && replica.routes.unavailableReason === ''
+      ? replica
+      : null
+  }
+
   /** Calls a replica. `from` is null for an administrator. */
   call(
     from: SimReplica | null,
@@ -371,8 +422,10 @@ export class SimDeployment {
     const to = this.replicaAt(address)!
     const { promise, resolve, reject } = Promise.withResolvers<ShardResponse>()
     const isLate = (): boolean => this.isNetworkFaulty && random.chance(0.01)
+    const isCut = (end: SimReplica | null): boolean =>
+      end !== null && (end.isCutFromOtherShards || end.shard === this.isolatedShard)
     const transmit = (arrive: () => void): void => {
-      if (from === to || !(from?.isCutFromOtherShards || to.isCutFromOtherShards))
+      if (from === to || !(isCut(from) || isCut(to)))
         clock.after(isLate() ? random.between(100, 2 * TIMEOUT_MS) : 1, arrive)
     }
     const timeout = clock.after(call.method === 'admin' ? 4 * TIMEOUT_MS : TIMEOUT_MS, () =>
@@ -397,7 +450,8 @@ export class SimDeployment {
   }
 
   releaseTables(): void {
-    for (const { store } of this.shards.flatMap((shard) => [...shard.replicas, ...shard.formerReplicas])) {
+    const clusters = [...this.shards, ...this.otherClusters]
+    for (const { store } of clusters.flatMap((shard) => [...shard.replicas, ...shard.formerReplicas])) {
       clearCredentialIndexes(store)
       clearAccessIndex(store)
       for (const [i, bytes] of usedBytesPerBuffer(store).entries())

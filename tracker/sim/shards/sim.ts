@@ -2,13 +2,17 @@
 // failures.
 
 import { parseArgs } from 'node:util'
-import { CANARIES } from './canaries.ts'
-import { FAULT_POINTS, runShardSimulation } from './run.ts'
+import { FAULT_POINTS } from './administered-run.ts'
+import { CANARIES, COMPARISON_CANARIES } from './canaries.ts'
+import { runComparison } from './comparison.ts'
+import { runShardSimulation } from './run.ts'
 
-const USAGE = `Usage: npm run sim -- shards [--seeds COUNT] [--seed FIRST] [--trace] [--canary NAME]
+const USAGE = `Usage: npm run sim -- shards [--compare] [--seeds COUNT] [--seed FIRST] [--trace] [--canary NAME]
 
 Runs 200 seeds from 1 by default, or only one if --seed is given alone.
---canary plants a bug, so the run must fail: ${Object.keys(CANARIES).join(', ')}`
+--compare plays each history against a single cluster too, and compares what users see.
+--canary plants a bug, so the run must fail: ${Object.keys(CANARIES).join(', ')}
+With --compare: ${Object.keys(COMPARISON_CANARIES).join(', ')}`
 
 const PROGRESS_SEEDS = 250
 
@@ -21,6 +25,7 @@ const { values } = parseArgs({
     seeds: { type: 'string' },
     seed: { type: 'string' },
     canary: { type: 'string' },
+    compare: { type: 'boolean' },
     trace: { type: 'boolean' },
     help: { type: 'boolean' },
   },
@@ -29,12 +34,13 @@ const [first, count] = [
   Number(values.seed ?? 1),
   Number(values.seeds ?? (values.seed === undefined ? 200 : 1)),
 ]
-const isValid = first >= 0 && count > 0 && (values.canary === undefined || values.canary in CANARIES)
+const [run, canaries] = values.compare ? [runComparison, COMPARISON_CANARIES] : [runShardSimulation, CANARIES]
+const isValid = first >= 0 && count > 0 && (values.canary === undefined || values.canary in canaries)
 if (values.help || !isValid) {
   console.log(USAGE)
   process.exit(isValid ? 0 : 2)
 }
-if (values.canary !== undefined) CANARIES[values.canary]!()
+if (values.canary !== undefined) canaries[values.canary]!()
 
 // Calls fail all the time in a run, and capturing their stack traces would dominate it.
 if (!values.trace) Error.stackTraceLimit = 0
@@ -50,8 +56,10 @@ const totals = {
 }
 const countsByFaultPoint = new Map(FAULT_POINTS.map((point) => [point, 0]))
 for (let seed = first; seed < first + count; seed++) {
-  const { violation, faults, migrations, announces, lostShards, recoveries, configChanges } =
-    await runShardSimulation(seed, values.trace ? console.log : undefined)
+  const { violation, faults, migrations, announces, lostShards, recoveries, configChanges } = await run(
+    seed,
+    values.trace ? console.log : undefined,
+  )
   totals.migrations += migrations
   totals.announces += announces
   totals.lostShards += lostShards
@@ -65,7 +73,9 @@ for (let seed = first; seed < first + count; seed++) {
     console.log(`${done} seeds, ${totals.failures} failed, ${cpuSeconds()} CPU-seconds`)
   if (violation === null) continue
   totals.failures++
-  console.log(`FAILED: ${violation}\n  replay: npm run sim -- shards --seed ${seed} --trace`)
+  console.log(
+    `FAILED: ${violation}\n  replay: npm run sim -- shards${values.compare ? ' --compare' : ''} --seed ${seed} --trace`,
+  )
 }
 const counts = [...countsByFaultPoint.values()]
 console.log(

@@ -1,19 +1,11 @@
 // The simulated users of a sharded deployment: clients that announce with passkeys, a site that reads the
 // transfer feed, and changes of the configuration. The workload records what was acknowledged.
 
-import { readOwnTransfers } from '../../admin/control/accounting.ts'
 import { AWAIT_COMMIT, isSuccess } from '../../announce/outcomes.ts'
 import { AnnounceRequest } from '../../announce/request.ts'
-import { ShardAccounting } from '../../shard/api/accounting.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
-import {
-  accessListChangeEntry,
-  BatchWriter,
-  batchEntry,
-  hybridPairsEntry,
-  settingsEntry,
-} from '../../swarm/entries/entry.ts'
+import { accessListChangeEntry, hybridPairsEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { toWords } from '../../swarm/slots/commands.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
@@ -24,7 +16,6 @@ import type { SimDeployment, SimReplica, SimShard } from './deployment.ts'
 const TORRENT_COUNT = 8
 const CLIENT_COUNT = 10
 export const USERS = ['ada', 'bob'] as const
-const MEMBER_ID = 7
 
 export type Client = {
   readonly number: number
@@ -57,9 +48,6 @@ export class Workload {
   acknowledgedAnnounces = 0
   isStopping = false
   private readonly deployment: SimDeployment
-  private readonly accountingByReplica = new Map<SimReplica, ShardAccounting>()
-  private readonly servicesByReplica = new Map<SimReplica, Map<string, (request: never) => unknown>>()
-  private readonly batchWriter = new BatchWriter(4096)
   private feedCursor = ''
 
   constructor(deployment: SimDeployment) {
@@ -87,26 +75,6 @@ export class Workload {
     await Promise.all([...this.clients.map((client) => this.runClient(client)), this.runSite()])
   }
 
-  /** Returns the accounting of a replica, which reaches the other shards without delay. */
-  accountingOf(replica: SimReplica): ShardAccounting {
-    const services = new Map<string, (request: never) => unknown>()
-    const channels = {
-      handleJsonCalls: (service: string, handle: (request: never) => unknown) =>
-        void services.set(service, handle),
-      callJson: async <T>(shard: number | string, service: string, request: unknown): Promise<T> => {
-        const target = this.replicaOfShard(replica, shard as number)
-        if (!target?.isConnected) throw new Error(`shard ${shard} is unavailable`)
-        this.accountingOf(target)
-        return this.servicesByReplica.get(target)!.get(service)!(request as never) as T
-      },
-    }
-    if (!this.accountingByReplica.has(replica)) {
-      this.accountingByReplica.set(replica, new ShardAccounting(replica.store, channels, readOwnTransfers))
-      this.servicesByReplica.set(replica, services)
-    }
-    return this.accountingByReplica.get(replica)!
-  }
-
   uploadedBytesOf(user: string): number {
     return this.clients.reduce((sum, client) => sum + (client.user === user ? client.uploadedBytes : 0), 0)
   }
@@ -127,7 +95,7 @@ export class Workload {
 
   private async readFeedPage(replica: SimReplica): Promise<number> {
     const pageSize = this.deployment.random.pick([3, 1000])
-    const { transfers, nextCursor } = await this.accountingOf(replica).readTransfers(
+    const { transfers, nextCursor } = await replica.services.accounting.readTransfers(
       this.feedCursor,
       pageSize,
     )
@@ -142,7 +110,7 @@ export class Workload {
     const { random } = deployment
     for (let round = 0; !this.isStopping; round++) {
       await deployment.sleep(random.between(500, 3000))
-      const replica = this.pickServingReplica()
+      const replica = deployment.pickServingReplica()
       if (replica !== null) await this.readFeed(replica).catch(() => {})
       const entries = [
         () => addPasskeyEntry(`guest${round % 3}`),
@@ -177,10 +145,9 @@ export class Workload {
    * handles it as a forwarded request. Resolves with true if it is acknowledged.
    */
   private async announce(client: Client, infoHash: Int32Array, event: number): Promise<boolean> {
-    const { deployment, batchWriter } = this
-    const origin = this.pickServingReplica()
-    const owner =
-      origin && this.replicaOfShard(origin, origin.routes.ownerOf(origin.routes.slotOf(infoHash, 0)))
+    const { deployment } = this
+    const origin = deployment.pickServingReplica()
+    const owner = origin && origin.replicaOfShard(origin.routes.ownerOf(origin.routes.slotOf(infoHash, 0)))
     const passkey = origin && findCredentialByName(origin.store, 'passkey', client.user)
     if (!owner || !passkey) return false
     const words = changeRecordOf(client, infoHash, event, passkey.number)
@@ -191,9 +158,7 @@ export class Workload {
       await deployment.sleep(deployment.random.between(1, 30))
       const { shard } = owner
       if (shard.leader === null) return false
-      batchWriter.beginBatch(MEMBER_ID, 1, shard.learner.applier.lastBatch(MEMBER_ID).number + 1)
-      batchWriter.addChanges(0, { words, at: () => 0 }, 0, 1)
-      shard.commit(batchEntry(0, [batchWriter.bytes()]))
+      shard.commitBatch((writer) => writer.addChanges(0, { words, at: () => 0 }, 0, 1))
       if (this.isStaleOwner(shard, infoHash)) this.usersOfStaleOwners.add(client.user)
       if (!owner.isConnected) return false
       owner.catchUp()
@@ -213,23 +178,6 @@ export class Workload {
         routes.topology() !== null && own.serves(slot) && routes.slotWords()[slot]! > own.slotWords()[slot]!
       )
     })
-  }
-
-  private pickServingReplica(): SimReplica | null {
-    const { random, shards } = this.deployment
-    const replica = random.pick(random.pick(shards).replicas)
-    return replica.isConnected && replica.appliedCount > 0 && replica.routes.unavailableReason === ''
-      ? replica
-      : null
-  }
-
-  /** Returns a random replica of a shard, according to the routing table of `origin`. */
-  private replicaOfShard(origin: SimReplica, shard: number): SimReplica | undefined {
-    const { deployment } = this
-    const addresses = origin.routes.shards().find(({ id }) => id === shard)?.addresses
-    if (addresses === undefined) return origin.routes.isSharded ? undefined : origin
-    const replica = deployment.replicaAt(deployment.random.pick(addresses))!
-    return replica.appliedCount === 0 || replica.routes.unavailableReason !== '' ? undefined : replica
   }
 }
 

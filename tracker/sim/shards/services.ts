@@ -1,0 +1,23 @@
+// The services that a simulated replica offers on its main thread. They reach other shards without delay.
+
+import { readOwnTransfers } from '../../admin/control/accounting.ts'
+import { ShardAccounting } from '../../shard/api/accounting.ts'
+import type { SimReplica } from './deployment.ts'
+
+export class SimServices {
+  readonly accounting: ShardAccounting
+  private readonly handlersByService = new Map<string, (request: never) => unknown>()
+
+  constructor(replica: SimReplica) {
+    const channels = {
+      handleJsonCalls: (service: string, handle: (request: never) => unknown) =>
+        void this.handlersByService.set(service, handle),
+      callJson: async <T>(shard: number | string, service: string, request: unknown): Promise<T> => {
+        const target = replica.replicaOfShard(shard as number)
+        if (!target?.isConnected) throw new Error(`shard ${shard} is unavailable`)
+        return target.services.handlersByService.get(service)!(request as never) as T
+      },
+    }
+    this.accounting = new ShardAccounting(replica.store, channels, readOwnTransfers)
+  }
+}
