@@ -8,13 +8,15 @@
 import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
 import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type FeedPage, gapOfOldCursor, type ShardAccounting } from '../../shard/api/accounting.ts'
+import type { ShardAdmin } from '../../shard/api/admin.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
 import { hybridPairsEntry } from '../../swarm/entries/entry.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
+import { toWords } from '../../swarm/slots/commands.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import type { TableEditor } from './changes.ts'
+import type { ClusterStateEditor } from './changes.ts'
 import { assertChangeSucceeded } from './errors.ts'
 
 const MAX_TRANSFERS_PER_PAGE = 1000
@@ -22,10 +24,11 @@ export const MAX_HYBRID_PAIRS_PER_CHANGE = 1000
 const INFO_HASH_BYTES = 20
 const CURSOR_PATTERN = /^([\da-f]{8})([\da-f]{0,8})-([\da-f]{1,13})-([\da-f]{1,8})(\..*)?$/
 
-/** Returns the handlers. Both arguments throw the client-facing error if the replica is not a member yet. */
+/** Returns the handlers. The arguments throw the client-facing error if the replica is not a member yet. */
 export function accountingHandlers(
-  editor: () => TableEditor,
+  editor: () => ClusterStateEditor,
   allShards: () => ShardAccounting,
+  admin: () => ShardAdmin,
 ): Pick<ServiceImpl<typeof Cluster>, 'readTransfers' | 'changeHybridPairs'> {
   return {
     async readTransfers({ cursor, pageSize }) {
@@ -40,7 +43,7 @@ export function accountingHandlers(
         })),
       }
     },
-    changeHybridPairs: ({ pairs, remove }) => changeHybridPairs(editor(), pairs, remove),
+    changeHybridPairs: ({ pairs, remove }) => changeHybridPairs(editor(), admin, pairs, remove),
   }
 }
 
@@ -100,7 +103,8 @@ function parseCursor(feed: TransferFeed, cluster: string, cursor: string) {
 }
 
 async function changeHybridPairs(
-  { store, runExclusively, commitEntry }: TableEditor,
+  { store, runExclusively, commitEntry, leaderHint }: ClusterStateEditor,
+  admin: () => ShardAdmin,
   pairs: readonly { readonly infoHashV1: Uint8Array; readonly infoHashV2: Uint8Array }[],
   remove: boolean,
 ): Promise<{ total: number }> {
@@ -126,8 +130,11 @@ async function changeHybridPairs(
         `the limit of ${capacity} hybrid torrents is reached; remove unused ones with skep ctl hybrids remove`,
         Code.ResourceExhausted,
       )
-    if (hashes.length > 0)
-      assertChangeSucceeded(await commitEntry(hybridPairsEntry(remove, Buffer.concat(hashes))))
+    const bytes = Buffer.concat(hashes)
+    // Any replica but the leader of shard 0 rejects the entry, and names that leader.
+    if (shards.length > 1 && store.clusterVersion >= 8 && (await leaderHint()) === '')
+      await admin().change({ action: 'hybrids', isRemoval: remove, pairs: [...toWords(bytes)] })
+    else if (hashes.length > 0) assertChangeSucceeded(await commitEntry(hybridPairsEntry(remove, bytes)))
     return { total: registry.table.count }
   })
 }

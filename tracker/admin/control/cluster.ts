@@ -105,6 +105,7 @@ export function clusterServiceRoutes(replica: ControlledReplica) {
       ...accountingHandlers(
         () => requireMember().stateEditor,
         () => requireMember().shardAccounting,
+        () => requireMember().shardAdmin,
       ),
       ...shardHandlers(() => requireMember().shardAdmin),
       ...membershipHandlers(() => requireMember().replica),

@@ -138,7 +138,9 @@ class RestoreOperation {
   ): Promise<AdminChangeResult> {
     const { routes, store } = this
     const haveSlotsMoved = (): boolean =>
-      routes.pendingMoves().length > 0 || routes.owners().join() !== this.ownersAtStart
+      routes.pendingMoves().length > 0 ||
+      routes.hybridMove !== undefined ||
+      routes.owners().join() !== this.ownersAtStart
     if (haveSlotsMoved())
       return {
         kind: 'refused',

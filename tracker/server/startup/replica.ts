@@ -14,6 +14,7 @@ import { createTopTalkersBuffer } from '../../announce/ratelimit/top-talkers.ts'
 import { isMultiReplica } from '../../config/validation.ts'
 import { NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import { startUdpWorkers, type UdpPorts } from '../../frontend/udp/start.ts'
+import { serveSwarmTotals } from '../../shard/api/totals.ts'
 import { ShardClient } from '../../shard/forward/client.ts'
 import { ForwardQueue } from '../../shard/forward/queue.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -203,7 +204,9 @@ async function startReplicaThreadAndUdp(base: BaseServices, stops: StopFunctions
 /** Opens the HTTP port and enables the full control API. Returns the HTTP front end. */
 async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: StopFunctions) {
   const { config, log, controlListener, tls, forMainThread, replica, httpPort, store, shared, udp } = core
-  const statsSources: StatsSources = { ...core, peerTotals: createPeerTotalsScanner(store) }
+  const peerTotals = createPeerTotalsScanner(store)
+  const readTotals = serveSwarmTotals(store, shared.shards.channels, peerTotals)
+  const statsSources: StatsSources = { ...core, peerTotals, readTotals }
   const report = startStatusReporter(statsSources, (): Promise<Health> => shardOperations.shardAdmin.health())
   stops.push(report.stop)
   const namedPeers = new NamedPeers()

@@ -5,6 +5,7 @@ import type { Health } from '@skep/wire/tracker/health.ts'
 import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { localShardStatusOf } from '../../shard/api/admin.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { monotonicMs } from '../../threads/state.ts'
 import { createMetrics } from './metrics.ts'
 import { localStatsOf, replicaStatsOf, type StatsSources, statsJsonOf, statusMessageOf } from './stats.ts'
 import { startTicker } from './tick.ts'
@@ -20,7 +21,8 @@ export function startStatusReporter(sources: StatsSources, readHealth: () => Pro
   )
   const shardRoutes = new ShardRoutes(sources.store)
   return {
-    stats: async () => statsJsonOf(sources, ticker, await readHealth()),
+    stats: async () =>
+      statsJsonOf(sources, ticker, ...(await Promise.all([readHealth(), sources.readTotals(monotonicMs())]))),
     metricsText: metrics.text,
     ready: ticker.checkReadiness,
     live: ticker.checkLiveness,

@@ -22,8 +22,10 @@ import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
 import { localShardStatusOf } from '../../shard/api/admin.ts'
+import type { SwarmTotals } from '../../shard/api/totals.ts'
 import { PASSKEYS_OFF, passkeyMode } from '../../swarm/credentials/credentials.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { settingsConflictOf } from '../../swarm/slots/ring/topology.ts'
 import { usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
@@ -43,6 +45,8 @@ export type StatsSources = {
   readonly store: Store
   readonly servingState: SharedReplicaState
   readonly peerTotals: PeerTotalsScanner
+  /** Returns the totals of all shards. */
+  readonly readTotals: (nowMs: number) => Promise<SwarmTotals>
   readonly replica: ReplicaHandle
   readonly udp: UdpWorkers
   /** Absent until the HTTP port is open, which needs the probes first. */
@@ -68,8 +72,13 @@ export function responseCountOf({ udp, http }: StatsSources): number {
 }
 
 /** Returns the JSON body of /stats. */
-export async function statsJsonOf(sources: StatsSources, ticker: Ticker, health: Health): Promise<object> {
-  const { store, servingState, peerTotals } = sources
+export async function statsJsonOf(
+  sources: StatsSources,
+  ticker: Ticker,
+  health: Health,
+  totals: SwarmTotals,
+): Promise<object> {
+  const { store, servingState } = sources
   const status = await sources.replica.status()
   const table = tableStatsOf(sources)
   return {
@@ -85,11 +94,7 @@ export async function statsJsonOf(sources: StatsSources, ticker: Ticker, health:
     serving: status.serving,
     health: health.state,
     healthSummary: describeHealth(health)[0],
-    torrents: table.torrentCount,
-    peers: table.ipv4PeerCount + table.ipv6PeerCount + table.webTorrentPeerCount,
-    browsers: table.webTorrentPeerCount,
-    seeders: peerTotals.seeders,
-    leechers: peerTotals.leechers,
+    ...totals,
     responses: responseCountOf(sources),
     responsesPerSecond: Math.round(ticker.responsesPerSecond() * 10) / 10,
     intervalSeconds: servingState.intervalSeconds,
@@ -318,9 +323,11 @@ export function replicaStatsOf(status: ReplicaStatus) {
 function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
   const warnings = [
     ...sources.startupWarnings,
-    ...[...Object.values(sources.accessFiles.errorsByList()), sources.backups.lastFailureMessage()].filter(
-      (error) => error !== '',
-    ),
+    ...[
+      ...Object.values(sources.accessFiles.errorsByList()),
+      sources.backups.lastFailureMessage(),
+      settingsConflictOf(new ShardRoutes(sources.store).shards()),
+    ].filter((error) => error !== ''),
   ]
   const table = tableStatsOf(sources)
   if (status.diskFull) warnings.push('the disk is full: changes are rejected until space is freed')

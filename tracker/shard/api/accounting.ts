@@ -7,7 +7,7 @@ import { Code, ConnectError } from '@connectrpc/connect'
 import type { Transfer } from '../../swarm/accounting/feed.ts'
 import { type Credential, findCredentialByNumber } from '../../swarm/credentials/credentials.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
-import type { ShardInfo } from '../../swarm/slots/ring/topology.ts'
+import { isUnused, type ShardInfo } from '../../swarm/slots/ring/topology.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { ShardChannels } from '../transport/channels.ts'
 
@@ -34,6 +34,8 @@ type FeedResponse =
 
 const USAGE_SERVICE = 'credential-usage'
 const FEED_SERVICE = 'transfer-feed'
+/** A shard that never had slots is asked too, because release 0.6.0 did not record whether it had. */
+const UNUSED_SHARD_TIMEOUT_MS = 500
 const OTHER_SHARD_POSITION = /^(\d{1,9})_([\da-f]{8,16}-[\da-f]{1,13}-[\da-f]{1,8})?$/
 
 function cursorAt(clusterId: string, sequence: number): string {
@@ -79,7 +81,7 @@ export class ShardAccounting {
     const byShard = await Promise.all(
       this.routes
         .shards()
-        .map(({ id }) => this.channels.callJson<(Usage | null)[]>(id, USAGE_SERVICE, request)),
+        .map((shard) => this.callShard<(Usage | null)[]>(shard, USAGE_SERVICE, request, [])),
     ).catch((error: Error) => {
       throw new ConnectError(`cannot sum the totals of all shards: ${error.message}`, Code.Unavailable)
     })
@@ -174,15 +176,22 @@ export class ShardAccounting {
     return missed
   }
 
-  private async readShardFeed({ id }: ShardInfo, cursor: string, limit: number): Promise<FeedPage> {
-    const response = await this.channels
-      .callJson<FeedResponse>(id, FEED_SERVICE, { cursor, limit })
-      .catch((error: Error) =>
+  /** Calls a shard. Resolves with `empty` if the shard does not respond and never had slots. */
+  private callShard<T>(shard: ShardInfo, service: string, request: unknown, empty: T): Promise<T> {
+    return isUnused(shard)
+      ? this.channels.callJson<T>(shard.id, service, request, UNUSED_SHARD_TIMEOUT_MS).catch(() => empty)
+      : this.channels.callJson(shard.id, service, request)
+  }
+
+  private async readShardFeed(shard: ShardInfo, cursor: string, limit: number): Promise<FeedPage> {
+    const empty = { startCursor: cursor || cursorAt(shard.clusterId, 0), transfers: [] }
+    const response = await this.callShard<FeedResponse>(shard, FEED_SERVICE, { cursor, limit }, empty).catch(
+      (error: Error) =>
         cursor === ''
           ? { code: Code.Unavailable, message: error.message }
-          : { startCursor: cursor, transfers: [], isUnreachable: true },
-      )
-    if ('code' in response) throw new ConnectError(`shard ${id}: ${response.message}`, response.code)
+          : { ...empty, isUnreachable: true },
+    )
+    if ('code' in response) throw new ConnectError(`shard ${shard.id}: ${response.message}`, response.code)
     return {
       ...response,
       transfers: response.transfers.map((each) => ({ ...each, infoHash: Uint8Array.fromHex(each.infoHash) })),

@@ -7,6 +7,7 @@ import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import {
   findShard,
+  type HybridMove,
   type Migration,
   type ShardState,
   type SlotMove,
@@ -32,6 +33,7 @@ export type Gossip = Registration & {
   /** Null from a shard that has not registered yet. */
   readonly report: RoutingReport | null
   readonly config: ConfigReport
+  /** True while the shard exports, imports or deletes the data of slots. */
   readonly isMigrating: boolean
   /** The migration whose slots the shard is importing. */
   readonly incoming: Pick<Migration, 'fromSerial' | 'attempt'> | null
@@ -59,7 +61,18 @@ export type ReplicaReport = {
   readonly shardsBehind: readonly number[]
 }
 
+/** Registers or removes hybrid torrents. Each pair has ten words: the v1 and then the v2 info_hash. */
+export type HybridRequest = {
+  readonly action: 'hybrids'
+  readonly isRemoval: boolean
+  readonly pairs: readonly number[]
+}
+
+/** Asks a shard to copy some info_hashes of a `HybridMove` to the shard `to`. */
+export type HybridCopy = Omit<HybridMove, 'shards'> & { readonly to: number }
+
 export type AdminRequest =
+  | HybridRequest
   | { readonly action: 'add'; readonly shards: readonly number[] }
   | { readonly action: 'remove'; readonly shards: readonly number[]; readonly force: boolean }
   | { readonly action: 'rebalance'; readonly isDryRun: boolean }
@@ -71,6 +84,7 @@ type ShardMethods = {
   /** Commits the payload, which is a log entry. */
   readonly commit: [null, Pick<ShardState, 'incoming' | 'handOvers'>]
   readonly measure: [null, ShardSize]
+  readonly 'copy hybrids': [HybridCopy, undefined]
   readonly admin: [AdminRequest, { readonly moves: SlotMove[]; readonly topologyVersion: number }]
   readonly report: [null, ReplicaReport]
   readonly config: [null, ConfigReport]

@@ -9,6 +9,7 @@ import { capacityOf, fillOf, measureSlots } from '../../swarm/slots/slot-data.ts
 import type { ReplicaReport, ShardCall, ShardResponse } from './calls.ts'
 import { copyConfigTo, renewConfigLease } from './config-sync.ts'
 import { Coordinator } from './coordinator.ts'
+import { copyHybrids } from './hybrid-move.ts'
 import { LoadMeter } from './load.ts'
 import { handOverAccounting, migrateSlots, nextOwnMove, TargetFull } from './migration.ts'
 import { type ShardHost, ShardNode } from './node.ts'
@@ -62,6 +63,7 @@ export class ShardController {
     this.startIfDue('migration', 0, () => this.moveData())
     if (!isCoordinator) return
     this.startIfDue('coordination', RETRY_DELAY_MS, () => coordinator.advance())
+    if (routes.hybridMove) this.startIfDue('moving hybrid torrents', 0, () => coordinator.endHybridMove())
     this.startIfDue('load review', LOAD_REVIEW_INTERVAL_MS, () => coordinator.reviewLoad())
   }
 
@@ -111,6 +113,8 @@ export class ShardController {
         for (const _ of measureSlots(host.table.store, routes, slots)) await host.pause(0)
         return { slots, capacity: capacityOf(host.table.store) }
       }
+      case 'copy hybrids':
+        return await copyHybrids(node, call.body)
       case 'admin':
         return {
           moves: await this.coordinator.handleAdminRequest(call.body),

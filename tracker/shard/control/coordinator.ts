@@ -11,10 +11,12 @@ import {
   findShard,
   pendingMoves,
   type SlotMove,
+  settingsConflictOf,
   slotMovesOf,
   type Topology,
 } from '../../swarm/slots/ring/topology.ts'
 import type { AdminRequest, Gossip } from './calls.ts'
+import { changeHybrids, endHybridMove } from './hybrid-move.ts'
 import { collectLoad } from './load.ts'
 import type { ShardNode } from './node.ts'
 import * as plan from './plan.ts'
@@ -45,7 +47,8 @@ export class Coordinator {
     // A shard that has a topology and is not in this one was removed, and must not register again.
     if (
       isKnown
-        ? known.phase === 'removed' || `${known.addresses}` === `${gossip.addresses}`
+        ? known.phase === 'removed' ||
+          (`${known.addresses}` === `${gossip.addresses}` && known.peerDetails === gossip.peerDetails)
         : gossip.report !== null
     )
       return
@@ -57,6 +60,8 @@ export class Coordinator {
       )
     await this.changeTopology((topology) => plan.withRegistration(topology, gossip, epoch))
     if (!isKnown) host.log('note', `shard ${gossip.id} registered`)
+    const conflict = settingsConflictOf(routes.shards())
+    if (conflict !== '') host.log('warning', conflict)
   }
 
   /** Serves an administrative request. Resolves with the moves that it planned, or that it dropped. */
@@ -64,6 +69,14 @@ export class Coordinator {
     const { routes } = this.node
     if (routes.topology() === null) return handleRequestWithoutShards(request)
     if (request.action === 'remove' && request.force) return await this.removeByForce(request.shards)
+    if (request.action === 'hybrids') {
+      await this.exclusively(() => changeHybrids(this.node, this.commitTopology, request)).catch(
+        ({ message }: Error) => {
+          throw new ShardRequestError('unavailable', `cannot change the hybrid torrents: ${message}`)
+        },
+      )
+      return []
+    }
     const slotRates = request.action === 'rebalance' ? (await collectLoad(this.node)).slotRates : []
     let moves: SlotMove[] = []
     await this.changeTopology(async (topology) => {
@@ -74,6 +87,10 @@ export class Coordinator {
       return request.action === 'rebalance' && request.isDryRun ? topology : next
     })
     return moves
+  }
+
+  endHybridMove(): Promise<void> {
+    return this.exclusively(() => endHybridMove(this.node, this.commitTopology))
   }
 
   /** Reassigns lost slots, ends finished plans, and takes removed shards through their phases. */
@@ -193,6 +210,7 @@ export class Coordinator {
 
   private async assertPlanFits(topology: Topology, owners: readonly number[]): Promise<void> {
     const involved = new Set(slotMovesOf(topology.plan, owners).flatMap(({ from, to }) => [from, to]))
+    plan.assertSameSettings(topology, [...involved])
     const measure = async (id: number): Promise<[number, plan.ShardSize]> => {
       try {
         // Gossip finds the leader with a shorter timeout than that of a measurement.
@@ -208,33 +226,39 @@ export class Coordinator {
     plan.assertPlanFits(topology.plan, owners, new Map(await Promise.all(Array.from(involved, measure))))
   }
 
-  /**
-   * Commits the topology that `change` returns, if it differs. Changes run one at a time. `change` may fill
-   * `slotWords` with the payload of the entry.
-   */
-  private changeTopology(
-    change: (topology: Topology) => Topology | Promise<Topology>,
-    slotWords: readonly number[] = [],
-  ): Promise<void> {
-    const { node } = this
-    const run = async (): Promise<void> => {
-      const current = node.routes.topology() ?? this.firstTopology()
-      const changed = await change(current)
-      if (slotWords.length === 0 && JSON.stringify(changed) === JSON.stringify(current)) return
-      const topology = { ...changed, version: current.version + 1 }
-      const json = JSON.stringify(topology)
-      if (Buffer.byteLength(json) > MAX_TOPOLOGY_BYTES)
-        throw new ShardRequestError(
-          'full',
-          `the routing table would exceed ${MAX_TOPOLOGY_BYTES} bytes; use fewer replicas or shorter addresses`,
-        )
-      await node.commit({ action: 'merge', topology }, Int32Array.from(slotWords))
-      if (JSON.stringify(node.routes.topology()) !== json)
-        throw new Error('the routing table changed meanwhile; try again')
-    }
+  private changeTopology(...change: Parameters<Coordinator['commitTopology']>): Promise<void> {
+    return this.exclusively(() => this.commitTopology(...change))
+  }
+
+  /** Runs the changes of the topology one at a time. */
+  private exclusively(run: () => Promise<void>): Promise<void> {
     const result = this.lastChange.then(run)
     this.lastChange = result.catch(() => {})
     return result
+  }
+
+  /**
+   * Commits the topology that `change` returns, if it differs. `change` may fill `slotWords` with the payload
+   * of the entry.
+   */
+  private readonly commitTopology = async (
+    change: (topology: Topology) => Topology | Promise<Topology>,
+    slotWords: readonly number[] = [],
+  ): Promise<void> => {
+    const { node } = this
+    const current = node.routes.topology() ?? this.firstTopology()
+    const changed = await change(current)
+    if (slotWords.length === 0 && JSON.stringify(changed) === JSON.stringify(current)) return
+    const topology = { ...changed, version: current.version + 1 }
+    const json = JSON.stringify(topology)
+    if (Buffer.byteLength(json) > MAX_TOPOLOGY_BYTES)
+      throw new ShardRequestError(
+        'full',
+        `the routing table would exceed ${MAX_TOPOLOGY_BYTES} bytes; use fewer replicas or shorter addresses`,
+      )
+    await node.commit({ action: 'merge', topology }, Int32Array.from(slotWords))
+    if (JSON.stringify(node.routes.topology()) !== json)
+      throw new Error('the routing table changed meanwhile; try again')
   }
 
   private firstTopology(): Topology {

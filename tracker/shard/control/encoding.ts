@@ -16,6 +16,7 @@ const TIMEOUT_MS_BY_METHOD = {
   gossip: 2000,
   commit: 4000,
   measure: 30_000,
+  'copy hybrids': 30_000,
   admin: 40_000,
 }
 

@@ -9,6 +9,7 @@ import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { findShard, type Migration, type SlotMove } from '../../swarm/slots/ring/topology.ts'
 import { exportSlots, type SlotChunk } from '../../swarm/slots/slot-data.ts'
 import type { ShardNode } from './node.ts'
+import { assertSameSettings } from './plan.ts'
 
 /** Above this many requests per second on the leader, migrations are small and leave pauses. */
 const BUSY_REQUEST_RATE = 100
@@ -48,6 +49,8 @@ export async function migrateSlots(node: ShardNode, move: SlotMove, requestRate:
     Math.ceil(MAX_PEERS_PER_MIGRATION / peersPerSlot),
   )
   const { topology, lastAttempt } = routes.state()
+  // The plan may come from a forced removal or from an earlier release.
+  assertSameSettings(topology!, [move.from, move.to])
   const serials = {
     fromSerial: findShard(topology, move.from)!.serial,
     toSerial: findShard(topology, move.to)!.serial,

@@ -9,7 +9,7 @@ import { type ShardCommand, shardEntry } from '../../swarm/slots/commands.ts'
 import { configReportOf } from '../../swarm/slots/config.ts'
 import { CONFIG_SHARD, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
-import { findShard, supersedes } from '../../swarm/slots/ring/topology.ts'
+import { findShard, importsOf, supersedes } from '../../swarm/slots/ring/topology.ts'
 import type { SharedReplicaState } from '../../threads/state.ts'
 import { type Gossip, type RoutingReport, type SendCall, ShardCaller } from './calls.ts'
 import { reconciled, ShardRequestError } from './plan.ts'
@@ -84,18 +84,20 @@ export class ShardNode extends ShardCaller {
 
   ownGossip(): Gossip {
     const { routes, host } = this
-    const { incoming, outgoing } = routes.state()
+    const { incoming, outgoing, purgeCursor } = routes.state()
+    const { store } = host.table
     return {
       id: routes.localShard,
-      clusterId: host.table.store.clusterId,
+      clusterId: store.clusterId,
       addresses: host.memberAddresses(),
       hybridCapacity: host.table.accounting.hybridPairs.table.layout.capacity,
-      accessCapacity: host.table.store.buffers.limits.access,
+      accessCapacity: store.buffers.limits.access,
+      peerDetails: store.buffers.limits.details,
       report: this.routingReport(),
       config: configReportOf(host.table),
-      isMigrating: incoming !== null || outgoing !== null,
+      isMigrating: (incoming ?? outgoing ?? purgeCursor) !== null,
       incoming: incoming && { fromSerial: incoming.fromSerial, attempt: incoming.attempt },
-      importBlocker: importBlocker(routes, 0, []),
+      importBlocker: importBlocker(store, routes, 0, []),
     }
   }
 
@@ -109,7 +111,7 @@ export class ShardNode extends ShardCaller {
   /** Commits another shard's report if it contains anything new. */
   async mergeGossip(gossip: Gossip): Promise<void> {
     const { report } = gossip
-    const { topology, incoming, lastAttempt, heardShards } = this.routes.state()
+    const { topology, lastAttempt, heardShards } = this.routes.state()
     if (report === null) return
     if (topology !== null && topology.deploymentId !== report.topology.deploymentId)
       throw new ShardRequestError(
@@ -120,9 +122,13 @@ export class ShardNode extends ShardCaller {
     const slots: number[] = []
     for (let slot = 0; slot < SLOT_COUNT; slot++)
       if (report.slotWords[slot]! > known[slot]!) slots.push(slot, report.slotWords[slot]!)
-    const isFromSource =
-      findShard(report.topology, gossip.id)?.clusterId === gossip.clusterId &&
-      findShard(report.topology, gossip.id)?.serial === incoming?.fromSerial
+    const sender = findShard(report.topology, gossip.id)
+    const finished = importsOf(this.routes.state()).find(
+      ({ fromSerial, attempt }) =>
+        sender?.clusterId === gossip.clusterId &&
+        sender.serial === fromSerial &&
+        attempt <= report.finishedAttempt,
+    )
     const isFromKnownShard = (): boolean =>
       findShard(this.routes.topology(), gossip.id)?.clusterId === gossip.clusterId
     const { sharedTimeMs } = report
@@ -136,11 +142,7 @@ export class ShardNode extends ShardCaller {
       ...(heardShards?.includes(gossip.id) === false && isFromKnownShard() && { heardShard: gossip.id }),
       ...(ownAttempt > lastAttempt && { lastAttempt: ownAttempt }),
       ...(supersedes(offered, topology) && { topology: offered }),
-      ...(isFromSource &&
-        incoming &&
-        report.finishedAttempt >= incoming.attempt && {
-          finishedImport: { fromSerial: incoming.fromSerial, attempt: incoming.attempt },
-        }),
+      ...(finished && { finishedImport: { fromSerial: finished.fromSerial, attempt: finished.attempt } }),
       ...(sharedTimeMs > this.host.table.store.sharedTimeMs + MAX_SHARED_CLOCK_LAG_MS && { sharedTimeMs }),
     }
     if (slots.length + Object.keys(news).length > 0)

@@ -4,10 +4,12 @@ import { ALL_SLOTS, CONFIG_SHARD, MAX_SHARDS, placeSlots, SLOT_COUNT } from '../
 import {
   findShard,
   generationOf,
+  isUnused,
   type PlannedMove,
   pendingMoves,
   type ShardInfo,
   type ShardPhase,
+  settingsConflictOf,
   shardsUnknownTo,
   supersedes,
   type Topology,
@@ -61,7 +63,7 @@ export function withEvenPlacement(topology: Topology, owners: readonly number[])
 
 export type Registration = Pick<
   ShardInfo,
-  'id' | 'clusterId' | 'addresses' | 'hybridCapacity' | 'accessCapacity'
+  'id' | 'clusterId' | 'addresses' | 'hybridCapacity' | 'accessCapacity' | 'peerDetails'
 >
 
 /**
@@ -69,10 +71,10 @@ export type Registration = Pick<
  * configuration.
  */
 export function withRegistration(topology: Topology, shard: Registration, epoch = 0): Topology {
-  const { id, clusterId, addresses, hybridCapacity, accessCapacity } = shard
+  const { id, clusterId, addresses, hybridCapacity, accessCapacity, peerDetails } = shard
   const known = findShard(topology, id)
   if (known?.clusterId === clusterId)
-    return known.phase === 'removed' ? topology : withShards(topology, [id], { addresses })
+    return known.phase === 'removed' ? topology : withShards(topology, [id], { addresses, peerDetails })
   if (known !== undefined && known.phase !== 'removed')
     throw new ShardRequestError(
       'precondition',
@@ -94,6 +96,7 @@ export function withRegistration(topology: Topology, shard: Registration, epoch 
     readReplicas: 0,
     hybridCapacity,
     accessCapacity,
+    peerDetails,
   }
   return {
     ...withShardsReplaced(topology, [added]),
@@ -177,7 +180,13 @@ export function withShardsDraining(
     ['standby', 'active'].includes(findShard(topology, id)!.phase),
   )
   if (due.length === 0) return topology
-  const next = withShards(topology, due, { phase: 'draining', readReplicas: 0 })
+  let next = topology
+  for (const id of due)
+    next = withShards(next, [id], {
+      phase: 'draining',
+      readReplicas: 0,
+      wasActive: !isUnused(findShard(topology, id)!),
+    })
   return due.some((id) => findShard(topology, id)!.phase === 'active')
     ? withEvenPlacement(next, owners)
     : next
@@ -255,6 +264,12 @@ export function readReplicasFor(current: number, rate: number, hotRate: number):
   const needed = Math.min(MAX_READ_REPLICAS, Math.floor(rate / hotRate))
   if (needed > current) return needed
   return rate < (current * hotRate) / 2 ? current - 1 : current
+}
+
+/** Throws if slots must not move among the shards `ids`. */
+export function assertSameSettings({ shards }: Topology, ids: readonly number[]): void {
+  const conflict = settingsConflictOf(shards.filter(({ id }) => ids.includes(id)))
+  if (conflict !== '') throw new ShardRequestError('precondition', conflict)
 }
 
 /** The size of each slot in a shard's table, and the capacity of the table. */

@@ -9,12 +9,13 @@ import { ShardCallFailed, type ShardChannels } from '../transport/channels.ts'
 const MAX_ATTEMPTS = 8
 const RETRY_DELAY_MS = 100
 
+/** Returns the slots whose torrents this shard serves completely. */
 export function servedSlotsOf(routes: ShardRoutes): number[] {
-  return ALL_SLOTS.filter((slot) => routes.serves(slot))
+  return routes.hybridMove ? [] : ALL_SLOTS.filter((slot) => routes.serves(slot))
 }
 
 /** Returns the shards that own slots, in ascending order. */
-function owningShardsOf(routes: ShardRoutes): number[] {
+export function owningShardsOf(routes: ShardRoutes): number[] {
   return [...new Set(routes.owners())].sort((a, b) => a - b)
 }
 

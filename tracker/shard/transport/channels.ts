@@ -230,8 +230,13 @@ export class ShardChannels {
   }
 
   /** Like `call`, with a JSON request and response. */
-  async callJson<Response>(target: ChannelTarget, service: string, request: unknown): Promise<Response> {
-    return decodeJson(await this.call(target, service, encodeJson(request)))
+  async callJson<Response>(
+    target: ChannelTarget,
+    service: string,
+    request: unknown,
+    timeoutMs?: number,
+  ): Promise<Response> {
+    return decodeJson(await this.call(target, service, encodeJson(request), timeoutMs))
   }
 
   handleJsonCalls<Request>(service: string, handle: (request: Request) => unknown): void {

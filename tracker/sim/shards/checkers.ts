@@ -82,6 +82,7 @@ export function unsettledReason(deployment: SimDeployment): string | null {
   }
   if (
     topology.plan.length > 0 ||
+    topology.hybridMove !== undefined ||
     topology.shards.some(({ phase }) => ['draining', 'retiring'].includes(phase))
   )
     return 'the plan is unfinished'

@@ -17,7 +17,7 @@ import { AdministeredRun, MIGRATION_STEPS, type RunResult } from './administered
 import { currentLearners } from './checkers.ts'
 import { type Announce, HistoryClient } from './clients.ts'
 import { type SimReplica, SimShard } from './deployment.ts'
-import { announceAt, completionsAt, FeedReader, hexOf, passkeysAt, swarmAt } from './observations.ts'
+import { announceAt, completionsAt, FeedReader, hexOf, passkeysAt, statsAt, swarmAt } from './observations.ts'
 import { addPasskeyEntry } from './workload.ts'
 
 const TORRENT_COUNT = 4
@@ -27,6 +27,10 @@ const CLIENT_COUNT = 12
 const SETTINGS = { passkeys: 'optional', intervalSeconds: 30, intervalMaxSeconds: 30 } as const
 const CLOCK_STEP_MS = 2000
 const MAX_OUTAGE_MS = 40_000
+const HYBRID_STEPS = ['import hybrids', 'hybrid pairs'].flatMap((entry) => [
+  `before ${entry}`,
+  `after ${entry}`,
+])
 
 type Backup = { readonly single: Int32Array[]; readonly sharded: Int32Array[] }
 
@@ -44,6 +48,8 @@ class Comparison extends AdministeredRun {
   private readonly running = new Map<object, Promise<void>>()
   /** The shards that have ever been active. */
   private readonly formerlyActive = new Set<SimShard>()
+  /** How often each v2 info_hash was registered or removed. */
+  private readonly hybridChangeCounts = new Map<Int32Array, number>()
   private backup: Backup | null = null
   private isAdministering = false
   private fail: (error: unknown) => void = () => {}
@@ -84,7 +90,7 @@ class Comparison extends AdministeredRun {
       const user = random.chance(0.2) ? null : `user${Math.floor(number / TORRENT_COUNT)}`
       return new HistoryClient(random, number, user, random.pick([all, all, [random.pick(all)]]))
     })
-    this.armFaults(MIGRATION_STEPS)
+    this.armFaults([...MIGRATION_STEPS, ...HYBRID_STEPS])
   }
 
   protected play(): Promise<void> {
@@ -171,8 +177,12 @@ class Comparison extends AdministeredRun {
   private async changeHybrid([v1, v2]: Int32Array[], isRemoval: boolean): Promise<void> {
     const pairs = Int32Array.of(...v1!, ...v2!)
     this.deployment.trace(`${isRemoval ? 'remove' : 'register'} hybrid ${hexOf(v1!)} ${hexOf(v2!)}`)
-    this.deployment.shards[0]!.commit(entries.hybridPairsEntry(isRemoval, new Uint8Array(pairs.buffer)))
-    await this.until(() => this.isConfigEverywhere())
+    this.hybridChangeCounts.set(v2!, (this.hybridChangeCounts.get(v2!) ?? 0) + 1)
+    const first = this.deployment.shards[0]!
+    if (first.learner.routes.shards().length <= 1)
+      return first.commit(entries.hybridPairsEntry(isRemoval, new Uint8Array(pairs.buffer)))
+    while (!(await this.tryRequest({ action: 'hybrids', isRemoval, pairs: [...pairs] })))
+      await this.deployment.sleep(300)
   }
 
   /**
@@ -181,7 +191,11 @@ class Comparison extends AdministeredRun {
    */
   private async passTime(buckets: number): Promise<void> {
     const { deployment } = this
-    await this.until(() => deployment.shards.every(({ learner }) => learner.routes.state().outgoing === null))
+    await this.until(() =>
+      deployment.shards.every(
+        ({ learner }) => learner.routes.state().outgoing === null && !learner.routes.hybridMove,
+      ),
+    )
     deployment.trace(`${buckets} time buckets pass`)
     for (const shard of [this.single, ...deployment.shards])
       for (let ms = 0; ms < buckets * TIME_BUCKET_MS; ms += CLOCK_STEP_MS) shard.advanceTime(CLOCK_STEP_MS)
@@ -274,6 +288,7 @@ class Comparison extends AdministeredRun {
     await feeds.sharded.read(reader).catch(failure)
     await feeds.single.read(single.learner)
     assertSame('the feed', feeds.sharded.lines, feeds.single.lines)
+    assertSame('/stats', await statsAt(reader), await statsAt(single.learner))
     for (const replica of stopped) replica.isCutFromOwnShard = false
   }
 
@@ -306,7 +321,8 @@ class Comparison extends AdministeredRun {
         )
         const counted = completionsAt(learner, infoHash)
         assert.ok(
-          counted <= completed.length,
+          // Each change of a pair gives the clients of its v2 info_hash other sessions.
+          counted <= completed.length * (1 + (this.hybridChangeCounts.get(infoHash) ?? 0)),
           `${completed.length} clients completed ${hexOf(infoHash)}, but its scrape says ${counted}`,
         )
       }

@@ -12,7 +12,13 @@ import { CONFIG_LEASE_MS } from '../../shard/control/config-sync.ts'
 import { ShardController } from '../../shard/control/controller.ts'
 import { SMALL_LIMITS } from '../../swarm/accounting/site.case.ts'
 import { clearCredentialIndexes } from '../../swarm/credentials/record-writer.ts'
-import { BatchWriter, batchEntry, bootstrapEntry, SHARD_ENTRY_KIND } from '../../swarm/entries/entry.ts'
+import {
+  BatchWriter,
+  batchEntry,
+  bootstrapEntry,
+  HYBRID_PAIRS_ENTRY_KIND,
+  SHARD_ENTRY_KIND,
+} from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { recoveryEntry, toWords } from '../../swarm/slots/commands.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -231,7 +237,7 @@ export class SimShard {
     const { deployment, term } = this
     const command =
       /\{"action":"([a-z ]+)"/.exec(Buffer.from(entry.subarray(0, 48)).toString('latin1'))?.[1] ??
-      'access list'
+      (entry[0] === HYBRID_PAIRS_ENTRY_KIND ? 'hybrid pairs' : 'access list')
     const wasLeader = this.leader === replica
     deployment.onStep(`before ${command}`, this)
     const isSlow =

@@ -61,6 +61,13 @@ export async function passkeysAt({ store, services }: SimReplica): Promise<strin
   )
 }
 
+/** Returns the totals that /stats shows once each replica has scanned its table. */
+export async function statsAt({ shard: { deployment }, services }: SimReplica): Promise<string> {
+  for (const shard of [...deployment.shards, ...deployment.otherClusters])
+    for (const replica of shard.replicas) replica.services.peerTotals.scanNextSlice()
+  return JSON.stringify(await services.readTotals(Number.POSITIVE_INFINITY))
+}
+
 function describeSwarm({ seeders, leechers, completed, ipv4PeersWritten, ipv6PeersWritten }: Announcer) {
   const listed = (first: number, count: number, size: number): string[] =>
     Array.from({ length: count }, (_, i) => {

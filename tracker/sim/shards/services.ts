@@ -1,11 +1,15 @@
 // The services that a simulated replica offers on its main thread. They reach other shards without delay.
 
 import { readOwnTransfers } from '../../admin/control/accounting.ts'
+import { createPeerTotalsScanner, type PeerTotalsScanner } from '../../server/stats/table-scan.ts'
 import { ShardAccounting } from '../../shard/api/accounting.ts'
+import { serveSwarmTotals } from '../../shard/api/totals.ts'
 import type { SimReplica } from './deployment.ts'
 
 export class SimServices {
   readonly accounting: ShardAccounting
+  readonly peerTotals: PeerTotalsScanner
+  readonly readTotals: ReturnType<typeof serveSwarmTotals>
   private readonly handlersByService = new Map<string, (request: never) => unknown>()
 
   constructor(replica: SimReplica) {
@@ -19,5 +23,7 @@ export class SimServices {
       },
     }
     this.accounting = new ShardAccounting(replica.store, channels, readOwnTransfers)
+    this.peerTotals = createPeerTotalsScanner(replica.store)
+    this.readTotals = serveSwarmTotals(replica.store, channels, this.peerTotals)
   }
 }

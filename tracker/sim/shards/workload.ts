@@ -147,7 +147,7 @@ export class Workload {
   private async announce(client: Client, infoHash: Int32Array, event: number): Promise<boolean> {
     const { deployment } = this
     const origin = deployment.pickServingReplica()
-    const owner = origin && origin.replicaOfShard(origin.routes.ownerOf(origin.routes.slotOf(infoHash, 0)))
+    const owner = origin?.replicaOfShard(origin.routes.ownerOf(origin.routes.slotOf(infoHash, 0)))
     const passkey = origin && findCredentialByName(origin.store, 'passkey', client.user)
     if (!owner || !passkey) return false
     const words = changeRecordOf(client, infoHash, event, passkey.number)

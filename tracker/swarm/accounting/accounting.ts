@@ -248,10 +248,7 @@ export class Accounting extends Accounts {
     leaving: boolean,
   ): boolean {
     const { store, sessionKey } = this
-    const infoHash = this.hybridPairs.v1HashOf(words, hash) ?? words.subarray(hash, hash + 5)
-    sessionKey[0] = words[hash + ANNOUNCE_PASSKEY_OFFSET]!
-    sessionKey.set(infoHash, 1)
-    sessionKey[6] = hashPeerId(words, hash + ANNOUNCE_PEER_ID_OFFSET)
+    const infoHash = this.loadSessionKey(words, hash)
     const report = reportOf(words, at, hash, leaving, Math.floor(store.timeMs / 1000))
     const credit = this.ledger.record(sessionKey, report, a >= 0)
     if (credit.ignoredBecause === 'full') store.incrementCounter('accounts_refused_full')
@@ -270,6 +267,26 @@ export class Accounting extends Accounts {
       this.ledger.countFeedLine(sessionKey[0]!)
     }
     return credit.ignoredBecause === null
+  }
+
+  /**
+   * True if the completion of the announce at words[at] counts in its scrape. With a passkey, it counts once,
+   * even if the client leaves the swarm and repeats it. Call after `recordAnnounce`.
+   */
+  claimCompletion(words: Int32Array, at: number, hash: number): boolean {
+    if (this.store.clusterVersion < 8 || this.credentialOffsetOfAnnounce(words, at, hash) < 0) return true
+    this.loadSessionKey(words, hash)
+    return this.ledger.claimCompletion(this.sessionKey, this.hybridPairs.v1HashOf(words, hash) !== null)
+  }
+
+  /** Sets `sessionKey` for the announce whose info_hash is at words[hash]. Returns the key's info_hash. */
+  private loadSessionKey(words: Int32Array, hash: number): Int32Array {
+    const { sessionKey } = this
+    const infoHash = this.hybridPairs.v1HashOf(words, hash) ?? words.subarray(hash, hash + 5)
+    sessionKey[0] = words[hash + ANNOUNCE_PASSKEY_OFFSET]!
+    sessionKey.set(infoHash, 1)
+    sessionKey[6] = hashPeerId(words, hash + ANNOUNCE_PEER_ID_OFFSET)
+    return infoHash
   }
 
   /** Records the announce in the client's account. `a` is -1 if no account was free. */

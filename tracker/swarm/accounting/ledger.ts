@@ -8,7 +8,7 @@
 //   8-9    key for IPv4 and IPv6
 //   10-11  endpoint hash for IPv4 and IPv6
 //   12-14  changedAt, seenAt and startedAt
-//   15     one bit for each of SESSION_FLAGS | spareStarts << 8
+//   15     one bit for each of SESSION_FLAGS | COUNTED_MASKS | spareStarts << 8
 //   16-25  downloaded, uploaded, their uncredited parts, and left (float64)
 //
 // The table's extra words are three arrays with one word per record of capacity. None depends on the
@@ -54,6 +54,8 @@ const SESSION_FLAGS = [
 ] as const
 const STOPPED_OR_SUPERSEDED_MASK = 3
 const ROLLED_BACK_MASK = 32
+/** The client's completion is in the scrape of the key's info_hash, and in that of its v2 info_hash. */
+const COUNTED_MASKS = [64, 128] as const
 
 /** How long the session of a silent client is retained. */
 const UNFINISHED_SESSION_RETENTION_SECONDS = 7 * 86_400
@@ -122,12 +124,26 @@ export class SessionLedger {
             this.forgottenBitsOf(filter, key, 0).every((bit) => (table.words[bit >>> 5]! & (1 << bit)) !== 0),
           )),
       maxSeedGapSeconds: wasInSwarm ? this.maxCommitGapSeconds : 0,
+      clusterVersion: this.store.clusterVersion,
     })
     sessions.forEach((session, i) => {
       if (i >= records.length) this.adjustSessionCount(key[0]!, 1)
       this.writeSession(records[i] ?? table.insert(key, 0), session)
     })
     return credit
+  }
+
+  /** Records a completion in the sessions with this key. Returns false if one of them has it already. */
+  claimCompletion(key: Int32Array, isV2: boolean): boolean {
+    const { table } = this
+    const mask = COUNTED_MASKS[isV2 ? 1 : 0]
+    let isFirst = true
+    for (const record of table.find(key, 0)) {
+      isFirst &&= (table.words[record + FLAGS_OFFSET]! & mask) === 0
+      table.copyBeforeWrite(record + FLAGS_OFFSET, 1)
+      table.words[record + FLAGS_OFFSET]! |= mask
+    }
+    return isFirst
   }
 
   /** The remaining time for which every client counts as possibly forgotten. */
@@ -199,6 +215,9 @@ export class SessionLedger {
   importSessions(sessions: Int32Array): boolean {
     const { table } = this
     const { recordWords } = table.layout
+    // The sessions of a hybrid torrent may arrive more than once.
+    for (let at = 0; at < sessions.length && this.store.clusterVersion >= 8; at += recordWords)
+      for (const record of table.find(sessions, at + 1)) this.removeSession(record)
     for (let at = 0; at < sessions.length; at += recordWords) {
       const record = table.insert(sessions, at + 1)
       if (record < 0) return false
@@ -215,9 +234,7 @@ export class SessionLedger {
     const { table } = this
     for (let number = first; number < Math.min(end, table.highWaterMark); number++) {
       const record = table.offsetOf(number)
-      if (table.words[record + 1] === 0 || !isSelected(table.words, record + 2)) continue
-      this.adjustSessionCount(table.words[record + 1]!, -1)
-      table.remove(record)
+      if (table.words[record + 1] !== 0 && isSelected(table.words, record + 2)) this.removeSession(record)
     }
   }
 
@@ -232,11 +249,14 @@ export class SessionLedger {
   }
 
   private dropSession(record: number): void {
-    const { table } = this
     const { isStopped, downloaded, uploaded } = this.readSession(record)
     if (!isStopped && downloaded + uploaded > 0) this.addForgottenClient(record)
-    this.adjustSessionCount(table.words[record + 1]!, -1)
-    table.remove(record)
+    this.removeSession(record)
+  }
+
+  private removeSession(record: number): void {
+    this.adjustSessionCount(this.table.words[record + 1]!, -1)
+    this.table.remove(record)
   }
 
   private addForgottenClient(record: number): void {
@@ -353,9 +373,10 @@ export class SessionLedger {
     words[record + CHANGED_AT_OFFSET] = session.changedAt
     words[record + SEEN_AT_OFFSET] = session.seenAt
     words[record + STARTED_AT_OFFSET] = session.startedAt
+    const kept = this.store.clusterVersion < 8 ? 0 : COUNTED_MASKS[0] | COUNTED_MASKS[1]
     words[record + FLAGS_OFFSET] = SESSION_FLAGS.reduce(
       (flags, name, bit) => (session[name] ? flags | (1 << bit) : flags),
-      session.spareStarts << 8,
+      (session.spareStarts << 8) | (words[record + FLAGS_OFFSET]! & kept),
     )
     const totals = (record + TOTALS_OFFSET) / 2
     floats[totals] = session.downloaded

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import { Random } from '@skep/testing/sim/random.ts'
+import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import {
   applyReport,
   type ByteTotals,
@@ -29,6 +30,8 @@ type Scenario = {
   readonly awaitsFirstResponse: boolean
   /** Probability per announce that the tracker forgets the client while it has no request in flight. */
   readonly forgetChance: number
+  /** If true, the client also announces without its key, from the same port or from another. */
+  readonly omitsKey?: boolean
   readonly keyStyles: readonly (typeof KEY_STYLES)[number][]
 }
 type Sent = Report & { readonly isFirstOrLast: boolean; readonly machine: number; readonly session: number }
@@ -49,6 +52,7 @@ function runMachine(random: Random, scenario: Scenario, machine: number, truth: 
   // machine.
   const hasStableKey = keyStyle === 'constant' || keyStyle === 'per session'
   const mayMove = hasStableKey || (scenario.machines === 1 && scenario.minPauseSeconds > 0)
+  const keylessPortOffset = scenario.omitsKey ? random.pick([0, 250]) : 0
   const sent: Sent[] = []
   let [now, key, endpoint, left] = [random.below(300), machine * 1000, machine * 1000, downloads! * 1e12]
   const wait = (): number => random.below(random.pick([5, 100, 3000]))
@@ -66,7 +70,14 @@ function runMachine(random: Random, scenario: Scenario, machine: number, truth: 
         session,
         key: keyStyle === 'none' ? 0 : key,
       }
-      for (const family of families) sent.push({ ...common, family, endpoint: endpoint + family * 500 })
+      const reports = families.map((family) => ({ ...common, family, endpoint: endpoint + family * 500 }))
+      if (!scenario.omitsKey) return void sent.push(...reports)
+      const keyless = reports.map((each) => ({
+        ...each,
+        key: 0,
+        endpoint: each.endpoint + keylessPortOffset,
+      }))
+      sent.push(...random.shuffle(random.pick([reports, keyless, [...reports, ...keyless]])))
     }
     if (keyStyle === 'per session') key++
     send('started', true)
@@ -109,7 +120,12 @@ function runScenario(seed: number, scenario: Scenario) {
     runMachine(random, scenario, i + 1, transferred),
   )
   const arrivals = deliver(random, scenario, sent.flat())
-  const limits = { mayOpenSession: true, mayHaveBeenForgotten: false, maxSeedGapSeconds: 0 }
+  const limits = {
+    mayOpenSession: true,
+    mayHaveBeenForgotten: false,
+    maxSeedGapSeconds: 0,
+    clusterVersion: MAX_CLUSTER_VERSION,
+  }
   let sessions: Session[] = []
   arrivals.forEach((report, i) => {
     // The model excludes that an announce overtakes one of an earlier session that was forgotten.
@@ -151,7 +167,12 @@ function looksLikeOneDualStackClient(arrivals: Sent[]): boolean {
 // Both explanations produce the same announces, so no tracker can be exact for both. Crediting both machines
 // would exceed the bytes of the dual-stack client. The exactness property therefore excludes this case.
 test('two machines that start together in different address families count as one dual-stack client', () => {
-  const limits = { mayOpenSession: true, mayHaveBeenForgotten: false, maxSeedGapSeconds: 0 }
+  const limits = {
+    mayOpenSession: true,
+    mayHaveBeenForgotten: false,
+    maxSeedGapSeconds: 0,
+    clusterVersion: MAX_CLUSTER_VERSION,
+  }
   const sessions: Session[] = []
   let credited = 0
   for (const [event, uploaded, now] of [
@@ -196,6 +217,7 @@ const TWO_MACHINES = {
 
 for (const [name, variant] of Object.entries({
   'one machine': {},
+  'one machine with and without its key': { omitsKey: true, keyStyles: TWO_MACHINES.keyStyles },
   'two machines with one peer ID': TWO_MACHINES,
 })) {
   test(`${name}: credited bytes never exceed those transferred`, () => {

@@ -11,6 +11,8 @@ export const MAX_DELAY_SECONDS = 120
 /** Maximum number of stored sessions of one peer ID in one torrent. */
 const MAX_SESSIONS_PER_PEER_ID = 32
 const MAX_SPARE_STARTS = 15
+/** Replaces the keys of a client that announces both with and without one. */
+const SHARED_KEY = 0x5bd1e995
 /** Maximum time between the IPv4 and the IPv6 `started` of a client that uses a key per address family. */
 export const DUAL_STACK_START_SECONDS = 2
 /** Bytes per second on a 100 Gbit/s link. Faster growth of a total is ignored. */
@@ -89,6 +91,7 @@ export type SessionLimits = {
   readonly mayHaveBeenForgotten: boolean
   /** A longer gap between two announces of a seeder does not count as seed time. */
   readonly maxSeedGapSeconds: number
+  readonly clusterVersion: number
 }
 
 /**
@@ -96,7 +99,22 @@ export type SessionLimits = {
  * the sessions, and may add one to the array or remove one from it.
  */
 export function applyReport(sessions: Session[], report: Report, limits: SessionLimits): Credit {
-  return new SessionUpdate(sessions, report, limits).apply()
+  return new SessionUpdate(
+    sessions,
+    limits.clusterVersion < 8 ? report : unifyKeys(sessions, report),
+    limits,
+  ).apply()
+}
+
+/**
+ * Returns the report to apply. A client may send its key to only some URLs of a tracker. Keys then cannot
+ * tell its sessions apart, so the report and the sessions all get the same one.
+ */
+function unifyKeys(sessions: Session[], report: Report): Report {
+  const keys = sessions.flatMap(({ keys, endpoints }) => keys.filter((_, family) => endpoints[family] !== 0))
+  if (!keys.some((key) => key === SHARED_KEY || (key === 0) !== (report.key === 0))) return report
+  for (const session of sessions) session.keys.fill(SHARED_KEY)
+  return { ...report, key: SHARED_KEY }
 }
 
 /** Returns a session that continues from `baseline`, for the client that sent `report`. */
@@ -310,7 +328,11 @@ class SessionUpdate {
     if (isHashFailure) return this.open(report)
     const resumed = own.filter((session) => session.isStopped && isAtMost(session, report)).sort(byMostBytes)
     const spare = own.find((session) => session.spareStarts > 0)
-    if (spare !== undefined && (report.event !== 'started' || resumed.length === 0)) {
+    // A client that keeps its totals may resume without `started`. Its spare start was then a duplicate.
+    if (
+      spare !== undefined &&
+      (resumed.length === 0 || (report.event !== 'started' && this.limits.clusterVersion < 8))
+    ) {
       spare.spareStarts--
       const session = this.open(NO_BYTES)
       if (session !== null) session.hasUncertainOwner = spare.hasUncertainOwner || !this.isKnownTo(spare)

@@ -68,6 +68,7 @@ const {
 /** How long an empty torrent is kept if it is published or has completed downloads, in milliseconds. */
 const EMPTY_TORRENT_TTL_MS = 86_400_000
 
+const NO_PEER_ID = new Int32Array(5)
 const TORRENTS_BUFFER_INDEX = bufferIndexOf('torrentRecords')
 
 export class TableWriter {
@@ -111,8 +112,11 @@ export class TableWriter {
       s.incrementCounter('peers_refused_by_passkey')
       return
     }
-    this.storePeer(words, at, hash, guess)
+    // From cluster version 8, the client's session must exist when its completion is counted.
+    const isStoredFirst = s.clusterVersion < 8
+    if (isStoredFirst) this.storePeer(words, at, hash, guess)
     if (passkeysEnabled) this.accounting.recordAnnounce(words, at, hash, false)
+    if (!isStoredFirst) this.storePeer(words, at, hash, guess)
   }
 
   /** Stores the peer of a change record, unless the table is full. */
@@ -188,7 +192,8 @@ export class TableWriter {
     const s = this.store
     if ((words[at]! & WEBSOCKET_PEER_FLAG) !== 0) {
       this.loadLookupKey(words, at)
-      return putWebPeer(s, k, words, at, allocateOwnerBit(s, this.batchMemberId, this.batchMemberIncarnation))
+      const owner = allocateOwnerBit(s, this.batchMemberId, this.batchMemberIncarnation)
+      return putWebPeer(s, k, words, at, owner, () => this.countCompletion(k, words, at, hash))
     }
     const v6 = (words[at]! & IPV6_FLAG) !== 0
     const base = v6 ? s.ensureExtensionRecord(k) : k
@@ -236,32 +241,17 @@ export class TableWriter {
     }
     this.writePeerFields(family, unit, tag, words, at, hash)
     const otherFamilySeeds = registerIdentityTag(this.store, k, v6, tag, seeder, family.hashStoredKey(unit))
-    this.countDownloadIfCompleted(
-      k,
-      seeder,
-      wasSeeder,
-      known,
-      (words[at]! & COMPLETED_EVENT_FLAG) !== 0,
-      otherFamilySeeds,
-    )
+    // A stored leecher has become a seeder, or an unknown seeder announces `completed`.
+    if (seeder && !wasSeeder && !otherFamilySeeds && (known || (words[at]! & COMPLETED_EVENT_FLAG) !== 0))
+      this.countCompletion(k, words, at, hash)
     if (!known) this.store.incrementCounter('joins')
     s.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET] = 0
     return true
   }
 
-  /**
-   * Updates the `downloaded` count (BEP 48) when a stored leecher becomes a seeder, or an unknown seeder
-   * announces `completed`.
-   */
-  private countDownloadIfCompleted(
-    k: number,
-    seeder: boolean,
-    wasSeeder: boolean,
-    known: boolean,
-    event: boolean,
-    otherFamilySeeds: boolean,
-  ): void {
-    if (!seeder || wasSeeder || otherFamilySeeds || (!known && !event)) return
+  /** Updates the `downloaded` count (BEP 48) for the change record at words[at], unless it is a repeat. */
+  private countCompletion(k: number, words: Int32Array, at: number, hash: number): void {
+    if (!this.accounting.claimCompletion(words, at, hash)) return
     this.store.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET]!++
     this.store.incrementCounter('completions')
   }
@@ -275,8 +265,10 @@ export class TableWriter {
     const k = this.isIdentifiedByPasskey(words[at]!) ? s.findTorrentOffset(words, hash) : -1
     for (let i = 0; k >= 0 && i < 2; i++) {
       const found = findPeerByTag(s, k, i === 1, identityTagOfRecord(words, at, hash))
-      if (found === null || hasPeerId(i === 1 ? s.peers6 : s.peers4, found.peerSlot, words, hash + 6))
-        continue
+      const family = i === 1 ? s.peers6 : s.peers4
+      if (found === null || hasPeerId(family, found.peerSlot, words, hash + 6)) continue
+      // A peer has no peer_id if it came from a shard or a backup without peer details.
+      if (s.clusterVersion >= 8 && hasPeerId(family, found.peerSlot, NO_PEER_ID, 0)) continue
       s.incrementCounter('tag_collisions')
       return true
     }

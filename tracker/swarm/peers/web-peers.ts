@@ -16,7 +16,6 @@ import {
   CTRL_WEB_PEER_COUNT_OFFSET,
   EXT_WEB_LEECHER_SET_OFFSET,
   EXT_WEB_SEEDER_SET_OFFSET,
-  TORRENT_DOWNLOAD_COUNT_OFFSET,
   TORRENT_EMPTY_SINCE_OFFSET,
 } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
@@ -72,7 +71,14 @@ export function hasDifferentPeerIdPrefix(
  * `owner` is the bit of the replica that holds its connection. Returns false if there is no space. The caller
  * must hold the swarm's seqlock.
  */
-export function putWebPeer(store: Store, k: number, words: Int32Array, at: number, owner: number): boolean {
+export function putWebPeer(
+  store: Store,
+  k: number,
+  words: Int32Array,
+  at: number,
+  owner: number,
+  onCompleted: () => void,
+): boolean {
   const e = owner === 0 ? -1 : store.ensureExtensionRecord(k)
   if (e < 0) return false
   const family = store.peers6
@@ -101,9 +107,7 @@ export function putWebPeer(store: Store, k: number, words: Int32Array, at: numbe
         family.findByLookupKey(set, webPeerSetOffset(e, !seeder)),
       )
     else store.controlWords[CTRL_WEB_PEER_COUNT_OFFSET]!++
-    const completed = seeder && (other >= 0 || (words[at]! & COMPLETED_EVENT_FLAG) !== 0)
-    if (completed) store.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET]!++
-    if (completed) store.incrementCounter('completions')
+    if (seeder && (other >= 0 || (words[at]! & COMPLETED_EVENT_FLAG) !== 0)) onCompleted()
   }
   const u = family.unitUint16s
   const q = unit * family.uint16sPerUnit

@@ -10,6 +10,7 @@
 
 import type { TableWriter } from '../../swarm/peers/table.ts'
 import * as layout from '../../swarm/table/layout.ts'
+import type { Store } from '../../swarm/table/store.ts'
 import type {
   HandOverCommand,
   ImportCommand,
@@ -21,13 +22,23 @@ import { applyConfigCommand, startConfigEpoch } from './config.ts'
 import { applyHandOver } from './hand-over.ts'
 import { ALL_SLOTS, CONFIG_SHARD } from './ring/ring.ts'
 import { EPOCH_SHIFT, FROZEN_FLAG, type ShardRoutes } from './ring/routes.ts'
-import { findShard, isCurrentShard, type Migration, supersedes } from './ring/topology.ts'
+import {
+  findShard,
+  importsOf,
+  incomingOf,
+  isCurrentShard,
+  type Migration,
+  supersedes,
+} from './ring/topology.ts'
 import { importChunk, purgeRecords } from './slot-data.ts'
 
 const { CTRL_SLOTS_OFFSET, CTRL_SHARD_STATE_OFFSET, CTRL_SHARD_SEQLOCK_OFFSET } = layout
 
 /** Maximum size of a topology as JSON. The rest of the space is for the other parts of a shard's state. */
 export const MAX_TOPOLOGY_BYTES = (CTRL_SHARD_SEQLOCK_OFFSET - CTRL_SHARD_STATE_OFFSET) * 4 - 8192
+
+/** Maximum number of unfinished imports, from cluster version 8. They fit into the rest of that space. */
+const MAX_IMPORTS = 4
 
 export class ShardApplier {
   private readonly table: TableWriter
@@ -54,7 +65,9 @@ export class ShardApplier {
     else if (command.action === 'release') this.finishOutgoing(command.attempt, true)
     else if (command.action === 'abort') this.finishOutgoing(command.attempt, false)
     else if (command.action === 'import') this.import(command, payload)
-    else if (command.action === 'purge') this.purge()
+    else if (command.action === 'import hybrids') {
+      if (command.id === this.routes.hybridMove?.id) importChunk(this.table, command.kind, payload)
+    } else if (command.action === 'purge') this.purge()
     else if (command.action === 'hand over') this.handOver(command, payload)
     else applyConfigCommand(this.table, command, payload)
   }
@@ -97,12 +110,14 @@ export class ShardApplier {
         hasLostSlots ||= routes.ownerOf(slot) === routes.localShard
         Atomics.store(c, CTRL_SLOTS_OFFSET + slot, word)
       }
-      const { incoming } = state
-      const isImportOver =
-        incoming !== null &&
-        (isSameAttempt(incoming, news.finishedImport) ||
-          !isCurrentShard(topology, incoming.from, incoming.fromSerial))
-      const hasLeftovers = isImportOver && !incoming.slots.every((slot) => routes.serves(slot))
+      const { over = [], open = [] } = Object.groupBy(importsOf(state), (each) =>
+        isSameAttempt(each, news.finishedImport) || !isCurrentShard(topology, each.from, each.fromSerial)
+          ? 'over'
+          : 'open',
+      )
+      const hasLeftovers =
+        over.some((each) => !each.slots.every((slot) => routes.serves(slot))) ||
+        (store.clusterVersion >= 8 && topology!.hybridMove?.id !== state.topology?.hybridMove?.id)
       const heard = state.heardShards?.concat(news.heardShard ?? [])
       const hasHeardAll = topology!.shards.every(
         ({ id, phase }) => phase === 'removed' || heard?.includes(id),
@@ -113,7 +128,7 @@ export class ShardApplier {
         heardShards: hasHeardAll ? undefined : heard,
         isRemoved: !isMember,
         lastAttempt: Math.max(state.lastAttempt, news.lastAttempt ?? 0),
-        incoming: isImportOver ? null : incoming,
+        incoming: incomingOf(open),
         outgoing: isMember ? state.outgoing : null,
         purgeCursor: hasLostSlots || hasLeftovers ? 0 : state.purgeCursor,
       }
@@ -125,7 +140,8 @@ export class ShardApplier {
 
   private freeze(migration: Migration): void {
     const state = this.routes.state()
-    if (state.outgoing !== null || migration.attempt !== state.lastAttempt + 1) return
+    if (state.outgoing !== null || this.routes.hybridMove || migration.attempt !== state.lastAttempt + 1)
+      return
     if (!migration.slots.every((slot) => this.routes.serves(slot))) return
     this.routes.update(() => {
       for (const slot of migration.slots) Atomics.or(this.controlWords, CTRL_SLOTS_OFFSET + slot, FROZEN_FLAG)
@@ -152,19 +168,21 @@ export class ShardApplier {
 
   private import({ migration, index, kind, configVersion }: ImportCommand, payload: Int32Array): void {
     const state = this.routes.state()
-    const canBegin = importBlocker(this.routes, configVersion, migration.slots) === ''
-    const incoming = state.incoming ?? (canBegin ? { ...migration, chunks: 0, isOverCapacity: false } : null)
-    if (incoming === null || !isSameAttempt(incoming, migration)) return
-    if (incoming.chunks !== index || incoming.isOverCapacity) return
+    const imports = importsOf(state)
+    const begun = imports.find((each) => isSameAttempt(each, migration))
+    if (!begun && importBlocker(this.table.store, this.routes, configVersion, migration.slots) !== '') return
+    if ((begun?.chunks ?? 0) !== index || begun?.isOverCapacity) return
     const isOverCapacity = !importChunk(this.table, kind, payload)
-    this.routes.update(() => ({ ...state, incoming: { ...incoming, chunks: index + 1, isOverCapacity } }))
+    const latest = { ...(begun ?? migration), chunks: index + 1, isOverCapacity }
+    const incoming = incomingOf([latest, ...imports.filter((each) => each !== begun)])
+    this.routes.update(() => ({ ...state, incoming }))
   }
 
   private purge(): void {
     const { routes } = this
     const state = routes.state()
     if (state.purgeCursor === null) return
-    const importing = new Set(state.incoming?.slots)
+    const importing = new Set(importsOf(state).flatMap(({ slots }) => slots))
     const isForeign = (slot: number): boolean =>
       routes.ownerOf(slot) !== routes.localShard && !importing.has(slot)
     const purgeCursor = purgeRecords(this.table, state.purgeCursor, (words, at) =>
@@ -189,10 +207,21 @@ export function isSameAttempt(a: Migration, b: MergeCommand['finishedImport']): 
 }
 
 /** Returns why this shard cannot begin to import slots now, or '' if it can. */
-export function importBlocker(routes: ShardRoutes, configVersion: number, slots: readonly number[]): string {
-  const { topology, incoming, purgeCursor } = routes.state()
+export function importBlocker(
+  store: Store,
+  routes: ShardRoutes,
+  configVersion: number,
+  slots: readonly number[],
+): string {
+  const { topology, purgeCursor } = routes.state()
+  const imports = importsOf(routes.state())
   if (findShard(topology, routes.localShard)?.phase !== 'active') return 'it is not active'
-  if (incoming !== null) return 'it is importing other slots'
+  if (
+    imports.length >= (store.clusterVersion < 8 ? 1 : MAX_IMPORTS) ||
+    imports.some((each) => each.slots.some((slot) => slots.includes(slot)))
+  )
+    return 'it is importing other slots'
+  if (routes.hybridMove) return 'hybrid torrents are moving'
   if (purgeCursor !== null) return 'it is deleting the data of moved slots'
   if (routes.configVersion < configVersion) return 'it does not have the current configuration yet'
   return slots.some((slot) => routes.ownerOf(slot) === routes.localShard) ? 'it already owns the slots' : ''

@@ -89,6 +89,8 @@ export type ShardCommand =
   /** Deletes the next part of the data of slots that the shard does not own. */
   | { readonly action: 'purge' }
   | ImportCommand
+  /** Its payload is a chunk of the move of hybrid torrents with this ID. */
+  | { readonly action: 'import hybrids'; readonly id: number; readonly kind: ChunkKind }
   | ConfigCommand
   | NewEpochCommand
   | HandOverCommand

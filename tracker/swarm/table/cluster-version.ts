@@ -3,11 +3,13 @@
 // (docs/decisions/0009-cluster-versions.md). Members that run different releases therefore build identical
 // tables from the same log.
 //
-// Version 7 is the only one so far.
+// Version 7 is the first. Version 8 counts a passkey's completion and its announces without `key` once,
+// accepts a passkey's peer that lost its details, moves hybrid torrents between shards, and lets a shard
+// import from several others.
 // To change a rule, raise the maximum and apply the new rule only if `store.clusterVersion` has reached it.
 
 /** The highest cluster version that this release supports. */
-export const MAX_CLUSTER_VERSION = 7
+export const MAX_CLUSTER_VERSION = 8
 
 /** The log or a snapshot needs a cluster version that this release does not support. */
 export class ClusterVersionUnsupported extends Error {

@@ -11,6 +11,7 @@ import * as layout from '../../table/layout.ts'
 import type { Store } from '../../table/store.ts'
 import { ALL_SLOTS, SLOT_COUNT, slotAtPosition } from './ring.ts'
 import {
+  type HybridMove,
   INITIAL_SHARD_STATE,
   type ShardInfo,
   type ShardState,
@@ -100,10 +101,14 @@ export class ShardRoutes {
    * info_hash. Returns 0 while there is no topology.
    */
   slotOf(words: Int32Array, at: number): number {
-    const hashing = this.ringHashing ?? this.loadRingKey()
-    if (hashing === null) return 0
     const v1Hash = this.hybridPairs.v1HashOf(words, at)
-    return slotAtPosition(v1Hash === null ? hashing.hashInfoHash(words, at) : hashing.hashInfoHash(v1Hash, 0))
+    return v1Hash === null ? this.unpairedSlotOf(words, at) : this.unpairedSlotOf(v1Hash, 0)
+  }
+
+  /** Like `slotOf`, but ignores the registered hybrid torrents. */
+  unpairedSlotOf(words: Int32Array, at: number): number {
+    const hashing = this.ringHashing ?? this.loadRingKey()
+    return hashing === null ? 0 : slotAtPosition(hashing.hashInfoHash(words, at))
   }
 
   /** Returns the slot's owner as far as this shard knows. It is this shard while the slot is frozen. */
@@ -119,7 +124,15 @@ export class ShardRoutes {
 
   /** True if this shard serves the info_hash at words[at]. */
   servesInfoHash(words: Int32Array, at: number): boolean {
-    return !this.isSharded || this.serves(this.slotOf(words, at))
+    return (
+      !this.isSharded ||
+      (this.serves(this.slotOf(words, at)) && !this.hybridMove?.prefixes.includes(words[at]!))
+    )
+  }
+
+  /** The move of hybrid torrents in progress. A shard takes part in moves from cluster version 8. */
+  get hybridMove(): HybridMove | undefined {
+    return this.store.clusterVersion < 8 ? undefined : this.topology()?.hybridMove
   }
 
   owners(): readonly number[] {

@@ -27,6 +27,10 @@ export type ShardInfo = {
   readonly hybridCapacity: number
   /** Number of access list entries that it can hold. */
   readonly accessCapacity: number
+  /** Its `--peer-details`. Absent while its leader runs release 0.6.0. */
+  readonly peerDetails?: boolean | undefined
+  /** Set when it begins to drain: true if it has ever been active. */
+  readonly wasActive?: boolean
 }
 
 /** Slots that are to move to the shard `to`. A slot that this shard already owns is done. */
@@ -47,6 +51,17 @@ export type Topology = {
   readonly lostShardCount?: number
   /** The epoch of shard 0's configuration at the latest registration. A recovery starts another epoch. */
   readonly registrationEpoch?: number
+  readonly hybridMove?: HybridMove
+}
+
+/** The v2 info_hashes that are changing slots (tracker/shard/control/hybrid-move.ts). */
+export type HybridMove = {
+  /** A random word. */
+  readonly id: number
+  /** The first word of each info_hash. Another torrent with such a prefix merely waits too. */
+  readonly prefixes: readonly number[]
+  /** The owners of their old and new slots. */
+  readonly shards: readonly number[]
 }
 
 /** One attempt to move slots. The source numbers its attempts in ascending order. */
@@ -61,6 +76,9 @@ export type Migration = {
   readonly slots: readonly number[]
 }
 
+/** A migration whose slots a shard is importing, and the number of chunks that it has stored. */
+export type Import = Migration & { readonly chunks: number; readonly isOverCapacity: boolean }
+
 /** What a shard stores besides the owner of each slot. */
 export type ShardState = {
   /** Null until a new shard has reached shard 0. */
@@ -71,8 +89,8 @@ export type ShardState = {
   readonly outgoing: Migration | null
   /** The number of this shard's latest outgoing attempt. */
   readonly lastAttempt: number
-  /** The migration whose slots this shard is importing, and the number of chunks that it has stored. */
-  readonly incoming: (Migration & { readonly chunks: number; readonly isOverCapacity: boolean }) | null
+  /** The latest import, with the other unfinished ones. Read it with `importsOf`. */
+  readonly incoming: (Import & { readonly others?: readonly Import[] | undefined }) | null
   /** The record number at which the deletion of other shards' data continues, or null if there is none. */
   readonly purgeCursor: number | null
   /** On shard 0: the position that the hand-over has reached for each retiring shard, by its serial. */
@@ -96,6 +114,32 @@ export const INITIAL_SHARD_STATE: ShardState = {
 
 export function findShard(topology: Topology | null, id: number): ShardInfo | undefined {
   return topology?.shards.find((shard) => shard.id === id)
+}
+
+/** Returns the unfinished imports. Only its source can end one, so a source that is down leaves it here. */
+export function importsOf({ incoming }: ShardState): Import[] {
+  if (incoming === null) return []
+  const { others = [], ...latest } = incoming
+  return [latest, ...others]
+}
+
+/** Returns the form in which imports are stored. */
+export function incomingOf([latest, ...others]: readonly Import[]): ShardState['incoming'] {
+  return latest ? { ...latest, others: others.length > 0 ? others : undefined } : null
+}
+
+/** True if the shard has never had slots, so that it has no totals and no transfers. */
+export function isUnused({ phase, wasActive = phase !== 'standby' }: ShardInfo): boolean {
+  return phase !== 'active' && !wasActive
+}
+
+/** Returns why slots must not move among these shards, or '' if they may. */
+export function settingsConflictOf(shards: readonly ShardInfo[]): string {
+  const [on, off] = [true, false].map((value) => shards.find(({ peerDetails }) => peerDetails === value))
+  return on && off
+    ? `shard ${on.id} has --peer-details on and shard ${off.id} has it off, so no slots can move between them. ` +
+        'The option is fixed at bootstrap: replace the shard that differs from shard 0 (docs/operations/sharding.md)'
+    : ''
 }
 
 /** True if the shard with this number is still the one with this serial, and is not removed. */

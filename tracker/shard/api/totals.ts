@@ -1,0 +1,51 @@
+// Sums the numbers of torrents and peers of all shards, for /stats.
+
+import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { owningShardsOf } from '../forward/fan-out.ts'
+import type { ShardChannels } from '../transport/channels.ts'
+
+const SERVICE = 'swarm-totals'
+const TIMEOUT_MS = 500
+const MAX_AGE_MS = 1000
+
+/** `peers` includes `browsers`. */
+type Counts = Record<'torrents' | 'peers' | 'browsers' | 'seeders' | 'leechers', number>
+/** `uncountedShards` is the number of shards with slots that did not respond. */
+export type SwarmTotals = Counts & { uncountedShards: number }
+
+/**
+ * Serves this shard's counts to the others, and returns the function that reads the totals. Anybody can read
+ * /stats, so calls within a second share the responses of the other shards.
+ */
+export function serveSwarmTotals(
+  store: Store,
+  channels: Pick<ShardChannels, 'callJson' | 'handleJsonCalls'>,
+  scanned: Pick<Counts, 'seeders' | 'leechers'>,
+): (nowMs: number) => Promise<SwarmTotals> {
+  const routes = new ShardRoutes(store)
+  const readOwn = (): Counts => ({
+    torrents: store.torrentCount,
+    peers: store.peerCount,
+    browsers: store.webPeerCount,
+    seeders: scanned.seeders,
+    leechers: scanned.leechers,
+  })
+  channels.handleJsonCalls(SERVICE, readOwn)
+  let responses: Promise<Partial<SwarmTotals>>[] = []
+  let expiresAtMs = 0
+  return async (nowMs) => {
+    if (nowMs >= expiresAtMs) {
+      expiresAtMs = nowMs + MAX_AGE_MS
+      responses = owningShardsOf(routes)
+        .filter((shard) => shard !== routes.localShard)
+        .map((shard) =>
+          channels.callJson<Counts>(shard, SERVICE, null, TIMEOUT_MS).catch(() => ({ uncountedShards: 1 })),
+        )
+    }
+    const totals = { ...readOwn(), uncountedShards: 0 }
+    for (const counts of await Promise.all(responses))
+      for (const key of Object.keys(totals) as (keyof SwarmTotals)[]) totals[key] += counts[key] ?? 0
+    return totals
+  }
+}
