@@ -31,6 +31,8 @@ export type HttpAnnounce = {
   readonly port?: number
   readonly event?: 'started' | 'completed' | 'stopped'
   readonly uploaded?: number
+  readonly left?: number
+  readonly key?: string
   readonly passkey?: string
   /** The client's address. It needs `--trusted-proxies`. Default: a public one. */
   readonly address?: string
@@ -154,9 +156,10 @@ export class TestDeployment {
   /** Sends one announce, by default through shard 0. Returns the response as Latin-1 text. */
   async tryAnnounce(announce: HttpAnnounce, { httpPort } = this.firstReplica): Promise<string> {
     const { infoHash, port = 6881, event = '', uploaded = 0, passkey, address = '8.8.8.8' } = announce
+    const { left = 5, key } = announce
     const query =
       `info_hash=${infoHash.replace(/../g, '%$&')}&peer_id=-TS0000-${String(port).padStart(12, '0')}` +
-      `&port=${port}&left=5&downloaded=0&uploaded=${uploaded}&event=${event}&compact=0`
+      `&port=${port}&left=${left}&downloaded=0&uploaded=${uploaded}&event=${event}&compact=0${key ? `&key=${key}` : ''}`
     const url = `http://127.0.0.1:${httpPort}${passkey === undefined ? '' : `/t/${passkey}`}/announce?${query}`
     const response = await fetch(url, { headers: { 'x-forwarded-for': address } })
     return Buffer.from(await response.arrayBuffer()).toString('latin1')

@@ -102,8 +102,10 @@ export class SwarmWatchStreams {
     signal: AbortSignal,
   ): AsyncGenerator<WatchResponseMessage> {
     const { routes } = this
-    const slots = servedSlotsOf(routes).join()
-    const hasSameSlots = (): boolean => !routes.isSharded || servedSlotsOf(routes).join() === slots
+    // A new topology may have moved a hybrid torrent to another slot.
+    const readSlots = (): string => `${routes.topology()?.version} ${servedSlotsOf(routes)}`
+    const slots = readSlots()
+    const hasSameSlots = (): boolean => !routes.isSharded || readSlots() === slots
     const all = request.infoHashes.length === 0
     this.allSwarmsWatchCount += all ? 1 : 0
     try {

@@ -1,6 +1,7 @@
 // Planted bugs that the shard simulator must find. Each replaces one production method for the length of a
 // run.
 
+import { ShardAccounting } from '../../shard/api/accounting.ts'
 import { type Gossip, ShardCaller } from '../../shard/control/calls.ts'
 import { Coordinator } from '../../shard/control/coordinator.ts'
 import { ShardNode } from '../../shard/control/node.ts'
@@ -12,6 +13,8 @@ import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { ShardApplier } from '../../swarm/slots/applier.ts'
 import type { ShardCommand } from '../../swarm/slots/commands.ts'
 import { EPOCH_SHIFT, ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { CTRL_CLUSTER_VERSION_OFFSET } from '../../swarm/table/layout.ts'
+import type { Store } from '../../swarm/table/store.ts'
 import { SharedReplicaState } from '../../threads/state.ts'
 
 /** Plants a bug and returns the function that removes it. */
@@ -40,6 +43,25 @@ function rewriteCommands(rewrite: (command: ShardCommand, routes: ShardRoutes) =
         Reflect.apply(apply, this, [rewrite(command, Reflect.get(this, 'routes')), payload])
       },
   )
+}
+
+function rewriteGossip(rewrite: (gossip: Gossip) => Gossip): Canary {
+  return replace(
+    ShardNode.prototype,
+    'ownGossip',
+    (read) =>
+      function (this: ShardNode) {
+        return rewrite(Reflect.apply(read, this, []))
+      },
+  )
+}
+
+/** Runs a function by the rules of cluster version 7. */
+function atVersion7({ controlWords, clusterVersion }: Store, run: () => unknown): unknown {
+  controlWords[CTRL_CLUSTER_VERSION_OFFSET] = 7
+  const result = run()
+  controlWords[CTRL_CLUSTER_VERSION_OFFSET] = clusterVersion
+  return result
 }
 
 export const CANARIES: Readonly<Record<string, Canary>> = {
@@ -143,4 +165,58 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
 }
 
 /** The bugs that the comparison with a single cluster must find. */
-export const COMPARISON_CANARIES: Readonly<Record<string, Canary>> = {}
+export const COMPARISON_CANARIES: Readonly<Record<string, Canary>> = {
+  'hybrid-swarm-stays-behind': rewriteCommands((command) =>
+    command.action === 'import hybrids' ? { ...command, id: 0 } : command,
+  ),
+  'hybrid-sessions-stay-behind': rewriteCommands((command) =>
+    command.action === 'import hybrids' && command.kind === 'sessions' ? { ...command, id: 0 } : command,
+  ),
+  'moving-hybrid-is-served': replace(
+    ShardRoutes.prototype,
+    'servesInfoHash',
+    () =>
+      function (this: ShardRoutes, words: Int32Array, at: number) {
+        return !this.isSharded || this.serves(this.slotOf(words, at))
+      },
+  ),
+  'repeated-sessions-are-added': replace(
+    SessionLedger.prototype,
+    'importSessions',
+    (importSessions) =>
+      function (this: SessionLedger, words: Int32Array) {
+        return atVersion7(Reflect.get(this, 'store'), () => Reflect.apply(importSessions, this, [words]))
+      },
+  ),
+  'peer-details-are-not-compared': rewriteGossip((gossip) => ({ ...gossip, peerDetails: undefined })),
+  'one-import-at-a-time': rewriteGossip((gossip) =>
+    gossip.incoming === null ? gossip : { ...gossip, importBlocker: 'it is importing other slots' },
+  ),
+  'unused-shard-must-respond': replace(
+    ShardAccounting.prototype,
+    'callShard',
+    (call) =>
+      function (this: ShardAccounting, shard: object, ...rest: unknown[]) {
+        return Reflect.apply(call, this, [{ ...shard, wasActive: true }, ...rest])
+      },
+  ),
+  'repeated-completion-is-counted': replace(SessionLedger.prototype, 'claimCompletion', () => () => true),
+  'missing-key-is-another-client': replace(
+    SessionLedger.prototype,
+    'record',
+    (record) =>
+      function (this: SessionLedger, ...args: unknown[]) {
+        return atVersion7(Reflect.get(this, 'store'), () => Reflect.apply(record, this, args))
+      },
+  ),
+  'moved-swarms-are-not-purged': replace(
+    ShardApplier.prototype,
+    'purge',
+    () =>
+      function (this: ShardApplier) {
+        const routes: ShardRoutes = Reflect.get(this, 'routes')
+        const state = routes.state()
+        routes.update(() => ({ ...state, purgeCursor: null }))
+      },
+  ),
+}

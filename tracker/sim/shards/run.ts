@@ -3,6 +3,7 @@
 // removed by force, or recovered from a stale replica. Then the faults end, the deployment must settle, and
 // the checkers run.
 
+import { toWords } from '../../swarm/slots/commands.ts'
 import { AdministeredRun, type RunResult } from './administered-run.ts'
 import { checkNoShardIsExpelled, checkSettledState } from './checkers.ts'
 import { ConfigChanges } from './config-changes.ts'
@@ -44,6 +45,8 @@ class Run extends AdministeredRun {
       if (hasDisasters) await this.causeDisaster()
       await deployment.sleep(random.pick([50, 500, 2000]))
       const id = random.pick(hasDisasters ? [1, 2, 3] : [1, 1, 2])
+      if (random.chance(0.3))
+        void this.tryRequest({ action: 'hybrids', isRemoval: false, pairs: [...toWords(random.bytes(80))] })
       if (random.chance(0.15)) await this.request({ action: 'cancel', reason: 'canceled' })
       else if (this.phaseOf(id) === 'active')
         await this.request({ action: 'remove', shards: [id], force: false })

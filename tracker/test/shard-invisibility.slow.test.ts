@@ -1,0 +1,112 @@
+// Tests on real processes that users see the same with one shard and with three. The shard simulator compares
+// random histories (tracker/sim/shards/comparison.ts). These cases cover the commands and the front ends.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
+import { until } from '@skep/testing/harness/wait.ts'
+import { httpGet } from './process.case.ts'
+import { type TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './shard-counts.case.ts'
+
+async function statsOf({ httpPort }: Replica) {
+  return JSON.parse((await httpGet(httpPort, '/stats')).text)
+}
+
+/** Returns the numbers of seeders, completions and leechers. */
+function scrape({ firstReplica }: TestDeployment, infoHash: string): Promise<number[]> {
+  return until('a scrape', WAIT_MS, async () => {
+    const path = `/scrape?info_hash=${infoHash.replace(/../g, '%$&')}`
+    const { text } = await httpGet(firstReplica.httpPort, path)
+    return /8:completei(\d+)e10:downloadedi(\d+)e10:incompletei(\d+)e/.exec(text)?.slice(1).map(Number)
+  })
+}
+
+async function feedOf(d: TestDeployment, name: string) {
+  const lines = (await d.succeeds('passkeys feed --json')).split('\n').filter((line) => line !== '')
+  return lines.map((line) => JSON.parse(line)).filter((line) => line.name === name)
+}
+
+testOnOneAndThreeShards(
+  'shards are invisible',
+  { flags: ['--trusted-proxies=127.0.0.1/32'] },
+  {
+    async '/stats counts the torrents and peers of all shards'(d) {
+      const infoHashes = await d.newTorrents()
+      for (const infoHash of infoHashes) {
+        await d.announce({ infoHash, port: 1, left: 0 })
+        for (const port of [2, 3]) await d.announce({ infoHash, port })
+      }
+      const expected = [1, 3, 1, 2, 0].map((count) => count * infoHashes.length).join()
+      for (const replica of d.cluster.replicas)
+        await until(`/stats shows ${expected}`, WAIT_MS, async () => {
+          const { torrents, peers, seeders, leechers, uncountedShards = 0 } = await statsOf(replica)
+          return [torrents, peers, seeders, leechers, uncountedShards].join() === expected
+        })
+    },
+
+    async 'a hybrid torrent keeps its v2 swarm when it is registered and removed'(d) {
+      const [v1, v2 = randomBytes(20).toHex()] = (await d.newTorrents()).reverse()
+      const passkey = await d.addPasskey('hybrid')
+      for (const port of [1, 2, 3]) await d.announce({ infoHash: v2, port, passkey, event: 'started' })
+      await d.announce({ infoHash: v2, port: 1, passkey, left: 0, event: 'completed' })
+      // The other clients of the swarm keep announcing.
+      let isRegistered = false
+      const joins = (async () => {
+        let count = 0
+        while (!isRegistered) await d.announce({ infoHash: v2, port: 100 + count++ })
+        return count
+      })()
+      await d.succeeds(`hybrids add ${v1}:${v2}`).finally(() => (isRegistered = true))
+      const joined = await joins
+      assert.deepEqual(await scrape(d, v2), [1, 1, 2 + joined])
+      await d.announce({ infoHash: v2, port: 2, passkey, event: 'stopped' })
+      await d.succeeds(`hybrids remove ${v1}:${v2}`)
+      assert.deepEqual(await scrape(d, v2), [1, 1, 1 + joined])
+      await until('the passkey has two peers', WAIT_MS, async () =>
+        /"peers": ?2\b/.test(await d.succeeds('passkeys show hybrid --json')),
+      )
+    },
+
+    async 'a repeated completed counts once in the scrape and in the feed'(d) {
+      const infoHash = (await d.newTorrents()).at(-1)!
+      const common = { infoHash, passkey: await d.addPasskey('repeater'), left: 0 }
+      for (let i = 0; i < 20; i++)
+        for (const event of ['completed', 'stopped'] as const) await d.announce({ ...common, event })
+      assert.deepEqual(await scrape(d, infoHash), [0, 1, 0])
+      assert.equal((await feedOf(d, 'repeater')).filter(({ completed }) => completed).length, 1)
+    },
+
+    async 'a client that announces with and without its key is credited once'(d) {
+      const common = { infoHash: (await d.newTorrents()).at(-1)!, passkey: await d.addPasskey('keyless') }
+      for (const announce of [{ event: 'started' }, { uploaded: 100 }, { uploaded: 300 }] as const)
+        for (const key of ['', '0badcafe']) await d.announce({ ...common, ...announce, key })
+      const credited = (await feedOf(d, 'keyless')).map(({ uploadedBytes }) => uploadedBytes)
+      assert.deepEqual(credited, [100, 200])
+    },
+
+    async 'a shard with other --peer-details gets no slots, and all replicas warn of it'(d) {
+      await d.cluster.startShard(7, 1, ['--peer-details=off'])
+      assert.match(await d.fails('shards add 7'), /shard 0 has --peer-details on and shard 7 has it off/)
+      for (const replica of d.cluster.replicas)
+        await until('a warning', WAIT_MS, async () =>
+          /--peer-details/.test((await statsOf(replica)).warnings),
+        )
+    },
+
+    async 'passkeys are listed and the feed is read while a shard that never had slots is down'(d) {
+      await d.cluster.startShard(8, 1)
+      const { firstReplica } = d
+      const read = async () => [
+        JSON.parse(await d.succeeds('passkeys show keyless --json', firstReplica)).uploadedBytes,
+        (await d.succeeds('passkeys list', firstReplica)).split('\n').length,
+        await d.succeeds('passkeys feed', firstReplica),
+      ]
+      const before = await read()
+      const { program } = d.lastShard.all[0]!
+      for (const signal of ['SIGSTOP', 'SIGKILL'] as const) {
+        program.kill(signal)
+        assert.deepEqual(await read(), before)
+      }
+    },
+  },
+)
