@@ -78,10 +78,12 @@ testOnOneAndThreeShards(
 
     async 'a client that announces with and without its key is credited once'(d) {
       const common = { infoHash: (await d.newTorrents()).at(-1)!, passkey: await d.addPasskey('keyless') }
-      for (const announce of [{ event: 'started' }, { uploaded: 100 }, { uploaded: 300 }] as const)
-        for (const key of ['', '0badcafe']) await d.announce({ ...common, ...announce, key })
+      const keys = ['', '0badcafe']
+      for (const key of keys) await d.announce({ ...common, key, event: 'started' })
+      for (const [i, key] of [...keys, ...keys].entries())
+        await d.announce({ ...common, key, uploaded: 100 * (i + 1) })
       const credited = (await feedOf(d, 'keyless')).map(({ uploadedBytes }) => uploadedBytes)
-      assert.deepEqual(credited, [100, 200])
+      assert.deepEqual(credited, [100, 100, 100, 100])
     },
 
     async 'a shard with other --peer-details gets no slots, and all replicas warn of it'(d) {

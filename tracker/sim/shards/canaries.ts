@@ -9,6 +9,7 @@ import { Accounting } from '../../swarm/accounting/accounting.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
 import { SessionLedger } from '../../swarm/accounting/ledger.ts'
+import type { Report } from '../../swarm/accounting/sessions.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { ShardApplier } from '../../swarm/slots/applier.ts'
 import type { ShardCommand } from '../../swarm/slots/commands.ts'
@@ -64,6 +65,24 @@ function atVersion7({ controlWords, clusterVersion }: Store, run: () => unknown)
   return result
 }
 
+function both(first: Canary, second: Canary): Canary {
+  return () => {
+    const removals = [first(), second()]
+    return () => {
+      for (const remove of removals) remove()
+    }
+  }
+}
+
+const addRepeatedSessions = replace(
+  SessionLedger.prototype,
+  'importSessions',
+  (importSessions) =>
+    function (this: SessionLedger, words: Int32Array) {
+      return atVersion7(Reflect.get(this, 'store'), () => Reflect.apply(importSessions, this, [words]))
+    },
+)
+
 export const CANARIES: Readonly<Record<string, Canary>> = {
   'apply-ignores-ownership': replace(EntryApplier.prototype, 'countServedRecords', () => () => 1),
   'frozen-slot-is-served': replace(
@@ -91,14 +110,18 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
   'abort-releases': rewriteCommands((command) =>
     command.action === 'abort' ? { ...command, action: 'release' } : command,
   ),
-  'repeated-chunk-is-imported': rewriteCommands((command, routes) => {
-    // This has the effect of an applier that does not compare the index with the number of imported chunks.
-    const state = routes.state()
-    const { incoming } = state
-    if (command.action === 'import' && incoming?.chunks === command.index + 1)
-      routes.update(() => ({ ...state, incoming: { ...incoming, chunks: command.index } }))
-    return command
-  }),
+  // From cluster version 8, importing a chunk again does no harm by itself.
+  'repeated-chunk-is-imported': both(
+    addRepeatedSessions,
+    rewriteCommands((command, routes) => {
+      // This has the effect of an applier that does not compare the index with the number of imported chunks.
+      const state = routes.state()
+      const { incoming } = state
+      if (command.action === 'import' && incoming?.chunks === command.index + 1)
+        routes.update(() => ({ ...state, incoming: { ...incoming, chunks: command.index } }))
+      return command
+    }),
+  ),
   'repeated-hand-over-is-added': rewriteCommands((command, routes) =>
     command.action === 'hand over' && command.from === 0
       ? { ...command, from: Math.min(0, routes.state().handOvers[command.serial] ?? 0) }
@@ -180,14 +203,7 @@ export const COMPARISON_CANARIES: Readonly<Record<string, Canary>> = {
         return !this.isSharded || this.serves(this.slotOf(words, at))
       },
   ),
-  'repeated-sessions-are-added': replace(
-    SessionLedger.prototype,
-    'importSessions',
-    (importSessions) =>
-      function (this: SessionLedger, words: Int32Array) {
-        return atVersion7(Reflect.get(this, 'store'), () => Reflect.apply(importSessions, this, [words]))
-      },
-  ),
+  'repeated-sessions-are-added': addRepeatedSessions,
   'peer-details-are-not-compared': rewriteGossip((gossip) => ({ ...gossip, peerDetails: undefined })),
   'one-import-at-a-time': rewriteGossip((gossip) =>
     gossip.incoming === null ? gossip : { ...gossip, importBlocker: 'it is importing other slots' },
@@ -205,8 +221,8 @@ export const COMPARISON_CANARIES: Readonly<Record<string, Canary>> = {
     SessionLedger.prototype,
     'record',
     (record) =>
-      function (this: SessionLedger, ...args: unknown[]) {
-        return atVersion7(Reflect.get(this, 'store'), () => Reflect.apply(record, this, args))
+      function (this: SessionLedger, key: Int32Array, report: Report, wasInSwarm: boolean) {
+        return Reflect.apply(record, this, [key, { ...report, key: report.key || -1 }, wasInSwarm])
       },
   ),
   'moved-swarms-are-not-purged': replace(

@@ -276,6 +276,7 @@ class Comparison extends AdministeredRun {
       const owner = owners.find(({ routes }) => routes.servesInfoHash(infoHash, 0))!
       assertSame(`the swarm ${hexOf(infoHash)}`, swarmAt(owner, infoHash), swarmAt(single.learner, infoHash))
     }
+    assertSame('the number of sessions', sessionCountOf(owners), sessionCountOf([single.learner]))
     const unused = owners.filter(
       ({ shard }) => this.phaseOf(shard.id) === 'standby' && !this.formerlyActive.has(shard),
     )
@@ -345,6 +346,10 @@ class Comparison extends AdministeredRun {
 function alignClock(shard: SimShard): void {
   const endMs = (1 + shard.deployment.random.below(2)) * TIME_BUCKET_MS - CLOCK_STEP_MS
   while (shard.learner.store.timeMs < endMs) shard.advanceTime(CLOCK_STEP_MS)
+}
+
+function sessionCountOf(replicas: readonly SimReplica[]): string {
+  return `${replicas.reduce((sum, { applier }) => sum + applier.tableWriter.accounting.ledger.table.count, 0)}`
 }
 
 function backupOf({ store, applier }: SimReplica): Int32Array[] {

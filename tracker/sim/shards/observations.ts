@@ -10,6 +10,7 @@ import type { SimReplica } from './deployment.ts'
 
 const MAX_PEERS = 50
 const peers = new Uint16Array(MAX_PEERS * 9)
+const handles = new Int32Array(MAX_PEERS)
 const refreshes = new Int32Array(1)
 
 export function hexOf(infoHash: Int32Array): string {
@@ -36,14 +37,19 @@ export function announceAt(replica: SimReplica, words: Int32Array): string | nul
   return isSuccess(outcome) ? describeSwarm(pipeline.announcer) : null
 }
 
-/** Returns the scrape of a torrent and all its peers. */
+/** Returns the scrape of a torrent and all its peers, with the first word of their peer IDs. */
 export function swarmAt({ store }: SimReplica, infoHash: Int32Array): string {
   const announcer = new Announcer(store, 1)
   const words = new Int32Array(24).fill(change.KIND_PUT_PEER, 0, 1)
   words.set([0x08080808], change.CHANGE_ADDRESS_OFFSET)
   words.set(infoHash, change.CHANGE_INFO_HASH_OFFSET)
-  announcer.buildResponse(words, 0, MAX_PEERS, 3, peers, 0)
-  return describeSwarm(announcer)
+  announcer.buildResponse(words, 0, MAX_PEERS, 3, peers, 0, handles)
+  const peerId = new Int32Array(5)
+  const ids = Array.from(
+    handles.subarray(0, announcer.ipv4PeersWritten + announcer.ipv6PeersWritten),
+    (handle) => (announcer.copyPeerId(handle, peerId) ? peerId[0] : 'unknown'),
+  )
+  return `${describeSwarm(announcer)} with the peer IDs ${ids.sort()}`
 }
 
 export function completionsAt({ store }: SimReplica, infoHash: Int32Array): number {
