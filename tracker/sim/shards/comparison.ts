@@ -127,7 +127,7 @@ class Comparison extends AdministeredRun {
       else if (random.chance(0.04)) this.start(torrent, () => this.changeHybrid(torrent, random.chance(0.3)))
       else if (random.chance(0.005)) await this.revokePasskey(client)
       else {
-        if (client.user !== null && !this.passkeyNumbers.has(client.user)) this.addPasskey(client.user)
+        if (client.user !== null && !this.passkeyNumbers.has(client.user)) await this.addPasskey(client.user)
         this.start(client, async () => {
           for (const announce of client.nextAnnounces()) await this.announce(client, announce)
         })
@@ -160,9 +160,11 @@ class Comparison extends AdministeredRun {
     }
   }
 
-  private addPasskey(name: string): void {
+  /** Adds a passkey. Its user gets it once all shards have it. */
+  private async addPasskey(name: string): Promise<void> {
     this.deployment.shards[0]!.commit(addPasskeyEntry(name))
     this.passkeyNumbers.set(name, findCredentialByName(this.single.learner.store, 'passkey', name)!.number)
+    await this.until(() => this.isConfigEverywhere())
   }
 
   /** Revokes a passkey, and waits as the command does until all shards have the change. */
@@ -191,11 +193,9 @@ class Comparison extends AdministeredRun {
    */
   private async passTime(buckets: number): Promise<void> {
     const { deployment } = this
-    await this.until(() =>
-      deployment.shards.every(
-        ({ learner }) => learner.routes.state().outgoing === null && !learner.routes.hybridMove,
-      ),
-    )
+    const isIdle = ({ routes, shard }: SimReplica): boolean =>
+      routes.state().outgoing === null && !routes.hybridMove && this.phaseOf(shard.id) !== 'retiring'
+    await this.until(() => currentLearners(deployment).every(isIdle))
     deployment.trace(`${buckets} time buckets pass`)
     for (const shard of [this.single, ...deployment.shards])
       for (let ms = 0; ms < buckets * TIME_BUCKET_MS; ms += CLOCK_STEP_MS) shard.advanceTime(CLOCK_STEP_MS)
@@ -253,6 +253,8 @@ class Comparison extends AdministeredRun {
       const { topology, outgoing } = learner.routes.state()
       const isPlanKnown = others.every(({ routes }) => routes.topology()?.version === topology?.version)
       if (step !== 'after import' || outgoing === null || !isPlanKnown || !this.isConfigEverywhere()) return
+      // Only shard 0 can end a move of hybrid torrents, and no migration begins until it has.
+      if (learner.routes.hybridMove || others.some(({ routes }) => routes.hybridMove)) return
       this.onNextStep = () => {}
       deployment.trace('shard 0 is cut off')
       deployment.isolatedShard = learner.shard
