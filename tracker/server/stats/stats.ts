@@ -21,8 +21,10 @@ import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
 import { localShardStatusOf } from '../../shard/api/admin.ts'
+import type { SwarmTotals } from '../../shard/api/totals.ts'
 import { PASSKEYS_OFF, passkeyMode } from '../../swarm/credentials/credentials.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { settingsConflictOf } from '../../swarm/slots/ring/topology.ts'
 import { usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
@@ -45,6 +47,8 @@ export type StatsSources = {
   readonly store: Store
   readonly servingState: SharedReplicaState
   readonly peerTotals: PeerTotalsScanner
+  /** Returns the totals of all shards. */
+  readonly readTotals: (nowMs: number) => Promise<SwarmTotals>
   readonly replica: ReplicaHandle
   readonly udp: UdpWorkers
   /** Absent until the HTTP port is open, which needs the probes first. */
@@ -80,8 +84,12 @@ export async function statsJsonOf(
   ticker: Ticker,
   pendingHealth: Promise<Health>,
 ): Promise<object> {
-  const { store, servingState, peerTotals } = sources
-  const [status, health] = await Promise.all([ticker.readStatus(), pendingHealth])
+  const { store, servingState } = sources
+  const [status, health, totals] = await Promise.all([
+    ticker.readStatus(),
+    pendingHealth,
+    sources.readTotals(monotonicMs()),
+  ])
   const [healthSummary, ...healthProblems] = describeHealth(health)
   const table = tableStatsOf(sources)
   return {
@@ -100,11 +108,7 @@ export async function statsJsonOf(
     healthProblems,
     oldestChangeWaitSeconds: Math.round(status.changeWaitMs) / 1000,
     failedRequestShare: ticker.results.failedShare,
-    torrents: table.torrentCount,
-    peers: table.ipv4PeerCount + table.ipv6PeerCount + table.webTorrentPeerCount,
-    browsers: table.webTorrentPeerCount,
-    seeders: peerTotals.seeders,
-    leechers: peerTotals.leechers,
+    ...totals,
     responses: responseCountOf(sources),
     responsesPerSecond: Math.round(ticker.responsesPerSecond() * 10) / 10,
     intervalSeconds: servingState.intervalSeconds,
@@ -335,9 +339,11 @@ export function silentThreadMessage(silentMs: number): string {
 function warningsOf(sources: StatsSources, status: ReplicaStatus & { silentMs: number }): string[] {
   const warnings = [
     ...sources.startupWarnings,
-    ...[...Object.values(sources.accessFiles.errorsByList()), sources.backups.lastFailureMessage()].filter(
-      (error) => error !== '',
-    ),
+    ...[
+      ...Object.values(sources.accessFiles.errorsByList()),
+      sources.backups.lastFailureMessage(),
+      settingsConflictOf(new ShardRoutes(sources.store).shards()),
+    ].filter((error) => error !== ''),
   ]
   const table = tableStatsOf(sources)
   if (status.silentMs > 0)

@@ -48,6 +48,7 @@ const gossipSchema = v.object({
   /** Null from a shard that has not registered yet. */
   report: v.nullable(routingReportSchema),
   config: configReportSchema,
+  /** True while the shard exports, imports or deletes the data of slots. */
   isMigrating: flag,
   /** The migration whose slots the shard is importing. */
   incoming: v.nullable(v.pick(migrationSchema, ['fromSerial', 'attempt'])),
@@ -91,7 +92,23 @@ const replicaReportSchema = v.object({
 })
 export type ReplicaReport = Message<typeof replicaReportSchema>
 
+/** Registers or removes hybrid torrents. Each pair has ten words: the v1 and then the v2 info_hash. */
+const hybridRequestSchema = v.object({
+  action: v.literal('hybrids'),
+  isRemoval: flag,
+  pairs: v.pipe(
+    v.array(word),
+    v.check((words) => words.length % 10 === 0),
+  ),
+})
+export type HybridRequest = Message<typeof hybridRequestSchema>
+
+/** Asks a shard to copy some info_hashes of a `HybridMove` to the shard `to`. */
+const hybridCopySchema = v.object({ id: word, prefixes: v.array(word), to: shardId })
+export type HybridCopy = Message<typeof hybridCopySchema>
+
 const adminRequestSchema = v.variant('action', [
+  hybridRequestSchema,
   v.object({ action: v.literal('add'), shards: v.array(count) }),
   v.object({ action: v.literal('remove'), shards: v.array(count), force: flag }),
   v.object({ action: v.literal('rebalance'), isDryRun: flag }),
@@ -111,6 +128,7 @@ const METHODS = {
     }),
   ],
   measure: [v.null(), shardSizeSchema],
+  'copy hybrids': [hybridCopySchema, v.null()],
   admin: [
     adminRequestSchema,
     v.object({

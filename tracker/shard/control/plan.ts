@@ -7,10 +7,12 @@ import type { registrationFields } from '../../swarm/slots/ring/schemas.ts'
 import {
   findShard,
   generationOf,
+  isUnused,
   type PlannedMove,
   pendingMoves,
   type ShardInfo,
   type ShardPhase,
+  settingsConflictOf,
   shardsUnknownTo,
   supersedes,
   type Topology,
@@ -71,10 +73,10 @@ export type Registration = Pick<ShardInfo, keyof typeof registrationFields>
  * configuration.
  */
 export function withRegistration(topology: Topology, shard: Registration, epoch = 0): Topology {
-  const { id, clusterId, addresses, hybridCapacity, accessCapacity } = shard
+  const { id, clusterId, addresses, hybridCapacity, accessCapacity, peerDetails } = shard
   const known = findShard(topology, id)
   if (known?.clusterId === clusterId)
-    return known.phase === 'removed' ? topology : withShards(topology, [id], { addresses })
+    return known.phase === 'removed' ? topology : withShards(topology, [id], { addresses, peerDetails })
   if (known !== undefined && known.phase !== 'removed')
     throw new ShardRequestError(
       'precondition',
@@ -96,6 +98,7 @@ export function withRegistration(topology: Topology, shard: Registration, epoch 
     readReplicas: 0,
     hybridCapacity,
     accessCapacity,
+    peerDetails,
   }
   return {
     ...withShardsReplaced(topology, [added]),
@@ -179,7 +182,13 @@ export function withShardsDraining(
     ['standby', 'active'].includes(findShard(topology, id)!.phase),
   )
   if (due.length === 0) return topology
-  const next = withShards(topology, due, { phase: 'draining', readReplicas: 0 })
+  let next = topology
+  for (const id of due)
+    next = withShards(next, [id], {
+      phase: 'draining',
+      readReplicas: 0,
+      wasActive: !isUnused(findShard(topology, id)!),
+    })
   return due.some((id) => findShard(topology, id)!.phase === 'active')
     ? withEvenPlacement(next, owners)
     : next
@@ -257,6 +266,12 @@ export function readReplicasFor(current: number, rate: number, hotRate: number):
   const needed = Math.min(MAX_READ_REPLICAS, Math.floor(rate / hotRate))
   if (needed > current) return needed
   return rate < (current * hotRate) / 2 ? current - 1 : current
+}
+
+/** Throws if slots must not move among the shards `ids`. */
+export function assertSameSettings({ shards }: Topology, ids: readonly number[]): void {
+  const conflict = settingsConflictOf(shards.filter(({ id }) => ids.includes(id)))
+  if (conflict !== '') throw new ShardRequestError('precondition', conflict)
 }
 
 const usageSchema = arrayOfLength(count, USAGE_NAMES.length)

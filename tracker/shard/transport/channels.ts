@@ -248,8 +248,9 @@ export class ShardChannels {
     target: ChannelTarget,
     { name, response }: S,
     request: Message<S['request']>,
+    timeoutMs?: number,
   ): Promise<v.InferOutput<S['response']>> {
-    return decodeJson(response, await this.call(target, name, encodeJson(request)))
+    return decodeJson(response, await this.call(target, name, encodeJson(request), timeoutMs))
   }
 
   handleJsonCalls<S extends JsonService>(

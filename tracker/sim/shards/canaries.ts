@@ -1,6 +1,7 @@
 // Planted bugs that the shard simulator must find. Each replaces one production method for the length of a
 // run.
 
+import { ShardAccounting } from '../../shard/api/accounting.ts'
 import { type Gossip, ShardCaller } from '../../shard/control/calls.ts'
 import { Coordinator } from '../../shard/control/coordinator.ts'
 import { ShardNode } from '../../shard/control/node.ts'
@@ -8,10 +9,13 @@ import { Accounting } from '../../swarm/accounting/accounting.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
 import { SessionLedger } from '../../swarm/accounting/ledger.ts'
+import type { Report } from '../../swarm/accounting/sessions.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { ShardApplier } from '../../swarm/slots/applier.ts'
 import type { ShardCommand } from '../../swarm/slots/commands.ts'
 import { EPOCH_SHIFT, ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { CTRL_CLUSTER_VERSION_OFFSET } from '../../swarm/table/layout.ts'
+import type { Store } from '../../swarm/table/store.ts'
 import { SharedReplicaState } from '../../threads/state.ts'
 
 /** Plants a bug and returns the function that removes it. */
@@ -42,6 +46,43 @@ function rewriteCommands(rewrite: (command: ShardCommand, routes: ShardRoutes) =
   )
 }
 
+function rewriteGossip(rewrite: (gossip: Gossip) => Gossip): Canary {
+  return replace(
+    ShardNode.prototype,
+    'ownGossip',
+    (read) =>
+      function (this: ShardNode) {
+        return rewrite(Reflect.apply(read, this, []))
+      },
+  )
+}
+
+/** Runs a function by the rules of cluster version 7. */
+function atVersion7({ controlWords, clusterVersion }: Store, run: () => unknown): unknown {
+  controlWords[CTRL_CLUSTER_VERSION_OFFSET] = 7
+  const result = run()
+  controlWords[CTRL_CLUSTER_VERSION_OFFSET] = clusterVersion
+  return result
+}
+
+function both(first: Canary, second: Canary): Canary {
+  return () => {
+    const removals = [first(), second()]
+    return () => {
+      for (const remove of removals) remove()
+    }
+  }
+}
+
+const addRepeatedSessions = replace(
+  SessionLedger.prototype,
+  'importSessions',
+  (importSessions) =>
+    function (this: SessionLedger, words: Int32Array) {
+      return atVersion7(Reflect.get(this, 'store'), () => Reflect.apply(importSessions, this, [words]))
+    },
+)
+
 export const CANARIES: Readonly<Record<string, Canary>> = {
   'apply-ignores-ownership': replace(EntryApplier.prototype, 'countServedRecords', () => () => 1),
   'frozen-slot-is-served': replace(
@@ -69,14 +110,18 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
   'abort-releases': rewriteCommands((command) =>
     command.action === 'abort' ? { ...command, action: 'release' } : command,
   ),
-  'repeated-chunk-is-imported': rewriteCommands((command, routes) => {
-    // This has the effect of an applier that does not compare the index with the number of imported chunks.
-    const state = routes.state()
-    const { incoming } = state
-    if (command.action === 'import' && incoming?.chunks === command.index + 1)
-      routes.update(() => ({ ...state, incoming: { ...incoming, chunks: command.index } }))
-    return command
-  }),
+  // From cluster version 8, importing a chunk again does no harm by itself.
+  'repeated-chunk-is-imported': both(
+    addRepeatedSessions,
+    rewriteCommands((command, routes) => {
+      // This has the effect of an applier that does not compare the index with the number of imported chunks.
+      const state = routes.state()
+      const { incoming } = state
+      if (command.action === 'import' && incoming?.chunks === command.index + 1)
+        routes.update(() => ({ ...state, incoming: { ...incoming, chunks: command.index } }))
+      return command
+    }),
+  ),
   'repeated-hand-over-is-added': rewriteCommands((command, routes) =>
     command.action === 'hand over' && command.from === 0
       ? { ...command, from: Math.min(0, routes.state().handOvers[command.serial] ?? 0) }
@@ -138,6 +183,56 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
     (append) =>
       function (this: TransferFeed, words: Int32Array, origin: { serial: number; sequence: number }) {
         Reflect.apply(append, this, [words, { ...origin, serial: origin.serial + 100 }])
+      },
+  ),
+}
+
+/** The bugs that the comparison with a single cluster must find. */
+export const COMPARISON_CANARIES: Readonly<Record<string, Canary>> = {
+  'hybrid-swarm-stays-behind': rewriteCommands((command) =>
+    command.action === 'import hybrids' ? { ...command, id: 0 } : command,
+  ),
+  'hybrid-sessions-stay-behind': rewriteCommands((command) =>
+    command.action === 'import hybrids' && command.kind === 'sessions' ? { ...command, id: 0 } : command,
+  ),
+  'moving-hybrid-is-served': replace(
+    ShardRoutes.prototype,
+    'servesInfoHash',
+    () =>
+      function (this: ShardRoutes, words: Int32Array, at: number) {
+        return !this.isSharded || this.serves(this.slotOf(words, at))
+      },
+  ),
+  'repeated-sessions-are-added': addRepeatedSessions,
+  'peer-details-are-not-compared': rewriteGossip((gossip) => ({ ...gossip, peerDetails: undefined })),
+  'one-import-at-a-time': rewriteGossip((gossip) =>
+    gossip.incoming === null ? gossip : { ...gossip, importBlocker: 'it is importing other slots' },
+  ),
+  'unused-shard-must-respond': replace(
+    ShardAccounting.prototype,
+    'callShard',
+    (call) =>
+      function (this: ShardAccounting, shard: object, ...rest: unknown[]) {
+        return Reflect.apply(call, this, [{ ...shard, wasActive: true }, ...rest])
+      },
+  ),
+  'repeated-completion-is-counted': replace(SessionLedger.prototype, 'claimCompletion', () => () => true),
+  'missing-key-is-another-client': replace(
+    SessionLedger.prototype,
+    'record',
+    (record) =>
+      function (this: SessionLedger, key: Int32Array, report: Report, wasInSwarm: boolean) {
+        return Reflect.apply(record, this, [key, { ...report, key: report.key || -1 }, wasInSwarm])
+      },
+  ),
+  'moved-swarms-are-not-purged': replace(
+    ShardApplier.prototype,
+    'purge',
+    () =>
+      function (this: ShardApplier) {
+        const routes: ShardRoutes = Reflect.get(this, 'routes')
+        const state = routes.state()
+        routes.update(() => ({ ...state, purgeCursor: null }))
       },
   ),
 }

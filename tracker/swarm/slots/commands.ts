@@ -43,6 +43,13 @@ const importSchema = v.object({
 export type ImportCommand = Message<typeof importSchema>
 export type ChunkKind = ImportCommand['kind']
 
+/** Its payload is a chunk of the move of hybrid torrents with this ID. */
+const hybridImportSchema = v.object({
+  action: v.literal('import hybrids'),
+  id: word,
+  kind: importSchema.entries.kind,
+})
+
 /** How much of shard 0's configuration a shard has (config.ts). */
 export const configProgressSchema = v.object({ epoch: word, version: word })
 export type ConfigProgress = Message<typeof configProgressSchema>
@@ -93,7 +100,7 @@ const handOverSchema = v.object({
 export type HandOverCommand = Message<typeof handOverSchema>
 
 /** The commands that one shard commits to the log of another. */
-export const foreignCommandSchema = v.union([configSchema, importSchema, handOverSchema])
+export const foreignCommandSchema = v.union([configSchema, importSchema, hybridImportSchema, handOverSchema])
 
 export type ShardCommand =
   /** Its payload is pairs of a slot and the slot's word (tracker/swarm/slots/ring/routes.ts). */
@@ -105,6 +112,7 @@ export type ShardCommand =
   /** Deletes the next part of the data of slots that the shard does not own. */
   | { readonly action: 'purge' }
   | ImportCommand
+  | Message<typeof hybridImportSchema>
   | ConfigCommand
   | NewEpochCommand
   | HandOverCommand

@@ -20,7 +20,7 @@ export function assertForeignEntry(entry: Uint8Array): void {
     CONFIG_CONTROL_WORDS.some(([, count], i) => command.controlWords[i]?.length !== count)
   )
     throw malformed('controlWords has the wrong size')
-  if (command.action !== 'import' || command.kind !== 'swarms') return
+  if (!('kind' in command) || command.kind !== 'swarms') return
   const [, chunk] = decodeShardEntry(words)
   for (let at = 0, size = 0; at < chunk.length; at += size) {
     size = torrentRecordWordCount(chunk, at)

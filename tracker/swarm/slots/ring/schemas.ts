@@ -1,7 +1,7 @@
 // The schemas of the replicated state that shards send to each other. Their field names are also part of the
 // stored format. topology.ts imports only their types, so that the UDP workers do not load the validator.
 
-import { arrayOfLength, count, integer, relayedObject, text, word } from '@skep/wire/json.ts'
+import { arrayOfLength, count, flag, integer, relayedObject, text, word } from '@skep/wire/json.ts'
 import * as v from 'valibot'
 import { MAX_SHARDS, SLOT_COUNT } from './ring.ts'
 
@@ -19,6 +19,8 @@ export const registrationFields = {
   hybridCapacity: count,
   /** Number of access list entries that it can hold. */
   accessCapacity: count,
+  /** Its `--peer-details`. Absent while its leader runs release 0.6.0. */
+  peerDetails: v.optional(flag),
 }
 
 const shardInfoSchema = relayedObject({
@@ -30,6 +32,8 @@ const shardInfoSchema = relayedObject({
   phase: v.picklist(['standby', 'active', 'draining', 'retiring', 'removed']),
   /** Number of learners that the coordinator requests for the shard because it has a hot torrent. */
   readReplicas: count,
+  /** Set when it begins to drain: true if it has ever been active. */
+  wasActive: v.exactOptional(flag),
 })
 
 export const topologySchema = relayedObject({
@@ -46,6 +50,17 @@ export const topologySchema = relayedObject({
   lostShardCount: v.exactOptional(count),
   /** The epoch of shard 0's configuration at the latest registration. A recovery starts another epoch. */
   registrationEpoch: v.exactOptional(word),
+  /** The v2 info_hashes that are changing slots (tracker/shard/control/hybrid-move.ts). */
+  hybridMove: v.exactOptional(
+    relayedObject({
+      /** A random word. */
+      id: word,
+      /** The first word of each info_hash. Another torrent with such a prefix merely waits too. */
+      prefixes: v.array(word),
+      /** The owners of their old and new slots. */
+      shards: v.array(shardId),
+    }),
+  ),
 })
 
 export const migrationSchema = v.object({

@@ -20,9 +20,13 @@ export type PlannedMove = Topology['plan'][number]
 
 /** The shards and the plan. Only shard 0 changes it, and the other shards keep the newest (`supersedes`). */
 export type Topology = Message<typeof topologySchema>
+export type HybridMove = NonNullable<Topology['hybridMove']>
 
 /** One attempt to move slots. The source numbers its attempts in ascending order. */
 export type Migration = Message<typeof migrationSchema>
+
+/** A migration whose slots a shard is importing, and the number of chunks that it has stored. */
+export type Import = Migration & { readonly chunks: number; readonly isOverCapacity: boolean }
 
 /** What a shard stores besides the owner of each slot. */
 export type ShardState = {
@@ -34,8 +38,8 @@ export type ShardState = {
   readonly outgoing: Migration | null
   /** The number of this shard's latest outgoing attempt. */
   readonly lastAttempt: number
-  /** The migration whose slots this shard is importing, and the number of chunks that it has stored. */
-  readonly incoming: (Migration & { readonly chunks: number; readonly isOverCapacity: boolean }) | null
+  /** The latest import, with the other unfinished ones. Read it with `importsOf`. */
+  readonly incoming: (Import & { readonly others?: readonly Import[] | undefined }) | null
   /** The record number at which the deletion of other shards' data continues, or null if there is none. */
   readonly purgeCursor: number | null
   /** On shard 0: the position that the hand-over has reached for each retiring shard, by its serial. */
@@ -59,6 +63,32 @@ export const INITIAL_SHARD_STATE: ShardState = {
 
 export function findShard(topology: Topology | null, id: number): ShardInfo | undefined {
   return topology?.shards.find((shard) => shard.id === id)
+}
+
+/** Returns the unfinished imports. Only its source can end one, so a source that is down leaves it here. */
+export function importsOf({ incoming }: ShardState): Import[] {
+  if (incoming === null) return []
+  const { others = [], ...latest } = incoming
+  return [latest, ...others]
+}
+
+/** Returns the form in which imports are stored. */
+export function incomingOf([latest, ...others]: readonly Import[]): ShardState['incoming'] {
+  return latest ? { ...latest, others: others.length > 0 ? others : undefined } : null
+}
+
+/** True if the shard has never had slots, so that it has no totals and no transfers. */
+export function isUnused({ phase, wasActive = phase !== 'standby' }: ShardInfo): boolean {
+  return phase !== 'active' && !wasActive
+}
+
+/** Returns why slots must not move among these shards, or '' if they may. */
+export function settingsConflictOf(shards: readonly ShardInfo[]): string {
+  const [on, off] = [true, false].map((value) => shards.find(({ peerDetails }) => peerDetails === value))
+  return on && off
+    ? `shard ${on.id} has --peer-details on and shard ${off.id} has it off, so no slots can move between them. ` +
+        'The option is fixed at bootstrap: replace the shard that differs from shard 0 (docs/operations/sharding.md)'
+    : ''
 }
 
 /** True if the shard with this number is still the one with this serial, and is not removed. */
