@@ -341,6 +341,32 @@ function registerSnapshotTests(withLocation: RegisterTest, put: AppendEntries): 
     await again.close()
   })
 
+  withLocation(
+    'a compaction that starts while a received snapshot is being written has no effect',
+    async (at) => {
+      const log = await openLog(at.openDisk())
+      const hardState = { term: 3, vote: 0, commit: 100 }
+      await log.append({ hardState: { term: 1, vote: 1, commit: 5 }, entries: makeEntries(1, 5, 1) })
+      await (
+        await log.createSnapshot({ index: 5, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
+      ).commit()
+      const writer = await log.createSnapshot(
+        { index: 100, term: 3, confState: SINGLE_VOTER_CONF_STATE },
+        false,
+      )
+      const snapshot = await writer.commit()
+      await Promise.all([
+        log.append({ hardState, entries: makeEntries(101, 102, 3), snapshot }),
+        log.compactTo(3),
+      ])
+      const before = describeLog(log)
+      await log.close()
+      const again = await openLog(at.openDisk())
+      assert.deepEqual([again.firstIndex, again.lastIndex, describeLog(again)], [101, 102, before])
+      await again.close()
+    },
+  )
+
   withLocation('a local and a received snapshot of the same index never share a file', async (at) => {
     const log = await openLog(at.openDisk())
     await log.append({ hardState: null, entries: makeEntries(1, 10, 1) })

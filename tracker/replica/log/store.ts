@@ -204,6 +204,8 @@ class Log implements LogStore {
     const end = Math.min(index, this.snapshot?.index ?? 0, this.queuedLastPosition.index)
     if (end <= this.meta.positionBeforeFirstEntry.index) return
     while (this.meta.positionBeforeFirstEntry.index < end) {
+      // A received snapshot that is being written replaces the log. A compaction would undo its start index.
+      if (this.newestSnapshotIndex > this.snapshot!.index) return
       const from = this.meta.positionBeforeFirstEntry.index + 1
       const to = Math.min(end, from + MAX_DELETES_PER_COMPACTION_WRITE - 1)
       const positionBeforeFirstEntry = this.positionAt(to)
