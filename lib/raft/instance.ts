@@ -88,14 +88,14 @@ function makeReadEntriesImport(readers: Instance['readers'], linear: () => Memor
   let waiting: Writer | null = null
   return (handle, from, to, maxBytes, at, size) => {
     if (waiting === null) {
-      const entries = readers.get(handle!)?.(from!, to!, maxBytes!) ?? null
+      const entries = readers.get(handle)?.(from, to, maxBytes) ?? null
       if (entries === null || entries.length === 0) return 0
       waiting = makeWriter(64 * 1024)
       putEntries(waiting, entries)
     }
     const { bytes, length } = waiting
-    if (length > size! >>> 0) return -length
-    linear().bytes.set(bytes.subarray(0, length), at! >>> 0)
+    if (length > size >>> 0) return -length
+    linear().bytes.set(bytes.subarray(0, length), at >>> 0)
     waiting = null
     return length
   }

@@ -377,8 +377,8 @@ export function computeClusterStatus(
     ...(rotating
       ? {
           networkKey: {
-            rotation: observed.networkKey!.rotationId,
-            phase: observed.networkKey!.phase,
+            rotation: observed.networkKey.rotationId,
+            phase: observed.networkKey.phase,
           },
         }
       : {}),

@@ -38,7 +38,7 @@ function isEmptyValue(value: unknown): boolean {
     value === null ||
     value === '' ||
     (Array.isArray(value) && value.length === 0) ||
-    (typeof value === 'object' && Object.keys(value as object).length === 0)
+    (typeof value === 'object' && Object.keys(value).length === 0)
   )
 }
 

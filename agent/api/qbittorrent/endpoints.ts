@@ -230,7 +230,7 @@ function optionCommands(backend: Backend): Endpoints {
 /** The commands for categories and tags. A tag is a label in Skep. */
 function groupCommands(backend: Backend): Endpoints {
   const exists = (name: string): boolean =>
-    backend.agent.getAgentRow().categories!.some((known) => known.name === name)
+    backend.agent.getAgentRow().categories.some((known) => known.name === name)
   /** Applies `change` to each torrent, and moves those that are then managed automatically. */
   const assign = async (
     rows: readonly TorrentRow[],

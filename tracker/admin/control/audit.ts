@@ -81,7 +81,7 @@ export function createAuditInterceptor(audit: AuditSink): Interceptor {
 }
 
 function snakeCaseErrorCode(error: unknown): string {
-  return Code[ConnectError.from(error).code]!.replaceAll(/(?<=[a-z])[A-Z]/g, '_$&').toLowerCase()
+  return Code[ConnectError.from(error).code].replaceAll(/(?<=[a-z])[A-Z]/g, '_$&').toLowerCase()
 }
 
 /** Formats the fields that are set, such as ` interval_seconds=900 members=r1,r2`. */

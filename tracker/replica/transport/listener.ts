@@ -104,7 +104,7 @@ function reportHandshakeError(o: ListenerOptions, error: Error, socket: TLSSocke
     return
   }
   // `servername` is false or null if the client sent no SNI.
-  const serverName = socket.servername as string | false | null
+  const serverName = socket.servername
   const client = { identity: presentedPskIdentity(socket), ...(serverName ? { name: serverName } : {}) }
   o.onRejected(socket.remoteAddress ?? 'unknown client', {
     wrongKey,

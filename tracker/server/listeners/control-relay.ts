@@ -154,7 +154,7 @@ export class ControlRelay {
     const { path, body, signal } = request
     const useTls =
       this.pinnedHttpsAgent !== null && !LOOPBACK_ADDRESS_PATTERN.test(host) && host !== 'localhost'
-    const agent = useTls ? this.pinnedHttpsAgent! : this.plainHttpAgent
+    const agent = useTls ? this.pinnedHttpsAgent : this.plainHttpAgent
     const { promise, resolve } = Promise.withResolvers<CallResponse>()
     const upstream = (useTls ? requestSecure : requestPlain)(
       { host, port, path, method: 'POST', headers, agent, signal },

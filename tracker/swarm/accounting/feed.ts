@@ -159,7 +159,7 @@ export class TransferFeed {
         completed: (record[COMPLETED_OFFSET]! & 1) === 1,
         seedSeconds: record[SEED_SECONDS_OFFSET]! & (2 ** SEED_SECONDS_BITS - 1),
         ...(serial < 0 ? {} : { origin: { serial, sequence: record[COMPLETED_OFFSET]! >>> 1 } }),
-        checksum: record[0]! >>> 0,
+        checksum: record[0] >>> 0,
       })
     }
     return transfers

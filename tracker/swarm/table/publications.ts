@@ -218,7 +218,7 @@ export function readPublicationWords(store: Store, k: number, to: Int32Array): b
   to[0] = P[first + 1]!
   to[1] = P[first + 6]!
   for (let j = 0; j < 4; j++) to[6 + j] = P[first + 2 + j]!
-  const nameBytes = to[0]! & NAME_LENGTH_MASK
+  const nameBytes = to[0] & NAME_LENGTH_MASK
   const end = RECORD_HEADER_WORDS + ((nameBytes + 3) >>> 2)
   let done = RECORD_HEADER_WORDS
   let b = first

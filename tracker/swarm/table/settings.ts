@@ -85,7 +85,7 @@ function settingsFromWords(words: ArrayLike<number>, at = 0): Settings {
 export function validateSettings(settings: Settings): string | null {
   for (const [name, limits] of Object.entries(SETTING_LIMITS)) {
     const value = settings[name as keyof Settings] as number
-    const [min, max] = limits!
+    const [min, max] = limits
     if (!Number.isInteger(value) || value < min || value > max)
       return `${name} is ${value}: it must be a whole number from ${min} to ${max}`
   }
