@@ -153,7 +153,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
       piecesCount,
     )
     this.connections.set(peer, connection)
-    const { peerId, fast: supportsFastExtension, extended: supportsExtensionProtocol } = remoteHandshake
+    const { peerId, fast: supportsFastExtension } = remoteHandshake
     this.handleEvent({
       kind: 'connected',
       peer,
@@ -162,7 +162,6 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
       incoming: isIncoming,
       peerId,
       supportsFastExtension,
-      supportsExtensionProtocol,
     })
   }
 

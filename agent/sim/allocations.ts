@@ -51,7 +51,6 @@ export function allocatedBytesPerBlock(peers: number, pieces: number): number {
       ...endpoint,
       peerId: random.bytes(20),
       supportsFastExtension: true,
-      supportsExtensionProtocol: true,
     })
     dispatch({ kind: 'have-all', peer })
     dispatch({ kind: 'unchoke', peer })

@@ -105,7 +105,6 @@ export class SimulatedPeerNetwork {
         incoming,
         peerId,
         supportsFastExtension: true,
-        supportsExtensionProtocol: true,
       })
       const [maxRequests, metadataBytes] = [1000, 0]
       this.clock.after(end.options.latencyMs, () =>

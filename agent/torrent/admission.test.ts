@@ -55,7 +55,6 @@ function survivingConnections(
       ...endpoint,
       peerId,
       supportsFastExtension: true,
-      supportsExtensionProtocol: true,
     })
   }
   meet(a, 1)
@@ -93,7 +92,6 @@ test('allows at most two connections with the same peer ID, and after a grace pe
     incoming: true,
     peerId: new Uint8Array(20).fill(2),
     supportsFastExtension: true,
-    supportsExtensionProtocol: true,
   }
   for (let peer = 1; peer <= 9; peer++)
     end.handleEvent({ kind: 'connected', peer, address: `10.0.0.${peer}`, ...same })
@@ -111,7 +109,6 @@ test('backs off from the second address of a peer that keeps both connections, a
       incoming: false,
       peerId: new Uint8Array(20).fill(remoteId),
       supportsFastExtension: true,
-      supportsExtensionProtocol: true,
     }
     const peers = ['10.0.0.2', 'fd00::2'].map((address) => ({ address, port: 6881 }))
     handleEvent({ kind: 'found', source: 'dht', peers })

@@ -76,7 +76,6 @@ function simulateMetadataDownload(scriptedPeers: readonly ScriptedPeer[]) {
       ...endpoint,
       peerId,
       supportsFastExtension: true,
-      supportsExtensionProtocol: true,
     })
     const flags = { uploadOnly: false, pex: true }
     handleEvent({
@@ -217,7 +216,6 @@ test('a private torrent drops peers that were found through the DHT', () => {
     incoming: false,
     peerId,
     supportsFastExtension: true,
-    supportsExtensionProtocol: true,
   })
   assert.equal(state.peers.size, 2)
   const t = new Torrent({ ...contents, private: true }, null, () => 0.5)

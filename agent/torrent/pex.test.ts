@@ -19,12 +19,7 @@ test('omits link-local addresses with a zone ID from PEX messages', () => {
   for (const [i, address] of ['10.0.0.1', 'fe80::1%eth0', '2001:db8::1'].entries()) {
     const peer = i + 1
     const info = { address, port: 5, incoming: true, peerId: new Uint8Array(20).fill(peer) }
-    step(
-      t,
-      { kind: 'connected', peer, ...info, supportsFastExtension: true, supportsExtensionProtocol: true },
-      0,
-      effects,
-    )
+    step(t, { kind: 'connected', peer, ...info, supportsFastExtension: true }, 0, effects)
     step(t, { kind: 'extended-handshake', peer, listenPort: 6881, ...flags }, 0, effects)
   }
   step(t, { kind: 'tick' }, 10_000, effects)

@@ -21,7 +21,7 @@ function connectPeer({ isSeeder = false } = {}) {
     nowMs += seconds * 1000
     send({ kind: 'tick' })
   }
-  const extensions = { supportsFastExtension: true, supportsExtensionProtocol: true }
+  const extensions = { supportsFastExtension: true }
   const connect = (peer: number): void =>
     send({ kind: 'connected', peer, ...ENDPOINT, incoming: false, peerId: Uint8Array.of(1), ...extensions })
   send({ kind: 'found', source: 'tracker', peers: [ENDPOINT] })

@@ -263,10 +263,7 @@ function createStatusMethods({ call, checkHandle, output, linear, outputNumber }
       return {
         linear: size(),
         heap: outputNumber(0),
-        heapInUse: outputNumber(2),
         allocatedInTotal: outputNumber(5),
-        collections: outputNumber(3),
-        pausedMilliseconds: outputNumber(4) / 1e6,
       }
     },
   } satisfies Partial<Core>

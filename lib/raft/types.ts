@@ -168,8 +168,5 @@ export type Memory = {
   /** Size of the linear memory, which never shrinks. */
   readonly linear: number
   readonly heap: number
-  readonly heapInUse: number
   readonly allocatedInTotal: number
-  readonly collections: number
-  readonly pausedMilliseconds: number
 }

@@ -45,11 +45,8 @@ export async function openDgram(options: SocketOptions): Promise<LoadSockets> {
   const slotSendBuffer = new Uint8Array(MAX_SLOTS * SLOT_BYTES)
   const receiveBuffer = new Uint8Array(MAX_RECEIVE_BATCH * options.maxResponseBytes)
   const receivedLengths = new Int32Array(MAX_RECEIVE_BATCH)
-  let refused = 0
-  const send = (k: number, bytes: Uint8Array): void =>
-    sockets[k]!.send(bytes, (error) => {
-      if (error !== null) refused++
-    })
+  // The callback takes the error of a failed send. The request then counts as lost.
+  const send = (k: number, bytes: Uint8Array): void => sockets[k]!.send(bytes, () => {})
   return {
     engine: 'dgram',
     socketCount: sockets.length,
@@ -78,7 +75,6 @@ export async function openDgram(options: SocketOptions): Promise<LoadSockets> {
     receiveBuffer,
     receiveSlotBytes: options.maxResponseBytes,
     receivedLengths,
-    sendFailures: () => refused,
     waitUntilReadable: () => {},
     isReadable: (k) => waiting[k]!.length > 0,
     onceReadable(milliseconds, done) {

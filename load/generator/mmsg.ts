@@ -11,7 +11,7 @@ import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import type { LoadSockets, SocketOptions } from './sockets.ts'
 import { MAX_RECEIVE_BATCH, MAX_SEGMENTS, MAX_SLOTS, SEGMENT_BYTES, SLOT_BYTES } from './sockets.ts'
 
-const { EAGAIN, EINVAL, EIO, ENOPROTOOPT } = constants.errno
+const { EINVAL, EIO, ENOPROTOOPT } = constants.errno
 const BUFFER_BYTES = 16 << 20
 
 /** Opens one connected socket per source. Throws without native calls. */
@@ -27,13 +27,7 @@ export function openMmsg({ target, sourceAddresses, maxResponseBytes }: SocketOp
   const slots = allocateBatch(MAX_SLOTS, SLOT_BYTES)
   const incoming = allocateBatch(MAX_RECEIVE_BATCH, maxResponseBytes)
   const receivedLengths = new Int32Array(MAX_RECEIVE_BATCH)
-  let refused = 0
   let segmentation = true
-  const took = (sent: number, count: number): number => {
-    const left = Math.max(sent, 0)
-    if (left < count && errno() !== EAGAIN) refused += count - left
-    return left
-  }
   return {
     engine: 'mmsg',
     socketCount: fds.length,
@@ -45,19 +39,19 @@ export function openMmsg({ target, sourceAddresses, maxResponseBytes }: SocketOp
         controls[CONTROL_HEADER_WORDS] = size
         if (joined.send(fds[k]!, 1) === 1) return count
         // After these errors, the kernel or device lacks segmentation, so use sendmmsg from now on.
-        if (![EIO, EINVAL, ENOPROTOOPT].includes(errno())) return took(-1, count)
+        if (![EIO, EINVAL, ENOPROTOOPT].includes(errno())) return 0
         segmentation = false
       }
       if (separate?.memory.strideBytes !== size)
         separate = new DatagramBatch({ count: MAX_SEGMENTS, bytes: segments, strideBytes: size })
-      return took(separate.send(fds[k]!, count), count)
+      return Math.max(separate.send(fds[k]!, count), 0)
     },
     slotSendBuffer: slots.memory.bytes,
     slotBytes: SLOT_BYTES,
     maxSlots: MAX_SLOTS,
     sendSlots(k, count, lengths) {
       for (let i = 0; i < count; i++) slots.setLength(i, lengths[i]!)
-      return took(slots.send(fds[k]!, count), count)
+      return Math.max(slots.send(fds[k]!, count), 0)
     },
     receive(k) {
       const n = incoming.receive(fds[k]!, true)
@@ -67,7 +61,6 @@ export function openMmsg({ target, sourceAddresses, maxResponseBytes }: SocketOp
     receiveBuffer: incoming.memory.bytes,
     receiveSlotBytes: maxResponseBytes,
     receivedLengths,
-    sendFailures: () => refused,
     waitUntilReadable: (milliseconds) => poller.wait(milliseconds),
     isReadable: (k) => poller.isReady(k),
     // Block this thread. A wake-up from another thread would cost more than all the rest of handling a

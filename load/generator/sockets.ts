@@ -32,8 +32,6 @@ export type LoadSockets = {
   readonly receiveBuffer: Uint8Array
   readonly receiveSlotBytes: number
   readonly receivedLengths: Int32Array
-  /** Returns the number of sends that the kernel rejected. */
-  sendFailures(): number
   /** Blocks for up to `milliseconds` until a socket is readable. A busy-polling caller does not need it. */
   waitUntilReadable(milliseconds: number): void
   /** Returns true if the last wait found socket `k` readable. */

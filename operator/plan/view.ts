@@ -62,7 +62,6 @@ export type PlannerView = {
   readonly observed: ObservedCluster
   readonly nowMs: number
   readonly clusterName: string
-  readonly namespace: string
   readonly spec: SpecWithDefaults
   readonly status: TrackerClusterStatus
   readonly objectDecisions: OwnedObjectDecisions
@@ -112,7 +111,6 @@ export function buildPlannerView(observed: ObservedCluster, nowMs: number): Plan
     observed,
     nowMs,
     clusterName: metadata.name,
-    namespace: metadata.namespace,
     spec,
     status,
     objectDecisions: decideOwnedObjects(observed),

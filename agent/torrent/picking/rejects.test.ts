@@ -67,7 +67,6 @@ class SimulatedDownload {
       ...endpoint,
       peerId,
       supportsFastExtension: true,
-      supportsExtensionProtocol: true,
     })
     this.handleEvent({ kind: 'have-all', peer })
     this.handleEvent({ kind: 'unchoke', peer })

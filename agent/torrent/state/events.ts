@@ -32,8 +32,6 @@ export type PeerInfo = {
   readonly peerId: Uint8Array
   /** True if both sides support the fast extension (BEP 6). */
   readonly supportsFastExtension: boolean
-  /** True if both sides support the extension protocol (BEP 10). */
-  readonly supportsExtensionProtocol: boolean
 }
 
 export type TorrentEvent =

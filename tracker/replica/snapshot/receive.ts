@@ -86,8 +86,6 @@ export class TransferReceiver {
   /** Serializes all disk access, so that an old stream's last write cannot overlap a new stream's first. */
   private lastDiskOperation: Promise<void> = Promise.resolve()
   receivedSnapshotCount = 0
-  receivedBytes = 0
-  errorCount = 0
   lastError = ''
 
   constructor(options: TransferReceiverOptions) {
@@ -223,7 +221,6 @@ export class TransferReceiver {
       await work()
     })
     this.lastDiskOperation = done.catch((error: unknown) => {
-      this.errorCount++
       this.lastError = error instanceof Error ? error.message : String(error)
     })
     return done
@@ -244,7 +241,6 @@ export class TransferReceiver {
       p.bytesInCurrentAttempt += chunk.byteLength
       p.receivedChunkCount++
     }
-    this.receivedBytes += part.byteLength
     p.allWritesDone = p.allWritesDone
       .then(() => this.writeChunks(p, chunks))
       .then(() => this.partBufferPool.release(copy))

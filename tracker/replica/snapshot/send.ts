@@ -48,13 +48,6 @@ export class TransferSender {
   private readonly options: TransferSenderOptions
   private readonly sendSchedule = new SendSchedule()
   private readonly logRetentionByMemberId = new Map<number, LogEntryRetention>()
-  /**
-   * Number of MsgSnap messages from Raft that could not be parsed.
-   */
-  malformedMsgSnapCount = 0
-  sentSnapshotCount = 0
-  failedAttemptCount = 0
-  sentBytes = 0
 
   constructor(options: TransferSenderOptions) {
     this.options = options
@@ -67,10 +60,7 @@ export class TransferSender {
   queueSnapshotTransfer(to: number, message: Uint8Array): void {
     const copy = Uint8Array.from(message)
     const named = parseSnapshotMessage(copy)
-    if (named === null) {
-      this.malformedMsgSnapCount++
-      return
-    }
+    if (named === null) return
     this.sendSchedule.schedule(to, named.record, copy)
     this.releaseEntries(to)
     this.logRetentionByMemberId.set(to, {
@@ -125,7 +115,6 @@ export class TransferSender {
         out.abort()
         return
       }
-      this.sentSnapshotCount++
       this.sendSchedule.recordSuccess(s)
       const pinned = this.logRetentionByMemberId.get(s.to)
       if (pinned !== undefined) pinned.releaseAtMs = this.options.now() + LOG_RETENTION_AFTER_SEND_MS
@@ -149,7 +138,6 @@ export class TransferSender {
         const isNew = number++ >= first
         if (isNew) {
           await out.write(part)
-          this.sentBytes += part.byteLength
         }
         this.sendSchedule.recordProgress(s, part.byteLength, isNew)
         await this.options.yieldToEventLoop()
@@ -163,7 +151,6 @@ export class TransferSender {
   private onAttemptFailed(s: OutgoingSnapshot, error: unknown): void {
     const message = error instanceof Error ? error.message : String(error)
     const retryable = error instanceof StreamFailed && !error.wasRejectedByReceiver
-    this.failedAttemptCount++
     if (error instanceof LogDamaged) this.options.retakeSnapshot(error)
     if (this.sendSchedule.recordFailure(s, !retryable, message, this.options.now()))
       this.reportTransferFailed(s.to)
