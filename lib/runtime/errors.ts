@@ -17,19 +17,18 @@ export function printErrorLines(text: string, write = writeToStderr): void {
  * Prints the error that ended a command and returns the exit code. `commandName` is used in the `--help`
  * hint.
  */
-export function reportError(error: unknown, commandName: string, write = writeToStderr): number {
+export function reportError(error: unknown, commandName: string): number {
   if (error instanceof CommanderError && error.exitCode === 0) return OK
   if (error instanceof ExitError) {
-    printErrorLines(error.message, write)
+    printErrorLines(error.message)
     return error.exitCode
   }
   if (error instanceof CommanderError || isParseArgsError(error)) {
-    printErrorLines(`${formatUsageError(error as Error)}; see ${commandName} --help`, write)
+    printErrorLines(`${formatUsageError(error as Error)}; see ${commandName} --help`)
     return USAGE
   }
   printErrorLines(
     error instanceof Error ? (withSourceLocations(error).stack ?? error.message) : String(error),
-    write,
   )
   return INTERNAL
 }

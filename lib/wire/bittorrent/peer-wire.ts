@@ -53,18 +53,18 @@ export function isHandshakePrefix(bytes: Uint8Array): boolean {
 }
 
 /**
- * Decodes the handshake at `at` into copies of its fields. Returns null if it is incomplete or of another
+ * Decodes a handshake into copies of its fields. Returns null if it is incomplete or of another
  * protocol.
  */
-export function decodeHandshake(bytes: Uint8Array, at = 0): Handshake | null {
-  if (bytes.length - at < HANDSHAKE_BYTES || !isHandshakePrefix(bytes.subarray(at))) return null
-  const last = bytes[at + 27]!
+export function decodeHandshake(bytes: Uint8Array): Handshake | null {
+  if (bytes.length < HANDSHAKE_BYTES || !isHandshakePrefix(bytes)) return null
+  const last = bytes[27]!
   return {
-    infoHash: new Uint8Array(bytes.subarray(at + INFO_HASH_OFFSET, at + PEER_ID_OFFSET)),
-    peerId: new Uint8Array(bytes.subarray(at + PEER_ID_OFFSET, at + HANDSHAKE_BYTES)),
+    infoHash: new Uint8Array(bytes.subarray(INFO_HASH_OFFSET, PEER_ID_OFFSET)),
+    peerId: new Uint8Array(bytes.subarray(PEER_ID_OFFSET, HANDSHAKE_BYTES)),
     dht: (last & 0x01) !== 0,
     fast: (last & 0x04) !== 0,
-    extended: (bytes[at + 25]! & 0x10) !== 0,
+    extended: (bytes[25]! & 0x10) !== 0,
     v2: (last & 0x10) !== 0,
   }
 }

@@ -17,9 +17,9 @@ export function parseLifetimeSeconds(text: string | undefined): bigint {
 }
 
 /** Formats an expiry, given in Unix seconds, as `never`, `in 3d4h` or `expired`. */
-export function formatExpiry(at: bigint, nowMs: number = Date.now()): string {
+export function formatExpiry(at: bigint): string {
   if (at === 0n) return 'never'
-  const leftMs = Number(at) * 1000 - nowMs
+  const leftMs = Number(at) * 1000 - Date.now()
   return leftMs <= 0 ? 'expired' : `in ${formatRoughDuration(Math.max(1, Math.floor(leftMs / 1000)))}`
 }
 
