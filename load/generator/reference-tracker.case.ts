@@ -3,7 +3,8 @@
 
 import { createSocket, type RemoteInfo } from 'node:dgram'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
-import { type AnnounceRequest, decodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import { decodeRequest } from '@skep/wire/tracker/udp-tracker.case.ts'
+import { type AnnounceRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 
 export type Misbehavior =
   | 'none'

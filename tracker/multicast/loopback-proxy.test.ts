@@ -3,8 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { decodeRequest } from '@skep/wire/tracker/udp-tracker.case.ts'
 import {
-  decodeRequest,
   decodeUdpResponse,
   EVENT_STARTED,
   encodeRequest,

@@ -8,12 +8,8 @@ import { hasNativeCalls } from '@skep/native/koffi.ts'
 import { SystemClocks } from '@skep/native/process.ts'
 import { ProxyHeader, SPP_BYTES, writeSpp } from '@skep/wire/net/proxy-header.ts'
 import { decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/tracker/discovery.ts'
-import {
-  decodeRequest,
-  decodeUdpResponse,
-  encodeRequest,
-  encodeUdpResponse,
-} from '@skep/wire/tracker/udp-tracker.ts'
+import { decodeRequest } from '@skep/wire/tracker/udp-tracker.case.ts'
+import { decodeUdpResponse, encodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { newSidecarEventCounts } from './counters.ts'
 import { deriveSidecarKey } from './encryption.ts'
 import { RelayLoop } from './event-loop.ts'

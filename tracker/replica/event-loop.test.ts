@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { runEventLoop } from './event-loop.ts'
 import { makeEntries } from './log/log.case.ts'
 import { LogWriteFailed } from './log/log.ts'
-import { memoryDisk } from './log/memory.ts'
+import { memoryDisk } from './log/memory.case.ts'
 import { openLog } from './log/store.ts'
 import { ITERATION_AWAITS_WRITE, ITERATION_DID_WORK, ITERATION_IDLE } from './ready-loop/replica.ts'
 

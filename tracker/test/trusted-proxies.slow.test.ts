@@ -7,7 +7,8 @@ import { connect } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
-import { externalIpText, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
+import { externalIpText } from '@skep/wire/tracker/http-tracker.case.ts'
+import { strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import {
   announcePath,
   createTempDir,

@@ -4,15 +4,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { formatIPv6, parseIPv6 } from '../net/ip.ts'
+import { encodeFailureReply, encodeScrapeReply, externalIpText } from './http-tracker.case.ts'
 import {
   type AnnounceReply,
   announceQuery,
   decodeAnnounceReply,
   decodeScrapeReply,
   encodeAnnounceReply,
-  encodeFailureReply,
-  encodeScrapeReply,
-  externalIpText,
   percentEncode,
   scrapeQuery,
   scrapeUrl,

@@ -12,7 +12,7 @@ import {
   latin1,
 } from '../bittorrent/bencode.ts'
 import { decodePeers, encodePeers, trimPartialPeer } from '../bittorrent/compact.ts'
-import { formatIPv4, formatIPv6, parseIPv6 } from '../net/ip.ts'
+import { parseIPv6 } from '../net/ip.ts'
 
 /** Limits for decoding a response. They easily allow 1,000 peers of each address family. */
 export const REPLY_LIMITS: BencodeLimits = { depth: 32, bytes: 1024 * 1024, values: 200_000 }
@@ -167,25 +167,6 @@ export function encodeAnnounceReply(reply: AnnounceReply, compact = true): Uint8
   return encode(members)
 }
 
-export function encodeFailureReply(reply: FailureReply): Uint8Array {
-  return encode({
-    'failure reason': reply.reason,
-    interval: reply.intervalSeconds,
-    'retry in': reply.retryIn,
-  })
-}
-
-export function encodeScrapeReply(reply: ScrapeReply): Uint8Array {
-  const files = new Map<string, Encodable>()
-  for (const [hex, counts] of reply.files)
-    files.set(
-      (hex.match(/../g) ?? []).map((byte) => String.fromCharCode(Number.parseInt(byte, 16))).join(''),
-      counts,
-    )
-  const min = reply.minRequestIntervalSeconds
-  return encode({ files, flags: min === undefined ? undefined : { min_request_interval: min } })
-}
-
 type ResponseDictionary = ReadonlyMap<string, Bencode>
 
 /**
@@ -333,9 +314,4 @@ function omitUndefined<T extends object>(value: T): WithoutUndefined<T> {
   return Object.fromEntries(
     Object.entries(value).filter(([, member]) => member !== undefined),
   ) as WithoutUndefined<T>
-}
-
-/** Formats a BEP 24 address. Returns null if its length is invalid. */
-export function externalIpText(bytes: Uint8Array): string | null {
-  return bytes.length === 4 ? formatIPv4(bytes) : bytes.length === 16 ? formatIPv6(bytes) : null
 }

@@ -7,8 +7,8 @@ import { Code, ConnectError, createClient } from '@connectrpc/connect'
 import { createGrpcTransport } from '@connectrpc/connect-node'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { externalIpText } from '@skep/wire/tracker/http-tracker.case.ts'
 import {
-  externalIpText,
   percentEncode,
   scrapeQuery,
   strictAnnounceReply,

@@ -6,9 +6,9 @@ import { connect } from 'node:net'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { disableNativeCalls } from '@skep/testing/native.ts'
+import { externalIpText } from '@skep/wire/tracker/http-tracker.case.ts'
 import {
   type AnnounceReply,
-  externalIpText,
   type FailureReply,
   scrapeQuery,
   strictAnnounceReply,

@@ -44,8 +44,6 @@ const MAX_REMOVED_MEMBERS = 256
 /** Maximum number of members, including learners. */
 export const MAX_MEMBERS = 32
 
-export const EMPTY_DIRECTORY: Directory = { members: [], removed: [] }
-
 export function directoryOf(members: readonly Member[]): Directory {
   return {
     members: sortById(members),

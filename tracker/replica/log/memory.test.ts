@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { describeLog, makeEntries, registerLogTests, SINGLE_VOTER_CONF_STATE } from './log.case.ts'
 import { LogDamaged } from './log.ts'
-import { memoryDisk } from './memory.ts'
+import { memoryDisk } from './memory.case.ts'
 import { openLog } from './store.ts'
 
 registerLogTests('memory', async () => {

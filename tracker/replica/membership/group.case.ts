@@ -7,7 +7,7 @@ import { CounterMachine, NumberEntrySource, sharedTestCore } from '../counter.ca
 import { memberIdsOf } from '../directory/directory.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
 import type { LogStore } from '../log/log.ts'
-import { type MemoryDisk, memoryDisk } from '../log/memory.ts'
+import { type MemoryDisk, memoryDisk } from '../log/memory.case.ts'
 import { openLog } from '../log/store.ts'
 import { ITERATION_AWAITS_WRITE, ITERATION_IDLE, Replica } from '../ready-loop/replica.ts'
 import { restoreSnapshot } from '../ready-loop/snapshots.ts'

@@ -10,7 +10,6 @@ import fc from 'fast-check'
 import {
   type Directory,
   directoryAfterConfChange,
-  EMPTY_DIRECTORY,
   type Member,
   memberDisplayName,
   memberIdsOf,
@@ -246,7 +245,7 @@ function runRandomActions(
     isLeader: true,
     leader: 1,
     confState: { voters: [1], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false },
-    directory: { ...EMPTY_DIRECTORY, members: [{ id: 1, name: 'r1', address: 'a:1' }] },
+    directory: { removed: [], members: [{ id: 1, name: 'r1', address: 'a:1' }] },
     memberStates: new Map(),
     maxVoters: 5,
     autoPromote: true,

@@ -9,7 +9,7 @@ import { type Core, RaftPanic, type Ready } from '@skep/raft'
 import { runReplicaUntilIdle, sharedTestCore, startReplica } from '../counter.case.ts'
 import { levelDbDisk } from '../log/leveldb.ts'
 import { LogWriteFailed } from '../log/log.ts'
-import { memoryDisk } from '../log/memory.ts'
+import { memoryDisk } from '../log/memory.case.ts'
 import { openLog } from '../log/store.ts'
 import { ITERATION_AWAITS_WRITE } from './replica.ts'
 

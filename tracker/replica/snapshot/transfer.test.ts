@@ -10,7 +10,7 @@ import fc from 'fast-check'
 import { runReplicaUntilIdle, startReplica } from '../counter.case.ts'
 import { levelDbDisk } from '../log/leveldb.ts'
 import type { LogStore } from '../log/log.ts'
-import { memoryDisk } from '../log/memory.ts'
+import { memoryDisk } from '../log/memory.case.ts'
 import { openLog } from '../log/store.ts'
 import {
   encodeMsgSnap,

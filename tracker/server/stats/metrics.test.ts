@@ -10,11 +10,20 @@ import { CONTROL_COUNTER_HELP, createControlCounters } from '../../admin/control
 import { ANNOUNCE_REQUEST, RequestCounts, RPC, sumRequestCounts } from '../../announce/counts.ts'
 import { OUTCOME_HELP, SHED } from '../../announce/outcomes.ts'
 import { createHttpCounters, HTTP_COUNTER_HELP } from '../../frontend/http/request/counters.ts'
-import { sumCounters, UDP_COUNTER_HELP } from '../../frontend/udp/socket/counters.ts'
+import { sumCounters, UDP_COUNTER_HELP, UDP_COUNTER_NAMES } from '../../frontend/udp/socket/counters.ts'
 import { createWebCounts, WEB_COUNTERS } from '../../frontend/ws/connection/counters.ts'
 import { COUNTER_HELP, COUNTER_NAMES } from '../../swarm/table/layout.ts'
-import { createMetrics, EVENT_LABELS_BY_METRIC, METRICS, snakeCase } from './metrics.ts'
+import { createMetrics, METRICS, snakeCase } from './metrics.ts'
 import type { LocalStats, ReplicaStats } from './stats.ts'
+
+/** Values of the `event` label, by metric. */
+const EVENT_LABELS_BY_METRIC = {
+  skep_table_events_total: [...COUNTER_NAMES],
+  skep_udp_events_total: UDP_COUNTER_NAMES.filter((name) => !name.endsWith('Now')).map(snakeCase),
+  skep_http_events_total: Object.keys(HTTP_COUNTER_HELP).map(snakeCase),
+  skep_websocket_events_total: Object.keys(WEB_COUNTERS).map(snakeCase),
+  skep_control_events_total: Object.keys(CONTROL_COUNTER_HELP).map(snakeCase),
+} as const
 
 const SAMPLE_REPLICA_STATS = {
   role: 'leader',

@@ -12,11 +12,6 @@ import {
   renderMetrics,
 } from '@skep/runtime/prometheus.ts'
 import { HEALTH_MESSAGES, HEALTH_STATES, type Health } from '@skep/wire/tracker/health.ts'
-import { CONTROL_COUNTER_HELP } from '../../admin/control/server.ts'
-import { HTTP_COUNTER_HELP } from '../../frontend/http/request/counters.ts'
-import { UDP_COUNTER_NAMES } from '../../frontend/udp/socket/counters.ts'
-import { WEB_COUNTERS } from '../../frontend/ws/connection/counters.ts'
-import { COUNTER_NAMES } from '../../swarm/table/layout.ts'
 import type { LocalStats, ReplicaStats } from './stats.ts'
 
 type MetricValues = LocalStats & {
@@ -40,15 +35,6 @@ export function snakeCase(name: string): string {
 function isEventCounter(name: string) {
   return !name.endsWith('Now')
 }
-
-/** Values of the `event` label, by metric. */
-export const EVENT_LABELS_BY_METRIC = {
-  skep_table_events_total: [...COUNTER_NAMES],
-  skep_udp_events_total: UDP_COUNTER_NAMES.filter(isEventCounter).map(snakeCase),
-  skep_http_events_total: Object.keys(HTTP_COUNTER_HELP).map(snakeCase),
-  skep_websocket_events_total: Object.keys(WEB_COUNTERS).map(snakeCase),
-  skep_control_events_total: Object.keys(CONTROL_COUNTER_HELP).map(snakeCase),
-} as const
 
 function eventCounters(counts: Record<string, number>): Record<string, number> {
   return Object.fromEntries(

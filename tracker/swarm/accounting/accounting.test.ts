@@ -9,7 +9,8 @@ import { addCredentialEntry, revokeCredentialEntry } from '../credentials/creden
 import { findCredentialByName } from '../credentials/credentials.ts'
 import { BatchWriter, batchEntry, bootstrapEntry, hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { SnapshotRestorer, tableChecksum, takeSnapshot } from '../snapshot/snapshot.ts'
+import { tableChecksum } from '../snapshot/snapshot.case.ts'
+import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import {
   CHANGE_PASSKEY_OFFSET,
   CHANGE_PEER_DETAILS_OFFSET,

@@ -364,10 +364,3 @@ export function decodeJsonEntry(words: Int32Array): unknown {
   const text = new Uint8Array(words.buffer, words.byteOffset + LOG_ENTRY_HEADER_WORDS * 4, words[3]!).slice()
   return JSON.parse(new TextDecoder().decode(text))
 }
-
-/** Returns the bootstrap record in `data`, or null if it is another kind of entry. */
-export function readBootstrapRecord(data: Uint8Array): BootstrapRecord | null {
-  if (entryKind(data) !== BOOTSTRAP_ENTRY_KIND) return null
-  const copy = data.slice()
-  return decodeJsonEntry(new Int32Array(copy.buffer, 0, copy.length >>> 2)) as BootstrapRecord
-}

@@ -39,7 +39,7 @@ import { encodePublicationRecord } from '../table/publications.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
 import { compareHashes, RestoreChunkValidator, restoreChunksOf } from './restore-chunks.ts'
-import { tableChecksum } from './snapshot.ts'
+import { tableChecksum } from './snapshot.case.ts'
 
 const LIMITS = tableLimitsForMemory(24 << 20, false)
 const LIMITS_WITH_DETAILS = tableLimitsForMemory(24 << 20, true)

@@ -55,7 +55,7 @@ class SnapshotDamaged extends Error {
 type Manifest = { readonly version: 1; readonly limits: TableLimits; readonly used: readonly number[] }
 
 /** Returns a non-cryptographic checksum that detects flipped, missing or swapped words. */
-function checksum(bytes: Uint8Array): number {
+export function checksum(bytes: Uint8Array): number {
   let h = 0x9e3779b1 ^ bytes.length
   const words = bytes.length >>> 2
   const aligned = (bytes.byteOffset & 3) === 0 ? bytes : Uint8Array.from(bytes)
@@ -309,14 +309,4 @@ export class SnapshotRestorer {
     buildCredentialIndexes(this.store)
     buildAccessIndex(this.store)
   }
-}
-
-/** Returns a hash of the whole table. It is equal on members that have applied the same entries. */
-export function tableChecksum(store: Store): number {
-  let h = 0
-  usedBytesPerBuffer(store).forEach((used, i) => {
-    h = Math.imul(h ^ checksum(new Uint8Array(store.buffers[BUFFER_NAMES[i]!]).subarray(0, used)), 0x85ebca6b)
-    h ^= h >>> 15
-  })
-  return h | 0
 }

@@ -7,10 +7,13 @@ import { CONNECTION_ID_WINDOW_MS, ConnectionIds } from '../credentials/connectio
 import {
   accessListChangeEntry,
   BatchWriter,
+  BOOTSTRAP_ENTRY_KIND,
+  type BootstrapRecord,
   batchEntry,
   bootstrapEntry,
   connectionIdKeyEntry,
-  readBootstrapRecord,
+  decodeJsonEntry,
+  entryKind,
   settingsEntry,
 } from '../entries/entry.ts'
 import { clusterIdOf, EntryApplier, MAX_CLOCK_ADVANCE_PER_ENTRY_MS } from '../machine/apply.ts'
@@ -89,6 +92,13 @@ function buildBatchEntry(number: number, changes: Int32Array[], timeMs = 0, inca
   writer.beginBatch(MEMBER_ID, incarnation, number)
   writer.addChanges(3, { words, at: (n) => n * 24 }, 0, changes.length)
   return batchEntry(timeMs, [writer.bytes()])
+}
+
+/** Returns the bootstrap record in `data`, or null if it is another kind of entry. */
+function readBootstrapRecord(data: Uint8Array): BootstrapRecord | null {
+  if (entryKind(data) !== BOOTSTRAP_ENTRY_KIND) return null
+  const copy = data.slice()
+  return decodeJsonEntry(new Int32Array(copy.buffer, 0, copy.length >>> 2)) as BootstrapRecord
 }
 
 test('applies only the first bootstrap record', () => {

@@ -11,6 +11,7 @@ import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import { announceRequest } from '@skep/testing/harness/udp-client.ts'
 import { mappedAddress, SPP_BYTES, writeProxyV2 } from '@skep/wire/net/proxy-header.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { externalIpText } from '@skep/wire/tracker/http-tracker.case.ts'
 import * as http from '@skep/wire/tracker/http-tracker.ts'
 import {
   decodeUdpResponse,
@@ -162,7 +163,7 @@ async function openHttp({ httpPort }: Replica, identity: Identity): Promise<Conn
       const reply = http.strictAnnounceReply(body)
       if (reply.kind === 'failure') return { failure: reply.reason, code }
       assert.ok(reply.kind === 'announce')
-      assert.equal(http.externalIpText(reply.externalIp!), identity.address)
+      assert.equal(externalIpText(reply.externalIp!), identity.address)
       const { complete, incomplete, intervalSeconds, peers } = reply
       return { seeders: complete!, leechers: incomplete!, interval: intervalSeconds, ports: portsOf(peers) }
     },

@@ -5,8 +5,10 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { encodeAnnounceReply, encodeScrapeReply } from '@skep/wire/tracker/http-tracker.ts'
-import { type AnnounceRequest, decodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import { encodeScrapeReply } from '@skep/wire/tracker/http-tracker.case.ts'
+import { encodeAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
+import { decodeRequest } from '@skep/wire/tracker/udp-tracker.case.ts'
+import { type AnnounceRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 
 export type RecordedAnnounce = {
   readonly infoHash: string

@@ -21,19 +21,15 @@ import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { parseNetworks } from '@skep/wire/net/network.ts'
 import { NetworkSet } from '@skep/wire/net/network-set.ts'
 import { mappedAddress, ProxyHeader, writeProxyV2, writeSpp } from '@skep/wire/net/proxy-header.ts'
+import { encodeScrapeReply } from '@skep/wire/tracker/http-tracker.case.ts'
 import {
   announceQuery,
   decodeAnnounceReply,
   decodeScrapeReply,
   encodeAnnounceReply,
-  encodeScrapeReply,
 } from '@skep/wire/tracker/http-tracker.ts'
-import {
-  decodeRequest,
-  decodeUdpResponse,
-  encodeUdpResponse,
-  type UdpResponse,
-} from '@skep/wire/tracker/udp-tracker.ts'
+import { decodeRequest } from '@skep/wire/tracker/udp-tracker.case.ts'
+import { decodeUdpResponse, encodeUdpResponse, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { mutateBytes, mutateLatin1, mutateText, randomBytes, validRequests } from './mutate.ts'
 
 /** Maximum size of a generated datagram. */

@@ -5,11 +5,10 @@ import { test } from 'node:test'
 import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import { encodePeers } from '@skep/wire/bittorrent/compact.ts'
 import { formatIPv6, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { encodeFailureReply, encodeScrapeReply } from '@skep/wire/tracker/http-tracker.case.ts'
 import {
   type AnnounceReply,
   encodeAnnounceReply,
-  encodeFailureReply,
-  encodeScrapeReply,
   type HttpPeer,
   type ScrapeCounts,
 } from '@skep/wire/tracker/http-tracker.ts'

@@ -1,4 +1,4 @@
-// In-memory LogDisk for tests and the simulator. It can delay writes, inject failures, and lose unsynced data
+// In-memory LogDisk for tests. It can delay writes, inject failures, and lose unsynced data
 // in a crash. It has no clock or randomness: the caller decides when writes complete and what a crash leaves.
 
 import type { KeyValuePair, KeyValueStore, LogDisk, SnapshotFileWriter } from './disk.ts'
