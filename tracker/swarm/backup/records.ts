@@ -2,6 +2,7 @@
 // (docs/decisions/0056-backups-are-records.md). The records have the formats of the log entries and
 // migrations that carry the same data, so they depend on neither the hash key nor the capacity of a table.
 
+import { count } from '@skep/wire/json.ts'
 import * as v from 'valibot'
 import { ACCOUNT_PASSKEY_OFFSET } from '../accounting/accounts.ts'
 import type { RestoreChunkValidator } from '../snapshot/restore-chunks.ts'
@@ -48,7 +49,6 @@ export const STATE_OFFSETS = [
   ...layout.COUNTER_NAMES.map((_, i) => layout.counterOffsetOf(i)),
 ]
 
-const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0))
 const positive = v.pipe(count, v.minValue(1))
 
 export const BACKUP_HEADER_SCHEMA = v.object({
