@@ -118,7 +118,7 @@ function parseScrape({ info_hash: requested }: JsonFields): WebRequest | WebRequ
     return requestError('info_hash must be a 20-byte string or a list of them', 'scrape')
   if (infoHashes.length > MAX_WEB_SCRAPE_HASHES)
     return requestError(`a scrape can have at most ${MAX_WEB_SCRAPE_HASHES} info-hashes`, 'scrape')
-  return { kind: 'scrape', infoHashes: infoHashes }
+  return { kind: 'scrape', infoHashes }
 }
 
 export type WebCounts = { readonly seeders: number; readonly leechers: number; readonly completed: number }

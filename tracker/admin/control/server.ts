@@ -318,7 +318,7 @@ export class ControlServer {
     const isPublic = path === '/health' && request.method === 'GET'
     const { authorization, origin } = request.headers
     const host = (request.headers[':authority'] as string | undefined) ?? request.headers.host
-    const headers = { authorization, origin: origin, host }
+    const headers = { authorization, origin, host }
     const result = authenticate(
       headers,
       (token) => this.options.tokens.authenticate(token),
