@@ -18,7 +18,7 @@ const LEADERSHIP_TRANSFER_DELAY_MS = 20
 const MAX_PROMPT_WRITE_MS = 100
 /** After this long, a member falls silent, because its core keeps every response until the write ends. */
 const HUNG_AFTER_MS = 60_000
-/** Stands in for the write time of a release that reports none, so that only a stalled leader yields to it. */
+/** The assumed write time of a release that reports none, so that only a stalled leader yields to it. */
 const UNKNOWN_WRITE_TIME_MS = 250
 
 export class DiskStallHandler<T> {
