@@ -71,14 +71,18 @@ export class BackupStreams {
 
 /**
  * Returns the chunks of a backup of the table as it is now. Reading them throws if the table was replaced or
- * a slot has left it, because the backup would then be a mixture or lack torrents.
+ * torrents have changed shards, because the backup would then be a mixture or lack torrents.
  */
-export function readLiveTable(machine: SwarmMachine, includeCredentials: boolean) {
+export function readLiveTable(
+  machine: Pick<SwarmMachine, 'generation' | 'tableWriter'>,
+  includeCredentials: boolean,
+) {
   const { generation, tableWriter } = machine
   const { store } = tableWriter
   const routes = new ShardRoutes(store)
   const [restores, slotWords] = [store.readCounter('restores'), routes.slotWords()]
   const ownSlots = ALL_SLOTS.filter((slot) => routes.ownerOf(slot) === routes.localShard)
+  const { imported } = tableWriter.hybridChunks
   const chunks = exportBackup(tableWriter, includeCredentials)
   return Iterator.from({
     next() {
@@ -86,6 +90,8 @@ export function readLiveTable(machine: SwarmMachine, includeCredentials: boolean
         throw new Error('a restore or a snapshot replaced the table during the backup; try again')
       if (ownSlots.some((slot) => routes.slotWords()[slot] !== slotWords[slot]))
         throw new Error('slots moved to another shard during the backup; try again')
+      if (tableWriter.hybridChunks.imported !== imported)
+        throw new Error('the swarm of a hybrid torrent moved to this shard during the backup; try again')
       return chunks.next()
     },
   })

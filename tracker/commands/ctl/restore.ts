@@ -96,7 +96,7 @@ async function restoreIntoRunningCluster(
     )
   const after = await sendToEachShard(targets, file, id, false)
   const now = { torrents: sumOf(after, 'torrents'), peers: sumOf(after, 'peers') }
-  await shards?.assertNoSlotMoved('their torrents may not be restored, so repeat the restore')
+  await shards?.assertNoSlotMoved('their torrents may not be restored, so repeat the restore', true)
   printResult(
     { file, clusterId, replaced: true, ...difference, ...now },
     `restore complete: the cluster now has ${formatCount(now.torrents, 'torrent')} and ${formatCount(now.peers, 'peer')}`,

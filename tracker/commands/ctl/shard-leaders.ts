@@ -48,11 +48,16 @@ export async function findShardLeaders({ client, clientAt }: CtlContext) {
   })
   return {
     leaders,
-    /** Rejects if a slot has moved since the leaders were found. `advice` ends the error message. */
-    async assertNoSlotMoved(advice: string) {
+    /**
+     * Rejects if a slot has moved since the leaders were found, or with `isStrict` if a hybrid torrent may have.
+     * `advice` ends the error message.
+     */
+    async assertNoSlotMoved(advice: string, isStrict = false) {
       const after = await listSettledShards(advice)
       if (`${after.slotOwners}` !== `${before.slotOwners}`)
         throw unavailable(`slots moved between shards meanwhile; ${advice}`)
+      if (isStrict && after.topologyVersion !== before.topologyVersion)
+        throw unavailable(`the shards or their hybrid torrents changed meanwhile; ${advice}`)
     },
   }
 }

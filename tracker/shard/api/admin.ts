@@ -108,6 +108,7 @@ export class ShardAdmin {
           requestsPerSecond: rate,
         })),
       localShard: routes.localShard,
+      topologyVersion: routes.topology()?.version ?? 0,
     }
   }
 

@@ -102,7 +102,13 @@ export class ShardController {
         if (routes.localShard === CONFIG_SHARD) await this.coordinator.register(call.body)
         return node.ownGossip()
       case 'commit': {
+        const { rejected } = host.table.hybridChunks
         await node.commitEntry(payload)
+        if (host.table.hybridChunks.rejected > rejected)
+          throw new ShardRequestError(
+            'full',
+            `the table of shard ${routes.localShard} is too full; add a shard`,
+          )
         const { incoming, handOvers } = routes.state()
         return { incoming, handOvers }
       }

@@ -10,7 +10,7 @@
 import { hybridPairsEntry } from '../../swarm/entries/entry.ts'
 import { shardEntry } from '../../swarm/slots/commands.ts'
 import { configProgressOf, isConfigBehind } from '../../swarm/slots/config.ts'
-import type { HybridMove, Topology } from '../../swarm/slots/ring/topology.ts'
+import { findShard, type HybridMove, type Topology } from '../../swarm/slots/ring/topology.ts'
 import { exportSlots } from '../../swarm/slots/slot-data.ts'
 import type { HybridCopy, HybridRequest } from './calls.ts'
 import type { ShardNode } from './node.ts'
@@ -41,7 +41,10 @@ export async function changeHybrids(
   await until(node, async () => {
     const moves = readMoves()
     const shards = [...new Set(moves.flatMap(({ ends }) => ends))]
-    const hybridMove: HybridMove = { id, shards, prefixes: moves.map(({ prefix }) => prefix) }
+    const prefixes = moves.filter(({ ends }) => ends[0] !== ends[1]).map(({ prefix }) => prefix)
+    const hybridMove: HybridMove = { id, shards, prefixes }
+    // Only these shards can end the move, so it must not begin while one of them is down.
+    await Promise.all(shards.map((shard) => node.gossipWith(shard)))
     await commit((topology) => ({ ...topology, hybridMove }))
     const gossips = await Promise.all(shards.map((shard) => node.gossipWith(shard)))
     return (
@@ -51,7 +54,11 @@ export async function changeHybrids(
   })
   for (const moves of Map.groupBy(readMoves(), ({ ends }) => ends.join()).values()) {
     const [from, to] = moves[0]!.ends as [number, number]
-    if (from !== to)
+    // A shard whose leader runs release 0.6.0 reports no `peerDetails`, and takes no part in moves.
+    const canCopy = [from, to].every(
+      (shard) => findShard(routes.topology(), shard)?.peerDetails !== undefined,
+    )
+    if (from !== to && canCopy)
       await node.callLeader(from, 'copy hybrids', { id, to, prefixes: moves.map(({ prefix }) => prefix) })
   }
   node.assertLeader(term)

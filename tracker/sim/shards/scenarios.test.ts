@@ -9,7 +9,6 @@ import * as credentialEntries from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
 import * as entries from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
-import { SwarmMachine } from '../../swarm/machine/machine.ts'
 import { toWords } from '../../swarm/slots/commands.ts'
 import { configEntriesFor, configReportOf } from '../../swarm/slots/config.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -20,7 +19,7 @@ import { allocateTableBuffers } from '../../swarm/table/layout.ts'
 import { encodePublicationRecord } from '../../swarm/table/publications.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { hasSettled } from './checkers.ts'
-import type { SimShard } from './deployment.ts'
+import type { SimShard, SimShard } from './deployment.ts'
 import { Scenario } from './scenario.case.ts'
 
 test('a swarm that spans chunks moves with its peers, ages, downloads and publication', async () => {
@@ -228,23 +227,55 @@ test('at every step of a migration, the backups of both shards have each torrent
   }
 })
 
+function startBackup({ learner }: SimShard) {
+  const chunks = readLiveTable({ generation: null, tableWriter: learner.applier.tableWriter }, false)
+  chunks.next()
+  return chunks
+}
+
+/** Returns a deployment of two shards, and a hybrid torrent whose v2 swarm would move to shard 0. */
+async function startWithHybrid() {
+  const scenario = new Scenario()
+  const second = await scenario.add(1)
+  const [v1, v2] = [scenario.infoHashIn(0), scenario.infoHashIn(1)]
+  const request = { action: 'hybrids', isRemoval: false, pairs: [...v1, ...v2] } as const
+  return { scenario, second, v2, request }
+}
+
+test('a backup fails if a swarm arrives with a hybrid torrent, but not if that has no peers', async () => {
+  const { scenario, second, v2, request } = await startWithHybrid()
+  const duringEmptyMove = startBackup(scenario.first)
+  await scenario.change(request)
+  duringEmptyMove.toArray()
+  await scenario.change({ ...request, isRemoval: true })
+  scenario.addPeers(second, v2, 3)
+  const duringMove = startBackup(scenario.first)
+  await scenario.change(request)
+  assert.throws(() => duringMove.toArray(), /hybrid torrent moved/)
+})
+
+test('registering a hybrid torrent while its other shard is down pauses no torrent', async () => {
+  const { scenario, second, request } = await startWithHybrid()
+  scenario.cut(second)
+  await assert.rejects(scenario.request(request), /cannot reach/)
+  assert.equal(scenario.routes.hybridMove, undefined)
+})
+
+test('a hybrid torrent whose swarm does not fit into the other shard is not registered', async () => {
+  const { scenario, second, v2, request } = await startWithHybrid()
+  scenario.addPeers(second, v2, 3)
+  const { store } = scenario.first.learner
+  for (let before = -1; store.torrentCount > before; scenario.addPeers(scenario.first, scenario.infoHashIn(0), 1))
+    before = store.torrentCount
+  await assert.rejects(scenario.request(request), /too full/)
+  await scenario.until(() => hasSettled(scenario) && scenario.routes.hybridMove === undefined)
+  assert.equal(second.learner.store.peerCount, 3)
+})
+
 test('a backup fails if a slot leaves its shard meanwhile, but not if one arrives', async () => {
   const scenario = new Scenario()
   const second = await scenario.add(1)
-  const [target, source] = [scenario.first, second].map(({ learner }) => {
-    const events = { onChangesApplied() {}, onBatch() {} }
-    const chunks = readLiveTable(
-      new SwarmMachine(
-        learner.store,
-        events,
-        () => {},
-        () => null,
-      ),
-      false,
-    )
-    chunks.next()
-    return chunks
-  })
+  const [target, source] = [scenario.first, second].map(startBackup)
   await scenario.change({ action: 'remove', shards: [1], force: false })
   assert.throws(() => source!.toArray(), /slots moved to another shard/)
   target!.toArray()

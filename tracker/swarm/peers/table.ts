@@ -79,6 +79,8 @@ export class TableWriter {
    */
   batchMemberId = 0
   batchMemberIncarnation = 0
+  /** Counts the chunks of hybrid torrents from other shards that this process has applied. */
+  readonly hybridChunks = { imported: 0, rejected: 0 }
   declare readonly accounting: Accounting
 
   constructor(store: Store) {

@@ -12,6 +12,7 @@ import type { TableWriter } from '../../swarm/peers/table.ts'
 import * as layout from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type {
+  ChunkKind,
   HandOverCommand,
   ImportCommand,
   MergeCommand,
@@ -65,9 +66,8 @@ export class ShardApplier {
     else if (command.action === 'release') this.finishOutgoing(command.attempt, true)
     else if (command.action === 'abort') this.finishOutgoing(command.attempt, false)
     else if (command.action === 'import') this.import(command, payload)
-    else if (command.action === 'import hybrids') {
-      if (command.id === this.routes.hybridMove?.id) importChunk(this.table, command.kind, payload)
-    } else if (command.action === 'purge') this.purge()
+    else if (command.action === 'import hybrids') this.importHybrids(command.id, command.kind, payload)
+    else if (command.action === 'purge') this.purge()
     else if (command.action === 'hand over') this.handOver(command, payload)
     else applyConfigCommand(this.table, command, payload)
   }
@@ -176,6 +176,13 @@ export class ShardApplier {
     const latest = { ...(begun ?? migration), chunks: index + 1, isOverCapacity }
     const incoming = incomingOf([latest, ...imports.filter((each) => each !== begun)])
     this.routes.update(() => ({ ...state, incoming }))
+  }
+
+  private importHybrids(id: number, kind: ChunkKind, payload: Int32Array): void {
+    const { hybridChunks } = this.table
+    if (id !== this.routes.hybridMove?.id) return
+    if (!importChunk(this.table, kind, payload)) hybridChunks.rejected++
+    if (kind !== 'lost sessions' && payload.length > 0) hybridChunks.imported++
   }
 
   private purge(): void {

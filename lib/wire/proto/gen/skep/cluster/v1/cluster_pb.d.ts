@@ -3195,6 +3195,13 @@ export declare type ListShardsResponse = Message<"skep.cluster.v1.ListShardsResp
    * @generated from field: uint32 local_shard = 9;
    */
   localShard: number;
+
+  /**
+   * Rises with each change of the shards or the plan, and whenever hybrid torrents move between shards.
+   *
+   * @generated from field: uint32 topology_version = 10;
+   */
+  topologyVersion: number;
 };
 
 /**
