@@ -70,8 +70,11 @@ export function createCommands(
      * can lead. Resolves with a human-readable result.
      */
     setDraining: (on: boolean) => startOrCancelDrain(components, on),
-    /** Sets the fault that this member reports to the others. */
-    reportFault: (fault: string) => (components.statusReports.fault = fault),
+    /** Sets the fault that this member reports, and tells the others now, because its loop may be blocked. */
+    reportFault: (fault: string) => {
+      components.statusReports.fault = fault
+      components.statusReports.send(components.clock.now(), true)
+    },
     startBackup: (includeCredentials: boolean) => backups.startBackup(includeCredentials),
     readBackupChunk: (id: string) => backups.readNextChunk(id),
     endBackup: (id: string) => backups.endBackup(id),

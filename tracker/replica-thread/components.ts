@@ -248,6 +248,8 @@ function createStatusReports(
     warn: (message) => emitToMainThread({ kind: 'warning', message }),
     ownReport: () => ({
       ...member().leaderWatch.verdict,
+      // The verdict is not updated during a write.
+      ...(member().diskStallHandler.isStalled(clock.now()) && { leaderRequest: '' }),
       version: options.softwareVersion ?? '',
       applied: member().replica.appliedIndex,
       diskBytes: log.bytes + (log.snapshot?.bytes ?? 0),

@@ -101,7 +101,8 @@ export class DiskStallHandler<T> {
     return leadershipTransfers.pickNextLeaderId(nowMs, (id) => faster.some((p) => p.id === id))
   }
 
-  private isStalled(nowMs: number): boolean {
+  /** Returns true if the Raft core has been waiting for the disk for a while. */
+  isStalled(nowMs: number): boolean {
     const promptMs = Math.min(this.member.tickMs, MAX_PROMPT_WRITE_MS)
     return this.isDiskFailing || nowMs > this.writeTimer.startedAtMs + promptMs
   }

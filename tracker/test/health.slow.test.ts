@@ -226,6 +226,21 @@ describe('health', { concurrency: 4 }, () => {
     await trial.waitUntilHealthy()
   })
 
+  for (const delayMs of [2500, 2 * FAULT_MS])
+    test(`a replica whose writes take ${delayMs} ms is not ready, and the others name the cause`, async (t) => {
+      const trial = new Trial(t)
+      const [sick, healthy] = (await trial.start(3)) as [Replica, Replica]
+      await delayWrites(sick, delayMs, FOREVER_MS)
+      await trial.observe(healthy, {
+        cause: /(the disk is too slow|to the disk are stalled) on r0/,
+        labels: /^degraded .*disk_s/,
+        readyz: /^200 /,
+      })
+      assert.match((await trial.read(sick)).readyz, /^503 .*disk/)
+      await delayWrites(sick, 1, 0)
+      await trial.waitUntilHealthy()
+    })
+
   test('a full table degrades the health, and the tracker stays ready', async (t) => {
     const trial = new Trial(t)
     const [tracker] = await trial.start(1, ['--flood-threshold=0'])

@@ -49,8 +49,8 @@ export async function findShardLeaders({ client, clientAt }: CtlContext) {
   return {
     leaders,
     /**
-     * Rejects if a slot has moved since the leaders were found, or with `isStrict` if a hybrid torrent may have.
-     * `advice` ends the error message.
+     * Rejects if a slot has moved since the leaders were found, or with `isStrict` if a hybrid torrent may
+     * have. `advice` ends the error message.
      */
     async assertNoSlotMoved(advice: string, isStrict = false) {
       const after = await listSettledShards(advice)

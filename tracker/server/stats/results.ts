@@ -21,6 +21,8 @@ const MAX_COMMIT_MS = 4000
 /** If syncs take longer than this on average, the disk is named as the cause of failures. */
 const SLOW_SYNC_SECONDS = 0.5
 
+const UNSTORED_PARTS = ['peers', 'torrents', 'websocket_owners'] as const
+
 export type ResultCounters = Record<'announces' | 'scrapes', CountsByProtocol> & {
   readonly udp: Record<UdpCounter, number>
   readonly http: Record<string, number> | undefined
@@ -30,7 +32,10 @@ export class ResultMeter {
   fault: ReplicaFault | '' = ''
   /** The share of the recent requests that failed through no fault of the client, from 0 to 1. */
   failedShare = 0
-  /** True if commits take so long that the replica is not ready. It needs no requests to become false. */
+  /**
+   * True if commits take so long that the replica is not ready, or if its disk fails requests that another
+   * member can serve. It needs no requests to become false.
+   */
   isStalled = false
   private readonly samples: ReturnType<typeof sampleOf>[] = []
 
@@ -42,18 +47,22 @@ export class ResultMeter {
     const recent = (name: keyof typeof sample): number => sample[name] - this.samples[0]![name]
     const failed = recent('overloaded') + recent('unserved')
     this.failedShare = Math.min(1, (failed + recent('unstored')) / (failed + recent('served') || 1))
-    this.isStalled = changeWaitMs > requestTimeoutMs + MAX_COMMIT_MS
+    const isOverdue = changeWaitMs > requestTimeoutMs + MAX_COMMIT_MS
     const isDiskSlow = recent('syncExcess') > 0
     if (diskWaitMs > requestTimeoutMs) this.fault = 'disk_stalled'
-    else if (this.isStalled || (changeWaitMs > requestTimeoutMs && recent('committed') === 0))
+    else if (isOverdue || (changeWaitMs > requestTimeoutMs && recent('committed') === 0))
       this.fault = isDiskSlow ? 'disk_stalled' : 'commits_stalled'
-    else if (isDiskSlow && (recent('unserved') > 0 || !status.serving)) this.fault = 'disk_slow'
+    // A replica that is not ready gets no requests, so its fault lasts for as long as the disk is slow.
+    else if (isDiskSlow && (recent('unserved') > 0 || !status.serving || this.isStalled))
+      this.fault = 'disk_slow'
     // In a nearly full table, the joins of the busiest addresses are shed before they can be refused.
     else if (recent('unstored') > 0 || (store.isNearlyFull && recent('overloaded') > 0))
       this.fault = 'table_full'
     else if (counters.http?.refusingNow || recent('portFull') > 0) this.fault = 'http_full'
     else if (this.failedShare <= MAX_FAILED_SHARE) this.fault = ''
     else this.fault = recent('overloaded') > recent('unserved') ? 'overloaded' : 'requests_failing'
+    const hasHealthyMember = status.members.some((m) => !m.isLocalReplica && m.serving && m.fault === '')
+    this.isStalled = isOverdue || (this.fault.startsWith('disk_') && hasHealthyMember)
   }
 }
 
@@ -63,11 +72,11 @@ function sampleOf({ announces, scrapes, udp, http }: ResultCounters, store: Stor
   return {
     served: count('served', 'committed'),
     committed: count('committed'),
-    unstored: store.readCounter('peers_refused_full') + store.readCounter('torrents_refused_full'),
+    unstored: UNSTORED_PARTS.reduce((sum, part) => sum + store.readCounter(`${part}_refused_full`), 0),
     // This grows only while the average sync is slow.
     syncExcess: status.totalLogSyncSeconds - status.logSyncCount * SLOW_SYNC_SECONDS,
     portFull: http?.connectionsRefused ?? 0,
-    overloaded: count('shed', 'rate_limited', 'busy') + udp.socketDrops + udp.backlogDropped,
+    overloaded: count('shed', 'busy') + udp.socketDrops + udp.backlogDropped,
     unserved:
       udp.connectsDropped +
       count(

@@ -158,7 +158,9 @@ export function startTicker(sources: StatsSources) {
     const { fault } = results
     // Replaying the log repeats the table's old events.
     if (lastServingAtMs !== Number.NEGATIVE_INFINITY) results.update(countersOf(sources), store, status)
-    if (results.fault !== fault) replica.reportFault(results.fault).catch(() => {})
+    // A blocked Raft loop sends no status reports by itself.
+    if (results.fault !== fault || fault === 'disk_stalled')
+      replica.reportFault(results.fault).catch(() => {})
     readyGraceMs = readinessGraceMsOf(status.members, sources.config.keepaliveMs)
     warnOfCopies(status)
     warnOfRejectedPeers(status)
@@ -189,6 +191,7 @@ export function startTicker(sources: StatsSources) {
       if (replica.removalReason() !== '') return { ok: false, reason: replica.removalReason() }
       if (shardRoutes.unavailableReason !== '') return { ok: false, reason: shardRoutes.unavailableReason }
       const fault = results.fault && HEALTH_MESSAGES.problems[results.fault](sources.config.name)
+      if (results.isStalled && results.fault.startsWith('disk_')) return { ok: false, reason: fault }
       if (now - lastServingAtMs >= readyGraceMs)
         return { ok: false, reason: replica.copyRejectionReason() || notReadyReason(lastServingAtMs) }
       if (results.isStalled) return { ok: false, reason: fault }

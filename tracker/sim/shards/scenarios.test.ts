@@ -19,7 +19,7 @@ import { allocateTableBuffers } from '../../swarm/table/layout.ts'
 import { encodePublicationRecord } from '../../swarm/table/publications.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { hasSettled } from './checkers.ts'
-import type { SimShard, SimShard } from './deployment.ts'
+import type { SimShard } from './deployment.ts'
 import { Scenario } from './scenario.case.ts'
 
 test('a swarm that spans chunks moves with its peers, ages, downloads and publication', async () => {
@@ -265,7 +265,11 @@ test('a hybrid torrent whose swarm does not fit into the other shard is not regi
   const { scenario, second, v2, request } = await startWithHybrid()
   scenario.addPeers(second, v2, 3)
   const { store } = scenario.first.learner
-  for (let before = -1; store.torrentCount > before; scenario.addPeers(scenario.first, scenario.infoHashIn(0), 1))
+  for (
+    let before = -1;
+    store.torrentCount > before;
+    scenario.addPeers(scenario.first, scenario.infoHashIn(0), 1)
+  )
     before = store.torrentCount
   await assert.rejects(scenario.request(request), /too full/)
   await scenario.until(() => hasSettled(scenario) && scenario.routes.hybridMove === undefined)
