@@ -106,7 +106,8 @@ export function instancesFromStatuses(
         number: member.number ?? earlier.find(({ name }) => name === member.name)?.number ?? 0,
         status,
         role:
-          status === null
+          // A replica whose Raft thread is frozen still responds, but without a role.
+          status === null || (status.state === 'STATE_WAITING' && status.raft && !status.raft.role)
             ? 'lost'
             : INACTIVE_STATES.test(status.state ?? '')
               ? inactiveRole(status)

@@ -145,6 +145,9 @@ function memberLabel({ members }: ReplicaStatus, id: number): string {
     .join()
 }
 
+/** A replica thread that has been silent for this long may have lost its role, so none is reported. */
+const MAX_ROLE_AGE_MS = 2000
+
 const PROTO_ROLE_BY_NAME = {
   follower: Role.FOLLOWER,
   'pre-candidate': Role.PRE_CANDIDATE,
@@ -160,16 +163,17 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
   const requests = requestCountsOf(sources)
   const ready = ticker.checkReadiness()
   const leader = status.members.find((m) => m.id === status.leaderId)
+  const isFrozen = status.silentMs > MAX_ROLE_AGE_MS
   return {
     name: sources.config.name,
     version: sources.version,
     uptimeSeconds: process.uptime(),
-    state: protobufServingStateOf(servingState.state),
+    state: isFrozen ? State.WAITING : protobufServingStateOf(servingState.state),
     passkeys: toSettingsMessage(store.settings).passkeys,
     raft: {
       clusterId: status.clusterId,
       memberId: BigInt(status.id),
-      role: PROTO_ROLE_BY_NAME[status.role],
+      role: isFrozen ? Role.UNSPECIFIED : PROTO_ROLE_BY_NAME[status.role],
       term: BigInt(status.term),
       leaderId: BigInt(status.leaderId),
       commitIndex: BigInt(status.commitIndex),

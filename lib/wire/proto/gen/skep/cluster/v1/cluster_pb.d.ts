@@ -3406,6 +3406,8 @@ export declare const LocateTorrentResponseSchema: GenMessage<LocateTorrentRespon
  */
 export enum Role {
   /**
+   * The replica's Raft thread does not respond.
+   *
    * @generated from enum value: ROLE_UNSPECIFIED = 0;
    */
   UNSPECIFIED = 0,
