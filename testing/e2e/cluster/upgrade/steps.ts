@@ -348,9 +348,10 @@ class UpgradeRun {
     name: string,
   ): Promise<{ tree: Tree; file: string; torrents: number; peers: number }> {
     const file = join(this.options.folder, name)
-    const leader = await this.waitForLeader()
+    // The versions may differ in their backup formats, and leadership may have returned to the other one.
+    const source = [await this.waitForLeader(), ...this.replicas.all].find((each) => each?.tree === tree)
     return await this.users.withLoadPaused(async () => {
-      const { address } = leader
+      const { address } = source!
       const connectionFlags = ['--control-host', address, '--network-key-file', this.replicas.keyFile]
       await runSkep(['ctl', 'snapshot', 'save', file, ...connectionFlags], { tree })
       const stats = await trackerStats({ httpPort: 8168 }, address)
