@@ -41,6 +41,7 @@ export const MSG_HEARTBEAT = 8
 export const MSG_HEARTBEAT_RESP = 9
 export const MSG_TIMEOUT_NOW = 14
 export const MSG_PRE_VOTE = 17
+export const MSG_PRE_VOTE_RESP = 18
 
 export type MessageInfo = {
   readonly type: number

@@ -2,7 +2,14 @@
 // loop iteration in case an append with entries replaces them. MsgSnap is handed to the snapshot sender, and
 // the last MsgTimeoutNow is kept for resending.
 
-import { MSG_APP, MSG_SNAP, MSG_TIMEOUT_NOW, MSG_VOTE_RESP, messageInfo } from '@skep/raft/message.ts'
+import {
+  MSG_APP,
+  MSG_PRE_VOTE_RESP,
+  MSG_SNAP,
+  MSG_TIMEOUT_NOW,
+  MSG_VOTE_RESP,
+  messageInfo,
+} from '@skep/raft/message.ts'
 import type { Member } from './member.ts'
 import { raftMessageType } from './transport/frames/echo.ts'
 
@@ -40,9 +47,14 @@ export class OutgoingMessages<T> {
         this.sendSnapshot(to, message, nowMs)
         return
       case MSG_VOTE_RESP:
-        if (messageInfo(message)?.reject === false)
-          member.candidacy.electionTimer.postponeCampaign(nowMs, member.voterIds.length)
+      case MSG_PRE_VOTE_RESP: {
+        // The candidate still needs two writes. Fast ones end before anyone else campaigns.
+        const writeMs = member.diskStallHandler.writeTimer.writeTimeMs(nowMs)
+        const mustWait = raftMessageType(message) === MSG_VOTE_RESP || writeMs > member.tickMs
+        if (mustWait && messageInfo(message)?.reject === false)
+          member.candidacy.electionTimer.postponeCampaign(nowMs + 2 * writeMs, member.voterIds.length)
         break
+      }
       case MSG_TIMEOUT_NOW:
         this.lastTimeoutNow = { to, message: Uint8Array.from(message) }
         member.releaseLease()

@@ -6,23 +6,26 @@ const NEWEST_WRITE_WEIGHT = 0.2
 /** A disk is slow if its write time exceeds `SLOW_FACTOR` times another disk's by `SLOW_MARGIN_MS`. */
 const SLOW_FACTOR = 4
 const SLOW_MARGIN_MS = 100
-/** A single write may take this much longer, because a healthy disk also stalls now and then. */
-const STALL_ALLOWANCE_MS = 400
+/** A single write may take this much longer, because a healthy disk or thread also stalls now and then. */
+const STALL_ALLOWANCE_MS = 900
 
 export class WriteTimer {
+  /** Ignores a slow write between two fast ones. */
   private averageMs = 0
+  private lastMs = 0
   /** Start of the unfinished write, or Infinity if there is none. */
   startedAtMs = Number.POSITIVE_INFINITY
 
   recordEnd(nowMs: number): void {
-    if (nowMs >= this.startedAtMs)
-      this.averageMs += (nowMs - this.startedAtMs - this.averageMs) * NEWEST_WRITE_WEIGHT
+    const ms = Math.max(0, nowMs - this.startedAtMs)
+    this.averageMs += (Math.min(ms, this.lastMs) - this.averageMs) * NEWEST_WRITE_WEIGHT
+    this.lastMs = ms
     this.startedAtMs = Number.POSITIVE_INFINITY
   }
 
-  /** Returns the average duration of recent writes, or the age of the unfinished one if that is greater. */
+  /** Returns the average duration of recent writes, or that of the last or unfinished one if it is greater. */
   writeTimeMs(nowMs: number): number {
-    return Math.max(this.averageMs, nowMs - this.startedAtMs)
+    return Math.max(this.averageMs, this.lastMs, nowMs - this.startedAtMs)
   }
 
   /** Returns true if this disk is so much slower than one with `otherMs` that this member should not lead. */

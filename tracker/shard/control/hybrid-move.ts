@@ -14,6 +14,7 @@ import { findShard, type HybridMove, type Topology } from '../../swarm/slots/rin
 import { exportSlots } from '../../swarm/slots/slot-data.ts'
 import type { HybridCopy, HybridRequest } from './calls.ts'
 import type { ShardNode } from './node.ts'
+import { ShardRequestError } from './plan.ts'
 
 const PAIR_WORDS = 10
 const V2_HASH_OFFSET = 5
@@ -58,8 +59,9 @@ export async function changeHybrids(
     const canCopy = [from, to].every(
       (shard) => findShard(routes.topology(), shard)?.peerDetails !== undefined,
     )
+    const copy = { id, to, prefixes: moves.map(({ prefix }) => prefix) }
     if (from !== to && canCopy)
-      await node.callLeader(from, 'copy hybrids', { id, to, prefixes: moves.map(({ prefix }) => prefix) })
+      await until(node, () => node.callLeader(from, 'copy hybrids', copy).then(() => true))
   }
   node.assertLeader(term)
   await node.commitEntry(hybridPairsEntry(isRemoval, new Uint8Array(words.buffer)))
@@ -99,10 +101,15 @@ export async function copyHybrids(node: ShardNode, { id, to, prefixes }: HybridC
   }
 }
 
+/** Repeats `isDone` until it returns true. It also repeats after a shard was unreachable, as in an election. */
 async function until({ host }: ShardNode, isDone: () => Promise<boolean>): Promise<void> {
-  for (const endMs = host.nowMs() + MAX_WAIT_MS; !(await isDone()); await host.pause(POLL_INTERVAL_MS))
-    if (host.nowMs() > endMs)
-      throw new Error(
-        'a shard is moving slots or lacks the configuration; check skep ctl shards and try again',
-      )
+  const endMs = host.nowMs() + MAX_WAIT_MS
+  const retry = (error: Error): boolean => {
+    if (error instanceof ShardRequestError || host.nowMs() > endMs) throw error
+    return false
+  }
+  for (; !(await isDone().catch(retry)); await host.pause(POLL_INTERVAL_MS))
+    retry(
+      new Error('a shard is moving slots or lacks the configuration; check skep ctl shards and try again'),
+    )
 }

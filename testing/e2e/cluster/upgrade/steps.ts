@@ -361,7 +361,7 @@ class UpgradeRun {
 
   /**
    * Restores a backup into a new single-replica cluster and checks its torrent and peer counts. If `tree` has
-   * another backup format, it must say so. The version that wrote the file then creates the data directory.
+   * another backup format, it must say so. For an upgrade, the older version then creates the directory.
    */
   private async restoreBackup(
     tree: Tree,
@@ -372,10 +372,12 @@ class UpgradeRun {
     const host = this.spareHost!
     await this.runStep(what, async () => {
       const restore = ['ctl', 'snapshot', 'restore', saved.file, '--data-dir', dataDir, '--name', 's0']
-      await runSkep(restore, { tree }).catch((error: Error) => {
-        if (!/format.*Nothing was changed/.test(error.message)) throw error
-        return runSkep(restore, { tree: saved.tree })
-      })
+      const isRejected = await runSkep(restore, { tree }).then(
+        () => false,
+        (error: Error) => /format.*Nothing was changed/.test(error.message) || Promise.reject(error),
+      )
+      if (isRejected && tree === this.options.older) return
+      if (isRejected) await runSkep(restore, { tree: saved.tree })
       const tracker = startTracker({
         tree,
         dataDir,
