@@ -7,6 +7,8 @@ import { identityTagOfRecord } from '../swarm/accounting/accounts.ts'
 import {
   BATCH_ENTRY_KIND,
   BATCH_PART_HEADER_WORDS,
+  BOOTSTRAP_ENTRY_KIND,
+  CLUSTER_VERSION_ENTRY_KIND,
   LOG_ENTRY_HEADER_WORDS,
   MEMBER_BATCH_HEADER_WORDS,
   REPLACE_SWARMS_ENTRY_KIND,
@@ -60,6 +62,8 @@ export type HistoryEntry = {
   readonly memberBatches: readonly DecodedMemberBatch[]
   /** A restore chunk or the entry that activates a restore, or null for other entries. */
   readonly restoreChunk: RestoreChunk | null
+  /** The cluster version that the entry sets, or 0. */
+  readonly clusterVersion: number
 }
 /**
  * One log entry of a backup restore. If `words` is null, it is the final entry, which applies the `number`
@@ -93,9 +97,12 @@ export function decodeHistoryEntry(index: number, term: number, data: Uint8Array
           words: kind === RESTORE_CHUNK_ENTRY_KIND ? words.slice(6) : null,
         }
       : null
+  const setsVersion = kind === BOOTSTRAP_ENTRY_KIND || kind === CLUSTER_VERSION_ENTRY_KIND
+  const version = setsVersion ? /"clusterVersion":(\d+)/.exec(new TextDecoder().decode(data)) : null
   return {
     index,
     term,
+    clusterVersion: Number(version?.[1] ?? 0),
     entryCrc32: crc32(data, term),
     clusterTimeMs,
     memberBatches,
@@ -169,6 +176,9 @@ export class ReferenceModel {
   >()
   index = 0
   clusterTimeMs = 0
+  private clusterVersion = 0
+  /** The passkey clients whose completion has been counted since cluster version 8. */
+  private readonly completedClientKeys = new Set<string>()
   private restoreInProgress: { restoreId: string; chunks: Int32Array[]; clusterTimeMs: number } | null = null
   private readonly lastAppliedBatchByMemberId = new Map<number, { incarnation: number; number: number }>()
 
@@ -177,6 +187,7 @@ export class ReferenceModel {
     onChange?: (section: DecodedMemberBatch, change: DecodedPeerChange) => void,
   ): void {
     this.index = entry.index
+    this.clusterVersion = Math.max(this.clusterVersion, entry.clusterVersion)
     const previousSecond = Math.floor(this.clusterTimeMs / 1000)
     if (entry.clusterTimeMs > this.clusterTimeMs)
       this.clusterTimeMs = Math.min(entry.clusterTimeMs, this.clusterTimeMs + 2000)
@@ -279,6 +290,7 @@ export class ReferenceModel {
 
   private applyChange(c: DecodedPeerChange): void {
     const swarm = String(c.infoHashFirstWord)
+    const { completed } = this.swarmModel.swarmCounts(swarm)
     if (c.isStoppedEvent) this.swarmModel.removePeer(swarm, c.peerAddressKey, c.isIpv6, c.peerIdentityTag)
     else
       this.swarmModel.putPeer(
@@ -291,6 +303,15 @@ export class ReferenceModel {
       )
     if (c.reportedTotals !== null) this.applyPasskeyChange(swarm, c, c.reportedTotals)
     const left = this.swarmModel.swarms.get(swarm)
+    if (
+      c.reportedTotals !== null &&
+      this.clusterVersion >= 8 &&
+      left !== undefined &&
+      left.completed > completed
+    ) {
+      if (this.completedClientKeys.has(c.reportedTotals.clientKey)) left.completed--
+      this.completedClientKeys.add(c.reportedTotals.clientKey)
+    }
     // The table drops an empty swarm that has no completed downloads.
     if (left?.peers.size === 0 && left.completed === 0) this.swarmModel.swarms.delete(swarm)
   }
