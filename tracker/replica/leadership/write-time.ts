@@ -23,7 +23,7 @@ export class WriteTimer {
     this.startedAtMs = Number.POSITIVE_INFINITY
   }
 
-  /** Returns the average duration of recent writes, or that of the last or unfinished one if it is greater. */
+  /** Returns the greatest of the average write time, the last one and the age of the unfinished write. */
   writeTimeMs(nowMs: number): number {
     return Math.max(this.averageMs, this.lastMs, nowMs - this.startedAtMs)
   }

@@ -101,7 +101,7 @@ export async function copyHybrids(node: ShardNode, { id, to, prefixes }: HybridC
   }
 }
 
-/** Repeats `isDone` until it returns true. It also repeats after a shard was unreachable, as in an election. */
+/** Repeats `isDone` until it returns true, also after a shard was unreachable, as in an election. */
 async function until({ host }: ShardNode, isDone: () => Promise<boolean>): Promise<void> {
   const endMs = host.nowMs() + MAX_WAIT_MS
   const retry = (error: Error): boolean => {
