@@ -42,8 +42,7 @@ export async function changeHybrids(
   await until(node, async () => {
     const moves = readMoves()
     const shards = [...new Set(moves.flatMap(({ ends }) => ends))]
-    const prefixes = moves.filter(({ ends }) => ends[0] !== ends[1]).map(({ prefix }) => prefix)
-    const hybridMove: HybridMove = { id, shards, prefixes }
+    const hybridMove: HybridMove = { id, shards, prefixes: moves.map(({ prefix }) => prefix) }
     // Only these shards can end the move, so it must not begin while one of them is down.
     await Promise.all(shards.map((shard) => node.gossipWith(shard)))
     await commit((topology) => ({ ...topology, hybridMove }))
