@@ -19,7 +19,7 @@ const HEALTHY_PERIOD_RANGE_MS = [3000, 6000] as const
 const MAX_ELECTIONS_PER_FAULTY_MEMBER = 3
 /** Time by which `--prefer-highest` has had its effect. */
 const PREFERRED_LEADER_WAIT_MS = 10_000
-/** With slower disks, a change times out even if there is a leader. */
+/** With slower disks, most changes time out even if there is a leader. */
 const MAX_SYNC_MS_FOR_ELECTION = 1000
 /** A member with this sync time must give up the leadership in this time, and never get it back. */
 const [MIN_UNFIT_SYNC_MS, MAX_HANDOVER_MS] = [300, 6000]
