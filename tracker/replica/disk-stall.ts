@@ -84,7 +84,7 @@ export class DiskStallHandler<T> {
     if (successor !== 0 || this.isStalled(nowMs)) this.notifyMembers(status, successor, nowMs)
   }
 
-  /** Returns a voter with a much faster disk, or 0 if commits need this disk whoever leads. */
+  /** Returns a voter with a much faster disk, or 0 if commits need this disk under any leader. */
   private pickFasterLeaderId(nowMs: number): number {
     const { replica, peers, voterIds, options, leadershipTransfers } = this.member
     const faster = replica.progress().filter(({ id, match, isLearner }) => {

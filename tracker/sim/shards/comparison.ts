@@ -225,7 +225,7 @@ class Comparison extends AdministeredRun {
     const shard = deployment.shards.findLast((each) => each.id === id)
     if (random.chance(0.2)) random.pick(deployment.shards).killLeader()
     if (this.phaseOf(id) === 'removed' && random.chance(0.25)) {
-      // An administrator may try to add a shard with other settings. If that succeeds, nobody may notice.
+      // An administrator may try to add a shard with other settings. If so, no client may notice.
       const hasPeerDetails = random.chance(0.5)
       deployment.trace(`start shard ${id} ${hasPeerDetails ? 'with' : 'without'} peer details`)
       const { learner } = deployment.startShard(id, hasPeerDetails)
