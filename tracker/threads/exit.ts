@@ -23,6 +23,7 @@ export async function forceExitIfFileReadHangs(code: number): Promise<number> {
 /** Ends the process if it still runs after `seconds`. That is as safe as a crash: synced data is kept. */
 export function setExitDeadline(seconds: number, log: Logger): void {
   // The timer cannot run while this thread is blocked, as in a normal exit that waits for the disk.
+  // Linux ignores the alarm for PID 1, so in a container the runtime's grace period covers that case.
   if (hasNativeCalls()) killAfterSeconds(seconds + 3)
   setTimeout(async () => {
     log.fatal(`the replica did not stop within ${seconds} s, so it exits now; check whether its disk hangs`)
