@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { decodeHandshake, encodeHandshake, HANDSHAKE_BYTES } from '@skep/wire/bittorrent/peer-wire.ts'
-import { createTorrent } from '../session/create/create.ts'
+import { createTorrent } from '../create/create.ts'
 import { SharedDiskResources } from '../storage/io/disk.ts'
 import { openPeerManager, type PeerManager } from './peer-manager.ts'
 

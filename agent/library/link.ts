@@ -4,8 +4,8 @@ import { addressesForHost } from '@skep/runtime/addresses.ts'
 import type { PublishResult } from '@skep/wire/agent/control.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
+import { audienceOf, trackerHostsOf } from '../handlers/publish.ts'
 import type { SessionContext } from '../session/context.ts'
-import { audienceOf, trackerHostsOf } from '../session/publish.ts'
 import { requireMagnet } from '../session/sources.ts'
 
 /** Limits the size of the QR code on a machine with many interfaces. */

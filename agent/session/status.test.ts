@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { layOutFiles } from './create/info.ts'
+import { layOutFiles } from '../create/info.ts'
 import { estimateSecondsLeft, torrentRow } from './status.ts'
 
 test('the padding of small files does not count as bytes that are left', () => {

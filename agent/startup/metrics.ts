@@ -4,9 +4,9 @@
 import { type Metric, PROCESS_METRICS } from '@skep/runtime/prometheus.ts'
 import type { TorrentState } from '@skep/wire/agent/control.ts'
 import { REACHABILITY_STATES } from '@skep/wire/agent/reachability.ts'
+import type { Datasets } from '../datasets/datasets.ts'
+import type { CommandHandler } from '../handlers/handlers.ts'
 import type { SessionContext } from '../session/context.ts'
-import type { Datasets } from '../session/datasets/datasets.ts'
-import type { CommandHandler } from '../session/handlers.ts'
 
 const TORRENT_STATES: readonly TorrentState[] = [
   'metadata',

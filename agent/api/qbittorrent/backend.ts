@@ -3,7 +3,7 @@
 
 import type { Logger } from '@skep/runtime/log.ts'
 import { type CommandInput, type Results, readCommand, type TorrentRow } from '@skep/wire/agent/control.ts'
-import type { CommandHandler } from '../../session/handlers.ts'
+import type { CommandHandler } from '../../handlers/handlers.ts'
 import type { ControlPortCommandName } from '../../session/state/controlled-agent.ts'
 import { ApiError, type Form } from './form.ts'
 

@@ -5,7 +5,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Logger } from '@skep/runtime/log.ts'
 import { MAX_CONTROL_MESSAGE_BYTES } from '@skep/wire/agent/control-socket.ts'
-import type { CommandHandler } from '../../session/handlers.ts'
+import type { CommandHandler } from '../../handlers/handlers.ts'
 import { CommandError } from '../../session/state/command-error.ts'
 import type { AccessControl } from '../auth/access.ts'
 import type { Principal } from '../auth/devices.ts'

@@ -4,7 +4,7 @@
 import type { Category, FileRow, PeerRow, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
 import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, hasAllWantedData, seedingSecondsOf, shareRatioOf } from '@skep/wire/agent/seeding.ts'
-import type { CommandHandler } from '../../session/handlers.ts'
+import type { CommandHandler } from '../../handlers/handlers.ts'
 import { parsePeerAddress } from '../../session/state/priorities.ts'
 import { countSetBits } from '../../torrent/state/bitfield.ts'
 

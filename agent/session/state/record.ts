@@ -98,7 +98,7 @@ const TorrentRecord = v.object({
   verifying: flag,
   /** Set for a torrent from --publish-dir, whose files the agent never changes. Otherwise null. */
   origin: orNull(PublishDirOrigin),
-  /** Set for a torrent that belongs to a dataset (agent/session/datasets). Otherwise null. */
+  /** Set for a torrent that belongs to a dataset (agent/datasets). Otherwise null. */
   datasetRole: orNull(v.picklist(['version', 'source'])),
   /**
    * Custom paths below `folder`, by file index, which replace the torrent's own file names when it first

@@ -7,8 +7,8 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { type CreatedTorrent, createTorrent } from '@skep/agent/create/create.ts'
 import { openPeerManager, type PeerManager } from '@skep/agent/engine/peer-manager.ts'
-import { type CreatedTorrent, createTorrent } from '@skep/agent/session/create/create.ts'
 import { SharedDiskResources } from '@skep/agent/storage/io/disk.ts'
 import { Libtorrent, type LibtorrentOptions, TCP_ONLY } from '@skep/testing/harness/libtorrent.ts'
 import {

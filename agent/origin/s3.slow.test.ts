@@ -12,7 +12,7 @@ import { freePort } from '@skep/testing/harness/ports.ts'
 import { startProgram } from '@skep/testing/harness/processes.ts'
 import { installCondaProgram } from '@skep/testing/tools/conda.ts'
 import { AwsClient } from 'aws4fetch'
-import { makeTempDir } from '../../test/running-agent.case.ts'
+import { makeTempDir } from '../test/running-agent.case.ts'
 import { newFetch } from './fetch.case.ts'
 import { encodePath } from './listing.ts'
 

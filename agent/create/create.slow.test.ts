@@ -11,8 +11,8 @@ import { type TestContext, test } from 'node:test'
 import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
-import { hash } from '../../storage/io/hashing/hash.ts'
-import { HashPool } from '../../storage/io/hashing/pool.ts'
+import { hash } from '../storage/io/hashing/hash.ts'
+import { HashPool } from '../storage/io/hashing/pool.ts'
 import { createTorrent } from './create.ts'
 
 const RANDOM_FOLDER_COUNT = 12

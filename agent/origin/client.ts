@@ -6,14 +6,14 @@ import { finished } from 'node:stream/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatasetFailure } from '@skep/wire/agent/datasets.ts'
 import type { OriginOptions } from '@skep/wire/agent/origin.ts'
-import type { AddressPolicy } from '../../network/address-policy.ts'
+import type { AddressPolicy } from '../network/address-policy.ts'
 import {
   describeFetchError,
   ForbiddenAddressError,
   openFollowingRedirects,
   parseRetryAfterSeconds,
-} from '../../network/fetch.ts'
-import { type HttpsProxy, openHttpsProxy } from '../../network/https-proxy.ts'
+} from '../network/fetch.ts'
+import { type HttpsProxy, openHttpsProxy } from '../network/https-proxy.ts'
 
 /** A request fails if the origin sends nothing for this long. */
 const IDLE_TIMEOUT_MS = 30_000

@@ -12,22 +12,27 @@ import type {
 } from '@skep/wire/agent/control.ts'
 import { isOriginUrl } from '@skep/wire/agent/origin.ts'
 import { shareableUrl, withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
+import { createTorrent } from '../create/create.ts'
 import type { TransferTotals } from '../engine/peer-manager.ts'
+import { tiersByAnnounceUrl } from '../session/policy/tracker-edits.ts'
+import type { Session } from '../session/session.ts'
+import { resolveTorrentSource } from '../session/sources.ts'
+import { CommandError } from '../session/state/command-error.ts'
+import type {
+  CommandResult,
+  ControlledAgent,
+  MediaFile,
+  SessionCommand,
+} from '../session/state/controlled-agent.ts'
+import { parsePeerAddress } from '../session/state/priorities.ts'
+import type { PublishDirOrigin } from '../session/state/record.ts'
+import { summarizeKeptFiles } from '../session/status.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
-import { createTorrent } from './create/create.ts'
 import { exportForSharing } from './export.ts'
 import { importTorrent } from './import.ts'
 import { assignCategory, defaultFolderOf, editTrackers, removeCategory, replacePasskey } from './organize.ts'
-import { tiersByAnnounceUrl } from './policy/tracker-edits.ts'
 import { publishPath } from './publish.ts'
-import type { Session } from './session.ts'
-import { resolveTorrentSource } from './sources.ts'
-import { CommandError } from './state/command-error.ts'
-import type { CommandResult, ControlledAgent, MediaFile, SessionCommand } from './state/controlled-agent.ts'
-import { parsePeerAddress } from './state/priorities.ts'
-import type { PublishDirOrigin } from './state/record.ts'
-import { summarizeKeptFiles } from './status.ts'
 
 type CommandOf<C extends SessionCommand['command']> = Extract<SessionCommand, { command: C }>
 type DatasetCommand = CommandOf<'datasets' | 'dataset-set' | 'dataset-remove'>
@@ -274,7 +279,7 @@ export class CommandHandler implements ControlledAgent {
     }
     const downloadDir = await allowedPaths.resolveDestination(settingsStore.settings.downloadDir)
     await allowedPaths.boundary.requireDisk(downloadDir)
-    const { downloadForPublishing } = await import('./origin/publish.ts')
+    const { downloadForPublishing } = await import('../origin/publish.ts')
     let reported = 0
     const { commit, unusedPatterns, ...downloaded } = await downloadForPublishing(
       command,

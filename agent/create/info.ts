@@ -10,7 +10,7 @@ import {
   treeHeightFor,
   treeWidthFor,
 } from '@skep/wire/bittorrent/merkle.ts'
-import { hash } from '../../storage/io/hashing/hash.ts'
+import { hash } from '../storage/io/hashing/hash.ts'
 import type { SourceFile } from './files.ts'
 
 export type TorrentVersion = 'v1' | 'v2' | 'hybrid'

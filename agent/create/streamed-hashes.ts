@@ -5,8 +5,8 @@ import { createHash, type Hash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { LEAF_BYTES, merkleRoot, NODE_BYTES, treeWidthFor } from '@skep/wire/bittorrent/merkle.ts'
-import { FileLayout } from '../../storage/fs/layout.ts'
-import { hash, hashLeaves } from '../../storage/io/hashing/hash.ts'
+import { FileLayout } from '../storage/fs/layout.ts'
+import { hash, hashLeaves } from '../storage/io/hashing/hash.ts'
 import { defaultPieceLengthFor, findPieceLengthError, layOutFiles, type TorrentVersion } from './info.ts'
 
 /** The limit on the bytes that wait for an earlier file in their piece. Only v1 pieces span files. */

@@ -7,9 +7,9 @@ import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import type { Logger } from '@skep/runtime/log.ts'
+import { isHiddenOrSystemFile, listSourceFiles } from '../../create/files.ts'
+import type { PublishDirOrigin, TorrentRecord } from '../../session/state/record.ts'
 import { isWithin } from '../../storage/fs/mount-points.ts'
-import { isHiddenOrSystemFile, listSourceFiles } from '../create/files.ts'
-import type { PublishDirOrigin, TorrentRecord } from '../state/record.ts'
 
 /**
  * Minimum interval between scans, in milliseconds. An entry that is the same in two consecutive scans counts

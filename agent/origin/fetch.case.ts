@@ -5,8 +5,8 @@ import { join, relative } from 'node:path'
 import type { TestContext } from 'node:test'
 import { Origin } from '@skep/testing/origin.ts'
 import type { HttpSource } from '@skep/wire/agent/datasets.ts'
-import { newAddressPolicy } from '../../network/address-policy.ts'
-import { makeTempDir } from '../../test/running-agent.case.ts'
+import { newAddressPolicy } from '../network/address-policy.ts'
+import { makeTempDir } from '../test/running-agent.case.ts'
 import { type FetchOptions, OriginFetch } from './fetch.ts'
 
 export async function startOrigin(t: TestContext): Promise<Origin> {

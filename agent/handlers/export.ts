@@ -6,8 +6,8 @@ import { type Bencode, decodeMembers, encode } from '@skep/wire/bittorrent/benco
 import { type Contents, sizeOf } from '@skep/wire/bittorrent/contents.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
-import { readStoredMetadata, STORED_TORRENT_PARSE_LIMITS } from './sources.ts'
-import type { TorrentRecord } from './state/record.ts'
+import { readStoredMetadata, STORED_TORRENT_PARSE_LIMITS } from '../session/sources.ts'
+import type { TorrentRecord } from '../session/state/record.ts'
 
 const TRACKER_BENCODE_KEYS = ['announce', 'announce-list']
 /** The top-level fields that describe the content. All others can contain a passkey. */

@@ -11,12 +11,12 @@ import { copyFile, link, mkdir, open, readdir, rename, rm, rmdir, unlink } from 
 import { dirname, join, sep } from 'node:path'
 import { mapConcurrently } from '@skep/runtime/concurrency.ts'
 import type { ContentFile, Contents } from '@skep/wire/bittorrent/contents.ts'
-import { fsyncDirectory } from '../../storage/fs/atomic-write.ts'
-import { exists, sameInode, statRegularFile, statRegularFiles } from '../../storage/fs/file-state.ts'
-import type { ClaimSpace } from '../../storage/fs/free-space.ts'
-import { makeFolder, makePrivateFolder } from '../../storage/fs/state-files.ts'
-import { preferredFilePaths } from '../../storage/ownership/place.ts'
-import type { TorrentHandle } from '../torrent-handle.ts'
+import type { TorrentHandle } from '../session/torrent-handle.ts'
+import { fsyncDirectory } from '../storage/fs/atomic-write.ts'
+import { exists, sameInode, statRegularFile, statRegularFiles } from '../storage/fs/file-state.ts'
+import type { ClaimSpace } from '../storage/fs/free-space.ts'
+import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
+import { preferredFilePaths } from '../storage/ownership/place.ts'
 
 export const STORE_DIR_NAME = '.store'
 const INFO_HASH_PATTERN = /^[0-9a-f]{40}$/

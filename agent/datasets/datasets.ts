@@ -9,10 +9,10 @@ import {
   MAX_DATASETS,
 } from '@skep/wire/agent/datasets.ts'
 import * as v from 'valibot'
-import { type ClaimSpace, createSpaceClaims } from '../../storage/fs/free-space.ts'
-import { readFileIfExists } from '../../storage/fs/state-files.ts'
-import type { Session } from '../session.ts'
-import { CommandError } from '../state/command-error.ts'
+import type { Session } from '../session/session.ts'
+import { CommandError } from '../session/state/command-error.ts'
+import { type ClaimSpace, createSpaceClaims } from '../storage/fs/free-space.ts'
+import { readFileIfExists } from '../storage/fs/state-files.ts'
 import { Dataset, STATE_FILE_NAME } from './dataset.ts'
 import { listNames, STORE_DIR_NAME } from './files.ts'
 

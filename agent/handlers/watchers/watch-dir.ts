@@ -6,10 +6,10 @@ import { readdir, readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { splitLinks } from '@skep/wire/bittorrent/source-list.ts'
+import type { Session } from '../../session/session.ts'
+import { parseMagnetLink, readTorrent, type TorrentSource } from '../../session/sources.ts'
 import { makeFolder } from '../../storage/fs/state-files.ts'
 import { renameWithoutOverwriting } from '../../storage/guard/transfer.ts'
-import type { Session } from '../session.ts'
-import { parseMagnetLink, readTorrent, type TorrentSource } from '../sources.ts'
 
 /** Polling interval in milliseconds. Polling also works on file systems without change notifications. */
 const POLL_INTERVAL_MS = 1000

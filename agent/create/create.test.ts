@@ -6,7 +6,7 @@ import { chmodSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync }
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, test } from 'node:test'
-import { HashPool } from '../../storage/io/hashing/pool.ts'
+import { HashPool } from '../storage/io/hashing/pool.ts'
 import { type CreatedTorrent, type CreateTorrentOptions, createTorrent } from './create.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'skep-making-'))

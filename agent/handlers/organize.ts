@@ -3,18 +3,18 @@
 import { join } from 'node:path'
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import type { Command, KeptFile, KeptFiles, PasskeyReplaced, TrackerList } from '@skep/wire/agent/control.ts'
-import { isSourceAllowed } from '../torrent/state/private-sources.ts'
-import type { SessionContext } from './context.ts'
+import type { SessionContext } from '../session/context.ts'
 import {
   applyTrackerEdit,
   type TrackerEdit,
   tiersByAnnounceUrl,
   withReplacedPasskey,
-} from './policy/tracker-edits.ts'
-import type { Session } from './session.ts'
-import { CommandError } from './state/command-error.ts'
-import { summarizeKeptFiles, trackerRows } from './status.ts'
-import type { TorrentHandle } from './torrent-handle.ts'
+} from '../session/policy/tracker-edits.ts'
+import type { Session } from '../session/session.ts'
+import { CommandError } from '../session/state/command-error.ts'
+import { summarizeKeptFiles, trackerRows } from '../session/status.ts'
+import type { TorrentHandle } from '../session/torrent-handle.ts'
+import { isSourceAllowed } from '../torrent/state/private-sources.ts'
 
 /** Number of torrents whose passkey is replaced concurrently. */
 const CONCURRENT_REPLACEMENTS = 16

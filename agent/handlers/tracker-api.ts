@@ -10,8 +10,8 @@ import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
 import { hostPortOf } from '../network/address-policy.ts'
-import type { SessionContext } from './context.ts'
-import type { Session } from './session.ts'
+import type { SessionContext } from '../session/context.ts'
+import type { Session } from '../session/session.ts'
 
 const TRACKER_API_PATH_PREFIX = '/skep.tracker.v1.Tracker/'
 const API_CALL_TIMEOUT_MS = 10_000
