@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { importsOf, projectFiles, ROOT } from './project-files.ts'
 
 const PURE_MODULE_PATTERN =
-  /^(lib\/wire|tracker\/(swarm|announce\/ratelimit)|agent\/(torrent|network\/utp)|operator\/(api|plan|resources)|pwa\/model)\//
+  /^(lib\/wire|tracker\/(swarm|announce\/ratelimit)|agent\/(torrent|network\/utp)|operator\/(api|plan|resources)|pwa\/model)\/|^agent\/session\/plan\.ts/
 
 /** The folders of each program from top to bottom, as its README describes them. */
 const LAYERS = {

@@ -18,6 +18,7 @@ import type { Session } from '../session/session.ts'
 import { readTorrent, type TorrentSource } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
 import { errorOfProblem } from '../session/state/errors.ts'
+import { progressOf } from '../session/status.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { awaitFileClock } from '../storage/fs/file-state.ts'
 import { type ClaimSpace, isDiskFullError } from '../storage/fs/free-space.ts'
@@ -43,7 +44,7 @@ function failureOf(error: Error): DatasetFailure {
 }
 
 function isSeeding(torrent: TorrentHandle | undefined): torrent is TorrentHandle {
-  return torrent?.toStatusRow().state === 'seeding'
+  return torrent?.state === 'seeding'
 }
 
 export class Dataset {
@@ -205,8 +206,7 @@ export class Dataset {
       return
     }
     this.pendingTorrent = null
-    const { problem } = version
-    const { state, leftBytes } = version.toStatusRow()
+    const { problem, state } = version
     if (state === 'downloading' || state === 'failed') this.visible = null
     if (state === 'failed') {
       // Start again from the files that are intact. The operator sends the .torrent file again.
@@ -215,7 +215,7 @@ export class Dataset {
     }
     try {
       // During a check, the missing bytes are unknown, and the previous claim stays.
-      if (state !== 'checking') await this.claimSpace(infoHash, leftBytes)
+      if (state !== 'checking') await this.claimSpace(infoHash, progressOf(version).leftBytes)
     } catch (error) {
       await this.session.pause([version])
       // A running fetch uses the space instead, and reports its own failure.
@@ -242,10 +242,10 @@ export class Dataset {
    * delay of an hour.
    */
   private retryFailedAnnounce(version: TorrentHandle): void {
-    const isFailing = version.trackerStatuses().every(({ state }) => state === 'failing')
+    const isFailing = version.swarm.trackerStatuses().every(({ state }) => state === 'failing')
     if (!isFailing || performance.now() < this.announceRetriedAtMs + RETRY_DELAY_MS) return
     this.announceRetriedAtMs = performance.now()
-    version.announceNow()
+    version.swarm.announceNow()
   }
 
   private async startDownload(infoHash: string, torrent: TorrentSource): Promise<void> {
@@ -355,7 +355,7 @@ export class Dataset {
           },
           { hashingStartedAtMs },
         )
-        await this.versionOf(infoHash)?.startOrStopAsConfigured()
+        await this.versionOf(infoHash)?.whenIdle()
       }
       update({ infoHash, commit, unusedPatterns: unusedPatterns?.slice(0, MAX_UNUSED_PATTERNS) })
     })

@@ -75,7 +75,7 @@ export async function fetchSource(
 }
 
 async function knownFilesOf(version: TorrentHandle) {
-  const decoded = decode((await version.torrentFile()).bytes, STORED_TORRENT_PARSE_LIMITS)
+  const decoded = decode(version.torrentFile().bytes, STORED_TORRENT_PARSE_LIMITS)
   const comment = decoded.ok && decoded.value instanceof Map ? decoded.value.get('comment') : undefined
   const text = comment instanceof Uint8Array ? Buffer.from(comment).toString() : ''
   const parsed = v.safeParse(commentSchema, text)

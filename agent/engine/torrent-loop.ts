@@ -44,6 +44,8 @@ export type TorrentRunOptions = StoreOptions & {
   readonly filePriorities?: readonly number[] | null
   /** The finished metadata download, whose peer connections the torrent takes over. */
   readonly magnet?: MetadataDownload | null
+  /** The torrent's run whose files are closed. It keeps its peers, and its other options. */
+  readonly suspended?: TorrentRun | null
   /** Piece layers from a v2 .torrent file (see `Metainfo`). Missing layers are requested from peers. */
   readonly pieceLayers?: ReadonlyMap<string, Uint8Array> | undefined
   /** Web seed URLs (BEP 19) and the policy for which addresses they may reach. */
@@ -77,12 +79,14 @@ export class TorrentRun extends Swarm implements PeerOwner {
   private readonly effects: TorrentEffects
   readonly torrent: Torrent
   readonly webSeeds: WebSeeds | null
-  private readonly store: TorrentStore
-  /** True if another program has changed or removed a file. The torrent must be closed and opened again. */
+  private store: TorrentStore
+  /** False from `closeFiles` until the files are opened again. The peers stay connected meanwhile. */
+  areFilesOpen = true
+  /** True if another program has changed or removed a file. The files must be closed and opened again. */
   hasChangedFiles = false
   private completionSaveCount = 0
   /**
-   * Callbacks of media streams. They run when a piece is verified, loaded or lost, and when the run stops.
+   * Callbacks of media streams. They run when a piece is verified, loaded or lost, and when the files close.
    */
   readonly mediaStreamWakeups = new Set<() => void>()
   /** Per-address rate limiters. An entry exists while the address is connected or has a limit. */
@@ -90,7 +94,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
 
   /** The BEP 52 hash exchange, or null for a v1 torrent. */
   private readonly hashExchange: HashExchange | null
-  private readonly roots: PieceRoots | null
+  readonly roots: PieceRoots | null
 
   constructor(options: TorrentRunOptions, resources: SharedTorrentResources, store: TorrentStore) {
     const { v2PieceRoots = null } = options
@@ -109,8 +113,8 @@ export class TorrentRun extends Swarm implements PeerOwner {
           this.handleEvent({ kind: 'block-hashes', piece, hashes: truncateLeafHashes(hashes, blocks) })
         },
         readLeafHashes: async (piece) =>
-          this.hasPiece(piece)
-            ? await store.leafHashes(piece, v2PieceRoots.fileBytesInPiece(piece)).catch(() => null)
+          this.areFilesOpen && this.hasPiece(piece)
+            ? await this.store.leafHashes(piece, v2PieceRoots.fileBytesInPiece(piece)).catch(() => null)
             : null,
       })
     this.contents = options.contents
@@ -177,10 +181,30 @@ export class TorrentRun extends Swarm implements PeerOwner {
     this.stopNewConnections()
     for (const connection of [...this.connections.values()]) connection.close('the torrent stopped')
     this.webSeeds?.stop()
+    await this.closeFiles()
+  }
+
+  /** Pauses all transfers and closes the files, so that they can be moved or checked. */
+  async closeFiles(): Promise<void> {
+    if (!this.areFilesOpen) return
+    this.areFilesOpen = false
+    this.handleEvent({ kind: 'pause' })
+    for (const connection of this.connections.values()) connection.detachFromStore()
     for (const changed of this.mediaStreamWakeups) changed()
     const closed = this.store.close()
     this.roots?.cancelWaiting()
     await closed
+    // The store finishes the writes that have begun, but no longer reports them.
+    if (!this.torrent.hasAllPieces && this.store.missingPieceCount === 0) this.events.onAllDownloaded?.()
+  }
+
+  /** Takes the store that replaces the closed one. The torrent stays paused. */
+  attachStore(store: TorrentStore): void {
+    this.store = store
+    if (this.roots) this.roots.isWaitingCanceled = false
+    this.handleEvent({ kind: 'reopened', have: store.have })
+    this.areFilesOpen = true
+    for (const connection of this.connections.values()) connection.detachFromStore()
   }
 
   /** True if all wanted pieces are downloaded and their files have been verified on disk. */
@@ -211,12 +235,12 @@ export class TorrentRun extends Swarm implements PeerOwner {
     // The store retries a failed save, and a full data directory must not hold back the download.
     await this.store.saveResumeData().catch(() => {})
     this.completionSaveCount--
-    if (!this.isStopped) this.reportIfComplete()
+    this.reportIfComplete()
   }
 
   /** Reports completion if all wanted pieces are downloaded and their files have been verified on disk. */
   reportIfComplete(): void {
-    if (this.isComplete) this.events.onComplete()
+    if (this.areFilesOpen && this.isComplete) this.events.onComplete()
   }
 
   // The following methods are called by peer connections.
@@ -256,7 +280,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   loadBlockIntoCache(piece: number, begin: number, length: number): void {
-    this.store.loadBlockIntoCache(piece, begin, length)
+    if (this.areFilesOpen) this.store.loadBlockIntoCache(piece, begin, length)
   }
 
   returnBorrowedBlock(bytes: Uint8Array): void {
@@ -435,12 +459,13 @@ export class TorrentRun extends Swarm implements PeerOwner {
   private onWantedPiecesDownloaded(): void {
     for (const connection of this.connections.values())
       sendExtendedHandshake(connection, this.resources.localIdentity, this.contents, true)
-    if (this.torrent.hasAllPieces) this.events.onAllDownloaded?.()
+    // Pieces that a check has found were not downloaded.
+    if (this.areFilesOpen && this.torrent.hasAllPieces) this.events.onAllDownloaded?.()
     this.reportIfComplete()
   }
 }
 
-/** Checks the torrent's files, then starts its event loop and accepts peers. */
+/** Checks the torrent's files, then starts its event loop and accepts peers, or continues `suspended`. */
 export async function openTorrentRun(
   options: TorrentRunOptions,
   resources: SharedTorrentResources,
@@ -482,11 +507,14 @@ export async function openTorrentRun(
     onCompleteFilesChecked: () => void run?.saveAndReportIfComplete(),
     setMaxPartialPieces: (pieces) => handleEvent({ kind: 'buffers', pieces }),
   }
-  const { contents, pieceLayers = new Map(), folder } = options
-  const roots =
-    contents.infoHashV2 === null ? {} : { v2PieceRoots: new PieceRoots(contents, pieceLayers, hash) }
-  const store = await openStore(contents, folder, resources.disk, events, { ...options, ...roots })
-  run = new TorrentRun({ ...options, ...roots }, resources, store)
+  const { contents, pieceLayers = new Map(), folder, suspended } = options
+  const v2PieceRoots =
+    contents.infoHashV2 && (suspended?.roots ?? new PieceRoots(contents, pieceLayers, hash))
+  if (v2PieceRoots) options = { ...options, v2PieceRoots }
+  if (suspended) suspended.hasChangedFiles = false
+  const store = await openStore(contents, folder, resources.disk, events, options)
+  suspended?.attachStore(store)
+  run = suspended ?? new TorrentRun(options, resources, store)
   for (const event of earlyEvents) run.handleEvent(event)
   for (const [piece, blocks] of store.partial) run.handleEvent({ kind: 'partial', piece, blocks })
   try {
@@ -495,7 +523,8 @@ export async function openTorrentRun(
     await run.stop()
     throw error
   }
-  resources.connectionManager.register(run)
+  if (suspended) run.handleEvent({ kind: 'resume' })
+  else resources.connectionManager.register(run)
   if (options.magnet) run.adoptConnections(options.magnet)
   return run
 }

@@ -26,7 +26,8 @@ import type {
 } from '../session/state/controlled-agent.ts'
 import { parsePeerAddress } from '../session/state/priorities.ts'
 import type { PublishDirOrigin } from '../session/state/record.ts'
-import { summarizeKeptFiles } from '../session/status.ts'
+import { detailsOf, summarizeKeptFiles } from '../session/status.ts'
+import { streamableFileOf } from '../session/stream-reader.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
 import { exportForSharing } from './export.ts'
@@ -122,11 +123,13 @@ export class CommandHandler implements ControlledAgent {
   }
 
   getTorrentDetails(infoHash: string, parts: readonly DetailsPart[]): Details | null {
-    return this.session.torrents.get(infoHash)?.details(parts) ?? null
+    const entry = this.session.torrents.get(infoHash)
+    return entry ? detailsOf(entry, parts) : null
   }
 
   openMediaFile(infoHash: string, file: number): MediaFile | null {
-    return this.session.torrents.get(infoHash)?.streamableFile(file) ?? null
+    const entry = this.session.torrents.get(infoHash)
+    return entry ? streamableFileOf(entry, file) : null
   }
 
   /**
@@ -178,9 +181,9 @@ export class CommandHandler implements ControlledAgent {
       case 'list':
         return { agent: this.getAgentRow(), torrents: [...this.listTorrentRows()] }
       case 'show':
-        return session.requireTorrent(command.torrent).details(command.parts)
+        return detailsOf(session.requireTorrent(command.torrent), command.parts)
       case 'export':
-        return await this.exportTorrent(command)
+        return this.exportTorrent(command)
       case 'publish':
         return await this.publish(command, progress, AbortSignal.any([signal, this.options.signal]))
       case 'datasets':
@@ -200,15 +203,12 @@ export class CommandHandler implements ControlledAgent {
         await session.requireTorrent(command.torrent).setPriorities(command)
         return null
       case 'add-peers':
-        session.requireTorrent(command.torrent).connectToPeers(command.peers.map(parsePeerAddress))
+        session.requireTorrent(command.torrent).swarm.connectToPeers(command.peers.map(parsePeerAddress))
         return null
       case 'move':
         return await this.moveTorrent(command)
-      case 'rename': {
-        const entry = session.requireTorrent(command.torrent)
-        await session.waitForCrossSeeds([entry])
-        return summarizeKeptFiles(await entry.rename(command))
-      }
+      case 'rename':
+        return summarizeKeptFiles(await session.requireTorrent(command.torrent).rename(command))
       case 'import':
         return await importTorrent(session, command)
       case 'queue':
@@ -238,7 +238,7 @@ export class CommandHandler implements ControlledAgent {
         return {
           torrents: session
             .requireTorrents(command.torrents)
-            .filter((entry) => entry.announceNow())
+            .filter(({ swarm }) => swarm.announceNow())
             .map(({ record }) => record.infoHash),
         }
       case 'replace-passkey':
@@ -250,7 +250,6 @@ export class CommandHandler implements ControlledAgent {
     const { allowedPaths } = this.session
     const entry = this.session.requireTorrent(torrent)
     const destination = await allowedPaths.resolveDestination(folder)
-    await this.session.waitForCrossSeeds([entry])
     const kept = await entry.move(destination)
     await entry.updateRecord({ givenFolders: [allowedPaths.toAbsolute(folder)], autoManaged: false })
     return summarizeKeptFiles(kept)
@@ -421,16 +420,22 @@ export class CommandHandler implements ControlledAgent {
     if (torrents === undefined && peer !== undefined)
       throw new CommandError('malformed', 'a peer limit needs at least one torrent')
     if (torrents === undefined) await this.session.updateSettings({ down, up })
-    else if (peer !== undefined)
-      for (const entry of this.session.requireTorrents(torrents))
-        await entry.setPeerRateLimits(parsePeerAddress(peer), { down, up })
-    else for (const entry of this.session.requireTorrents(torrents)) await entry.setRateLimits({ down, up })
+    for (const entry of this.session.requireTorrents(torrents ?? [])) {
+      const { downLimit, upLimit } = entry.record
+      const limits = { ...(down !== undefined && { down }), ...(up !== undefined && { up }) }
+      if (peer !== undefined) await entry.updatePeerSettings(parsePeerAddress(peer), limits)
+      else
+        await entry.updateRecord({
+          downLimit: down === undefined ? downLimit : down,
+          upLimit: up === undefined ? upLimit : up,
+        })
+    }
     return null
   }
 
-  private async exportTorrent({ torrent, passkeys }: CommandOf<'export'>): Promise<CommandResult> {
+  private exportTorrent({ torrent, passkeys }: CommandOf<'export'>): CommandResult {
     const entry = this.session.requireTorrent(torrent)
-    const { contents, bytes } = await entry.torrentFile()
+    const { contents, bytes } = entry.torrentFile()
     const { name, tiers, trackers, published } = entry.record
     const personal = published
       ? withPersonalUrls(tiers, [...trackers, ...this.session.context.extraTrackerUrls])

@@ -41,7 +41,6 @@ export async function assignCategory(
   const given = defaultFolderOf(session, category, autoManaged)
   const folder = move ? await session.allowedPaths.resolveDestination(given) : null
   if (category !== null) await session.settingsStore.ensureCategory(category)
-  if (move) await session.waitForCrossSeeds(entries)
   const kept: KeptFile[][] = []
   for (const entry of entries) {
     if (folder !== null) {
@@ -71,11 +70,13 @@ export async function editTrackers(
   if (edit.replace !== undefined || edit.remove?.length || edit.add?.length)
     entry.throwIfInDataset('edit the trackers of')
   const lists = applyTrackerEdit(entry.record, extraTrackerUrls, edit)
-  if (edit.replace !== undefined || edit.remove?.length) await entry.replaceUrls(lists)
-  else if (edit.add?.length) await entry.updateRecord(lists)
+  // A private torrent must drop the peers of a tracker that it leaves (BEP 27).
+  if (edit.replace !== undefined || (edit.remove?.length && entry.swarm.isPrivate))
+    await entry.replaceUrls(lists)
+  else if (edit.remove?.length || edit.add?.length) await entry.updateRecord(lists)
   const own = tiersByAnnounceUrl(entry.record, extraTrackerUrls)
-  const shared = isSourceAllowed('other-trackers', entry.isPrivate) ? extraTrackerUrls : []
-  const running = new Map(trackerRows(entry.trackerStatuses(true), now()).map((row) => [row.url, row]))
+  const shared = isSourceAllowed('other-trackers', entry.swarm.isPrivate) ? extraTrackerUrls : []
+  const running = new Map(trackerRows(entry.swarm.trackerStatuses(true), now()).map((row) => [row.url, row]))
   const unknown = { problem: null, lastEndpoint: null, seeders: null, leechers: null, nextAt: null }
   return {
     trackers: Array.from(new Set([...own.keys(), ...shared, ...running.keys()]), (url, i) => ({

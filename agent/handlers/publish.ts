@@ -65,9 +65,9 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   // Wait until the torrent is seeding before its link is handed out.
   const entry = session.requireTorrent(infoHash)
   if (entry.record.paused && origin === null) await session.resume([entry])
-  await entry.startOrStopAsConfigured()
+  await entry.whenIdle()
   const { problem } = entry
-  if (problem !== null && entry.toStatusRow().state === 'failed')
+  if (problem !== null && entry.state === 'failed')
     throw new CommandError('impossible', `cannot seed ${path} as ${infoHash}: ${problem.message}`, {
       cause: errorOfProblem(problem),
     })

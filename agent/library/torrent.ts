@@ -9,6 +9,8 @@ import { filePrioritiesFromMagnet, peersInMagnetLink } from '../session/sources.
 import { CommandError } from '../session/state/command-error.ts'
 import { errorOfProblem } from '../session/state/errors.ts'
 import { nonPadFileIndexes } from '../session/state/priorities.ts'
+import { detailsOf } from '../session/status.ts'
+import { streamableFileOf } from '../session/stream-reader.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import type { ConflictChoice } from '../storage/ownership/inspect.ts'
 
@@ -75,18 +77,18 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
 
   /** The state of each tracker, with the error of its last announce. */
   get trackers(): readonly TrackerRow[] {
-    return this.#handle.details(['trackers']).trackers!
+    return detailsOf(this.#handle, ['trackers']).trackers!
   }
 
   /** Waits for the metadata, and returns the files. Those that are not selected have the priority `skip`. */
   async files({ signal }: Cancellable = {}): Promise<readonly TorrentFile[]> {
     await this.#until(() => this.#isReady, signal)
-    return this.#handle.details(['files']).files!
+    return detailsOf(this.#handle, ['files']).files!
   }
 
   /** Resolves when all selected files are verified and on disk. */
   async done({ signal }: Cancellable = {}): Promise<TorrentStatus> {
-    await this.#until(({ state }) => this.#isReady && (state === 'seeding' || state === 'paused'), signal)
+    await this.#until(() => this.#isReady && ['seeding', 'paused'].includes(this.#handle.state), signal)
     return this.status
   }
 
@@ -125,7 +127,7 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
     const resume = async (): Promise<void> => {
       if (handle.record.paused) await this.#session.resume([handle])
       // The torrent may be saved with an older link.
-      handle.connectToPeers(peersInMagnetLink(link))
+      handle.swarm.connectToPeers(peersInMagnetLink(link))
     }
     if (handle.contents === null) {
       await resume()
@@ -134,7 +136,7 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
     await this.#until(() => handle.contents !== null)
     const inLink = filePrioritiesFromMagnet(link, handle.contents!)
     const indexes = nonPadFileIndexes(handle.contents!)
-    const files = handle.details(['files']).files!.map((row) => {
+    const files = detailsOf(handle, ['files']).files!.map((row) => {
       const isSelected = select ? select(row) : inLink[indexes[row.file]!] !== 'skip'
       return { file: row.file, priority: isSelected ? 'normal' : 'skip', was: row.priority } as const
     })
@@ -152,23 +154,21 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
     const to = Math.min(end + 1, file.sizeBytes)
     if (!(start >= 0 && Number.isInteger(start) && Number.isInteger(to)))
       throw new RangeError(`cannot stream bytes ${start} to ${end}: expected whole numbers from 0`)
-    // The engine ends a read when it restarts the torrent, for example to check a changed file.
-    for (let at = start; at < to; ) {
-      await this.#until(({ state }) => state !== 'checking', signal)
-      for await (const chunk of this.#handle.streamableFile(file.file)!.read(at, to, signal)) {
-        at += chunk.length
-        yield chunk
-      }
+    try {
+      yield* streamableFileOf(this.#handle, file.file)!.read(start, to, signal)
+    } finally {
+      // A read that ends early throws the torrent's problem, or the reason of the signal.
+      await this.#until(() => true, signal)
     }
   }
 
-  async #until(isMet: (status: TorrentStatus) => boolean, signal?: AbortSignal): Promise<void> {
+  async #until(isMet: () => boolean, signal?: AbortSignal): Promise<void> {
     for (; ; await sleep(POLL_INTERVAL_MS)) {
       this.#ended.throwIfAborted()
       signal?.throwIfAborted()
-      const { status } = this
-      if (this.#session.torrents.get(status.infoHash) !== this.#handle)
-        throw new CommandError('unknown', `${status.name} was removed`)
+      const { infoHash, name } = this.#handle.record
+      if (this.#session.torrents.get(infoHash) !== this.#handle)
+        throw new CommandError('unknown', `${name} was removed`)
       const { problem } = this.#handle
       if (problem?.code === 'piece-hashes') continue
       if (problem !== null) {
@@ -178,7 +178,7 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
           ? cause
           : new CommandError('impossible', problem.message, { cause })
       }
-      if (isMet(status)) return
+      if (isMet()) return
     }
   }
 }

@@ -351,6 +351,12 @@ export class PeerConnection implements PeerMessages, TransportListener, Schedula
     this.onPieceLoaded(piece)
   }
 
+  /** Forgets the half-received block and the awaited read, because the torrent's store is replaced. */
+  detachFromStore(): void {
+    this.incomingBlock.abandon()
+    this.onPieceLoaded(this.uploadQueue.pieceAwaitedFromDisk)
+  }
+
   /** Resumes uploading once the awaited piece has been read from disk. */
   onPieceLoaded(piece: number): void {
     if (this.uploadQueue.pieceAwaitedFromDisk !== piece) return

@@ -9,13 +9,13 @@ import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import type { ScheduledTorrent } from '../discovery/dht/schedule.ts'
 import type { AnnounceStats } from '../discovery/trackers/tiers.ts'
 import type { TorrentAnnouncer, TrackerStatus } from '../discovery/trackers/trackers.ts'
-import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
-import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
+import type { Candidate } from '../torrent/state/events.ts'
 import { isSourceAllowed } from '../torrent/state/private-sources.ts'
 import type { SessionContext } from './context.ts'
 import type { TorrentRecord } from './state/record.ts'
 import { bytesLeftToAnnounce, transferTotalsOf } from './status.ts'
+import type { TorrentSwarm } from './torrent-swarm.ts'
 
 /** Target number of connected peers. An announce requests as many peers as are missing to reach it. */
 export const TARGET_PEER_COUNT = 50
@@ -42,28 +42,13 @@ export function recentPeersOf({ torrent }: TorrentRun): Candidate[] {
         .map(({ address, port }) => ({ address, port }))
 }
 
-/** The torrent that peers are discovered for. */
-type DiscoveryOwner = {
-  readonly record: TorrentRecord
-  readonly isPrivate: boolean
-  readonly infoHashes: readonly Uint8Array[]
-  readonly runningTorrent: TorrentRun | null
-  readonly metadataDownload: MetadataDownload | null
-  /** True while the torrent is dormant, and until it has woken. */
-  readonly wasLastDormant: boolean
-  readonly needsCompletedAnnounce: boolean
-  addCandidatePeers(source: PeerDiscoverySource, peers: readonly Candidate[]): void
-  updateRecordOrLogError(changed: Partial<TorrentRecord>): Promise<void>
-  onTrackerStatusChange(): void
-}
-
 /** What a running torrent's discovery has in common with the scrapes of a stopped torrent. */
 export type PeerDiscovery = Pick<ActiveDiscovery, 'trackerStatuses' | 'stop'> & Partial<ActiveDiscovery>
 
 /** Periodically scrapes one tracker for a paused torrent, without looking for peers. */
 export function startPeriodicScrape(
   { trackerClient, extraTrackerUrls }: SessionContext,
-  owner: DiscoveryOwner,
+  owner: TorrentSwarm,
 ): PeerDiscovery {
   const { record, infoHashes, isPrivate } = owner
   const others = isSourceAllowed('other-trackers', isPrivate) ? extraTrackerUrls : []
@@ -95,34 +80,53 @@ export function addDhtNodes(
     })
 }
 
+/** Returns the info-hashes in hex. The record's string is shared instead of copied. */
+function swarmsOf({ infoHashes, record: { infoHash } }: TorrentSwarm): string[] {
+  return infoHashes.map((bytes) => (bytes.toHex() === infoHash ? infoHash : bytes.toHex()))
+}
+
 /** Announces a torrent to all permitted sources. As a class, it needs few closures per dormant torrent. */
 export class ActiveDiscovery {
   /** In hex, because a `Uint8Array` takes five times as much memory. */
-  private readonly swarms: readonly string[]
-  readonly private: boolean
+  private swarms: readonly string[]
+  private: boolean
   private readonly context: SessionContext
-  private readonly owner: DiscoveryOwner
+  private readonly owner: TorrentSwarm
   /** The record at the `started` announce. Trackers get the bytes that were transferred since. */
   private readonly recordAtStart: TorrentRecord
   readonly announcer: TorrentAnnouncer
-  private readonly dhtTorrents: readonly ScheduledTorrent[] = []
+  private dhtTorrents: readonly ScheduledTorrent[] = []
   /** Announce tiers of the clusters discovered on the local network. */
   private localTiers: readonly (readonly string[])[] | undefined
   /** Checksums of the peers that the DHT has returned in this period, since the torrent is complete. */
   private knownDhtPeers?: { readonly period: number; readonly keys: number[] }
-  private readonly leaveClusters: (() => void) | undefined
-  private readonly leaveLsd: (() => void) | undefined
+  private leaveClusters: (() => void) | undefined
+  private leaveLsd: (() => void) | undefined
 
-  constructor(context: SessionContext, owner: DiscoveryOwner, infoHashes: readonly Uint8Array[]) {
-    const { trackerClient, dht, lsd, lanTrackerDiscovery } = context
+  constructor(context: SessionContext, owner: TorrentSwarm) {
     this.context = context
     this.owner = owner
-    const { infoHash } = owner.record
-    // The record's string is shared instead of copied.
-    this.swarms = infoHashes.map((bytes) => (bytes.toHex() === infoHash ? infoHash : bytes.toHex()))
+    this.swarms = swarmsOf(owner)
     this.private = owner.isPrivate
     this.recordAtStart = owner.record
-    this.announcer = trackerClient.addTorrent(this)
+    this.announcer = context.trackerClient.addTorrent(this)
+    this.subscribe()
+  }
+
+  /** Applies new metadata, which can make the torrent private or add an info-hash, and new trackers. */
+  onMetadata(): void {
+    const swarms = swarmsOf(this.owner)
+    const hasChanged = this.owner.isPrivate || swarms.length !== this.swarms.length
+    this.unsubscribe()
+    this.swarms = swarms
+    this.private = this.owner.isPrivate
+    this.subscribe()
+    if (hasChanged) this.announcer.reannounce(true)
+  }
+
+  private subscribe(): void {
+    const { owner } = this
+    const { dht, lsd, lanTrackerDiscovery } = this.context
     this.updateTrackers()
     if (dht !== null && isSourceAllowed('dht', this.private))
       this.dhtTorrents = this.swarms.map((swarm) =>
@@ -134,7 +138,15 @@ export class ActiveDiscovery {
         this.updateTrackers()
       })
     if (isSourceAllowed('lsd', this.private))
-      this.leaveLsd = lsd?.subscribe(infoHashes, (peers) => owner.addCandidatePeers('lsd', peers))
+      this.leaveLsd = lsd?.subscribe(this.infoHashes, (peers) => owner.addCandidatePeers('lsd', peers))
+  }
+
+  private unsubscribe(): void {
+    for (const torrent of this.dhtTorrents) this.context.dht!.unsubscribe(torrent)
+    this.leaveLsd?.()
+    this.leaveClusters?.()
+    this.dhtTorrents = []
+    this.leaveLsd = this.leaveClusters = this.localTiers = undefined
   }
 
   get infoHashes(): Uint8Array[] {
@@ -146,12 +158,12 @@ export class ActiveDiscovery {
   }
 
   get isDormant(): boolean {
-    return this.owner.wasLastDormant
+    return this.owner.isDormant
   }
 
   /** True if the torrent lacks its metadata, or lacks pieces that no peer is sending. */
   get needsPeers(): boolean {
-    const torrent = this.owner.runningTorrent?.torrent
+    const torrent = this.owner.run?.torrent
     return !(
       this.isDormant ||
       torrent?.hasAllWantedPieces ||
@@ -170,7 +182,7 @@ export class ActiveDiscovery {
       const key = crc32(address, port)
       if (keys.length < TARGET_PEER_COUNT && !keys.includes(key)) keys.push(key)
     }
-    if (keys.length > knownCount || !owner.wasLastDormant) owner.addCandidatePeers('dht', peers)
+    if (keys.length > knownCount || !owner.isDormant) owner.addCandidatePeers('dht', peers)
   }
 
   /**
@@ -211,9 +223,7 @@ export class ActiveDiscovery {
 
   /** Stops discovery. The `stopped` announces are sent in the background; agent shutdown waits for them. */
   stop(): void {
-    for (const torrent of this.dhtTorrents) this.context.dht!.unsubscribe(torrent)
-    this.leaveLsd?.()
-    this.leaveClusters?.()
+    this.unsubscribe()
     void this.announcer.stop()
   }
 
@@ -228,9 +238,9 @@ export class ActiveDiscovery {
   }
 
   stats(): AnnounceStats {
-    const { record, runningTorrent: run, metadataDownload, wasLastDormant } = this.owner
+    const { record, run, metadataDownload, isDormant } = this.owner
     const totals = transferTotalsOf(record, run)
-    const left = run === null ? (wasLastDormant ? 0 : BYTES_LEFT_IF_SIZE_UNKNOWN) : bytesLeftToAnnounce(run)
+    const left = run === null ? (isDormant ? 0 : BYTES_LEFT_IF_SIZE_UNKNOWN) : bytesLeftToAnnounce(run)
     const peerCount = run?.torrent.peers.size ?? metadataDownload?.connections.size ?? 0
     return {
       uploaded: totals.uploadedBytes - this.recordAtStart.uploadedBytes,
@@ -243,11 +253,11 @@ export class ActiveDiscovery {
   }
 
   onPeers(peers: readonly Candidate[], areSeeds?: boolean): void {
-    if (!(areSeeds && this.owner.wasLastDormant)) this.owner.addCandidatePeers('tracker', peers)
+    if (!(areSeeds && this.owner.isDormant)) this.owner.addCandidatePeers('tracker', peers)
   }
 
   onCompletedAcknowledged(): Promise<void> {
-    return this.owner.updateRecordOrLogError({ completedEvent: 'done' })
+    return this.owner.torrent.updateRecordOrLogError({ completedEvent: 'done' })
   }
 
   onTrackerStatusChange(): void {

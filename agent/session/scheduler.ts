@@ -1,14 +1,16 @@
 // Applies the queue and the seeding goals to the session's torrents, and reports their errors
 // to the error hook. The rules are in policy/queue.ts and lib/wire/agent/seeding.ts.
 
-import type { Command, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { Command } from '@skep/wire/agent/control.ts'
 import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
-import { effectiveGoal, hasAllWantedData, isGoalReached, isOnlySeed } from '@skep/wire/agent/seeding.ts'
+import { effectiveGoal, isGoalReached, isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { takeTurns } from '../discovery/turns.ts'
 import { listMountPoints, mountPointOf } from '../storage/fs/mount-points.ts'
+import { awaitsHook, hasTemporaryPaths } from './plan.ts'
 import { assignSlots, moveByOnePlace, type QueueEntry } from './policy/queue.ts'
 import type { Session } from './session.ts'
+import { progressOf, transferTotalsOf } from './status.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
 
 function queueOrderOf({ record }: TorrentHandle): number {
@@ -41,11 +43,10 @@ export class TorrentScheduler {
     const entries = this.withActiveTorrents(this.nextTurn())
     const roundMs = Math.floor((2 * torrents.size) / DORMANT_TORRENTS_PER_TICK) * 1000
     for (const entry of entries) {
-      const isDiscoverable = this.isDiscoverable(entry.peekStatusRow(), dhtNodes)
+      const isDiscoverable = this.isDiscoverable(entry, dhtNodes)
       entry.tick(nowMs, isDiscoverable, roundMs)
-      const row = entry.peekStatusRow()
-      context.hooks.reportProblem(entry, row.problem, nowMs)
-      if (entry.record.datasetRole === null) this.applySeedingRules(entry, row, isDiscoverable, nowMs)
+      context.hooks.reportProblem(entry, entry.problem?.message ?? null, nowMs)
+      if (entry.record.datasetRole === null) this.applySeedingRules(entry, isDiscoverable, nowMs)
     }
     this.applyQueue(entries)
   }
@@ -61,34 +62,36 @@ export class TorrentScheduler {
    * True if one of the torrent's trackers or the DHT responds, or if it uses neither. This also detects the
    * outage of a proxy, or of a VPN that the agent is not bound to.
    */
-  private isDiscoverable(row: TorrentRow, dhtNodes: number | null): boolean {
-    if (row.seeders !== null) return true
-    if (!row.private && dhtNodes !== null) return dhtNodes > 0
-    return row.tracker === null && (row.private || this.session.context.extraTrackerUrls.length === 0)
+  private isDiscoverable({ swarm, record }: TorrentHandle, dhtNodes: number | null): boolean {
+    if (swarm.trackerStatuses().some(({ state }) => state === 'working')) return true
+    if (!swarm.isPrivate && dhtNodes !== null) return dhtNodes > 0
+    const others = swarm.isPrivate ? [] : this.session.context.extraTrackerUrls
+    return record.tiers.length + record.trackers.length + others.length === 0
   }
 
-  private applySeedingRules(
-    entry: TorrentHandle,
-    row: TorrentRow,
-    isDiscoverable: boolean,
-    nowMs: number,
-  ): void {
-    const goal = effectiveGoal(this.session.settingsStore.settings.seedingGoal, row.goal)
+  private applySeedingRules(entry: TorrentHandle, isDiscoverable: boolean, nowMs: number): void {
+    const { record, swarm, activity, slowSeedingLimit } = entry
+    const goal = effectiveGoal(this.session.settingsStore.settings.seedingGoal, record.goal)
+    const progress = entry.state === 'seeding' && !record.forced && progressOf(entry)
     const isReached =
-      row.state === 'seeding' &&
+      progress &&
+      progress.sizeBytes > 0 &&
       this.session.context.network.isUp &&
-      isGoalReached(goal, row, entry.activity.idleSeconds(nowMs), nowMs) &&
-      !row.forced &&
-      row.sizeBytes > 0 &&
-      !entry.hasWorkAfterDownload &&
+      isGoalReached(
+        goal,
+        { ...activity, ...progress, ...transferTotalsOf(record, swarm.run) },
+        activity.idleSeconds(nowMs),
+        nowMs,
+      ) &&
+      !hasTemporaryPaths(record) &&
       // After a failed hook, the files may not have been copied elsewhere yet.
-      !(entry.record.completionHookDue && goal.action.startsWith('remove')) &&
+      !(awaitsHook(record) && (entry.executor.hook !== 'failed' || goal.action.startsWith('remove'))) &&
       // During an outage, nothing shows whether these files are the swarm's only copy.
       (isDiscoverable || goal.action !== 'remove-data') &&
-      !mayBeOnlySeed(entry.trackerStatuses())
+      !mayBeOnlySeed(swarm.trackerStatuses())
     const isSlowed = isReached && goal.action === 'slow'
     entry.setSlowSeedingLimit(isSlowed ? goal.up : null)
-    if (isReached && !(isSlowed && row.goalReached)) this.onGoalReached(entry, goal)
+    if (isReached && !(isSlowed && slowSeedingLimit !== null)) this.onGoalReached(entry, goal)
   }
 
   private onGoalReached(entry: TorrentHandle, goal: SeedingGoal): void {
@@ -109,7 +112,7 @@ export class TorrentScheduler {
    * only for those and the active torrents.
    */
   applyQueue(changed?: Iterable<TorrentHandle>): void {
-    for (const entry of this.planQueue(changed)) void entry.startOrStopAsConfigured()
+    for (const entry of this.planQueue(changed)) entry.executor.reconcile()
   }
 
   /** Makes the positions of all seeds exact, for a caller that reports them. */
@@ -157,7 +160,7 @@ export class TorrentScheduler {
       const first = to === 'top' ? queueOrderOf(all[0]!) - selected.size : queueOrderOf(all.at(-1)!) + 1
       for (const entry of all) if (selected.has(entry)) orders.set(entry, first + orders.size)
     } else
-      for (const group of Map.groupBy(all, (entry) => hasAllWantedData(entry.toStatusRow())).values()) {
+      for (const group of Map.groupBy(all, (entry) => entry.hasAllWantedData).values()) {
         // Torrents can have equal keys, which a swap would not reorder.
         let order = Number.NEGATIVE_INFINITY
         for (const [i, entry] of moveByOnePlace(group, selected, to).entries()) {
@@ -179,24 +182,23 @@ export class TorrentScheduler {
 }
 
 function queueEntryOf(entry: TorrentHandle, isDiskFull: boolean): QueueEntry {
-  const row = entry.peekStatusRow()
-  const isSeed = hasAllWantedData(row)
+  const { state, hasAllWantedData: isSeed } = entry
   const { paused, forced, completedAt, datasetRole, published } = entry.record
   // A download runs until its final check has ended and it has left the incomplete directory.
-  const isFinishing = isSeed && (entry.awaitsFinalMove || (completedAt === null && row.state === 'checking'))
+  const isFinishing = isSeed && (entry.awaitsFinalMove || (completedAt === null && state === 'checking'))
   const isProtected =
     published ||
     datasetRole !== null ||
-    (row.state === 'seeding' && isOnlySeedAtLastResponse(entry.trackerStatuses()))
+    (state === 'seeding' && isOnlySeedAtLastResponse(entry.swarm.trackerStatuses()))
   return {
     isSeed,
     needsSlot:
-      !paused && !forced && row.state !== 'failed' && !isFinishing && !isProtected && !entry.waitsForSpace,
-    mustWait: isDiskFull && !isSeed && row.state === 'queued',
+      !paused && !forced && state !== 'failed' && !isFinishing && !isProtected && !entry.waitsForSpace,
+    mustWait: isDiskFull && !isSeed && state === 'queued',
     // A seed's idle time survives a restart, so that a library does not wait for slots again.
     inactiveMs: Math.max(
       entry.activity.inactiveMs,
-      isSeed ? 1000 * entry.activity.idleSeconds(Date.now()) : 0,
+      isSeed ? 1000 * entry.activity.idleSeconds(entry.context.now()) : 0,
     ),
   }
 }

@@ -14,7 +14,9 @@ import { fullPath } from '../storage/guard/ledger.ts'
 import { encodeResumeData } from '../storage/io/resume.ts'
 import { fillLedgerWithImportedFiles, type ImportedFiles } from '../storage/ownership/import.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
+import { FileClaims } from './claims.ts'
 import type { SessionContext } from './context.ts'
+import { checkDormantFiles, scanFilesForChanges } from './file-scan.ts'
 import { TorrentScheduler } from './scheduler.ts'
 import { readStoredMetadata, type TorrentSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
@@ -24,7 +26,8 @@ import { mergeNewTrackers, mergeNewWebSeeds, RECORD_DEFAULTS, type TorrentRecord
 import type { SettingsStore, SettingsUpdate } from './state/settings.ts'
 import { type ActiveRateLimits, activeLimitsAt } from './state/speed-schedule.ts'
 import { summarizeKeptFiles } from './status.ts'
-import { TorrentHandle, type TorrentIndexes } from './torrent-handle.ts'
+import { TorrentFiles } from './torrent-files.ts'
+import { type SharedTorrentState, TorrentHandle } from './torrent-handle.ts'
 
 /** Interval at which the rate limits, the queue and the seeding goals are reevaluated, in milliseconds. */
 const TICK_INTERVAL_MS = 1000
@@ -61,7 +64,7 @@ type AddOptions = {
 
 export class Session {
   readonly torrents = new Map<string, TorrentHandle>()
-  readonly indexes: TorrentIndexes = { awake: new Set(), hybrids: new Map() }
+  readonly indexes: SharedTorrentState
   readonly settingsStore: SettingsStore
   readonly scheduler: TorrentScheduler = new TorrentScheduler(this)
   readonly allowedPaths: AllowedPaths
@@ -70,20 +73,27 @@ export class Session {
   keptFiles: readonly KeptFile[] = []
   private activeRateLimits: ActiveRateLimits
   /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
-  private readonly pendingRemovals = new Map<string, { entry: TorrentHandle; done: Promise<unknown> }>()
+  private readonly pendingRemovals = new Map<string, Promise<unknown>>()
   private readonly intervalTimers: NodeJS.Timeout[] = []
-  /**
-   * The tail of the queue of torrent removals. They run one at a time, so that each sees whether the previous
-   * one deleted the files that both torrents share.
-   */
-  private lastQueuedRemoval: Promise<unknown> = Promise.resolve()
   /** The awake torrents that the current round of `scanForChangedFiles` has not finished, last one first. */
   private torrentsToScan: TorrentHandle[] = []
   private readonly nextTurnToScan = takeTurns(this.torrents, 1)
   private fileScanTimer: NodeJS.Timeout | undefined
-  private isStopped = false
 
-  constructor(context: SessionContext, settingsStore: SettingsStore, allowedPaths: AllowedPaths) {
+  /** The simulator replaces `Files`. */
+  constructor(
+    context: SessionContext,
+    settingsStore: SettingsStore,
+    allowedPaths: AllowedPaths,
+    Files = TorrentFiles,
+  ) {
+    this.indexes = {
+      awake: new Set(),
+      hybrids: new Map(),
+      claims: new FileClaims(this.torrents),
+      Files,
+      isStopped: false,
+    }
     this.allowedPaths = allowedPaths
     this.context = context
     this.settingsStore = settingsStore
@@ -136,7 +146,7 @@ export class Session {
   private async startTorrents(entries: readonly TorrentHandle[]): Promise<void> {
     let batch: Promise<void>[] = []
     for (const entry of entries) {
-      batch.push(entry.startOrStopAsConfigured())
+      batch.push(entry.whenIdle())
       if (entry.record.completedAt !== null && batch.length < SEEDS_PER_BATCH) continue
       await awaitOrTimeOut(MAX_START_WAIT_MS * batch.length, Promise.all(batch))
       batch = []
@@ -146,23 +156,23 @@ export class Session {
   private async scanForChangedFiles(): Promise<void> {
     if (this.torrentsToScan.length === 0) this.torrentsToScan = [...this.indexes.awake].reverse()
     for (let filesLeft = FILES_PER_SCAN; filesLeft > 0 && this.torrentsToScan.length > 0; ) {
-      filesLeft -= await this.torrentsToScan.at(-1)!.scanFilesForChanges(filesLeft)
+      filesLeft -= await scanFilesForChanges(this.torrentsToScan.at(-1)!, filesLeft)
       if (filesLeft > 0) this.torrentsToScan.pop()
     }
     for (let filesLeft = FILES_PER_SCAN; filesLeft > 0; ) {
       const [entry] = this.nextTurnToScan()
       if (entry === undefined) break
-      filesLeft -= Math.max(await entry.checkDormantFiles(), MIN_FILES_PER_DORMANT_TORRENT)
+      filesLeft -= Math.max(await checkDormantFiles(entry), MIN_FILES_PER_DORMANT_TORRENT)
     }
-    if (!this.isStopped) this.fileScanTimer!.refresh()
+    if (!this.indexes.isStopped) this.fileScanTimer!.refresh()
   }
 
   private async saveTransferCounters(): Promise<void> {
-    await Promise.all(Array.from(this.indexes.awake, (entry) => entry.saveTransferCounters()))
+    await Promise.all(Array.from(this.indexes.awake, ({ swarm }) => swarm.saveTransferCounters()))
   }
 
   private async saveProgress(): Promise<void> {
-    await Promise.all(Array.from(this.torrents.values(), (entry) => entry.saveProgress())).catch(
+    await Promise.all(Array.from(this.torrents.values(), ({ swarm }) => swarm.saveProgress())).catch(
       ({ message }: Error) => this.context.log.warn(message),
     )
   }
@@ -174,8 +184,8 @@ export class Session {
   async add(found: TorrentSource, fields: NewRecord, options: AddOptions = {}): Promise<AddResult> {
     const { infoHashV1, infoHashV2, name, tiers, webSeeds, file, link } = found
     const infoHash = (infoHashV1 ?? infoHashV2!.subarray(0, INFO_HASH_BYTES)).toHex()
-    while (this.pendingRemovals.has(infoHash)) await this.pendingRemovals.get(infoHash)!.done
-    if (this.isStopped) throw agentStoppingError()
+    while (this.pendingRemovals.has(infoHash)) await this.pendingRemovals.get(infoHash)
+    if (this.indexes.isStopped) throw agentStoppingError()
     const folder = options.incompleteDir ?? fields.folder
     const record: TorrentRecord = {
       ...RECORD_DEFAULTS,
@@ -216,7 +226,7 @@ export class Session {
       throw error
     }
     this.scheduler.applyQueue([entry])
-    void entry.startOrStopAsConfigured()
+    entry.executor.reconcile()
     return { infoHash, name, known: false }
   }
 
@@ -263,7 +273,7 @@ export class Session {
     const result = { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }
     if (options.keepsExisting) return result
     // A private torrent accepts new trackers only from the user.
-    const urls = entry.isPrivate ? RECORD_DEFAULTS : found
+    const urls = entry.swarm.isPrivate ? RECORD_DEFAULTS : found
     const more = mergeNewTrackers(entry.record, added.trackers, urls.tiers)
     if (more !== null) await entry.updateRecord(more)
     const webSeeds = mergeNewWebSeeds(entry.record, found.webSeeds)
@@ -303,9 +313,8 @@ export class Session {
 
   /** Resumes torrents. Resolves once the change is saved, without waiting for them to start. */
   async resume(entries: readonly TorrentHandle[], forced = false): Promise<void> {
-    const saved = entries.map((entry) => entry.markResumed(forced))
+    const saved = entries.map((entry) => entry.resume(forced))
     this.scheduler.applyQueue(entries)
-    for (const entry of entries) void entry.startOrStopAsConfigured()
     await Promise.all(saved)
   }
 
@@ -320,17 +329,12 @@ export class Session {
       entry.throwIfInDataset('delete the data of')
     }
     for (const { record } of entries) this.torrents.delete(record.infoHash)
-    if (data)
-      this.lastQueuedRemoval = this.lastQueuedRemoval.then(() => this.waitForCrossSeeds(entries, true))
     const removals = [...new Set(entries)].map((entry) => {
       const { infoHash } = entry.record
       this.scheduler.seedsNeedingSlots.delete(entry)
-      const removal = Promise.all([entry.stopPermanently(), this.lastQueuedRemoval]).then(() =>
-        entry.remove(data, adopted),
-      )
-      this.lastQueuedRemoval = removal.catch(() => {})
-      const done = this.lastQueuedRemoval.then(() => this.pendingRemovals.delete(infoHash))
-      this.pendingRemovals.set(infoHash, { entry, done })
+      const removal = entry.remove(data, adopted)
+      const done = removal.catch(() => {}).then(() => this.pendingRemovals.delete(infoHash))
+      this.pendingRemovals.set(infoHash, done)
       return removal
     })
     await Promise.allSettled(removals)
@@ -365,32 +369,6 @@ export class Session {
   }
 
   /**
-   * Waits for the first check, move or removal of each torrent that may use files of `entries`. Until that
-   * ends, it is unknown whether the torrent needs them. Call it before moving or deleting those files. For
-   * a removal, it also checks torrents that were added paused.
-   */
-  async waitForCrossSeeds(entries: readonly TorrentHandle[], isRemoval = false): Promise<void> {
-    const lengthsOf = ({ fileManager }: TorrentHandle) =>
-      fileManager?.outline.files.map((file) => file.lengthBytes) ?? []
-    const lengths = new Set(entries.flatMap(lengthsOf))
-    const mayShare = (other: TorrentHandle) => lengthsOf(other).some((length) => lengths.has(length))
-    // Removals already run one at a time.
-    for (const { entry, done } of isRemoval ? [] : this.pendingRemovals.values())
-      if (mayShare(entry)) await done
-    for (const other of this.torrents.values()) {
-      if (isRemoval && other.isRelocating && mayShare(other)) await other.whenIdle()
-      const files = other.fileManager
-      if (files?.ledger.hasFinalPaths !== false || entries.includes(other) || !mayShare(other)) continue
-      if (!isRemoval && other.record.paused && files.ledger.files.length === 0) continue
-      if (!(await files.isNameTakenIn(await files.folderToCheck()))) continue
-      await other.whenIdle()
-      if (isRemoval && files.ledger.files.length === 0)
-        await Promise.allSettled([other.requestRecheck(), other.startOrStopAsConfigured()])
-      if (this.isStopped) throw agentStoppingError()
-    }
-  }
-
-  /**
    * Applies and saves settings. Rejects and changes nothing if the port cannot be bound or the DHT cannot
    * run. The caller checks the directories.
    */
@@ -412,7 +390,7 @@ export class Session {
   }
 
   private tick(): void {
-    if (this.isStopped) return
+    if (this.indexes.isStopped) return
     this.activeRateLimits = activeLimitsAt(this.settingsStore.settings, new Date(this.context.now()))
     this.context.peerManager.setGlobalRateLimits(this.activeRateLimits)
     this.scheduler.tick()
@@ -440,7 +418,7 @@ export class Session {
 
   /** Stops all torrents and saves their transfer counters. */
   async stop(): Promise<void> {
-    this.isStopped = true
+    this.indexes.isStopped = true
     this.context.hooks.stop()
     for (const timer of this.intervalTimers) clearInterval(timer)
     clearTimeout(this.fileScanTimer)
@@ -449,7 +427,7 @@ export class Session {
     // Save all state before the `stopped` announces of the dormant torrents compete with it.
     await Promise.all([this.saveProgress(), ...stopAll(this.indexes.awake)])
     await Promise.all(stopAll(this.torrents.values()))
-    await this.lastQueuedRemoval
+    await Promise.all(this.pendingRemovals.values())
   }
 }
 

@@ -3,19 +3,17 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { layOutFiles } from '../create/info.ts'
-import { estimateSecondsLeft, torrentRow } from './status.ts'
+import { estimateSecondsLeft, progressOf } from './status.ts'
 
 test('the padding of small files does not count as bytes that are left', () => {
   const files = [...'abcd'].map((name) => ({ path: [name], lengthBytes: 100, executable: false }))
   const contents = layOutFiles({ files, isDirectory: true }, 'small', 16_384, 'hybrid')
-  const record = { name: 'small', files: {}, tiers: [], trackers: [], downloadedBytes: 0, uploadedBytes: 0 }
+  const record = { files: {} }
   const picker = { missingWantedCount: 3, isWantedAndMissing: (piece: number) => piece > 0 }
-  for (const runningTorrent of [null, { torrent: { picker, peers: new Map() } }]) {
-    const input = { record, contents, outline: contents, runningTorrent, trackerStatuses: [], activity: {} }
-    const { leftBytes, progress } = torrentRow({
-      ...input,
-      bitfieldWhenStopped: Uint8Array.of(0x80),
-    } as never)
+  for (const run of [null, { torrent: { picker } }]) {
+    const swarm = { record, run, bitfieldWhenStopped: Uint8Array.of(0x80) }
+    const torrent = { record, contents, swarm, fileManager: { outline: contents } }
+    const { leftBytes, progress } = progressOf(torrent as never)
     assert.deepEqual([leftBytes, progress], [300, 0.25])
   }
 })

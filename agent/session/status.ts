@@ -4,6 +4,8 @@
 import { sep } from 'node:path'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import type {
+  Details,
+  DetailsPart,
   FileRow,
   KeptFile,
   KeptFiles,
@@ -18,14 +20,14 @@ import { clientNameOf } from '@skep/wire/bittorrent/peer-id.ts'
 import { type TrackerStatus, trackerOrigin } from '../discovery/trackers/trackers.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
-import type { ContentsOutline } from '../storage/guard/ledger.ts'
-import { hasBit } from '../torrent/state/bitfield.ts'
+import { fullBitfield, hasBit } from '../torrent/state/bitfield.ts'
 import type { Peer } from '../torrent/state/peer.ts'
 import { priorityOfPieces } from '../torrent/state/priorities.ts'
 import type { Torrent } from '../torrent/state/torrent.ts'
-import type { TorrentActivity } from './policy/activity.ts'
 import { nonPadFileIndexes, numericFilePriorities, unskippedFilesBytes } from './state/priorities.ts'
 import type { TorrentRecord } from './state/record.ts'
+import type { TorrentHandle } from './torrent-handle.ts'
+import type { TorrentSwarm } from './torrent-swarm.ts'
 
 /** Maximum number of partial pieces listed in a piece map. */
 const MAX_LISTED_PARTIAL_PIECES = 1000
@@ -75,75 +77,72 @@ export function transferTotalsOf(
   }
 }
 
-type TorrentRowInput = Pick<
-  TorrentRow,
-  | 'state'
-  | 'problem'
-  | 'problemCode'
-  | 'hasConflict'
-  | 'slowed'
-  | 'goalReached'
-  | 'path'
-  | 'queuePosition'
-  | 'peers'
-> & {
-  readonly record: TorrentRecord
-  readonly outline: ContentsOutline | undefined
-  /** The metadata, if the verified pieces are known. */
-  readonly contents: Contents | null
-  /** The running torrent with its peer connections, or null if it is not running. */
-  readonly runningTorrent: TorrentRun | null
-  /** Bitfield of the verified pieces when the torrent last ran, or null if it has never run. */
-  readonly bitfieldWhenStopped: Uint8Array | null
-  /** Progress from 0 to 1 while the state is `checking`. */
-  readonly checkProgress: number
-  readonly activity: TorrentActivity
-  readonly trackerStatuses: readonly TrackerStatus[]
+/** Returns the torrent's row, which is `cached` if nothing has changed. */
+export function currentRowOf(torrent: TorrentHandle, cached: TorrentRow | null): TorrentRow {
+  if (cached !== null && isAtRest(torrent, cached)) return cached
+  const row = torrentRow(torrent)
+  return Object.entries(row).every(([key, value]) => cached?.[key as keyof TorrentRow] === value)
+    ? cached!
+    : row
 }
 
-export function torrentRow(input: TorrentRowInput): TorrentRow {
-  const {
-    record,
-    outline,
-    contents,
-    runningTorrent,
-    bitfieldWhenStopped: _,
-    state,
-    checkProgress,
-    trackerStatuses,
-    activity,
-    ...fields
-  } = input
+/** True if the torrent's row changes only together with a call of its `onChange`. */
+function isAtRest(torrent: TorrentHandle, { state, peers, problem, uploadedBytes }: TorrentRow): boolean {
+  const { run, metadataDownload } = torrent.swarm
+  if (run === null) return torrent.executor.operation === null && metadataDownload === null
+  return (
+    state === 'seeding' &&
+    torrent.state === state &&
+    peers + run.torrent.peers.size === 0 &&
+    // A peer may have come and gone.
+    torrent.record.uploadedBytes + run.torrent.uploadedBytes === uploadedBytes &&
+    (torrent.problem?.message ?? null) === problem
+  )
+}
+
+/** Returns the size of the wanted files and how much of it is missing, in bytes, and the progress from 0 to 1. */
+export function progressOf(torrent: TorrentHandle): Pick<TorrentRow, 'sizeBytes' | 'leftBytes' | 'progress'> {
+  const { record, swarm, fileManager } = torrent
+  const sizeBytes = fileManager === null ? 0 : unskippedFilesBytes(fileManager.outline, record.files)
+  if (swarm.run === null && swarm.bitfieldWhenStopped === null)
+    return {
+      sizeBytes,
+      leftBytes: torrent.hasAllWantedData ? 0 : sizeBytes,
+      progress: Number(record.completedAt !== null),
+    }
+  const leftBytes = Math.min(sizeBytes, missingWantedBytes(torrent.contents!, swarm))
+  return { sizeBytes, leftBytes, progress: sizeBytes === 0 ? 1 : 1 - leftBytes / sizeBytes }
+}
+
+function torrentRow(torrent: TorrentHandle): TorrentRow {
+  const { record, swarm, fileManager, activity, state, problem, slowSeedingLimit } = torrent
+  const { run } = swarm
   let [down, up, connectedSeeds] = [0, 0, 0]
-  for (const peer of runningTorrent?.torrent.peers.values() ?? []) {
+  for (const peer of run?.torrent.peers.values() ?? []) {
     down += peer.downloadBytesPerSecond
     up += peer.uploadBytesPerSecond
     if (peer.bitfield === null) connectedSeeds++
   }
-  const sizeBytes = outline === undefined ? 0 : unskippedFilesBytes(outline, record.files)
-  const bytesLeft = contents === null ? 0 : Math.min(sizeBytes, missingWantedBytes(contents, input))
-  const known = contents !== null
-  const progress = !known
-    ? Number(record.completedAt !== null)
-    : sizeBytes === 0
-      ? 1
-      : 1 - bytesLeft / sizeBytes
+  const { sizeBytes, leftBytes, progress } = progressOf(torrent)
   const firstTrackerUrl = record.tiers[0]?.[0] ?? record.trackers[0]
-  const working = trackerStatuses.filter((tracker) => tracker.state === 'working')
+  const working = swarm.trackerStatuses().filter((tracker) => tracker.state === 'working')
   return {
     name: displayName(record.name),
     infoHash: record.infoHash,
     state,
     sizeBytes,
-    progress: state === 'checking' ? checkProgress : progress,
+    progress:
+      state === 'checking'
+        ? (torrent.executor.operation?.progress ?? run?.finalCheckProgress ?? 0)
+        : progress,
     downBytesPerSecond: Math.round(down),
     upBytesPerSecond: Math.round(up),
     seeders: working.length === 0 ? null : Math.max(...working.map(({ seeders }) => seeders)),
     leechers: working.length === 0 ? null : Math.max(...working.map(({ leechers }) => leechers)),
-    secondsLeft: state === 'downloading' ? estimateSecondsLeft(bytesLeft, down) : null,
+    secondsLeft: state === 'downloading' ? estimateSecondsLeft(leftBytes, down) : null,
     addedAt: record.addedAt,
     completedAt: record.completedAt,
-    private: outline?.private ?? false,
+    private: swarm.isPrivate,
     sequential: record.sequential,
     labels: record.labels,
     downLimit: record.downLimit,
@@ -153,8 +152,8 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     category: record.category,
     autoManaged: record.autoManaged,
     infoHashV2: record.infoHashV2,
-    totalBytes: outline?.lengthBytes ?? null,
-    leftBytes: known || record.published || record.completedAt !== null ? bytesLeft : sizeBytes,
+    totalBytes: fileManager?.outline.lengthBytes ?? null,
+    leftBytes,
     tracker: firstTrackerUrl === undefined ? null : trackerOrigin(firstTrackerUrl),
     connectedSeeds,
     forced: record.forced,
@@ -162,9 +161,49 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     seedingSeconds: activity.seedingSeconds,
     seedingSince: activity.seedingSince,
     lastActiveAt: activity.lastActiveAt,
+    problem: problem?.message ?? null,
+    problemCode: problem?.code ?? null,
+    hasConflict: state === 'failed' && fileManager?.hasConflict === true,
+    goalReached: record.stoppedByGoal || slowSeedingLimit !== null,
+    slowed: slowSeedingLimit !== null,
+    path: fileManager?.contentPath ?? null,
+    queuePosition: torrent.queueStatus.position,
+    peers: run?.torrent.peers.size ?? swarm.metadataDownload?.connections.size ?? 0,
     // With a spread at the start, V8 gives each row a hidden class of its own, which triples its size.
-    ...fields,
-    ...transferTotalsOf(record, runningTorrent),
+    ...transferTotalsOf(record, run),
+  }
+}
+
+export function detailsOf(torrent: TorrentHandle, parts: readonly DetailsPart[]): Details {
+  const { record, contents, swarm } = torrent
+  const { run } = swarm
+  const have = swarm.isDormant
+    ? fullBitfield(contents!.piecesCount)
+    : (run?.torrent.have ?? swarm.bitfieldWhenStopped)
+  return {
+    infoHash: record.infoHash,
+    ...(parts.includes('files') && { files: contents === null ? [] : fileRows(contents, have, torrent) }),
+    ...(parts.includes('peers') && { peers: run === null ? [] : peerRows(run, record) }),
+    ...(parts.includes('trackers') && {
+      trackers: trackerRows(swarm.trackerStatuses(), torrent.context.now()),
+      webSeeds: run?.webSeeds?.statusRows ?? [],
+      dht: swarm.discovery?.dhtStatus?.() ?? null,
+    }),
+    ...(parts.includes('info') &&
+      contents !== null && {
+        info: {
+          comment: contents.comment ?? '',
+          createdBy: contents.createdBy ?? '',
+          createdAt: contents.createdAtMs ?? null,
+          pathPrefix: pathPrefixOf(contents),
+          pieceLengthBytes: contents.pieceLengthBytes,
+          piecesCount: contents.piecesCount,
+        },
+      }),
+    ...(parts.includes('log') && { log: torrent.eventLog.entries }),
+    ...(parts.includes('pieces') &&
+      contents !== null &&
+      have !== null && { pieces: pieceMap(contents, run, have) }),
   }
 }
 
@@ -176,10 +215,7 @@ export function estimateSecondsLeft(bytesLeft: number, bytesPerSecond: number): 
 }
 
 /** Returns the total size of the pieces that are wanted but not yet downloaded, without their padding. */
-function missingWantedBytes(
-  contents: Contents,
-  { runningTorrent, bitfieldWhenStopped, record }: TorrentRowInput,
-): number {
+function missingWantedBytes(contents: Contents, { run, bitfieldWhenStopped, record }: TorrentSwarm): number {
   const last = contents.piecesCount - 1
   const dataBytesOf = (count: number, isMissing: (piece: number) => boolean): number => {
     const { files, pieceLengthBytes } = contents
@@ -190,34 +226,32 @@ function missingWantedBytes(
     // Only a complete download has nothing left, even if just a piece of padding is missing.
     return Math.max(1, bytes)
   }
-  if (runningTorrent !== null) {
-    const { hasAllWantedPieces, picker } = runningTorrent.torrent
+  if (run !== null) {
+    const { hasAllWantedPieces, picker } = run.torrent
     const count = hasAllWantedPieces ? 0 : picker.missingWantedCount
     return count === 0 ? 0 : dataBytesOf(count, (piece) => picker.isWantedAndMissing(piece))
   }
-  if (bitfieldWhenStopped === null) return 0
   const wanted = priorityOfPieces(contents, numericFilePriorities(contents, record.files))
-  const isMissing = (piece: number): boolean => wanted?.[piece] !== 0 && !hasBit(bitfieldWhenStopped, piece)
+  const isMissing = (piece: number): boolean => wanted?.[piece] !== 0 && !hasBit(bitfieldWhenStopped!, piece)
   let count = 0
   for (let piece = 0; piece <= last; piece++) if (isMissing(piece)) count++
   return count === 0 ? 0 : dataBytesOf(count, isMissing)
 }
 
-export function pathPrefixOf({ folder, name }: Contents): string {
+function pathPrefixOf({ folder, name }: Contents): string {
   return folder ? `${name}/` : ''
 }
 
 /** Returns a row for each file except pad files. A null `have` means that nothing is downloaded. */
-export function fileRows(
+function fileRows(
   contents: Contents,
   have: Uint8Array | null,
-  record: TorrentRecord,
-  savedPath: (file: number) => string,
+  { record, fileManager }: TorrentHandle,
 ): FileRow[] {
   return nonPadFileIndexes(contents).map((at, file) => {
     const { path, lengthBytes, offsetBytes } = contents.files[at]!
     const progress = have === null ? 0 : verifiedBytes(contents, have, offsetBytes, offsetBytes + lengthBytes)
-    const savedAs = savedPath(at).replaceAll(sep, '/')
+    const savedAs = fileManager!.relativePathOf(at).replaceAll(sep, '/')
     const originalPath = pathPrefixOf(contents) + path.join('/')
     return {
       file,
@@ -240,7 +274,7 @@ export function summarizeKeptFiles(files: readonly KeptFile[]): KeptFiles {
   }
 }
 
-export function peerRows({ torrent, connections }: TorrentRun, record: TorrentRecord): PeerRow[] {
+function peerRows({ torrent, connections }: TorrentRun, record: TorrentRecord): PeerRow[] {
   return [...torrent.peers.values()].map((peer) =>
     peerRow(peer, connections.get(peer.peerNumber), torrent, record),
   )
@@ -288,16 +322,15 @@ function peerRow(
   }
 }
 
-export function pieceMap(
+function pieceMap(
   { piecesCount, pieceLengthBytes }: Contents,
   run: TorrentRun | null,
-  have: Uint8Array | null,
-): { readonly pieces?: PieceMap } {
-  if (have === null) return {}
+  have: Uint8Array,
+): PieceMap {
   const counts = new Uint8Array(piecesCount)
   const partial = run === null ? [] : fillAvailabilityListPartial(run.torrent, counts)
   const [count, lengthBytes] = [piecesCount, pieceLengthBytes]
-  return { pieces: { count, lengthBytes, partial, have: have.toBase64(), peers: counts.toBase64() } }
+  return { count, lengthBytes, partial, have: have.toBase64(), peers: counts.toBase64() }
 }
 
 /** Writes the availability of each piece to `counts` and returns the partial pieces. */

@@ -6,6 +6,7 @@ import { crc32 } from 'node:zlib'
 import type { Command, KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
+import { readVerifiedBytes } from '../storage/closed-read.ts'
 import type { SavedTorrent } from '../storage/database/database.ts'
 import type { FileState } from '../storage/fs/file-state.ts'
 import {
@@ -50,7 +51,7 @@ export type KnownMetadata = Contents &
   Partial<Pick<Metainfo, 'pieceLayers' | 'nodes' | 'comment' | 'createdBy' | 'createdAtMs'>>
 
 /** The torrent that the files belong to. */
-type OwningTorrent = { readonly record: TorrentRecord; readonly wasLastDormant: boolean }
+type OwningTorrent = { readonly record: TorrentRecord; readonly swarm: { readonly isDormant: boolean } }
 
 export type FileRename = Pick<Extract<Command, { command: 'rename' }>, 'file' | 'name' | 'directory'>
 
@@ -84,7 +85,7 @@ export class TorrentFiles {
     if ('infoBytes' in this.outline) return this.outline
     const contents = this.cachedContents?.deref() ?? this.readContents()
     // A program that lists the files of every torrent must not bring all piece hashes back into memory.
-    if (this.owner.wasLastDormant) this.cachedContents = new WeakRef(contents)
+    if (this.owner.swarm.isDormant) this.cachedContents = new WeakRef(contents)
     else this.outline = contents
     return contents
   }
@@ -159,7 +160,7 @@ export class TorrentFiles {
   /** True if the torrent has an incomplete file at or below `path` that it would continue to write. */
   isDownloadingInto(path: string): boolean {
     const { ledger } = this
-    if (this.owner.wasLastDormant) return false
+    if (this.owner.swarm.isDormant) return false
     const { contents, verifiedBitfield } = ledger
     const { completedAt, files: priorities } = this.owner.record
     const layout = new FileLayout(contents)
@@ -258,6 +259,11 @@ export class TorrentFiles {
 
   private preferredPathsIn(root: string): Promise<string[]> {
     return preferredFilePaths(this.contents, root, this.owner.record)
+  }
+
+  /** Yields the torrent's bytes from `from` to `to` without opening it, until a piece is not on disk. */
+  async *readVerifiedBytes(from: number, to: number): AsyncIterable<Uint8Array> {
+    yield* readVerifiedBytes(await this.loadTorrentData({}), from, to)
   }
 
   /** Moves the files to the directory `root`, and returns those that also remain at the old location. */

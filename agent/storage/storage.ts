@@ -56,8 +56,6 @@ export type StoreEvents = {
   setMaxPartialPieces(pieces: number): void
 }
 
-class StoreClosedError extends Error {}
-
 /** The state found when the storage was opened, and the piece verifier. */
 export type InitialStoreState = Pick<ResumeData, 'have' | 'partial' | 'unverifiedFiles' | 'doubtProgress'> & {
   readonly doubtedFiles?: DoubtedFileStats
@@ -86,7 +84,7 @@ export class TorrentStore implements MemoryConsumer {
   private readonly closeController = new AbortController()
   /** Bitfield of the pieces that have passed a hash check since the store was opened. */
   private readonly hashedSinceOpen: Uint8Array
-  private missingPieceCount: number
+  missingPieceCount: number
   private readonly enqueueSave = limitConcurrency(1)
   private scheduledSave: { readonly atMs: number; readonly timer: NodeJS.Timeout } | null = null
   /** Number of disk operations that have failed and are being retried. */
@@ -371,13 +369,11 @@ export class TorrentStore implements MemoryConsumer {
           (reason: Error) => reason,
         )
         if (error === null) return
-        if (!(await shouldWait(error))) throw error
-        if (error instanceof FileChangedError && !this.closeController.signal.aborted)
-          this.events.onFileChanged(error.path)
+        if (!(await shouldWait(error)) || this.closeController.signal.aborted) throw error
+        if (error instanceof FileChangedError) this.events.onFileChanged(error.path)
         if (!waiting && this.retryingOperationCount++ === 0) this.events.onDiskError(problemOf(error))
         waiting = true
-        if (!(await sleepUnlessAborted(DISK_RETRY_INTERVAL_MS, this.closeController.signal)))
-          throw new StoreClosedError('the torrent was closed during a disk error')
+        if (!(await sleepUnlessAborted(DISK_RETRY_INTERVAL_MS, this.closeController.signal))) throw error
       }
     } finally {
       if (waiting && --this.retryingOperationCount === 0 && !this.closeController.signal.aborted)

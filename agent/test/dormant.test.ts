@@ -10,7 +10,10 @@ import { createTorrent } from '../create/create.ts'
 import { UtpEndpoint } from '../network/transport/utp.ts'
 import type { Session } from '../session/session.ts'
 import { parseMagnetLink, readTorrent } from '../session/sources.ts'
+import { detailsOf } from '../session/status.ts'
+import { streamableFileOf } from '../session/stream-reader.ts'
 import { TorrentHandle } from '../session/torrent-handle.ts'
+import { TorrentSwarm } from '../session/torrent-swarm.ts'
 import type { AgentConfig } from '../startup/options.ts'
 import { copyDatabase, editState } from '../storage/sim/state.ts'
 import { copyWithUserEdit, Fixture } from './ownership.case.ts'
@@ -48,7 +51,7 @@ async function startLeecher(t: TestContext, seed: Seed, config: Partial<AgentCon
   const { session } = await startTestSession(dir, config)
   const { infoHash } = await session.add(seed.source, { folder: join(dir, 'files') })
   const handle = session.requireTorrent(infoHash)
-  await handle.startOrStopAsConfigured()
+  await handle.whenIdle()
   const untilDownloaded = async (): Promise<void> => {
     await until('the download ends', TIMEOUT_MS, () => handle.toStatusRow().state === 'seeding')
     assert.deepEqual(await readFile(join(dir, 'files/film')), seed.data)
@@ -74,7 +77,7 @@ for (const [name, encryption, seedDials] of [
     const seed = await startDormantSeed(t)
     const leecher = await startLeecher(t, seed, { encryption })
     const [from, to] = seedDials ? [seed, leecher] : [leecher, seed]
-    from.handle.connectToPeers([endpointOf(to)])
+    from.handle.swarm.connectToPeers([endpointOf(to)])
     await leecher.untilDownloaded()
   })
 
@@ -83,14 +86,14 @@ test('a download reports its completion once, however soon it sleeps and wakes, 
   const { session, handle, untilDownloaded } = await startLeecher(t, seed)
   const events: string[] = []
   session.context.hooks.onEvent = (event) => events.push(event)
-  handle.connectToPeers([endpointOf(seed)])
+  handle.swarm.connectToPeers([endpointOf(seed)])
   await untilDownloaded()
   await seed.session.pause([seed.handle])
   await until('the download is dormant', TIMEOUT_MS, () => {
     handle.tick(Date.now(), true)
-    return handle.wasLastDormant
+    return handle.swarm.isDormant
   })
-  await handle.wake()
+  await handle.swarm.wake()
   await rm(handle.toStatusRow().path!)
   await until('the failure is reported', TIMEOUT_MS, () => events.includes('error'))
   assert.deepEqual(events, ['complete', 'error'])
@@ -103,7 +106,7 @@ test('a handshake over uTP wakes a dormant torrent', async (t) => {
   const endpoint = endpointOf(seed)
   await seed.session.context.peerManager.connectionManager.listen('127.0.0.1', 0)
   const dial = t.mock.method(UtpEndpoint.prototype, 'dial')
-  leecher.handle.connectToPeers([endpoint])
+  leecher.handle.swarm.connectToPeers([endpoint])
   await leecher.untilDownloaded()
   assert.ok(dial.mock.calls.some((call) => call.arguments[1] === endpoint.port))
 })
@@ -125,7 +128,7 @@ test('a version of a dataset stays open after a restart', async (t) => {
       await session.add(readTorrent(torrent.torrentFileBytes), { folder: dir, datasetRole: 'version' })
     const handle = session.requireTorrent(torrent.infoHash)
     await until('the version is seeded', TIMEOUT_MS, () => handle.toStatusRow().state === 'seeding')
-    assert.equal(handle.wasLastDormant, false)
+    assert.equal(handle.swarm.isDormant, false)
     await stop()
   }
 })
@@ -137,18 +140,26 @@ test('the DHT wakes a dormant torrent only for a peer that is new, and not the a
   const seed = await startDormantSeed(t, { config })
   // Eight subnets must agree on the address, and loopback has only one.
   seed.session.context.dht!.nodes[0]!.externalAddress = '127.0.0.1'
-  const wake = t.mock.method(seed.handle, 'wake', async () => null)
+  const wake = t.mock.method(seed.handle.swarm, 'wake', async () => null)
   const lookUp = async (): Promise<void> => {
-    seed.handle.announceNow()
-    await until('the lookup ends', TIMEOUT_MS, () => seed.handle.details(['trackers']).dht?.state === 'idle')
+    seed.handle.swarm.announceNow()
+    await until(
+      'the lookup ends',
+      TIMEOUT_MS,
+      () => detailsOf(seed.handle, ['trackers']).dht?.state === 'idle',
+    )
   }
   await lookUp()
   await lookUp()
   assert.equal(wake.mock.callCount(), 0)
   const leecher = await startLeecher(t, seed, config)
   // The leecher must not be the one that dials.
-  t.mock.method(leecher.handle, 'addCandidatePeers', () => {})
-  await until('it is announced', TIMEOUT_MS, () => leecher.handle.details(['trackers']).dht?.state === 'idle')
+  t.mock.method(leecher.handle.swarm, 'addCandidatePeers', () => {})
+  await until(
+    'it is announced',
+    TIMEOUT_MS,
+    () => detailsOf(leecher.handle, ['trackers']).dht?.state === 'idle',
+  )
   for (let i = 0; i < 3; i++) await lookUp()
   assert.equal(wake.mock.callCount(), 1)
   wake.mock.restore()
@@ -159,7 +170,7 @@ test('the DHT wakes a dormant torrent only for a peer that is new, and not the a
 
 test('a stream wakes a dormant torrent', async (t) => {
   const { handle, data } = await startDormantSeed(t)
-  const chunks = handle.streamableFile(0)!.read(0, data.length, t.signal)
+  const chunks = streamableFileOf(handle, 0)!.read(0, data.length, t.signal)
   assert.deepEqual(Buffer.concat(await Array.fromAsync(chunks)), data)
 })
 
@@ -180,7 +191,7 @@ test('a dormant torrent needs its .torrent file only to wake, and can be removed
   const { session, handle, data, path } = await startDormantSeed(t, { beforeRestart })
   const { state, sizeBytes, progress, path: contentPath } = handle.toStatusRow()
   assert.deepEqual([state, sizeBytes, progress, contentPath], ['seeding', data.length, 1, path])
-  assert.equal(await handle.wake(), null)
+  assert.equal(await handle.swarm.wake(), null)
   assert.match(handle.toStatusRow().problem!, /cannot read .*\.torrent/)
   await session.pause([handle])
   await session.remove([handle], false)
@@ -195,7 +206,7 @@ test("a dormant torrent's damaged .torrent file does not fail another torrent of
   const source = readTorrent(testTorrent('film', randomBytes(data.length)).torrentFileBytes)
   const folder = join(handle.record.folder, 'other')
   const other = session.requireTorrent((await session.add(source, { folder })).infoHash)
-  await other.startOrStopAsConfigured()
+  await other.whenIdle()
   assert.equal(other.toStatusRow().problem, null)
 })
 
@@ -236,13 +247,13 @@ test('`resume` finishes a move that `pause` has interrupted', async (t) => {
   await session.pause([handle])
   await handle.updateRecord({ folder: join(folder, 'new'), previousFolders: [folder] })
   await session.resume([handle])
-  await handle.startOrStopAsConfigured()
+  await handle.whenIdle()
   assert.deepEqual(await readFile(join(folder, 'new/film')), data)
 })
 
 test('a dormant torrent reports all of its pieces', async (t) => {
   const { handle } = await startDormantSeed(t)
-  assert.equal(handle.details(['pieces']).pieces!.have, Uint8Array.of(0b1110_0000).toBase64())
+  assert.equal(detailsOf(handle, ['pieces']).pieces!.have, Uint8Array.of(0b1110_0000).toBase64())
 })
 
 test('a dormant torrent notices that its file is gone', async (t) => {
@@ -295,8 +306,8 @@ test('with a seed limit, a tick and an `add` visit only some torrents, and the q
   const { session, folder } = await startLibrary(t, 60)
   await session.updateSettings({ queue: { maxDownloads: 1, maxSeeds: 2, stalledAfterSeconds: 3600 } })
   const all = [...session.torrents.values()]
-  await Promise.all(all.map((handle) => handle.startOrStopAsConfigured()))
-  const rows = t.mock.method(TorrentHandle.prototype, 'toStatusRow')
+  await Promise.all(all.map((handle) => handle.whenIdle()))
+  const rows = t.mock.method(TorrentHandle.prototype, 'setQueueStatus')
   const countVisited = () => new Set(rows.mock.calls.map((call) => call.this)).intersection(new Set(all)).size
   session.scheduler.tick()
   assert.ok(countVisited() <= 30, `${countVisited()} torrents were visited`)
@@ -322,7 +333,7 @@ test('a seeding goal stops dormant torrents', async (t) => {
 test('both APIs list dormant torrents as complete, and wake none', async (t) => {
   const { dir, stop } = await startLibrary(t, 3)
   await stop()
-  const wake = t.mock.method(TorrentHandle.prototype, 'wake')
+  const wake = t.mock.method(TorrentSwarm.prototype, 'wake')
   const { client, control } = await startTestAgent(dir, { qbittorrentApi: true })
   const authorization = `Bearer ${(await readFile(join(dir, 'data/control-token'), 'utf8')).trim()}`
   const get = async (path: string) =>
@@ -337,5 +348,5 @@ test('both APIs list dormant torrents as complete, and wake none', async (t) => 
   }
   await get('sync/maindata')
   const mine = new Set((await list()).map(({ infoHash }) => infoHash))
-  assert.ok(wake.mock.calls.every((call) => !mine.has((call.this as TorrentHandle).record.infoHash)))
+  assert.ok(wake.mock.calls.every((call) => !mine.has((call.this as TorrentSwarm).record.infoHash)))
 })

@@ -10,7 +10,7 @@ import {
   updateInterest,
 } from './picking/interest.ts'
 import { onHashFailure, onHashSuccess } from './smart-ban.ts'
-import { clearBit, hasBit, setBit } from './state/bitfield.ts'
+import { clearBit, countSetBits, hasBit, setBit } from './state/bitfield.ts'
 import type { TorrentEffects } from './state/events.ts'
 import type { Torrent } from './state/torrent.ts'
 
@@ -77,6 +77,19 @@ export function onPieceLost(t: Torrent, piece: number, effects: TorrentEffects):
   } else t.rebuildPicker()
   updateCompletion(t, effects)
   for (const peer of t.peers.values()) updateInterest(t, peer, effects)
+}
+
+/** Replaces the verified pieces of a paused torrent with `have`, and forgets its partial pieces. */
+export function onFilesReopened(t: Torrent, have: Uint8Array, effects: TorrentEffects): void {
+  for (const partial of [...t.inFlightPieces]) t.inFlightPieces.endPiece(partial)
+  for (let piece = 0; piece < t.contents.piecesCount; piece++)
+    if (hasBit(have, piece) && !hasBit(t.have, piece))
+      for (const peer of t.peers.keys()) effects.sendHave(peer, piece, true)
+  t.have.set(have)
+  t.verifiedPieceCount = countSetBits(have)
+  t.diskError = null
+  t.rebuildPicker()
+  updateCompletion(t, effects)
 }
 
 /** Restores a partial piece from resume data. `blocks` is a bitfield of the blocks in its buffer. */

@@ -33,7 +33,13 @@ import {
 } from './picking/requests.ts'
 import { setReaderRange } from './picking/sequential.ts'
 import { discardPartialPiece, markPieceStalled } from './picking/stalled-pieces.ts'
-import { onPieceLost, onPieceVerified, restorePartialPiece, updateCompletion } from './pieces.ts'
+import {
+  onFilesReopened,
+  onPieceLost,
+  onPieceVerified,
+  restorePartialPiece,
+  updateCompletion,
+} from './pieces.ts'
 import { addFloodPenalty, banCorruptSenders, disconnectAndBan, onUnrequestedBlock } from './smart-ban.ts'
 import type { PeerNumber, TorrentEffects, TorrentEvent } from './state/events.ts'
 import { DEFAULT_PEER_REQQ, type Peer } from './state/peer.ts'
@@ -150,6 +156,9 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
       break
     case 'pause':
       pauseTorrent(t, effects)
+      break
+    case 'reopened':
+      onFilesReopened(t, event.have, effects)
       break
     case 'resume':
       resumeTorrent(t, effects)

@@ -96,7 +96,8 @@ export type PendingAnnounce = { readonly tracker: Tracker; readonly event: Annou
 export class TrackerTiers {
   trackers: Tracker[] = []
   private completedEventState: 'none' | 'pending' | 'acknowledged' = 'none'
-  private readonly isPrivate: boolean
+  /** A magnet link turns out to be private only with its metadata. */
+  isPrivate: boolean
   private readonly randomFraction: () => number
   private readonly sharedInfo: SharedTrackerInfo
 

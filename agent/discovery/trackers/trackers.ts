@@ -283,8 +283,10 @@ export class TorrentAnnouncer {
     const stats = this.options.stats()
     const stops = this.ownAndExtraTiers.flatMap((tiers) => {
       const all = tiers.trackers.filter(({ state }) => state !== 'unusable').map(({ url }) => url)
-      const contacted = tiers.listTrackersToNotify().filter(({ url }) => url in this.latestAnnounceByUrl)
-      return contacted.map((tracker) => ({ tracker, done: this.announceStopped(tracker, all, stats) }))
+      return this.listContactedTrackers(tiers).map((tracker) => ({
+        tracker,
+        done: this.announceStopped(tracker, all, stats),
+      }))
     })
     // If the torrent restarts, its announces to every tracker wait briefly for these `stopped` announces,
     // because any tracker may be a replica with the same swarm.
@@ -314,6 +316,10 @@ export class TorrentAnnouncer {
     void Promise.all(this.inFlightAnnounces.map(({ allRequestsEnded }) => allRequestsEnded))
       .then(remove)
       .then(() => this.context.torrents.delete(this))
+  }
+
+  private listContactedTrackers(tiers: TrackerTiers): Tracker[] {
+    return tiers.listTrackersToNotify().filter(({ url }) => url in this.latestAnnounceByUrl)
   }
 
   /**
@@ -376,10 +382,18 @@ export class TorrentAnnouncer {
 
   /**
    * Replaces the trackers. Existing ones keep their schedule, except those listed in `reset` that have
-   * never succeeded. `extraTiers` are announced to independently of the torrent's own.
+   * never succeeded. Removed ones get `stopped`. `extraTiers` are announced to independently of the torrent's
+   * own.
    */
   setTiers(tiers: TieredUrls = [], extraTiers: TieredUrls = [], reset: readonly string[] = []): void {
     const ownTrackers = new Set(tiers.flat())
+    for (const list of this.ownAndExtraTiers) {
+      list.isPrivate = this.options.private
+      for (const tracker of this.listContactedTrackers(list))
+        if (!ownTrackers.has(tracker.url) && !extraTiers.flat().includes(tracker.url))
+          // A remaining tracker may be a replica of this one, and would no longer list the peer.
+          void this.announceStopped(tracker, [], this.options.stats()).then(() => this.reannounce(true))
+    }
     this.ownAndExtraTiers[0]!.setTrackers(tiers, trackerUrlError, reset)
     this.ownAndExtraTiers[1]!.setTrackers(
       extraTiers.map((urls) => urls.filter((url) => !ownTrackers.has(url))),
@@ -458,16 +472,17 @@ export class TorrentAnnouncer {
   /** Resolves with true if the announce has succeeded. */
   private async runAnnounce(tiers: TrackerTiers, announce: PendingAnnounce): Promise<boolean> {
     const { url, mayListThisPeer } = announce.tracker
+    const isObsolete = (): boolean => this.phase !== 'running' || !tiers.trackers.includes(announce.tracker)
     tiers.recordAnnounceSent(announce.tracker, performance.now())
     this.tick()
     for (const stoppingSession of this.context.stoppingSessions.findByInfoHashes(this.options.infoHashes))
       await stoppingSession.waitUntilSafeToAnnounce(url)
-    if (this.phase !== 'running') return false
+    if (isObsolete()) return false
     const isRepeat = announce.event === 'completed' && this.completedAckedUrls.includes(url)
     const event = !isRepeat ? announce.event : mayListThisPeer ? '' : 'started'
     const changesBefore = { ...this.context.changeCounts }
     const reply = await this.sendAnnounce(url, event, this.options.stats()).reply
-    if (this.phase !== 'running') return reply.kind === 'success'
+    if (isObsolete()) return reply.kind === 'success'
     tiers.recordReply(announce, reply, performance.now(), this.options.stats())
     // Repeat an announce that was in flight during a change. It had the old port, or used a dead socket.
     for (const change of ['port', 'interface'] as const)

@@ -17,12 +17,6 @@ const RANK_BY_PEER_PRIORITY: { readonly [P in PeerPriority]: PeerRank } = {
   pin: 'pinned',
 }
 
-/** A change of limits, in bytes per second. Null means unlimited, and undefined leaves a limit unchanged. */
-export type RateLimitsUpdate = {
-  readonly down?: number | null | undefined
-  readonly up?: number | null | undefined
-}
-
 const DEFAULT_PEER_SETTINGS = { priority: 'normal', down: null, up: null } as const
 
 /**
@@ -97,24 +91,20 @@ export function unskippedFilesBytes({ files }: ContentsOutline, overrides: Torre
   )
 }
 
-/** Applies a peer's settings to a running torrent. `before` holds its previous settings. */
-export function applyPeerSettings(
-  run: TorrentRun,
-  address: string,
-  settings: PeerSettings | undefined,
-  before?: PeerSettings,
-): void {
-  const { priority, down, up } = settings ?? DEFAULT_PEER_SETTINGS
-  run.setPeerRateLimits(address, { down, up })
-  run.handleEvent({ kind: 'rank', address, rank: RANK_BY_PEER_PRIORITY[priority] })
-  // Connect to a pinned peer right away. An unbanned peer must be added again, because the ban removed it.
-  const { port } = settings ?? before ?? { port: 0 }
-  const isUnbanned = before?.priority === 'ban' && priority !== 'ban'
-  if ((priority === 'pin' || isUnbanned) && port > 0) run.addPeerCandidates('manual', [{ address, port }])
-}
-
-/** Applies the saved sequential mode and peer settings to a torrent that is starting. */
-export function applySavedSettings(run: TorrentRun, record: TorrentRecord): void {
-  if (record.sequential) run.handleEvent({ kind: 'sequential', enabled: true })
-  for (const [address, settings] of Object.entries(record.peers)) applyPeerSettings(run, address, settings)
+/** Applies the settings of `record` that differ from those of `before` to a running torrent. */
+export function applySettings(run: TorrentRun, record: TorrentRecord, before: TorrentRecord): void {
+  if (record.sequential !== before.sequential)
+    run.handleEvent({ kind: 'sequential', enabled: record.sequential })
+  if (record.webSeeds !== before.webSeeds) run.webSeeds?.add(record.webSeeds)
+  for (const address in { ...before.peers, ...record.peers }) {
+    const [settings, old] = [record.peers[address], before.peers[address]]
+    if (settings === old) continue
+    const { priority, down, up } = settings ?? DEFAULT_PEER_SETTINGS
+    run.setPeerRateLimits(address, { down, up })
+    run.handleEvent({ kind: 'rank', address, rank: RANK_BY_PEER_PRIORITY[priority] })
+    // Connect to a pinned peer right away. An unbanned peer must be added again, because the ban removed it.
+    const { port } = (settings ?? old)!
+    const isUnbanned = old?.priority === 'ban' && priority !== 'ban'
+    if ((priority === 'pin' || isUnbanned) && port > 0) run.addPeerCandidates('manual', [{ address, port }])
+  }
 }

@@ -107,7 +107,10 @@ export type TorrentEvent =
   | { kind: 'disk-ready' }
   /** Sets the number of pieces that may be in memory at once, partial or waiting for the disk. */
   | { kind: 'buffers'; pieces: number }
+  /** Stops or continues all transfers. Connections stay open. */
   | { kind: 'pause' | 'resume' }
+  /** The files of a paused torrent were opened again, and have these pieces. All piece buffers are empty. */
+  | { kind: 'reopened'; have: Uint8Array }
   /** Sets file priorities: 0 skip, 1 low, 2 normal, 3 high. Null means normal for all files. */
   | { kind: 'wanted'; files: readonly number[] | null }
   /** Switches between sequential and rarest-first piece selection. */

@@ -53,7 +53,8 @@ export class PieceRoots {
   private incompleteLayerCount = 0
   /** Callbacks waiting for missing hashes. */
   private hashWaiters: (() => void)[] = []
-  private isWaitingCanceled = false
+  /** True from `cancelWaiting` until its caller resets it. */
+  isWaitingCanceled = false
 
   /** `known` holds the piece layers from a .torrent file. Invalid layers are treated as missing. */
   constructor(contents: Contents, known: ReadonlyMap<string, Uint8Array>, hash: Hash) {

@@ -49,7 +49,7 @@ export function effectiveGoal(global: SeedingGoal, own: GoalOverrides): SeedingG
 /** True if a torrent has reached one of the goal's limits. */
 export function isGoalReached(
   goal: SeedingGoal,
-  row: TorrentRow,
+  row: RatioFields & Pick<TorrentRow, 'seedingSeconds' | 'seedingSince'>,
   idleSeconds: number,
   nowMs: number,
 ): boolean {

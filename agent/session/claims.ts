@@ -1,0 +1,61 @@
+// Orders the moves and deletions of torrents that may share files. Each must see what the previous one has
+// left, and must know which other torrents use its files. Two torrents may share a file if its length occurs
+// in both.
+
+import { limitConcurrency } from '@skep/runtime/concurrency.ts'
+import type { TorrentHandle } from './torrent-handle.ts'
+
+function fileLengthsOf({ fileManager }: TorrentHandle): number[] {
+  return fileManager!.outline.files.flatMap(({ padding, lengthBytes }) => (padding ? [] : lengthBytes))
+}
+
+export class FileClaims {
+  /** Runs one removal at a time, so that removing a library needs little memory and few descriptors. */
+  readonly enqueueRemoval = limitConcurrency(1)
+  private readonly torrents: ReadonlyMap<string, TorrentHandle>
+  /** For each file length, the latest claim. It resolves at its release. */
+  private readonly latestClaims = new Map<number, Promise<void>>()
+
+  constructor(torrents: ReadonlyMap<string, TorrentHandle>) {
+    this.torrents = torrents
+  }
+
+  /** Resolves, with the function that releases the claim, once the torrent may move or delete its files. */
+  async acquire(torrent: TorrentHandle, isForDeletion: boolean): Promise<() => void> {
+    const { latestClaims } = this
+    const lengths = new Set(fileLengthsOf(torrent))
+    for (const other of this.torrents.values()) {
+      const isUnsettled =
+        other.fileManager?.ledger.hasFinalPaths === false || other.record.previousFolders.length > 0
+      if (
+        isUnsettled &&
+        other !== torrent &&
+        other.fileManager &&
+        fileLengthsOf(other).some((length) => lengths.has(length))
+      )
+        await settleFiles(other, isForDeletion)
+    }
+    const earlier = new Set(lengths.values().map((length) => latestClaims.get(length)))
+    const { promise, resolve } = Promise.withResolvers<void>()
+    for (const length of lengths) latestClaims.set(length, promise)
+    await Promise.all(earlier)
+    return () => {
+      for (const length of lengths) if (latestClaims.get(length) === promise) latestClaims.delete(length)
+      resolve()
+    }
+  }
+}
+
+/**
+ * Waits for a torrent's first check or its interrupted move. Until then, it is unknown which files it needs.
+ * A deletion also has a torrent checked that was added paused.
+ */
+async function settleFiles(torrent: TorrentHandle, isForDeletion: boolean): Promise<void> {
+  const files = torrent.fileManager!
+  const isUnchecked = (): boolean => files.ledger.files.length === 0
+  if (!isForDeletion && torrent.record.paused && isUnchecked()) return
+  const findsFiles = async () => await files.isNameTakenIn(await files.folderToCheck())
+  if (!files.ledger.hasFinalPaths && !(await findsFiles().catch(() => true))) return
+  await torrent.whenIdle()
+  if (isForDeletion && isUnchecked()) await Promise.allSettled([torrent.requestRecheck(), torrent.whenIdle()])
+}

@@ -1,0 +1,194 @@
+// Tests that trackers, peers and media players do not notice when a torrent's files are moved or checked.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { join } from 'node:path'
+import { describe, type TestContext, test } from 'node:test'
+import { until } from '@skep/testing/harness/wait.ts'
+import { startFakeTracker } from '../discovery/trackers/sim/tracker.ts'
+import { LedgerRegistry } from '../storage/guard/registry.ts'
+import { CONCURRENT_TEST_OPTIONS, copyWithUserEdit, Fixture, twoFileTorrent } from './ownership.case.ts'
+import { PIECE_BYTES, type TestTorrent, testTorrent } from './seeder.case.ts'
+
+const TIMEOUT_MS = 30_000
+
+function film(): TestTorrent {
+  return testTorrent('film.mkv', randomBytes(10 * PIECE_BYTES))
+}
+
+async function startTracker(t: TestContext) {
+  const tracker = await startFakeTracker()
+  t.after(() => tracker.close())
+  const events = (): string[] => tracker.receivedAnnounces.map(({ event }) => event).filter(Boolean)
+  const hear = (event: string) => until(event, TIMEOUT_MS, () => events().includes(event))
+  return { url: tracker.udpUrl, events, hear }
+}
+
+async function peersOf(f: Fixture, { infoHash }: { infoHash: string }) {
+  return (await f.client.request({ command: 'show', torrent: infoHash, parts: ['peers'] })).peers!
+}
+
+const TRANSITIONS: Record<
+  string,
+  (f: Fixture, torrent: { infoHash: string }, round: number) => Promise<unknown>
+> = {
+  'a move': (f, torrent, round) => f.move(torrent, `done${round}`),
+  'a move to another disk': (f, torrent, round) => f.move(torrent, round % 2 === 0 ? f.shareDir : '.'),
+  'a rename': (f, torrent, round) => f.rename(torrent, 0, `name${round}`),
+  verify: (f, torrent) => f.runAndWaitForCheck('verify', torrent),
+}
+
+describe('the swarm', CONCURRENT_TEST_OPTIONS, () => {
+  test('a download that leaves the incomplete directory announces `stopped` only when it stops', async (t) => {
+    const [f, torrent, tracker] = [await Fixture.startWithFiles(t), film(), await startTracker(t)]
+    await f.restartAgent({ trackers: [tracker.url], incompleteDir: f.shareDir })
+    await f.addAndCheck(torrent)
+    await tracker.hear('started')
+    await f.fetchFromSeeder(torrent)
+    f.assertExactFiles({ 'film.mkv': torrent.data })
+    await tracker.hear('completed')
+    await f.stopAgent()
+    assert.deepEqual(tracker.events(), ['started', 'completed', 'stopped'])
+  })
+
+  for (const [name, transition] of Object.entries(TRANSITIONS)) {
+    test(`${name} keeps the connections, the announces and a waiting stream`, async (t) => {
+      const [f, torrent, tracker] = [await Fixture.startWithFiles(t), film(), await startTracker(t)]
+      await f.addAndCheck(torrent, { trackers: [tracker.url] })
+      await tracker.hear('started')
+      await f.fetchFromSeeder(torrent, 4)
+      const streamed = f.stream(torrent)
+      await transition(f, torrent, 0)
+      assert.equal((await peersOf(f, torrent))[0]?.downloadedBytes, 4 * PIECE_BYTES)
+      f.seeder.offerPieces(torrent)
+      assert.ok((await streamed)?.equals(torrent.data))
+      await f.assertComplete(torrent)
+      assert.equal(f.seeder.sentBytes(torrent), torrent.data.length)
+      await tracker.hear('completed')
+      await transition(f, torrent, 1)
+      await f.stopAgent()
+      assert.deepEqual(tracker.events(), ['started', 'completed', 'stopped'])
+    })
+
+    test(`${name} on both sides of a transfer corrupts no piece`, async (t) => {
+      const data = randomBytes(3_000_000)
+      const torrent = testTorrent('film.mkv', data, '', 16 * PIECE_BYTES)
+      const [seed, f] = [
+        await Fixture.startWithFiles(t, { 'film.mkv': data }),
+        await Fixture.startWithFiles(t),
+      ]
+      for (const side of [seed, f]) await side.addAndCheck(torrent)
+      // With a limit, the connection often rests in the middle of a block.
+      await f.client.request({ command: 'limit', down: 1_000_000 })
+      await f.client.request({
+        command: 'add-peers',
+        torrent: torrent.infoHash,
+        peers: [seed.addresses.peer],
+      })
+      await f.waitForState(torrent, ({ progress }) => progress > 0)
+      for (let round = 0; round < 6; round++)
+        for (const side of [seed, f]) await transition(side, torrent, round)
+      await f.assertComplete(torrent)
+      const { log } = await f.client.request({ command: 'show', torrent: torrent.infoHash, parts: ['log'] })
+      assert.deepEqual(
+        log!.filter(({ kind }) => kind === 'hash-failed' || kind === 'banned'),
+        [],
+      )
+    })
+  }
+
+  test('a magnet link that turns out to be private stops only at the trackers that it may not use', async (t) => {
+    const [own, other] = [await startTracker(t), await startTracker(t)]
+    const [seed, f] = [
+      await Fixture.startWithFiles(t, { film: randomBytes(100) }),
+      await Fixture.startWithFiles(t),
+    ]
+    const path = seed.downloadPath('film')
+    const torrent = await seed.client.request({
+      command: 'publish',
+      path,
+      private: true,
+      trackers: ['udp://127.0.0.1:1'],
+    })
+    await f.restartAgent({ trackers: [other.url] })
+    const source = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${torrent.infoHash}` } as const
+    await f.client.request({ command: 'add', source, trackers: [own.url] })
+    await own.hear('started')
+    await f.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers: [seed.addresses.peer] })
+    await f.waitForState(torrent, 'seeding')
+    await own.hear('completed')
+    assert.deepEqual(own.events(), ['started', 'completed'])
+  })
+
+  test('only the tracker that is removed from a public torrent hears `stopped`', async (t) => {
+    const [f, own, added] = [await Fixture.startWithFiles(t), await startTracker(t), await startTracker(t)]
+    const torrent = testTorrent('film', randomBytes(100), '', PIECE_BYTES, own.url)
+    await f.addAndCheck(torrent, { trackers: [own.url, added.url] })
+    await Promise.all([own.hear('started'), added.hear('started')])
+    await f.client.request({ command: 'trackers', torrent: torrent.infoHash, remove: [added.url] })
+    await added.hear('stopped')
+    await f.stopAgent()
+    for (const tracker of [own, added]) assert.deepEqual(tracker.events(), ['started', 'stopped'])
+  })
+})
+
+describe('a stream of a stopped torrent', CONCURRENT_TEST_OPTIONS, () => {
+  for (const version of ['v1', 'v2', 'hybrid'] as const)
+    test(`has any range of a complete ${version} torrent with large pieces, also after a restart`, async (t) => {
+      const data = randomBytes(13_000_000)
+      const f = await Fixture.startWithFiles(t, { 'show/a.nfo': randomBytes(700), 'show/b.mkv': data })
+      const options = { version, pieceLengthBytes: 8 * 1024 * 1024 }
+      const torrent = await f.client.request({ command: 'publish', path: f.downloadPath('show'), ...options })
+      await f.runAndWaitForCheck('pause', torrent)
+      assert.ok((await f.stream(torrent, 1))?.equals(data))
+      await f.restartAgent()
+      assert.ok((await f.stream(torrent, 1, '5000000-9000000'))?.equals(data.subarray(5_000_000, 9_000_001)))
+      assert.equal((await f.waitUntilChecked(torrent)).state, 'paused')
+    })
+
+  test('has the verified pieces, and ends at one that is missing or was edited', async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), film()]
+    await f.addAndCheck(torrent)
+    await f.fetchFromSeeder(torrent, 4)
+    await f.runAndWaitForCheck('pause', torrent)
+    const begun = torrent.data.subarray(0, 4 * PIECE_BYTES)
+    assert.ok((await f.stream(torrent, 0, `0-${begun.length - 1}`))?.equals(begun))
+    assert.equal(await f.stream(torrent), null)
+    f.writeFiles({ 'film.mkv': copyWithUserEdit(begun) })
+    assert.equal(await f.stream(torrent, 0, '0-9'), null)
+  })
+
+  test('has a file that shares a piece with a skipped file', async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), twoFileTorrent()]
+    await f.addAndCheck(torrent)
+    await f.client.request({
+      command: 'prioritize',
+      torrent: torrent.infoHash,
+      files: [{ file: 1, priority: 'skip' }],
+    })
+    await f.fetchFromSeeder(torrent)
+    await f.runAndWaitForCheck('pause', torrent)
+    assert.ok((await f.stream(torrent))?.equals(torrent.files[0]!.data))
+  })
+})
+
+test('a stream does not wait for a long move', async (t) => {
+  const [f, torrent] = [await Fixture.startWithFiles(t), film()]
+  await f.addAndDownload(torrent)
+  const [moving, streamed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const { otherTorrentsUsingFiles: search } = LedgerRegistry.prototype
+  t.mock.method(
+    LedgerRegistry.prototype,
+    'otherTorrentsUsingFiles',
+    async function (this: LedgerRegistry, ...parameters: Parameters<typeof search>) {
+      moving.resolve()
+      await streamed.promise
+      return await search.apply(this, parameters)
+    },
+  )
+  const moved = f.move(torrent, join(f.shareDir, 'done'))
+  await moving.promise
+  const bytes = await f.stream(torrent).finally(streamed.resolve)
+  await moved
+  assert.ok(bytes?.equals(torrent.data))
+})
