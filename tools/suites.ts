@@ -48,6 +48,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
   },
   sim: {
     agent: ['Swarms of agents', 'agent/sim/sim.ts'],
+    session: ["One agent's torrents and their files", 'agent/sim/session/sim.ts'],
     operator: ['The operator against a simulated Kubernetes', 'operator/sim/sim.ts'],
     shards: [
       'Migrations between shards under injected faults',

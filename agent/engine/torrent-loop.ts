@@ -520,7 +520,7 @@ export async function openTorrentRun(
   try {
     if (options.filePriorities) await run.setFilePriorities(options.filePriorities)
   } catch (error) {
-    await run.stop()
+    await (suspended ? run.closeFiles() : run.stop())
     throw error
   }
   if (suspended) run.handleEvent({ kind: 'resume' })

@@ -7,7 +7,7 @@ import type { ConflictChoice } from '../storage/ownership/inspect.ts'
 import { type Facts, nextStep, type Request, type Step, shouldRun } from './plan.ts'
 import { leaveIncompleteDirectory, moveTorrent } from './relocation.ts'
 import { transferTotalsOf } from './status.ts'
-import { type FileOperationControls, fileMetadataFingerprint } from './torrent-files.ts'
+import type { FileOperationControls } from './torrent-files.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
 
 /** A complete torrent becomes dormant this long after it last had a peer or a stream. */
@@ -223,7 +223,10 @@ export class TorrentExecutor {
     let files: UnavailableFiles | undefined
     if (error instanceof DataUnavailableError) {
       const { missingOrChangedPaths: paths, fileStatsAtCheckStart } = error
-      files = { paths, fingerprintAtFailure: await fileMetadataFingerprint(paths, fileStatsAtCheckStart) }
+      files = {
+        paths,
+        fingerprintAtFailure: await this.torrent.fileManager!.fingerprintOf(paths, fileStatsAtCheckStart),
+      }
     }
     if (!this.operation?.aborter.signal.aborted && !this.operation?.isRetried)
       this.fail(problemOf(error), files)
@@ -276,8 +279,6 @@ export class TorrentExecutor {
       if (!files.ledger.hasFinalPaths) files.ledger.files = []
       // Nothing else records that published files have failed their hashes.
       if (controls.signal!.aborted || published) isVerified = false
-      // The run may be half open.
-      this.mustStop = true
       throw error
     } finally {
       files.ledger.wasInterrupted = false

@@ -2,7 +2,6 @@
 
 import { requireFreeSpace } from '../storage/fs/free-space.ts'
 import { mountPointOf } from '../storage/fs/mount-points.ts'
-import { fileMetadataFingerprint } from './torrent-files.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
 
 /** A torrent that could not start on a full disk tries again when this much is free. */
@@ -15,14 +14,14 @@ const MIN_FREE_BYTES_TO_RETRY = 1024 * 1024
 export async function scanFilesForChanges(torrent: TorrentHandle, limit: number): Promise<number> {
   const { executor, swarm } = torrent
   if (swarm.phase === 'running') return await swarm.run!.scanForChangedFiles(limit)
-  if (torrent.waitsForSpace && executor.shouldRun)
+  if (torrent.waitsForSpace)
     await requireFreeSpace(mountPointOf(torrent.record.folder), MIN_FREE_BYTES_TO_RETRY).then(
       () => executor.retry(),
       () => {},
     )
   const files = executor.failure?.unavailableFiles
   if (files === undefined) return 0
-  const fingerprint = await fileMetadataFingerprint(files.paths)
+  const fingerprint = await torrent.fileManager!.fingerprintOf(files.paths)
   // Try again only once the missing or changed files are the same in two consecutive scans, so that a file is
   // not hashed while the user is still restoring it.
   const isStable = fingerprint === files.lastFingerprint

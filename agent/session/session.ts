@@ -220,9 +220,8 @@ export class Session {
       entry.fileManager?.ledger.writePendingChanges().catch(() => {})
       await saved
     } catch (error) {
-      this.torrents.delete(infoHash)
-      await entry.stopPermanently()
-      await entry.fileManager?.releaseOwnership().catch(() => {})
+      // The torrent may have started meanwhile, and saved its record.
+      await this.remove([entry], false).catch(() => {})
       throw error
     }
     this.scheduler.applyQueue([entry])

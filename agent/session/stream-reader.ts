@@ -33,7 +33,8 @@ export function streamableFileOf(torrent: TorrentHandle, file: number): MediaFil
   const have = swarm.bitfieldWhenStopped
   const hasData = have ? new FileLayout(contents).hasAnyPieceOfFile(at, have) : record.completedAt !== null
   const { problem, unavailableFiles } = torrent.executor.failure ?? {}
-  if (unavailableFiles?.paths.includes(torrent.fileManager!.ledger.pathOf(at)))
+  const { ledger } = torrent.fileManager!
+  if (ledger.hasFinalPaths && unavailableFiles?.paths.includes(ledger.pathOf(at)))
     throw new CommandError('impossible', problem!.message)
   if (!hasData && !mayGetData(torrent)) throw notRunningError()
   if (record.files[at] === 'skip' && swarm.run?.torrent.hasAllPieces === false)
@@ -61,16 +62,13 @@ async function* streamTorrentBytes(
   // A piece is missing only after two attempts, because a move may have ended during the first.
   for (let misses = 0; at < to && !signal.aborted; ) {
     if (swarm.isDormant) void swarm.wake()
-    const { phase } = swarm
     const { isCheck = true, progress = 0 } = executor.operation ?? {}
     // The run reads faster, so wait for it unless files are being moved or hashed.
-    if (phase !== 'running' && executor.isBusy && isCheck && progress === 0) {
-      await awaitOrTimeOut(
-        RETRY_INTERVAL_MS,
-        executor.whenIdle(() => swarm.phase === 'running'),
-      )
-      continue
+    if (swarm.phase !== 'running' && executor.isBusy && isCheck && progress === 0) {
+      const opened = executor.whenIdle(() => swarm.phase === 'running').then(() => true)
+      if (!(await awaitOrTimeOut(RETRY_INTERVAL_MS, opened))) continue
     }
+    const { phase } = swarm
     const source =
       phase === 'running' ? readFromRun(swarm.run!, at, to, signal) : fileManager!.readVerifiedBytes(at, to)
     const from = at

@@ -7,7 +7,9 @@ import { test } from 'node:test'
 import { DataUnavailableError } from '../storage/guard/errors.ts'
 import { SharedDiskResources } from '../storage/io/disk.ts'
 import { downloadAllPiecesAndClose, newStoragePaths, openTestStore } from '../storage/sim/restarts.ts'
-import { fileMetadataFingerprint } from './torrent-files.ts'
+import { TorrentFiles } from './torrent-files.ts'
+
+const { fingerprintOf } = TorrentFiles.prototype
 
 test('a missing file that is restored during the hash check no longer matches the error’s fingerprint', async (t) => {
   const [paths, disk] = [newStoragePaths(), new SharedDiskResources()]
@@ -22,7 +24,7 @@ test('a missing file that is restored during the hash check no longer matches th
   const error = await openTestStore(paths, { progress }, disk).catch((error: Error) => error)
   assert.ok(error instanceof DataUnavailableError)
   assert.notEqual(
-    await fileMetadataFingerprint(error.missingOrChangedPaths, error.fileStatsAtCheckStart),
-    await fileMetadataFingerprint(error.missingOrChangedPaths),
+    await fingerprintOf(error.missingOrChangedPaths, error.fileStatsAtCheckStart),
+    await fingerprintOf(error.missingOrChangedPaths),
   )
 })

@@ -209,6 +209,18 @@ export class TorrentFiles {
     return crc32((stats ?? (await this.statFiles())).map(describeFile).join())
   }
 
+  /**
+   * Returns a string that changes when one of the files or directories appears, disappears or is modified. If
+   * `states` is given, that earlier file metadata is used instead of the current one.
+   */
+  async fingerprintOf(paths: readonly string[], states?: readonly (FileState | null)[]): Promise<string> {
+    const describe = async (path: string, index: number): Promise<string | null> => {
+      const file = states === undefined ? await statRegularFile(path) : states[index]!
+      return describeFile(file) ?? (await directoryIdOf(path))
+    }
+    return (await Promise.all(paths.map(describe))).join()
+  }
+
   private statFiles(): Promise<(FileState | null)[]> {
     const { ledger, outline } = this
     return statRegularFiles(outline.files.map(({ padding }, file) => (padding ? null : ledger.pathOf(file))))
@@ -351,19 +363,4 @@ export class TorrentFiles {
     const roots = infoHashV2 === null ? {} : { v2PieceRoots: new PieceRoots(contents, pieceLayers, hash) }
     return loadTorrentFilesContext(contents, this.disk, { ...this.storeOptions, ...operation, ...roots })
   }
-}
-
-/**
- * Returns a string that changes when one of the files or directories appears, disappears or is modified. If
- * `states` is given, that earlier file metadata is used instead of the current one.
- */
-export async function fileMetadataFingerprint(
-  paths: readonly string[],
-  states?: readonly (FileState | null)[],
-): Promise<string> {
-  const describe = async (path: string, index: number): Promise<string | null> => {
-    const file = states === undefined ? await statRegularFile(path) : states[index]!
-    return describeFile(file) ?? (await directoryIdOf(path))
-  }
-  return (await Promise.all(paths.map(describe))).join()
 }

@@ -109,7 +109,7 @@ export class TorrentHandle {
   /** True if the torrent cannot start or continue because a disk is full. */
   get waitsForSpace(): boolean {
     const problem = this.executor.failure?.problem ?? this.swarm.run?.torrent.diskError
-    return this.fileManager !== null && problem?.code === 'ENOSPC'
+    return this.fileManager !== null && !this.record.paused && problem?.code === 'ENOSPC'
   }
 
   /** True while a move out of the incomplete directory is to come, and has not failed. */

@@ -267,6 +267,7 @@ export class TorrentSwarm {
     this.stopMetadataDownload()
     this.dormant = null
     this.run = run
+    if (isDormant) torrent.fileManager!.outline = contents
     if (suspended === null) this.configure(run, RECORD_DEFAULTS)
     const { hasAllPieces } = run.torrent
     const announcer = this.discovery?.announcer

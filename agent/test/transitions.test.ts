@@ -113,10 +113,10 @@ describe('the swarm', CONCURRENT_TEST_OPTIONS, () => {
     await f.restartAgent({ trackers: [other.url] })
     const source = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${torrent.infoHash}` } as const
     await f.client.request({ command: 'add', source, trackers: [own.url] })
-    await own.hear('started')
+    await Promise.all([own.hear('started'), other.hear('started')])
     await f.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers: [seed.addresses.peer] })
     await f.waitForState(torrent, 'seeding')
-    await own.hear('completed')
+    await Promise.all([own.hear('completed'), other.hear('stopped')])
     assert.deepEqual(own.events(), ['started', 'completed'])
   })
 
@@ -127,8 +127,15 @@ describe('the swarm', CONCURRENT_TEST_OPTIONS, () => {
     await Promise.all([own.hear('started'), added.hear('started')])
     await f.client.request({ command: 'trackers', torrent: torrent.infoHash, remove: [added.url] })
     await added.hear('stopped')
-    await f.stopAgent()
-    for (const tracker of [own, added]) assert.deepEqual(tracker.events(), ['started', 'stopped'])
+    await f.fetchFromSeeder(torrent)
+    await own.hear('completed')
+    assert.deepEqual(
+      [own.events(), added.events()],
+      [
+        ['started', 'completed'],
+        ['started', 'stopped'],
+      ],
+    )
   })
 })
 

@@ -1,0 +1,269 @@
+// One life of a simulated agent. The session, its planner and executor, and `TorrentRun` are the real code.
+// The storage, the state database, the trackers and the hooks are models that check what they are asked to do.
+
+import { openLogger } from '@skep/runtime/log.ts'
+import type { Settings } from '@skep/wire/agent/control.ts'
+import type { TorrentAnnounceOptions } from '../../discovery/trackers/trackers.ts'
+import type { MetadataDownloadOptions } from '../../engine/metadata-loop.ts'
+import { TorrentRun, type TorrentRunOptions } from '../../engine/torrent-loop.ts'
+import { Session } from '../../session/session.ts'
+import { CommandError } from '../../session/state/command-error.ts'
+import type { DormantOutline, TorrentRecord } from '../../session/state/record.ts'
+import type { KnownMetadata } from '../../session/torrent-files.ts'
+import type { TorrentHandle } from '../../session/torrent-handle.ts'
+import { bitfieldOf, SimulatedFiles } from './files.ts'
+import { dataOf, PIECE_BYTES, torrentOf } from './torrents.ts'
+import { PIECES, type World } from './world.ts'
+
+const log = openLogger({ level: 'silent', format: 'json', name: '' })
+
+function nothing(): void {}
+
+const connectionManager = { register: nothing, unregister: nothing, dial: nothing }
+const RESOURCES = {
+  connectionManager,
+  localIdentity: { peerId: new Uint8Array(20) },
+  dht: null,
+  disk: { returnBorrowedBlock: nothing },
+}
+
+export class SimulatedProcess {
+  readonly world: World
+  readonly session: Session
+  readonly allFiles = new Set<SimulatedFiles>()
+  readonly pathsBeingReleased = new Set<string>()
+  /** The torrents that announce to the tracker. */
+  readonly announcing = new Set<TorrentHandle>()
+  /** The torrents that a command has given a reason to leave the swarm. */
+  readonly toldToStop = new Set<TorrentHandle>()
+  /** For each torrent, the unchecked torrents that were there when it was told to move or delete its file. */
+  readonly earlierUsers = new Map<TorrentHandle, Map<TorrentHandle, string>>()
+  private lastCommit = Promise.resolve()
+
+  constructor(world: World, queue: Settings['queue']) {
+    const process = this
+    this.world = world
+    const settings = {
+      queue,
+      down: null,
+      up: null,
+      alternative: { on: false, schedule: null },
+      seedingGoal: { ratio: null, seedingSeconds: null, idleSeconds: null, action: 'stop' },
+    }
+    const context = {
+      log,
+      now: () => Math.floor(world.clock.now()),
+      network: { isUp: true },
+      dht: null,
+      extraTrackerUrls: [],
+      recordStore: this.createRecordStore(),
+      trackerClient: {
+        addToAllowlist: nothing,
+        startPeriodicScrape: () => nothing,
+        addTorrent: this.startAnnouncing,
+      },
+      hooks: { has: () => true, reportProblem: nothing, stop: nothing, run: this.runHook },
+      peerManager: {
+        ...RESOURCES,
+        setGlobalRateLimits: nothing,
+        startMetadataDownload: this.startMetadataDownload,
+        stopMetadataDownload: (download: { stop(): void }) => download.stop(),
+        openTorrent: this.openTorrent,
+        closeTorrent: this.closeTorrent,
+      },
+    }
+    class Files extends SimulatedFiles {
+      constructor(owner: TorrentHandle, outline: KnownMetadata | DormantOutline) {
+        super(process, owner, outline)
+      }
+    }
+    this.session = new Session(context as never, { settings } as never, null as never, Files as never)
+  }
+
+  labelOf({ record }: TorrentHandle): string {
+    return torrentOf(record.infoHash).label
+  }
+
+  filesOf({ fileManager }: TorrentHandle): SimulatedFiles | null {
+    return fileManager as unknown as SimulatedFiles | null
+  }
+
+  /** Writes commit in order. A crash loses those that have not committed. */
+  private createRecordStore() {
+    const { database } = this.world
+    const write = (change: () => unknown, usesReserve = false): Promise<void> => {
+      const committed = this.lastCommit.then(async () => {
+        await this.world.access('/data')
+        if (this.world.stateOf('/data') === 'full' && !usesReserve)
+          throw new CommandError('impossible', 'full')
+        change()
+      })
+      this.lastCommit = committed.catch(nothing)
+      return committed
+    }
+    return {
+      database: { write: () => write(nothing, true) },
+      loadKeptFiles: () => [],
+      loadAll: () => [...database.values()].map(({ record, outline }) => ({ record, outline })),
+      readTorrentFile: (infoHash: string) => database.get(infoHash)?.metainfo ?? null,
+      add: (record: TorrentRecord, metainfo: Uint8Array | null) =>
+        write(() => database.set(record.infoHash, { record, metainfo })),
+      save: (record: TorrentRecord, outline?: DormantOutline) =>
+        write(
+          () =>
+            database.set(record.infoHash, {
+              metainfo: null,
+              ...database.get(record.infoHash),
+              record,
+              outline,
+            }),
+          record.removing,
+        ),
+      saveTorrentFile: (infoHash: string, metainfo: Uint8Array) =>
+        write(() => Object.assign(database.get(infoHash) ?? {}, { metainfo })),
+      delete: (infoHash: string) => write(() => database.delete(infoHash), true),
+    }
+  }
+
+  private checkMayStop(torrent: TorrentHandle, what: string): void {
+    const { record, queueStatus, executor } = torrent
+    const hasReason =
+      record.paused ||
+      queueStatus.isQueued ||
+      executor.failure ||
+      executor.isEnding ||
+      this.toldToStop.has(torrent)
+    this.world.check(hasReason, `${this.labelOf(torrent)} ${what}, but it has not stopped`)
+  }
+
+  private readonly startAnnouncing = (options: TorrentAnnounceOptions) => {
+    const { world, announcing } = this
+    const torrent = this.session.requireTorrent(options.infoHashes[0]!.toHex())
+    const label = this.labelOf(torrent)
+    let hasCompleted = false
+    const completed = (): void => {
+      if (hasCompleted) return
+      hasCompleted = true
+      world.log(`${label} announces completed`)
+      void options.onCompletedAcknowledged!()
+    }
+    world.log(`${label} announces started`)
+    world.check(!announcing.has(torrent), `${label} announces twice`)
+    announcing.add(torrent)
+    if (options.completed) completed()
+    return {
+      completed,
+      reannounce: nothing,
+      setTiers: nothing,
+      listTrackerStatuses: () => [],
+      stop: () => {
+        world.log(`${label} announces stopped`)
+        this.checkMayStop(torrent, 'announces stopped')
+        announcing.delete(torrent)
+      },
+    }
+  }
+
+  private readonly runHook = async (_event: string, torrent: TorrentHandle): Promise<boolean> => {
+    this.world.log(`${this.labelOf(torrent)} runs its hook`)
+    this.world.check(
+      torrent.record.finalFolder === null,
+      `${this.labelOf(torrent)} runs its hook before its final move`,
+    )
+    await this.world.access('/a')
+    return true
+  }
+
+  private readonly startMetadataDownload = ({ infoHashV1, events }: MetadataDownloadOptions) => {
+    const { contents } = torrentOf(infoHashV1!.toHex()).source.file!
+    const timer = setTimeout(() => events.onMetadata(contents), this.world.random.exponential(1500))
+    return { stop: () => clearTimeout(timer), addPeerCandidates: nothing, connections: new Map() }
+  }
+
+  /** Follows `openTorrentRun`, with a store that downloads a piece now and then. */
+  private readonly openTorrent = async (options: TorrentRunOptions & { files: SimulatedFiles }) => {
+    const { world } = this
+    const { files, suspended } = options
+    if (suspended) suspended.hasChangedFiles = false
+    const pieces = await files.check(options, options.rehashAllFiles === true)
+    const download = setInterval(
+      () => {
+        const state = world.stateOf(files.contentPath)
+        if (state === 'missing') run.hasChangedFiles = true
+        if (store.missingPieceCount === 0 || state === 'missing' || state === 'full') return
+        files.writePiece()
+        store.missingPieceCount--
+        run.torrent.downloadedBytes += PIECE_BYTES
+        // The simulator has no peers, and this event adds a piece without one.
+        run.handleEvent({ kind: 'reopened', have: bitfieldOf(files.entry!.pieces) })
+        for (const wake of run.mediaStreamWakeups) wake()
+      },
+      world.random.between(100, 3000),
+    )
+    const store = {
+      have: bitfieldOf(pieces),
+      missingPieceCount: PIECES - pieces,
+      checkProgress: null,
+      setSkippedFiles: () => world.access(files.contentPath),
+      scanFilesForChanges: async () => 0,
+      borrowCachedBlock: (piece: number, begin: number, length: number) => {
+        world.check(files.isOpen, 'a stream reads from a closed store')
+        return dataOf(files.owner.record.infoHash)
+          .subarray(piece * PIECE_BYTES + begin)
+          .subarray(0, length)
+      },
+      async close() {
+        clearInterval(download)
+        await world.access(files.contentPath)
+        files.isOpen = false
+      },
+    }
+    suspended?.attachStore(store as never)
+    const { webSeeds: _, ...withoutWebSeeds } = options
+    const run: TorrentRun = suspended ?? new TorrentRun(withoutWebSeeds, RESOURCES as never, store as never)
+    if (suspended) run.handleEvent({ kind: 'resume' })
+    return Object.assign(run, { owner: files.owner })
+  }
+
+  private readonly closeTorrent = (run: TorrentRun & { owner: TorrentHandle }): Promise<void> => {
+    if (!run.owner.swarm.isDormant) this.checkMayStop(run.owner, 'drops its peers')
+    else this.world.check(run.isIdleSeed, `${this.labelOf(run.owner)} sleeps while it is in use`)
+    return run.stop()
+  }
+
+  /** Notes the torrents that have a claim on the file of `torrent`, although they have not checked it yet. */
+  noteEarlierUsers(torrent: TorrentHandle): void {
+    if (torrent.executor.isRelocating) return
+    const path = this.filesOf(torrent)?.contentPath
+    const users = [...this.session.torrents.values()].filter(
+      (other) => other !== torrent && this.filesOf(other) && this.expectedPathOf(other) === path,
+    )
+    for (const user of users) this.filesOf(user)!.wasPaused = user.record.paused
+    this.earlierUsers.set(torrent, new Map(users.map((user) => [user, path!])))
+  }
+
+  private expectedPathOf({ record }: TorrentHandle): string {
+    return `${record.finalFolder ?? record.folder}/${record.customPaths[0] ?? record.name}`
+  }
+
+  /** Checks the ownership rules when a torrent deletes its file, or moves it away. */
+  checkUnlink(files: SimulatedFiles, isDeletion: boolean): void {
+    const { contentPath: path, file, owner } = files
+    const label = this.labelOf(owner)
+    this.world.check(!(isDeletion && file!.isUsers), `${label} deletes the user's ${path}`)
+    for (const other of this.session.torrents.values()) {
+      const theirs = this.filesOf(other)
+      if (other === owner || theirs === null) continue
+      const hasClaim =
+        this.earlierUsers.get(owner)?.get(other) === path &&
+        this.expectedPathOf(other) === path &&
+        other.record.name === file!.content &&
+        file!.pieces === PIECES &&
+        other.executor.failure === null &&
+        !theirs.wasCheckSpoiled &&
+        (isDeletion || !theirs.wasPaused)
+      const isNeeded = theirs.entry ? theirs.contentPath === path : hasClaim
+      this.world.check(!isNeeded, `${label} takes ${path} from ${this.labelOf(other)}`)
+    }
+  }
+}
