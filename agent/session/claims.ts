@@ -53,9 +53,10 @@ export class FileClaims {
 async function settleFiles(torrent: TorrentHandle, isForDeletion: boolean): Promise<void> {
   const files = torrent.fileManager!
   const isUnchecked = (): boolean => files.ledger.files.length === 0
+  if (torrent.executor.isRelocating) await torrent.whenIdle()
   if (!isForDeletion && torrent.record.paused && isUnchecked()) return
   const findsFiles = async () => await files.isNameTakenIn(await files.folderToCheck())
-  if (!files.ledger.hasFinalPaths && !(await findsFiles().catch(() => true))) return
+  if (files.ledger.hasFinalPaths || !(await findsFiles().catch(() => true))) return
   await torrent.whenIdle()
   if (isForDeletion && isUnchecked()) await Promise.allSettled([torrent.requestRecheck(), torrent.whenIdle()])
 }

@@ -77,9 +77,9 @@ export class TorrentExecutor {
     return this.currentStep !== null
   }
 
-  /** Has the planner look at the torrent, after the caller's synchronous changes. */
-  reconcile(): void {
-    this.currentStep ??= Promise.resolve().then(() => this.takeNextStep())
+  /** Has the planner look at the torrent, after the caller's synchronous changes or after `start`. */
+  reconcile(start = Promise.resolve()): void {
+    this.currentStep ??= start.then(() => this.takeNextStep())
   }
 
   /** Reconciles, and resolves when the planner says `wait`, or when `isDone` is true after a step. */
@@ -273,7 +273,7 @@ export class TorrentExecutor {
     try {
       // Files that are already at the destination are checked and used there, not downloaded again.
       if ((await files.folderToCheck()) === finalFolder)
-        await torrent.updateRecord({ folder: finalFolder, finalFolder: null })
+        await torrent.updateRecordOrLogError({ folder: finalFolder, finalFolder: null })
       await torrent.swarm.openFiles(controls, verifying, this.onConflict)
     } catch (error) {
       if (!files.ledger.hasFinalPaths) files.ledger.files = []

@@ -211,21 +211,20 @@ export class Session {
     entry.hashingStartedAtMs = options.hashingStartedAtMs ?? null
     const { importedFiles } = options
     if (importedFiles) fillLedgerWithImportedFiles(entry.fileManager!.ledger, importedFiles)
+    const resumeData = importedFiles ? encodeResumeData(file!.contents, importedFiles.resumeData) : null
     // Register the torrent before the first await, so that concurrent `add` commands create it only once.
     this.torrents.set(infoHash, entry)
-    try {
-      const resumeData = importedFiles ? encodeResumeData(file!.contents, importedFiles.resumeData) : null
-      const saved = this.context.recordStore.add(record, file?.bytes ?? null, resumeData)
-      // The ledger of an import is in the same transaction, so `saved` reports its failure too.
-      entry.fileManager?.ledger.writePendingChanges().catch(() => {})
-      await saved
-    } catch (error) {
-      // The torrent may have started meanwhile, and saved its record.
-      await this.remove([entry], false).catch(() => {})
-      throw error
-    }
-    this.scheduler.applyQueue([entry])
-    entry.executor.reconcile()
+    const saved = this.context.recordStore.add(record, file?.bytes ?? null, resumeData)
+    // The ledger of an import is in the same transaction, so `saved` reports its failure too.
+    entry.fileManager?.ledger.writePendingChanges().catch(() => {})
+    // A torrent that starts before it is saved could leave files that a crash makes nobody's.
+    entry.executor.reconcile(
+      saved.then(
+        () => this.scheduler.applyQueue([entry]),
+        () => void this.remove([entry], false).catch(() => {}),
+      ),
+    )
+    await saved
     return { infoHash, name, known: false }
   }
 

@@ -17,7 +17,7 @@ import { TorrentActivity } from './policy/activity.ts'
 import { NOT_IN_QUEUE, type QueueStatus } from './policy/queue.ts'
 import { moveTorrent } from './relocation.ts'
 import { filePrioritiesFromMagnet, type TorrentSource } from './sources.ts'
-import { CommandError } from './state/command-error.ts'
+import { CommandError, UnknownTorrentError } from './state/command-error.ts'
 import { agentStoppingError, errorOfProblem, metadataUnknownError } from './state/errors.ts'
 import { EventLog } from './state/event-log.ts'
 import {
@@ -348,15 +348,20 @@ export class TorrentHandle {
   private relocate(work: (controls: FileOperationControls) => Promise<KeptFile[]>): Promise<KeptFile[]> {
     const { executor } = this
     const moved = executor.request('move', async (controls) => {
-      if (executor.isEnding) throw agentStoppingError()
-      const kept = await work(controls).catch((error: Error) => {
-        const reason = controls.signal!.aborted
+      // The shutdown may have interrupted the check of a torrent that needs the files.
+      if (this.shared.isStopped) throw agentStoppingError()
+      if (executor.isEnding) throw new UnknownTorrentError(this.record.infoHash)
+      try {
+        return await work(controls)
+      } catch (error) {
+        const { aborted } = controls.signal!
+        const reason = aborted
           ? 'the operation was interrupted; run it again to finish'
-          : error.message
+          : (error as Error).message
         throw error instanceof CommandError ? error : new CommandError('impossible', reason, { cause: error })
-      })
-      executor.retry()
-      return kept
+      } finally {
+        if (this.record.previousFolders.length === 0) executor.retry()
+      }
     })
     return moved.finally(() => executor.whenIdle())
   }

@@ -182,7 +182,7 @@ export class SimulatedFiles {
       version: 0,
     })
     this.world.check(!file.isUsers && file.content === content, `${this.label} writes to a foreign file`)
-    file.version++
+    if (file.version++ === 0) this.world.log(`${this.label} creates ${this.contentPath}`)
     this.setEntry({ role: 'created', pieces: ++file.pieces })
   }
 

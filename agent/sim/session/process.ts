@@ -233,8 +233,12 @@ export class SimulatedProcess {
 
   /** Notes the torrents that have a claim on the file of `torrent`, although they have not checked it yet. */
   noteEarlierUsers(torrent: TorrentHandle): void {
+    // A torrent that has gone elsewhere has given up its own claims.
+    for (const users of this.earlierUsers.values())
+      if (users.get(torrent) !== this.expectedPathOf(torrent)) users.delete(torrent)
     if (torrent.executor.isRelocating) return
-    const path = this.filesOf(torrent)?.contentPath
+    const files = this.filesOf(torrent)
+    const path = files?.file?.pieces === PIECES ? files.contentPath : undefined
     const users = [...this.session.torrents.values()].filter(
       (other) => other !== torrent && this.filesOf(other) && this.expectedPathOf(other) === path,
     )
@@ -258,8 +262,6 @@ export class SimulatedProcess {
         this.earlierUsers.get(owner)?.get(other) === path &&
         this.expectedPathOf(other) === path &&
         other.record.name === file!.content &&
-        file!.pieces === PIECES &&
-        other.executor.failure === null &&
         !theirs.wasCheckSpoiled &&
         (isDeletion || !theirs.wasPaused)
       const isNeeded = theirs.entry ? theirs.contentPath === path : hasClaim
