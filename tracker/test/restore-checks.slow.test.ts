@@ -7,7 +7,9 @@ import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { test } from 'node:test'
 import { Code } from '@connectrpc/connect'
+import { until } from '@skep/testing/harness/wait.ts'
 import { BackupCoverage } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { watchHybridMoves } from '../commands/ctl/shard-leaders.ts'
 import { encodeBackup } from '../replica-thread/backup-file.ts'
 import { backupOf } from '../swarm/backup/backup.case.ts'
 import { bootstrappedTable } from '../swarm/bootstrap.case.ts'
@@ -16,7 +18,7 @@ import { restoreChunksOf } from '../swarm/snapshot/restore-chunks.ts'
 import { KIND_PUT_PEER } from '../swarm/table/change.ts'
 import { tableLimitsForMemory } from '../swarm/table/layout.ts'
 import { createTempDir, ctl as runCtl, startServingTracker } from './process.case.ts'
-import { TestDeployment, testOnOneAndThreeShards } from './shard-counts.case.ts'
+import { TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './shard-counts.case.ts'
 
 /** Returns a table of 256 MiB with this number of torrents, each with one peer. */
 function tableOf(torrents: number) {
@@ -111,6 +113,23 @@ testOnOneAndThreeShards(
       const printed = await restore(d, await writeBackupOf(join(d.folder, 'full'), torrents))
       assert.match(printed.replaceAll(',', ''), new RegExp(`has ${torrents} torrents`))
       assert.match(await restore(d, await writeBackupOf(join(d.folder, 'empty'), 0)), /has 0 torrents/)
+    },
+
+    async 'notices a move of hybrid torrents, but no other change of the topology'(d) {
+      if (d.shardCount === 1) return
+      const client = d.clientOf(d.firstReplica)
+      const assertNoHybridMoved = await watchHybridMoves(client)
+      await d.succeeds('shards cancel')
+      assert.notEqual((await client.listShards({})).pauseReason, '')
+      await assertNoHybridMoved('repeat')
+
+      const [v1, v2] = await d.newTorrents()
+      await d.succeeds(`hybrids add ${v1}:${v2}`)
+      const afterMove = await until('the move ends', WAIT_MS, () =>
+        watchHybridMoves(client).catch(() => false as const),
+      )
+      await assert.rejects(assertNoHybridMoved('repeat'), /hybrid torrents moved between shards meanwhile/)
+      await afterMove('repeat')
     },
   },
 )

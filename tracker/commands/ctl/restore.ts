@@ -28,7 +28,13 @@ import type { BackupHeader } from '../../swarm/backup/records.ts'
 import { toBytes } from '../../swarm/slots/commands.ts'
 import { MAX_PREVIEW_EXAMPLES } from '../../swarm/snapshot/difference.ts'
 import { ACCOUNTS_CHUNK_MARKER, MAX_CHUNK_WORDS } from '../../swarm/snapshot/restore-chunks.ts'
-import { atShard, findShardLeaders, hasOtherShards, type ShardLeader } from './shard-leaders.ts'
+import {
+  atShard,
+  findShardLeaders,
+  hasOtherShards,
+  type ShardLeader,
+  watchHybridMoves,
+} from './shard-leaders.ts'
 import type { CtlContext } from './subcommand.ts'
 
 const CREDENTIALS_NOT_RESTORED_WARNING =
@@ -94,9 +100,12 @@ async function restoreIntoRunningCluster(
     throw new ExitError(
       'nothing was changed: to replace the existing swarms, add --yes-replace ID with the cluster ID from skep ctl status',
     )
+  const assertNoHybridMoved = shards && (await watchHybridMoves(targets[0]!.client))
   const after = await sendToEachShard(targets, file, id, false)
   const now = { torrents: sumOf(after, 'torrents'), peers: sumOf(after, 'peers') }
-  await shards?.assertNoSlotMoved('their torrents may not be restored, so repeat the restore', true)
+  const advice = 'some torrents may not be restored, so repeat the restore'
+  await shards?.assertNoSlotMoved(advice)
+  await assertNoHybridMoved?.(advice)
   printResult(
     { file, clusterId, replaced: true, ...difference, ...now },
     `restore complete: the cluster now has ${formatCount(now.torrents, 'torrent')} and ${formatCount(now.peers, 'peer')}`,

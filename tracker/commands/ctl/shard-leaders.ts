@@ -48,17 +48,26 @@ export async function findShardLeaders({ client, clientAt }: CtlContext) {
   })
   return {
     leaders,
-    /**
-     * Rejects if a slot has moved since the leaders were found, or with `isStrict` if a hybrid torrent may
-     * have. `advice` ends the error message.
-     */
-    async assertNoSlotMoved(advice: string, isStrict = false) {
+    /** Rejects if a slot has moved since the leaders were found. `advice` ends the error message. */
+    async assertNoSlotMoved(advice: string) {
       const after = await listSettledShards(advice)
       if (`${after.slotOwners}` !== `${before.slotOwners}`)
         throw unavailable(`slots moved between shards meanwhile; ${advice}`)
-      if (isStrict && after.topologyVersion !== before.topologyVersion)
-        throw unavailable(`the shards or their hybrid torrents changed meanwhile; ${advice}`)
     },
+  }
+}
+
+/**
+ * Rejects if hybrid torrents are moving between shards. Returns a function that rejects if any have moved
+ * since. `client` must call the leader of shard 0, because other replicas may lag.
+ */
+export async function watchHybridMoves(client: ClusterClient) {
+  const before = (await client.listShards({})).hybridMoveCount
+  if (before === undefined)
+    throw unavailable('hybrid torrents are moving between shards; try again afterwards')
+  return async (advice: string) => {
+    if ((await client.listShards({})).hybridMoveCount !== before)
+      throw unavailable(`hybrid torrents moved between shards meanwhile; ${advice}`)
   }
 }
 

@@ -108,7 +108,7 @@ export class ShardAdmin {
           requestsPerSecond: rate,
         })),
       localShard: routes.localShard,
-      topologyVersion: routes.topology()?.version ?? 0,
+      hybridMoveCount: topology.hybridMove ? undefined : (topology.hybridMoveCount ?? 0),
     }
   }
 

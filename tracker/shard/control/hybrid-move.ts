@@ -77,7 +77,10 @@ export async function endHybridMove(node: ShardNode, commit: CommitTopology): Pr
   for (const { id } of routes.shards())
     if (hybridMove.shards.includes(id))
       await until(node, async () => !isConfigBehind((await node.gossipWith(id)).config, wanted))
-  await commit(({ hybridMove: _, ...topology }) => topology)
+  await commit(({ hybridMove: _, hybridMoveCount = 0, ...topology }) => ({
+    ...topology,
+    hybridMoveCount: hybridMoveCount + 1,
+  }))
 }
 
 /** Copies this shard's records of the moving info_hashes to their new owner. */

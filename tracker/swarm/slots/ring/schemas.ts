@@ -50,6 +50,8 @@ export const topologySchema = relayedObject({
   lostShardCount: v.exactOptional(count),
   /** The epoch of shard 0's configuration at the latest registration. A recovery starts another epoch. */
   registrationEpoch: v.exactOptional(word),
+  /** Number of hybrid moves that have ended. */
+  hybridMoveCount: v.exactOptional(count),
   /** The v2 info_hashes that are changing slots (tracker/shard/control/hybrid-move.ts). */
   hybridMove: v.exactOptional(
     relayedObject({

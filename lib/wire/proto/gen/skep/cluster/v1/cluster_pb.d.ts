@@ -3197,11 +3197,11 @@ export declare type ListShardsResponse = Message<"skep.cluster.v1.ListShardsResp
   localShard: number;
 
   /**
-   * Rises with each change of the shards or the plan, and whenever hybrid torrents move between shards.
+   * The number of finished moves of hybrid torrents between shards. Unset during such a move.
    *
-   * @generated from field: uint32 topology_version = 10;
+   * @generated from field: optional uint32 hybrid_move_count = 10;
    */
-  topologyVersion: number;
+  hybridMoveCount?: number | undefined;
 };
 
 /**
