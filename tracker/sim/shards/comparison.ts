@@ -196,7 +196,8 @@ class Comparison extends AdministeredRun {
     const { deployment } = this
     const isIdle = ({ routes, shard }: SimReplica): boolean =>
       routes.state().outgoing === null && !routes.hybridMove && this.phaseOf(shard.id) !== 'retiring'
-    await this.until(() => currentLearners(deployment).every(isIdle))
+    // No `await` may follow the last check, because a migration could begin during it.
+    while (!currentLearners(deployment).every(isIdle)) await deployment.sleep(50)
     deployment.trace(`${buckets} time buckets pass`)
     for (const shard of [this.single, ...deployment.shards])
       for (let ms = 0; ms < buckets * TIME_BUCKET_MS; ms += CLOCK_STEP_MS) shard.advanceTime(CLOCK_STEP_MS)
