@@ -33,6 +33,13 @@ const HYBRID_STEPS = ['import hybrids', 'hybrid pairs'].flatMap((entry) => [
   `after ${entry}`,
 ])
 
+const CONFIG_STEPS = ['credentials', 'hybrids', 'config'].flatMap((entry) => [
+  `before ${entry}`,
+  `after ${entry}`,
+])
+const SHARD_0_OPERATIONS = ['migration', 'hybrid move', 'configuration change'] as const
+
+type Shard0Operation = (typeof SHARD_0_OPERATIONS)[number]
 type Backup = { readonly single: Int32Array[]; readonly sharded: Int32Array[] }
 
 class Comparison extends AdministeredRun {
@@ -104,6 +111,7 @@ class Comparison extends AdministeredRun {
   private async playRounds(): Promise<void> {
     const { random } = this.deployment
     for (let rounds = random.pick([2, 3]); rounds > 0; rounds--) {
+      if (random.chance(0.4)) this.cutOffShard0During([random.pick(SHARD_0_OPERATIONS)])
       await this.playHistory(random.between(5, 25))
       this.isAdministering = true
       this.changeShards().then(() => (this.isAdministering = false), this.fail)
@@ -235,7 +243,7 @@ class Comparison extends AdministeredRun {
     } else if (this.phaseOf(id) === 'active' || (this.phaseOf(id) === 'standby' && !shard!.limits.details))
       await this.request({ action: 'remove', shards: [id], force: false })
     else {
-      if (random.chance(0.4)) this.cutOffShard0DuringMigration()
+      if (random.chance(0.4)) this.cutOffShard0During(random.chance(0.7) ? ['migration'] : SHARD_0_OPERATIONS)
       await this.addShard(id)
     }
     if (random.chance(0.1)) {
@@ -243,36 +251,59 @@ class Comparison extends AdministeredRun {
       await this.request({ action: 'cancel', reason: 'canceled' })
     }
     await this.settle()
-    this.onNextStep = () => {}
   }
 
-  /** Cuts shard 0 off in the middle of its next migration, until the others have finished theirs. */
-  private cutOffShard0DuringMigration(): void {
+  /** Cuts shard 0 off at the next step of one of these operations. */
+  private cutOffShard0During(operations: readonly Shard0Operation[]): void {
     const { deployment } = this
     const { learner } = deployment.shards[0]!
     this.onNextStep = (step) => {
-      const others = currentLearners(deployment).slice(1)
-      const { topology, outgoing } = learner.routes.state()
-      const isPlanKnown = others.every(({ routes }) => routes.topology()?.version === topology?.version)
-      if (step !== 'after import' || outgoing === null || !isPlanKnown || !this.isConfigEverywhere()) return
-      // Only shard 0 can end a move of hybrid torrents, and no migration begins until it has.
-      if (learner.routes.hybridMove || others.some(({ routes }) => routes.hybridMove)) return
+      const isRunning = {
+        migration: step === 'after import' && learner.routes.state().outgoing !== null,
+        'hybrid move': currentLearners(deployment).some(({ routes }) => routes.hybridMove),
+        'configuration change': CONFIG_STEPS.includes(step) && !this.isConfigEverywhere(),
+      }
+      const operation = operations.find((each) => isRunning[each])
+      if (operation === undefined || deployment.isolatedShard !== null) return
+      if (operation !== 'migration' && deployment.random.chance(0.75)) return
       this.onNextStep = () => {}
-      deployment.trace('shard 0 is cut off')
+      deployment.trace(`shard 0 is cut off during a ${operation}, ${step}`)
       deployment.isolatedShard = learner.shard
-      const endMs = deployment.clock.now() + MAX_OUTAGE_MS
-      const hasOwnMove = ({ routes }: SimReplica): boolean =>
-        routes.pendingMoves().some(({ from, to }) => from === routes.localShard && to !== 0)
-      this.until(() => {
-        assert.ok(deployment.clock.now() < endMs, 'a migration between two other shards waits for shard 0')
-        return !others.some(hasOwnMove)
-      }).then(() => (deployment.isolatedShard = null), this.fail)
+      this.awaitMigrationsWithoutShard0().then(() => (deployment.isolatedShard = null), this.fail)
     }
+  }
+
+  /**
+   * Waits until the other shards have finished the migrations among them. Those may wait for shard 0 only
+   * where they would lose data: it alone knows whether a hybrid torrent has changed its slot, and a target
+   * without the configuration of the source would drop the accounts of passkeys that it does not know.
+   */
+  private async awaitMigrationsWithoutShard0(): Promise<void> {
+    const { deployment } = this
+    const endMs = deployment.clock.now() + MAX_OUTAGE_MS
+    await deployment.sleep(deployment.random.between(100, 12_000))
+    await this.until(() => {
+      assert.ok(deployment.clock.now() < endMs, 'a migration between two other shards waits for shard 0')
+      const others = currentLearners(deployment).slice(1)
+      const moves = others.flatMap((source) =>
+        others
+          .filter(({ shard }) =>
+            source.routes.pendingMoves().some(({ from, to }) => from === source.shard.id && to === shard.id),
+          )
+          .map((target) => [source, target] as const),
+      )
+      const mustWait = ([source, target]: (typeof moves)[number]): boolean =>
+        (source.routes.hybridMove ?? target.routes.hybridMove) !== undefined ||
+        isConfigBehind(configProgressOf(target.store), configProgressOf(source.store))
+      return moves.every(mustWait)
+    })
   }
 
   /** Compares everything that users can see, while the shards that never had slots are down. */
   private async compareAll(): Promise<void> {
     const { deployment, single, feeds } = this
+    this.onNextStep = () => {}
+    await this.until(() => deployment.isolatedShard === null)
     if (deployment.shards.length > 1) await this.settle()
     const owners = currentLearners(deployment)
     for (const { shard } of owners) for (const replica of shard.replicas) replica.catchUp()
