@@ -56,7 +56,6 @@ export class MainLoop implements MainLoopState {
   private readonly shardRoutes: ShardRoutes
   shardController: ReturnType<typeof createShardController> = null
   diskError = ''
-  iterationStartedAtMs = Number.POSITIVE_INFINITY
   /** The reason why this replica was removed from the cluster, or '' while it is a member. */
   removalReason = ''
   /** The reason why another member rejects this process as a stale or duplicate copy, or ''. */
@@ -106,15 +105,13 @@ export class MainLoop implements MainLoopState {
         now: clock.now,
         beforeIteration: (nowMs) => this.beforeIteration(nowMs),
         publishMemberState: () => this.publishServingState(),
-        waitForWork: () => {
-          this.iterationStartedAtMs = Number.POSITIVE_INFINITY
-          return this.sleeper.sleep(
+        waitForWork: () =>
+          this.sleeper.sleep(
             changeFeed,
             servingState,
             (nowMs) => this.nextWakeupAtMs(nowMs),
             (nowMs) => member.isAwaitingEarlierCommit(nowMs),
-          )
-        },
+          ),
         pause: clock.pause,
         onWriteError: (error) => {
           this.diskError = error?.message ?? ''
@@ -163,7 +160,6 @@ export class MainLoop implements MainLoopState {
   private beforeIteration(nowMs: number): void {
     const { snapshotTransfers, membershipController, statusReports, member, incarnations, log, network } =
       this.components
-    this.iterationStartedAtMs = nowMs
     if (nowMs >= this.nextCommitTimeoutCheckAtMs) this.checkCommitTimeouts()
     if (snapshotTransfers === null) return
     network?.reportAddressChanges()

@@ -19,10 +19,6 @@ export type MainLoopState = {
   readonly removalReason: string
   readonly loopStats: EventLoopStats
   readonly shardController: ShardController | null
-  /**
-   * Start of the current iteration, which only a write to the log can prolong. Infinity between iterations.
-   */
-  readonly iterationStartedAtMs: number
 }
 
 export type ReplicaStatus = ReturnType<typeof collectReplicaStatus>
@@ -37,7 +33,7 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
   const isJointConfiguration = replica.confState.votersOutgoing.length > 0
   // A full disk rejects changes instead of keeping them waiting.
   const msSince = (atMs: number): number => (servingState.diskFull ? 0 : Math.max(0, nowMs - atMs))
-  const diskWaitMs = msSince(loopState.iterationStartedAtMs)
+  const diskWaitMs = msSince(member.diskStallHandler.writeTimer.startedAtMs)
   return {
     id: identity.memberId,
     name: identity.name,
