@@ -14,15 +14,10 @@ import { openLog } from '../replica/log/store.ts'
 import { decodeIdentity, nextBootstrapStep } from '../replica/membership/bootstrap/decide.ts'
 import { restoreSnapshot } from '../replica/ready-loop/snapshots.ts'
 import { backupOf } from '../swarm/backup/backup.case.ts'
-import {
-  BatchWriter,
-  type BootstrapRecord,
-  batchEntry,
-  bootstrapEntry,
-  replaceSwarmsEntry,
-} from '../swarm/entries/entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry, replaceSwarmsEntry } from '../swarm/entries/entry.ts'
 import { clusterIdOf } from '../swarm/machine/apply.ts'
 import { SwarmMachine } from '../swarm/machine/machine.ts'
+import type { BootstrapRecord } from '../swarm/table/bootstrap-record.ts'
 import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
 import {
   allocateTableBuffers,

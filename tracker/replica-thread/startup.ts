@@ -1,13 +1,14 @@
 // Startup of a replica: opens the log, and bootstraps or joins a cluster unless the log already has an
 // identity. main-loop.ts continues from there.
 
+import * as v from 'valibot'
 import { InjectedDiskDelay, withDiskDelay } from '../replica/log/disk-delay.ts'
 import type { LogStore } from '../replica/log/log.ts'
 import { openLog } from '../replica/log/store.ts'
 import { Bootstrap, BootstrapStopped } from '../replica/membership/bootstrap/flow.ts'
 import { NetworkKeys } from '../replica/transport/psk.ts'
-import type { BootstrapRecord } from '../swarm/entries/entry.ts'
 import { toWords } from '../swarm/slots/commands.ts'
+import { type BootstrapRecord, bootstrapRecordSchema } from '../swarm/table/bootstrap-record.ts'
 import { type TableLimits, tableLimitsForMemory } from '../swarm/table/layout.ts'
 import type { ReplicaHost } from './host.ts'
 import type { ReplicaOptions } from './messages.ts'
@@ -69,7 +70,6 @@ function createBootstrap(
 ): Bootstrap {
   const { cluster, memoryBytes } = options
   const shard = cluster?.shard ?? 0
-  const capacityError = (required: TableLimits) => findCapacityError(required, memoryBytes)
   return new Bootstrap({
     log,
     name: options.name,
@@ -95,8 +95,9 @@ function createBootstrap(
       }
     },
     findIncompatibility: (record) =>
-      findShardMismatch(record as BootstrapRecord, shard) ??
-      capacityError((record as BootstrapRecord).limits),
+      v.is(bootstrapRecordSchema, record)
+        ? (findShardMismatch(record, shard) ?? findCapacityError(record.limits, memoryBytes))
+        : "the cluster's bootstrap record is malformed: check that its members run a compatible release",
     restore: options.restoreFrom
       ? createRestoreStep(options.restoreFrom, options, log, (message) =>
           emitToMainThread({ kind: 'warning', message }),

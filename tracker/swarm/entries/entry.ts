@@ -21,8 +21,8 @@
 // Credential entries are built in tracker/swarm/credentials/credential-entry.ts.
 
 import type { AccessList, AccessOperation } from '../table/access.ts'
+import type { BootstrapRecord } from '../table/bootstrap-record.ts'
 import { copyRecordToLogFormat, loggedRecordWordCount } from '../table/change.ts'
-import type { TableLimits } from '../table/layout.ts'
 import type { Settings } from '../table/settings.ts'
 import { MAX_BYTES_PER_PACKED_REFRESH, PADDING_BYTE, packRefreshes } from './refreshes.ts'
 
@@ -57,27 +57,6 @@ export const ACCESS_OPERATIONS: readonly AccessOperation[] = [
   'delete',
   'deactivate',
 ]
-
-/** Secret key of the hash tables: four random words. */
-export type HashKey = readonly number[]
-
-/**
- * The bootstrap record, which is a cluster's first entry. It holds everything that the state machine depends
- * on.
- */
-export type BootstrapRecord = {
-  /** 32 hex digits. */
-  readonly clusterId: string
-  readonly hashKey: HashKey
-  /** Initial key for connection IDs: two random words. */
-  readonly idKey: readonly [number, number]
-  readonly limits: TableLimits
-  readonly settings: Settings
-  /** The cluster version at bootstrap. */
-  readonly clusterVersion: number
-  /** The number of the shard, if the cluster was bootstrapped to join another. */
-  readonly shard?: number
-}
 
 /**
  * Encodes one cluster member's batch of peer changes, timestamp refreshes and published metadata for the Raft

@@ -14,7 +14,6 @@ import {
   BATCH_ENTRY_KIND,
   BATCH_PART_HEADER_WORDS,
   BOOTSTRAP_ENTRY_KIND,
-  type BootstrapRecord,
   CLUSTER_VERSION_ENTRY_KIND,
   CONNECTION_ID_KEY_ENTRY_KIND,
   CREDENTIAL_ENTRY_KIND,
@@ -46,6 +45,7 @@ import { ShardRoutes } from '../slots/ring/routes.ts'
 import { replaceSwarms } from '../snapshot/replace.ts'
 import { RestoreStaging } from '../snapshot/staging.ts'
 import { type AccessList, changeAccessList } from '../table/access.ts'
+import type { BootstrapRecord } from '../table/bootstrap-record.ts'
 import {
   CHANGE_KIND_MASK,
   IPV6_FLAG,

@@ -11,7 +11,6 @@ import {
   batchEntry,
   bootstrapEntry,
   clusterVersionEntry,
-  type HashKey,
 } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { Announcer } from '../queries/announce.ts'
@@ -50,7 +49,7 @@ class HashingHarness {
   readonly announcer = new Announcer(this.store, 5)
   lastBatchNumber = 0
 
-  constructor(hashKey: HashKey = HASH_KEY) {
+  constructor(hashKey: readonly number[] = HASH_KEY) {
     const settings = { ...DEFAULT_SETTINGS, allowPrivate: 'on' } as const
     const identity = { clusterId: 'c'.repeat(32), hashKey, idKey: [1, 2] } as const
     this.applier.apply(

@@ -40,6 +40,8 @@
 // see tracker/swarm/accounting/accounts.ts. Every cluster has both arrays, whichever release bootstrapped
 // it.
 
+import type { BootstrapRecord } from './bootstrap-record.ts'
+
 export const TORRENT_RECORD_WORDS = 16
 export const TORRENT_SEQLOCK_OFFSET = 5
 export const TORRENT_DOWNLOAD_COUNT_OFFSET = 6
@@ -287,20 +289,7 @@ export const TABLE_MAGIC = 0x534b4531 // "SKE1"
 export const TIME_BUCKET_MS = 16_000
 
 /** Table capacities as counts (not bytes), fixed at bootstrap. */
-export type TableLimits = {
-  readonly torrents: number
-  readonly extensions: number
-  readonly pages4: number
-  readonly pages6: number
-  readonly pagesTags: number
-  readonly directoryWords: number
-  /** Maximum number of entries in both access lists together. */
-  readonly access: number
-  /** Number of 64-byte blocks for published torrent metadata. Read it with `publicationBlockCapacity`. */
-  readonly publications?: number
-  /** If true, stores peer_id, key and transfer totals for each peer, which takes 48 more bytes. */
-  readonly details: boolean
-}
+export type TableLimits = BootstrapRecord['limits']
 
 /** Maximum number of stored IPv4 peers, IPv6 peers or tags. */
 const MAX_PEERS_OR_TAGS_PER_POOL = 1 << 27

@@ -8,7 +8,6 @@ import {
   accessListChangeEntry,
   BatchWriter,
   BOOTSTRAP_ENTRY_KIND,
-  type BootstrapRecord,
   batchEntry,
   bootstrapEntry,
   connectionIdKeyEntry,
@@ -33,6 +32,7 @@ import {
   PRIVATE_ADDRESS,
   PUBLIC_ADDRESS,
 } from './address.ts'
+import type { BootstrapRecord } from './bootstrap-record.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from './change.ts'
 import { MAX_CLUSTER_VERSION } from './cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from './layout.ts'
