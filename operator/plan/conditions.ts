@@ -29,6 +29,7 @@ import {
   podNameOf,
   tolerableVoterFailures,
   votersOf,
+  whySilent,
 } from './view.ts'
 
 /** The Stalled condition becomes True after the operator has waited this long for the same reason. */
@@ -184,11 +185,7 @@ function degradedCondition(
     memberOfPod(v, partitioned.podOrdinal!)?.isReachableFromLeader !== true &&
     v.reports.get(partitioned.podOrdinal!)!.bootstrapPendingReason === ''
   )
-    return conditionState(
-      'True',
-      'MemberPartitioned',
-      `${partitioned.name} is reachable from the operator, but not from the leader (${v.leader!.podName})`,
-    )
+    return conditionState('True', ...whySilent(v, partitioned))
   // The first claim of a restore has no replica pod yet.
   if (v.claims.get(0)?.bindingError) return conditionState('True', 'PodCannotStart', whyPodCannotStart(v, 0)!)
   for (const ordinal of v.pods.keys()) {

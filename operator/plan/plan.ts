@@ -37,6 +37,7 @@ import {
   type PlannerView,
   podNameOf,
   waitDecision,
+  whySilent,
 } from './view.ts'
 
 export type PlannerCheck = {
@@ -173,10 +174,7 @@ function waitForPodsOrKeyRotation(v: PlannerView): PlannerDecision | null {
               ? `${member.name} is restarting`
               : `${member.name} is unreachable and will be replaced after spec.replaceAfterSeconds`,
           )
-        : waitDecision(
-            'MemberPartitioned',
-            `${member.name} is reachable from the operator, but not from the leader (${v.leader!.podName})`,
-          )
+        : waitDecision(...whySilent(v, member))
     const pendingReason = report?.bootstrapPendingReason || report?.notReadyReason || ''
     return waitDecision(
       'Starting',

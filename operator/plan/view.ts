@@ -2,6 +2,7 @@
 // desired numbers of replicas and voters, and how long replicas have been unreachable. Membership always
 // comes from Raft and is never inferred from pods.
 
+import { HEALTH_MESSAGES } from '@skep/wire/tracker/health.ts'
 import { type SpecWithDefaults, withSpecDefaults } from '../api/defaults.ts'
 import { parseOrdinalSuffix, replicaClaimName, replicaPodName } from '../api/names.ts'
 import type {
@@ -234,6 +235,19 @@ export function votersOf(v: PlannerView): RaftMemberWithHealth[] {
 export function memberOfPod(v: PlannerView, ordinal: number): RaftMemberWithHealth | null {
   const named = v.raftMembers.filter((m) => m.podOrdinal === ordinal)
   return named.find((m) => m.isReachableFromLeader) ?? named[0] ?? null
+}
+
+/** Returns why a member is silent towards the leader although it responds to the operator. */
+export function whySilent(
+  v: PlannerView,
+  { name, podOrdinal }: RaftMemberWithHealth,
+): [reason: string, message: string] {
+  return v.reports.get(podOrdinal!)?.fault === 'disk_stalled'
+    ? ['CommitsStalled', HEALTH_MESSAGES.problems.disk_stalled(podAndNodeOf(v, podOrdinal!))]
+    : [
+        'MemberPartitioned',
+        `${name} is reachable from the operator, but not from the leader (${v.leader!.podName})`,
+      ]
 }
 
 export function countReadyPods(v: PlannerView): number {
