@@ -61,7 +61,7 @@ export const REPLICA_COUNT_ANNOTATION = 'skep.dev/size'
 export const REQUESTED_STORAGE_ANNOTATION = 'skep.dev/storage'
 /** Pod annotation with a hash of the replica's startup options. Changing it triggers a rolling update. */
 export const CONFIG_HASH_ANNOTATION = 'skep.dev/config'
-/** Pod annotation with the port that serves /metrics, if that is not the HTTP port. Prometheus reads it. */
+/** Pod annotation with the port at which Prometheus scrapes /metrics. */
 export const METRICS_PORT_ANNOTATION = 'skep.dev/metrics-port'
 /**
  * Annotation on the network key Secret that holds the skep.dev/rotate-key value of its latest rotation.

@@ -76,8 +76,6 @@ export function buildPodTemplate(
 ): object {
   const { name, annotations } = resource.metadata
   const restart = annotations?.[USER_ACTION_ANNOTATIONS.rollingRestart]
-  // By default, /stats and /metrics move to the health port, which no Service exposes.
-  const hidesStats = s.options['stats-port'] !== 'http'
   return {
     metadata: {
       // The operator's labels come last so that user labels cannot remove a pod from its Services.
@@ -91,7 +89,8 @@ export function buildPodTemplate(
         'cluster-autoscaler.kubernetes.io/safe-to-evict': 'false',
         ...s.pod.annotations,
         [CONFIG_HASH_ANNOTATION]: hashOptionsNeedingRestart(s),
-        ...(hidesStats ? { [METRICS_PORT_ANNOTATION]: String(HEALTH_PROBE_PORT) } : {}),
+        // A full HTTP port would refuse the scrape too.
+        [METRICS_PORT_ANNOTATION]: String(HEALTH_PROBE_PORT),
         ...(restart === undefined ? {} : { [USER_ACTION_ANNOTATIONS.rollingRestart]: restart }),
       },
     },
@@ -107,7 +106,7 @@ export function buildPodTemplate(
         ],
       },
       terminationGracePeriodSeconds: s.pod.terminationGracePeriodSeconds,
-      containers: [buildTrackerContainer(s, hidesStats), ...sidecars],
+      containers: [buildTrackerContainer(s), ...sidecars],
       volumes: [
         { name: 'config', configMap: { name: configMapName(name) } },
         networkKeyVolume(name, s),
@@ -153,7 +152,7 @@ export function networkKeyVolume(cluster: string, { networkKey }: SpecWithDefaul
 
 const PROXIES_MOUNT_PATH = '/etc/skep-proxies'
 
-function buildTrackerContainer(s: SpecWithDefaults, hidesStats: boolean): object {
+function buildTrackerContainer(s: SpecWithDefaults): object {
   const { udp, http } = containerPorts(s)
   const hasProxiesFile = Boolean(s.services.http.trustedProxiesConfigMap)
   return {
@@ -166,7 +165,8 @@ function buildTrackerContainer(s: SpecWithDefaults, hidesStats: boolean): object
       `${CONFIG_MOUNT_PATH}/$(POD_NAME).json`,
       ...trackerTlsFlags(s),
       ...(hasProxiesFile ? [`--trusted-proxies-file=${PROXIES_MOUNT_PATH}/networks`] : []),
-      ...(hidesStats ? ['--stats-port=health'] : []),
+      // By default, /stats and /metrics move to the health port, which no Service exposes.
+      ...(s.options['stats-port'] === 'http' ? [] : ['--stats-port=health']),
     ],
     env: [{ name: 'POD_NAME', valueFrom: { fieldRef: { fieldPath: 'metadata.name' } } }],
     ports: [

@@ -325,7 +325,7 @@ test('statistics move off the HTTP port, unless the image is too old or the spec
       buildPodTemplate(fakeTrackerCluster(spec), withSpecDefaults(spec, '0.5.0'), []),
     )
     assert.equal(pod.includes('"--stats-port=health"'), isHidden)
-    assert.equal(pod.includes('"skep.dev/metrics-port":"8167"'), isHidden)
+    assert.ok(pod.includes('"skep.dev/metrics-port":"8167"'), 'Prometheus always scrapes the health port')
   }
 })
 

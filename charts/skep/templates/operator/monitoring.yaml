@@ -53,7 +53,7 @@ spec:
         - sourceLabels: [__meta_kubernetes_service_label_skep_dev_scheme]
           regex: (.+)
           targetLabel: __scheme__
-        # A pod with this annotation serves /metrics only on its health port, without TLS.
+        # This annotation names the health port, which responds without TLS, also while the HTTP port is full.
         - sourceLabels: [__address__, __meta_kubernetes_pod_annotation_skep_dev_metrics_port]
           regex: (.+):\d+;(\d+)
           replacement: $1:$2
