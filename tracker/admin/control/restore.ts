@@ -155,7 +155,7 @@ class RestoreOperation {
     if (leader !== '') return { kind: 'refused', reason: leader }
     // Bootstrap sets the hash key, so swarms that are stored before it could not be found.
     if (store.clusterId === '') return { kind: 'refused', reason: 'the cluster is starting; try again' }
-    if (!['', store.clusterId, ...this.routes.shards().map(({ clusterId }) => clusterId)].includes(replace))
+    if (replace !== '' && replace !== store.clusterId)
       return {
         kind: 'invalid',
         reason: `${replace} is not the ID of this cluster (see skep ctl status); nothing was replaced`,

@@ -116,11 +116,13 @@ async function restoreIntoRunningCluster(
 async function sendToEachShard(
   targets: readonly ShardLeader[],
   file: string,
-  replaceClusterId: string | undefined,
+  confirmedId: string | undefined,
   dryRun: boolean,
 ): Promise<RestoreSwarmsResponse[]> {
   const responses: RestoreSwarmsResponse[] = []
-  for (const [i, { id, client }] of targets.entries()) {
+  for (const [i, { id, clusterId, client }] of targets.entries()) {
+    // A shard that runs 0.6.0 accepts only its own ID.
+    const replaceClusterId = confirmedId && (clusterId ?? confirmedId)
     const call = client.restoreSwarms(
       restoreRequestsOf(file, { replaceClusterId, dryRun, ownSlotsOnly: true }),
     )

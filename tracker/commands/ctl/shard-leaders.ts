@@ -5,8 +5,12 @@ import { ShardPhase, type StatusResponse } from '@skep/wire/proto/gen/skep/clust
 import type { ClusterClient } from '../../admin/client/client.ts'
 import type { CtlContext } from './subcommand.ts'
 
-/** A cluster to call. It has no `id` if it is the only one. */
-export type ShardLeader = { readonly id?: number; readonly client: ClusterClient }
+/** A cluster to call. It has no IDs if it is the only one. */
+export type ShardLeader = {
+  readonly id?: number
+  readonly clusterId?: string
+  readonly client: ClusterClient
+}
 
 /** True if a replica's table is not the whole deployment. */
 export function hasOtherShards({ shard }: StatusResponse): boolean {
@@ -36,7 +40,7 @@ export async function findShardLeaders({ client, clientAt }: CtlContext) {
   const withData = before.shards.filter(
     ({ phase, leader }) => phase === ShardPhase.ACTIVE || (phase === ShardPhase.STANDBY && leader !== ''),
   )
-  const leaders = withData.map(({ id, replicas }) => {
+  const leaders = withData.map(({ id, clusterId, replicas }) => {
     const leader = replicas.find(({ isLeader }) => isLeader)
     if (leader === undefined)
       throw unavailable(`shard ${id} has no reachable leader; try again when it has one`)
@@ -44,7 +48,7 @@ export async function findShardLeaders({ client, clientAt }: CtlContext) {
       throw unavailable(
         `${leader.name}, the leader of shard ${id}, advertises no control API; set its --control-host`,
       )
-    return { id, client: clientAt(leader.controlAddress) }
+    return { id, clusterId, client: clientAt(leader.controlAddress) }
   })
   return {
     leaders,
