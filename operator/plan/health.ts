@@ -39,7 +39,7 @@ export function clusterHealthOf(v: PlannerView, own: TrackerClusterStatus) {
     fault:
       uncommitted ??
       report(/config_behind/, 'ConfigBehind') ??
-      report(/disk_slow|table_full|http_full|overloaded|requests_failing/, 'RequestsFailing'),
+      report(/disk_slow|_full|overloaded|requests_failing/, 'RequestsFailing'),
     risk: report(/not_fault_tolerant/, 'NoFaultTolerance'),
   }
 }

@@ -139,6 +139,8 @@ export const clusterEs: ClusterMessages = {
       disk_slow: (names) => `el disco es demasiado lento en ${names}`,
       table_full: (names) => `no se guardan los pares nuevos: la tabla de enjambres está llena en ${names}`,
       http_full: (names) => `se rechazan conexiones: el puerto HTTP está lleno en ${names}`,
+      webtorrent_full: (names) => `se rechazan navegadores nuevos: demasiados pares WebTorrent en ${names}`,
+      accounting_full: (names) => `el tráfico no se acredita: las tablas de cuentas están llenas en ${names}`,
       overloaded: (names) => `se descartan solicitudes por una inundación o sobrecarga en ${names}`,
       requests_failing: (names) => `han fallado solicitudes en los últimos 10 s en ${names}`,
     },

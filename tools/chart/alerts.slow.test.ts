@@ -91,7 +91,14 @@ test('reports failing requests, and no other problem under that name', async () 
   const seriesFor = (problem: string) => ({
     [`skep_health_problems{job="t",instance="h0",problem="${problem}"}`]: changesTo(0, 1),
   })
-  for (const problem of ['disk_stalled', 'table_full', 'http_full', 'overloaded'])
+  for (const problem of [
+    'disk_stalled',
+    'table_full',
+    'http_full',
+    'webtorrent_full',
+    'accounting_full',
+    'overloaded',
+  ])
     await assertFires(seriesFor(problem), 'SkepRequestsFailing')
   await assertFires(seriesFor('replica_down'), '')
 })

@@ -364,8 +364,9 @@ export class ShardProxy {
     const pendingCount = (this.peerOf(client, keyOf(announce))?.pendingCount ?? 0) + 1
     this.forgetPeer(client, keyOf(announce))
     if (announce.event === 'stopped') return true
-    const isFull = peersByKey.size + client.announcedPeers.size >= MAX_TORRENTS_PER_CLIENT
-    if (isFull || this.remotePeerCount >= MAX_PEERS_PER_REPLICA) return false
+    const isFull = this.remotePeerCount >= MAX_PEERS_PER_REPLICA
+    if (isFull) this.options.counts.refusedFull++
+    if (isFull || peersByKey.size + client.announcedPeers.size >= MAX_TORRENTS_PER_CLIENT) return false
     peersByKey.set(keyOf(announce), {
       announce: { ...announce, event: 'none', offers: NO_OFFERS },
       shard,

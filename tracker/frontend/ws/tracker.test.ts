@@ -25,7 +25,7 @@ import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { LocalReplica, type LocalReplicaOptions, MEMBER_ID } from '../http/local-replica.case.ts'
 import { createWebCounts } from './connection/counters.ts'
-import { type Client, PeerRegistry, type WebPeer } from './connection/peer-registry.ts'
+import { type Client, MAX_PEERS_PER_REPLICA, PeerRegistry, type WebPeer } from './connection/peer-registry.ts'
 import { ShardProxy } from './shard-proxy.ts'
 import { WebTracker } from './tracker.ts'
 
@@ -644,4 +644,21 @@ test('a committed announce waits for a replica thread that is preempted while it
   tracker.runPeriodicChecks(w.nowMs + 3001)
   assert.equal(tracker.respondAfterCommits(w.nowMs), false, 'the request timeout ends the retries')
   assert.match(String(bob.received[0]!['failure reason']), /in time/)
+})
+
+test('counts the peers that a full replica refuses, but not those over the share of their address', (t) => {
+  const f = new Fixture(t)
+  const state = { seeder: false, downloadedBytes: 0, uploadedBytes: 0 }
+  const addPeers = (address: number): FakeClient => {
+    const client = Object.assign(new FakeClient(), {
+      from: { v6: false, words: Int32Array.of(address, 0, 0, 0) },
+    })
+    while (f.registry.register(`${f.registry.size}`, client, state, f.nowMs));
+    return client
+  }
+  assert.match(JSON.stringify(f.announce(addPeers(8), 'greedy')), /too many WebTorrent peers/)
+  assert.equal(f.counts.refusedFull, 0)
+  for (let i = 1; f.registry.size < MAX_PEERS_PER_REPLICA; i++) addPeers(8 + (i << 8))
+  assert.match(JSON.stringify(f.announce(new FakeClient(), 'new')), /too many WebTorrent peers/)
+  assert.equal(f.counts.refusedFull, 1)
 })

@@ -42,6 +42,7 @@ import {
   announcedStateOf,
   type Client,
   hasRecentSignalFrom,
+  MAX_PEERS_PER_REPLICA,
   type PeerRegistry,
   recordWebRtcSignalFrom,
   takeMemberOfOffer,
@@ -226,7 +227,10 @@ export class WebTracker {
 
     let result = pipeline.announce(request)
     if (result !== outcomes.SERVED && result !== outcomes.AWAIT_COMMIT) return result
-    if (!isLeave && !registry.register(key, client, state, this.nowMs)) return outcomes.PEER_LIMIT
+    if (!isLeave && !registry.register(key, client, state, this.nowMs)) {
+      if (registry.size >= MAX_PEERS_PER_REPLICA) this.options.counts.refusedFull++
+      return outcomes.PEER_LIMIT
+    }
     // A stopped peer stays in the swarm if it has another WebSocket connection.
     if (isLeave && peer !== undefined && !registry.unregister(peer, client))
       result = pipeline.serveWithoutChange(request, outcomes.SERVED)

@@ -6,6 +6,7 @@ import { type CountsByProtocol, totalOf } from '../../announce/counts.ts'
 import type { OutcomeName } from '../../announce/outcomes.ts'
 import type { UdpCounter } from '../../frontend/udp/socket/counters.ts'
 import type { ReplicaStatus } from '../../replica-thread/status.ts'
+import { isAccountingNearlyFull } from '../../swarm/accounting/accounting.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
 /** Number of updates, one per second, over which requests are counted. */
@@ -26,6 +27,7 @@ const UNSTORED_PARTS = ['peers', 'torrents', 'websocket_owners'] as const
 export type ResultCounters = Record<'announces' | 'scrapes', CountsByProtocol> & {
   readonly udp: Record<UdpCounter, number>
   readonly http: Record<string, number> | undefined
+  readonly webSocket?: Record<string, number> | undefined
 }
 
 export class ResultMeter {
@@ -59,6 +61,9 @@ export class ResultMeter {
     else if (recent('unstored') > 0 || (store.isNearlyFull && recent('overloaded') > 0))
       this.fault = 'table_full'
     else if (counters.http?.refusingNow || recent('portFull') > 0) this.fault = 'http_full'
+    else if (recent('webFull') > 0) this.fault = 'webtorrent_full'
+    // In tables with room, only a passkey that exceeds its share is refused.
+    else if (recent('uncredited') > 0 && isAccountingNearlyFull(store)) this.fault = 'accounting_full'
     else if (this.failedShare <= MAX_FAILED_SHARE) this.fault = ''
     else this.fault = recent('overloaded') > recent('unserved') ? 'overloaded' : 'requests_failing'
     const hasHealthyMember = status.members.some((m) => !m.isLocalReplica && m.serving && m.fault === '')
@@ -67,7 +72,11 @@ export class ResultMeter {
 }
 
 /** Returns totals since the start. The requests that a client got wrong are in none of them. */
-function sampleOf({ announces, scrapes, udp, http }: ResultCounters, store: Store, status: ReplicaStatus) {
+function sampleOf(
+  { announces, scrapes, udp, http, webSocket }: ResultCounters,
+  store: Store,
+  status: ReplicaStatus,
+) {
   const count = (...outcomes: OutcomeName[]) => totalOf(announces, outcomes) + totalOf(scrapes, outcomes)
   return {
     served: count('served', 'committed'),
@@ -75,6 +84,8 @@ function sampleOf({ announces, scrapes, udp, http }: ResultCounters, store: Stor
     unstored: UNSTORED_PARTS.reduce((sum, part) => sum + store.readCounter(`${part}_refused_full`), 0),
     // This grows only while the average sync is slow.
     syncExcess: status.totalLogSyncSeconds - status.logSyncCount * SLOW_SYNC_SECONDS,
+    webFull: webSocket?.refusedFull ?? 0,
+    uncredited: store.readCounter('accounts_refused_full'),
     portFull: http?.connectionsRefused ?? 0,
     overloaded: count('shed', 'busy') + udp.socketDrops + udp.backlogDropped,
     unserved:

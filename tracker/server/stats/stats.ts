@@ -68,7 +68,12 @@ export function requestCountsOf({ udp, http }: StatsSources) {
 
 /** Returns the counters from which the results of requests are measured. */
 export function countersOf(sources: StatsSources) {
-  return { ...requestCountsOf(sources), udp: sources.udp.counters(), http: sources.http?.counters() }
+  return {
+    ...requestCountsOf(sources),
+    udp: sources.udp.counters(),
+    http: sources.http?.counters(),
+    webSocket: sources.http?.webSocketCounters(),
+  }
 }
 
 /** Returns the number of responses of all front ends. */
@@ -129,7 +134,6 @@ export async function statsJsonOf(
     warnings: warningsOf(sources, status),
     events: store.readAllCounters(),
     ...countersOf(sources),
-    webSocket: sources.http?.webSocketCounters(),
   }
 }
 

@@ -36,7 +36,7 @@ import {
   CTRL_REVOCATION_BACKLOG_OFFSET,
   firstAccountOffset,
 } from '../table/layout.ts'
-import { bufferIndexOf, type Store } from '../table/store.ts'
+import { bufferIndexOf, NEARLY_FULL_FRACTION, type Store } from '../table/store.ts'
 import {
   ACCOUNT_CHAIN_KEY_OFFSET,
   ACCOUNT_INFO_HASH_OFFSET,
@@ -59,7 +59,13 @@ import {
 } from './accounts.ts'
 import { TransferFeed } from './feed.ts'
 import { HybridPairs } from './hybrid-pairs.ts'
-import { type InfoHashFilter, roomForPasskey, SESSION_KEY_WORDS, SessionLedger } from './ledger.ts'
+import {
+  type InfoHashFilter,
+  roomForPasskey,
+  SESSION_KEY_WORDS,
+  SessionLedger,
+  usableCapacityOf,
+} from './ledger.ts'
 import type { Report } from './sessions.ts'
 
 /** Flag in an account's timestamp word: the account holds the key of a WebSocket peer. */
@@ -93,6 +99,12 @@ export type PasskeyPeers = {
   /** Compares the stored peer with the sender of the change record at words[at]. */
   matchEndpoint(infoHash: Int32Array, tag: number, words: Int32Array, at: number): EndpointMatch
   evict(infoHash: Int32Array, tag: number): void
+}
+
+/** True if the accounts or the sessions are nearly used up. Any thread may call it. */
+export function isAccountingNearlyFull(store: Store): boolean {
+  const used = Math.max(store.controlWords[IN_USE_COUNT_OFFSET]!, new SessionLedger(store).table.count)
+  return used > usableCapacityOf(store) * NEARLY_FULL_FRACTION
 }
 
 export class Accounting extends Accounts {

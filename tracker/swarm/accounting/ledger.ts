@@ -79,7 +79,8 @@ const MIN_SESSIONS_CHECKED_PER_SWEEP = 1024
 /** Selects records by the info_hash at words[at]. */
 export type InfoHashFilter = (words: Int32Array, at: number) => boolean
 
-function usableCapacityOf(store: Store): number {
+/** Returns the number of sessions, and of accounts, that fit. */
+export function usableCapacityOf(store: Store): number {
   return accountsThatFitInMemory(store.buffers.limits, store.swarmBytesInUse)
 }
 

@@ -79,7 +79,7 @@ export function bufferIndexOf(name: (typeof BUFFER_NAMES)[number]): number {
 }
 
 /** Fraction of the capacity above which the table is nearly full. */
-const NEARLY_FULL_FRACTION = 0.95
+export const NEARLY_FULL_FRACTION = 0.95
 const EXTENSIONS_BUFFER_INDEX = bufferIndexOf('extensionRecords')
 const COUNTER_OFFSETS_BY_NAME = Object.fromEntries(
   COUNTER_NAMES.map((name, i) => [name, counterOffsetOf(i)]),

@@ -9,6 +9,7 @@ export const WEB_COUNTERS = {
   messages: 'Messages received',
   paused: 'Times that reading from a client was paused by its rate limit',
   responses: 'Successful responses to announces and scrapes',
+  refusedFull: 'Browser peers refused because the replica holds its maximum',
   waited: 'Messages that waited for a leader',
   forwarded: 'Messages passed to the shard that owns their torrent',
   offers: 'WebRTC offers received',

@@ -487,7 +487,8 @@ export declare type Member = Message<"skep.cluster.v1.Member"> & {
 
   /**
    * Why the member fails requests that are not the client's fault: disk_stalled, commits_stalled, disk_slow,
-   * table_full, http_full, overloaded or requests_failing. Empty if it fails none, or if its version does not
+   * table_full, http_full, webtorrent_full, accounting_full, overloaded or requests_failing.
+   * Empty if it fails none, or if its version does not
    * report it.
    *
    * @generated from field: string fault = 22;
@@ -1608,8 +1609,8 @@ export declare const SaveSnapshotResponseSchema: GenMessage<SaveSnapshotResponse
  */
 export declare type RestoreSwarmsRequest = Message<"skep.cluster.v1.RestoreSwarmsRequest"> & {
   /**
-   * In the first message: the ID of the cluster whose swarms may be replaced, or of another of its
-   * deployment's shards. If empty, the restore succeeds only if the cluster has no swarms.
+   * In the first message: the ID of the cluster whose swarms may be replaced. If empty, the restore
+   * succeeds only if the cluster has no swarms.
    *
    * @generated from field: string replace_cluster_id = 1;
    */
