@@ -61,7 +61,8 @@ test('shows the failover after the leader is killed, and warns before the quorum
   testbed,
 }) => {
   test.slow()
-  const { agent, pids } = await startCluster(testbed)
+  const { agent, pids, watchHealth } = await startCluster(testbed)
+  watchHealth()
   const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('link', { name: 'Cluster' }).click()
   const status = page.getByRole('status').filter({ hasText: /leads 3 replicas/ })

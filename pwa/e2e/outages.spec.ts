@@ -45,6 +45,7 @@ for (const shardCount of [1, 3])
     testbed.defer(() => cluster.stop().then(() => spawnSync('umount', ['-l', folder])))
     for (let id = 0; id < shardCount; id++) await cluster.startShard(id, 3)
     if (shardCount > 1) await cluster.addShards([1, 2]).then(() => cluster.waitUntilBalanced())
+    cluster.watchHealth()
     const { text: token } = await cluster.control<{ text: string }>('AddToken', {
       name: 'anna',
       role: 'TOKEN_ROLE_READER',

@@ -10,7 +10,7 @@ import { Cell } from './conformance/cell.case.ts'
 import { Deployment, PAST_DEADLINE_MS, WAIT_MS } from './conformance/deployment.case.ts'
 
 const deployment = new Deployment()
-before(() => deployment.start(async () => {}))
+before(() => deployment.start(async ({ cluster }) => void cluster.watchHealth()))
 after(() => deployment.stop())
 
 async function forwardedBrowsers(t: TestContext): Promise<Cell> {

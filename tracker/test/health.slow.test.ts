@@ -144,7 +144,7 @@ function healthPortOf({ program }: Replica): string | undefined {
 }
 
 /** True if a peer can join a new swarm over UDP, and is stored. */
-async function joinsNewSwarm({ address, udpPort }: Replica): Promise<boolean> {
+async function joinsNewSwarm({ address, udpPort }: Pick<Replica, 'address' | 'udpPort'>): Promise<boolean> {
   const client = await UdpClient.open(address, udpPort)
   const infoHash = randomBytes(20)
   const joined = await client.tryAnnounce({ infoHash }, PROBE_TIMEOUT_MS)

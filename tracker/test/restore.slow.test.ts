@@ -181,6 +181,7 @@ function storeWithPeers(peers: number): Store {
 async function setUpThreeReplicas(t: TestContext, ...flags: string[]) {
   const extraFlags = ['--keepalive=500ms', '--prefer-highest=off', '--allow-faults', ...flags]
   const cluster = await Replicas.startLocal(createTempDir(t), 3, { extraFlags })
+  cluster.watchHealth()
   t.after(() => cluster.killAll())
   const replicas = cluster.all.map((replica, i) => ({
     i,

@@ -3,6 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { watchLocalHealth } from '@skep/testing/harness/cluster/health.ts'
 import { environmentWithoutSkepVariables } from '@skep/testing/harness/environment.ts'
 import { freePortSeries, freePorts } from '@skep/testing/harness/ports.ts'
 import { startProgram, toFlags } from '@skep/testing/harness/processes.ts'
@@ -12,7 +13,7 @@ import type { Testbed } from './testbed.ts'
 
 const CLUSTER_START_TIMEOUT_MS = 170_000
 /** Matches a replica's row in the output of `skep start`, and captures its name, process ID and HTTP port. */
-const REPLICA_ROW = /^ +(r\d) +\d +(\d+) +\d+ +(\d+) +\d+ /gm
+const REPLICA_ROW = /^ +(r\d) +\d +(\d+) +(\d+) +(\d+) +\d+ /gm
 
 /** The directories and ports of an agent. */
 export class Agent {
@@ -56,6 +57,8 @@ export type Cluster = {
   /** Process IDs by replica name. */
   readonly pids: ReadonlyMap<string, number>
   readonly httpPorts: ReadonlyMap<string, number>
+  /** Compares the displayed health with probing clients until the test ends. */
+  watchHealth(): void
 }
 
 /**
@@ -102,9 +105,15 @@ export async function startCluster(
       )
     },
   )
+  const trackers = rows.map(([, name, , udp, http]) => ({
+    name: name!,
+    udpPort: Number(udp),
+    httpPort: Number(http),
+  }))
   return {
+    watchHealth: () => testbed.defer(watchLocalHealth(trackers)),
     agent,
     pids: new Map(rows.map(([, name, pid]) => [name!, Number(pid)])),
-    httpPorts: new Map(rows.map(([, name, , port]) => [name!, Number(port)])),
+    httpPorts: new Map(rows.map(([, name, , , port]) => [name!, Number(port)])),
   }
 }

@@ -20,7 +20,7 @@ test('agents find each other while any one replica is down, and leave the swarm 
   const cluster = await Replicas.startLocal(folder, 3, {
     extraFlags: ['--interval=10s', '--allow-private-ips=on'],
   })
-  started.push(cluster)
+  started.push(cluster.watchHealth())
   const replicas = cluster.all
 
   process.umask(0o022)

@@ -60,7 +60,7 @@ export function clusterRounds(only: string | undefined): readonly string[] {
  */
 export function runClusterRounds(part: Part): Promise<void> {
   return withCluster(part, REPLICA_COUNT, {}, async (replicas, group) => {
-    const run = new ClusterRun(part, replicas, group)
+    const run = new ClusterRun(part, replicas.watchHealth(), group)
     await run.startSeeders()
     for (const round of clusterRounds(part.only))
       if (

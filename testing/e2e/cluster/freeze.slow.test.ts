@@ -39,7 +39,7 @@ test('a tracker that resumes after a freeze applies no announce or change from i
   const cluster = await Replicas.startLocal(folder, 1, {
     extraFlags: [`--keepalive=${KEEPALIVE_MS}ms`],
   })
-  const replica = cluster.all[0]!
+  const replica = cluster.watchHealth().all[0]!
   const { program, udpPort, httpPort } = replica
   const udp = await (await UdpClient.open(HOST, udpPort)).connect()
   const established = connect(httpPort, HOST)

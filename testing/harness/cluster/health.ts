@@ -7,7 +7,7 @@ import { EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import { HealthChecker } from '../../health-checker.ts'
 import { httpGet } from '../tracker.ts'
 import { hashFromNumber, UdpClient } from '../udp-client.ts'
-import type { Replica } from './replicas.ts'
+import type { Replica as LaunchedReplica } from './replicas.ts'
 
 const INTERVAL_MS = 1000
 /** Longer than the default request timeout of 3.5 s. */
@@ -15,6 +15,10 @@ export const PROBE_TIMEOUT_MS = 4000
 /** With this many torrents, a probe almost certainly reaches each of a few shards. */
 const TORRENTS_PER_SHARDED_PROBE = 24
 const FIRST_PROBE_TORRENT = 0x7e570000
+
+/** Without `control`, the list of shards is not read, and all watched replicas count as members. */
+type Replica = Pick<LaunchedReplica, 'name' | 'address' | 'udpPort' | 'httpPort'> &
+  Partial<Pick<LaunchedReplica, 'control'>>
 
 /** Resolves with whether a client is served, or with undefined if it cannot tell. */
 export type ProbingClient = (replica: Replica) => Promise<boolean | undefined>
@@ -35,7 +39,7 @@ export class HealthWatcher {
     this.timer = setInterval(() => {
       for (const replica of listReplicas()) {
         this.probes.push(this.probe(replica))
-        if (!this.replicasBeingRead.has(replica)) void this.readDisplays(replica)
+        if (!this.replicasBeingRead.has(replica)) void this.readDisplays(replica, listReplicas())
       }
     }, INTERVAL_MS).unref()
   }
@@ -80,12 +84,12 @@ export class HealthWatcher {
     return isTrackerFault ? false : undefined
   }
 
-  private async readDisplays(replica: Replica): Promise<void> {
+  private async readDisplays(replica: Replica, all: readonly Replica[]): Promise<void> {
     this.replicasBeingRead.add(replica)
     const url = `http://${replica.address}:${replica.httpPort}`
     const fromMs = performance.now()
     const [list, stats, metrics] = await Promise.all([
-      replica.control<{ shards?: ShardState[] }>('ListShards').catch(() => undefined),
+      replica.control?.<{ shards?: ShardState[] }>('ListShards').catch(() => undefined),
       httpGet(`${url}/stats`),
       httpGet(`${url}/metrics`),
     ])
@@ -99,11 +103,20 @@ export class HealthWatcher {
       '/stats': stats && JSON.parse(stats).healthSummary,
       '/metrics': metrics?.match(/^skep_health\{state="(\w+)".* 1$/m)?.[1],
     }
-    const members = shards.flatMap(({ replicas = [] }) => replicas.map(({ name = '' }) => name))
+    const listed = replica.control ? shards.flatMap(({ replicas = [] }) => replicas) : all
+    const members = listed.map(({ name = '' }) => name)
     for (const [display, text] of Object.entries(texts))
       if (text !== undefined && members.length > 0)
         this.checker.addReading({ replica: replica.name, display, text, members, fromMs, toMs })
   }
+}
+
+/** Watches trackers on loopback. Returns a function that stops, and throws if a display was wrong. */
+export function watchLocalHealth(
+  trackers: readonly Pick<Replica, 'name' | 'udpPort' | 'httpPort'>[],
+): () => void {
+  const watcher = new HealthWatcher(() => trackers.map((tracker) => ({ ...tracker, address: '127.0.0.1' })))
+  return () => assertHonestHealth(watcher.stop())
 }
 
 /** Throws if a watcher has found violations. */

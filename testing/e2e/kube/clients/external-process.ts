@@ -8,6 +8,9 @@ const RESPONSE_TIMEOUT_MS = 20_000
 const CHECK_TIMEOUT_MS = 120_000
 
 export type ExternalClients = {
+  /** The Service to which the clients announce. */
+  readonly namespace: string
+  readonly service: string
   /** Returns the statistics so far and starts a new measurement period. */
   mark(): Promise<Report>
   /** Discards cached connection IDs. Use this after the cluster was replaced. */
@@ -22,7 +25,7 @@ export type ExternalClients = {
 export function startExternalClients(
   enter: readonly string[],
   env: NodeJS.ProcessEnv,
-  options: Readonly<Record<string, string>>,
+  options: Readonly<Record<string, string>> & Pick<ExternalClients, 'namespace' | 'service'>,
 ): ExternalClients {
   const program = new URL('./external-load.ts', import.meta.url).pathname
   const { request, stop } = startJsonProcess<Report>(
@@ -32,6 +35,8 @@ export function startExternalClients(
   const send = (what: Command['do'], timeoutMs: number): Promise<Report> =>
     request(JSON.stringify({ do: what } satisfies Command), timeoutMs)
   return {
+    namespace: options.namespace,
+    service: options.service,
     mark: () => send('mark', RESPONSE_TIMEOUT_MS),
     clearConnectionIds: () => send('forget', RESPONSE_TIMEOUT_MS),
     report: () => send('report', RESPONSE_TIMEOUT_MS),

@@ -8,6 +8,7 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import type { ExternalClients } from '../clients/external-process.ts'
 import type { KubeObject } from '../cluster/api.ts'
 import type { Target } from '../cluster/target.ts'
+import { withHealthCheck } from './health.ts'
 
 export const NAMESPACE = 'skep-e2e'
 export const RELEASE_NAME = 'skep'
@@ -217,8 +218,7 @@ export async function measureEvent(
   if (externalClients === undefined) throw new Error('no users are announcing')
   await externalClients.mark()
   const begin = performance.now()
-  await act()
-  await until()
+  await withHealthCheck(context.target.api, externalClients, () => act().then(until))
   const durationMs = performance.now() - begin
   await sleep(MEASURE_AFTER_EVENT_MS)
   const { longestGapMs, maxLatencyMs, unanswered } = await externalClients.report()

@@ -16,6 +16,7 @@ import {
   waitFor,
   waitUntilHealthy,
 } from './context.ts'
+import { withHealthCheck } from './health.ts'
 
 function buildClusterSpec(context: ScenarioContext, overrides: object = {}): Record<string, unknown> {
   return {
@@ -243,15 +244,17 @@ export const quorumScenario: Scenario = {
         try {
           await sleep(2000)
           const lost = (before.members ?? []).map(({ name }) => name).filter((name) => name !== 'poor-0')
-          for (const pod of lost) {
-            await context.target.api.remove('persistentvolumeclaims', NAMESPACE, `data-${pod}`)
-            await context.target.api.remove('pods', NAMESPACE, pod, true)
-          }
-          await waitFor('the status reports the loss', 120, async () => {
-            const ready = findCondition(await getClusterStatus(context, 'poor'), 'Ready')
-            return ready.status === 'False' ? undefined : `Ready is ${ready.status}: ${ready.message}`
+          await withHealthCheck(context.target.api, outside, async () => {
+            for (const pod of lost) {
+              await context.target.api.remove('persistentvolumeclaims', NAMESPACE, `data-${pod}`)
+              await context.target.api.remove('pods', NAMESPACE, pod, true)
+            }
+            await waitFor('the status reports the loss', 120, async () => {
+              const ready = findCondition(await getClusterStatus(context, 'poor'), 'Ready')
+              return ready.status === 'False' ? undefined : `Ready is ${ready.status}: ${ready.message}`
+            })
+            await sleep(15_000)
           })
-          await sleep(15_000)
           const status = await getClusterStatus(context, 'poor')
           if (status.clusterID !== before.clusterID) throw new Error('a new cluster was bootstrapped')
           if (!(await listVolumeClaims(context, 'poor')).includes('data-poor-0'))

@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
+import { watchLocalHealth } from '@skep/testing/harness/cluster/health.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
 import { logTail, toFlags } from '@skep/testing/harness/processes.ts'
 import { startTracker, type Tracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
@@ -88,8 +89,10 @@ export async function withCheckedTracker(
   try {
     await waitForTrackerReady(tracker)
     const startupMs = performance.now() - begin
+    const checkHealth = watchLocalHealth([{ ...tracker, name: 'the tracker' }])
     await assertNothingLost(tracker, client)
-    await act?.(tracker)
+      .then(() => act?.(tracker))
+      .finally(checkHealth)
     return startupMs
   } catch (cause) {
     throw new Error(`${(cause as Error).message}\n${logTail(tracker.program.log)}`, { cause })
