@@ -4,7 +4,6 @@
 
 import { randomBytes } from 'node:crypto'
 import { statfs } from 'node:fs/promises'
-import type { Logger } from '@skep/runtime/log.ts'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { HEALTH_MESSAGES } from '@skep/wire/tracker/health.ts'
 import { totalOf } from '../../announce/counts.ts'
@@ -12,6 +11,7 @@ import { SHORT_INTERVAL_LOAD_FRACTION } from '../../announce/ratelimit/lonely-pe
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
 import { clusterVersionEntry, connectionIdKeyEntry } from '../../swarm/entries/entry.ts'
+import { toWords } from '../../swarm/slots/commands.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -47,8 +47,8 @@ export const CONNECTION_ID_KEY_MAX_AGE_MS = 86_400_000
 /** Interval between checks of the connection ID key's age, and thus between retries of a failed rotation. */
 const KEY_AGE_CHECK_INTERVAL_SECONDS = 60
 
-/** Minimum interval between warnings that a copy of a member's data directory tried to connect. */
-const DUPLICATE_MEMBER_WARNING_INTERVAL_MS = 60_000
+/** Minimum interval between two warnings about the same counter. */
+const WARNING_INTERVAL_MS = 60_000
 
 /**
  * Returns how long the readiness probe keeps passing after the replica last could serve announces, in
@@ -68,24 +68,13 @@ export function readinessGraceMsOf(
 
 export type Ticker = ReturnType<typeof startTicker>
 
-/** Minimum interval between warnings that announces were rejected because of their source address. */
-const BAD_SOURCE_IP_WARNING_INTERVAL_MS = 60_000
-
-/**
- * Returns a function that periodically warns while announces are rejected for their address. The affected
- * clients have no way to tell the operator.
- */
-function createAddressRejectionWarner(sources: StatsSources): (nowMs: number) => void {
-  let lastWarning = { refused: 0, atMs: Number.NEGATIVE_INFINITY }
-  return (nowMs) => {
-    const refused = totalOf(requestCountsOf(sources).announces, ['denied_address'])
-    if (refused === lastWarning.refused || nowMs - lastWarning.atMs < BAD_SOURCE_IP_WARNING_INTERVAL_MS)
-      return
-    sources.log.warn(
-      { refused: refused - lastWarning.refused },
-      'announces were rejected because of their source address; see the allow-private-ips setting (skep ctl settings)',
-    )
-    lastWarning = { refused, atMs: nowMs }
+/** Returns a function that calls `warn` with the rise of a counter, at most once per interval. */
+function createRiseWarner(): (count: number, warn: (rise: number) => void) => void {
+  let last = { count: 0, atMs: Number.NEGATIVE_INFINITY }
+  return (count, warn) => {
+    if (count <= last.count || monotonicMs() < last.atMs + WARNING_INTERVAL_MS) return
+    warn(count - last.count)
+    last = { count, atMs: monotonicMs() }
   }
 }
 
@@ -107,7 +96,7 @@ function readinessNotes({ accessFiles }: StatsSources, fault: string): string {
 }
 
 export function startTicker(sources: StatsSources) {
-  const { servingState, store, replica } = sources
+  const { servingState, store, replica, log } = sources
 
   let interval = initialIntervalState({ ...store.settings, intervalSeconds: servingState.intervalSeconds })
   let previous = { responseCount: 0, atMs: monotonicMs() }
@@ -117,10 +106,10 @@ export function startTicker(sources: StatsSources) {
   const readThreadStatus = withReadDeadline(replica.status)
   const results = new ResultMeter()
   let readyGraceMs = READY_WITHOUT_LEASE_GRACE_MS
-  const warnOfCopies = createDuplicateMemberWarner(sources.log)
-  const warnOfRejectedPeers = createRejectedReplicaWarner(sources.log)
+  const warnOfCopies = createRiseWarner()
+  const warnOfRejectedPeers = createRejectedReplicaWarner(log)
   let ticks = 0
-  const warnOfRejections = createAddressRejectionWarner(sources)
+  const warnOfRejections = createRiseWarner()
 
   const tick = (): void => {
     const now = monotonicMs()
@@ -136,7 +125,13 @@ export function startTicker(sources: StatsSources) {
     }
     refillShortIntervalBudget(sources)
     sources.peerTotals.scanNextSlice()
-    warnOfRejections(now)
+    // The rejected clients have no way to tell the operator.
+    warnOfRejections(totalOf(requestCountsOf(sources).announces, ['denied_address']), (refused) =>
+      log.warn(
+        { refused },
+        'announces were rejected because of their source address; see the allow-private-ips setting (skep ctl settings)',
+      ),
+    )
     // The read fails if the replica thread has exited. Its `failed` promise reports why.
     readStatus().then(onStatus, () => {})
   }
@@ -162,13 +157,31 @@ export function startTicker(sources: StatsSources) {
     if (results.fault !== fault || fault === 'disk_stalled')
       replica.reportFault(results.fault).catch(() => {})
     readyGraceMs = readinessGraceMsOf(status.members, sources.config.keepaliveMs)
-    warnOfCopies(status)
+    warnOfCopies(status.copiedDataDirRejectionCount, () =>
+      log.warn(`connection rejected: ${status.lastCopyRejectionReason}`),
+    )
     warnOfRejectedPeers(status)
     if (status.role !== 'leader' || silentMs > 0) return
-    if (ticks++ % KEY_AGE_CHECK_INTERVAL_SECONDS === 0) void rotateKeyIfExpired(sources)
-    const { targetVersion } = status.nextClusterVersionUpgrade
-    if (targetVersion > 0) void raiseClusterVersion(sources, status.clusterVersion, targetVersion)
+    if (ticks++ % KEY_AGE_CHECK_INTERVAL_SECONDS === 0 && isConnectionIdKeyExpired(store)) {
+      const key = toWords(randomBytes(8))
+      proposeAndLog(connectionIdKeyEntry([key[0]!, key[1]!]), 'connection ID key rotated')
+    }
+    // A higher cluster version enables newer log formats.
+    const to = status.nextClusterVersionUpgrade.targetVersion
+    if (to > 0)
+      proposeAndLog(
+        clusterVersionEntry(to),
+        `cluster version raised to ${to}; a rollback to older releases is no longer possible`,
+        { from: status.clusterVersion, to },
+      )
   }
+
+  /** Logs the message if the entry commits. Otherwise a later tick proposes it again. */
+  const proposeAndLog = (entry: Uint8Array, message: string, fields = {}): void =>
+    void replica.propose(entry).then(
+      (outcome) => outcome === 'committed' && log.info(fields, message),
+      () => {},
+    )
 
   const timer = setInterval(tick, SECOND_MS)
   refillShortIntervalBudget(sources)
@@ -207,43 +220,10 @@ export function startTicker(sources: StatsSources) {
   }
 }
 
-/** Returns a function that periodically warns while a copy of a member's data directory tries to connect. */
-function createDuplicateMemberWarner(log: Logger): (status: ReplicaStatus) => void {
-  let copies = 0
-  let lastWarningMs = Number.NEGATIVE_INFINITY
-  return ({ copiedDataDirRejectionCount, lastCopyRejectionReason }) => {
-    if (copiedDataDirRejectionCount <= copies) return
-    copies = copiedDataDirRejectionCount
-    if (monotonicMs() < lastWarningMs + DUPLICATE_MEMBER_WARNING_INTERVAL_MS) return
-    lastWarningMs = monotonicMs()
-    log.warn(`connection rejected: ${lastCopyRejectionReason}`)
-  }
-}
-
 /** True if the current connection ID key has been in use for a day on the replicated clock. */
 export function isConnectionIdKeyExpired(store: Store): boolean {
   return (
     store.sharedTimeMs - store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET + 4]! * CONNECTION_ID_WINDOW_MS >=
     CONNECTION_ID_KEY_MAX_AGE_MS
   )
-}
-
-async function rotateKeyIfExpired({ store, replica, log }: StatsSources): Promise<void> {
-  if (!isConnectionIdKeyExpired(store)) return
-  const key = new Int32Array(new Uint8Array(randomBytes(8)).buffer)
-  const outcome = await replica.propose(connectionIdKeyEntry([key[0]!, key[1]!])).catch(() => 'unknown')
-  if (outcome === 'committed') log.info('connection ID key rotated')
-}
-
-/**
- * Proposes raising the cluster version, which enables newer log formats. Called every second until it
- * commits.
- */
-async function raiseClusterVersion({ replica, log }: StatsSources, from: number, to: number): Promise<void> {
-  const outcome = await replica.propose(clusterVersionEntry(to)).catch(() => 'unknown')
-  if (outcome === 'committed')
-    log.info(
-      { from, to },
-      `cluster version raised to ${to}; a rollback to older releases is no longer possible`,
-    )
 }
