@@ -5,8 +5,12 @@ import { ShardPhase, type StatusResponse } from '@skep/wire/proto/gen/skep/clust
 import type { ClusterClient } from '../../admin/client/client.ts'
 import type { CtlContext } from './subcommand.ts'
 
-/** A cluster to call. It has no `id` if it is the only one. */
-export type ShardLeader = { readonly id?: number; readonly client: ClusterClient }
+/** A cluster to call. It has no IDs if it is the only one. */
+export type ShardLeader = {
+  readonly id?: number
+  readonly clusterId?: string
+  readonly client: ClusterClient
+}
 
 /** True if a replica's table is not the whole deployment. */
 export function hasOtherShards({ shard }: StatusResponse): boolean {
@@ -36,7 +40,7 @@ export async function findShardLeaders({ client, clientAt }: CtlContext) {
   const withData = before.shards.filter(
     ({ phase, leader }) => phase === ShardPhase.ACTIVE || (phase === ShardPhase.STANDBY && leader !== ''),
   )
-  const leaders = withData.map(({ id, replicas }) => {
+  const leaders = withData.map(({ id, clusterId, replicas }) => {
     const leader = replicas.find(({ isLeader }) => isLeader)
     if (leader === undefined)
       throw unavailable(`shard ${id} has no reachable leader; try again when it has one`)
@@ -44,21 +48,30 @@ export async function findShardLeaders({ client, clientAt }: CtlContext) {
       throw unavailable(
         `${leader.name}, the leader of shard ${id}, advertises no control API; set its --control-host`,
       )
-    return { id, client: clientAt(leader.controlAddress) }
+    return { id, clusterId, client: clientAt(leader.controlAddress) }
   })
   return {
     leaders,
-    /**
-     * Rejects if a slot has moved since the leaders were found, or with `isStrict` if a hybrid torrent may
-     * have. `advice` ends the error message.
-     */
-    async assertNoSlotMoved(advice: string, isStrict = false) {
+    /** Rejects if a slot has moved since the leaders were found. `advice` ends the error message. */
+    async assertNoSlotMoved(advice: string) {
       const after = await listSettledShards(advice)
       if (`${after.slotOwners}` !== `${before.slotOwners}`)
         throw unavailable(`slots moved between shards meanwhile; ${advice}`)
-      if (isStrict && after.topologyVersion !== before.topologyVersion)
-        throw unavailable(`the shards or their hybrid torrents changed meanwhile; ${advice}`)
     },
+  }
+}
+
+/**
+ * Rejects if hybrid torrents are moving between shards. Returns a function that rejects if any have moved
+ * since. `client` must call the leader of shard 0, because other replicas may lag.
+ */
+export async function watchHybridMoves(client: ClusterClient) {
+  const before = (await client.listShards({})).hybridMoveCount
+  if (before === undefined)
+    throw unavailable('hybrid torrents are moving between shards; try again afterwards')
+  return async (advice: string) => {
+    if ((await client.listShards({})).hybridMoveCount !== before)
+      throw unavailable(`hybrid torrents moved between shards meanwhile; ${advice}`)
   }
 }
 
