@@ -17,6 +17,7 @@ import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import { FileClaims } from './claims.ts'
 import type { SessionContext } from './context.ts'
 import { checkDormantFiles, scanFilesForChanges } from './file-scan.ts'
+import { applyTorrentFile } from './metadata.ts'
 import { TorrentScheduler } from './scheduler.ts'
 import { readStoredMetadata, type TorrentSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
@@ -256,7 +257,7 @@ export class Session {
     await this.remove(waiting, false)
     const metadataAdded =
       found.file !== null &&
-      (await entry.applyTorrentFile(found, found.file.contents.private, {
+      (await applyTorrentFile(entry, found, found.file.contents.private, {
         ...(added.paused && { paused: true }),
         // Published files are seeded from where they are.
         ...(published && { folder, finalFolder: null, published, customPaths, origin, files: {} }),

@@ -100,7 +100,7 @@ function isAtRest(torrent: TorrentHandle, { state, peers, problem, uploadedBytes
   )
 }
 
-/** Returns the size of the wanted files and how much of it is missing, in bytes, and the progress from 0 to 1. */
+/** Returns the bytes of the wanted files, how many of them are missing, and the progress from 0 to 1. */
 export function progressOf(torrent: TorrentHandle): Pick<TorrentRow, 'sizeBytes' | 'leftBytes' | 'progress'> {
   const { record, swarm, fileManager } = torrent
   const sizeBytes = fileManager === null ? 0 : unskippedFilesBytes(fileManager.outline, record.files)

@@ -2,7 +2,6 @@
 // request with the executor. The planner (plan.ts) decides what follows. A torrent has no timers; the session
 // drives periodic work.
 
-import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import type { Command, KeptFile, Problem, TorrentRow, TorrentState } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
@@ -16,7 +15,6 @@ import { hasTemporaryPaths } from './plan.ts'
 import { TorrentActivity } from './policy/activity.ts'
 import { NOT_IN_QUEUE, type QueueStatus } from './policy/queue.ts'
 import { moveTorrent } from './relocation.ts'
-import { filePrioritiesFromMagnet, type TorrentSource } from './sources.ts'
 import { CommandError, UnknownTorrentError } from './state/command-error.ts'
 import { agentStoppingError, errorOfProblem, metadataUnknownError } from './state/errors.ts'
 import { EventLog } from './state/event-log.ts'
@@ -26,19 +24,12 @@ import {
   withFilePriorityChanges,
   withPeerSettings,
 } from './state/priorities.ts'
-import {
-  type DormantOutline,
-  mergeTorrentFileUrls,
-  type PeerSettings,
-  type TorrentRecord,
-} from './state/record.ts'
+import type { DormantOutline, PeerSettings, TorrentRecord } from './state/record.ts'
 import { currentRowOf, transferTotalsOf } from './status.ts'
 import type { FileOperationControls, FileRename, KnownMetadata, TorrentFiles } from './torrent-files.ts'
 import { TorrentSwarm } from './torrent-swarm.ts'
 
 type PriorityChanges = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'peers' | 'sequential'>
-
-const metadataQueues = new TaskQueues<TorrentHandle>()
 
 /** What the torrents of a session share. Each keeps its entries in the indexes up to date. */
 export type SharedTorrentState = {
@@ -266,8 +257,8 @@ export class TorrentHandle {
   }
 
   /**
-   * Stops the torrent and deletes its saved state. With `deleteData`, it first deletes the torrent's files and
-   * returns which were deleted or kept.
+   * Stops the torrent and deletes its saved state. With `deleteData`, it first deletes the torrent's files
+   * and returns which were deleted or kept.
    */
   remove(deleteData: boolean, includeAdopted: boolean): Promise<FileDeletionResult | null> {
     const remove = async (): Promise<FileDeletionResult | null> => {
@@ -381,51 +372,6 @@ export class TorrentHandle {
       'forbidden',
       `cannot ${operation} ${name}: the agent never changes files in --publish-dir. Move or delete ${origin.path} yourself, and the torrent follows`,
     )
-  }
-
-  /** Like `setMetadata`, but it also takes the trackers and web seeds of a magnet link's .torrent file. */
-  applyTorrentFile(
-    found: TorrentSource,
-    replaceTrackers: boolean,
-    changed: Partial<TorrentRecord> = {},
-  ): Promise<boolean> {
-    const { contents, bytes } = found.file!
-    return this.setMetadata(contents, bytes, () => {
-      // A private torrent drops the peers that were found so far (BEP 27).
-      if (contents.private) this.swarm.metadataDownload?.stop()
-      return { ...mergeTorrentFileUrls(this.record, found, replaceTrackers), ...changed }
-    })
-  }
-
-  /**
-   * Stores the torrent's metadata, or resolves with false if another source has supplied it first. It then
-   * calls `accepted` for further changes to the record. Rejects if saving fails.
-   */
-  setMetadata(
-    contents: KnownMetadata,
-    torrent: Uint8Array,
-    accepted = (): Partial<TorrentRecord> => ({}),
-  ): Promise<boolean> {
-    return metadataQueues.run(this, async () => {
-      const isNeeded = (): boolean => this.fileManager === null && !this.executor.isEnding
-      if (isNeeded()) await this.context.recordStore.saveTorrentFile(this.record.infoHash, torrent)
-      if (!isNeeded()) return false
-      const { link, paused, untilMetadata } = this.record
-      this.fileManager = new this.shared.Files(this, contents, this.context)
-      this.context.log.info({ torrent: contents.name }, 'metadata received')
-      this.eventLog.add('metadata')
-      const saved = this.updateRecord({
-        name: contents.name,
-        paused: paused || untilMetadata,
-        files: filePrioritiesFromMagnet(link, contents),
-        infoHashV2: contents.infoHashV2?.toHex() ?? null,
-        ...accepted(),
-      })
-      this.swarm.discovery?.onMetadata?.()
-      this.executor.retry()
-      await saved
-      return true
-    })
   }
 
   /** Returns the .torrent file and its metadata. Throws while only the info-hash is known. */

@@ -1,7 +1,6 @@
 // A torrent's part in its swarm: its peers, its announces and its transfer counters. They outlive the open
 // files, so a move or a check costs no peer and no `stopped` announce. Only the executor changes the phase.
 
-import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { DormantTorrent } from '../engine/dormant-torrent.ts'
@@ -10,6 +9,7 @@ import type { TorrentRun } from '../engine/torrent-loop.ts'
 import { problemOf } from '../storage/guard/errors.ts'
 import type { ConflictChoice } from '../storage/ownership/inspect.ts'
 import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
+import { applyTorrentFile, setMetadata } from './metadata.ts'
 import {
   ActiveDiscovery,
   addDhtNodes,
@@ -196,14 +196,14 @@ export class TorrentSwarm {
       infoHashV1: infoHashV2?.startsWith(infoHash) ? null : Uint8Array.fromHex(infoHash),
       infoHashV2: infoHashV2 === null ? null : Uint8Array.fromHex(infoHashV2),
       events: {
-        onMetadata: (contents: Contents) =>
-          torrent.setMetadata(contents, buildTorrentFile(contents, this.record.tiers)).catch(onError),
+        onMetadata: (contents) =>
+          setMetadata(torrent, contents, buildTorrentFile(contents, this.record.tiers)).catch(onError),
         onInvalidMetadata: (message) => executor.fail({ code: 'other', message }),
       },
     })
     void fetchExactSource(link, context, this.metadataDownload.signal, (reason) =>
       torrent.eventLog.add('source-error', reason),
-    ).then((found) => found && torrent.applyTorrentFile(found, false).catch(onError))
+    ).then((found) => found && applyTorrentFile(torrent, found, false).catch(onError))
   }
 
   stopMetadataDownload(): void {

@@ -1,4 +1,4 @@
-// Temporary, recoverable faults for single agents in a simulated swarm: a pause, a full disk, few
+// Temporary, recoverable faults for single agents in a simulated swarm: a pause, a move, a full disk, few
 // buffers, a stalled link, a lost piece, a streaming reader or a changed file selection.
 
 import type { Random } from '@skep/testing/sim/random.ts'
@@ -15,6 +15,13 @@ const FAULT_INJECTORS: readonly FaultInjector[] = [
   (member) => {
     member.handleEvent({ kind: 'pause' })
     return () => member.handleEvent({ kind: 'resume' })
+  },
+  (member) => {
+    member.handleEvent({ kind: 'pause' })
+    return () => {
+      member.reopenFiles()
+      member.handleEvent({ kind: 'resume' })
+    }
   },
   (member) => {
     member.handleEvent({ kind: 'disk-failed', problem: { code: 'ENOSPC', message: 'full' } })

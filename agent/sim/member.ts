@@ -78,6 +78,12 @@ export class SimulatedAgent {
     if (!this.hasLeft) step(this.torrent, event, this.world.clock.now(), this.effects)
   }
 
+  /** Replaces the store, as after a move. The old one reports no more results. */
+  reopenFiles(): void {
+    this.blockBufferByPiece.clear()
+    this.handleEvent({ kind: 'reopened', have: this.torrent.have.slice() })
+  }
+
   /** Receives a peer message from a simulated connection. For a block, `data` marks it valid or corrupt. */
   receiveMessage(link: SimulatedConnection, event: TorrentEvent, data: number): void {
     if (this.hasLeft || !this.linksByPeerNumber.has(link.peerNumberSeenBy(this))) return
@@ -108,6 +114,7 @@ export class SimulatedAgent {
     const blocks = Math.ceil(this.torrent.pieceLengthOf(piece) / BLOCK_BYTES)
     const ok = buffer.subarray(0, blocks).every((data) => data === VALID_BLOCK)
     this.world.clock.after(this.world.pieceWriteDelayMs, () => {
+      if (this.blockBufferByPiece.get(piece) !== buffer) return
       this.blockBufferByPiece.delete(piece)
       if (ok && hasBit(this.torrent.have, piece))
         this.world.recordInvariantViolation(`${this.name} has written piece ${piece} twice`)

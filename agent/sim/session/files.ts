@@ -28,7 +28,7 @@ export class SimulatedFiles {
   readonly owner: TorrentHandle
   /** True from the start of a check until the store has closed. */
   isOpen = false
-  /** True once a check has failed or was interrupted, so that nobody can know which file the torrent needs. */
+  /** True once a check has failed or was interrupted, so that the torrent's file is unknown. */
   wasCheckSpoiled = false
   /** True if the torrent was paused while another waited for it. A move does not have it checked then. */
   wasPaused = false

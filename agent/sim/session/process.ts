@@ -1,5 +1,5 @@
 // One life of a simulated agent. The session, its planner and executor, and `TorrentRun` are the real code.
-// The storage, the state database, the trackers and the hooks are models that check what they are asked to do.
+// The storage, the database, the trackers and the hooks are models that check what they are asked to do.
 
 import { openLogger } from '@skep/runtime/log.ts'
 import type { Settings } from '@skep/wire/agent/control.ts'
