@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
+import { until } from '@skep/testing/harness/wait.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, readContents } from '@skep/wire/bittorrent/contents.ts'
 import { EXTENDED_MESSAGE_ID, encodePex } from '@skep/wire/bittorrent/extensions.ts'
@@ -243,3 +244,21 @@ for (const encryption of ['allow', 'require'] as const)
     await complete.promise
     assert.ok((await readFile(join(folder, 'file'))).equals(data))
   })
+
+test('rejects a request that has waited for closed files, if they lack the piece afterwards', async (t) => {
+  const data = randomBytes(1000)
+  const contents = buildSingleFileTorrent(data)
+  const [seeder, leecher] = [await openTestPeerManager(t), await openTestPeerManager(t)]
+  const folder = await makeTempDir(t)
+  const options = { infoHashes: [contents.infoHashV1!], contents, folder, events: { onComplete() {} } }
+  await writeFile(join(folder, 'file'), data)
+  const from = await seeder.openTorrent(options)
+  await from.closeFiles()
+  const to = await leecher.openTorrent({ ...options, folder: await makeTempDir(t) })
+  to.addPeerCandidates('manual', [{ address: '127.0.0.1', port: seeder.listenPort }])
+  const isWaiting = () => from.torrent.peers.values().some((peer) => peer.queuedUploadBlockCount > 0)
+  await until('an allowed fast request', 10_000, isWaiting)
+  await rm(join(folder, 'file'))
+  await seeder.openTorrent({ ...options, suspended: from })
+  assert.equal(isWaiting(), false)
+})

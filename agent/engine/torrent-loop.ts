@@ -201,6 +201,8 @@ export class TorrentRun extends Swarm implements PeerOwner {
   /** Takes the store that replaces the closed one. The torrent stays paused. */
   attachStore(store: TorrentStore): void {
     this.store = store
+    for (let piece = 0; piece < this.piecesCount; piece++)
+      if (this.hasPiece(piece) && !hasBit(store.have, piece)) this.onPieceLost(piece)
     if (this.roots) this.roots.isWaitingCanceled = false
     this.handleEvent({ kind: 'reopened', have: store.have })
     this.areFilesOpen = true
