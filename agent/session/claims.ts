@@ -15,6 +15,7 @@ export class FileClaims {
   private readonly torrents: ReadonlyMap<string, TorrentHandle>
   /** For each file length, the latest claim. It resolves at its release. */
   private readonly latestClaims = new Map<number, Promise<void>>()
+  private readonly settling = new Map<TorrentHandle, Promise<void>>()
 
   constructor(torrents: ReadonlyMap<string, TorrentHandle>) {
     this.torrents = torrents
@@ -33,7 +34,7 @@ export class FileClaims {
         other.fileManager &&
         fileLengthsOf(other).some((length) => lengths.has(length))
       )
-        await settleFiles(other, isForDeletion)
+        await (isForDeletion ? this.settleForDeletion(other) : settleFiles(other, false))
     }
     const earlier = new Set(lengths.values().map((length) => latestClaims.get(length)))
     const { promise, resolve } = Promise.withResolvers<void>()
@@ -43,6 +44,13 @@ export class FileClaims {
       for (const length of lengths) if (latestClaims.get(length) === promise) latestClaims.delete(length)
       resolve()
     }
+  }
+
+  /** Concurrent deletions share the work. Otherwise each pair of torrents would cost disk accesses. */
+  private settleForDeletion(torrent: TorrentHandle): Promise<void> {
+    return this.settling.getOrInsertComputed(torrent, () =>
+      settleFiles(torrent, true).finally(() => this.settling.delete(torrent)),
+    )
   }
 }
 

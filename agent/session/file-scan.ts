@@ -14,7 +14,8 @@ const MIN_FREE_BYTES_TO_RETRY = 1024 * 1024
 export async function scanFilesForChanges(torrent: TorrentHandle, limit: number): Promise<number> {
   const { executor, swarm } = torrent
   if (swarm.phase === 'running') return await swarm.run!.scanForChangedFiles(limit)
-  if (torrent.waitsForSpace)
+  // A suspended run keeps its last disk error, which says nothing about the check that is under way.
+  if (torrent.waitsForSpace && swarm.run === null)
     await requireFreeSpace(mountPointOf(torrent.record.folder), MIN_FREE_BYTES_TO_RETRY).then(
       () => executor.retry(),
       () => {},

@@ -137,7 +137,10 @@ export class TorrentSwarm {
   applyRecord(before: TorrentRecord): void {
     const { record, run } = this
     if (record.trackers !== before.trackers || record.tiers !== before.tiers)
-      this.discovery?.updateTrackers?.(record.trackers.filter((url) => !before.trackers.includes(url)))
+      if (this.discovery?.updateTrackers)
+        this.discovery.updateTrackers(record.trackers.filter((url) => !before.trackers.includes(url)))
+      // The planner starts the scrapes again, with the new trackers.
+      else this.stopDiscovery()
     if (run !== null) this.configure(run, before)
   }
 

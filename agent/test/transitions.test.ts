@@ -1,14 +1,19 @@
 // Tests that trackers, peers and media players do not notice when a torrent's files are moved or checked.
 
 import assert from 'node:assert/strict'
-import { randomBytes } from 'node:crypto'
+import { hash, randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '@skep/testing/harness/wait.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { startFakeTracker } from '../discovery/trackers/sim/tracker.ts'
+import { scanFilesForChanges } from '../session/file-scan.ts'
+import { TorrentFiles } from '../session/torrent-files.ts'
+import { TorrentSwarm } from '../session/torrent-swarm.ts'
 import { LedgerRegistry } from '../storage/guard/registry.ts'
 import { CONCURRENT_TEST_OPTIONS, copyWithUserEdit, Fixture, twoFileTorrent } from './ownership.case.ts'
-import { PIECE_BYTES, type TestTorrent, testTorrent } from './seeder.case.ts'
+import { PIECE_BYTES, pieceHashes, type TestTorrent, testTorrent } from './seeder.case.ts'
 
 const TIMEOUT_MS = 30_000
 
@@ -21,7 +26,15 @@ async function startTracker(t: TestContext) {
   t.after(() => tracker.close())
   const events = (): string[] => tracker.receivedAnnounces.map(({ event }) => event).filter(Boolean)
   const hear = (event: string) => until(event, TIMEOUT_MS, () => events().includes(event))
-  return { url: tracker.udpUrl, events, hear }
+  const hearScrape = () => until('a scrape', TIMEOUT_MS, () => tracker.receivedDatagramCount > 0)
+  return { url: tracker.udpUrl, events, hear, hearScrape }
+}
+
+function privateTorrent(data: Buffer, announce: string): TestTorrent {
+  const pieces = pieceHashes(data)
+  const info = { length: data.length, name: 'film', 'piece length': PIECE_BYTES, pieces, private: 1 }
+  const torrentFileBytes = Buffer.from(encode({ announce, info }))
+  return { ...testTorrent('film', data), infoHash: hash('sha1', encode(info)), torrentFileBytes }
 }
 
 async function peersOf(f: Fixture, { infoHash }: { infoHash: string }) {
@@ -111,8 +124,8 @@ describe('the swarm', CONCURRENT_TEST_OPTIONS, () => {
       trackers: ['udp://127.0.0.1:1'],
     })
     await f.restartAgent({ trackers: [other.url] })
-    const source = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${torrent.infoHash}` } as const
-    await f.client.request({ command: 'add', source, trackers: [own.url] })
+    const magnet = `magnet:?xt=urn:btih:${torrent.infoHash}&tr=${own.url}`
+    await f.client.request({ command: 'add', source: { kind: 'magnet', magnet }, trackers: [own.url] })
     await Promise.all([own.hear('started'), other.hear('started')])
     await f.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers: [seed.addresses.peer] })
     await f.waitForState(torrent, 'seeding')
@@ -136,6 +149,43 @@ describe('the swarm', CONCURRENT_TEST_OPTIONS, () => {
         ['started', 'stopped'],
       ],
     )
+  })
+
+  test('a private .torrent file for a magnet link gets its peers, although its check is slow', async (t) => {
+    const [tracker, data] = [await startTracker(t), randomBytes(100)]
+    const [seed, f] = [await Fixture.startWithFiles(t, { film: data }), await Fixture.startWithFiles(t)]
+    const torrent = privateTorrent(data, tracker.url)
+    await seed.addAndCheck(torrent, { trackers: [tracker.url] })
+    await tracker.hear('started')
+    const source = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${torrent.infoHash}` } as const
+    await f.client.request({ command: 'add', source })
+    const { folderToCheck } = TorrentFiles.prototype
+    t.mock.method(TorrentFiles.prototype, 'folderToCheck', async function (this: TorrentFiles) {
+      if (this.saved.infoHash === torrent.infoHash) await sleep(500)
+      return await folderToCheck.call(this)
+    })
+    await f.addAndCheck(torrent, { trackers: [tracker.url] })
+    await tracker.hear('completed')
+  })
+
+  test('a paused torrent does not scrape a tracker that it may no longer use', async (t) => {
+    const [f, own, other] = [await Fixture.startWithFiles(t), await startTracker(t), await startTracker(t)]
+    const torrent = testTorrent('film', randomBytes(100))
+    await f.addAndCheck(torrent, { trackers: [other.url, own.url], start: 'paused' })
+    await other.hearScrape()
+    await f.client.request({ command: 'trackers', torrent: torrent.infoHash, remove: [other.url] })
+    await own.hearScrape()
+  })
+
+  test('a paused magnet link scrapes the tracker of its .torrent file', async (t) => {
+    const [f, own, other] = [await Fixture.startWithFiles(t), await startTracker(t), await startTracker(t)]
+    const torrent = privateTorrent(randomBytes(100), own.url)
+    await f.restartAgent({ trackers: [other.url] })
+    const source = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${torrent.infoHash}` } as const
+    await f.client.request({ command: 'add', source, start: 'paused' })
+    await other.hearScrape()
+    await f.addAndCheck(torrent, { trackers: [own.url] })
+    await own.hearScrape()
   })
 })
 
@@ -198,4 +248,26 @@ test('a stream does not wait for a long move', async (t) => {
   const bytes = await f.stream(torrent).finally(streamed.resolve)
   await moved
   assert.ok(bytes?.equals(torrent.data))
+})
+
+test('deleting many torrents looks only once for the files of an unchecked one', async (t) => {
+  const f = await Fixture.startWithFiles(t)
+  const torrents = Array.from({ length: 10 }, (_, i) => testTorrent(`film${i}`, randomBytes(100)))
+  for (const torrent of torrents) await f.addAndCheck(torrent, { start: 'paused' })
+  const { mock } = t.mock.method(TorrentFiles.prototype, 'isNameTakenIn')
+  const [kept, ...deleted] = torrents.map(({ infoHash }) => infoHash)
+  await f.client.request({ command: 'remove', torrents: deleted, data: true })
+  assert.equal(mock.calls.filter((call) => (call.this as TorrentFiles).saved.infoHash === kept).length, 1)
+})
+
+test('a check fails only once, although the disk was full before it', async (t) => {
+  const [f, torrent] = [await Fixture.startWithFiles(t), film()]
+  await f.addAndCheck(torrent)
+  const { mock } = t.mock.method(TorrentSwarm.prototype, 'openFiles', async function (this: TorrentSwarm) {
+    this.run!.torrent.diskError = { code: 'ENOSPC', message: 'the disk is full' }
+    await scanFilesForChanges(this.torrent, 1)
+    throw new Error('the check has failed')
+  })
+  mock.mockImplementationOnce(() => Promise.reject(new Error('the check was repeated')), 1)
+  assert.match((await f.runAndWaitForCheck('verify', torrent)).problem!, /the check has failed/)
 })
