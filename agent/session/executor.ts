@@ -42,7 +42,7 @@ export class TorrentExecutor {
   /** A failed completion hook runs again after `resume` or a restart. */
   hook: 'running' | 'failed' | null = null
   check: Facts['check'] = 'untried'
-  /** The choice of the unfinished `verify`. It is not saved: the user may edit the files after a crash. */
+  /** The choice of the unfinished `verify`. A crash or a failure drops it: the user may then edit the files. */
   onConflict: ConflictChoice | undefined
   mustStop = false
   isEnding = false
@@ -126,6 +126,7 @@ export class TorrentExecutor {
 
   fail(problem: Problem, unavailableFiles?: UnavailableFiles): void {
     const { torrent } = this
+    this.onConflict = undefined
     this.failure = { problem, ...(unavailableFiles && { unavailableFiles }) }
     torrent.eventLog.add('failed', problem.message)
     torrent.context.log.warn({ torrent: torrent.record.name, reason: problem.message }, 'torrent failed')

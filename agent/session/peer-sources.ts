@@ -113,15 +113,16 @@ export class ActiveDiscovery {
     this.subscribe()
   }
 
-  /** Applies new metadata, which can make the torrent private or add an info-hash, and new trackers. */
+  /** Applies new metadata, which can make the torrent private or add an info-hash. */
   onMetadata(): void {
     const swarms = swarmsOf(this.owner)
-    const hasChanged = this.owner.isPrivate || swarms.length !== this.swarms.length
+    if (!this.owner.isPrivate && swarms.length === this.swarms.length) return
     this.unsubscribe()
     this.swarms = swarms
     this.private = this.owner.isPrivate
+    if (this.private) this.localTiers = undefined
     this.subscribe()
-    if (hasChanged) this.announcer.reannounce(true)
+    this.announcer.reannounce(true)
   }
 
   private subscribe(): void {
@@ -146,7 +147,7 @@ export class ActiveDiscovery {
     this.leaveLsd?.()
     this.leaveClusters?.()
     this.dhtTorrents = []
-    this.leaveLsd = this.leaveClusters = this.localTiers = undefined
+    this.leaveLsd = this.leaveClusters = undefined
   }
 
   get infoHashes(): Uint8Array[] {

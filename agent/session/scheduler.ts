@@ -72,7 +72,8 @@ export class TorrentScheduler {
   private applySeedingRules(entry: TorrentHandle, isDiscoverable: boolean, nowMs: number): void {
     const { record, swarm, activity, slowSeedingLimit } = entry
     const goal = effectiveGoal(this.session.settingsStore.settings.seedingGoal, record.goal)
-    const progress = entry.state === 'seeding' && !record.forced && progressOf(entry)
+    const hasGoal = !record.forced && (goal.ratio ?? goal.seedingSeconds ?? goal.idleSeconds) !== null
+    const progress = hasGoal && entry.state === 'seeding' && progressOf(entry)
     const isReached =
       progress &&
       progress.sizeBytes > 0 &&

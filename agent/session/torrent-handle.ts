@@ -313,7 +313,9 @@ export class TorrentHandle {
 
   /** Like `move`, but a download in the incomplete directory stays there until it is complete. */
   async setDestination(folder: string): Promise<KeptFile[]> {
-    if (!this.awaitsFinalMove || this.executor.isRelocating) return await this.move(folder)
+    const isLeaving =
+      this.executor.isRelocating && (this.hasAllWantedData || this.record.previousFolders.length > 0)
+    if (!this.awaitsFinalMove || isLeaving) return await this.move(folder)
     await this.updateRecord({ finalFolder: folder })
     return []
   }

@@ -469,6 +469,14 @@ export class TorrentAnnouncer {
     for (const announcer of due) announcer.tick()
   }
 
+  /** False once the torrent has stopped, or has removed the tracker. */
+  private isInUse(url: string): boolean {
+    return (
+      this.phase === 'running' &&
+      this.ownAndExtraTiers.some(({ trackers }) => trackers.some((one) => one.url === url))
+    )
+  }
+
   /** Resolves with true if the announce has succeeded. */
   private async runAnnounce(tiers: TrackerTiers, announce: PendingAnnounce): Promise<boolean> {
     const { url, mayListThisPeer } = announce.tracker
@@ -515,7 +523,7 @@ export class TorrentAnnouncer {
       trackerIds: this.trackerIds,
       private: options.private,
       numwant: event === 'stopped' ? 0 : Math.min(MAX_NUMWANT, stats.peersWanted),
-      onPeers: (...found) => this.phase === 'running' && options.onPeers(...found),
+      onPeers: (...found) => this.isInUse(url) && options.onPeers(...found),
       onRequestSent: (request) => requests.push(request),
     })
     const allRequestsEnded = reply.then(async ({ kind }) => {
