@@ -50,8 +50,8 @@ export function applyTorrentFile(
 ): Promise<boolean> {
   const { contents, bytes } = found.file!
   return setMetadata(torrent, contents, bytes, () => {
-    // A private torrent drops the peers that were found so far (BEP 27). It announces after its check.
-    if (contents.private) void torrent.swarm.stop()
+    // A private torrent drops the peers that were found so far (BEP 27).
+    if (contents.private) torrent.swarm.stopMetadataDownload()
     return { ...mergeTorrentFileUrls(torrent.record, found, replaceTrackers), ...changed }
   })
 }

@@ -220,7 +220,7 @@ export class TorrentSwarm {
     rehashAllFiles: boolean,
     choice?: ConflictChoice,
   ): Promise<void> {
-    const { torrent, record, run: suspended, isDormant } = this
+    const { torrent, record, run: suspended, isDormant, phase } = this
     const { context, executor, eventLog, hashingStartedAtMs } = torrent
     const { contents, ledger, storeOptions } = torrent.fileManager!
     const hadAllPieces = suspended?.torrent.hasAllPieces ?? isDormant
@@ -276,7 +276,8 @@ export class TorrentSwarm {
     const announcer = this.discovery?.announcer
     if (announcer && !(hadAllPieces && hasAllPieces)) this.announce()
     if (run.isComplete && this.needsCompletedAnnounce) announcer?.completed()
-    else if (hadAllPieces !== hasAllPieces) announcer?.reannounce(true)
+    // Nothing has taken the peers that arrived during a stopped torrent's check.
+    else if (hadAllPieces !== hasAllPieces || phase === 'stopped') announcer?.reannounce(true)
     // Announce `completed` only for data that was downloaded, not for files that already existed.
     this.wasFoundComplete = hasAllPieces && this.record.completedEvent === 'waiting'
     if (this.wasFoundComplete) void torrent.updateRecordOrLogError({ completedEvent: 'done' })
