@@ -106,9 +106,11 @@ export async function fetchWithLimits(url: string, limits: FetchLimits): Promise
   }
 }
 
-/** Returns `Retry-After` in seconds, or null if it is missing or a date. */
+/** Returns `Retry-After` (RFC 9110, section 10.2.3) in seconds from now, or null if it is missing or invalid. */
 export function parseRetryAfterSeconds({ headers }: IncomingMessage): number | null {
-  return /^\d{1,9}$/.test(headers['retry-after'] ?? '') ? Number(headers['retry-after']) : null
+  const text = headers['retry-after'] ?? ''
+  const seconds = /^\d{1,9}$/.test(text) ? Number(text) : (Date.parse(text) - Date.now()) / 1000
+  return seconds >= 0 ? seconds : null
 }
 
 export type HttpRequestOptions = Omit<FetchLimits, 'maxBytes' | 'timeoutMs'> & {

@@ -170,9 +170,7 @@ export class OriginClient {
 
   /** Honors `Retry-After` (RFC 9110, section 10.2.3), and returns the error that ends the request. */
   private pauseAsRequested(response: IncomingMessage): Error {
-    const seconds = parseRetryAfterSeconds(response)
-    const untilMs =
-      seconds === null ? Date.parse(response.headers['retry-after']!) : Date.now() + seconds * 1000
+    const untilMs = Date.now() + (parseRetryAfterSeconds(response) ?? 0) * 1000
     if (untilMs > this.pausedUntilMs) this.pausedUntilMs = Math.min(untilMs, Date.now() + MAX_RETRY_AFTER_MS)
     return new Error(describeStatus(response))
   }

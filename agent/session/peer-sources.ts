@@ -234,7 +234,7 @@ export class ActiveDiscovery {
     const peerCount = run?.torrent.peers.size ?? metadataDownload?.connections.size ?? 0
     return {
       uploaded: totals.uploadedBytes - this.recordAtStart.uploadedBytes,
-      downloaded: totals.downloadedBytes - this.recordAtStart.downloadedBytes,
+      downloaded: totals.verifiedBytes - this.recordAtStart.verifiedBytes,
       left,
       isPartialSeed: run?.torrent.hasAllWantedPieces === true && left > 0,
       // A seeder asks for peers too, because it must dial the leechers that came first or cannot reach it.

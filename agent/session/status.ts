@@ -65,13 +65,11 @@ function totalBytesOfPieces(contents: Contents, count: number, withLast: boolean
 }
 
 /** Returns the bytes downloaded and uploaded since the torrent was added, including the current run. */
-export function transferTotalsOf(
-  { downloadedBytes, uploadedBytes }: TorrentRecord,
-  run: TorrentRun | null,
-): Pick<TorrentRecord, 'downloadedBytes' | 'uploadedBytes'> {
+export function transferTotalsOf(record: TorrentRecord, run: TorrentRun | null) {
   return {
-    downloadedBytes: downloadedBytes + (run?.torrent.downloadedBytes ?? 0),
-    uploadedBytes: uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
+    downloadedBytes: record.downloadedBytes + (run?.torrent.downloadedBytes ?? 0),
+    uploadedBytes: record.uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
+    verifiedBytes: record.verifiedBytes + (run?.torrent.verifiedBytes ?? 0),
   }
 }
 
@@ -128,6 +126,7 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     : sizeBytes === 0
       ? 1
       : 1 - bytesLeft / sizeBytes
+  const { verifiedBytes: _verified, ...totals } = transferTotalsOf(record, runningTorrent)
   const firstTrackerUrl = record.tiers[0]?.[0] ?? record.trackers[0]
   const working = trackerStatuses.filter((tracker) => tracker.state === 'working')
   return {
@@ -164,7 +163,7 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     lastActiveAt: activity.lastActiveAt,
     // With a spread at the start, V8 gives each row a hidden class of its own, which triples its size.
     ...fields,
-    ...transferTotalsOf(record, runningTorrent),
+    ...totals,
   }
 }
 

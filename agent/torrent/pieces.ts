@@ -25,6 +25,7 @@ export function onPieceVerified(
   if (partial === null) return
   t.needsPipelineRefill = true
   if (ok) {
+    t.verifiedBytes += partial.lengthBytes
     onHashSuccess(t, partial, hashes, effects)
     t.inFlightPieces.endPiece(partial)
     markComplete(t, piece, effects)

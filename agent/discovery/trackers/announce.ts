@@ -19,12 +19,12 @@ import {
   type Request,
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { type AddressPolicy, hostPortOf, maySourceAdvertisePeer } from '../../network/address-policy.ts'
-import { type FetchResult, fetchWithLimits } from '../../network/fetch.ts'
+import { type FetchLimits, type FetchResult, fetchWithLimits } from '../../network/fetch.ts'
 import type { Bep34RecordCache } from '../tracker-records.ts'
 import type { TrackerHosts } from './hosts.ts'
 import type { PeerHostNameResolver } from './peer-names.ts'
 import type { TrackerRequestSigner } from './signer.ts'
-import type { AnnounceEvent, AnnounceOutcome, AnnounceStats } from './tiers.ts'
+import { type AnnounceEvent, type AnnounceOutcome, type AnnounceStats, DAY_MS } from './tiers.ts'
 import type { UdpTrackerClient } from './udp.ts'
 
 /** Time to wait for the remaining requests after the first successful response, in milliseconds. */
@@ -284,14 +284,9 @@ async function announceHttp(
   const [withoutFragment] = url.split('#') as [string]
   const id = trackerIds[targetKey]
   const announce = `${withoutFragment}${withoutFragment.includes('?') ? '&' : '?'}${query}${id === undefined ? '' : `&trackerid=${encodeURIComponent(id)}`}`
-  const fetched = await fetchWithLimits(params.signer?.signUrl(announce) ?? announce, {
-    ...context,
-    family,
-    signal,
-    timeoutMs: HTTP_TIMEOUT_MS,
-    maxBytes: REPLY_LIMITS.bytes,
-    headers: { 'user-agent': context.userAgent },
-  })
+  const signed = params.signer?.signUrl(announce) ?? announce
+  // A `stopped` announce cannot be sent later, and has the last byte counts.
+  const fetched = await fetchFromTracker(context, signed, { family, signal }, event === 'stopped')
   if (!fetched.ok) return { kind: 'silent', reason: fetched.reason }
   const trackerEndpoint = intern(formatEndpoint({ host: fetched.serverAddress, port: target.port }))
   return interpretHttpResponse(fetched, {
@@ -306,6 +301,33 @@ async function announceHttp(
         ? 0
         : context.peerNameResolver.queueHostNameLookups(peers, fetched.serverAddress, signal, params.onPeers),
   })
+}
+
+/**
+ * Sends a request to an HTTP tracker. Until the tracker's last `Retry-After` has passed, it sends nothing and
+ * returns the status 429 with the remaining time, unless the request `isUrgent`.
+ */
+export async function fetchFromTracker(
+  context: AnnounceContext,
+  url: string,
+  limits: Pick<FetchLimits, 'family' | 'signal'>,
+  isUrgent = false,
+): Promise<FetchResult> {
+  const { busyUntilMsByOrigin } = context.trackerHosts
+  const { origin } = new URL(url)
+  const retryAfterSeconds = ((busyUntilMsByOrigin.get(origin) ?? 0) - performance.now()) / 1000
+  if (retryAfterSeconds > 0 && !isUrgent)
+    return { ok: true, status: 429, retryAfterSeconds, bytes: Buffer.of(), serverAddress: '', mediaType: '' }
+  const fetched = await fetchWithLimits(url, {
+    ...context,
+    ...limits,
+    timeoutMs: HTTP_TIMEOUT_MS,
+    maxBytes: REPLY_LIMITS.bytes,
+    headers: { 'user-agent': context.userAgent },
+  })
+  if (fetched.ok && fetched.retryAfterSeconds)
+    busyUntilMsByOrigin.set(origin, performance.now() + Math.min(DAY_MS, fetched.retryAfterSeconds * 1000))
+  return fetched
 }
 
 type HttpReplyContext = Pick<AnnounceParams, 'event' | 'port' | 'onPeers'> & {

@@ -1,11 +1,13 @@
 // Knowledge about tracker hosts that all torrents share: which hosts belong to one tracker (a name and its
-// addresses, or the replicas of a cluster), and which are currently unresponsive. It never adds trackers to a
-// torrent's list.
+// addresses, or the replicas of a cluster), and which are currently unresponsive or busy. It never adds
+// trackers to a torrent's list.
 
 /** Maximum number of tracker hosts remembered. At the limit, which hosts belong together is forgotten. */
 const MAX_REMEMBERED_HOSTS = 10_000
 
 export class TrackerHosts {
+  /** When the last `Retry-After` of each HTTP origin ends, as a time of `performance.now()`. */
+  readonly busyUntilMsByOrigin = new Map<string, number>()
   private readonly parentByHost = new Map<string, string>()
   private readonly unresponsiveEndpoints = new Set<string>()
 

@@ -13,9 +13,10 @@ export type Clock = {
 }
 
 /**
- * An announce's queue priority, from highest to lowest: `leaving` (a `stopped` event), `leecher`, `seeder`.
+ * An announce's queue priority, from highest to lowest: `unreported` (a `stopped` event with uploads that the
+ * tracker has not counted), `leaving` (any other `stopped` event), `leecher`, `seeder`.
  */
-export type AnnouncePriority = 'leaving' | 'leecher' | 'seeder'
+export type AnnouncePriority = 'unreported' | 'leaving' | 'leecher' | 'seeder'
 
 /** Sends a request, and resolves with true if it has succeeded. Returns null if it is no longer needed. */
 type Send = () => Promise<boolean> | null
@@ -39,7 +40,14 @@ export class AnnouncePacer {
   /** Queues `send` for the tracker. It runs synchronously if the tracker is idle. */
   schedule(tracker: string, priority: AnnouncePriority, send: Send): void {
     const known = this.queuesByTracker.get(tracker)
-    const queue = known ?? { leaving: [], leecher: [], seeder: [], inFlightCount: 0, credit: 0 }
+    const queue = known ?? {
+      unreported: [],
+      leaving: [],
+      leecher: [],
+      seeder: [],
+      inFlightCount: 0,
+      credit: 0,
+    }
     this.queuesByTracker.set(tracker, queue)
     queue[priority].push(send)
     if (known === undefined) this.sendAtSlowRate(tracker, queue)
@@ -59,7 +67,8 @@ export class AnnouncePacer {
   /** Returns false if no request is waiting. */
   private sendNext(queue: TrackerQueue): boolean {
     for (;;) {
-      const send = queue.leaving.shift() ?? queue.leecher.shift() ?? queue.seeder.shift()
+      const send =
+        queue.unreported.shift() ?? queue.leaving.shift() ?? queue.leecher.shift() ?? queue.seeder.shift()
       if (send === undefined) return false
       const sent = send()
       if (sent === null) continue

@@ -4,8 +4,12 @@
 
 import { decodeScrapeReply, scrapeQuery, scrapeUrl } from '@skep/wire/tracker/http-tracker.ts'
 import { hostPortOf } from '../../network/address-policy.ts'
-import { fetchWithLimits } from '../../network/fetch.ts'
-import { type AnnounceContext, chooseSignerForTracker, trackerUrlError } from './announce.ts'
+import {
+  type AnnounceContext,
+  chooseSignerForTracker,
+  fetchFromTracker,
+  trackerUrlError,
+} from './announce.ts'
 
 const SCRAPE_INTERVAL_MS = 30 * 60_000
 /** Delay before a scrape, so that torrents that are paused together share one request. */
@@ -14,8 +18,6 @@ const SCRAPE_BATCH_DELAY_MS = 500
 const DUE_CHECK_INTERVAL_MS = 60_000
 /** Maximum infohashes per request. A datagram holds 74, and a URL should stay below 4 KiB. */
 const MAX_TORRENTS_PER_REQUEST = 50
-const HTTP_TIMEOUT_MS = 30_000
-const MAX_RESPONSE_BYTES = 64 * 1024
 
 export type SwarmCounts = { readonly seeders: number; readonly leechers: number }
 
@@ -132,19 +134,9 @@ export class PausedTorrentScraper {
   ): Promise<readonly (SwarmCounts | undefined)[] | null> {
     const baseUrl = scrapeUrl(url.split('#')[0]!)
     if (baseUrl === null) return null
-    const { addressPolicy, httpAgents, userAgent } = this.context
     const fullUrl = `${baseUrl}${baseUrl.includes('?') ? '&' : '?'}${scrapeQuery(infoHashes)}`
-    const fetched = await fetchWithLimits(
-      chooseSignerForTracker(this.context, url, false)?.signUrl(fullUrl) ?? fullUrl,
-      {
-        addressPolicy,
-        httpAgents,
-        signal: this.stopController.signal,
-        timeoutMs: HTTP_TIMEOUT_MS,
-        maxBytes: MAX_RESPONSE_BYTES,
-        headers: { 'user-agent': userAgent },
-      },
-    )
+    const signed = chooseSignerForTracker(this.context, url, false)?.signUrl(fullUrl) ?? fullUrl
+    const fetched = await fetchFromTracker(this.context, signed, { signal: this.stopController.signal })
     const reply = fetched.ok ? decodeScrapeReply(fetched.bytes) : null
     if (reply?.kind !== 'scrape') return null
     return infoHashes.map((infoHash) => {

@@ -9,6 +9,7 @@
 export type AnnounceStats = {
   /** Bytes uploaded since the `started` announce. */
   readonly uploaded: number
+  /** Bytes of the pieces that were downloaded and verified since then. */
   readonly downloaded: number
   /** Bytes still missing. 0 means the torrent is seeding. */
   readonly left: number
@@ -67,7 +68,7 @@ export type Tracker = {
 
 const INFINITE_FUTURE_MS = Number.POSITIVE_INFINITY
 const INFINITE_PAST_MS = Number.NEGATIVE_INFINITY
-const DAY_MS = 86_400_000
+export const DAY_MS = 86_400_000
 /** Delay before the first retry of a failed announce. It doubles with each failure, as in BEP 15. */
 const INITIAL_RETRY_DELAY_MS = 15_000
 const MAX_RETRY_DELAY_MS = 1_800_000

@@ -233,7 +233,10 @@ export class TorrentAnnouncer {
   // An empty `Map` or `Set` takes 184 bytes, and each torrent of a library has an announcer.
   private inFlightAnnounces: readonly AnnounceExchange[] = []
   /** The latest announce to each tracker URL. */
-  private readonly latestAnnounceByUrl: Record<string, { event: AnnounceEvent; hasSucceeded: boolean }> = {}
+  private readonly latestAnnounceByUrl: Record<
+    string,
+    { event: AnnounceEvent; uploaded: number; hasSucceeded: boolean }
+  > = {}
   private readonly trackerIds: AnnounceParams['trackerIds'] = {}
   /** The tracker URLs that acknowledged `completed`. */
   private readonly completedAckedUrls: string[]
@@ -326,7 +329,7 @@ export class TorrentAnnouncer {
     stats: AnnounceStats,
   ): Promise<void> {
     const isSettled = await this.awaitInFlightAnnounces(url)
-    const { event, hasSucceeded } = this.latestAnnounceByUrl[url]!
+    const { event, uploaded, hasSucceeded } = this.latestAnnounceByUrl[url]!
     const isUnsent = needsCompletedEvent && event !== 'completed' && !this.completedAckedUrls.includes(url)
     if (isUnsent && isSettled && hasSucceeded && this.phase !== 'aborted') {
       this.sendAnnounce(url, 'completed', stats)
@@ -334,9 +337,10 @@ export class TorrentAnnouncer {
     }
     const urls = [...new Set([url, ...others])].slice(0, MAX_TRACKERS_TRIED_FOR_STOPPED)
     const timeoutMs = Math.ceil(STOPPED_ANNOUNCE_TIMEOUT_MS / urls.length)
+    const priority = stats.uploaded > (hasSucceeded ? uploaded : 0) ? 'unreported' : 'leaving'
     for (const next of urls) {
       const stopped = await new Promise<AnnounceExchange | null>((resolve) =>
-        this.context.pacer.schedule(trackerOrigin(next), 'leaving', () => {
+        this.context.pacer.schedule(trackerOrigin(next), priority, () => {
           // If the torrent was started again, it may already have announced to the other trackers.
           const isObsolete = this.phase === 'aborted' || (this.phase === 'superseded' && next !== url)
           const exchange = isObsolete ? null : this.sendAnnounce(next, 'stopped', stats)
@@ -482,7 +486,7 @@ export class TorrentAnnouncer {
     const { context, options } = this
     const { infoHashes, peerId } = options
     const origin = trackerOrigin(url)
-    const latest = { event, hasSucceeded: false }
+    const latest = { event, uploaded: stats.uploaded, hasSucceeded: false }
     const slowTimer = setTimeout(
       () => context.trackerHosts.setUnresponsive(origin, true),
       UNRESPONSIVE_AFTER_MS,

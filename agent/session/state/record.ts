@@ -82,6 +82,8 @@ const TorrentRecord = v.object({
   /** Total bytes downloaded for this torrent, across restarts. */
   downloadedBytes: counter,
   uploadedBytes: counter,
+  /** The downloaded bytes that have passed their hashes. Trackers are told how much this has grown. */
+  verifiedBytes: counter,
   /** File priorities by index in the torrent. Files without an entry are `normal`. */
   files: dictionary(v.picklist(['skip', 'low', 'normal', 'high'])),
   /** The most recently connected peers, which are tried first at the next start. */

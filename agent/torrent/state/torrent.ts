@@ -67,6 +67,8 @@ export class Torrent {
 
   /** Payload bytes downloaded since the torrent started. */
   downloadedBytes = 0
+  /** Bytes of the pieces that have passed their hashes since then, without padding. */
+  verifiedBytes = 0
   wastedBytes = 0
   uploadedBytes = 0
   readonly anomalyCounts = { failedPieces: 0, banned: 0, snubbed: 0, duplicated: 0 }
