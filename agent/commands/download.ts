@@ -80,7 +80,7 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
     )
     torrent.on('progress', (status) =>
       line.show(
-        status.state === 'metadata'
+        status.path === null
           ? `Looking for peers that have the torrent: ${status.peers} connected`
           : formatProgressLine(status),
       ),

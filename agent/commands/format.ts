@@ -58,8 +58,7 @@ export function formatTorrentTable(torrents: readonly TorrentRow[], columns: num
   ).filter(([title]) => columns >= ALL_FIELDS_MIN_COLUMNS || !['size', 'info-hash'].includes(title))
   const { headerLine, formatRow } = fixedWidthTable(
     visibleColumns,
-    ({ name, problem, problemCode }) =>
-      problem === null ? name : `${name}: ${withOptionNames(problem, problemCode)}`,
+    (row) => [row.name, ...warningsOf(row)].join(': '),
     columns,
   )
   return [headerLine, ...torrents.map(formatRow)]
@@ -89,13 +88,22 @@ export function withOptionNames(problem: string, code: unknown): string {
 
 /** Returns a one-line progress report. `--wait` also uses it when the output is not a terminal. */
 export function formatProgressLine(torrent: TorrentStatus): string {
-  const { name, state, progress, sizeBytes, downBytesPerSecond, secondsLeft, peers, problem } = torrent
+  const { name, state, progress, sizeBytes, downBytesPerSecond, secondsLeft, peers } = torrent
   return [
     `${sanitizeForTerminal(name)}: ${state} ${formatPercent(progress)}${sizeBytes === 0 ? '' : ` of ${formatSize(sizeBytes)}`}`,
     `${formatRate(downBytesPerSecond)} from ${formatCount(peers, 'peer')}`,
     ...(secondsLeft === null ? [] : [`${formatRoughDuration(secondsLeft)} left`]),
-    ...(problem === null ? [] : [sanitizeForTerminal(withOptionNames(problem, torrent.problemCode))]),
+    ...warningsOf(torrent).map(sanitizeForTerminal),
   ].join(', ')
+}
+
+/** Returns what a torrent's state does not say. The texts are untrusted. */
+function warningsOf({ problem, problemCode, trackerError, isDoubted }: Partial<TorrentRow>): string[] {
+  return [
+    problem && withOptionNames(problem, problemCode),
+    trackerError && `tracker: ${trackerError}`,
+    isDoubted && 'changed files are being verified',
+  ].flatMap((text) => text || [])
 }
 
 /** Returns the detailed, multi-line description of a torrent. */

@@ -207,7 +207,7 @@ export class Dataset {
     this.pendingTorrent = null
     const { problem } = version
     const { state, leftBytes } = version.toStatusRow()
-    if (state === 'downloading' || state === 'failed') this.visible = null
+    if (['downloading', 'stalled', 'failed'].includes(state)) this.visible = null
     if (state === 'failed') {
       // Start again from the files that are intact. The operator sends the .torrent file again.
       await this.dropVersion(infoHash)

@@ -25,6 +25,7 @@ export type TorrentStatus = Pick<
   | 'state'
   | 'problem'
   | 'problemCode'
+  | 'trackerError'
   | 'path'
   | 'progress'
   | 'sizeBytes'

@@ -35,7 +35,7 @@ export class TorrentScheduler {
   }
 
   tick(): void {
-    const { context, torrents } = this.session
+    const { context, torrents, settingsStore } = this.session
     const nowMs = context.now()
     const dhtNodes = context.dht?.countGoodNodes() ?? null
     const entries = this.withActiveTorrents(this.nextTurn())
@@ -43,6 +43,8 @@ export class TorrentScheduler {
     for (const entry of entries) {
       const isDiscoverable = this.isDiscoverable(entry.peekStatusRow(), dhtNodes)
       entry.tick(nowMs, isDiscoverable, roundMs)
+      entry.activity.isStalled =
+        entry.activity.inactiveMs >= settingsStore.settings.queue.stalledAfterSeconds * 1000
       const row = entry.peekStatusRow()
       context.hooks.reportProblem(entry, row.problem, nowMs)
       if (entry.record.datasetRole === null) this.applySeedingRules(entry, row, isDiscoverable, nowMs)
@@ -85,7 +87,7 @@ export class TorrentScheduler {
       !(entry.record.completionHookDue && goal.action.startsWith('remove')) &&
       // During an outage, nothing shows whether these files are the swarm's only copy.
       (isDiscoverable || goal.action !== 'remove-data') &&
-      !mayBeOnlySeed(entry.trackerStatuses())
+      !mayBeOnlySeed(entry)
     const isSlowed = isReached && goal.action === 'slow'
     entry.setSlowSeedingLimit(isSlowed ? goal.up : null)
     if (isReached && !(isSlowed && row.goalReached)) this.onGoalReached(entry, goal)
@@ -185,9 +187,7 @@ function queueEntryOf(entry: TorrentHandle, isDiskFull: boolean): QueueEntry {
   // A download runs until its final check has ended and it has left the incomplete directory.
   const isFinishing = isSeed && (entry.awaitsFinalMove || (completedAt === null && row.state === 'checking'))
   const isProtected =
-    published ||
-    datasetRole !== null ||
-    (row.state === 'seeding' && isOnlySeedAtLastResponse(entry.trackerStatuses()))
+    published || datasetRole !== null || (row.state === 'seeding' && isOnlySeedAtLastResponse(entry))
   return {
     isSeed,
     needsSlot:
@@ -205,17 +205,22 @@ function hasResponded({ lastEndpoint }: TrackerStatus): boolean {
   return lastEndpoint !== ''
 }
 
-/** Like `isOnlySeed`, but the counts of a tracker stay valid while it is announced to again or fails. */
-function isOnlySeedAtLastResponse(trackers: readonly TrackerStatus[]): boolean {
-  const responses = trackers.filter(hasResponded)
+/**
+ * Like `isOnlySeed`, but the counts of a tracker stay valid while it is announced to again or fails. A torrent
+ * with skipped files, which trackers count as a leecher, qualifies if other leechers have no seeder.
+ */
+function isOnlySeedAtLastResponse(entry: TorrentHandle): boolean {
+  const self = Number(entry.runningTorrent?.torrent.hasAllPieces === false)
+  const responses = entry.trackerStatuses().filter(hasResponded)
   const seeders = Math.max(0, ...responses.map(({ seeders }) => seeders))
   const leechers = Math.max(0, ...responses.map(({ leechers }) => leechers))
-  return isOnlySeed({ state: 'seeding', seeders, leechers })
+  return isOnlySeed({ state: 'seeding', seeders: seeders + self, leechers: leechers - self })
 }
 
 /** True if the torrent is the only seeder of a swarm with leechers, or still waits for its first counts. */
-function mayBeOnlySeed(trackers: readonly TrackerStatus[]): boolean {
+function mayBeOnlySeed(entry: TorrentHandle): boolean {
+  const trackers = entry.trackerStatuses()
   return trackers.some(hasResponded)
-    ? isOnlySeedAtLastResponse(trackers)
+    ? isOnlySeedAtLastResponse(entry)
     : trackers.some(({ state }) => state === 'queued' || state === 'announcing')
 }

@@ -29,6 +29,7 @@ import type { TorrentRecord } from './state/record.ts'
 
 /** Maximum number of partial pieces listed in a piece map. */
 const MAX_LISTED_PARTIAL_PIECES = 1000
+const MAX_TRACKER_ERRORS = 3
 const MAX_UINT8 = 255
 /** The longest estimate that is shown. qBittorrent has the same limit. */
 const MAX_SECONDS_LEFT = 100 * 86_400
@@ -134,6 +135,8 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     infoHash: record.infoHash,
     state,
     sizeBytes,
+    trackerError: trackerErrorOf(trackerStatuses),
+    lacksPieces: runningTorrent?.torrent.hasAllPieces === false,
     progress: state === 'checking' ? checkProgress : progress,
     downBytesPerSecond: Math.round(down),
     upBytesPerSecond: Math.round(up),
@@ -165,6 +168,12 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     ...fields,
     ...totals,
   }
+}
+
+/** Returns the messages of the first trackers if all trackers fail, or else null. */
+function trackerErrorOf(trackers: readonly TrackerStatus[]): string | null {
+  if (trackers.length === 0 || trackers.some(({ isAccepting }) => isAccepting !== false)) return null
+  return [...new Set(trackers.map(({ message }) => message))].slice(0, MAX_TRACKER_ERRORS).join('; ')
 }
 
 /** Returns null if the download has stalled. Its average rate then approaches 0 without reaching it. */

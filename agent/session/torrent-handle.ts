@@ -375,7 +375,8 @@ export class TorrentHandle {
     const { runningTorrent: run, isDormant, phase } = this
     const hasChanged = this.activity.update(nowMs, {
       isRunning: (isDormant || run !== null || this.metadataDownload !== null) && !this.waitsForSpace,
-      isSeeding: (isDormant || run?.isComplete === true) && this.context.network.isUp,
+      isSeeding:
+        (isDormant || run?.isComplete === true) && this.context.network.isUp && this.mayCountSeedingTime,
       isDiscoverable,
       intervalMs,
       ...transferTotalsOf(this.record, run),
@@ -387,6 +388,11 @@ export class TorrentHandle {
     if (run?.hasChangedFiles && !this.needsReopen) this.restart()
     if (hasChanged) this.cachedStatusRow = null
     if (this.hasTemporaryPaths ? run?.isComplete : this.awaitsHook) void this.finishDownload()
+  }
+
+  /** A private site credits seeding time only while its tracker accepts the torrent. */
+  private get mayCountSeedingTime(): boolean {
+    return !this.isPrivate || this.trackerStatuses().some(({ isAccepting }) => isAccepting)
   }
 
   /** True if wanted files are in the incomplete directory, or have another client's suffix. */
@@ -1114,6 +1120,9 @@ export class TorrentHandle {
   onTrackerStatusChange(): void {
     this.cachedStatusRow = null
     if (this.shouldRun) this.eventLog.recordTrackerStatus(this.trackerStatuses())
+    // The next turn of a dormant torrent can be minutes away.
+    if (this.isDormant && this.mayCountSeedingTime === (this.activity.seedingSince === null))
+      this.tick(this.context.now(), false)
   }
 
   trackerStatuses(withWholeUrls = false): readonly TrackerStatus[] {
@@ -1182,7 +1191,7 @@ export class TorrentHandle {
     if (this.failure !== null) return 'failed'
     if (this.record.paused) return 'paused'
     if (this.queueStatus.isQueued) return 'queued'
-    const { isStalled } = this.queueStatus
+    const { isStalled } = this.activity
     if (this.fileManager === null) return isStalled ? 'stalled' : 'metadata'
     if (this.isDormant) return 'seeding'
     if (this.runningTorrent === null) return this.shouldRun ? 'checking' : 'paused'

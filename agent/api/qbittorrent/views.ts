@@ -83,7 +83,7 @@ export function torrentFields(row: TorrentRow, globalGoal: SeedingGoal, announce
     save_path: finalFolder ?? folder,
     download_path: finalFolder === null ? '' : folder,
     content_path: row.path ?? '',
-    tracker: announceUrls[0] ?? '',
+    tracker: row.trackerError ? '' : (announceUrls[0] ?? ''),
     trackers_count: announceUrls.length,
     priority: hasAllWantedData(row) ? 0 : (row.queuePosition ?? 0),
     force_start: row.forced,

@@ -46,6 +46,8 @@ export type Tracker = {
    * unsupported, and `warningOrError` says why.
    */
   state: 'idle' | 'queued' | 'announcing' | 'working' | 'failing' | 'unusable'
+  /** True if the last announce that has ended was successful. Null before the first one. */
+  isAccepting: boolean | null
   /** Warning or error from the last announce, for display. */
   warningOrError: string
   /** The `ADDRESS:PORT` of the last successful response, or empty if there was none. */
@@ -190,6 +192,7 @@ export class TrackerTiers {
     const intervalMs = Math.max(minIntervalMs, Math.min(DAY_MS, reply.intervalSeconds * 1000))
     Object.assign(tracker, {
       state: 'working',
+      isAccepting: true,
       consecutiveFailures: 0,
       mayListThisPeer: true,
       warningOrError: reply.warning,
@@ -230,6 +233,7 @@ export class TrackerTiers {
     )
     const requestedSeconds = reply.kind === 'refused' ? reply.retryAfterSeconds : null
     tracker.state = 'failing'
+    tracker.isAccepting = false
     tracker.warningOrError = reply.reason
     tracker.earliestReannounceAtMs = nowMs
     tracker.nextAnnounceAtMs =
@@ -348,6 +352,7 @@ function newTracker(url: string, unsupportedReason: string | null): Tracker {
     url,
     tier: 0,
     state: unsupportedReason === null ? 'idle' : 'unusable',
+    isAccepting: unsupportedReason === null ? null : false,
     warningOrError: unsupportedReason ?? '',
     lastEndpoint: '',
     seeders: 0,

@@ -94,6 +94,7 @@ export type TrackerStatus = {
   readonly tracker: string
   readonly tier: number
   readonly state: Tracker['state']
+  readonly isAccepting?: Tracker['isAccepting']
   /** The tracker's warning or failure message, or empty. This is untrusted text. */
   readonly message: string
   /** The `ADDRESS:PORT` of the last successful response, or empty if there was none. */
@@ -410,6 +411,7 @@ export class TorrentAnnouncer {
         tracker: withWholeUrls ? url : trackerOrigin(url),
         tier: i < ownTiers.trackers.length ? tier : firstExtraTier + tier,
         state,
+        isAccepting: tracker.isAccepting,
         message: warningOrError,
         lastEndpoint,
         seeders,

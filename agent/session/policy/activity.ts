@@ -25,6 +25,8 @@ export class TorrentActivity {
   lastActiveAt: number | null
   /** How long the running torrent has downloaded nothing, or, if it is seeding, uploaded nothing. */
   inactiveMs = 0
+  /** True if `inactiveMs` has reached the user's limit. The scheduler sets it after each sample. */
+  isStalled = false
   /** The part of the total seeding time that is not idle time. */
   private nonIdleSeconds: number
   private downloadedBytes: number
@@ -66,6 +68,7 @@ export class TorrentActivity {
     }
     if (!isRunning || hasSwitched || (isSeeding ? hasUploaded : hasDownloaded)) this.inactiveMs = 0
     else if (!isClockJump) this.inactiveMs += gapMs
+    this.isStalled &&= this.inactiveMs > 0
     return hasDownloaded || hasUploaded || this.seedingSince !== sinceBefore
   }
 

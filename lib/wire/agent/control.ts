@@ -39,8 +39,8 @@ import { originOptionsSchema } from './origin.ts'
 import type { Reachability } from './reachability.ts'
 
 /**
- * `queued`: the torrent waits for a slot. `stalled`: a download runs but receives no data, so it holds no
- * slot. Both occur only if `Settings.queue` sets a limit. `checking` includes moving files.
+ * `queued`: the torrent waits for a slot of `Settings.queue`. `stalled`: a download runs but has received no
+ * data for `stalledAfterSeconds`, so it holds no slot. `checking` includes moving files.
  */
 export type TorrentState =
   'metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed' | 'queued' | 'stalled'
@@ -448,6 +448,12 @@ export type TorrentRow = {
   readonly problemCode?: Problem['code'] | null
   /** True if the torrent has failed because files differ, and `verify` must repair them or keep both. */
   readonly hasConflict?: boolean
+  /** What the trackers have said, if the last announce to each has failed. This is untrusted text. */
+  readonly trackerError?: string | null
+  /** True while files with a new mtime are being hashed. `progress` still counts them as complete. */
+  readonly isDoubted?: boolean
+  /** True if it runs without all pieces, so that trackers count it as a leecher even while it is seeding. */
+  readonly lacksPieces?: boolean
   /** Fraction of the wanted data that is complete. While `checking`, the progress of the check. */
   readonly progress: number
   /** Size of the wanted data, or 0 while in state `metadata`. */

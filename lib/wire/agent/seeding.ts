@@ -18,8 +18,9 @@ export function isOnlySeed({
   state,
   seeders,
   leechers,
-}: Pick<TorrentRow, 'state' | 'seeders' | 'leechers'>): boolean {
-  return state === 'seeding' && seeders !== null && seeders <= 1 && (leechers ?? 0) > 0
+  lacksPieces,
+}: Pick<TorrentRow, 'state' | 'seeders' | 'leechers' | 'lacksPieces'>): boolean {
+  return state === 'seeding' && !lacksPieces && seeders !== null && seeders <= 1 && (leechers ?? 0) > 0
 }
 
 /** True if the torrent has its metadata and all wanted data, whether or not it is running. */
