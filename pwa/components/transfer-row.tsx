@@ -78,11 +78,17 @@ export function StateButton({ row, tabIndex }: { row: TorrentRow; tabIndex?: num
   )
 }
 
-/** Returns a torrent's state in words, including a force start or a reached seeding goal. */
+/** Returns a torrent's state in words, with a force start, a reached goal, a tracker's refusal or doubt. */
 export function describeState(row: TorrentRow): string {
   const t = messages.value
   if (row.goalReached && row.state === 'paused') return t.goalReached
-  return row.forced && !isStopped(row) ? t.forced(t.state[row.state]) : t.state[row.state]
+  return [
+    row.trackerError && `${t.columns.tracker}: ${row.trackerError}`,
+    row.isDoubted && t.doubted,
+    row.forced && !isStopped(row) ? t.forced(t.state[row.state]) : t.state[row.state],
+  ]
+    .filter(Boolean)
+    .join(' · ')
 }
 
 function Details({ infoHash }: { infoHash: string }) {
@@ -91,9 +97,9 @@ function Details({ infoHash }: { infoHash: string }) {
   const locale = language.value
   if (pendingInfoHashes.value.has(infoHash)) return <span>{t.waiting}</span>
   if (row.problem !== null) return <span class="problem">{row.problem}</span>
-  if (row.state === 'metadata') return <span>{t.state.metadata}</span>
+  if (row.state === 'metadata') return <span>{describeState(row)}</span>
   if (isSizeUnknown(row))
-    return [t.state[row.state], t.sizeUnknown].map((fact) => <span key={fact}>{fact}</span>)
+    return [describeState(row), t.sizeUnknown].map((fact) => <span key={fact}>{fact}</span>)
   const state =
     describeState(row) + (row.state === 'queued' && row.queuePosition ? ` #${row.queuePosition}` : '')
   const size = formatBytes(row.sizeBytes, locale)

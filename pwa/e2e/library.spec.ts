@@ -232,3 +232,15 @@ test('edits categories, replaces a passkey in all torrents, and moves nothing by
   await page.getByRole('button', { name: 'Remove: Tracker 1' }).click()
   await expect(page.getByText('the torrent has no tracker with this URL')).toBeVisible()
 })
+
+test("a row shows a tracker's failure, and counts as an error", async ({ testbed }) => {
+  const agent = await testbed.startAgent()
+  const client = await connectTo(agent)
+  testbed.defer(() => client.close())
+  const magnet = `magnet:?xt=urn:btih:${'ab'.repeat(20)}&dn=film&tr=wss://tracker.example`
+  await client.request({ command: 'add', source: { kind: 'magnet', magnet } })
+  for (const screen of [PHONE, DESKTOP]) {
+    const page = await testbed.openPage(agent.url, screen)
+    await expect(page.locator('[data-error="true"]')).toContainText('Tracker: WebTorrent trackers are not')
+  }
+})

@@ -90,6 +90,7 @@ export const en = {
   shortcuts: 'Keyboard shortcuts',
   more: 'More',
   none: 'None',
+  doubted: 'Verifying changed files',
   goalReached: 'Goal reached',
   forced: (state: string) => `${state} (forced)`,
   selectedOf: (n: number, all: number) => `${n} of ${all} selected`,

@@ -93,6 +93,7 @@ export const es: Messages = {
   shortcuts: 'Atajos de teclado',
   more: 'Más',
   none: 'Sin asignar',
+  doubted: 'Verificando archivos modificados',
   goalReached: 'Objetivo cumplido',
   forced: (state) => `${state} (forzado)`,
   selectedOf: (n, all) => `Selección: ${n} de ${all}`,

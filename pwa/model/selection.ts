@@ -53,7 +53,7 @@ function groupsOf(row: TorrentRow, grouping: Grouping): readonly string[] {
 }
 
 export function hasProblem(row: TorrentRow): boolean {
-  return row.state === 'failed' || row.problem !== null
+  return row.state === 'failed' || !!(row.problem ?? row.trackerError)
 }
 
 /** True for a magnet link whose metadata is still unknown. False for a torrent with no files selected. */
@@ -146,16 +146,7 @@ function matchesQuery(row: TorrentRow, query: string): boolean {
 
 /** Returns the number of torrents that pass each filter. */
 export function countByFilter(torrents: Iterable<TorrentRow>): Record<Filter, number> {
-  const found = {
-    all: 0,
-    downloading: 0,
-    seeding: 0,
-    active: 0,
-    queued: 0,
-    stalled: 0,
-    paused: 0,
-    troubled: 0,
-  }
+  const found = Object.fromEntries(FILTERS.map((filter) => [filter, 0])) as Record<Filter, number>
   for (const row of torrents) for (const filter of FILTERS) if (matchesFilter(row, filter)) found[filter]++
   return found
 }

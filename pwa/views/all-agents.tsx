@@ -7,7 +7,7 @@ import { useEffect, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import { VirtualList } from '../components/list.tsx'
 import { Search } from '../components/search-field.tsx'
-import { STATE_ICONS } from '../components/transfer-row.tsx'
+import { describeState, STATE_ICONS } from '../components/transfer-row.tsx'
 import { selectAcrossAgents } from '../model/all-agents.ts'
 import { formatBytes, formatPercent, formatRate } from '../model/format.ts'
 import { hasProblem } from '../model/selection.ts'
@@ -125,7 +125,7 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
   const isStopped = row.state === 'paused' || row.state === 'failed'
   const name = row.name || row.infoHash
   const details = [
-    row.problem ?? t.state[row.state],
+    row.problem ?? describeState(row),
     row.progress < 1
       ? t.partOfTotal(formatPercent(row.progress, locale), formatBytes(row.sizeBytes, locale))
       : formatBytes(row.sizeBytes, locale),

@@ -8,7 +8,7 @@ export function Sidebar() {
   const t = messages.value
   const chosen = selection.value
   const filters = FILTERS.filter(
-    (filter) => hasQueue.value || filter === chosen.filter || (filter !== 'queued' && filter !== 'stalled'),
+    (filter) => hasQueue.value || filter === chosen.filter || filter !== 'queued',
   )
   return (
     <div class="sidebar">
