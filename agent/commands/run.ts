@@ -37,9 +37,13 @@ import { agentInstanceOf } from './connection-options.ts'
 const SHUTDOWN_TIMEOUT_MS = 20_000
 /** glibc keeps what V8's compiler and collector threads have freed: 15 MB after loading 10,000 torrents. */
 const TRIM_INTERVAL_MS = 20_000
+/** An unresponsive disk keeps three of them (storage/fs/calls.ts), so five such disks leave one. */
+const IO_THREADS = '16'
 const HELP_COMMAND_COLUMN_WIDTH = 12
 
 export async function runAgent(args: string[]): Promise<number> {
+  // Node.js reads this at its first asynchronous file call.
+  process.env.UV_THREADPOOL_SIZE ??= IO_THREADS
   const command = addFlags(
     newCommand('skep agent', `Run a headless BitTorrent client.\n${formatCommandList()}`),
     AGENT_OPTION_TABLE,

@@ -1,11 +1,12 @@
 // Creates a torrent from a file or directory. It lists the files, hashes them on all cores, and returns the
 // paths to seed from. Creation fails if a file changes during hashing or if there would be too many pieces.
 
-import { access, constants } from 'node:fs/promises'
+import { constants } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { NODE_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { type Metainfo, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { nonPadFileIndexes } from '../session/state/priorities.ts'
+import { access } from '../storage/fs/calls.ts'
 import { statRegularFiles } from '../storage/fs/file-state.ts'
 import { FileHandleCache } from '../storage/fs/handles.ts'
 import { FileLayout } from '../storage/fs/layout.ts'

@@ -2,8 +2,8 @@
 // directory. Symbolic links are not followed. Rejects names that are not valid UTF-8.
 
 import { type Dirent, lstatSync } from 'node:fs'
-import { lstat, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
+import { lstat, readdir } from '../storage/fs/calls.ts'
 
 export type SourceFile = {
   /** Path components below the directory. Empty for a single-file torrent. */

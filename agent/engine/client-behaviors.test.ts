@@ -39,7 +39,7 @@ async function startAgent(t: TestContext, info: object, { isSeeder = true } = {}
   if (isSeeder) await writeFile(join(folder, 'file'), DATA)
   const disk = new SharedDiskResources({ bufferMemoryBytes: 8 * 1024 * 1024 })
   // Stands for the data of other torrents.
-  disk.bufferSlab.fill(0xee)
+  disk.slabs.of(folder).bytes.fill(0xee)
   const peers = await openPeerManager({ disk, listenHost: '127.0.0.1', listenPort: 0 })
   t.after(async () => {
     await peers.stop()

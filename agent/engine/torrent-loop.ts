@@ -188,6 +188,11 @@ export class TorrentRun extends Swarm implements PeerOwner {
     return this.torrent.hasAllWantedPieces && this.finalCheckProgress === null
   }
 
+  /** True while files with a new mtime are being hashed. */
+  get isDoubted(): boolean {
+    return this.store.doubts.isHashing
+  }
+
   /** True if the torrent has all pieces, and no connection, dial, stream or problem. */
   get isIdleSeed(): boolean {
     const { hasAllPieces, candidates, diskError } = this.torrent
@@ -222,7 +227,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   // The following methods are called by peer connections.
 
   get bufferSlab(): Buffer {
-    return this.resources.disk.bufferSlab
+    return this.store.slab.bytes
   }
 
   receiveModeFor(peer: PeerNumber, piece: number, begin: number, length: number): 0 | 1 | 2 {

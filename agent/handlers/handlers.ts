@@ -89,8 +89,7 @@ export class CommandHandler implements ControlledAgent {
 
   /** Finds a hybrid torrent by either of its info-hashes, truncated to 40 hex digits. */
   findTorrentRow(infoHash: string): TorrentRow | undefined {
-    const { torrents, indexes } = this.session
-    return (torrents.get(infoHash) ?? indexes.hybrids.get(infoHash))?.toStatusRow()
+    return this.session.findTorrent(infoHash)?.toStatusRow()
   }
 
   /** Returns the row with its paths as the user spelled them. Tools compare paths as text. */
@@ -122,11 +121,11 @@ export class CommandHandler implements ControlledAgent {
   }
 
   getTorrentDetails(infoHash: string, parts: readonly DetailsPart[]): Details | null {
-    return this.session.torrents.get(infoHash)?.details(parts) ?? null
+    return this.session.findTorrent(infoHash)?.details(parts) ?? null
   }
 
   openMediaFile(infoHash: string, file: number): MediaFile | null {
-    return this.session.torrents.get(infoHash)?.streamableFile(file) ?? null
+    return this.session.findTorrent(infoHash)?.streamableFile(file) ?? null
   }
 
   /**

@@ -39,8 +39,6 @@ type Running = {
 type Dormant = {
   readonly kind: 'dormant'
   readonly listener: DormantTorrent
-  /** A checksum of the files' metadata, which reveals changes by other programs. */
-  readonly fingerprint: number
 }
 
 export type Failed = {

@@ -1,20 +1,18 @@
 // The set of all torrents, and the global settings. Changes are saved before they are acknowledged, so they
 // survive restarts and crashes. Per-torrent state is in torrent-handle.ts.
 
-import { statfs } from 'node:fs/promises'
 import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { AddResult, AgentRow, KeptFile, Removed, TorrentRow } from '@skep/wire/agent/control.ts'
 import { MAX_LABELS_PER_TORRENT } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
-import { takeTurns } from '../discovery/turns.ts'
 import { exists } from '../storage/fs/file-state.ts'
-import { listMountPoints, mountPointOf } from '../storage/fs/mount-points.ts'
 import { fullPath } from '../storage/guard/ledger.ts'
 import { encodeResumeData } from '../storage/io/resume.ts'
 import { fillLedgerWithImportedFiles, type ImportedFiles } from '../storage/ownership/import.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import type { SessionContext } from './context.ts'
+import { diskOf, scanFiles } from './file-scan.ts'
 import { TorrentScheduler } from './scheduler.ts'
 import { readStoredMetadata, type TorrentSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
@@ -31,14 +29,8 @@ const TICK_INTERVAL_MS = 1000
 /** Interval between saves of the transfer counters, in milliseconds. */
 const SAVE_COUNTERS_INTERVAL_MS = 5 * 60_000
 const SAVE_PROGRESS_INTERVAL_MS = 3_600_000
-/**
- * Every `FILE_SCAN_INTERVAL_MS`, up to `FILES_PER_SCAN` files of awake torrents are checked for changes by
- * other programs, and about as many of dormant ones.
- */
-const FILE_SCAN_INTERVAL_MS = 2000
-const FILES_PER_SCAN = 100
-/** A dormant torrent counts as at least this many files, because waking it checks them anyway. */
-const MIN_FILES_PER_DORMANT_TORRENT = 10
+/** At shutdown, torrents on an unresponsive disk delay the `stopped` announces of others by this time. */
+const MAX_STOP_WAIT_MS = 3000
 /** At startup, a torrent that must hash its files delays the next one by at most this time. */
 const MAX_START_WAIT_MS = 100
 /** Complete torrents start in batches of this size, because they rarely need more than a `stat`. */
@@ -61,7 +53,12 @@ type AddOptions = {
 
 export class Session {
   readonly torrents = new Map<string, TorrentHandle>()
-  readonly indexes: TorrentIndexes = { awake: new Set(), hybrids: new Map() }
+  readonly indexes: TorrentIndexes = {
+    awake: new Set(),
+    hybrids: new Map(),
+    onMetadata: (entry) =>
+      void this.mergeHybrid(entry).catch(({ message }: Error) => this.context.log.warn(message)),
+  }
   readonly settingsStore: SettingsStore
   readonly scheduler: TorrentScheduler = new TorrentScheduler(this)
   readonly allowedPaths: AllowedPaths
@@ -77,10 +74,7 @@ export class Session {
    * one deleted the files that both torrents share.
    */
   private lastQueuedRemoval: Promise<unknown> = Promise.resolve()
-  /** The awake torrents that the current round of `scanForChangedFiles` has not finished, last one first. */
-  private torrentsToScan: TorrentHandle[] = []
-  private readonly nextTurnToScan = takeTurns(this.torrents, 1)
-  private fileScanTimer: NodeJS.Timeout | undefined
+  private readonly fileScan = new AbortController()
   private isStopped = false
 
   constructor(context: SessionContext, settingsStore: SettingsStore, allowedPaths: AllowedPaths) {
@@ -123,14 +117,9 @@ export class Session {
     // `--adopted` was given, because the user may have added files since.
     const interrupted = [...this.torrents.values()].filter(({ record }) => record.removing)
     this.remove(interrupted, true).catch(({ message }: Error) => log.warn(message))
-    this.fileScanTimer = setTimeout(() => void this.scanForChangedFiles(), FILE_SCAN_INTERVAL_MS)
-    // Each disk is probed first, so that one that does not respond blocks only one of Node's I/O threads.
-    const mountPoints = listMountPoints()
-    const diskOf = ({ record }: TorrentHandle): string => mountPointOf(record.folder, mountPoints)
-    for (const [disk, entries] of Map.groupBy(this.torrents.values(), diskOf)) {
-      const start = () => this.startTorrents(entries)
-      statfs(disk).then(start, start)
-    }
+    void scanFiles(this.indexes.awake, this.fileScan.signal)
+    for (const entries of Map.groupBy(this.torrents.values(), diskOf).values())
+      void this.startTorrents(entries)
   }
 
   private async startTorrents(entries: readonly TorrentHandle[]): Promise<void> {
@@ -141,20 +130,6 @@ export class Session {
       await awaitOrTimeOut(MAX_START_WAIT_MS * batch.length, Promise.all(batch))
       batch = []
     }
-  }
-
-  private async scanForChangedFiles(): Promise<void> {
-    if (this.torrentsToScan.length === 0) this.torrentsToScan = [...this.indexes.awake].reverse()
-    for (let filesLeft = FILES_PER_SCAN; filesLeft > 0 && this.torrentsToScan.length > 0; ) {
-      filesLeft -= await this.torrentsToScan.at(-1)!.scanFilesForChanges(filesLeft)
-      if (filesLeft > 0) this.torrentsToScan.pop()
-    }
-    for (let filesLeft = FILES_PER_SCAN; filesLeft > 0; ) {
-      const [entry] = this.nextTurnToScan()
-      if (entry === undefined) break
-      filesLeft -= Math.max(await entry.checkDormantFiles(), MIN_FILES_PER_DORMANT_TORRENT)
-    }
-    if (!this.isStopped) this.fileScanTimer!.refresh()
   }
 
   private async saveTransferCounters(): Promise<void> {
@@ -221,7 +196,10 @@ export class Session {
   }
 
   /** Returns the existing torrents that match either info-hash of the source, those with metadata first. */
-  findByInfoHashes({ infoHashV1, infoHashV2 }: TorrentSource): TorrentHandle[] {
+  findByInfoHashes({
+    infoHashV1,
+    infoHashV2,
+  }: Pick<TorrentSource, 'infoHashV1' | 'infoHashV2'>): TorrentHandle[] {
     const [v1, v2] = [infoHashV1?.toHex(), infoHashV2?.toHex()]
     const keys = [v1, v2?.slice(0, 2 * INFO_HASH_BYTES)]
     // Only the metadata proves that an entry of the index of hybrid torrents has a v1 info-hash.
@@ -236,7 +214,7 @@ export class Session {
   private async mergeIntoExisting(
     entry: TorrentHandle,
     duplicates: readonly TorrentHandle[],
-    found: TorrentSource,
+    found: Pick<TorrentSource, 'file' | 'tiers' | 'webSeeds'>,
     added: TorrentRecord,
     options: AddOptions,
   ): Promise<AddResult> {
@@ -272,9 +250,30 @@ export class Session {
     return result
   }
 
+  /**
+   * Only the metadata shows that a v1 link and a v2 link name one hybrid torrent. The torrent that has
+   * received it keeps its peers and replaces the other. The earlier `add` decides where the files go.
+   */
+  private async mergeHybrid(entry: TorrentHandle): Promise<void> {
+    const [first, other] = this.findByInfoHashes(entry.contents!)
+    if (first !== entry || other?.fileManager !== null) return
+    const { record } = other
+    const { folder, finalFolder, givenFolders, category } = record
+    await Promise.all([
+      record.addedAt <= entry.record.addedAt &&
+        entry.updateRecord({ folder, finalFolder, givenFolders, category }),
+      this.mergeIntoExisting(entry, [other], { ...record, file: null }, record, {}),
+    ])
+  }
+
+  /** Returns the torrent with this info-hash, which may be either one of a hybrid torrent. */
+  findTorrent(infoHash: string): TorrentHandle | undefined {
+    return this.torrents.get(infoHash) ?? this.indexes.hybrids.get(infoHash)
+  }
+
   /** Returns the torrent with this info-hash. Throws a `CommandError` if it does not exist. */
   requireTorrent(infoHash: string): TorrentHandle {
-    const entry = this.torrents.get(infoHash)
+    const entry = this.findTorrent(infoHash)
     if (entry === undefined) throw new UnknownTorrentError(infoHash)
     return entry
   }
@@ -443,11 +442,14 @@ export class Session {
     this.isStopped = true
     this.context.hooks.stop()
     for (const timer of this.intervalTimers) clearInterval(timer)
-    clearTimeout(this.fileScanTimer)
+    this.fileScan.abort()
     const stopAll = (entries: Iterable<TorrentHandle>) =>
       Array.from(entries, (entry) => entry.stopPermanently())
     // Save all state before the `stopped` announces of the dormant torrents compete with it.
-    await Promise.all([this.saveProgress(), ...stopAll(this.indexes.awake)])
+    await Promise.all([
+      this.saveProgress(),
+      awaitOrTimeOut(MAX_STOP_WAIT_MS, Promise.all(stopAll(this.indexes.awake))),
+    ])
     await Promise.all(stopAll(this.torrents.values()))
     await this.lastQueuedRemoval
   }

@@ -136,6 +136,7 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
     state,
     sizeBytes,
     trackerError: trackerErrorOf(trackerStatuses),
+    isDoubted: runningTorrent?.isDoubted === true,
     lacksPieces: runningTorrent?.torrent.hasAllPieces === false,
     progress: state === 'checking' ? checkProgress : progress,
     downBytesPerSecond: Math.round(down),

@@ -11,7 +11,7 @@ import type { FileState } from '../storage/fs/file-state.ts'
 import {
   directoryIdOf,
   exists,
-  hasSameSize,
+  hasSameSizeAndMtime,
   isFileStatUnchanged,
   statRegularFile,
   statRegularFiles,
@@ -111,6 +111,10 @@ export class TorrentFiles {
     return { database: this.context.recordStore.database, infoHash: this.owner.record.infoHash }
   }
 
+  get destination(): string {
+    return this.owner.record.finalFolder ?? this.owner.record.folder
+  }
+
   /** False for a dataset, whose files pods read directly. */
   private get verifyLazily(): boolean {
     return this.context.verifiesLazily && this.owner.record.datasetRole === null
@@ -187,30 +191,22 @@ export class TorrentFiles {
     if (!hasFinalPaths || outline.files.length > MAX_FILES_OF_DORMANT_TORRENT) return null
     if (files.some(({ dirty, transfer, differs }) => transfer || differs || (dirty && isUncheckedSinceLoad)))
       return null
-    const stats = await this.statFiles()
-    const fingerprint = await this.fingerprint(stats)
+    const stats = await statRegularFiles(
+      outline.files.map(({ padding }, file) => (padding ? null : ledger.pathOf(file))),
+    )
+    const fingerprint = crc32(stats.map(describeFile).join())
     if ('fingerprint' in outline && outline.fingerprint === fingerprint) return outline
     const { contents } = this
     const saved = await loadResumeData(contents, this.saved)
     if (saved === null || saved.unverifiedFiles.size > 0 || countSetBits(saved.have) < contents.piecesCount)
       return null
-    const isTrusted = this.verifyLazily ? hasSameSize : isFileStatUnchanged
+    const isTrusted = this.verifyLazily ? hasSameSizeAndMtime : isFileStatUnchanged
     if (
       !contents.files.every(({ padding }, file) => padding || isTrusted(saved.fileStats[file], stats[file]))
     )
       return null
     const outlines = contents.files.map(({ lengthBytes, padding }) => ({ lengthBytes, padding }))
     return { private: contents.private, lengthBytes: contents.lengthBytes, files: outlines, fingerprint }
-  }
-
-  /** Returns a checksum of the files' metadata, by default of the current one. */
-  async fingerprint(stats?: readonly (FileState | null)[]): Promise<number> {
-    return crc32((stats ?? (await this.statFiles())).map(describeFile).join())
-  }
-
-  private statFiles(): Promise<(FileState | null)[]> {
-    const { ledger, outline } = this
-    return statRegularFiles(outline.files.map(({ padding }, file) => (padding ? null : ledger.pathOf(file))))
   }
 
   /** Returns a file's path below the download directory. Before the first start, it is the expected one. */
@@ -267,7 +263,15 @@ export class TorrentFiles {
     onPlanned: () => Promise<void>,
     keepsPreexistingFiles: boolean,
   ): Promise<KeptFile[]> {
-    return await moveFiles(await this.loadTorrentData(operation), root, onPlanned, keepsPreexistingFiles)
+    const { record } = this.owner
+    const pathOptions = record.finalFolder === null ? null : record
+    return await moveFiles(
+      await this.loadTorrentData(operation),
+      root,
+      onPlanned,
+      keepsPreexistingFiles,
+      pathOptions,
+    )
   }
 
   /** Renames a file. For a torrent that has no files yet, it calls `onPlanned` with the path to use later. */

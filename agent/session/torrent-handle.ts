@@ -98,6 +98,8 @@ export type TorrentIndexes = {
   readonly awake: Set<TorrentHandle>
   /** Hybrid torrents by each of their info-hashes, truncated to 40 hex digits. */
   readonly hybrids: Map<string, TorrentHandle>
+  /** Called when a magnet link's metadata has become known, before the torrent starts. */
+  onMetadata(entry: TorrentHandle): void
 }
 
 export class TorrentHandle {
@@ -306,6 +308,7 @@ export class TorrentHandle {
       this.shouldRun &&
       !this.needsReopen &&
       this.pendingRecheck === null &&
+      !this.runningTorrent?.isDoubted &&
       this.record.completedAt !== null &&
       this.record.completedEvent !== 'waiting' &&
       !this.hasTemporaryPaths &&
@@ -324,7 +327,7 @@ export class TorrentHandle {
     // A hybrid torrent that was added by its v2 info-hash has its v1 info-hash only in the metadata.
     if (this.infoHashes[0]!.toHex() === record.infoHash) files.outline = outline
     this.bitfieldWhenStopped = null
-    this.enter({ kind: 'dormant', listener, fingerprint: outline.fingerprint })
+    this.enter({ kind: 'dormant', listener })
     if (run === null) this.startSeekingPeers()
     else {
       const hasNews = run.torrent.uploadedBytes + run.torrent.downloadedBytes + record.recentPeers.length > 0
@@ -507,14 +510,6 @@ export class TorrentHandle {
     )
       this.restart()
     return 0
-  }
-
-  /** Wakes a dormant torrent if one of its files has changed. Returns the number of checked files. */
-  async checkDormantFiles(): Promise<number> {
-    const { phase } = this
-    if (phase.kind !== 'dormant') return 0
-    if ((await this.fileManager!.fingerprint()) !== phase.fingerprint) void this.wake()
-    return this.fileManager!.outline.files.length
   }
 
   private restart(): void {
@@ -715,7 +710,7 @@ export class TorrentHandle {
    * if the metadata is already known. Rejects if they cannot be saved.
    */
   applyTorrentFile(
-    found: TorrentSource,
+    found: Pick<TorrentSource, 'file' | 'tiers' | 'webSeeds'>,
     replaceTrackers: boolean,
     changed: Partial<TorrentRecord> = {},
   ): Promise<boolean> {
@@ -754,6 +749,7 @@ export class TorrentHandle {
         ...accepted(),
       })
       this.updateIndexes()
+      this.indexes.onMetadata(this)
       // Start the torrent without awaiting it: the start is queued behind this task and would deadlock.
       void this.startOrStopAsConfigured()
       await saved
@@ -1202,12 +1198,13 @@ export class TorrentHandle {
   }
 
   /** True if the torrent is idle, so that the cached row is still accurate. */
-  private isCachedRowCurrent({ state, peers, problem, uploadedBytes }: TorrentRow): boolean {
+  private isCachedRowCurrent({ state, peers, problem, uploadedBytes, isDoubted }: TorrentRow): boolean {
     const { runningTorrent: run, phase } = this
     if (run === null) return phase.kind !== 'checking' && phase.kind !== 'metadata'
     return (
       state === 'seeding' &&
       run.isComplete &&
+      !isDoubted &&
       peers + run.torrent.peers.size === 0 &&
       // A peer may have come and gone.
       this.record.uploadedBytes + run.torrent.uploadedBytes === uploadedBytes &&

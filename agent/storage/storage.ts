@@ -7,6 +7,7 @@ import type { Problem } from '@skep/wire/agent/control.ts'
 import { unpaddedPieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { LEAF_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { countSetBits, hasBit, setBit } from '../torrent/state/bitfield.ts'
+import type { MemorySlab } from './fs/memory.ts'
 import { FileChangedError, problemOf } from './guard/errors.ts'
 import type { PieceVerifier } from './io/digest.ts'
 import type { MemoryConsumer, SharedDiskResources } from './io/disk.ts'
@@ -75,6 +76,7 @@ export class TorrentStore implements MemoryConsumer {
   /** For each partial piece from a previous run, a bitfield of its blocks on disk, high bit first. */
   readonly partial: ReadonlyMap<number, Uint8Array>
   readonly pieceLengthBytes: number
+  readonly slab: MemorySlab
   private readonly disk: SharedDiskResources
   private readonly events: StoreEvents
   private readonly fileSet: TorrentFileSet
@@ -82,7 +84,7 @@ export class TorrentStore implements MemoryConsumer {
   private readonly pieceBuffers: PieceBuffers
   private readonly readCache: ReadCache
   private readonly completedFileCheck: CompletedFileCheck
-  private readonly doubts: DoubtedFiles
+  readonly doubts: DoubtedFiles
   private readonly closeController = new AbortController()
   /** Bitfield of the pieces that have passed a hash check since the store was opened. */
   private readonly hashedSinceOpen: Uint8Array
@@ -107,6 +109,7 @@ export class TorrentStore implements MemoryConsumer {
     this.partial = found.partial
     this.missingPieceCount = contents.piecesCount - countSetBits(found.have)
     this.disk = disk
+    this.slab = disk.slabs.of(fileSet.fileGuard.ledger.root)
     this.events = events
     this.fileSet = fileSet
     this.resumeWriter = resumeWriter
@@ -114,7 +117,7 @@ export class TorrentStore implements MemoryConsumer {
       this.read(piece, begin, views)
     const pieceBytes = (piece: number): number => fileSet.layout.pieceBytes(piece)
     const { verifier } = found
-    this.pieceBuffers = new PieceBuffers(disk.slab, {
+    this.pieceBuffers = new PieceBuffers(this.slab, {
       pieceBytes,
       unpaddedPieceBytes: (piece) => unpaddedPieceBytes(contents, piece),
       read,
@@ -126,7 +129,7 @@ export class TorrentStore implements MemoryConsumer {
     })
     const onPieceReadError = (piece: number, error: Error): void => this.markPieceLost(piece, error.message)
     const cacheBackend = { pieceBytes, read, onPieceLoaded: events.onPieceLoaded, onPieceReadError }
-    this.readCache = new ReadCache(disk.slab, cacheBackend, this.pieceLengthBytes)
+    this.readCache = new ReadCache(this.slab, cacheBackend, this.pieceLengthBytes)
     for (const [piece, blocks] of found.partial) {
       this.pieceBuffers.markBlocksOnDisk(piece, blocks)
       for (const file of fileSet.layout.filesOverlappingPiece(piece))
@@ -168,7 +171,7 @@ export class TorrentStore implements MemoryConsumer {
   }
 
   /**
-   * Returns the offset in the shared buffer for the piece's byte at `begin`. Returns -1 if the buffer is
+   * Returns the offset in `slab` for the piece's byte at `begin`. Returns -1 if the buffer is
    * full; retry after `onMemoryAvailable`.
    */
   slabOffsetOf(piece: number, begin: number): number {
@@ -232,7 +235,10 @@ export class TorrentStore implements MemoryConsumer {
   async leafHashes(piece: number, lengthBytes: number): Promise<Uint8Array> {
     await this.doubts.verify(piece)
     const work = (inputRanges: readonly HashInputRange[]): Promise<Uint8Array> =>
-      this.disk.hashPool.hash({ inputRanges, pieceLengthBytes: LEAF_BYTES, kind: 'merkle' })
+      this.disk.hashPool.hash(
+        { inputRanges, pieceLengthBytes: LEAF_BYTES, kind: 'merkle' },
+        this.fileSet.fileGuard.ledger.root,
+      )
     return await this.fileSet.withHashInputRanges(piece * this.pieceLengthBytes, lengthBytes, work)
   }
 
@@ -353,6 +359,8 @@ export class TorrentStore implements MemoryConsumer {
       async () => {
         await this.doubts.verify(piece)
         await this.fileSet.read(piece * this.pieceLengthBytes + begin, views)
+        // The read may have found a new ctime.
+        await this.doubts.verify(piece)
       },
       async (error) =>
         error instanceof FileChangedError || !(await this.fileSet.fileGuard.isDownloadDirPresent()),

@@ -92,7 +92,7 @@ export async function loadTorrentFilesContext(
 /**
  * True if a complete torrent with very many files can be seeded without an inspection: it was closed cleanly,
  * and a sample of its files is unchanged. The guard then compares each file with the resume data before it is
- * read. A difference reopens the store, which inspects all files.
+ * read. A new size or mtime reopens the store, which inspects all files.
  */
 async function maySkipInspection(
   { layout: { contents }, ledger, resumeData }: TorrentFilesContext,
@@ -151,7 +151,6 @@ export async function openStore(
   if (await maySkipInspection(data, options)) {
     ledger.isUncheckedSinceLoad = false
     const files = await open(resumeData!.fileStats)
-    files.fileGuard.isReadable = isFileStatUnchanged
     return new TorrentStore(files, { ...resumeData!, ...unhashed }, disk, events, resumeWriter)
   }
   const inspection = await checkFilesAndResolvePaths(data, root, options)

@@ -2,7 +2,7 @@
 // themselves. Requires root for loop devices, and mergerfs as a FUSE file system that can be stopped.
 
 import assert from 'node:assert/strict'
-import { execFileSync, spawn } from 'node:child_process'
+import { execFileSync, spawn, spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -283,3 +283,42 @@ test('torrents on an unresponsive disk do not block a restart for other disks', 
   server.kill('SIGCONT')
   for (const torrent of blocked) await f.assertComplete(torrent)
 })
+
+for (const kind of ['stopped', 'frozen'] as const)
+  test(`downloads on a ${kind} disk block no other disk`, NEEDS_MERGERFS, async (t) => {
+    let release = (): void => {}
+    t.after(() => release())
+    const fuse = kind === 'stopped' ? await mountStoppableDisk(t) : null
+    const f = await Fixture.createWithoutAgent(t)
+    const folder = fuse?.mountPoint ?? mountExt4(t, 128).path
+    await f.restartAgent({ shareDirs: [folder] })
+    // These need more I/O threads, hashing threads and buffer memory than the agent has for one disk.
+    const blocked = [...'abcdefghij'].map((name) =>
+      testTorrent(`${name}.mkv`, randomBytes(8 << 20), '', 1 << 22),
+    )
+    const small = manyFilesTorrent(2000)
+    await f.addAndCheck(small, { folder })
+    await f.fetchFromSeeder(small, 1)
+    for (const torrent of blocked) await f.addAndCheck(torrent, { folder })
+    if (fuse) fuse.server.kill('SIGSTOP')
+    else execFileSync('fsfreeze', ['-f', folder])
+    release = () => void (fuse ? fuse.server.kill('SIGCONT') : spawnSync('fsfreeze', ['-u', folder]))
+    for (const torrent of [small, ...blocked]) await f.connectSeeder(torrent)
+    const receivedBytes = async () =>
+      (await f.client.request({ command: 'list' })).torrents.reduce(
+        (sum, row) => sum + row.downloadedBytes,
+        0,
+      )
+    await until('the buffers are full', 60_000, async () => (await receivedBytes()) > 30 << 20)
+    const useOtherDisk = async (): Promise<void> => {
+      const [large, many] = [testTorrent('large', randomBytes(8 << 20), '', 1 << 20), manyFilesTorrent(300)]
+      for (const torrent of [large, many]) await f.addAndDownload(torrent)
+      assert.equal((await f.runAndWaitForCheck('verify', large)).state, 'seeding')
+      assert.ok((await f.stream(large))?.equals(large.data))
+      fs.rmSync(f.downloadPath('large'))
+      await f.waitForState(large, 'failed')
+    }
+    await withTimeout('using the other disk', 60_000, useOtherDisk())
+    release()
+    for (const torrent of [small, ...blocked]) await f.assertComplete(torrent)
+  })

@@ -245,10 +245,16 @@ test('a dormant torrent reports all of its pieces', async (t) => {
   assert.equal(handle.details(['pieces']).pieces!.have, Uint8Array.of(0b1110_0000).toBase64())
 })
 
-test('a dormant torrent notices that its file is gone', async (t) => {
-  const { handle, path } = await startDormantSeed(t)
+test('a dormant torrent leaves its disk alone, and notices that its file is gone when it wakes', async (t) => {
+  const { session, handle, path } = await startDormantSeed(t)
   await rm(path)
-  await until('the torrent fails', TIMEOUT_MS, () => handle.toStatusRow().state === 'failed')
+  const source = readTorrent(testTorrent('other', randomBytes(100)).torrentFileBytes)
+  const awake = session.requireTorrent((await session.add(source, { folder: `${path}-other` })).infoHash)
+  const { mock } = t.mock.method(awake, 'scanFilesForChanges')
+  await until('three scans have run', TIMEOUT_MS, () => mock.callCount() >= 3)
+  assert.equal(handle.toStatusRow().state, 'seeding')
+  await handle.wake()
+  assert.equal(handle.toStatusRow().state, 'failed')
 })
 
 /** Returns a session with `count` dormant torrents, named by their numbers. */

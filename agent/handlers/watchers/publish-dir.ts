@@ -3,12 +3,12 @@
 // and hidden names are not published, so a file can be copied in under a hidden name and then renamed.
 
 import { hash } from 'node:crypto'
-import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import type { Logger } from '@skep/runtime/log.ts'
 import { isHiddenOrSystemFile, listSourceFiles } from '../../create/files.ts'
 import type { PublishDirOrigin, TorrentRecord } from '../../session/state/record.ts'
+import { readdir } from '../../storage/fs/calls.ts'
 import { isWithin } from '../../storage/fs/mount-points.ts'
 
 /**

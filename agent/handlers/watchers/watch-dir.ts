@@ -2,12 +2,12 @@
 // to NAME.added, so that the next start does not add it again. A file that fails is retried when it changes.
 
 import type { Stats } from 'node:fs'
-import { readdir, readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { splitLinks } from '@skep/wire/bittorrent/source-list.ts'
 import type { Session } from '../../session/session.ts'
 import { parseMagnetLink, readTorrent, type TorrentSource } from '../../session/sources.ts'
+import { readdir, readFile, stat } from '../../storage/fs/calls.ts'
 import { makeFolder } from '../../storage/fs/state-files.ts'
 import { renameWithoutOverwriting } from '../../storage/guard/transfer.ts'
 

@@ -2,10 +2,10 @@
 // links are resolved before the check, which applies to all clients.
 
 import type { Stats } from 'node:fs'
-import { lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, resolve, sep } from 'node:path'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { Folder } from '@skep/wire/agent/control.ts'
+import { lstat, readdir, realpath, stat } from '../../storage/fs/calls.ts'
 import type { WriteBoundary } from '../../storage/guard/boundary.ts'
 import { CommandError } from './command-error.ts'
 

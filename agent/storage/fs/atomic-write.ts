@@ -1,8 +1,8 @@
 // Replaces small files atomically, so that a crash or power failure leaves either the old or the new
 // contents.
 
-import { open, rename, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { open, rename, writeFile } from './calls.ts'
 
 /** Owner-only permissions for the agent's state files, which contain keys and the user's torrent list. */
 const OWNER_ONLY_FILE_MODE = 0o600

@@ -1,10 +1,10 @@
 // What `stat` reports about a file, and the comparisons that detect changes and identify files.
 
 import type { BigIntStats } from 'node:fs'
-import { lstat, readlink, stat } from 'node:fs/promises'
 import { dirname, isAbsolute, sep } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { mapConcurrently } from '@skep/runtime/concurrency.ts'
+import { lstat, readlink, stat } from './calls.ts'
 
 /** A file's metadata is stored as this many signed 64-bit words, in the order of `fileStateFromStats`. */
 export const WORDS_PER_FILE = 8

@@ -1,7 +1,7 @@
 // The free space of file systems: a cached value for status reports, checks before writing, and a reserve
 // that several writers respect together.
 
-import { statfs } from 'node:fs/promises'
+import { statfs } from './calls.ts'
 import { errnoError } from './file-state.ts'
 
 /** Minimum interval between refreshes, in milliseconds. */

@@ -1,4 +1,4 @@
-// The open files of all torrents in the process, with a hard limit on their number. At the limit, the least
+// The open files of all torrents on one disk, with a hard limit on their number. At the limit, the least
 // recently used idle file is closed. If all files are in use, the caller waits.
 
 import type { FileHandle } from 'node:fs/promises'

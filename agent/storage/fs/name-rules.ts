@@ -2,8 +2,8 @@
 // system does not tell: ext4 can fold case, and an SMB or FUSE mount can have any rules.
 
 import { lstatSync } from 'node:fs'
-import { mkdir, mkdtemp, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { mkdir, mkdtemp, readdir, rm } from './calls.ts'
 import { exists } from './file-state.ts'
 import { adaptPathsToRules, type FileNameRules, foldCase, POSIX_RULES } from './names.ts'
 

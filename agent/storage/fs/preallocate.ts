@@ -2,11 +2,11 @@
 // keeps other programs from using up the space. Free space is checked first, so a file that cannot fit does
 // not fill the disk.
 
-import type { FileHandle } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { allocateFile } from '@skep/native/files.ts'
 import { requireNativeCalls } from '@skep/native/koffi.ts'
 import { UsageError } from '@skep/runtime/command.ts'
+import { diskCalls, type FileHandle } from './calls.ts'
 import { errnoError } from './file-state.ts'
 import { freeBytesIn, STAT_BLOCK_BYTES } from './free-space.ts'
 
@@ -28,7 +28,7 @@ export function createPreallocator(): Preallocate {
       throw new Error(
         `${path} needs ${neededBytes} more bytes of disk space; free some space to continue, or skip the file`,
       )
-    const code = await allocateFile(file.fd, lengthBytes)
+    const code = await diskCalls.of(path)(() => allocateFile(file.fd, lengthBytes))
     if (code !== null && !NO_FALLOCATE_ERROR_CODES.includes(code))
       throw errnoError(code, `${path} cannot be preallocated: ${code}`)
   }

@@ -1,10 +1,10 @@
 // The directories in which torrents may write, and the disks that hold them. Directories are compared by
 // device and inode, so a symbolic link or a second mount does not hide where a path leads.
 
-import { mkdir, realpath } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { StateDatabase } from '../database/database.ts'
+import { mkdir, realpath } from '../fs/calls.ts'
 import { directoryIdOf, errnoError } from '../fs/file-state.ts'
 import { isWithin, listMountPoints } from '../fs/mount-points.ts'
 import { DataUnavailableError } from './errors.ts'

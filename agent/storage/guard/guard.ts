@@ -2,10 +2,10 @@
 // the `FileGuard`, which never changes a byte that belongs to the user or to another torrent.
 
 import { constants } from 'node:fs'
-import { type FileHandle, open } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
+import { type FileHandle, open } from '../fs/calls.ts'
 import {
   directoryIdOf,
   errnoError,
@@ -14,6 +14,7 @@ import {
   fileStateFromStats,
   hasSameSizeAndMtime,
   isFileStatUnchanged,
+  type KnownStat,
   matchesStoredFileId,
   statRegularFile,
 } from '../fs/file-state.ts'
@@ -31,6 +32,8 @@ import { copyFile } from './transfer.ts'
  * after each burst, which keeps fast downloads cheap.
  */
 const WRITE_BURST_MAX_GAP_MS = 5
+/** A read checks its open file again after this time, which keeps fast uploads cheap. */
+const READ_CHECK_INTERVAL_MS = 5
 
 export type GuardedWrite = {
   /** Index of the piece that the written bytes belong to, if any. */
@@ -46,6 +49,7 @@ export type GuardedWrite = {
 type NewFileWrite = FileWrite & { readonly file: number }
 
 let lastGuardId = 0
+const checkedAtMsByHandle = new WeakMap<FileHandle, number>()
 
 export class FileGuard {
   readonly ledger: OwnershipLedger
@@ -54,8 +58,8 @@ export class FileGuard {
    * difference reveals a change by another program.
    */
   readonly knownStats: (FileStatSnapshot | null)[]
-  /** Decides if a file may still be read. */
-  isReadable = hasSameSizeAndMtime
+  /** Called if a file that is being read has kept its size and mtime, but not its ctime. */
+  onNewCtime: (file: number, now: FileState) => void = () => {}
   /** Called with the old and new path when a conflict makes the download continue under another file name. */
   onFileNameConflict: (from: string, to: string) => void = () => {}
   /** The adopted files in which a piece that is not verified yet has some of its bytes. */
@@ -106,6 +110,15 @@ export class FileGuard {
       () => this.openToRead(file),
       work,
     )
+  }
+
+  /** Checks an open file before a read. Throws `FileChangedError` if another program has changed it. */
+  async checkOpenFile(file: number, handle: FileHandle): Promise<void> {
+    const [stamp, nowMs] = [this.knownStats[file], performance.now()]
+    if (nowMs - (checkedAtMsByHandle.get(handle) ?? 0) < READ_CHECK_INTERVAL_MS) return
+    if (!this.mayRead(file, stamp, fileStateFromStats(await handle.stat({ bigint: true }))))
+      throw new FileChangedError(this.ledger.pathOf(file))
+    checkedAtMsByHandle.set(handle, nowMs)
   }
 
   /**
@@ -203,7 +216,7 @@ export class FileGuard {
     return (
       this.knownStats[file] === stamp &&
       !this.isBeingWritten(file) &&
-      !this.hasExpectedFileStat(file, now, this.isReadable)
+      !this.hasExpectedFileStat(file, now, hasSameSizeAndMtime)
     )
   }
 
@@ -431,12 +444,19 @@ export class FileGuard {
     // The torrent has not created this file yet. Report it as missing, even if an unrelated file has its
     // path.
     if (stamp === null) throw errnoError('ENOENT', `${path} does not exist yet`)
-    const isOwnChange = (): boolean => this.isBeingWritten(file) || this.knownStats[file] !== stamp
-    return await openIfStatAccepted(
-      path,
-      constants.O_RDONLY | NONBLOCK,
-      (now) => isOwnChange() || this.hasExpectedFileStat(file, now, this.isReadable),
+    const handle = await openIfStatAccepted(path, constants.O_RDONLY | NONBLOCK, (now) =>
+      this.mayRead(file, stamp, now),
     )
+    checkedAtMsByHandle.set(handle, performance.now())
+    return handle
+  }
+
+  /** True if a file has kept its size and mtime. `stamp` is its known metadata from before `now` was taken. */
+  private mayRead(file: number, stamp: KnownStat, now: FileState): boolean {
+    if (this.isBeingWritten(file) || this.knownStats[file] !== stamp) return true
+    if (!this.hasExpectedFileStat(file, now, hasSameSizeAndMtime)) return false
+    if (now.ctimeNs !== this.knownStats[file]!.ctimeNs) this.onNewCtime(file, now)
+    return true
   }
 
   private async openToWrite(file: number): Promise<FileHandle> {

@@ -134,6 +134,7 @@ type LedgerOwner = {
   readonly outline: ContentsOutline
   readonly contents: Contents
   readonly saved: SavedTorrent | null
+  readonly destination?: string
 }
 
 const NO_WRITE = Promise.resolve()
@@ -179,6 +180,11 @@ export class OwnershipLedger {
 
   get outline(): ContentsOutline {
     return this.owner.outline
+  }
+
+  /** The directory that has the files once the torrent is complete. */
+  get destination(): string | undefined {
+    return this.owner.destination
   }
 
   /** Absolute paths of the directories that the agent created. */

@@ -1,8 +1,8 @@
 // Finds, creates and removes the directories and free names that a torrent's files need.
 
 import { constants } from 'node:fs'
-import { access, lstat, mkdir, realpath, rmdir, unlink } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
+import { access, lstat, mkdir, realpath, rmdir, unlink } from '../fs/calls.ts'
 import { directoryIdOf, errnoError, exists, matchesStoredFileId, statRegularFile } from '../fs/file-state.ts'
 import { withNumberSuffix } from '../fs/names.ts'
 import { type FileLocation, fullPath, type OwnershipLedger } from './ledger.ts'

@@ -1,10 +1,10 @@
 // The ledgers of all torrents in the process. The registry finds the other torrents that use a file or have
 // reserved a path.
 
-import { realpath } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import { realpath } from '../fs/calls.ts'
 import {
   directoryIdOf,
   type FileState,

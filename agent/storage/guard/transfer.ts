@@ -2,9 +2,9 @@
 // first, so that it can be finished or undone after a crash.
 
 import { constants } from 'node:fs'
-import { type FileHandle, link, open, realpath, rename, rm, unlink } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { fsyncDirectory } from '../fs/atomic-write.ts'
+import { type FileHandle, link, open, realpath, rename, rm, unlink } from '../fs/calls.ts'
 import {
   errnoError,
   type FileState,

@@ -16,7 +16,7 @@ const MAX_FILES_PER_MULTI_PIECE_JOB = 32
 export type HashPiecesOptions = {
   readonly fileSet: TorrentFileSet
   readonly hashPool: HashPool
-  /** Piece indexes in ascending order. */
+  /** Piece indexes. In ascending order, they need fewer jobs. */
   readonly pieceIndexes: ArrayLike<number>
   readonly hashKind: HashKind
   readonly signal: AbortSignal
@@ -62,7 +62,7 @@ async function hashPieceRun(options: HashPiecesOptions, first: number, count: nu
   const length = Math.min(lengthBytes - begin, count * pieceLengthBytes)
   const hashes = await fileSet
     .withHashInputRanges(begin, length, (inputRanges) =>
-      hashPool.hash({ inputRanges, pieceLengthBytes, kind: hashKind }),
+      hashPool.hash({ inputRanges, pieceLengthBytes, kind: hashKind }, fileSet.fileGuard.ledger.root),
     )
     .catch(() => null)
   if (hashes === null && count > 1) {

@@ -1,9 +1,10 @@
-// Disk resources shared by all torrents in a process: the memory slab for blocks, open file handles and
-// hashing threads. It also divides the memory among downloading torrents. Per-torrent state is in
-// `TorrentStore` (agent/storage/store.ts).
+// Disk resources shared by all torrents in a process: memory for blocks, open file handles and hashing
+// threads. Each disk has its own, because an unresponsive disk never returns them. Unused memory costs nothing,
+// and the downloads on all disks share one budget. Per-torrent state is in `TorrentStore` (storage/store.ts).
 
 import { FileHandleCache } from '../fs/handles.ts'
 import { CHUNK_BYTES, MemorySlab } from '../fs/memory.ts'
+import { PerDisk } from '../fs/mount-points.ts'
 import type { Preallocate } from '../fs/preallocate.ts'
 import type { WriteBoundary } from '../guard/boundary.ts'
 import { LedgerRegistry } from '../guard/registry.ts'
@@ -11,7 +12,7 @@ import { HashBatcher } from './hashing/batcher.ts'
 import { HashPool } from './hashing/pool.ts'
 
 export type DiskOptions = {
-  /** Total memory for incoming blocks and the read cache, across all torrents. */
+  /** Memory for incoming blocks and the read cache, across all torrents on one disk. */
   readonly bufferMemoryBytes?: number
   readonly maxOpenFiles?: number
   /** Rehash every completed file from disk, even if only the agent wrote to it. */
@@ -40,14 +41,15 @@ const MIN_CONCURRENT_PIECES = 2
 export type MemoryConsumer = {
   /** Piece length, which determines the memory that a partial piece needs. */
   readonly pieceLengthBytes: number
+  readonly slab: MemorySlab
   /** Sets the maximum number of pieces that the torrent may download at once. */
   setMaxPartialPieces(pieces: number): void
   onMemoryAvailable(): void
 }
 
 export class SharedDiskResources {
-  readonly slab: MemorySlab
-  readonly fileHandles: FileHandleCache
+  readonly slabs: PerDisk<MemorySlab>
+  readonly fileHandles: PerDisk<FileHandleCache>
   readonly registry: LedgerRegistry
   readonly hashPool = new HashPool()
   readonly hashBatcher = new HashBatcher()
@@ -69,24 +71,22 @@ export class SharedDiskResources {
     this.registry = new LedgerRegistry(boundary)
     this.rehashCompletedFiles = rehashCompletedFiles ?? false
     this.preallocate = preallocate ?? null
-    this.slab = new MemorySlab(bufferMemoryBytes ?? DEFAULT_BUFFER_MEMORY_BYTES)
-    this.fileHandles = new FileHandleCache(maxOpenFiles ?? DEFAULT_MAX_OPEN_FILES)
-    this.slab.onMemoryAvailable = () => {
-      for (const consumer of this.memoryConsumers) consumer.onMemoryAvailable()
-      this.onMemoryAvailable()
-    }
-  }
-
-  /** The shared buffer that incoming blocks are copied into. */
-  get bufferSlab(): Buffer {
-    return this.slab.bytes
+    this.fileHandles = new PerDisk(() => new FileHandleCache(maxOpenFiles ?? DEFAULT_MAX_OPEN_FILES))
+    this.slabs = new PerDisk(() => {
+      const slab = new MemorySlab(bufferMemoryBytes ?? DEFAULT_BUFFER_MEMORY_BYTES)
+      slab.onMemoryAvailable = () => {
+        for (const consumer of this.memoryConsumers) consumer.onMemoryAvailable()
+        this.onMemoryAvailable()
+      }
+      return slab
+    })
   }
 
   /** Returns a block that was borrowed from the read cache, after the socket has written it. */
   returnBorrowedBlock(bytes: Uint8Array): void {
-    const { buffer, byteOffset } = this.slab.bytes
-    if (bytes.buffer === buffer)
-      this.slab.unpinChunk(Math.floor((bytes.byteOffset - byteOffset) / CHUNK_BYTES))
+    for (const slab of this.slabs.values())
+      if (bytes.buffer === slab.bytes.buffer)
+        slab.unpinChunk(Math.floor((bytes.byteOffset - slab.bytes.byteOffset) / CHUNK_BYTES))
   }
 
   /**
@@ -98,18 +98,16 @@ export class SharedDiskResources {
     if (isDownloading === this.downloadingConsumers.has(consumer)) return
     if (isDownloading) this.downloadingConsumers.add(consumer)
     else this.downloadingConsumers.delete(consumer)
-    this.rebalanceMemory()
+    this.rebalanceMemory(consumer)
   }
 
   unregister(consumer: MemoryConsumer): void {
     this.memoryConsumers.delete(consumer)
-    if (this.downloadingConsumers.delete(consumer)) this.rebalanceMemory()
+    if (this.downloadingConsumers.delete(consumer)) this.rebalanceMemory(consumer)
   }
 
-  private rebalanceMemory(): void {
-    const chunks = Math.floor(
-      (this.slab.chunksCount * INCOMING_MEMORY_FRACTION) / this.downloadingConsumers.size,
-    )
+  private rebalanceMemory({ slab }: MemoryConsumer): void {
+    const chunks = Math.floor((slab.chunksCount * INCOMING_MEMORY_FRACTION) / this.downloadingConsumers.size)
     this.hashBatcher.maxBatchBytes = (chunks * CHUNK_BYTES) / 2
     for (const consumer of this.downloadingConsumers) {
       const needs = Math.min(MAX_BUDGET_CHUNKS_PER_PIECE, Math.ceil(consumer.pieceLengthBytes / CHUNK_BYTES))
@@ -119,6 +117,6 @@ export class SharedDiskResources {
 
   async close(): Promise<void> {
     await this.hashPool.close()
-    await this.fileHandles.close()
+    for (const handles of this.fileHandles.values()) await handles.close()
   }
 }

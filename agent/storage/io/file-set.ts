@@ -142,9 +142,10 @@ export class TorrentFileSet {
   /** Reads from one file at offset `at`. Throws `FileChangedError` or the file system's error. */
   async readFile(file: number, at: number, views: readonly Uint8Array[]): Promise<void> {
     try {
-      await this.fileGuard.withFileOpenForReading(file, (handle) =>
-        readOrWriteFully(handle, 'readv', views, at),
-      )
+      await this.fileGuard.withFileOpenForReading(file, async (handle) => {
+        await this.fileGuard.checkOpenFile(file, handle)
+        await readOrWriteFully(handle, 'readv', views, at)
+      })
     } catch (error) {
       throw (await this.fileGuard.wasChangedExternally(file))
         ? new FileChangedError(this.fileGuard.ledger.pathOf(file))

@@ -1,7 +1,7 @@
 // Compares a torrent's files with its ledger and resume data, hashes what has changed, and decides what the
 // torrent may do with each file. Opening, moving and removing a torrent all start with an inspection.
 
-import { bitfieldByteLength, hasBit, setBit } from '../../torrent/state/bitfield.ts'
+import { bitfieldByteLength, clearBit, hasBit, setBit } from '../../torrent/state/bitfield.ts'
 import {
   directoryIdOf,
   earliestFileTimestampNs,
@@ -19,7 +19,7 @@ import { haveIdenticalContent } from '../guard/registry.ts'
 import { hashPieces } from '../io/check.ts'
 import type { PieceVerifier } from '../io/digest.ts'
 import type { SharedDiskResources } from '../io/disk.ts'
-import type { DoubtedFileStats } from '../io/doubt.ts'
+import { type DoubtedFileStats, samplePieces } from '../io/doubt.ts'
 import { TorrentFileSet } from '../io/file-set.ts'
 import type { ResumeData } from '../io/resume.ts'
 import { compareResumeDataWithFiles } from '../io/resume-check.ts'
@@ -53,7 +53,7 @@ export function conflictChoiceOf(flags: { overwrite?: boolean; keepBoth?: boolea
 export type InspectOptions = {
   /** Hash all files, even those that look unchanged. */
   readonly rehashAllFiles?: boolean
-  /** Leave doubted files unhashed, and their roles as they are (see io/doubt.ts). */
+  /** Hash only a sample of doubted files, and leave their roles as they are (see io/doubt.ts). */
   readonly verifyLazily?: boolean
   /** The user allows the agent to overwrite existing files. */
   readonly overwrite?: boolean
@@ -121,7 +121,8 @@ export async function inspectTorrentFiles(
   const assumed = { ...data, resumeData: resumeData && { ...resumeData, fileStats: savedStats! } }
   const isUnwritten = unwrittenPieceTest(data, fileStats, options)
   try {
-    const hashed = await hashChangedPieces(assumed, fileSet, fileStats, options, isUnwritten)
+    const sample = samplePieces(layout, doubtedFiles)
+    const hashed = await hashChangedPieces(assumed, fileSet, fileStats, options, isUnwritten, sample)
     // A failing piece that spans a doubted file can only be judged with all of that file's hashes.
     if (doubtedFiles.keys().some((file) => !layout.hasAllPiecesOfFile(file, hashed.have)))
       return await inspectTorrentFiles(data, { ...options, verifyLazily: false })
@@ -138,8 +139,9 @@ export async function openFileSet(
   { layout, ledger, disk, resumeData }: TorrentFilesContext,
   knownStats: ResumeData['fileStats'],
 ): Promise<TorrentFileSet> {
-  const guard = new FileGuard(ledger, disk, (await directoryIdOf(ledger.root)) ?? '', knownStats)
-  return new TorrentFileSet(layout, disk, guard, resumeData?.skippedFiles)
+  const resources = { ...disk, fileHandles: disk.fileHandles.of(ledger.root) }
+  const guard = new FileGuard(ledger, resources, (await directoryIdOf(ledger.root)) ?? '', knownStats)
+  return new TorrentFileSet(layout, resources, guard, resumeData?.skippedFiles)
 }
 
 function findDoubtedFiles(
@@ -254,6 +256,7 @@ async function hashChangedPieces(
   states: readonly (FileState | null)[],
   { rehashAllFiles, hashingStartedAtMs, needsOwnershipDecision }: InspectOptions,
   isUnwritten: (piece: number) => boolean,
+  sample: readonly number[],
 ) {
   const trusted = resumeData && {
     ...resumeData,
@@ -271,7 +274,8 @@ async function hashChangedPieces(
     for (const piece of piecesToHash) setBit(trustedPieces, piece)
     return { have: trustedPieces, newlyVerified, partial, actualHashByFailedPiece }
   }
-  const pieceIndexes = piecesToHash.filter(
+  for (const piece of sample) clearBit(trustedPieces, piece)
+  const pieceIndexes = [...new Set([...sample, ...piecesToHash])].filter(
     (piece) =>
       !isUnwritten(piece) &&
       (!needsOwnershipDecision || layout.filesOverlappingPiece(piece).some(needsOwnershipDecision)),

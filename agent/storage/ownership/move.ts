@@ -3,11 +3,11 @@
 // created and synced its copy.
 
 import { constants } from 'node:fs'
-import { access, stat, unlink } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { fsyncDirectory } from '../fs/atomic-write.ts'
+import { access, stat, unlink } from '../fs/calls.ts'
 import {
   directoryIdOf,
   errnoError,
@@ -42,13 +42,21 @@ import {
   recordOwnershipInLedger,
   type TorrentFilesContext,
 } from './inspect.ts'
-import { copyVerifiedPiecesToNewPath, dropConflictsFromResumeData } from './place.ts'
+import {
+  copyVerifiedPiecesToNewPath,
+  dropConflictsFromResumeData,
+  type PrepareFilesOptions,
+  preferredFilePaths,
+} from './place.ts'
 import {
   deletePaddingFiles,
   isConfirmedTorrentData,
   otherTorrentsByFile,
   passOwnershipToOtherTorrents,
 } from './release.ts'
+
+/** What `withNumberSuffix` adds to names. A year that the user has added does not match. */
+const NUMBER_SUFFIXES = / \(\d{1,3}\)/g
 
 /**
  * | action    | what happens                                                                   |
@@ -77,12 +85,14 @@ type FileMoveStep = {
  * Moves the files of a closed torrent below `root`, and returns the files that also stay at the old location.
  * `onPlanned` is called once the move is known to be possible, before the first file is touched. Calling this
  * function again finishes an interrupted move. With `keepsPreexistingFiles`, adopted files also stay.
+ * With `pathOptions`, which a download in the incomplete directory has, numbered names lose their numbers.
  */
 export async function moveFiles(
   data: TorrentFilesContext,
   root: string,
   onPlanned: () => Promise<void>,
   keepsPreexistingFiles = false,
+  pathOptions: PrepareFilesOptions | null = null,
 ): Promise<KeptFile[]> {
   const { ledger } = data
   const { registry } = data.disk
@@ -95,17 +105,46 @@ export async function moveFiles(
     }
     await recoverInterruptedTransfers(ledger)
     const current = ledger.files.map(({ path }) => path.split(sep))
-    const paths = adaptPathsToRules(current, await detectFileNameRules(root, current)).map((path) =>
+    let paths = adaptPathsToRules(current, await detectFileNameRules(root, current)).map((path) =>
       path.join(sep),
     )
     registry.reserveMoveTargets(ledger, root, paths)
     // Moves to one directory run one at a time, so that torrents that share files see each other's results.
-    return await registry.locks.run(`move to ${root}`, () =>
-      relocateFiles(data, root, new Map(paths.entries()), onPlanned, keepsPreexistingFiles),
-    )
+    return await registry.locks.run(`move to ${root}`, async () => {
+      if (pathOptions && paths.some((path) => path.match(NUMBER_SUFFIXES)))
+        paths = await withoutNumbers(data, root, paths, pathOptions)
+      registry.reserveMoveTargets(ledger, root, paths)
+      return await relocateFiles(data, root, new Map(paths.entries()), onPlanned, keepsPreexistingFiles)
+    })
   } finally {
     registry.releaseMoveTargets(ledger)
   }
+}
+
+/**
+ * Returns `paths` without the numbers that name conflicts have added, as in `Season 1 (2)`. They all stay if
+ * one of those paths is taken below `root`, or if another torrent will need it there.
+ */
+async function withoutNumbers(
+  { ledger, disk }: TorrentFilesContext,
+  root: string,
+  paths: string[],
+  options: PrepareFilesOptions,
+): Promise<string[]> {
+  const plain = (name = ''): string => name.replace(NUMBER_SUFFIXES, '')
+  const preferred = await preferredFilePaths(ledger.contents, root, options)
+  const restored = paths.map((path, file) => {
+    const [names, wanted] = [path.split(sep), (preferred[file] ?? path).split(sep)]
+    // Files without a common directory have been given a numbered one.
+    if (names.length > wanted.length && ![names[0], plain(wanted[0])].includes(plain(names[0]))) names.shift()
+    return names.map((name, i) => (plain(name) === plain(wanted[i]) ? wanted[i] : name)).join(sep)
+  })
+  const taken = new ReservedPaths()
+  for (const other of disk.registry.ledgers)
+    if (other === ledger || other.destination === root) taken.addFiles(other)
+  for (const [file, path] of restored.entries())
+    if (path !== paths[file] && (taken.has(path) || (await exists(join(root, path))))) return paths
+  return restored
 }
 
 /**

@@ -1,6 +1,6 @@
 // What a torrent may do with a file when it gives the file up, by a move or by `remove --data`.
 
-import { readFile, unlink } from 'node:fs/promises'
+import { readFile, unlink } from '../fs/calls.ts'
 import { type FileState, statRegularFile } from '../fs/file-state.ts'
 import { type FileLocation, fullPath, isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
 import type { TorrentPathManager } from '../guard/paths.ts'

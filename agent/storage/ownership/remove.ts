@@ -1,8 +1,8 @@
 // Deletes a torrent's files for `remove --data`, and reports the files that stay.
 
-import { realpath } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
+import { realpath } from '../fs/calls.ts'
 import { directoryIdOf, type FileState, leadsThroughLink } from '../fs/file-state.ts'
 import { type FileLocation, isWritableRole } from '../guard/ledger.ts'
 import { deletePartsFile, TorrentPathManager } from '../guard/paths.ts'

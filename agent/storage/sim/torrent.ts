@@ -113,7 +113,7 @@ export async function deliverBlockToStore(
     await new Promise<void>((resolve) => (disk.onMemoryAvailable = resolve))
     at = store.slabOffsetOf(piece, begin)
   }
-  disk.bufferSlab.set(bytes, at)
+  store.slab.bytes.set(bytes, at)
   store.onBlockReceived(piece, begin)
 }
 

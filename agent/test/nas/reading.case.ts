@@ -21,6 +21,9 @@ import {
   TIMEOUT_MS,
 } from './helpers.case.ts'
 
+/** What a start hashes of `largeTorrent` while its new mtime is doubted. */
+const SAMPLE_BYTES = 4 * PIECE_BYTES
+
 function largeTorrent(): TestTorrent {
   return testTorrent('film.mkv', randomBytes(40 * PIECE_BYTES))
 }
@@ -51,12 +54,13 @@ export function testChangedMetadata(start: Start): void {
       await f.addAndDownload(torrent)
       await f.stopAgent()
       await changeVisibly(f.downloadPath('film.mkv'), change)
+      const sampleBytes = /touch|new mtime/.test(name) ? SAMPLE_BYTES : 0
       const hashedBytes = countHashedBytes(t)
       await f.restartAgent()
-      assert.deepEqual([(await f.waitUntilChecked(torrent)).state, hashedBytes()], ['seeding', 0])
+      assert.deepEqual([(await f.waitUntilChecked(torrent)).state, hashedBytes()], ['seeding', sampleBytes])
       assert.ok((await f.stream(torrent, 0, '0-99'))?.equals(torrent.data.subarray(0, 100)))
       assert.equal(hashedBytes(), PIECE_BYTES)
-      for (const expected of [torrent.data.length - PIECE_BYTES, 0]) {
+      for (const expected of [sampleBytes + torrent.data.length - PIECE_BYTES, 0]) {
         await f.restartAgent()
         await f.waitForState(torrent, 'seeding')
         assert.ok((await f.stream(torrent))?.equals(torrent.data))
@@ -66,7 +70,7 @@ export function testChangedMetadata(start: Start): void {
     })
 
   for (const origin of ['published', 'adopted'] as const)
-    test(`a file that is ${origin}, and touched while it seeds, is hashed only when it is read`, async (t) => {
+    test(`a file that is ${origin}, and touched while it seeds, is sampled, and hashed when it is read`, async (t) => {
       const torrent = largeTorrent()
       const f = await start(t, fileContentsByPath(torrent))
       const added = await (origin === 'published' ? f.publishAndSeed('film.mkv') : f.addAndCheck(torrent))
@@ -79,7 +83,7 @@ export function testChangedMetadata(start: Start): void {
         async () => (await f.stream(added, 0, '0-99')) ?? false,
       )
       assert.deepEqual(streamed, torrent.data.subarray(0, 100))
-      assert.equal(hashedBytes(), PIECE_BYTES)
+      assert.equal(hashedBytes(), SAMPLE_BYTES + PIECE_BYTES)
     })
 
   test('files that the user has taken to another disk are not hashed by the move that finds them', async (t) => {
@@ -190,12 +194,14 @@ export function testVersions(start: Start): void {
         })
         await hashPool.close()
         assert.ok(created.ok)
+        const setOldMtime = (path: string): void => fs.utimesSync(path, 1, 1)
+        for (const path of Object.keys(files)) await changeVisibly(f.downloadPath(path), setOldMtime)
         const source = { kind: 'torrent', torrent: created.torrentFileBytes.toBase64() } as const
         const torrent = await f.waitForState(await f.client.request({ command: 'add', source }), 'seeding')
         await f.stopAgent()
-        for (const path of Object.keys(files))
-          await changeVisibly(f.downloadPath(path), (path) => fs.utimesSync(path, 1, 1))
         if (isEdited) f.writeFiles({ 'album/a': copyWithUserEdit(files['album/a'], 150_000) })
+        // Only the ctime stays changed, because a torrent with a new mtime is not dormant.
+        for (const path of Object.keys(files)) await changeVisibly(f.downloadPath(path), setOldMtime)
         const hashedBytes = countHashedBytes(t)
         await f.restartAgent()
         assert.deepEqual([(await f.waitUntilChecked(torrent)).state, hashedBytes()], ['seeding', 0])

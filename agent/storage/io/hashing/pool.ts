@@ -1,5 +1,5 @@
-// A pool of worker threads that hash files or run batches of file operations, up to one per core. Threads
-// start on demand and exit when idle. Jobs can complete out of order. The queue is unbounded, so callers must
+// A pool of worker threads that hash files or run batches of file operations, up to one per core for
+// each disk. Threads start on demand and exit when idle. Jobs can complete out of order. The queue is unbounded, so callers must
 // limit their jobs in flight.
 
 import { once } from 'node:events'
@@ -15,6 +15,7 @@ import {
   unpackFileState,
 } from '../../fs/file-state.ts'
 import { type FileJob, runFileJob } from '../../fs/file-tasks.ts'
+import { PerDisk } from '../../fs/mount-points.ts'
 import { type HashJob, runHashJob } from './job.ts'
 
 const MAX_THREADS = 16
@@ -28,17 +29,20 @@ const MIN_STATS_FOR_THREAD = 250
 export type Job = HashJob | FileJob
 
 export class HashPool {
-  /** Maximum number of concurrent jobs. */
+  /** Maximum number of concurrent jobs for one disk. */
   readonly maxThreads = Math.min(MAX_THREADS, availableParallelism())
-  private readonly limit = limitConcurrency(this.maxThreads)
+  private readonly limits = new PerDisk(() => limitConcurrency(this.maxThreads))
   /** The threads without a job, and the timers that stop them. */
   private readonly idleThreads = new Map<Worker, NodeJS.Timeout>()
   private readonly jobs = new Set<Promise<unknown>>()
   private isClosed = false
 
-  /** Runs a job. Its files must stay open until the promise settles. Rejects if the pool is closed. */
-  hash(job: HashJob): Promise<Uint8Array> {
-    return this.run(job, runHashJob)
+  /**
+   * Runs a job for files on the disk of `folder`. They must stay open until the promise settles. Rejects if the
+   * pool is closed.
+   */
+  hash(job: HashJob, folder = ''): Promise<Uint8Array> {
+    return this.run(job, runHashJob, folder)
   }
 
   /** Runs a file operation for each path, and returns its results or errors. */
@@ -52,7 +56,7 @@ export class HashPool {
     for (let at = 0; at < paths.length; at += MAX_CALLS_PER_JOB) {
       const part = <T>(all: readonly T[]) => all.slice(at, at + MAX_CALLS_PER_JOB)
       const job = { task, paths: part(paths), before: packFileStats(part(before)), writes: part(writes) }
-      const { after, errors } = await this.run(job, runFileJob)
+      const { after, errors } = await this.run(job, runFileJob, paths.find(Boolean))
       for (const i of job.paths.keys()) results.push(errors[i] ?? unpackFileState(after, i))
     }
     return results
@@ -74,8 +78,8 @@ export class HashPool {
     await Promise.all([...this.idleThreads.keys()].map((thread) => this.stopThread(thread)))
   }
 
-  private run<J extends Job, T>(job: J, runHere: (job: J) => T): Promise<T> {
-    const result = this.limit(() => {
+  private run<J extends Job, T>(job: J, runHere: (job: J) => T, path = ''): Promise<T> {
+    const result = this.limits.of(path)(() => {
       if (this.isClosed) throw new Error('the hash pool is closed')
       // No thread starts once the working directory is deleted. The job must still be done.
       return this.runInThread<T>(job).catch(() => runHere(job))
