@@ -46,7 +46,7 @@ export const MANAGE_COMMANDS: readonly AgentSubcommand[] = [
       ['--max-seeds <number>', 'Maximum number of active seeds, or none (default).'],
       [
         '--stalled-after <time>',
-        'A torrent that transfers nothing for this long holds no slot. Default: 2m.',
+        'Time without a transfer after which a download is stalled, and a torrent holds no slot. Default: 2m.',
       ],
     ],
     run: runQueueCommand,

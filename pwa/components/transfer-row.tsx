@@ -41,9 +41,7 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
       >
         <bdi class="name">{name}</bdi>
         <progress value={row.progress} max={1} aria-label={t.orders.progress} />
-        <span class="details">
-          <Details infoHash={infoHash} />
-        </span>
+        <span class="details">{isPending ? <span>{t.waiting}</span> : <RowFacts row={row} />}</span>
       </a>
     </div>
   )
@@ -91,11 +89,10 @@ export function describeState(row: TorrentRow): string {
     .join(' · ')
 }
 
-function Details({ infoHash }: { infoHash: string }) {
-  const row = rowOf(infoHash)!.value
+/** The line below a torrent's name: its problem, or its state, size and rates. */
+export function RowFacts({ row }: { row: TorrentRow }) {
   const t = messages.value
   const locale = language.value
-  if (pendingInfoHashes.value.has(infoHash)) return <span>{t.waiting}</span>
   if (row.problem !== null) return <span class="problem">{row.problem}</span>
   if (row.state === 'metadata') return <span>{describeState(row)}</span>
   if (isSizeUnknown(row))
@@ -107,7 +104,7 @@ function Details({ infoHash }: { infoHash: string }) {
     row.progress >= 1
       ? [state, size, t.peers(row.peers)]
       : [
-          row.state === 'downloading' && row.downBytesPerSecond > 0 ? '' : state,
+          state === t.state.downloading && row.downBytesPerSecond > 0 ? '' : state,
           t.partOfTotal(formatPercent(row.progress, locale), size),
         ]
   if (row.downBytesPerSecond > 0) details.push(`↓ ${formatRate(row.downBytesPerSecond, locale)}`)

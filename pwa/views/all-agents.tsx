@@ -7,14 +7,12 @@ import { useEffect, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import { VirtualList } from '../components/list.tsx'
 import { Search } from '../components/search-field.tsx'
-import { describeState, STATE_ICONS } from '../components/transfer-row.tsx'
+import { RowFacts, STATE_ICONS } from '../components/transfer-row.tsx'
 import { selectAcrossAgents } from '../model/all-agents.ts'
-import { formatBytes, formatPercent, formatRate } from '../model/format.ts'
-import { hasProblem } from '../model/selection.ts'
+import { hasProblem, isStopped } from '../model/selection.ts'
 import { Transfers } from '../model/transfers.ts'
 import { AgentLink, type LinkState } from '../state/connection.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
-import { language } from '../state/preferences.ts'
 import { agentDisplayName, agentOrigin, switchAgent } from '../state/store.ts'
 import { showToast } from '../state/toast.ts'
 import { type PairedAgent, read, readAll } from '../storage/indexed-db.ts'
@@ -120,29 +118,20 @@ export function AllAgents() {
 
 function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow }) {
   const t = lazyMessages.value
-  const locale = language.value
   const { paired, link, state } = connection
-  const isStopped = row.state === 'paused' || row.state === 'failed'
+  const action = isStopped(row) ? 'resume' : 'pause'
   const name = row.name || row.infoHash
-  const details = [
-    row.problem ?? describeState(row),
-    row.progress < 1
-      ? t.partOfTotal(formatPercent(row.progress, locale), formatBytes(row.sizeBytes, locale))
-      : formatBytes(row.sizeBytes, locale),
-    row.downBytesPerSecond > 0 ? `↓ ${formatRate(row.downBytesPerSecond, locale)}` : '',
-    row.upBytesPerSecond > 0 ? `↑ ${formatRate(row.upBytesPerSecond, locale)}` : '',
-  ]
   return (
     <div class={`transfer ${row.state}`} data-error={hasProblem(row)}>
       <button
         type="button"
         class="icon-button"
         disabled={state !== 'open'}
-        aria-label={`${isStopped ? t.resume : t.pause}: ${name}, ${agentDisplayName(paired)}`}
+        aria-label={`${t[action]}: ${name}, ${agentDisplayName(paired)}`}
         onClick={() =>
           link?.send({
             id: FIRST_COMMAND_ID,
-            command: isStopped ? 'resume' : 'pause',
+            command: action,
             torrents: [row.infoHash],
           })
         }
@@ -160,11 +149,7 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
         <progress value={row.progress} max={1} aria-label={t.orders.progress} />
         <span class="details">
           <bdi class="agent-name">{agentDisplayName(paired)}</bdi>
-          {details
-            .filter((fact) => fact !== '')
-            .map((fact) => (
-              <span key={fact}>{fact}</span>
-            ))}
+          <RowFacts row={row} />
         </span>
       </a>
     </div>
