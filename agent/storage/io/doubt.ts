@@ -18,6 +18,8 @@ import type { CompletedFileCheckOptions } from './final-check.ts'
 import type { ResumeData } from './resume.ts'
 
 const SAMPLED_PIECES = 4
+/** Otherwise the samples of a library of small torrents would be a check of all its data. */
+const MIN_SAMPLE_STEP = 6
 /** The slow check leaves the disk to starting torrents, and to the program that is changing the files. */
 const SLOW_CHECK_DELAY_MS = 10_000
 const SLOW_CHECK_BYTES_PER_MS = 20_000
@@ -33,7 +35,7 @@ type Options = CompletedFileCheckOptions & { onPiecePassed(): void }
 /** Returns a few pieces that are spread evenly over the files with a new mtime. */
 export function samplePieces(layout: FileLayout, files: DoubtedFileStats): number[] {
   const pieces = piecesWithNewMtime(layout, files)
-  const step = Math.ceil(pieces.length / SAMPLED_PIECES)
+  const step = Math.max(MIN_SAMPLE_STEP, Math.ceil(pieces.length / SAMPLED_PIECES))
   return pieces.filter((_, i) => i % step === step >> 1)
 }
 
