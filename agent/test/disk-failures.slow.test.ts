@@ -311,6 +311,7 @@ for (const kind of ['stopped', 'frozen'] as const)
       )
     await until('the buffers are full', 60_000, async () => (await receivedBytes()) > 30 << 20)
     const useOtherDisk = async (): Promise<void> => {
+      // `many` has the name of a torrent on the other disk.
       const [large, many] = [testTorrent('large', randomBytes(8 << 20), '', 1 << 20), manyFilesTorrent(300)]
       for (const torrent of [large, many]) await f.addAndDownload(torrent)
       assert.equal((await f.runAndWaitForCheck('verify', large)).state, 'seeding')

@@ -2,7 +2,7 @@
 // reserved a path.
 
 import { basename, dirname, join, sep } from 'node:path'
-import { TaskQueues } from '@skep/runtime/concurrency.ts'
+import { awaitOrTimeOut, TaskQueues } from '@skep/runtime/concurrency.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { realpath } from '../fs/calls.ts'
 import {
@@ -15,6 +15,9 @@ import {
 import { foldCase } from '../fs/names.ts'
 import { WriteBoundary } from './boundary.ts'
 import { type FileLocation, isWritableRole, type OwnershipLedger } from './ledger.ts'
+
+/** A directory that does not respond in this time is not another name of one that has just responded. */
+const OTHER_DISK_TIMEOUT_MS = 2000
 
 /** A torrent that uses a file, and the index of the file in that torrent. */
 export type TorrentUsingFile = {
@@ -101,7 +104,11 @@ export class LedgerRegistry {
       if (other === ledger || other.files.length === 0 || !(older || other.hasFinalPaths)) continue
       if (caseFoldedFirstComponent(other.files[0]!) !== wanted || haveIdenticalContent(ledger, other))
         continue
-      if (other.root === root || (await directoryIdOf(other.root)) === rootId) reservations.addFiles(other)
+      if (
+        other.root === root ||
+        (await awaitOrTimeOut(OTHER_DISK_TIMEOUT_MS, directoryIdOf(other.root))) === rootId
+      )
+        reservations.addFiles(other)
     }
     return reservations
   }
