@@ -90,8 +90,7 @@ export class CommandHandler implements ControlledAgent {
 
   /** Finds a hybrid torrent by either of its info-hashes, truncated to 40 hex digits. */
   findTorrentRow(infoHash: string): TorrentRow | undefined {
-    const { torrents, indexes } = this.session
-    return (torrents.get(infoHash) ?? indexes.hybrids.get(infoHash))?.toStatusRow()
+    return this.session.findTorrent(infoHash)?.toStatusRow()
   }
 
   /** Returns the row with its paths as the user spelled them. Tools compare paths as text. */
@@ -123,12 +122,12 @@ export class CommandHandler implements ControlledAgent {
   }
 
   getTorrentDetails(infoHash: string, parts: readonly DetailsPart[]): Details | null {
-    const entry = this.session.torrents.get(infoHash)
+    const entry = this.session.findTorrent(infoHash)
     return entry ? detailsOf(entry, parts) : null
   }
 
   openMediaFile(infoHash: string, file: number): MediaFile | null {
-    const entry = this.session.torrents.get(infoHash)
+    const entry = this.session.findTorrent(infoHash)
     return entry ? streamableFileOf(entry, file) : null
   }
 

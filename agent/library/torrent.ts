@@ -27,6 +27,7 @@ export type TorrentStatus = Pick<
   | 'state'
   | 'problem'
   | 'problemCode'
+  | 'trackerError'
   | 'path'
   | 'progress'
   | 'sizeBytes'

@@ -35,6 +35,7 @@ export function setMetadata(
       ...accepted?.(),
     })
     torrent.swarm.discovery?.onMetadata?.()
+    torrent.shared.onMetadata(torrent)
     executor.retry()
     await saved
     return true
@@ -44,7 +45,7 @@ export function setMetadata(
 /** Like `setMetadata`, but it also takes the trackers and web seeds of the .torrent file. */
 export function applyTorrentFile(
   torrent: TorrentHandle,
-  found: TorrentSource,
+  found: Pick<TorrentSource, 'file' | 'tiers' | 'webSeeds'>,
   replaceTrackers: boolean,
   changed?: Partial<TorrentRecord>,
 ): Promise<boolean> {

@@ -6,7 +6,7 @@ import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, isGoalReached, isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { takeTurns } from '../discovery/turns.ts'
-import { listMountPoints, mountPointOf } from '../storage/fs/mount-points.ts'
+import { diskOf } from './file-scan.ts'
 import { awaitsHook, hasTemporaryPaths } from './plan.ts'
 import { assignSlots, moveByOnePlace, type QueueEntry } from './policy/queue.ts'
 import type { Session } from './session.ts'
@@ -37,7 +37,7 @@ export class TorrentScheduler {
   }
 
   tick(): void {
-    const { context, torrents } = this.session
+    const { context, torrents, settingsStore } = this.session
     const nowMs = context.now()
     const dhtNodes = context.dht?.countGoodNodes() ?? null
     const entries = this.withActiveTorrents(this.nextTurn())
@@ -45,6 +45,8 @@ export class TorrentScheduler {
     for (const entry of entries) {
       const isDiscoverable = this.isDiscoverable(entry, dhtNodes)
       entry.tick(nowMs, isDiscoverable, roundMs)
+      entry.activity.isStalled =
+        entry.activity.inactiveMs >= settingsStore.settings.queue.stalledAfterSeconds * 1000
       context.hooks.reportProblem(entry, entry.problem?.message ?? null, nowMs)
       if (entry.record.datasetRole === null) this.applySeedingRules(entry, isDiscoverable, nowMs)
     }
@@ -89,7 +91,7 @@ export class TorrentScheduler {
       !(awaitsHook(record) && (entry.executor.hook !== 'failed' || goal.action.startsWith('remove'))) &&
       // During an outage, nothing shows whether these files are the swarm's only copy.
       (isDiscoverable || goal.action !== 'remove-data') &&
-      !mayBeOnlySeed(swarm.trackerStatuses())
+      !mayBeOnlySeed(entry)
     const isSlowed = isReached && goal.action === 'slow'
     entry.setSlowSeedingLimit(isSlowed ? goal.up : null)
     if (isReached && !(isSlowed && slowSeedingLimit !== null)) this.onGoalReached(entry, goal)
@@ -131,8 +133,6 @@ export class TorrentScheduler {
     if (this.isPlanComplete) this.seedsNeedingSlots.clear()
     const entries = this.listInQueueOrder(changed && this.withActiveTorrents(changed))
     const blocked = entries.filter(({ waitsForSpace }) => waitsForSpace)
-    const mountPoints = blocked.length > 0 ? listMountPoints() : []
-    const diskOf = ({ record }: TorrentHandle): string => mountPointOf(record.folder, mountPoints)
     const fullDisks = new Set(blocked.map(diskOf))
     const statuses = assignSlots(
       entries.map((entry) => queueEntryOf(entry, fullDisks.has(diskOf(entry)))),
@@ -188,9 +188,7 @@ function queueEntryOf(entry: TorrentHandle, isDiskFull: boolean): QueueEntry {
   // A download runs until its final check has ended and it has left the incomplete directory.
   const isFinishing = isSeed && (entry.awaitsFinalMove || (completedAt === null && state === 'checking'))
   const isProtected =
-    published ||
-    datasetRole !== null ||
-    (state === 'seeding' && isOnlySeedAtLastResponse(entry.swarm.trackerStatuses()))
+    published || datasetRole !== null || (state === 'seeding' && isOnlySeedAtLastResponse(entry))
   return {
     isSeed,
     needsSlot:
@@ -208,17 +206,22 @@ function hasResponded({ lastEndpoint }: TrackerStatus): boolean {
   return lastEndpoint !== ''
 }
 
-/** Like `isOnlySeed`, but the counts of a tracker stay valid while it is announced to again or fails. */
-function isOnlySeedAtLastResponse(trackers: readonly TrackerStatus[]): boolean {
-  const responses = trackers.filter(hasResponded)
+/**
+ * Like `isOnlySeed`, but the counts of a tracker stay valid while it is announced to again or fails. A torrent
+ * with skipped files, which trackers count as a leecher, qualifies if other leechers have no seeder.
+ */
+function isOnlySeedAtLastResponse(entry: TorrentHandle): boolean {
+  const self = Number(entry.swarm.run?.torrent.hasAllPieces === false)
+  const responses = entry.swarm.trackerStatuses().filter(hasResponded)
   const seeders = Math.max(0, ...responses.map(({ seeders }) => seeders))
   const leechers = Math.max(0, ...responses.map(({ leechers }) => leechers))
-  return isOnlySeed({ state: 'seeding', seeders, leechers })
+  return isOnlySeed({ state: 'seeding', seeders: seeders + self, leechers: leechers - self })
 }
 
 /** True if the torrent is the only seeder of a swarm with leechers, or still waits for its first counts. */
-function mayBeOnlySeed(trackers: readonly TrackerStatus[]): boolean {
+function mayBeOnlySeed(entry: TorrentHandle): boolean {
+  const trackers = entry.swarm.trackerStatuses()
   return trackers.some(hasResponded)
-    ? isOnlySeedAtLastResponse(trackers)
+    ? isOnlySeedAtLastResponse(entry)
     : trackers.some(({ state }) => state === 'queued' || state === 'announcing')
 }

@@ -31,6 +31,7 @@ import type { TorrentSwarm } from './torrent-swarm.ts'
 
 /** Maximum number of partial pieces listed in a piece map. */
 const MAX_LISTED_PARTIAL_PIECES = 1000
+const MAX_TRACKER_ERRORS = 3
 const MAX_UINT8 = 255
 /** The longest estimate that is shown. qBittorrent has the same limit. */
 const MAX_SECONDS_LEFT = 100 * 86_400
@@ -67,13 +68,11 @@ function totalBytesOfPieces(contents: Contents, count: number, withLast: boolean
 }
 
 /** Returns the bytes downloaded and uploaded since the torrent was added, including the current run. */
-export function transferTotalsOf(
-  { downloadedBytes, uploadedBytes }: TorrentRecord,
-  run: TorrentRun | null,
-): Pick<TorrentRecord, 'downloadedBytes' | 'uploadedBytes'> {
+export function transferTotalsOf(record: TorrentRecord, run: TorrentRun | null) {
   return {
-    downloadedBytes: downloadedBytes + (run?.torrent.downloadedBytes ?? 0),
-    uploadedBytes: uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
+    downloadedBytes: record.downloadedBytes + (run?.torrent.downloadedBytes ?? 0),
+    uploadedBytes: record.uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
+    verifiedBytes: record.verifiedBytes + (run?.torrent.verifiedBytes ?? 0),
   }
 }
 
@@ -87,12 +86,16 @@ export function currentRowOf(torrent: TorrentHandle, cached: TorrentRow | null):
 }
 
 /** True if the torrent's row changes only together with a call of its `onChange`. */
-function isAtRest(torrent: TorrentHandle, { state, peers, problem, uploadedBytes }: TorrentRow): boolean {
+function isAtRest(
+  torrent: TorrentHandle,
+  { state, peers, problem, uploadedBytes, isDoubted }: TorrentRow,
+): boolean {
   const { run, metadataDownload } = torrent.swarm
   if (run === null) return torrent.executor.operation === null && metadataDownload === null
   return (
     state === 'seeding' &&
     torrent.state === state &&
+    !isDoubted &&
     peers + run.torrent.peers.size === 0 &&
     // A peer may have come and gone.
     torrent.record.uploadedBytes + run.torrent.uploadedBytes === uploadedBytes &&
@@ -124,6 +127,7 @@ function torrentRow(torrent: TorrentHandle): TorrentRow {
     if (peer.bitfield === null) connectedSeeds++
   }
   const { sizeBytes, leftBytes, progress } = progressOf(torrent)
+  const { downloadedBytes, uploadedBytes } = transferTotalsOf(record, run)
   const firstTrackerUrl = record.tiers[0]?.[0] ?? record.trackers[0]
   const working = swarm.trackerStatuses().filter((tracker) => tracker.state === 'working')
   return {
@@ -169,8 +173,11 @@ function torrentRow(torrent: TorrentHandle): TorrentRow {
     path: fileManager?.contentPath ?? null,
     queuePosition: torrent.queueStatus.position,
     peers: run?.torrent.peers.size ?? swarm.metadataDownload?.connections.size ?? 0,
-    // With a spread at the start, V8 gives each row a hidden class of its own, which triples its size.
-    ...transferTotalsOf(record, run),
+    trackerError: trackerErrorOf(swarm.trackerStatuses()),
+    isDoubted: run?.isDoubted === true,
+    lacksPieces: run?.torrent.hasAllPieces === false,
+    downloadedBytes,
+    uploadedBytes,
   }
 }
 
@@ -205,6 +212,12 @@ export function detailsOf(torrent: TorrentHandle, parts: readonly DetailsPart[])
       contents !== null &&
       have !== null && { pieces: pieceMap(contents, run, have) }),
   }
+}
+
+/** Returns the messages of the first trackers if all trackers fail, or else null. */
+function trackerErrorOf(trackers: readonly TrackerStatus[]): string | null {
+  if (trackers.length === 0 || trackers.some(({ isAccepting }) => isAccepting !== false)) return null
+  return [...new Set(trackers.map(({ message }) => message))].slice(0, MAX_TRACKER_ERRORS).join('; ')
 }
 
 /** Returns null if the download has stalled. Its average rate then approaches 0 without reaching it. */

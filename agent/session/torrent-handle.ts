@@ -41,6 +41,8 @@ export type SharedTorrentState = {
   readonly Files: typeof TorrentFiles
   /** True once the agent shuts down. */
   isStopped: boolean
+  /** Called when a magnet link's metadata has become known, before the torrent starts. */
+  onMetadata(torrent: TorrentHandle): void
 }
 
 export class TorrentHandle {
@@ -123,14 +125,14 @@ export class TorrentHandle {
   get state(): TorrentState {
     const { record, swarm } = this
     const { operation, failure, check } = this.executor
-    const { isQueued, isStalled } = this.queueStatus
+    const { isStalled } = this.activity
     // Waking is invisible, unless files must be hashed.
     const isWaking = swarm.isDormant && !record.verifying && operation?.isCheck && operation.progress === 0
     if (operation && !isWaking) return 'checking'
     if (failure !== null) return 'failed'
     if (check === 'requested' || (check === 'untried' && record.previousFolders.length > 0)) return 'checking'
     if (record.paused || this.executor.isEnding) return 'paused'
-    if (isQueued) return 'queued'
+    if (this.queueStatus.isQueued) return 'queued'
     if (this.fileManager === null) return isStalled ? 'stalled' : 'metadata'
     if (swarm.isDormant) return 'seeding'
     if (swarm.phase !== 'running' || swarm.data === 'stale') return 'checking'
@@ -219,7 +221,10 @@ export class TorrentHandle {
     const { run, isDormant, phase } = this.swarm
     const hasChanged = this.activity.update(nowMs, {
       isRunning: phase !== 'stopped' && !this.waitsForSpace,
-      isSeeding: (isDormant || run?.isComplete === true) && this.context.network.isUp,
+      isSeeding:
+        (isDormant || run?.isComplete === true) &&
+        this.context.network.isUp &&
+        this.swarm.mayCountSeedingTime,
       isDiscoverable,
       intervalMs,
       ...transferTotalsOf(this.record, run),

@@ -37,8 +37,7 @@ export class TorrentSwarm {
   // At most one of these three handles the peers.
   metadataDownload: MetadataDownload | null = null
   run: TorrentRun | null = null
-  /** `fingerprint` is a checksum of the files' metadata, which reveals changes by other programs. */
-  dormant: { readonly listener: DormantTorrent; readonly fingerprint: number } | null = null
+  dormant: DormantTorrent | null = null
   discovery: PeerDiscovery | null = null
   /** Bitfield of the verified pieces while the torrent is stopped, or null if it is not known. */
   bitfieldWhenStopped: Uint8Array | null = null
@@ -92,6 +91,11 @@ export class TorrentSwarm {
     return this.record.completedEvent === 'due' && (this.run?.torrent.hasAllPieces ?? this.isDormant)
   }
 
+  /** A private site credits seeding time only while its tracker accepts the torrent. */
+  get mayCountSeedingTime(): boolean {
+    return !this.isPrivate || this.trackerStatuses().some(({ isAccepting }) => isAccepting)
+  }
+
   /** Restricts the peers of a torrent that belongs to a dataset. */
   admitsPeer(address: string): boolean {
     const { datasetRole } = this.record
@@ -124,8 +128,12 @@ export class TorrentSwarm {
   }
 
   onTrackerStatusChange(): void {
-    this.torrent.onChange()
-    if (this.torrent.executor.shouldRun) this.torrent.eventLog.recordTrackerStatus(this.trackerStatuses())
+    const { torrent } = this
+    torrent.onChange()
+    if (torrent.executor.shouldRun) torrent.eventLog.recordTrackerStatus(this.trackerStatuses())
+    // The next turn of a dormant torrent can be minutes away.
+    if (this.isDormant && this.mayCountSeedingTime === (torrent.activity.seedingSince === null))
+      torrent.tick(torrent.context.now(), false)
   }
 
   /** Announces to the trackers and the DHT. Returns false if the torrent is not running or uses neither. */
@@ -335,7 +343,7 @@ export class TorrentSwarm {
     peerManager.connectionManager.register(listener)
     // A hybrid torrent that was added by its v2 info-hash has its v1 info-hash only in the metadata.
     if (this.infoHashes[0]!.toHex() === record.infoHash) torrent.fileManager!.outline = outline
-    this.dormant = { listener, fingerprint: outline.fingerprint }
+    this.dormant = listener
     this.bitfieldWhenStopped = null
     const closed =
       run &&
@@ -351,7 +359,7 @@ export class TorrentSwarm {
     const { context, activity, executor } = torrent
     this.stopDiscovery()
     this.stopMetadataDownload()
-    if (dormant) context.peerManager.connectionManager.unregister(dormant.listener)
+    if (dormant) context.peerManager.connectionManager.unregister(dormant)
     else if (run === null) return
     this.dormant = null
     if (run !== null) this.bitfieldWhenStopped = run.torrent.have

@@ -1,8 +1,9 @@
 // Reads a torrent's data while its store is closed. The files may be moving or changing at that time, so
 // nothing is trusted: each piece is hashed as it is read.
 
-import { constants, open } from 'node:fs/promises'
+import { constants } from 'node:fs'
 import { hasBit } from '../torrent/state/bitfield.ts'
+import { open } from './fs/calls.ts'
 import type { TorrentFilesContext } from './ownership/inspect.ts'
 
 /** A reader holds one window of a piece in memory. A larger piece is hashed again for each window. */

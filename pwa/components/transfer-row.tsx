@@ -41,9 +41,7 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
       >
         <bdi class="name">{name}</bdi>
         <progress value={row.progress} max={1} aria-label={t.orders.progress} />
-        <span class="details">
-          <Details infoHash={infoHash} />
-        </span>
+        <span class="details">{isPending ? <span>{t.waiting}</span> : <RowFacts row={row} />}</span>
       </a>
     </div>
   )
@@ -78,22 +76,27 @@ export function StateButton({ row, tabIndex }: { row: TorrentRow; tabIndex?: num
   )
 }
 
-/** Returns a torrent's state in words, including a force start or a reached seeding goal. */
+/** Returns a torrent's state in words, with a force start, a reached goal, a tracker's refusal or doubt. */
 export function describeState(row: TorrentRow): string {
   const t = messages.value
   if (row.goalReached && row.state === 'paused') return t.goalReached
-  return row.forced && !isStopped(row) ? t.forced(t.state[row.state]) : t.state[row.state]
+  return [
+    row.trackerError && `${t.columns.tracker}: ${row.trackerError}`,
+    row.isDoubted && t.doubted,
+    row.forced && !isStopped(row) ? t.forced(t.state[row.state]) : t.state[row.state],
+  ]
+    .filter(Boolean)
+    .join(' · ')
 }
 
-function Details({ infoHash }: { infoHash: string }) {
-  const row = rowOf(infoHash)!.value
+/** The line below a torrent's name: its problem, or its state, size and rates. */
+export function RowFacts({ row }: { row: TorrentRow }) {
   const t = messages.value
   const locale = language.value
-  if (pendingInfoHashes.value.has(infoHash)) return <span>{t.waiting}</span>
   if (row.problem !== null) return <span class="problem">{row.problem}</span>
-  if (row.state === 'metadata') return <span>{t.state.metadata}</span>
+  if (row.state === 'metadata') return <span>{describeState(row)}</span>
   if (isSizeUnknown(row))
-    return [t.state[row.state], t.sizeUnknown].map((fact) => <span key={fact}>{fact}</span>)
+    return [describeState(row), t.sizeUnknown].map((fact) => <span key={fact}>{fact}</span>)
   const state =
     describeState(row) + (row.state === 'queued' && row.queuePosition ? ` #${row.queuePosition}` : '')
   const size = formatBytes(row.sizeBytes, locale)
@@ -101,7 +104,7 @@ function Details({ infoHash }: { infoHash: string }) {
     row.progress >= 1
       ? [state, size, t.peers(row.peers)]
       : [
-          row.state === 'downloading' && row.downBytesPerSecond > 0 ? '' : state,
+          state === t.state.downloading && row.downBytesPerSecond > 0 ? '' : state,
           t.partOfTotal(formatPercent(row.progress, locale), size),
         ]
   if (row.downBytesPerSecond > 0) details.push(`↓ ${formatRate(row.downBytesPerSecond, locale)}`)

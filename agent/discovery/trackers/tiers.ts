@@ -9,6 +9,7 @@
 export type AnnounceStats = {
   /** Bytes uploaded since the `started` announce. */
   readonly uploaded: number
+  /** Bytes of the pieces that were downloaded and verified since then. */
   readonly downloaded: number
   /** Bytes still missing. 0 means the torrent is seeding. */
   readonly left: number
@@ -45,6 +46,8 @@ export type Tracker = {
    * unsupported, and `warningOrError` says why.
    */
   state: 'idle' | 'queued' | 'announcing' | 'working' | 'failing' | 'unusable'
+  /** True if the last announce that has ended was successful. Null before the first one. */
+  isAccepting: boolean | null
   /** Warning or error from the last announce, for display. */
   warningOrError: string
   /** The `ADDRESS:PORT` of the last successful response, or empty if there was none. */
@@ -67,7 +70,7 @@ export type Tracker = {
 
 const INFINITE_FUTURE_MS = Number.POSITIVE_INFINITY
 const INFINITE_PAST_MS = Number.NEGATIVE_INFINITY
-const DAY_MS = 86_400_000
+export const DAY_MS = 86_400_000
 /** Delay before the first retry of a failed announce. It doubles with each failure, as in BEP 15. */
 const INITIAL_RETRY_DELAY_MS = 15_000
 const MAX_RETRY_DELAY_MS = 1_800_000
@@ -190,6 +193,7 @@ export class TrackerTiers {
     const intervalMs = Math.max(minIntervalMs, Math.min(DAY_MS, reply.intervalSeconds * 1000))
     Object.assign(tracker, {
       state: 'working',
+      isAccepting: true,
       consecutiveFailures: 0,
       mayListThisPeer: true,
       warningOrError: reply.warning,
@@ -230,6 +234,7 @@ export class TrackerTiers {
     )
     const requestedSeconds = reply.kind === 'refused' ? reply.retryAfterSeconds : null
     tracker.state = 'failing'
+    tracker.isAccepting = false
     tracker.warningOrError = reply.reason
     tracker.earliestReannounceAtMs = nowMs
     tracker.nextAnnounceAtMs =
@@ -348,6 +353,7 @@ function newTracker(url: string, unsupportedReason: string | null): Tracker {
     url,
     tier: 0,
     state: unsupportedReason === null ? 'idle' : 'unusable',
+    isAccepting: unsupportedReason === null ? null : false,
     warningOrError: unsupportedReason ?? '',
     lastEndpoint: '',
     seeders: 0,

@@ -111,17 +111,13 @@ export class SimulatedFiles {
     return `${statsAtCheckStart ?? paths.map((path) => this.versionOf(path))}`
   }
 
-  async fingerprint(): Promise<number> {
-    await this.world.access(this.contentPath)
-    return this.versionOf(this.contentPath)
-  }
-
   private versionOf(path: string): number {
     return this.world.stateOf(path) === 'missing' ? -1 : (this.world.files.get(path)?.version ?? 0)
   }
 
   async checkCompleteAndUnchanged(): Promise<DormantOutline | null> {
-    const fingerprint = await this.fingerprint()
+    await this.world.access(this.contentPath)
+    const fingerprint = this.versionOf(this.contentPath)
     if (this.entry?.pieces !== PIECES || fingerprint <= 0 || !this.file) return null
     return { private: false, lengthBytes: this.outline.lengthBytes, files: this.outline.files, fingerprint }
   }

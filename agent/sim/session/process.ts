@@ -204,6 +204,7 @@ export class SimulatedProcess {
       have: bitfieldOf(pieces),
       missingPieceCount: PIECES - pieces,
       checkProgress: null,
+      doubts: { isHashing: false },
       setSkippedFiles: () => world.access(files.contentPath),
       scanFilesForChanges: async () => 0,
       borrowCachedBlock: (piece: number, begin: number, length: number) => {

@@ -29,7 +29,13 @@ export function useVirtualTimers(clock: MemberClock): Disposable {
         clearInterval: cancel,
       },
     ],
-    [timers, { setTimeout: (ms: number) => new Promise<void>((resolve) => clock.after(ms, resolve)) }],
+    [
+      timers,
+      {
+        setTimeout: (ms: number, value: unknown) =>
+          new Promise((resolve) => clock.after(ms, () => resolve(value))),
+      },
+    ],
     [fs, { statfs: async () => ({ bavail: 2 ** 30, bsize: 4096, blocks: 2 ** 30 }) }],
   ]
   const originals = replacements.map(([target, values]): [object, object] => [
