@@ -71,6 +71,11 @@ export function anonymousBytes(pid: number): number {
   return Number(/RssAnon:\s+(\d+)/.exec(readFileOrEmpty(`/proc/${pid}/status`))?.[1] ?? 0) * 1024
 }
 
+/** Returns the highest resident memory that a process has had, in bytes. */
+export function peakResidentBytes(pid: number): number {
+  return Number(/VmHWM:\s+(\d+)/.exec(readFileOrEmpty(`/proc/${pid}/status`))?.[1] ?? 0) * 1024
+}
+
 /** Returns the hypervisor's steal time in milliseconds, summed over all cores. */
 export function cpuStealMs(): number {
   return (Number(readFileOrEmpty('/proc/stat').split(/\s+/)[8] ?? 0) * 1000) / CLOCK_TICKS_PER_SECOND

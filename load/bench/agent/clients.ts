@@ -1,6 +1,8 @@
 // The BitTorrent clients in the agent benchmark, each configured for its best performance over plain TCP with
 // a tracker.
 
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { Libtorrent, TCP_ONLY } from '@skep/testing/harness/libtorrent.ts'
@@ -18,6 +20,8 @@ export type ClientSetup = {
   readonly isSeeder: boolean
   /** True if the client must save its torrents in `stateDir` when it exits, and load them when it starts. */
   readonly keepsState?: boolean
+  /** True if Skep's agent gets its torrents through the qBittorrent API, many per request. */
+  readonly usesQbittorrentApi?: boolean
   /** Paths of .torrent files. Skep's agent also accepts magnet links. */
   readonly torrentSources: readonly string[]
 }
@@ -39,11 +43,12 @@ type Driver = Omit<BenchClient, 'name'>
 const ENCRYPTION_DISABLED = 2
 /** Offset of an agent's control port from its peer port. */
 export const CONTROL_PORT_OFFSET = 10_000
+const TORRENTS_PER_REQUEST = 100
 
 export function skepClient({ name, tree }: { readonly name: string } & SkepOptions): BenchClient {
   return {
     name,
-    buildCommandLine({ address, port, stateDir, contentDir }) {
+    buildCommandLine({ address, port, stateDir, contentDir, usesQbittorrentApi }) {
       const flags = toFlags({
         'data-dir': join(stateDir, 'data'),
         'download-dir': contentDir,
@@ -52,12 +57,15 @@ export function skepClient({ name, tree }: { readonly name: string } & SkepOptio
         'control-port': port + CONTROL_PORT_OFFSET,
         dht: 'off',
         lsd: 'off',
+        ...(usesQbittorrentApi && { 'qbittorrent-api': 'on' }),
       })
       return skepCommand(['agent', ...flags], { tree })
     },
-    async finishSetup({ address, port, stateDir, torrentSources }) {
+    async finishSetup(setup) {
+      const { address, port, stateDir, torrentSources } = setup
       const remote = await AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(stateDir, 'data'))
-      for (const torrent of torrentSources) await remote.addSource(torrent)
+      if (setup.usesQbittorrentApi) await addThroughQbittorrentApi(setup)
+      else for (const torrent of torrentSources) await remote.addSource(torrent)
       remote.close()
     },
     async deleteTorrent({ address, port, stateDir }, infoHash) {
@@ -65,6 +73,18 @@ export function skepClient({ name, tree }: { readonly name: string } & SkepOptio
       await remote.request({ command: 'remove', torrents: [infoHash], data: true })
       remote.close()
     },
+  }
+}
+
+async function addThroughQbittorrentApi({ address, port, stateDir, torrentSources }: ClientSetup) {
+  const token = readFileSync(join(stateDir, 'data/control-token'), 'utf8').trim()
+  for (let at = 0; at < torrentSources.length; at += TORRENTS_PER_REQUEST) {
+    const body = new FormData()
+    for (const path of torrentSources.slice(at, at + TORRENTS_PER_REQUEST))
+      body.append('torrents', new Blob([readFileSync(path)]), 'file.torrent')
+    const url = `http://${address}:${port + CONTROL_PORT_OFFSET}/api/v2/torrents/add`
+    const response = await fetch(url, { method: 'POST', headers: { authorization: `Bearer ${token}` }, body })
+    assert.equal(await response.text(), 'Ok.')
   }
 }
 

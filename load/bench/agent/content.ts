@@ -1,7 +1,7 @@
-// Quickly generates large random files and their single-file torrents (BEP 3) for benchmarks.
+// Quickly generates random files and their torrents (BEP 3) for benchmarks.
 
-import { createHash, hash as hashOnce, randomFillSync } from 'node:crypto'
-import { closeSync, openSync, writeFileSync, writeSync } from 'node:fs'
+import { createHash, hash as hashOnce, randomBytes, randomFillSync } from 'node:crypto'
+import { closeSync, mkdirSync, openSync, writeFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 
@@ -44,4 +44,30 @@ export function makeContent(
   writeFileSync(torrentFilePath, encode({ announce, 'creation date': 1, info }))
   const infoHash = new Uint8Array(createHash('sha1').update(encode(info)).digest())
   return { fileName, fileBytes, pieceBytes, pieceHashes: hashes, infoHash, torrentFilePath, contentDir }
+}
+
+/** A torrent, and the paths of its files below the content directory. */
+export type LibraryEntry = { readonly torrentFilePath: string; readonly paths: readonly string[] }
+
+/** Writes files with the given lengths into the directory `contentDir/name`, and a private torrent of them. */
+export function makePrivateTorrent(
+  contentDir: string,
+  name: string,
+  lengths: readonly number[],
+  pieceBytes: number,
+  announce: string,
+): LibraryEntry {
+  const files = lengths.map((length, i) => ({ length, path: [`${i}.bin`] }))
+  const paths = files.map(({ path }) => join(name, ...path))
+  const contents = lengths.map((length) => randomBytes(length))
+  mkdirSync(join(contentDir, name))
+  for (const [i, path] of paths.entries()) writeFileSync(join(contentDir, path), contents[i]!)
+  const data = Buffer.concat(contents)
+  const hashes = Array.from({ length: Math.ceil(data.length / pieceBytes) }, (_, i) =>
+    hashOnce('sha1', data.subarray(i * pieceBytes, (i + 1) * pieceBytes), 'buffer'),
+  )
+  const info = { files, name, 'piece length': pieceBytes, pieces: Buffer.concat(hashes), private: 1 }
+  const torrentFilePath = `${contentDir}-${name}.torrent`
+  writeFileSync(torrentFilePath, encode({ announce, info }))
+  return { torrentFilePath, paths }
 }

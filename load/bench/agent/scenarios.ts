@@ -174,5 +174,14 @@ export const LOCAL_SCENARIOS: readonly Scenario[] = [
     prepare: Libtorrent.install,
     rounds: 1,
   },
+  {
+    ...scenario(
+      'library/api',
+      'The same with private torrents, 100 per request to the qBittorrent API',
+      (fixture) => compareLibraries(fixture, true),
+    ),
+    prepare: Libtorrent.install,
+    rounds: 1,
+  },
   scenario('library/files', 'Download, restart and delete 100,000 files of 1,000 bytes', compareManyFiles),
 ]
