@@ -335,8 +335,11 @@ export class Session {
     })
     await Promise.allSettled(removals)
     // One sync serves all removals. After a power failure, a torrent would otherwise own its files again.
-    if (removals.length > 0)
-      await this.context.recordStore.database.write([], { usesReserve: true }).catch(() => {})
+    const syncError =
+      removals.length > 0 &&
+      (await this.context.recordStore.database
+        .write([], { usesReserve: true })
+        .catch((error: Error) => error))
     const deletions = (await Promise.all(removals)).filter((one) => one !== null)
     const removed = await combineDeletionResults(deletions)
     const { kept, keptCount: count } = removed
@@ -360,6 +363,11 @@ export class Session {
       throw new CommandError(
         'impossible',
         `the torrent was removed, but not all of its files: ${error.message}`,
+      )
+    if (syncError)
+      throw new CommandError(
+        'impossible',
+        `the torrent was removed, but may return after a power failure: ${syncError.message}`,
       )
     return removed
   }

@@ -71,10 +71,11 @@ async function createOrRestore(path: string): Promise<void> {
 function isIntact(path: string, open: () => Table): boolean {
   try {
     const table = open()
-    if (Number(table.pragma('user_version')) > FORMAT)
+    const format = Number(table.pragma('user_version'))
+    if (format > FORMAT && format === table.pragma('application_id'))
       throw new UsageError(`cannot open ${path}: a newer release has written it; upgrade Skep`)
     table.verify()
-    return true
+    return format === FORMAT
   } catch (error) {
     if (isDamage(error)) return false
     throw error

@@ -21,6 +21,8 @@ import { assertSurvivesCrashAtEachStep } from './state-crashes.case.ts'
 
 const DAMAGES: Record<string, (path: string) => void> = {
   'has a damaged header': (path) => fs.writeFileSync(path, 'garbage', { flag: 'r+' }),
+  'has a damaged format number': (path) =>
+    fs.writeFileSync(path, Uint8Array.from(fs.readFileSync(path)).with(63, 3)),
   'is cut': (path) => fs.truncateSync(path, 5000),
   'is empty': (path) => fs.truncateSync(path),
   'is missing': (path) => fs.rmSync(path),
@@ -70,6 +72,26 @@ test("notices that a damaged log has lost a removal, so that the kept file stays
   await damageAndRestart(f, (path) => fs.copyFileSync(`${path}.copy`, path))
   assert.match((await f.client.request({ command: 'list' })).agent.warning!, /restored/)
   assertReportedKeptFiles(await f.removeWithData(torrent), { 'film.mkv': 'adopted' })
+})
+
+test('reports a removal that cannot be synced', async (t) => {
+  const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+  await f.addAndDownload(torrent)
+  const { call } = DatabaseThread.prototype
+  const failing = t.mock.method(
+    DatabaseThread.prototype,
+    'call',
+    function (this: DatabaseThread, ...args: Parameters<typeof call>) {
+      const isSync = args[0] === 'commit' && (args[1] as Change[]).length === 0
+      return isSync ? Promise.reject(new Error('the disk has failed')) : call.apply(this, args)
+    },
+  )
+  await assert.rejects(
+    f.client.request({ command: 'remove', torrents: [torrent.infoHash], data: false }),
+    /may return after a power failure: the disk has failed/,
+  )
+  failing.mock.restore()
+  assert.deepEqual((await f.client.request({ command: 'list' })).torrents, [])
 })
 
 test('starts without torrents and says so if the copy is damaged too', async (t) => {
@@ -151,7 +173,7 @@ test("rejects a newer release's database, and leaves it as it is", async (t) => 
   const f = await Fixture.startWithFiles(t)
   await stopAndCopy(f, () => {
     using table = new Table(f.statePath)
-    table.exec('PRAGMA user_version = 2')
+    table.exec('PRAGMA user_version = 2; PRAGMA application_id = 2')
   })
   const before = fs.readFileSync(f.statePath)
   await assert.rejects(f.restartAgent(), /a newer release has written it/)

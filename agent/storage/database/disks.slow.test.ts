@@ -3,8 +3,9 @@
 import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { mkdirSync, rmSync } from 'node:fs'
+import { copyFileSync, mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
 import { type TestContext, test } from 'node:test'
 import { mountExt4, mountMergerfs, NEEDS_MERGERFS, NEEDS_ROOT } from '../../test/disks.case.ts'
 import { openTestDatabase, readStateText } from '../sim/state.ts'
@@ -78,3 +79,23 @@ test(
     assert.equal(readStateText(path, 'earlier'), 'value')
   },
 )
+
+test('writes, copies and recovers on a file system without shared memory', NEEDS_MERGERFS, async (t) => {
+  // Without the page cache, FUSE rejects shared mappings.
+  const disk = mountMergerfs(t, 32, ',cache.files=off')
+  {
+    using ordinary = new DatabaseSync(join(disk.path, 'ordinary.db'))
+    assert.throws(() => ordinary.exec('PRAGMA journal_mode = WAL; CREATE TABLE t (a)'), /disk I\/O error/)
+  }
+  const [path, crashed] = [join(disk.path, 'state.db'), join(disk.path, 'crashed.db')]
+  const database = await openTestDatabase(path)
+  await database.write([['a', 'value']])
+  for (const suffix of ['', '-wal']) copyFileSync(path + suffix, crashed + suffix)
+  await database.copy()
+  await database.close()
+  for (const each of [path, crashed, `${path}.copy`]) {
+    const reopened = await openTestDatabase(each)
+    assert.equal(String(reopened.readSync('a')), 'value', each)
+    await reopened.close()
+  }
+})

@@ -10,6 +10,7 @@ import { crc32 } from 'node:zlib'
 export type Change = readonly [key: string, value: string | Uint8Array | null]
 export type Row = readonly [key: string, value: Uint8Array]
 
+/** Stored as `user_version`. A later format must repeat it as `application_id`, or it counts as damage. */
 export const FORMAT = 1
 /** SQLite's result codes for a missing table, a malformed page and a malformed header. */
 const CODES_OF_DAMAGE = [1, 11, 26]
@@ -17,6 +18,8 @@ const MAX_BYTES_PER_PAGE = 256 * 1024
 const COLUMNS = 'SELECT key, value, checksum FROM state'
 /** Matches the key `?1` and the keys below it, because `0` follows `/`. */
 const AT_OR_BELOW = `key >= ?1 AND key < ?1 || '0'`
+const READ = `${COLUMNS} WHERE ${AT_OR_BELOW} ORDER BY key`
+const READ_AFTER = `${COLUMNS} WHERE key > ?1 ORDER BY key`
 
 export function isDamage(error: unknown): boolean {
   return CODES_OF_DAMAGE.includes((error as { errcode: number }).errcode & 0xff)
@@ -41,12 +44,14 @@ export class Table implements Disposable {
   }
 
   pragma(name: string): unknown {
-    return this.select(`PRAGMA ${name}`).toArray()[0]![0]
+    return this.prepare(`PRAGMA ${name}`).get()![0]
   }
 
   /** Returns the values at and below `key`, sorted by key. */
   read(key: string): Uint8Array[] {
-    return Array.from(this.rows(`WHERE ${AT_OR_BELOW}`, key), ([, value]) => value)
+    return this.prepare(READ)
+      .all(key)
+      .map((row) => verified(row)[1])
   }
 
   /** Yields all rows in small groups. The table may be changed between two groups. */
@@ -54,7 +59,8 @@ export class Table implements Disposable {
     for (let after = ''; ; ) {
       const page: Row[] = []
       let bytes = 0
-      for (const row of this.rows('WHERE key > ?1', after)) {
+      for (const stored of this.prepare(READ_AFTER).iterate(after)) {
+        const row = verified(stored)
         page.push(row)
         after = row[0]
         if ((bytes += row[1].length) > MAX_BYTES_PER_PAGE) break
@@ -91,21 +97,15 @@ export class Table implements Disposable {
     this.sqlite[Symbol.dispose]()
   }
 
-  private *rows(condition: string, key: string): Generator<Row> {
-    for (const row of this.select(`${COLUMNS} ${condition} ORDER BY key`, key)) {
-      const [key, value, checksum] = row as [string, Uint8Array, number]
-      if (checksum !== checksumOf(key, value)) throw damageError(`wrong checksum for ${key}`)
-      yield [key, value]
-    }
-  }
-
-  private select(sql: string, ...parameters: string[]) {
-    return this.prepare(sql).iterate(...parameters) as unknown as IteratorObject<unknown[]>
-  }
-
   private prepare(sql: string): StatementSync {
     return this.statements.getOrInsertComputed(sql, () => this.sqlite.prepare(sql, { returnArrays: true }))
   }
+}
+
+function verified(row: unknown): Row {
+  const [key, value, checksum] = row as [string, Uint8Array, number]
+  if (checksum !== checksumOf(key, value)) throw damageError(`wrong checksum for ${key}`)
+  return [key, value]
 }
 
 function checksumOf(key: string, value: string | Uint8Array): number {
