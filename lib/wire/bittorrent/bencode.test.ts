@@ -140,3 +140,33 @@ test('treats a __proto__ key as data', () => {
   assert.equal((decoded.value as Map<string, Bencode>).get('__proto__'), 1)
   assert.equal(({} as { a?: unknown }).a, undefined)
 })
+
+test('items that stay encoded are accepted and rejected like decoded ones', () => {
+  fc.assert(
+    fc.property(
+      arbitraryValue,
+      fc.nat(),
+      fc.nat(255),
+      fc.nat(7),
+      fc.nat(30),
+      (v, at, byte, depth, values) => {
+        const intact = encode({ items: [v] })
+        const limits = { depth, values, bytes: Infinity, lenient: true }
+        for (const bytes of [
+          intact,
+          intact.with(at % intact.length, byte),
+          intact.subarray(0, at % intact.length),
+        ]) {
+          const [actual, expected] = [
+            decode(bytes, { ...limits, encodedItemsKey: 'items' }),
+            decode(bytes, limits),
+          ]
+          assert.deepEqual(actual.ok || actual, expected.ok || expected)
+          if (actual.ok && bytes === intact)
+            assert.deepEqual(toPlainValue(actual.value), [['items', [toPlainValue(encode(v))]]])
+        }
+      },
+    ),
+    { numRuns: 2000 },
+  )
+})

@@ -31,8 +31,8 @@ export type BencodeLimits = {
    */
   readonly lenient?: boolean
   /**
-   * The items of a list under this key are checked, but stay encoded. Decoded all at once, they can take 15
-   * times the memory of their input.
+   * The items of a list under this key are checked, except for duplicate keys, but stay encoded. Decoded all
+   * at once, they can take 15 times the memory of their input.
    */
   readonly encodedItemsKey?: string
 }
@@ -136,7 +136,7 @@ class Reader {
         this.at,
       )
     const byte = this.bytes[this.at]
-    if (isDigit(byte)) return this.string()
+    if (isDigit(byte)) return this.bytes.subarray(this.skipString(), this.at)
     if (byte === INTEGER_MARKER) return this.readInteger()
     if (byte !== LIST_MARKER && byte !== DICTIONARY_MARKER) throw this.expectedError('a value')
     if (depth >= this.limits.depth)
@@ -151,11 +151,29 @@ class Reader {
     const list: Bencode[] = []
     while (this.bytes[this.at] !== END_MARKER) {
       const start = this.at
-      const item = this.value(depth)
-      list.push(key === this.limits.encodedItemsKey ? this.bytes.subarray(start, this.at) : item)
+      if (key === this.limits.encodedItemsKey) {
+        this.skipValue(depth)
+        list.push(this.bytes.subarray(start, this.at))
+      } else list.push(this.value(depth))
     }
     this.at++
     return list
+  }
+
+  /** Like `value`, but builds no result and does not look for duplicate keys. */
+  private skipValue(depth: number): void {
+    const byte = this.bytes[this.at]
+    const isContainer = (byte === LIST_MARKER || byte === DICTIONARY_MARKER) && depth < this.limits.depth
+    if (!(isContainer || isDigit(byte)) || this.valueCount >= this.limits.values)
+      return void this.value(depth)
+    this.valueCount++
+    if (!isContainer) return void this.skipString()
+    for (this.at++; this.bytes[this.at] !== END_MARKER; this.skipValue(depth + 1))
+      if (byte === DICTIONARY_MARKER) {
+        this.valueCount++
+        this.skipString()
+      }
+    this.at++
   }
 
   readMembers(): Map<string, DictionaryMember> {
@@ -173,7 +191,7 @@ class Reader {
     while (this.bytes[this.at] !== END_MARKER) {
       const start = this.at
       this.valueCount++
-      const key = latin1(this.string())
+      const key = latin1(this.bytes, this.skipString(), this.at)
       if (!dictionary.has(key)) dictionary.set(key, member(key))
       else if (this.limits.lenient) member(key)
       else throw new MalformedBencodeError(`the key ${quoteForError(key)} occurs twice`, start)
@@ -182,7 +200,8 @@ class Reader {
     return dictionary
   }
 
-  private string(): Uint8Array {
+  /** Moves past a string, and returns the offset of its first byte. */
+  private skipString(): number {
     const start = this.at
     let length = 0
     while (isDigit(this.bytes[this.at])) {
@@ -196,7 +215,7 @@ class Reader {
     const from = this.at + 1
     if (from + length > this.bytes.length) throw new MalformedBencodeError(TRUNCATED_STRING_MESSAGE, start)
     this.at = from + length
-    return this.bytes.subarray(from, this.at)
+    return from
   }
 
   private readInteger(): number | bigint {
@@ -252,10 +271,12 @@ export function quoteForError(text: string): string {
 }
 
 /** Decodes bytes as Latin-1, with one character per byte. */
-export function latin1(bytes: Uint8Array): string {
+export function latin1(bytes: Uint8Array, from = 0, to = bytes.length): string {
   let text = ''
-  for (let i = 0; i < bytes.length; i += 4096)
-    text += Reflect.apply(String.fromCharCode, null, bytes.subarray(i, i + 4096))
+  // For a short text, such as a key, a view would cost more than the loop.
+  if (to - from <= 12) while (from < to) text += String.fromCharCode(bytes[from++]!)
+  for (let i = from; i < to; i += 4096)
+    text += Reflect.apply(String.fromCharCode, null, bytes.subarray(i, Math.min(to, i + 4096)))
   return text
 }
 
