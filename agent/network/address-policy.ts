@@ -7,6 +7,7 @@
 // unresolved, so its addresses cannot be checked. Only names that are local by their form are rejected.
 
 import { networkInterfaces } from 'node:os'
+import { memoize } from '@skep/runtime/intern.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { matchesPrefix, type Scope, scopeOf, scopeOfBytes } from '@skep/wire/net/scope.ts'
@@ -90,13 +91,13 @@ const DEFAULT_PORT_BY_SCHEME: Readonly<Record<string, number>> = {
 /**
  * Returns a URL's host and port, or null if the URL is invalid or has neither an explicit nor a default port.
  */
-export function hostPortOf(url: string): HostPort | null {
+export const hostPortOf = memoize((url): HostPort | null => {
   const parsed = URL.parse(url)
   if (parsed === null || parsed.hostname === '') return null
   const port = parsed.port === '' ? (DEFAULT_PORT_BY_SCHEME[parsed.protocol] ?? 0) : Number(parsed.port)
   const host = parsed.hostname.replace(/^\[(.*)\]$/, '$1').toLowerCase()
   return port === 0 ? null : { host, port }
-}
+})
 
 export type IpNetwork = { readonly prefix: Uint8Array; readonly prefixBits: number }
 

@@ -130,7 +130,7 @@ export async function openFollowingRedirects(
   for (let redirects = 0; ; redirects++) {
     if (url === null || !/^https?:$/.test(url.protocol))
       throw new FetchError('not an http:// or https:// URL')
-    const hostPort = hostPortOf(url.href)
+    const hostPort = hostPortOf(url.origin)
     if (hostPort === null) throw new FetchError('the URL has no valid host and port')
     const resolved =
       limits.httpsProxy?.covers(url) &&

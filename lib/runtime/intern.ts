@@ -1,4 +1,4 @@
-// Lets many long-lived objects share one copy of a value that most of them have in common.
+// Lets many long-lived objects share one copy of a common value, or one computation of it.
 
 const MAX_VALUES = 1000
 const valuesByJson = new Map<string, unknown>()
@@ -7,4 +7,13 @@ const valuesByJson = new Map<string, unknown>()
 export function intern<T>(value: T): T {
   if (valuesByJson.size >= MAX_VALUES) valuesByJson.clear()
   return valuesByJson.getOrInsert(JSON.stringify(value), value) as T
+}
+
+/** Returns a function that remembers recent results of the pure function `compute`. They must not be modified. */
+export function memoize<T>(compute: (text: string) => T): typeof compute {
+  const results = new Map<string, T>()
+  return (text) => {
+    if (results.size >= MAX_VALUES) results.clear()
+    return results.getOrInsertComputed(text, compute)
+  }
 }

@@ -4,6 +4,7 @@
 // the rest of an announce URL may contain a passkey.
 
 import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
+import { memoize } from '@skep/runtime/intern.ts'
 import { type AddressPolicy, hostPortOf } from '../../network/address-policy.ts'
 import type { NetworkChange } from '../../network/network.ts'
 import { createDnsCache } from '../../network/resolver.ts'
@@ -528,7 +529,7 @@ export class TorrentAnnouncer {
 }
 
 /** Returns the protocol, host and port of an announce URL. */
-export function trackerOrigin(url: string): string {
+export const trackerOrigin = memoize((url) => {
   const parsed = URL.parse(url)
   return parsed === null ? 'no URL' : `${parsed.protocol}//${parsed.host}`
-}
+})
