@@ -293,8 +293,12 @@ export class TorrentHandle {
         this.runningTorrent === null &&
         !this.isDormant &&
         !(await this.sleepIfUnchanged())
-      )
+      ) {
+        const isNew = this.fileManager?.ledger.hasFinalPaths === false
         await this.checkFilesAndStart()
+        // Otherwise the runs of a library that is being added would pile up until the next tick.
+        if (isNew && this.runningTorrent !== null) await this.sleepIfUnchanged()
+      }
       if (!this.shouldRun) await this.stopTransfers()
       this.cachedStatusRow = null
     })

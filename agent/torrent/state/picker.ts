@@ -5,7 +5,7 @@
 // sorted. Seeders are not counted, since they do not affect relative rarity. The tables exist only while
 // pieces are wanted.
 
-import { bitfieldByteLength, hasBit } from './bitfield.ts'
+import { bitfieldByteLength, countSetBits, hasBit } from './bitfield.ts'
 
 /** The highest priority of a piece or file. The others are 0 (skip), 1 (low) and 2 (normal). */
 const HIGH_PRIORITY = 3
@@ -70,6 +70,8 @@ export class PiecePicker {
     const { pieceCount } = this
     this.missingWantedCount = 0
     this.wantedUnstartedCount = 0
+    this.rarityTables = null
+    if (countSetBits(this.have) === pieceCount) return
     const tables = {
       stateByPiece: new Uint8Array(pieceCount),
       priorityByPiece: priorities?.slice() ?? new Uint8Array(pieceCount).fill(NORMAL_PRIORITY),
