@@ -6,7 +6,6 @@ import { basename, dirname, join } from 'node:path'
 import { NODE_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { type Metainfo, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { nonPadFileIndexes } from '../session/state/priorities.ts'
-import { statRegularFiles } from '../storage/fs/file-state.ts'
 import { FileHandleCache } from '../storage/fs/handles.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { FileGuard } from '../storage/guard/guard.ts'
@@ -65,8 +64,6 @@ export type CreatedTorrent = {
   /** The paths that were left out, such as hidden files and links. */
   readonly skipped: readonly string[]
 }
-
-const MAX_OPEN_FILES = 64
 
 /** Creates a torrent. For invalid input, returns `ok: false` with a message for the user. */
 export async function createTorrent(
@@ -169,16 +166,20 @@ async function hashAllPieces(
   const merkleRoots = version === 'v1' ? null : new Uint8Array(piecesCount * NODE_BYTES)
   const dataFiles = nonPadFileIndexes(layout.contents)
   const names = new Map(dataFiles.map((file, i) => [file, sourcePaths[i]!]))
-  const fileHandles = new FileHandleCache(MAX_OPEN_FILES)
   const ledger = new OwnershipLedger(layout.contents)
   ledger.files = files.map((_, file) => ({
     root: dirname(path),
     path: names.get(file) ?? '',
     role: 'published',
   }))
-  const knownStats = await statRegularFiles(files.map((_, file) => ledger.pathOf(file)))
-  const guard = new FileGuard(ledger, { registry: new LedgerRegistry(), fileHandles }, '', knownStats)
-  const fileSet = new TorrentFileSet(layout, { fileHandles, hashPool, preallocate: null }, guard)
+  const knownStats = await hashPool.statFiles(files.map((_, file) => ledger.pathOf(file)))
+  const guard = new FileGuard(
+    ledger,
+    { registry: new LedgerRegistry(), fileHandles: new FileHandleCache(1) },
+    '',
+    knownStats,
+  )
+  const fileSet = new TorrentFileSet(layout, { hashPool, preallocate: null }, guard)
   let [done, reported] = [0, 0]
   let unread = -1
   const onHashed = (piece: number, sum: Uint8Array | null): void => {
@@ -201,7 +202,7 @@ async function hashAllPieces(
     ),
     hashKind: HASH_KIND_BY_VERSION[version],
     onHashed,
-  }).finally(() => fileHandles.close())
+  })
   signal.throwIfAborted()
   if (unread >= 0) {
     const paths = layout.filesOverlappingPiece(unread).map((file) => join(dirname(path), names.get(file)!))

@@ -2,14 +2,19 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { runHashJob } from '../storage/io/hashing/job.ts'
+import { createTempDir } from '../storage/sim/torrent.ts'
 import { HASH_KIND_BY_VERSION, layOutFiles, type TorrentVersion } from './info.ts'
 import { StreamedHashes } from './streamed-hashes.ts'
 
 const BYTES = randomBytes(9 << 20)
+const BYTES_PATH = join(createTempDir(), 'bytes')
+writeFileSync(BYTES_PATH, BYTES)
 
 /** Streams files of these sizes at once, through one buffer. Each file is the start of `BYTES`. */
 function assertAllHashes(random: Random, sizes: number[], version: TorrentVersion, pieceLengthBytes: number) {
@@ -35,11 +40,11 @@ function assertAllHashes(random: Random, sizes: number[], version: TorrentVersio
     layOutFiles({ files: sources, isDirectory: true }, '', pieceLengthBytes, version),
   )
   const inputRanges = layout.contents.files.map(({ padding, lengthBytes }) => ({
-    descriptorOrBytes: padding ? null : BYTES,
+    path: padding ? null : BYTES_PATH,
     offsetBytes: 0,
     lengthBytes,
   }))
-  const expected = runHashJob({ inputRanges, pieceLengthBytes, kind: HASH_KIND_BY_VERSION[version] })
+  const expected = runHashJob({ inputRanges, pieceLengthBytes, kind: HASH_KIND_BY_VERSION[version] }).hashes
   const actual = [...streamed.hashesFor(layout, version)].sort(([a], [b]) => a - b).map(([, hash]) => hash)
   assert.equal(actual.length, layout.contents.piecesCount, `${version} ${sizes}`)
   assert.ok(Buffer.concat(actual).equals(expected), `${version} ${sizes}`)

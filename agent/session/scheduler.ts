@@ -6,7 +6,7 @@ import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, hasAllWantedData, isGoalReached, isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { takeTurns } from '../discovery/turns.ts'
-import { listMountPoints, mountPointOf } from '../storage/fs/mount-points.ts'
+import { mountPointOf } from '../storage/fs/mount-points.ts'
 import { assignSlots, moveByOnePlace, type QueueEntry } from './policy/queue.ts'
 import type { Session } from './session.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
@@ -127,8 +127,7 @@ export class TorrentScheduler {
     if (this.isPlanComplete) this.seedsNeedingSlots.clear()
     const entries = this.listInQueueOrder(changed && this.withActiveTorrents(changed))
     const blocked = entries.filter(({ waitsForSpace }) => waitsForSpace)
-    const mountPoints = blocked.length > 0 ? listMountPoints() : []
-    const diskOf = ({ record }: TorrentHandle): string => mountPointOf(record.folder, mountPoints)
+    const diskOf = ({ record }: TorrentHandle): string => mountPointOf(record.folder)
     const fullDisks = new Set(blocked.map(diskOf))
     const statuses = assignSlots(
       entries.map((entry) => queueEntryOf(entry, fullDisks.has(diskOf(entry)))),

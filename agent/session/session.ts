@@ -9,7 +9,7 @@ import { MAX_LABELS_PER_TORRENT } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { takeTurns } from '../discovery/turns.ts'
 import { exists } from '../storage/fs/file-state.ts'
-import { listMountPoints, mountPointOf } from '../storage/fs/mount-points.ts'
+import { mountPointOf } from '../storage/fs/mount-points.ts'
 import { fullPath } from '../storage/guard/ledger.ts'
 import { encodeResumeData } from '../storage/io/resume.ts'
 import { fillLedgerWithImportedFiles, type ImportedFiles } from '../storage/ownership/import.ts'
@@ -125,8 +125,7 @@ export class Session {
     this.remove(interrupted, true).catch(({ message }: Error) => log.warn(message))
     this.fileScanTimer = setTimeout(() => void this.scanForChangedFiles(), FILE_SCAN_INTERVAL_MS)
     // Each disk is probed first, so that one that does not respond blocks only one of Node's I/O threads.
-    const mountPoints = listMountPoints()
-    const diskOf = ({ record }: TorrentHandle): string => mountPointOf(record.folder, mountPoints)
+    const diskOf = ({ record }: TorrentHandle): string => mountPointOf(record.folder)
     for (const [disk, entries] of Map.groupBy(this.torrents.values(), diskOf)) {
       const start = () => this.startTorrents(entries)
       statfs(disk).then(start, start)

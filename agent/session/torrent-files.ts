@@ -14,7 +14,6 @@ import {
   hasSameSize,
   isFileStatUnchanged,
   statRegularFile,
-  statRegularFiles,
 } from '../storage/fs/file-state.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { POSIX_RULES, pathAsInTorrent, sanitizeFileName } from '../storage/fs/names.ts'
@@ -210,7 +209,9 @@ export class TorrentFiles {
 
   private statFiles(): Promise<(FileState | null)[]> {
     const { ledger, outline } = this
-    return statRegularFiles(outline.files.map(({ padding }, file) => (padding ? null : ledger.pathOf(file))))
+    return this.disk.hashPool.statFiles(
+      outline.files.map(({ padding }, file) => (padding ? null : ledger.pathOf(file))),
+    )
   }
 
   /** Returns a file's path below the download directory. Before the first start, it is the expected one. */

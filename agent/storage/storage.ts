@@ -13,7 +13,6 @@ import type { MemoryConsumer, SharedDiskResources } from './io/disk.ts'
 import { type DoubtedFileStats, DoubtedFiles } from './io/doubt.ts'
 import type { TorrentFileSet } from './io/file-set.ts'
 import { CompletedFileCheck } from './io/final-check.ts'
-import type { HashInputRange } from './io/hashing/job.ts'
 import { PieceBuffers } from './io/piece-buffers.ts'
 import { ReadCache } from './io/read-cache.ts'
 import type { ResumeData } from './io/resume.ts'
@@ -227,13 +226,13 @@ export class TorrentStore implements MemoryConsumer {
 
   /**
    * Returns the 32-byte leaf hashes (BEP 52) of the first `lengthBytes` of a stored piece. Rejects if its
-   * files cannot be opened.
+   * files cannot be read.
    */
   async leafHashes(piece: number, lengthBytes: number): Promise<Uint8Array> {
     await this.doubts.verify(piece)
-    const work = (inputRanges: readonly HashInputRange[]): Promise<Uint8Array> =>
-      this.disk.hashPool.hash({ inputRanges, pieceLengthBytes: LEAF_BYTES, kind: 'merkle' })
-    return await this.fileSet.withHashInputRanges(piece * this.pieceLengthBytes, lengthBytes, work)
+    const hashes = await this.fileSet.hash(piece * this.pieceLengthBytes, lengthBytes, LEAF_BYTES, 'merkle')
+    if (hashes.includes(null)) throw new Error(`cannot read piece ${piece}`)
+    return Buffer.concat(hashes as Uint8Array[])
   }
 
   setMaxPartialPieces(pieces: number): void {

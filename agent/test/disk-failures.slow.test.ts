@@ -11,6 +11,8 @@ import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { until, withTimeout } from '@skep/testing/harness/wait.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
+import { listMountPoints } from '../storage/fs/mount-points.ts'
+import { HashPool } from '../storage/io/hashing/pool.ts'
 import { mountExt4, mountMergerfs, NEEDS_MERGERFS, NEEDS_ROOT } from './disks.case.ts'
 import {
   Fixture,
@@ -240,6 +242,26 @@ async function mountStoppableDisk(t: TestContext) {
   await until('mergerfs is mounted', 30_000, () => fs.existsSync(join(mountPoint, 'a')))
   return { server, mountPoint, names }
 }
+
+test('batches of file operations on an unresponsive disk block no other disk', NEEDS_MERGERFS, async (t) => {
+  const { server, mountPoint } = await mountStoppableDisk(t)
+  const pool = new HashPool()
+  const useDisk = (folder: string) => {
+    const paths = Array.from({ length: 300 }, (_, i) => join(folder, `missing ${i}`))
+    const inputRanges = paths.map((path) => ({ path, offsetBytes: 0, lengthBytes: 1 }))
+    return Promise.all([
+      pool.statFiles(paths),
+      pool.hash({ inputRanges, pieceLengthBytes: 16_384, kind: 'sha1' }),
+    ])
+  }
+  listMountPoints()
+  server.kill('SIGSTOP')
+  const blocked = Array.from({ length: 4 * pool.maxThreads }, () => useDisk(mountPoint))
+  await withTimeout('using the other disk', 60_000, useDisk(tmpdir()))
+  server.kill('SIGCONT')
+  await Promise.all(blocked)
+  await pool.close()
+})
 
 test('unresponsive shared directories do not block the other directories', NEEDS_MERGERFS, async (t) => {
   const { server, mountPoint, names } = await mountStoppableDisk(t)

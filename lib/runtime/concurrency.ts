@@ -1,6 +1,6 @@
 // Limits, orders and delays asynchronous tasks.
 
-import { setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 
 /** Runs a task as soon as a slot is free, and returns its result. Waiting tasks start in order. */
 export type ConcurrencyLimit = <T>(task: () => Promise<T>) => Promise<T>
@@ -32,6 +32,20 @@ export async function mapConcurrently<T, R>(items: readonly T[], work: (item: T)
   }
   await Promise.all(Array.from({ length: Math.min(items.length, CONCURRENT_CALLS) }, run))
   return results
+}
+
+/**
+ * Returns a function whose calls with equal arguments in one turn of the event loop share one call of `work`.
+ * That call starts after all of them, so no caller gets an outdated result. They continue in their order.
+ */
+export function shareCalls<A extends unknown[], R>(work: (...args: A) => Promise<R>): typeof work {
+  const waiting = new Map<string, Promise<R>>()
+  return (...args) =>
+    waiting.getOrInsertComputed(JSON.stringify(args), async (key) => {
+      await setImmediate()
+      waiting.delete(key)
+      return await work(...args)
+    })
 }
 
 /** One queue of tasks per key. */

@@ -6,8 +6,11 @@ import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { parseQbittorrentTorrent } from '../../commands/import/qbittorrent.ts'
+import type { Change } from '../../storage/database/table.ts'
+import { DatabaseThread } from '../../storage/database/thread-client.ts'
 import { singleFileTorrent, twoFileTorrent } from '../../test/ownership.case.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../../test/running-agent.case.ts'
+import { testTorrent } from '../../test/seeder.case.ts'
 import { LOCAL_USER_PRINCIPAL } from '../auth/access.ts'
 import { Form } from './form.ts'
 import { LoginSessions } from './sessions.ts'
@@ -252,4 +255,31 @@ test('finds a hybrid torrent by either hash, whichever it was added by', async (
     for (const hashes of [infoHash, infoHashV2, `${infoHash}|${infoHashV2}`])
       assert.equal((await json(`torrents/info?hashes=${hashes}`)).length, 1)
   }
+})
+
+test('adds the files of one request in their order and in one transaction, despite a bad one', async (t) => {
+  const { control, bearer, json } = await startApi(t)
+  const torrents = Array.from({ length: 30 }, (_, i) => testTorrent(`${i}`, Buffer.from(`${i}`), '', 16_384))
+  const files = torrents.map(({ torrentFileBytes }) => torrentFileBytes)
+  const body = new FormData()
+  for (const bytes of [...files.toSpliced(5, 0, Buffer.from('bad')), files[0]!])
+    body.append('torrents', new Blob([Uint8Array.from(bytes)]))
+  body.append('category', 'new')
+  const { mock } = t.mock.method(DatabaseThread.prototype, 'call')
+  const response = await fetch(`http://${control}/api/v2/torrents/add`, {
+    method: 'POST',
+    headers: bearer,
+    body,
+  })
+  assert.equal(await response.text(), 'Ok.')
+  const rows: { name: string }[] = await json('torrents/info?category=new')
+  assert.deepEqual(
+    rows.map(({ name }) => Number(name)),
+    [...torrents.keys()],
+  )
+  const adds = mock.calls.filter(
+    ({ arguments: [method, changes] }) =>
+      method === 'commit' && (changes as Change[]).some(([key]) => key.startsWith('metainfo/')),
+  )
+  assert.equal(adds.length, 1)
 })

@@ -382,19 +382,17 @@ function parseAddOptions(backend: Backend, form: Form) {
 async function addTorrents(backend: Backend, form: Form): Promise<ApiResponse> {
   const options = parseAddOptions(backend, form)
   const [down, up] = [toRateLimit(form.number('dlLimit') ?? 0), toRateLimit(form.number('upLimit') ?? 0)]
-  const sources = [
-    ...form.files.map((bytes) => ({ kind: 'torrent', torrent: bytes.toString('base64') }) as const),
-    ...form.list('urls', '\n').map((url) =>
-      /^https?:/i.test(url)
-        ? ({ kind: 'url', url } as const)
-        : ({
-            kind: 'magnet',
-            magnet: /^magnet:/i.test(url) ? url : `magnet:?xt=urn:btih:${readInfoHash(url)}`,
-          } as const),
-    ),
-  ]
+  const files = form.files.map((bytes) => ({ kind: 'torrent', torrent: bytes.toString('base64') }) as const)
+  const links = form.list('urls', '\n').map((url) =>
+    /^https?:/i.test(url)
+      ? ({ kind: 'url', url } as const)
+      : ({
+          kind: 'magnet',
+          magnet: /^magnet:/i.test(url) ? url : `magnet:?xt=urn:btih:${readInfoHash(url)}`,
+        } as const),
+  )
   let [addedCount, failure] = [0, null as Error | null]
-  for (const source of sources)
+  const add = async (source: (typeof files | typeof links)[number]): Promise<void> => {
     try {
       const { infoHash, known, metadataAdded } = await backend.run({ ...options, source })
       if (!known || metadataAdded) addedCount++
@@ -407,6 +405,10 @@ async function addTorrents(backend: Backend, form: Form): Promise<ApiResponse> {
       else if (source.kind === 'torrent')
         failure ??= error.code === 'malformed' ? new ApiError(415, error.message) : error
     }
+  }
+  // Concurrent commands share their path checks and one transaction, and keep their order.
+  await Promise.all(files.map(add))
+  for (const link of links) await add(link)
   if (addedCount === 0 && failure !== null) throw failure
   return text(addedCount > 0 ? 'Ok.' : 'Fails.')
 }

@@ -4,6 +4,7 @@
 import type { Stats } from 'node:fs'
 import { lstat, readdir, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, resolve, sep } from 'node:path'
+import { shareCalls } from '@skep/runtime/concurrency.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { Folder } from '@skep/wire/agent/control.ts'
 import type { WriteBoundary } from '../../storage/guard/boundary.ts'
@@ -55,7 +56,7 @@ export class AllowedPaths {
   }
 
   /** Like `resolveAllowedPath`, for a directory that is to hold downloads. */
-  async resolveDestination(path: string): Promise<string> {
+  readonly resolveDestination = shareCalls(async (path: string): Promise<string> => {
     const resolved = await this.resolveAllowedPath(path)
     this.boundary.realDirs.set(this.toAbsolute(path), resolved)
     if (!(await this.boundary.isInPublishDir(resolved))) return resolved
@@ -63,7 +64,7 @@ export class AllowedPaths {
       'forbidden',
       `${path} is inside --publish-dir, so downloads there could be published; choose another directory`,
     )
-  }
+  })
 
   /**
    * Lists a directory, or the allowed directories themselves if `path` is undefined. Rejects if the path is

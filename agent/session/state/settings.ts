@@ -3,6 +3,7 @@
 
 import { resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
+import { shareCalls } from '@skep/runtime/concurrency.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { Category, Settings } from '@skep/wire/agent/control.ts'
 import { categoryNameSchema, settingsFields } from '@skep/wire/agent/control-fields.ts'
@@ -121,9 +122,9 @@ export class SettingsStore {
   }
 
   /** Creates a category without a folder, unless it exists. */
-  async ensureCategory(name: string): Promise<void> {
+  readonly ensureCategory = shareCalls(async (name: string): Promise<void> => {
     if (this.findCategory(name) === undefined) await this.saveCategory({ name, folder: null })
-  }
+  })
 
   async saveCategory(category: Category): Promise<void> {
     const others = this.categories.filter(({ name }) => name !== category.name)

@@ -4,7 +4,7 @@ import type { BigIntStats } from 'node:fs'
 import { lstat, readlink, stat } from 'node:fs/promises'
 import { dirname, isAbsolute, sep } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { mapConcurrently } from '@skep/runtime/concurrency.ts'
+import { mapConcurrently, shareCalls } from '@skep/runtime/concurrency.ts'
 
 /** A file's metadata is stored as this many signed 64-bit words, in the order of `fileStateFromStats`. */
 export const WORDS_PER_FILE = 8
@@ -124,7 +124,7 @@ export async function leadsThroughLink(path: string, link: string): Promise<bool
 
 /** Returns the metadata of the regular file at each path, or null if the path is null or has no such file. */
 export function statRegularFiles(paths: readonly (string | null)[]): Promise<(FileState | null)[]> {
-  return mapConcurrently(paths, (path) => (path === null ? null : statRegularFile(path)))
+  return mapConcurrently(paths, (path) => (path ? statRegularFile(path) : null))
 }
 
 /** True if a directory entry exists at `path`, even if it is a directory or a dangling symbolic link. */
@@ -138,10 +138,10 @@ export function exists(path: string): Promise<boolean> {
 /**
  * Returns `DEVICE INODE` of a directory, which is the same under each of its names. Null if it is missing.
  */
-export async function directoryIdOf(path: string): Promise<string | null> {
+export const directoryIdOf = shareCalls(async (path: string): Promise<string | null> => {
   const stats = await stat(path, { bigint: true }).catch(() => null)
   return stats?.isDirectory() ? `${stats.dev} ${stats.ino}` : null
-}
+})
 
 /** A file's metadata, if the file exists and the metadata is known. */
 export type KnownStat = FileStatSnapshot | null | undefined

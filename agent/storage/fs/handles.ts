@@ -12,25 +12,18 @@ type CachedFile = {
   isEvicted: boolean
 }
 
-/** Upper bound on the number of files that one task, such as a hash job, may hold open at once. */
-const MAX_FILES_PER_RESERVATION = 16
-
 /** A least-recently-used cache of open files, which limits the number of file descriptors. */
 export class FileHandleCache {
-  /** Maximum number of files that one task, such as a hash job, may hold open at once. */
-  readonly maxFilesPerReservation: number
   private readonly maxOpenFiles: number
   /** The open files by cache key, least recently used first. */
   private readonly cachedFiles = new Map<string, CachedFile>()
   /** Descriptors that are open, being opened or being closed. */
   private openDescriptorCount = 0
-  private reservedDescriptorCount = 0
   private readonly descriptorWaiters: (() => void)[] = []
 
-  /** `limit` is the maximum number of open files, at least 2. */
+  /** `limit` is the maximum number of open files. */
   constructor(limit: number) {
     this.maxOpenFiles = limit
-    this.maxFilesPerReservation = Math.min(MAX_FILES_PER_RESERVATION, limit >> 1)
   }
 
   /** Runs `work` with the file that is cached under `key`, and calls `open` first if there is none. */
@@ -47,22 +40,6 @@ export class FileHandleCache {
     } finally {
       if (--entry.userCount === 0 && entry.isEvicted) void this.closeEntry(entry)
       else if (entry.userCount === 0) this.wakeWaiters()
-    }
-  }
-
-  /**
-   * Runs `work`, which may hold up to `count` files open at once through `withOpenFile`. All reservations
-   * together get at most half of the open-file limit, so they cannot deadlock each other.
-   */
-  async withReservedDescriptors<T>(count: number, work: () => Promise<T>): Promise<T> {
-    while (this.reservedDescriptorCount + count > this.maxOpenFiles >> 1)
-      await this.waitForDescriptorRelease()
-    this.reservedDescriptorCount += count
-    try {
-      return await work()
-    } finally {
-      this.reservedDescriptorCount -= count
-      this.wakeWaiters()
     }
   }
 
@@ -125,7 +102,7 @@ export class FileHandleCache {
     this.wakeWaiters()
   }
 
-  /** Resolves when a file becomes idle or is closed, or a reservation ends. */
+  /** Resolves when a file becomes idle or is closed. */
   private waitForDescriptorRelease(): Promise<void> {
     return new Promise((resolve) => this.descriptorWaiters.push(resolve))
   }

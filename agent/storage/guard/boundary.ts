@@ -4,6 +4,7 @@
 import { mkdir, realpath } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { shareCalls } from '@skep/runtime/concurrency.ts'
 import type { StateDatabase } from '../database/database.ts'
 import { directoryIdOf, errnoError } from '../fs/file-state.ts'
 import { isWithin, listMountPoints } from '../fs/mount-points.ts'
@@ -110,7 +111,7 @@ export class WriteBoundary {
    * after the configuration changes, unless it is reserved or a link leads to it from an allowed directory.
    * The publish directory is `outside`, except for a torrent that was added there before it was one.
    */
-  async accessZoneOf(path: string, root?: string): Promise<PathAccessZone> {
+  readonly accessZoneOf = shareCalls(async (path: string, root?: string): Promise<PathAccessZone> => {
     if ((await this.isInPublishDir(path)) && !(root !== undefined && (await this.isInPublishDir(root))))
       return 'outside'
     const [allowed, reserved] = await Promise.all([
@@ -129,22 +130,24 @@ export class WriteBoundary {
     for (const dir of withAncestors(root))
       if ((await this.allowedDirsContaining(dir)).length > 0) return 'outside'
     return 'allowed'
-  }
+  })
 
   /**
    * Creates a torrent's download directory if it is missing. Throws EACCES if a symbolic link would put it
    * outside the allowed directories, and what `requireDisk` throws.
    */
-  async createDownloadDir(root: string, forgetsMissingDisk = false): Promise<void> {
-    await this.requireDisk(root, forgetsMissingDisk)
-    if ((await directoryIdOf(root)) !== null) return
-    if ((await this.accessZoneOf(root, root)) === 'outside')
-      throw errnoError(
-        'EACCES',
-        `cannot create ${root}: an allowed directory is missing, or a symbolic link leads out of it`,
-      )
-    await mkdir(root, { recursive: true })
-  }
+  readonly createDownloadDir = shareCalls(
+    async (root: string, forgetsMissingDisk?: boolean): Promise<void> => {
+      await this.requireDisk(root, forgetsMissingDisk)
+      if ((await directoryIdOf(root)) !== null) return
+      if ((await this.accessZoneOf(root, root)) === 'outside')
+        throw errnoError(
+          'EACCES',
+          `cannot create ${root}: an allowed directory is missing, or a symbolic link leads out of it`,
+        )
+      await mkdir(root, { recursive: true })
+    },
+  )
 
   /** True if `path`, which need not exist, is or lies in the directory of `--publish-dir`. */
   async isInPublishDir(path: string): Promise<boolean> {
@@ -166,9 +169,9 @@ async function directoryIdsOf(paths: readonly string[]): Promise<string[]> {
 }
 
 /** Returns `DEVICE INODE` of each existing directory on the path after resolving links, innermost first. */
-async function ancestorIdsOf(path: string): Promise<string[]> {
-  return await directoryIdsOf(withAncestors(await realPathOf(path)))
-}
+const ancestorIdsOf = shareCalls(async (path: string) =>
+  directoryIdsOf(withAncestors(await realPathOf(path))),
+)
 
 /** Resolves the symbolic links in the part of `path` that exists. */
 function realPathOf(path: string): Promise<string> {

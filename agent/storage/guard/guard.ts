@@ -14,6 +14,7 @@ import {
   fileStateFromStats,
   hasSameSizeAndMtime,
   isFileStatUnchanged,
+  type KnownStat,
   matchesStoredFileId,
   statRegularFile,
 } from '../fs/file-state.ts'
@@ -431,12 +432,15 @@ export class FileGuard {
     // The torrent has not created this file yet. Report it as missing, even if an unrelated file has its
     // path.
     if (stamp === null) throw errnoError('ENOENT', `${path} does not exist yet`)
-    const isOwnChange = (): boolean => this.isBeingWritten(file) || this.knownStats[file] !== stamp
-    return await openIfStatAccepted(
-      path,
-      constants.O_RDONLY | NONBLOCK,
-      (now) => isOwnChange() || this.hasExpectedFileStat(file, now, this.isReadable),
+    return await openIfStatAccepted(path, constants.O_RDONLY | NONBLOCK, (now) =>
+      this.mayRead(file, stamp, now),
     )
+  }
+
+  /** True if a file has kept its size and mtime. `stamp` is its known metadata from before `now` was taken. */
+  mayRead(file: number, stamp: KnownStat, now: FileState): boolean {
+    if (this.isBeingWritten(file) || this.knownStats[file] !== stamp) return true
+    return this.hasExpectedFileStat(file, now, this.isReadable)
   }
 
   private async openToWrite(file: number): Promise<FileHandle> {

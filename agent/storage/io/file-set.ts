@@ -5,14 +5,13 @@
 import type { FileHandle } from 'node:fs/promises'
 import { totalBytesOf } from '@skep/native/multi-buffer.ts'
 import { mapConcurrently } from '@skep/runtime/concurrency.ts'
-import { errnoError, type FileState } from '../fs/file-state.ts'
-import type { FileHandleCache } from '../fs/handles.ts'
+import { errnoError, type FileState, unpackFileState } from '../fs/file-state.ts'
 import type { FileLayout, FileRange } from '../fs/layout.ts'
 import type { Preallocate } from '../fs/preallocate.ts'
 import { trySyncFileSystem } from '../fs/sync.ts'
 import { FileChangedError } from '../guard/errors.ts'
 import type { FileGuard } from '../guard/guard.ts'
-import type { HashInputRange } from './hashing/job.ts'
+import { HASH_BYTES_BY_KIND, type HashInputRange, type HashKind } from './hashing/job.ts'
 import type { HashPool } from './hashing/pool.ts'
 
 /** From this many files on, writing them in a thread and syncing their whole file system saves time. */
@@ -21,7 +20,6 @@ const MIN_FILES_FOR_BATCHES = 100
 const MAX_BATCHED_FILE_BYTES = 256 * 1024
 
 export type FileSetResources = {
-  readonly fileHandles: FileHandleCache
   readonly hashPool: HashPool
   readonly preallocate: Preallocate | null
 }
@@ -35,6 +33,7 @@ export class TorrentFileSet {
   readonly recentlyWrittenFiles = new Set<number>()
   private readonly resources: FileSetResources
   private readonly preallocatedFiles = new Set<number>()
+  private readonly hashedInodes = new Map<number, bigint>()
   private activeWriteCount = 0
   /** Resolves when paused writes may continue. Null while writes are not paused. */
   private writePausePromise: Promise<void> | null = null
@@ -153,39 +152,41 @@ export class TorrentFileSet {
   }
 
   /**
-   * Calls `work` with the file descriptors and offsets that cover a byte range, for a hashing thread. Only
-   * the largest files stay open. The others are read into memory, so a piece of many files needs few
-   * descriptors.
+   * Hashes a range in a thread, in pieces of `pieceLengthBytes`. A hash is null if a file of its piece is
+   * unreadable, too short, or changed by another program. Rejects if the pool is closed.
    */
-  async withHashInputRanges<T>(
-    offsetBytes: number,
-    lengthBytes: number,
-    work: (parts: readonly HashInputRange[]) => Promise<T>,
-  ): Promise<T> {
-    const { fileHandles } = this.resources
-    const ranges = this.layout.splitRangeByFile(offsetBytes, lengthBytes)
-    const bySize = ranges.toSorted((a, b) => b.lengthBytes - a.lengthBytes)
-    const sources = new Map<FileRange, HashInputRange>()
-    for (const range of bySize.splice(fileHandles.maxFilesPerReservation)) {
-      const { file, offsetInStorageFile } = this.storageLocationOfRange(range)
-      const bytes = new Uint8Array(range.lengthBytes)
-      await this.readFile(file, offsetInStorageFile, [bytes])
-      sources.set(range, { descriptorOrBytes: bytes, offsetBytes: 0, lengthBytes: bytes.length })
+  async hash(offsetBytes: number, lengthBytes: number, pieceLengthBytes: number, kind: HashKind) {
+    const { ledger, knownStats } = this.fileGuard
+    const inputRanges: HashInputRange[] = []
+    let end = 0
+    const addZerosUpTo = (offset: number): void => {
+      if (offset > end) inputRanges.push({ path: null, offsetBytes: 0, lengthBytes: offset - end })
     }
-    const openFrom = (index: number): Promise<T> => {
-      const range = bySize[index]
-      if (range === undefined) return work(hashInputWithZeroGaps(ranges, sources, lengthBytes))
+    const reads = this.layout.splitRangeByFile(offsetBytes, lengthBytes).map((range) => {
       const { file, offsetInStorageFile } = this.storageLocationOfRange(range)
-      return this.fileGuard.withFileOpenForReading(file, ({ fd }) => {
-        sources.set(range, {
-          descriptorOrBytes: fd,
-          offsetBytes: offsetInStorageFile,
-          lengthBytes: range.lengthBytes,
-        })
-        return openFrom(index + 1)
-      })
+      const { offsetInRequestedRange: begin, lengthBytes } = range
+      addZerosUpTo(begin)
+      end = begin + lengthBytes
+      // A file that the torrent has not created yet is missing, even if an unrelated file has its path.
+      const path = knownStats[file] ? ledger.pathOf(file) : ''
+      const index = inputRanges.push({ path, offsetBytes: offsetInStorageFile, lengthBytes }) - 1
+      return { file, stamp: knownStats[file], index, begin, end }
+    })
+    addZerosUpTo(lengthBytes)
+    const { hashes, states } = await this.resources.hashPool.hash({ inputRanges, pieceLengthBytes, kind })
+    const hashBytes = HASH_BYTES_BY_KIND[kind]
+    const results = Array.from({ length: hashes.length / hashBytes }, (_, i) => {
+      const hash = hashes.subarray(i * hashBytes, (i + 1) * hashBytes)
+      return hash.some(Boolean) ? hash : null
+    })
+    for (const { file, stamp, index, begin, end } of reads) {
+      const now = unpackFileState(states, index)
+      // As with an open descriptor, a change after the first read does not affect the rest of a check.
+      if (now && (this.hashedInodes.get(file) === now.inode || this.fileGuard.mayRead(file, stamp, now)))
+        this.hashedInodes.set(file, now.inode)
+      else results.fill(null, Math.floor(begin / pieceLengthBytes), Math.ceil(end / pieceLengthBytes))
     }
-    return await fileHandles.withReservedDescriptors(bySize.length, () => openFrom(0))
+    return results
   }
 
   /**
@@ -276,26 +277,6 @@ export class TorrentFileSet {
       offsetInStorageFile: this.layout.contents.files[fileIndex]!.offsetBytes + offsetInFile,
     }
   }
-}
-
-/** Converts file ranges to the parts of a hash job, with zeros for the gaps between the files. */
-function hashInputWithZeroGaps(
-  ranges: readonly FileRange[],
-  sources: ReadonlyMap<FileRange, HashInputRange>,
-  lengthBytes: number,
-): HashInputRange[] {
-  const parts: HashInputRange[] = []
-  let end = 0
-  const zerosUpTo = (offset: number): void => {
-    if (offset > end) parts.push({ descriptorOrBytes: null, offsetBytes: 0, lengthBytes: offset - end })
-  }
-  for (const range of ranges) {
-    zerosUpTo(range.offsetInRequestedRange)
-    parts.push(sources.get(range)!)
-    end = range.offsetInRequestedRange + range.lengthBytes
-  }
-  zerosUpTo(lengthBytes)
-  return parts
 }
 
 /** Reads or writes all of `views`, repeating the call after a short transfer. */

@@ -1,13 +1,15 @@
 // Tests that hashing a run of pieces gives the same result as hashing each piece separately.
 
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { closeSync, mkdtempSync, openSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { LEAF_BYTES, leavesOf, merkleRoot } from '@skep/wire/bittorrent/merkle.ts'
+import { unpackFileState } from '../../fs/file-state.ts'
 import { hashLeaves } from './hash.ts'
 import { HASH_BYTES_BY_KIND, type HashKind, runHashJob } from './job.ts'
 
@@ -17,7 +19,7 @@ function computeDigest(name: string, bytes: Uint8Array): Buffer {
   return createHash(name).update(bytes).digest()
 }
 
-test('a hash job handles adjacent pieces, all-zero pieces, padding, a truncated file and a short last piece', (t) => {
+test('a hash job handles adjacent pieces, all-zero pieces, padding, unreadable files and a short last piece', (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-job-'))
   const path = join(folder, 'file')
   const bytes = Buffer.from(new Random(3).bytes(6 * PIECE_BYTES + 777))
@@ -25,12 +27,8 @@ test('a hash job handles adjacent pieces, all-zero pieces, padding, a truncated 
   // two.
   for (const hole of [1, 4, 5]) bytes.fill(0, hole * PIECE_BYTES, (hole + 1) * PIECE_BYTES)
   writeFileSync(path, bytes)
-  const descriptorOrBytes = openSync(path, 'r')
-  t.after(() => {
-    closeSync(descriptorOrBytes)
-    rmSync(folder, { recursive: true })
-  })
-  const wholeFile = { descriptorOrBytes, offsetBytes: 0, lengthBytes: bytes.length }
+  t.after(() => rmSync(folder, { recursive: true }))
+  const wholeFile = { path, offsetBytes: 0, lengthBytes: bytes.length }
   const pieces = Array.from({ length: 7 }, (_, i) => bytes.subarray(i * PIECE_BYTES, (i + 1) * PIECE_BYTES))
   const root = (piece: Uint8Array): Uint8Array =>
     merkleRoot(leavesOf(piece, computeDigest), Math.ceil(piece.length / LEAF_BYTES), computeDigest)
@@ -41,14 +39,14 @@ test('a hash job handles adjacent pieces, all-zero pieces, padding, a truncated 
   }
   for (const kind of ['sha1', 'merkle', 'both'] as const)
     assert.deepEqual(
-      Buffer.from(runHashJob({ inputRanges: [wholeFile], pieceLengthBytes: PIECE_BYTES, kind })),
+      Buffer.from(runHashJob({ inputRanges: [wholeFile], pieceLengthBytes: PIECE_BYTES, kind }).hashes),
       Buffer.concat(expected[kind]),
       kind,
     )
 
   // The second piece is half data and half padding. Only SHA-1 includes the padding.
-  const half = { descriptorOrBytes, offsetBytes: 2 * PIECE_BYTES, lengthBytes: PIECE_BYTES / 2 }
-  const padding = { descriptorOrBytes: null, offsetBytes: 0, lengthBytes: PIECE_BYTES / 2 }
+  const half = { path, offsetBytes: 2 * PIECE_BYTES, lengthBytes: PIECE_BYTES / 2 }
+  const padding = { path: null, offsetBytes: 0, lengthBytes: PIECE_BYTES / 2 }
   const first = { ...wholeFile, lengthBytes: PIECE_BYTES }
   const padded = runHashJob({
     inputRanges: [first, half, padding],
@@ -58,12 +56,25 @@ test('a hash job handles adjacent pieces, all-zero pieces, padding, a truncated 
   const data = pieces[2]!.subarray(0, PIECE_BYTES / 2)
   const second = [computeDigest('sha1', Buffer.concat([data, Buffer.alloc(PIECE_BYTES / 2)]))]
   second.push(Buffer.from(merkleRoot(leavesOf(data, computeDigest), 2, computeDigest)))
-  assert.deepEqual(Buffer.from(padded), Buffer.concat([expected.both[0]!, ...second]))
+  assert.deepEqual(Buffer.from(padded.hashes), Buffer.concat([expected.both[0]!, ...second]))
 
-  const short = { descriptorOrBytes, offsetBytes: bytes.length - 5, lengthBytes: PIECE_BYTES }
+  const short = { path, offsetBytes: bytes.length - 5, lengthBytes: PIECE_BYTES }
   const cut = runHashJob({ inputRanges: [short, first], pieceLengthBytes: PIECE_BYTES, kind: 'both' })
   const none = Buffer.alloc(HASH_BYTES_BY_KIND.both)
-  assert.deepEqual(Buffer.from(cut), Buffer.concat([none, expected.both[0]!]))
+  assert.deepEqual(Buffer.from(cut.hashes), Buffer.concat([none, expected.both[0]!]))
+
+  execFileSync('mkfifo', [join(folder, 'fifo')])
+  const descriptors = readdirSync('/dev/fd')
+  for (const other of [folder, join(folder, 'missing'), join(folder, 'fifo'), '/dev/zero']) {
+    const inputRanges = [{ ...first, path: other }, first]
+    const { hashes, states } = runHashJob({ inputRanges, pieceLengthBytes: PIECE_BYTES, kind: 'both' })
+    assert.deepEqual(hashes, cut.hashes, other)
+    assert.deepEqual(
+      [0, 1].map((i) => unpackFileState(states, i)?.sizeBytes),
+      [undefined, BigInt(bytes.length)],
+    )
+  }
+  assert.deepEqual(readdirSync('/dev/fd'), descriptors)
 })
 
 test('computes leaf hashes for many blocks and for partial blocks', () => {

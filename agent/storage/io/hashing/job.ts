@@ -1,11 +1,15 @@
-// The job that a hashing thread runs: it reads a run of bytes and returns one hash per piece. Jobs contain
-// file descriptors rather than paths, so the caller controls how files are opened.
+// The job that a hashing thread runs: it reads a run of bytes and returns one hash per piece. The thread
+// opens one file at a time, and reports its metadata, so that the caller can tell whether it was the right one.
 
 import { createHash, type Hash } from 'node:crypto'
-import { readSync } from 'node:fs'
+import { closeSync, constants, fstatSync, openSync, readSync } from 'node:fs'
 import { hashMany, optimalLaneCount } from '@skep/native/multi-buffer.ts'
 import { merkleRoot, NODE_BYTES, treeWidthFor } from '@skep/wire/bittorrent/merkle.ts'
+import { type FileState, fileStateFromStats, packFileStats } from '../../fs/file-state.ts'
+import { type FileJob, NONBLOCK, runFileJob } from '../../fs/file-tasks.ts'
 import { hash, hashLeaves } from './hash.ts'
+
+export type Job = HashJob | FileJob
 
 export type HashJob = {
   /** The consecutive byte ranges to hash, in order. */
@@ -20,8 +24,8 @@ export type HashJob = {
 }
 
 export type HashInputRange = {
-  /** A file descriptor, bytes that were already read, or null for zeros. */
-  readonly descriptorOrBytes: number | Uint8Array | null
+  /** The file to read, or null for zeros. */
+  readonly path: string | null
   readonly offsetBytes: number
   readonly lengthBytes: number
 }
@@ -47,8 +51,11 @@ const batchBuffer = Buffer.allocUnsafeSlow(MAX_BATCH_BYTES)
 /** Cached hash of the most recent all-zero piece. Most pieces of a new sparse file are all zeros. */
 let cachedZeroPieceHash = { lengthBytes: -1, hash: zeroBuffer }
 
-/** Returns the concatenated piece hashes. A hash is all zeros if a file was unreadable or too short. */
-export function runHashJob({ inputRanges, pieceLengthBytes, kind }: HashJob): Uint8Array {
+/**
+ * Returns the concatenated piece hashes, and the packed metadata of each range's file. A hash is all zeros if a
+ * file was unreadable or too short.
+ */
+export function runHashJob({ inputRanges, pieceLengthBytes, kind }: HashJob) {
   const lengthBytes = inputRanges.reduce((sum, part) => sum + part.lengthBytes, 0)
   const hashBytes = HASH_BYTES_BY_KIND[kind]
   const hashes = new Uint8Array(Math.ceil(lengthBytes / pieceLengthBytes) * hashBytes)
@@ -64,7 +71,12 @@ export function runHashJob({ inputRanges, pieceLengthBytes, kind }: HashJob): Ui
       hashBatch(reader, pieceLengthBytes, kind, outputs)
     } else hashPiece(reader, Math.min(pieceLengthBytes, leftBytes), kind, into(piece++))
   }
-  return hashes
+  return { hashes, states: packFileStats(reader.states) }
+}
+
+/** Runs a batch of jobs of either kind, and returns their results. */
+export function runJobs(jobs: readonly Job[]): unknown[] {
+  return jobs.map((job) => ('task' in job ? runFileJob(job) : runHashJob(job)))
 }
 
 /** Reads and hashes several pieces with multi-buffer SHA-1. Each hash is written to one entry of `into`. */
@@ -135,7 +147,10 @@ function hasherFedWithZeros(lengthBytes: number): Hash {
 
 /** Reads the byte ranges of a hash job sequentially. */
 class HashInputReader {
+  /** The metadata of each range's file when it was opened. Null if it is not a readable regular file. */
+  readonly states: (FileState | null)[] = []
   private readonly inputRanges: readonly HashInputRange[]
+  private descriptor: number | null = null
   private currentRangeIndex = 0
   /** Bytes consumed of the current part. */
   private offsetInCurrentRange = 0
@@ -151,35 +166,47 @@ class HashInputReader {
     let isComplete = true
     this.lastReadDataBytes = 0
     for (let done = 0; done < into.length; ) {
-      const { descriptorOrBytes, offsetBytes, lengthBytes } = this.inputRanges[this.currentRangeIndex]!
+      const { path, offsetBytes, lengthBytes } = this.inputRanges[this.currentRangeIndex]!
       const length = Math.min(into.length - done, lengthBytes - this.offsetInCurrentRange)
       const view = into.subarray(done, done + length)
-      const at = offsetBytes + this.offsetInCurrentRange
-      if (descriptorOrBytes === null) view.fill(0)
-      else if (typeof descriptorOrBytes !== 'number') view.set(descriptorOrBytes.subarray(at, at + length))
-      else isComplete = readFully(descriptorOrBytes, view, at) && isComplete
+      if (this.offsetInCurrentRange === 0) this.states.push(path === null ? null : this.open(path))
+      if (path === null) view.fill(0)
+      else isComplete = this.readFully(view, offsetBytes + this.offsetInCurrentRange) && isComplete
       done += length
-      if (descriptorOrBytes !== null) this.lastReadDataBytes = done
+      if (path !== null) this.lastReadDataBytes = done
       this.offsetInCurrentRange += length
       if (this.offsetInCurrentRange === lengthBytes) {
+        this.close()
         this.currentRangeIndex++
         this.offsetInCurrentRange = 0
       }
     }
     return isComplete
   }
-}
 
-function readFully(file: number, into: Buffer, offsetBytes: number): boolean {
-  for (let done = 0; done < into.length; ) {
-    let count = 0
+  private open(path: string): FileState | null {
     try {
-      count = readSync(file, into, done, into.length - done, offsetBytes + done)
+      this.descriptor = openSync(path, constants.O_RDONLY | NONBLOCK)
+      const stats = fstatSync(this.descriptor, { bigint: true })
+      return stats.isFile() ? fileStateFromStats(stats) : null
+    } catch {
+      return null
+    }
+  }
+
+  private close(): void {
+    if (this.descriptor !== null) closeSync(this.descriptor)
+    this.descriptor = null
+  }
+
+  private readFully(into: Buffer, offsetBytes: number): boolean {
+    let done = 0
+    try {
+      for (let count = 1; this.states.at(-1) && count > 0 && done < into.length; done += count)
+        count = readSync(this.descriptor!, into, done, into.length - done, offsetBytes + done)
     } catch {
       // Treat a read error like a truncated file: the piece counts as missing.
     }
-    if (count === 0) return false
-    done += count
+    return done === into.length
   }
-  return true
 }

@@ -1,11 +1,12 @@
-// A pool of worker threads that hash files or run batches of file operations, up to one per core. Threads
-// start on demand and exit when idle. Jobs can complete out of order. The queue is unbounded, so callers must
-// limit their jobs in flight.
+// A pool of worker threads that hash files or run file operations. Small jobs for one disk share a message.
+// Each disk has its own queues, so an unresponsive one delays no other. Threads start on demand and exit when
+// idle. Jobs can complete out of order. The queues are unbounded, so callers must limit their jobs in flight.
 
 import { once } from 'node:events'
 import { availableParallelism } from 'node:os'
+import { setImmediate } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
-import { limitConcurrency } from '@skep/runtime/concurrency.ts'
+import { type ConcurrencyLimit, limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import {
   type FileState,
@@ -14,31 +15,43 @@ import {
   statRegularFiles,
   unpackFileState,
 } from '../../fs/file-state.ts'
-import { type FileJob, runFileJob } from '../../fs/file-tasks.ts'
-import { type HashJob, runHashJob } from './job.ts'
+import type { FileJob, runFileJob } from '../../fs/file-tasks.ts'
+import { PerDisk } from '../../fs/mount-points.ts'
+import { type HashJob, type Job, type runHashJob, runJobs } from './job.ts'
 
-const MAX_THREADS = 16
+const MAX_THREADS = Math.min(16, availableParallelism())
 /** Idle time after which a thread exits. Each thread uses several megabytes. */
 const THREAD_IDLE_TIMEOUT_MS = 3000
 
-/** Limits how long a batch of file operations delays other jobs. */
-const MAX_CALLS_PER_JOB = 1000
-const MIN_STATS_FOR_THREAD = 250
+/** The size of a job or batch: large enough to amortize its message, and small enough to cancel quickly. */
+export const MAX_JOB_FILES = 1000
+export const MAX_JOB_BYTES = 8 * 1024 * 1024
+/** Starting a thread costs more than the `stat` calls of a smaller batch. */
+const MIN_FILES_FOR_THREAD = 250
+const MIN_JOBS_FOR_THREAD = 16
 
-export type Job = HashJob | FileJob
+/** `fill` is the used fraction of the limits. */
+type Batch = { readonly jobs: Job[]; fill: number; readonly results: Promise<unknown[]> }
+/** `last` is the batch that still takes jobs. */
+type Queue = { readonly limit: ConcurrencyLimit; last: Batch | null }
 
 export class HashPool {
-  /** Maximum number of concurrent jobs. */
-  readonly maxThreads = Math.min(MAX_THREADS, availableParallelism())
-  private readonly limit = limitConcurrency(this.maxThreads)
+  /** Maximum number of concurrent batches that read or write files on one disk. */
+  readonly maxThreads = MAX_THREADS
+  private readonly queues = new PerDisk(newQueue)
+  /** A waking torrent must not wait until other torrents have been hashed. */
+  private readonly statQueues = new PerDisk(newQueue)
   /** The threads without a job, and the timers that stop them. */
   private readonly idleThreads = new Map<Worker, NodeJS.Timeout>()
-  private readonly jobs = new Set<Promise<unknown>>()
+  private readonly batches = new Set<Promise<unknown>>()
   private isClosed = false
 
-  /** Runs a job. Its files must stay open until the promise settles. Rejects if the pool is closed. */
-  hash(job: HashJob): Promise<Uint8Array> {
-    return this.run(job, runHashJob)
+  /** Hashes files. Rejects if the pool is closed. */
+  hash(job: HashJob): Promise<ReturnType<typeof runHashJob>> {
+    const { inputRanges } = job
+    const bytes = inputRanges.reduce((sum, { lengthBytes }) => sum + lengthBytes, 0)
+    const queue = this.queues.of(inputRanges.find(({ path }) => path)?.path ?? '')
+    return this.run(job, queue, bytes / MAX_JOB_BYTES + inputRanges.length / MAX_JOB_FILES)
   }
 
   /** Runs a file operation for each path, and returns its results or errors. */
@@ -49,18 +62,22 @@ export class HashPool {
     writes: FileJob['writes'] = [],
   ) {
     const results: (FileState | null | Error)[] = []
-    for (let at = 0; at < paths.length; at += MAX_CALLS_PER_JOB) {
-      const part = <T>(all: readonly T[]) => all.slice(at, at + MAX_CALLS_PER_JOB)
+    for (let at = 0; at < paths.length; at += MAX_JOB_FILES) {
+      const part = <T>(all: readonly T[]) => all.slice(at, at + MAX_JOB_FILES)
       const job = { task, paths: part(paths), before: packFileStats(part(before)), writes: part(writes) }
-      const { after, errors } = await this.run(job, runFileJob)
+      const queue = (task === 'stat' ? this.statQueues : this.queues).of(job.paths.find(Boolean) ?? '')
+      const { after, errors } = await this.run<ReturnType<typeof runFileJob>>(
+        job,
+        queue,
+        job.paths.length / MAX_JOB_FILES,
+      )
       for (const i of job.paths.keys()) results.push(errors[i] ?? unpackFileState(after, i))
     }
     return results
   }
 
-  /** Like `statRegularFiles`, and cheaper for many files. */
+  /** Like `statRegularFiles`, and cheaper for many files or concurrent calls. */
   statFiles(paths: readonly (string | null)[]): Promise<(FileState | null)[]> {
-    if (paths.length < MIN_STATS_FOR_THREAD) return statRegularFiles(paths)
     return this.runFileTask(
       'stat',
       paths.map((path) => path ?? ''),
@@ -70,24 +87,43 @@ export class HashPool {
   /** Lets running jobs finish and rejects the queued ones. */
   async close(): Promise<void> {
     this.isClosed = true
-    await Promise.allSettled(this.jobs)
+    await Promise.allSettled(this.batches)
     await Promise.all([...this.idleThreads.keys()].map((thread) => this.stopThread(thread)))
   }
 
-  private run<J extends Job, T>(job: J, runHere: (job: J) => T): Promise<T> {
-    const result = this.limit(() => {
-      if (this.isClosed) throw new Error('the hash pool is closed')
-      // No thread starts once the working directory is deleted. The job must still be done.
-      return this.runInThread<T>(job).catch(() => runHere(job))
-    })
-    this.jobs.add(result)
-    return result.finally(() => this.jobs.delete(result))
+  private async run<T>(job: Job, queue: Queue, fill: number): Promise<T> {
+    if (queue.last === null || queue.last.fill + fill > 1) {
+      const results = queue.limit(async () => {
+        await setImmediate()
+        if (queue.last === batch) queue.last = null
+        return await this.runBatch(batch).finally(() => this.batches.delete(results))
+      })
+      const batch: Batch = (queue.last = { jobs: [], fill: 0, results })
+      this.batches.add(results)
+    }
+    queue.last.fill += fill
+    const index = queue.last.jobs.push(job) - 1
+    return (await queue.last.results)[index] as T
   }
 
-  private async runInThread<T>(job: Job): Promise<T> {
+  private async runBatch({ jobs, fill }: Batch): Promise<unknown[]> {
+    const isSmall = jobs.length < MIN_JOBS_FOR_THREAD && fill * MAX_JOB_FILES < MIN_FILES_FOR_THREAD
+    if (isSmall && (jobs[0] as FileJob).task === 'stat')
+      return await Promise.all(
+        (jobs as FileJob[]).map(async ({ paths }) => ({
+          after: packFileStats(await statRegularFiles(paths)),
+          errors: [],
+        })),
+      )
+    if (this.isClosed) throw new Error('the hash pool is closed')
+    // No thread starts once the working directory is deleted. The jobs must still be done.
+    return await this.runInThread(jobs).catch(() => runJobs(jobs))
+  }
+
+  private async runInThread(jobs: Job[]): Promise<unknown[]> {
     const [thread = new Worker(new URL('./thread.ts', import.meta.url), WORKER_FLAGS)] =
       this.idleThreads.keys()
-    this.send(thread, job)
+    this.send(thread, jobs)
     // An error ends the thread, so it does not become idle again.
     const [result] = await once(thread, 'message')
     thread.unref()
@@ -101,10 +137,14 @@ export class HashPool {
     await once(thread, 'exit')
   }
 
-  private send(thread: Worker, job: Job | null): void {
+  private send(thread: Worker, jobs: Job[] | null): void {
     clearTimeout(this.idleThreads.get(thread))
     this.idleThreads.delete(thread)
     thread.ref()
-    thread.postMessage(job)
+    thread.postMessage(jobs)
   }
+}
+
+function newQueue(): Queue {
+  return { limit: limitConcurrency(MAX_THREADS), last: null }
 }
