@@ -15,7 +15,6 @@ import {
   hasSameSizeAndMtime,
   isFileStatUnchanged,
   statRegularFile,
-  statRegularFiles,
 } from '../storage/fs/file-state.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { POSIX_RULES, pathAsInTorrent, sanitizeFileName } from '../storage/fs/names.ts'
@@ -192,7 +191,7 @@ export class TorrentFiles {
     if (!hasFinalPaths || outline.files.length > MAX_FILES_OF_DORMANT_TORRENT) return null
     if (files.some(({ dirty, transfer, differs }) => transfer || differs || (dirty && isUncheckedSinceLoad)))
       return null
-    const stats = await statRegularFiles(
+    const stats = await this.disk.hashPool.statFiles(
       outline.files.map(({ padding }, file) => (padding ? null : ledger.pathOf(file))),
     )
     const fingerprint = crc32(stats.map(describeFile).join())

@@ -452,7 +452,7 @@ export class FileGuard {
   }
 
   /** True if a file has kept its size and mtime. `stamp` is its known metadata from before `now` was taken. */
-  private mayRead(file: number, stamp: KnownStat, now: FileState): boolean {
+  mayRead(file: number, stamp: KnownStat, now: FileState): boolean {
     if (this.isBeingWritten(file) || this.knownStats[file] !== stamp) return true
     if (!this.hasExpectedFileStat(file, now, hasSameSizeAndMtime)) return false
     if (now.ctimeNs !== this.knownStats[file]!.ctimeNs) this.onNewCtime(file, now)
