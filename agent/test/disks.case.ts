@@ -54,7 +54,7 @@ export function mountExt4(t: TestContext, megabytes = 16, inodes = 4096) {
 }
 
 /** Mounts a mergerfs pool of two ext4 file systems of `megabytes` each. */
-export function mountMergerfs(t: TestContext, megabytes = 16, moreOptions = '') {
+export function mountMergerfs(t: TestContext, megabytes = 16) {
   const base = fs.mkdtempSync(join(tmpdir(), 'skep-pool-'))
   const path = join(base, 'a disk')
   fs.mkdirSync(path)
@@ -64,9 +64,14 @@ export function mountMergerfs(t: TestContext, megabytes = 16, moreOptions = '') 
     fs.rmSync(base, { recursive: true })
   })
   const branches = [mountExt4(t, megabytes), mountExt4(t, megabytes)]
-  const options = `use_ino,category.create=mfs,minfreespace=1M${moreOptions}`
-  const mount = (): void =>
-    void execFileSync('mergerfs', ['-o', options, branches.map(({ path }) => path).join(':'), path])
+  const options = 'use_ino,category.create=mfs,minfreespace=1M'
+  const mount = (...moreOptions: string[]): void =>
+    void execFileSync('mergerfs', [
+      '-o',
+      [options, ...moreOptions].join(),
+      branches.map(({ path }) => path).join(':'),
+      path,
+    ])
   mount()
   return {
     path,

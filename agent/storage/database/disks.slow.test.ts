@@ -81,8 +81,10 @@ test(
 )
 
 test('writes, copies and recovers on a file system without shared memory', NEEDS_MERGERFS, async (t) => {
+  const disk = mountMergerfs(t, 32)
+  disk.unmount()
   // Without the page cache, FUSE rejects shared mappings.
-  const disk = mountMergerfs(t, 32, ',cache.files=off')
+  disk.mount('cache.files=off')
   {
     using ordinary = new DatabaseSync(join(disk.path, 'ordinary.db'))
     assert.throws(() => ordinary.exec('PRAGMA journal_mode = WAL; CREATE TABLE t (a)'), /disk I\/O error/)
