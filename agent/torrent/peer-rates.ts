@@ -87,6 +87,8 @@ function snubIfTimedOut(t: Torrent, peer: Peer, effects: TorrentEffects): void {
   t.anomalyCounts.snubbed += Number(!peer.isSnubbed)
   peer.isSnubbed = true
   peer.targetPipelineDepth = 1
+  // No block is due that would refill its pipeline.
+  peer.hadNothingToRequest = true
   peer.inSlowStart = true
   peer.lastProgressAtMs = t.nowMs
 }
