@@ -6,7 +6,7 @@ import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
 
 function fileLengthsOf({ fileManager }: TorrentHandle): number[] {
-  return fileManager!.outline.files.flatMap(({ padding, lengthBytes }) => (padding ? [] : lengthBytes))
+  return fileManager?.outline.files.flatMap(({ padding, lengthBytes }) => (padding ? [] : lengthBytes)) ?? []
 }
 
 export class FileClaims {
@@ -24,18 +24,9 @@ export class FileClaims {
   /** Resolves, with the function that releases the claim, once the torrent may move or delete its files. */
   async acquire(torrent: TorrentHandle, isForDeletion: boolean): Promise<() => void> {
     const { latestClaims } = this
+    for (const other of this.unsettledTorrentsBeside(torrent))
+      await (isForDeletion ? this.settleForDeletion(other) : settleFiles(other, false))
     const lengths = new Set(fileLengthsOf(torrent))
-    for (const other of this.torrents.values()) {
-      const isUnsettled =
-        other.fileManager?.ledger.hasFinalPaths === false || other.record.previousFolders.length > 0
-      if (
-        isUnsettled &&
-        other !== torrent &&
-        other.fileManager &&
-        fileLengthsOf(other).some((length) => lengths.has(length))
-      )
-        await (isForDeletion ? this.settleForDeletion(other) : settleFiles(other, false))
-    }
     const earlier = new Set(lengths.values().map((length) => latestClaims.get(length)))
     const { promise, resolve } = Promise.withResolvers<void>()
     for (const length of lengths) latestClaims.set(length, promise)
@@ -44,6 +35,17 @@ export class FileClaims {
       for (const length of lengths) if (latestClaims.get(length) === promise) latestClaims.delete(length)
       resolve()
     }
+  }
+
+  /** Returns the torrents that may use files of `torrent`, and are unchecked or in the middle of a move. */
+  unsettledTorrentsBeside(torrent: TorrentHandle): TorrentHandle[] {
+    const lengths = new Set(fileLengthsOf(torrent))
+    return [...this.torrents.values()].filter(
+      (other) =>
+        (other.fileManager?.ledger.hasFinalPaths === false || other.record.previousFolders.length > 0) &&
+        other !== torrent &&
+        fileLengthsOf(other).some((length) => lengths.has(length)),
+    )
   }
 
   /** Concurrent deletions share the work. Otherwise each pair of torrents would cost disk accesses. */

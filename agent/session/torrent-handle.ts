@@ -266,10 +266,12 @@ export class TorrentHandle {
    * and returns which were deleted or kept.
    */
   remove(deleteData: boolean, includeAdopted: boolean): Promise<FileDeletionResult | null> {
+    const { claims } = this.shared
     const remove = async (): Promise<FileDeletionResult | null> => {
       const files = this.fileManager
       // The shutdown may have interrupted the check of a torrent that needs the files.
-      if (deleteData && this.shared.isStopped) throw agentStoppingError()
+      if (deleteData && this.shared.isStopped && claims.unsettledTorrentsBeside(this).length > 0)
+        throw agentStoppingError()
       // A full disk must not prevent the deletion that frees it, so a failed save is only logged.
       if (deleteData) await this.updateRecordOrLogError({ removing: true })
       this.isRemoved = true
@@ -281,9 +283,7 @@ export class TorrentHandle {
       return deletion ?? null
     }
     void this.stopPermanently()
-    return this.executor.request(deleteData ? 'delete' : 'forget', () =>
-      this.shared.claims.enqueueRemoval(remove),
-    )
+    return this.executor.request(deleteData ? 'delete' : 'forget', () => claims.enqueueRemoval(remove))
   }
 
   /**
