@@ -9,14 +9,15 @@ const [SELF, FOLLOWER, LEADER] = [1, 2, 3]
 const SERVED: LeaderVerdict = { leaderRequest: '', trustedIds: [SELF, FOLLOWER, LEADER] }
 const UNSERVED: LeaderVerdict = { leaderRequest: 'unserved', trustedIds: [SELF] }
 
-/** Runs a follower that has no lease for five seconds, while the leader has applied 1,000 entries. */
+/** Runs a follower that has no lease until `endMs`, while the leader has applied 1,000 entries. */
 function runWithoutLease(
   other: LeaderVerdict | null,
   changes: (nowMs: number) => Partial<LeaderWatchInput> = () => ({}),
   stepMs = 200,
+  endMs = 5000,
 ): LeaderWatch {
   const watch = new LeaderWatch(SELF, 1000)
-  for (let nowMs = 0; nowMs <= 5000; nowMs += stepMs) {
+  for (let nowMs = 0; nowMs <= endMs; nowMs += stepMs) {
     watch.recordReport(LEADER, 1, { ...SERVED, applied: 1000 }, nowMs)
     if (other !== null) watch.recordReport(FOLLOWER, 1, { ...other, applied: 0 }, nowMs)
     watch.update({
@@ -44,6 +45,12 @@ test('a follower ignores the leader only together with a majority, and only in t
   assert.equal(ignores(alone, 1), false)
   assert.equal(ignores(runWithoutLease(UNSERVED), 1), true)
   assert.equal(ignores(runWithoutLease(UNSERVED), 2), false)
+})
+
+test('a follower listens to the leader again from time to time if ignoring it brings no election', () => {
+  const ignoresAt = (nowMs: number) =>
+    runWithoutLease(UNSERVED, undefined, 200, nowMs).ignores(MSG_HEARTBEAT, LEADER, 1, 0, nowMs)
+  assert.deepEqual([9000, 10_000, 11_000, 12_000, 20_000].map(ignoresAt), [true, false, false, true, false])
 })
 
 for (const [reason, run] of Object.entries({

@@ -6,6 +6,7 @@
 // - A served follower offers to lead if an unserved one hears it. The leader then transfers leadership.
 // - If a majority is unserved, or the leader does not act on the offers, these followers ignore the leader.
 //   That is the same as a partition, so the leases end before the election.
+//   They listen again from time to time, because they may be a majority only in an outdated configuration.
 // - A leader that has failed is avoided for a time that grows with each failure.
 
 import { MSG_APP, MSG_HEARTBEAT, MSG_PRE_VOTE } from '@skep/raft/message.ts'
@@ -40,6 +41,8 @@ const UNSERVED_AFTER = 1.5
 const SERVED_AFTER = 2.5
 const OFFER_AFTER = 1
 const IGNORE_AFTER_OFFER = 1.5
+/** While no election follows, the leader is ignored for the first duration in each period of the second. */
+const [IGNORE_FOR, IGNORE_PERIOD] = [8, 10]
 const REPORT_EXPIRY = 2.5
 /** A longer gap between two updates means that this member itself was stalled. */
 const MAX_UPDATE_GAP = 0.75
@@ -71,6 +74,7 @@ export class LeaderWatch {
   private leaseUntilMs = 0
   private lastWaitedAtMs = 0
   private lastServedAtMs = 0
+  private ignoringSinceMs = 0
   private askedSinceMs = Number.POSITIVE_INFINITY
 
   constructor(memberId: number, keepaliveMs: number) {
@@ -125,8 +129,11 @@ export class LeaderWatch {
     const leaderRequest = isUnserved ? 'unserved' : offeredFor >= 0 ? 'offer' : ''
     const hasAlternative = isAsked || followers.some((id) => trustedIds.includes(id))
     const requestCount = 1 + followers.filter((id) => this.requestOf(id, term, nowMs) !== '').length
-    this.isIgnoringLeader =
+    const wantsElection =
       (isUnserved || offeredFor >= IGNORE_AFTER_OFFER) && hasAlternative && 2 * requestCount > voterIds.length
+    if (!wantsElection) this.ignoringSinceMs = nowMs
+    this.isIgnoringLeader =
+      wantsElection && ((nowMs - this.ignoringSinceMs) / intervalMs) % IGNORE_PERIOD < IGNORE_FOR
     const hasChanged = leaderRequest !== this.verdict.leaderRequest
     this.verdict = { leaderRequest, trustedIds }
     return hasChanged
