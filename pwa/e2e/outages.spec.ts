@@ -93,6 +93,7 @@ for (const shardCount of [1, 3])
     const restartAll = async (): Promise<void> => {
       for (const replica of cluster.replicas) if (replica.program.ended() !== undefined) replica.restart()
       await expect(headline).toHaveAttribute('data-state', 'healthy', { timeout: 90_000 })
+      await cluster.healthWatcher!.probeNow(cluster.replicas)
     }
 
     await expect.poll(() => metricsOf(observer)).toContain('skep_health{state="healthy"} 1')

@@ -44,6 +44,11 @@ export class HealthWatcher {
     }, INTERVAL_MS).unref()
   }
 
+  /** Probes these replicas now. Otherwise a recovery that a new fault follows at once could go unnoticed. */
+  async probeNow(replicas: readonly Replica[]): Promise<void> {
+    await Promise.all(replicas.map((replica) => this.probe(replica)))
+  }
+
   /** Stops watching. Returns a message for each reading that contradicted the clients. */
   stop(): string[] {
     clearInterval(this.timer)

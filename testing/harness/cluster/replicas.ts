@@ -359,6 +359,7 @@ export class Replicas {
   /** Waits until /readyz succeeds at every replica. */
   async waitUntilReady(): Promise<void> {
     await Promise.all(this.all.map((replica) => waitForTrackerReady(replica, replica.address)))
+    await this.healthWatcher?.probeNow(this.all)
   }
 
   /** Waits until all replicas serve under one leader. Rejects if a replica exits by itself. */
@@ -367,6 +368,7 @@ export class Replicas {
       assertNoneExited(this)
       return areAllServing(this)
     })
+    await this.healthWatcher?.probeNow(this.all)
   }
 
   /** Transfers leadership to `to`. Under load the target may need several attempts to catch up. */

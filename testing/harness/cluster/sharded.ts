@@ -21,7 +21,7 @@ export type ShardList = {
 
 export class ShardedCluster {
   readonly shards = new Map<number, Replicas>()
-  private healthWatcher: HealthWatcher | undefined
+  healthWatcher: HealthWatcher | undefined
   private readonly folder: string
   private readonly options: LaunchOptions
 
