@@ -42,7 +42,9 @@ export class TorrentExecutor {
   /** A failed completion hook runs again after `resume` or a restart. */
   hook: 'running' | 'failed' | null = null
   check: Facts['check'] = 'untried'
-  /** The choice of the unfinished `verify`. A crash or a failure drops it: the user may then edit the files. */
+  /**
+   * The choice of the unfinished `verify`. A crash or a failure drops it: the user may then edit the files.
+   */
   onConflict: ConflictChoice | undefined
   mustStop = false
   isEnding = false

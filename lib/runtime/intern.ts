@@ -9,7 +9,9 @@ export function intern<T>(value: T): T {
   return valuesByJson.getOrInsert(JSON.stringify(value), value) as T
 }
 
-/** Returns a function that remembers recent results of the pure function `compute`. They must not be modified. */
+/**
+ * Returns a function that remembers recent results of the pure function `compute`. They must not be modified.
+ */
 export function memoize<T>(compute: (text: string) => T): typeof compute {
   const results = new Map<string, T>()
   return (text) => {
