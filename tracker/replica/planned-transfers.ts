@@ -104,7 +104,8 @@ export class LeadershipTransfers<T> {
     // Raft's quorum check marks every member as inactive until its next response arrives.
     const progress = replica.progress().map((p) => ({
       ...p,
-      recentActive: p.recentActive || nowMs < (peers.respondedAtMs.get(p.id) ?? -Infinity) + options.keepaliveMs / 2,
+      recentActive:
+        p.recentActive || nowMs < (peers.respondedAtMs.get(p.id) ?? -Infinity) + options.keepaliveMs / 2,
     }))
     const pick = (eligible: (id: number) => boolean): number =>
       pickNextLeader(
