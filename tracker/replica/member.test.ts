@@ -296,6 +296,19 @@ test('a requested transfer overrides the leadership preference until the members
   assert.equal(await changed, 'committed')
 })
 
+test("the choice of the next leader does not change at Raft's quorum check, but omits a silent member", async () => {
+  const c = await Cluster.of(THREE_MEMBER_IDS)
+  await waitForLeases(c)
+  const leader = c.leader!
+  const pick = () => leader.member.leadershipTransfers.pickNextLeaderId(leader.localNowMs)
+  const isMarkedInactive = () => leader.member.replica.progress().some((p) => p.id === 12 && !p.recentActive)
+  assert.ok(await c.runUntil(isMarkedInactive, 5000))
+  assert.equal(pick(), 12)
+  c.kill(12)
+  await c.runFor(4500)
+  assert.equal(pick(), 11)
+})
+
 test('a lost TimeoutNow is resent', async () => {
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)

@@ -4,7 +4,7 @@
 // outside.
 
 import type { ConfChange, ConfState, Entry, Status } from '@skep/raft'
-import { MSG_APP, MSG_HEARTBEAT, MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
+import { MSG_APP, MSG_HEARTBEAT, MSG_HEARTBEAT_RESP, MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import { unpackBatchNumber, unpackRejectionEpoch } from './batches/batches.ts'
 import { BatchForwarder } from './batches/forward.ts'
@@ -322,6 +322,7 @@ export class Member<T> {
       this.stopAsDuplicateOrStale(staleCopyErrorFromHeartbeat(frame.body, this.raftStatus))
     if (this.duplicateOrStaleReason !== '') return false
     if (type === MSG_APP && frame.body.length >= MAX_EMPTY_APPEND_BYTES) this.hasJustReceivedEntries = true
+    if (type === MSG_HEARTBEAT_RESP) this.peers.respondedAtMs.set(frame.from, nowMs)
     this.replica.step(frame.body, nowMs)
     if (type === MSG_HEARTBEAT && frame.term === this.raftStatus.term)
       this.diskStallHandler.respondToHeartbeat(frame.from, frame.term, nowMs)

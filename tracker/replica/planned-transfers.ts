@@ -100,13 +100,19 @@ export class LeadershipTransfers<T> {
    * that is not fit to lead is the last choice.
    */
   pickNextLeaderId(nowMs: number, wanted = (_id: number) => true): number {
-    const { options, replica, diskHealth, leaderPriorityOf } = this.member
+    const { options, replica, peers, diskHealth, leaderPriorityOf } = this.member
+    // Raft's quorum check marks every member as inactive until its next response arrives.
+    const progress = replica.progress().map((p) => ({
+      ...p,
+      recentActive:
+        p.recentActive || nowMs < (peers.respondedAtMs.get(p.id) ?? -Infinity) + options.keepaliveMs / 2,
+    }))
     const pick = (eligible: (id: number) => boolean): number =>
       pickNextLeader(
         options.memberId,
         replica.status.lastIndex,
         MAX_NEXT_LEADER_LAG_ENTRIES,
-        replica.progress(),
+        progress,
         (id) => eligible(id) && diskHealth.canWriteToDisk(id, nowMs),
         leaderPriorityOf,
       )
