@@ -352,9 +352,9 @@ export class TorrentStore implements MemoryConsumer {
     return this.retryOnDiskError(
       async () => {
         await this.doubts.verify(piece)
-        await this.fileSet.read(piece * this.pieceLengthBytes + begin, views)
-        // The read may have found a new ctime.
-        await this.doubts.verify(piece)
+        // The read may find a new ctime. Only bytes that are read after the hash check can be trusted.
+        do await this.fileSet.read(piece * this.pieceLengthBytes + begin, views)
+        while (await this.doubts.verify(piece))
       },
       async (error) =>
         error instanceof FileChangedError || !(await this.fileSet.fileGuard.isDownloadDirPresent()),

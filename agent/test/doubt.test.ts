@@ -87,6 +87,17 @@ describe('after a new ctime alone', CONCURRENT_TEST_OPTIONS, () => {
         await f.waitForState(torrent, hasConflict)
       })
 
+  test('an edit is not sent from an open file that a good copy has replaced', async (t) => {
+    const { f, torrent, path, streamPiece, edit } = await seedFilm(t)
+    const copy = `${f.forbiddenDir}/copy`
+    execFileSync('cp', ['-p', path, copy])
+    edit()
+    execFileSync('touch', ['-r', copy, path])
+    fs.renameSync(copy, path)
+    const at = EDITED_PIECE * PIECE_BYTES
+    assert.deepEqual(await streamPiece(EDITED_PIECE), torrent.data.subarray(at, at + 100))
+  })
+
   test('an open file with a new link is sent without a restart', async (t) => {
     const { f, torrent, path } = await seedFilm(t)
     await changeVisibly(path, () => fs.linkSync(path, `${path}.link`))

@@ -52,7 +52,7 @@ export class DoubtedFiles {
   private readonly files: DoubtedFileStats
   private readonly passedPieces: Uint8Array
   /** The checks that are running or have failed. */
-  private readonly checks = new Map<number, Promise<void>>()
+  private readonly checks = new Map<number, Promise<boolean>>()
   private readonly failedFiles = new Set<number>()
 
   constructor(options: Options, files: DoubtedFileStats, progress: ResumeData['doubtProgress']) {
@@ -76,10 +76,17 @@ export class DoubtedFiles {
     )
   }
 
-  /** Resolves if the piece may be read. Throws `FileChangedError` if it fails its hash check. */
-  async verify(piece: number): Promise<void> {
-    if (this.files.size > 0 && this.options.hasPiece(piece) && !hasBit(this.passedPieces, piece))
-      await this.checks.getOrInsertComputed(piece, () => this.check(piece))
+  /**
+   * Resolves if the piece may be read, with true if it had to be hashed. Throws `FileChangedError` if it
+   * fails its hash check.
+   */
+  async verify(piece: number): Promise<boolean> {
+    return (
+      this.files.size > 0 &&
+      this.options.hasPiece(piece) &&
+      !hasBit(this.passedPieces, piece) &&
+      (await this.checks.getOrInsertComputed(piece, () => this.check(piece)))
+    )
   }
 
   /** Adds the doubts to resume data. The next start hashes the files in which a piece has failed. */
@@ -112,7 +119,7 @@ export class DoubtedFiles {
     this.isHashing = false
   }
 
-  private async check(piece: number): Promise<void> {
+  private async check(piece: number): Promise<boolean> {
     const { fileSet, verifier, onPiecePassed } = this.options
     const { layout, fileGuard } = fileSet
     const doubted = layout.filesOverlappingPiece(piece).filter((file) => this.files.has(file))
@@ -130,10 +137,13 @@ export class DoubtedFiles {
     this.checks.delete(piece)
     for (const file of doubted) {
       onPiecePassed()
+      // The thread has hashed the file at the path, which may have replaced the open one.
+      void fileGuard.closeFileHandle(file)
       if (!this.files.has(file) || !layout.hasAllPiecesOfFile(file, this.passedPieces)) continue
       fileGuard.knownStats[file] = this.files.get(file)!.now
       this.files.delete(file)
     }
+    return doubted.length > 0
   }
 
   /** Changes with each further change to a doubted file, which makes the passed pieces doubtful again. */
