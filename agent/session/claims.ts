@@ -3,6 +3,7 @@
 // in both.
 
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
+import { PerDisk } from '../storage/fs/mount-points.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
 
 function fileLengthsOf({ fileManager }: TorrentHandle): number[] {
@@ -10,8 +11,8 @@ function fileLengthsOf({ fileManager }: TorrentHandle): number[] {
 }
 
 export class FileClaims {
-  /** Runs one removal at a time, so that removing a library needs little memory and few descriptors. */
-  readonly enqueueRemoval = limitConcurrency(1)
+  /** Each disk runs one removal at a time, so that removing a library needs little memory. */
+  readonly removals = new PerDisk(() => limitConcurrency(1))
   private readonly torrents: ReadonlyMap<string, TorrentHandle>
   /** For each file length, the latest claim. It resolves at its release. */
   private readonly latestClaims = new Map<number, Promise<void>>()

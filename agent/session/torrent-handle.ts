@@ -283,7 +283,9 @@ export class TorrentHandle {
       return deletion ?? null
     }
     void this.stopPermanently()
-    return this.executor.request(deleteData ? 'delete' : 'forget', () => claims.enqueueRemoval(remove))
+    return this.executor.request(deleteData ? 'delete' : 'forget', () =>
+      claims.removals.of(this.record.folder)(remove),
+    )
   }
 
   /**

@@ -306,6 +306,20 @@ test('torrents on an unresponsive disk do not block a restart for other disks', 
   for (const torrent of blocked) await f.assertComplete(torrent)
 })
 
+test('a removal on an unresponsive disk blocks no removal on another disk', NEEDS_MERGERFS, async (t) => {
+  const { server, mountPoint } = await mountStoppableDisk(t)
+  const f = await Fixture.createWithoutAgent(t)
+  await f.restartAgent({ shareDirs: [mountPoint] })
+  const [blocked, other] = [testTorrent('blocked', randomBytes(1000)), singleFileTorrent()]
+  await f.addAndDownload(blocked, { folder: mountPoint })
+  await f.addAndDownload(other)
+  for (const torrent of [blocked, other]) await f.runAndWaitForCheck('pause', torrent)
+  server.kill('SIGSTOP')
+  const removals = [blocked, other].map((torrent) => f.removeWithData(torrent))
+  await withTimeout('using the other disk', 60_000, removals[1]!).finally(() => server.kill('SIGCONT'))
+  for (const removal of removals) assert.equal((await removal)?.deleted, 1)
+})
+
 for (const kind of ['stopped', 'frozen'] as const)
   test(`downloads on a ${kind} disk block no other disk`, NEEDS_MERGERFS, async (t) => {
     let release = (): void => {}
