@@ -257,16 +257,17 @@ export class Session {
 
   /**
    * Only the metadata shows that a v1 link and a v2 link name one hybrid torrent. The torrent that has
-   * received it keeps its peers and replaces the other. The earlier `add` decides where the files go.
+   * received it keeps its peers and replaces the other. The earlier `add` decides where the files go, and
+   * whether they may overwrite what is there.
    */
   private async mergeHybrid(entry: TorrentHandle): Promise<void> {
     const [first, other] = this.findByInfoHashes(entry.contents!)
     if (first !== entry || other?.fileManager !== null) return
     const { record } = other
-    const { folder, finalFolder, givenFolders, category } = record
+    const { folder, finalFolder, givenFolders, category, overwrite } = record
     await Promise.all([
       record.addedAt <= entry.record.addedAt &&
-        entry.updateRecord({ folder, finalFolder, givenFolders, category }),
+        entry.updateRecord({ folder, finalFolder, givenFolders, category, overwrite }),
       this.mergeIntoExisting(entry, [other], { ...record, file: null }, record, {}),
     ])
   }

@@ -178,23 +178,41 @@ describe('rows', CONCURRENT_TEST_OPTIONS, () => {
 })
 
 describe('a hybrid torrent that is added by both of its links', CONCURRENT_TEST_OPTIONS, () => {
+  async function seedHybrid(t: TestContext) {
+    const [data, hashPool] = [randomBytes(100_000), new HashPool()]
+    const [seed, f] = [await Fixture.startWithFiles(t, { film: data }), await Fixture.startWithFiles(t)]
+    const created = await createTorrent({ path: seed.downloadPath('film'), version: 'hybrid', hashPool })
+    await hashPool.close()
+    assert.ok(created.ok)
+    const source = { kind: 'torrent', torrent: created.torrentFileBytes.toBase64() } as const
+    await seed.waitForState(await seed.client.request({ command: 'add', source }), 'seeding')
+    const { infoHashV1, infoHashV2 } = readTorrent(created.torrentFileBytes)
+    const sources = [`btih:${infoHashV1!.toHex()}`, `btmh:1220${infoHashV2!.toHex()}`].map(
+      (topic) => ({ kind: 'magnet', magnet: `magnet:?xt=urn:${topic}` }) as const,
+    )
+    return { f, data, sources, peers: [seed.addresses.peer] }
+  }
+
+  test("does not overwrite a file in the first link's directory for the second link", async (t) => {
+    const { f, data, sources, peers } = await seedHybrid(t)
+    const mine = randomBytes(data.length)
+    f.writeFiles({ 'first/film': mine })
+    await f.client.request({ command: 'add', source: sources[0]!, folder: 'first' })
+    const options = { folder: 'second', overwrite: true }
+    const added = await f.client.request({ command: 'add', source: sources[1]!, ...options })
+    await f.client.request({ command: 'add-peers', torrent: added.infoHash, peers })
+    await f.waitForState(added, 'seeding')
+    f.assertFileContent('first/film', mine)
+  })
+
   for (const linksWithPeer of [[0], [1], [0, 1]])
     test(`becomes one torrent when the metadata arrives for link ${linksWithPeer}`, async (t) => {
-      const [data, hashPool] = [randomBytes(100_000), new HashPool()]
-      const [seed, f] = [await Fixture.startWithFiles(t, { film: data }), await Fixture.startWithFiles(t)]
-      const created = await createTorrent({ path: seed.downloadPath('film'), version: 'hybrid', hashPool })
-      await hashPool.close()
-      assert.ok(created.ok)
-      const source = { kind: 'torrent', torrent: created.torrentFileBytes.toBase64() } as const
-      await seed.waitForState(await seed.client.request({ command: 'add', source }), 'seeding')
-      const { infoHashV1, infoHashV2 } = readTorrent(created.torrentFileBytes)
+      const { f, data, sources, peers } = await seedHybrid(t)
       const hashes: string[] = []
-      for (const [i, topic] of [`btih:${infoHashV1!.toHex()}`, `btmh:1220${infoHashV2!.toHex()}`].entries()) {
-        const source = { kind: 'magnet', magnet: `magnet:?xt=urn:${topic}` } as const
+      for (const [i, source] of sources.entries()) {
         const options = { labels: [`label${i}`], folder: `folder${i}` }
         hashes.push((await f.client.request({ command: 'add', source, ...options })).infoHash)
       }
-      const peers = [seed.addresses.peer]
       await Promise.all(
         linksWithPeer.map((i) => f.client.request({ command: 'add-peers', torrent: hashes[i]!, peers })),
       )
@@ -253,6 +271,16 @@ describe('downloads with one name that share the incomplete directory', CONCURRE
     const f = await addAll(t, [a, b], ['a', 'a'])
     for (const torrent of [b, a]) await f.fetchFromSeeder(torrent)
     assert.deepEqual(await f.assertComplete(a), ['Season 1/e1.mkv', 'Season 1/e2.mkv'])
+    assert.deepEqual(await f.assertComplete(b), ['Season 1 (2)/e1.mkv', 'Season 1 (2)/e2.mkv'])
+  })
+
+  test('stay numbered after a `move` to where the other needs the name', async (t) => {
+    const [a, b] = [season(), season()]
+    const f = await addAll(t, [], [])
+    await f.addAndCheck(a, { folder: 'a' })
+    await f.addAndCheck(b, { folder: 'b' })
+    await f.move(b, f.shareDir)
+    await f.fetchFromSeeder(b)
     assert.deepEqual(await f.assertComplete(b), ['Season 1 (2)/e1.mkv', 'Season 1 (2)/e2.mkv'])
   })
 

@@ -141,7 +141,7 @@ async function withoutNumbers(
   })
   const taken = new ReservedPaths()
   for (const other of disk.registry.ledgers)
-    if (other === ledger || other.destination === root) taken.addFiles(other)
+    if (other === ledger || other.root === root || other.destination === root) taken.addFiles(other)
   for (const [file, path] of restored.entries())
     if (path !== paths[file] && (taken.has(path) || (await exists(join(root, path))))) return paths
   return restored
