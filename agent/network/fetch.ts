@@ -106,7 +106,9 @@ export async function fetchWithLimits(url: string, limits: FetchLimits): Promise
   }
 }
 
-/** Returns `Retry-After` (RFC 9110, section 10.2.3) in seconds from now, or null if it is missing or invalid. */
+/**
+ * Returns `Retry-After` (RFC 9110, section 10.2.3) in seconds from now, or null if it is missing or invalid.
+ */
 export function parseRetryAfterSeconds({ headers }: IncomingMessage): number | null {
   const text = headers['retry-after'] ?? ''
   const seconds = /^\d{1,9}$/.test(text) ? Number(text) : (Date.parse(text) - Date.now()) / 1000

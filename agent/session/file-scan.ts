@@ -10,7 +10,10 @@ const FILES_PER_SCAN = 100
 
 type ScannedTorrent = {
   readonly record: { readonly folder: string }
-  /** Checks up to `limit` files, and returns their number. A smaller number means that the last one was reached. */
+  /**
+   * Checks up to `limit` files, and returns their number. A smaller number means that the last one was
+   * reached.
+   */
   scanFilesForChanges(limit: number): Promise<number>
 }
 

@@ -204,8 +204,8 @@ function hasResponded({ lastEndpoint }: TrackerStatus): boolean {
 }
 
 /**
- * Like `isOnlySeed`, but the counts of a tracker stay valid while it is announced to again or fails. A torrent
- * with skipped files, which trackers count as a leecher, qualifies if other leechers have no seeder.
+ * Like `isOnlySeed`, but the counts of a tracker stay valid while it is announced to again or fails. A
+ * torrent with skipped files, which trackers count as a leecher, qualifies if other leechers have no seeder.
  */
 function isOnlySeedAtLastResponse(entry: TorrentHandle): boolean {
   const self = Number(entry.runningTorrent?.torrent.hasAllPieces === false)

@@ -1,6 +1,7 @@
 // The functions of `node:fs/promises` for the disks that hold torrents. Node.js runs all such calls on a few
 // I/O threads, and a call to an unresponsive disk keeps its thread. So each disk gets only some of them, and
-// its further calls wait here. A waiting call never times out: a failed `stat` would look like a missing file.
+// its further calls wait here. A waiting call never times out: a failed `stat` would look like a missing
+// file.
 
 import fs from 'node:fs/promises'
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'

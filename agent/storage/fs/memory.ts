@@ -1,5 +1,5 @@
-// A fixed-size memory slab shared by the torrents on one disk, divided into 64 KiB chunks. It holds incoming blocks and
-// the read cache for uploads. Cached chunks are evicted to make space for incoming blocks.
+// A fixed-size memory slab shared by the torrents on one disk, divided into 64 KiB chunks. It holds incoming
+// blocks and the read cache for uploads. Cached chunks are evicted to make space for incoming blocks.
 
 /** A chunk holds four blocks. Pieces never share a chunk, so a piece's last chunk may be partly empty. */
 export const CHUNK_BYTES = 64 * 1024

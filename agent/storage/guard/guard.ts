@@ -451,7 +451,9 @@ export class FileGuard {
     return handle
   }
 
-  /** True if a file has kept its size and mtime. `stamp` is its known metadata from before `now` was taken. */
+  /**
+   * True if a file has kept its size and mtime. `stamp` is its known metadata from before `now` was taken.
+   */
   private mayRead(file: number, stamp: KnownStat, now: FileState): boolean {
     if (this.isBeingWritten(file) || this.knownStats[file] !== stamp) return true
     if (!this.hasExpectedFileStat(file, now, hasSameSizeAndMtime)) return false

@@ -1,6 +1,7 @@
 // Disk resources shared by all torrents in a process: memory for blocks, open file handles and hashing
-// threads. Each disk has its own, because an unresponsive disk never returns them. Unused memory costs nothing,
-// and the downloads on all disks share one budget. Per-torrent state is in `TorrentStore` (storage/store.ts).
+// threads. Each disk has its own, because an unresponsive disk never returns them. Unused memory costs
+// nothing, and the downloads on all disks share one budget. Per-torrent state is in `TorrentStore`
+// (storage/store.ts).
 
 import { FileHandleCache } from '../fs/handles.ts'
 import { CHUNK_BYTES, MemorySlab } from '../fs/memory.ts'

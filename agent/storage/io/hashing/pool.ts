@@ -1,6 +1,6 @@
 // A pool of worker threads that hash files or run batches of file operations, up to one per core for
-// each disk. Threads start on demand and exit when idle. Jobs can complete out of order. The queue is unbounded, so callers must
-// limit their jobs in flight.
+// each disk. Threads start on demand and exit when idle. Jobs can complete out of order. The queue is
+// unbounded, so callers must limit their jobs in flight.
 
 import { once } from 'node:events'
 import { availableParallelism } from 'node:os'
@@ -38,8 +38,8 @@ export class HashPool {
   private isClosed = false
 
   /**
-   * Runs a job for files on the disk of `folder`. They must stay open until the promise settles. Rejects if the
-   * pool is closed.
+   * Runs a job for files on the disk of `folder`. They must stay open until the promise settles. Rejects if
+   * the pool is closed.
    */
   hash(job: HashJob, folder = ''): Promise<Uint8Array> {
     return this.run(job, runHashJob, folder)
