@@ -9,7 +9,7 @@ export function intern<T>(value: T): T {
   return valuesByJson.getOrInsert(JSON.stringify(value), value) as T
 }
 
-/** Returns a function that remembers recent results of the pure function `compute`. They must not be modified. */
+/** Returns `compute`, a pure function, with a cache of recent results. They must not be modified. */
 export function memoize<T>(compute: (text: string) => T): typeof compute {
   const results = new Map<string, T>()
   return (text) => {

@@ -437,7 +437,7 @@ export class FileGuard {
     )
   }
 
-  /** True if a file has kept its size and mtime. `stamp` is its known metadata from before `now` was taken. */
+  /** True if a file has kept its size and mtime. `stamp` is its known metadata from before `now`. */
   mayRead(file: number, stamp: KnownStat, now: FileState): boolean {
     if (this.isBeingWritten(file) || this.knownStats[file] !== stamp) return true
     return this.hasExpectedFileStat(file, now, this.isReadable)

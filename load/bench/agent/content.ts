@@ -49,7 +49,7 @@ export function makeContent(
 /** A torrent, and the paths of its files below the content directory. */
 export type LibraryEntry = { readonly torrentFilePath: string; readonly paths: readonly string[] }
 
-/** Writes files with the given lengths into the directory `contentDir/name`, and a private torrent of them. */
+/** Writes files with the given lengths into `contentDir/name`, and a private torrent of them. */
 export function makePrivateTorrent(
   contentDir: string,
   name: string,

@@ -1,5 +1,5 @@
 // The job that a hashing thread runs: it reads a run of bytes and returns one hash per piece. The thread
-// opens one file at a time, and reports its metadata, so that the caller can tell whether it was the right one.
+// opens one file at a time, and reports its metadata, so that the caller can check its identity.
 
 import { createHash, type Hash } from 'node:crypto'
 import { closeSync, constants, fstatSync, openSync, readSync } from 'node:fs'
@@ -52,8 +52,8 @@ const batchBuffer = Buffer.allocUnsafeSlow(MAX_BATCH_BYTES)
 let cachedZeroPieceHash = { lengthBytes: -1, hash: zeroBuffer }
 
 /**
- * Returns the concatenated piece hashes, and the packed metadata of each range's file. A hash is all zeros if a
- * file was unreadable or too short.
+ * Returns the concatenated piece hashes, and the packed metadata of each range's file. A hash is all zeros if
+ * a file was unreadable or too short.
  */
 export function runHashJob({ inputRanges, pieceLengthBytes, kind }: HashJob) {
   const lengthBytes = inputRanges.reduce((sum, part) => sum + part.lengthBytes, 0)
