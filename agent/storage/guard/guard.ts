@@ -451,9 +451,7 @@ export class FileGuard {
     return handle
   }
 
-  /**
-   * True if a file has kept its size and mtime. `stamp` is its known metadata from before `now` was taken.
-   */
+  /** True if a file has kept its size and mtime. `stamp` is its known metadata from before `now`. */
   mayRead(file: number, stamp: KnownStat, now: FileState): boolean {
     if (this.isBeingWritten(file) || this.knownStats[file] !== stamp) return true
     if (!this.hasExpectedFileStat(file, now, hasSameSizeAndMtime)) return false

@@ -1,6 +1,5 @@
 // The job that a hashing thread runs: it reads a run of bytes and returns one hash per piece. The thread
-// opens one file at a time, and reports its metadata, so that the caller can tell whether it was the right
-// one.
+// opens one file at a time, and reports its metadata, so that the caller can check its identity.
 
 import { createHash, type Hash } from 'node:crypto'
 import { closeSync, constants, fstatSync, openSync, readSync } from 'node:fs'
