@@ -56,6 +56,11 @@ const commonFields = {
   agentId: v.optional(textSchema),
 }
 
+/** Returns the schema of the command `name`, which has these fields besides the common ones. */
+function commandSchema<const N extends string, const F extends v.ObjectEntries>(name: N, fields: F) {
+  return v.strictObject({ ...commonFields, command: v.literal(name), ...fields })
+}
+
 /** The parts of a torrent's details. They are requested individually because some are large. */
 const detailsPartSchema = v.picklist(['files', 'peers', 'pieces', 'trackers', 'log', 'info'])
 export type DetailsPart = v.InferOutput<typeof detailsPartSchema>
@@ -89,9 +94,7 @@ export const Command = v.variant('command', [
    * `category`, or else `Settings.downloadDir`. An unknown category is created. Adding an existing torrent
    * succeeds with `known` set. Result: `AddResult`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('add'),
+  commandSchema('add', {
     source: torrentSourceSchema,
     start: v.optional(v.picklist(['now', 'metadata', 'paused', 'forced']), 'now'),
     folder: v.optional(textSchema),
@@ -113,53 +116,41 @@ export const Command = v.variant('command', [
    * Adds a torrent that another client has saved, and takes ownership of its files. `dryRun` changes nothing.
    * Result: `ImportResult`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('import'),
+  commandSchema('import', {
     torrent: importedTorrentSchema,
     dryRun: v.optional(v.boolean(), false),
   }),
-  v.strictObject({ ...commonFields, command: v.literal('pause'), torrents: infoHashListSchema }),
+  commandSchema('pause', { torrents: infoHashListSchema }),
   /**
    * With `force`, the torrents ignore the queue and their seeding goals until the next `pause` or `resume`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('resume'),
+  commandSchema('resume', {
     torrents: infoHashListSchema,
     force: v.optional(v.boolean()),
   }),
   /** Changes the position of torrents in the queue. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('queue'),
+  commandSchema('queue', {
     torrents: infoHashListSchema,
     to: v.picklist(['top', 'up', 'down', 'bottom']),
   }),
   /** Replaces the torrents' own seeding goal. With `{}`, the global goal applies again. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('set-goal'),
+  commandSchema('set-goal', {
     torrents: infoHashListSchema,
     goal: goalOverridesSchema,
   }),
   /** Creates a category or changes its folder. It moves no files. `AgentRow.categories` lists all. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('save-category'),
+  commandSchema('save-category', {
     name: categoryNameSchema,
     folder: v.nullable(textSchema),
   }),
   /** Removes a category. Its torrents and their files stay. */
-  v.strictObject({ ...commonFields, command: v.literal('remove-category'), name: categoryNameSchema }),
+  commandSchema('remove-category', { name: categoryNameSchema }),
   /**
    * Puts torrents in a category, which is created if it is unknown. Null means no category. With `move`,
    * their files move to the category's folder. `autoManaged` is qBittorrent's automatic torrent management:
    * it implies `move`, and a category without a folder then has one with its name. Result: `KeptFiles`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('set-category'),
+  commandSchema('set-category', {
     torrents: infoHashListSchema,
     category: v.nullable(categoryNameSchema),
     move: v.optional(v.boolean()),
@@ -169,20 +160,16 @@ export const Command = v.variant('command', [
    * Edits a torrent's trackers, or only lists them. `remove` and `from` are whole URLs from an earlier
    * result. Result: `TrackerList`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('trackers'),
+  commandSchema('trackers', {
     torrent: infoHashSchema,
     add: v.optional(v.pipe(v.array(trackerUrlSchema), v.maxLength(100))),
     remove: v.optional(v.pipe(v.array(textSchema), v.maxLength(500))),
     replace: v.optional(v.strictObject({ from: textSchema, to: trackerUrlSchema })),
   }),
   /** Announces now. Torrents that are not running are left out. Result: `AffectedTorrents`. */
-  v.strictObject({ ...commonFields, command: v.literal('reannounce'), torrents: infoHashListSchema }),
+  commandSchema('reannounce', { torrents: infoHashListSchema }),
   /** Replaces a passkey in the tracker and web seed URLs of all torrents. Result: `PasskeyReplaced`. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('replace-passkey'),
+  commandSchema('replace-passkey', {
     from: passkeySchema,
     to: passkeySchema,
   }),
@@ -190,16 +177,12 @@ export const Command = v.variant('command', [
    * `data` also deletes the files that the agent created. With `adopted`, it also deletes the files
    * that pass their hashes, unless they are published. Result: `Removed`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('remove'),
+  commandSchema('remove', {
     torrents: infoHashListSchema,
     data: v.optional(v.boolean(), false),
     adopted: v.optional(v.boolean(), false),
   }),
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('label'),
+  commandSchema('label', {
     torrents: infoHashListSchema,
     add: v.optional(labelListSchema, []),
     remove: v.optional(labelListSchema, []),
@@ -208,9 +191,7 @@ export const Command = v.variant('command', [
    * Rechecks the data on disk. The state is `checking` meanwhile. For a torrent with `hasConflict`,
    * `overwrite` repairs the files in place, and `keepBoth`, which has precedence, continues on copies.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('verify'),
+  commandSchema('verify', {
     torrents: infoHashListSchema,
     overwrite: overwriteSchema,
     keepBoth: v.optional(v.boolean(), false),
@@ -218,17 +199,13 @@ export const Command = v.variant('command', [
   /**
    * Sets rate limits for the agent, for torrents, or for one of their peers. An omitted limit is unchanged.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('limit'),
+  commandSchema('limit', {
     torrents: v.optional(infoHashListSchema),
     peer: v.optional(peerEndpointSchema),
     down: v.optional(rateLimitSchema),
     up: v.optional(rateLimitSchema),
   }),
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('prioritize'),
+  commandSchema('prioritize', {
     torrent: infoHashSchema,
     /** File priorities by file index. */
     files: v.optional(
@@ -261,9 +238,7 @@ export const Command = v.variant('command', [
    * HTTP(S) URL, the agent first downloads it to its download folder. Sends `progress` messages while
    * downloading and hashing. Result: `PublishResult`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('publish'),
+  commandSchema('publish', {
     path: textSchema,
     name: v.optional(textSchema),
     version: v.optional(torrentVersionSchema, 'v1'),
@@ -279,9 +254,7 @@ export const Command = v.variant('command', [
     passkeys: includePasskeysSchema,
   }),
   /** Result: `ExportResult`. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('export'),
+  commandSchema('export', {
     torrent: infoHashSchema,
     passkeys: includePasskeysSchema,
   }),
@@ -289,9 +262,7 @@ export const Command = v.variant('command', [
    * Moves a torrent's files to another folder on the agent's machine. Replies once they are moved. Result:
    * `KeptFiles`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('move'),
+  commandSchema('move', {
     torrent: infoHashSchema,
     folder: textSchema,
   }),
@@ -300,94 +271,76 @@ export const Command = v.variant('command', [
    * directory, unless `directory` has the components of another one below the torrent's folder. Result:
    * `KeptFiles`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('rename'),
+  commandSchema('rename', {
     torrent: infoHashSchema,
     file: nonNegativeIntegerSchema,
     name: textSchema,
     directory: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
   }),
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('add-peers'),
+  commandSchema('add-peers', {
     torrent: infoHashSchema,
     peers: v.pipe(v.array(peerEndpointSchema), v.minLength(1), v.maxLength(100)),
   }),
   /** Moves the peer listen port (TCP and UDP) until the agent restarts, and announces the new port. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('set-listen-port'),
+  commandSchema('set-listen-port', {
     port: portSchema,
   }),
   /** Changes the given settings. Result: the complete `Settings`. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('settings'),
+  commandSchema('settings', {
     ...v.partial(v.strictObject(settingsFields)).entries,
   }),
   /** Result: `Statistics`. */
-  v.strictObject({ ...commonFields, command: v.literal('statistics') }),
+  commandSchema('statistics', {}),
   /** Result: `ListResult`. */
-  v.strictObject({ ...commonFields, command: v.literal('list') }),
+  commandSchema('list', {}),
   /** Result: `Details`, with all rows. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('show'),
+  commandSchema('show', {
     torrent: infoHashSchema,
     parts: detailsPartsSchema,
   }),
   /** Subscribes to a `State` followed by `Patch` messages. Sending it again yields a new `State`. */
-  v.strictObject({ ...commonFields, command: v.literal('subscribe'), dataSaver: dataSaverSchema }),
-  v.strictObject({ ...commonFields, command: v.literal('unsubscribe') }),
+  commandSchema('subscribe', { dataSaver: dataSaverSchema }),
+  commandSchema('unsubscribe', {}),
   /** Subscribes to one torrent's `Details`, replacing the previous watch. Null stops watching. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('watch'),
+  commandSchema('watch', {
     torrent: v.nullable(infoHashSchema),
     parts: v.optional(detailsPartsSchema),
     dataSaver: dataSaverSchema,
   }),
   /** Returns a URL for streaming a file, even while it downloads. Result: `Media`. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('media'),
+  commandSchema('media', {
     torrent: infoHashSchema,
     file: nonNegativeIntegerSchema,
   }),
   /** Issues a pairing code for a new device. Result: `PairingOffer`. */
-  v.strictObject({ ...commonFields, command: v.literal('pair') }),
+  commandSchema('pair', {}),
   /** Result: `Devices`. */
-  v.strictObject({ ...commonFields, command: v.literal('devices') }),
+  commandSchema('devices', {}),
   /**
    * Revokes a device and the devices paired through it, and closes their connections. Result: `RevokeResult`.
    */
-  v.strictObject({ ...commonFields, command: v.literal('revoke'), device: textSchema }),
+  commandSchema('revoke', { device: textSchema }),
   /** Returns the key with which browsers subscribe to the agent's notifications. Result: `PushKey`. */
-  v.strictObject({ ...commonFields, command: v.literal('push-key') }),
+  commandSchema('push-key', {}),
   /** Subscribes a browser to notifications (lib/wire/agent/notification.ts), until its device is revoked. */
-  v.strictObject({ ...commonFields, command: v.literal('push'), subscription: pushSubscriptionSchema }),
-  v.strictObject({ ...commonFields, command: v.literal('push-end'), endpoint: textSchema }),
+  commandSchema('push', { subscription: pushSubscriptionSchema }),
+  commandSchema('push-end', { endpoint: textSchema }),
   /** Sends a test notification. Replies once the push service has accepted it. */
-  v.strictObject({ ...commonFields, command: v.literal('push-test'), endpoint: textSchema }),
+  commandSchema('push-test', { endpoint: textSchema }),
   /**
    * Lists a folder that `publish`, `move` and `add` may use. Without `path`, lists the allowed roots. Result:
    * `Folder`.
    */
-  v.strictObject({ ...commonFields, command: v.literal('browse'), path: v.optional(textSchema) }),
+  commandSchema('browse', { path: v.optional(textSchema) }),
   /** Lists the datasets. `peers` replaces the addresses of the cluster's agents. Result: `DatasetList`. */
-  v.strictObject({ ...commonFields, command: v.literal('datasets'), peers: v.optional(clusterPeersSchema) }),
+  commandSchema('datasets', { peers: v.optional(clusterPeersSchema) }),
   /** Sets the desired state of a dataset, which the agent then reaches in the background. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('dataset-set'),
+  commandSchema('dataset-set', {
     ...datasetSpecFields,
     ...datasetPayloadFields,
   }),
   /** Starts to remove a dataset. With `retainFiles`, its complete versions stay on disk. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('dataset-remove'),
+  commandSchema('dataset-remove', {
     name: datasetNameSchema,
     retainFiles: v.boolean(),
   }),
