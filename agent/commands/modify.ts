@@ -6,7 +6,8 @@ import { UsageError } from '@skep/runtime/command.ts'
 import { OK } from '@skep/runtime/exit-codes.ts'
 import { parseArgument, parseChoice, wholeNumberBetween } from '@skep/runtime/options/arguments.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
-import type { FilePriority, KeptFile, KeptFiles, PeerPriority, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { KeptFile, KeptFiles, PeerPriority, TorrentRow } from '@skep/wire/agent/control.ts'
+import { filePrioritySchema } from '@skep/wire/agent/control-fields.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import { selectFiles } from './selectors.ts'
 import {
@@ -231,7 +232,6 @@ async function runRenameCommand(context: CommandContext, arg = '', fileArg = '',
   printUndeletedFiles(context, result)
 }
 
-const FILE_PRIORITIES: readonly FilePriority[] = ['skip', 'low', 'normal', 'high']
 const PEER_PRIORITIES: readonly PeerPriority[] = ['pin', 'boost', 'normal', 'ban']
 const PEER_ENDPOINT_PATTERN = /^(\[[0-9a-f:.]+\]|\d+\.\d+\.\d+\.\d+):\d{1,5}$/i
 
@@ -252,7 +252,7 @@ async function runPrioritizeCommand(
   const files = fileAssignments.flatMap(({ target, priority }) =>
     selectFiles(target, rows).map(({ file }) => ({
       file,
-      priority: parseChoice('priority', priority, FILE_PRIORITIES)!,
+      priority: parseChoice('priority', priority, filePrioritySchema.options)!,
     })),
   )
   const peers = read

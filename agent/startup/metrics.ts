@@ -2,22 +2,11 @@
 // from torrents or peers.
 
 import { type Metric, PROCESS_METRICS } from '@skep/runtime/prometheus.ts'
-import type { TorrentState } from '@skep/wire/agent/control.ts'
+import { TORRENT_STATES } from '@skep/wire/agent/control.ts'
 import { REACHABILITY_STATES } from '@skep/wire/agent/reachability.ts'
 import type { Datasets } from '../datasets/datasets.ts'
 import type { CommandHandler } from '../handlers/handlers.ts'
 import type { SessionContext } from '../session/context.ts'
-
-const TORRENT_STATES: readonly TorrentState[] = [
-  'metadata',
-  'checking',
-  'downloading',
-  'seeding',
-  'paused',
-  'failed',
-  'queued',
-  'stalled',
-]
 
 export type MetricSources = SessionContext & {
   readonly agent: CommandHandler

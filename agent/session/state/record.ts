@@ -3,7 +3,11 @@
 
 import { intern } from '@skep/runtime/intern.ts'
 import { contentLayoutSchema } from '@skep/wire/agent/control.ts'
-import { goalOverridesSchema } from '@skep/wire/agent/control-fields.ts'
+import {
+  filePrioritySchema,
+  goalOverridesSchema,
+  peerPrioritySchema,
+} from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import * as v from 'valibot'
 import type { ContentsOutline } from '../../storage/guard/ledger.ts'
@@ -35,7 +39,7 @@ export type PublishDirOrigin = v.InferOutput<typeof PublishDirOrigin>
  * connection.
  */
 const PeerSettings = v.object({
-  priority: v.picklist(['ban', 'normal', 'boost', 'pin']),
+  priority: peerPrioritySchema,
   /** The port from the user's most recent command for this peer. */
   port: v.number(),
   /** Rate limits in bytes per second. Null means that the peer has no limit of its own. */
@@ -85,7 +89,7 @@ const TorrentRecord = v.object({
   /** The downloaded bytes that have passed their hashes. Trackers are told how much this has grown. */
   verifiedBytes: counter,
   /** File priorities by index in the torrent. Files without an entry are `normal`. */
-  files: dictionary(v.picklist(['skip', 'low', 'normal', 'high'])),
+  files: dictionary(filePrioritySchema),
   /** The most recently connected peers, which are tried first at the next start. */
   recentPeers: list(v.object({ address: v.string(), port: v.number() })),
   /** Per-peer settings by address. */

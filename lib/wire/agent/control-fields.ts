@@ -1,6 +1,7 @@
 // Schemas for the fields of control commands (control.ts), with their validation messages.
 
 import * as v from 'valibot'
+import { integer } from '../json.ts'
 import { parseIPv4, parseIPv6 } from '../net/ip.ts'
 
 /** Maximum number of torrents per command. */
@@ -58,7 +59,7 @@ const labelSchema = v.pipe(
   ),
 )
 export const MAX_LABELS_PER_TORRENT = 20
-export const labelListSchema = v.pipe(v.array(labelSchema), v.maxLength(MAX_LABELS_PER_TORRENT))
+export const labelListSchema = listSchema(labelSchema, MAX_LABELS_PER_TORRENT)
 export const categoryNameSchema = v.pipe(
   v.string(),
   v.regex(
@@ -78,7 +79,7 @@ export const passkeySchema = v.pipe(
   v.string(),
   v.regex(/^[\w-]{8,128}$/, 'a passkey must have 8 to 128 letters, digits, hyphens or underscores'),
 )
-export const portSchema = v.pipe(v.number(), v.integer(), v.minValue(1), v.maxValue(65_535))
+export const portSchema = integer(1, 65_535)
 /** The JSON form of a browser's `PushSubscription`: the endpoint and base64url keys (RFC 8291). */
 export const pushSubscriptionSchema = v.object({
   endpoint: v.pipe(v.string(), v.maxLength(2048), v.url(), v.startsWith('https://')),
@@ -89,6 +90,13 @@ export const pushSubscriptionSchema = v.object({
 })
 export type PushSubscriptionJson = v.InferOutput<typeof pushSubscriptionSchema>
 export const torrentVersionSchema = v.picklist(['v1', 'v2', 'hybrid'])
+
+/** `skip` means that the file is not downloaded. */
+export const filePrioritySchema = v.picklist(['skip', 'low', 'normal', 'high'])
+/** `pin`: always connected and unchoked. `boost`: unchoked before others. `ban`: never connected. */
+export const peerPrioritySchema = v.picklist(['ban', 'normal', 'boost', 'pin'])
+/** A boolean that is false if it is omitted. */
+export const flagSchema = v.optional(v.boolean(), false)
 
 /**
  * Padded base64 (RFC 4648, section 4). `v.base64()` repeats a regex group, which overflows the stack on a few
@@ -111,14 +119,10 @@ export const torrentSourceSchema = v.variant('kind', [
 
 /** When the alternative limits apply: minutes of the day in local time, and weekdays (0 is Sunday). */
 const scheduleSchema = v.strictObject({
-  fromMinute: v.pipe(v.number(), v.integer(), v.minValue(0), v.maxValue(1439)),
+  fromMinute: integer(0, 1439),
   /** The end. A value below `fromMinute` is on the next day. */
-  toMinute: v.pipe(v.number(), v.integer(), v.minValue(0), v.maxValue(1439)),
-  days: v.pipe(
-    v.array(v.pipe(v.number(), v.integer(), v.minValue(0), v.maxValue(6))),
-    v.minLength(1),
-    v.maxLength(7),
-  ),
+  toMinute: integer(0, 1439),
+  days: v.pipe(v.array(integer(0, 6)), v.minLength(1), v.maxLength(7)),
 })
 
 /** When seeding ends. The goal is reached as soon as one of its limits is. Null turns a limit off. */
@@ -154,7 +158,7 @@ export const settingsFields = {
     maxDownloads: v.nullable(nonNegativeIntegerSchema),
     maxSeeds: v.nullable(nonNegativeIntegerSchema),
     /** A torrent that has transferred no data for this long does not count against a limit. */
-    stalledAfterSeconds: v.pipe(v.number(), v.integer(), v.minValue(1), v.maxValue(86_400)),
+    stalledAfterSeconds: integer(1, 86_400),
   }),
   listenPort: portSchema,
   /** The default directory of new torrents. It must be an allowed directory or inside one (see `browse`). */
@@ -164,4 +168,9 @@ export const settingsFields = {
   dht: v.picklist(['off', 'on', 'fallback']),
   /** The encryption policy for new peer connections. */
   encryption: v.picklist(['allow', 'prefer', 'require']),
+}
+
+/** Returns the schema of an array with at most `maxLength` items. */
+export function listSchema<S extends v.GenericSchema>(item: S, maxLength: number) {
+  return v.pipe(v.array(item), v.maxLength(maxLength))
 }

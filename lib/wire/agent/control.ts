@@ -8,15 +8,19 @@
 import * as v from 'valibot'
 import {
   categoryNameSchema,
+  filePrioritySchema,
+  flagSchema,
   type GoalOverrides,
   goalOverridesSchema,
   infoHashListSchema,
   infoHashSchema,
   labelListSchema,
+  listSchema,
   MAX_FILES_PER_COMMAND,
   nonNegativeIntegerSchema,
   passkeySchema,
   peerEndpointSchema,
+  peerPrioritySchema,
   portSchema,
   pushSubscriptionSchema,
   rateLimitSchema,
@@ -42,15 +46,22 @@ import type { Reachability } from './reachability.ts'
  * `queued`: the torrent waits for a slot of `Settings.queue`. `stalled`: a download runs but has received no
  * data for `stalledAfterSeconds`, so it holds no slot. `checking` includes moving files.
  */
-export type TorrentState =
-  'metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed' | 'queued' | 'stalled'
-/** `skip` means that the file is not downloaded. */
-export type FilePriority = 'skip' | 'low' | 'normal' | 'high'
-/** `pin`: always connected and unchoked. `boost`: unchoked before others. `ban`: never connected. */
-export type PeerPriority = 'ban' | 'normal' | 'boost' | 'pin'
+export const TORRENT_STATES = [
+  'metadata',
+  'checking',
+  'downloading',
+  'seeding',
+  'paused',
+  'failed',
+  'queued',
+  'stalled',
+] as const
+export type TorrentState = (typeof TORRENT_STATES)[number]
+export type FilePriority = v.InferOutput<typeof filePrioritySchema>
+export type PeerPriority = v.InferOutput<typeof peerPrioritySchema>
 
 const commonFields = {
-  id: v.pipe(v.number(), v.safeInteger(), v.minValue(0)),
+  id: nonNegativeIntegerSchema,
   key: v.optional(v.pipe(v.string(), v.minLength(8), v.maxLength(64))),
   /** The `agentId` of the `welcome` message. Any other agent rejects the command. */
   agentId: v.optional(textSchema),
@@ -67,10 +78,10 @@ export type DetailsPart = v.InferOutput<typeof detailsPartSchema>
 const detailsPartsSchema = v.pipe(v.array(detailsPartSchema), v.minLength(1), v.maxLength(6))
 
 /** Data saver mode: updates every five seconds, and no piece map unless it is requested. */
-const dataSaverSchema = v.optional(v.boolean(), false)
+const dataSaverSchema = flagSchema
 
 /** Include the tracker URLs, web seeds and comments that can contain a passkey. */
-const includePasskeysSchema = v.optional(v.boolean(), false)
+const includePasskeysSchema = flagSchema
 
 /**
  * Where a torrent's files go below its folder. `subfolder` gives a single file a directory with its name,
@@ -80,7 +91,7 @@ export const contentLayoutSchema = v.picklist(['original', 'subfolder', 'no-subf
 export type ContentLayout = v.InferOutput<typeof contentLayoutSchema>
 
 /** Lets the agent overwrite existing files that differ from the torrent, instead of using another name. */
-const overwriteSchema = v.optional(v.boolean(), false)
+const overwriteSchema = flagSchema
 
 /**
  * A command. `id` is chosen by the client and echoed in the reply. `key` is a random idempotency key: a
@@ -98,8 +109,8 @@ export const Command = v.variant('command', [
     source: torrentSourceSchema,
     start: v.optional(v.picklist(['now', 'metadata', 'paused', 'forced']), 'now'),
     folder: v.optional(textSchema),
-    trackers: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
-    sequential: v.optional(v.boolean(), false),
+    trackers: v.optional(listSchema(textSchema, 100)),
+    sequential: flagSchema,
     labels: v.optional(labelListSchema, []),
     category: v.optional(categoryNameSchema),
     /** As in `set-category`. It changes the default of `folder`. */
@@ -118,7 +129,7 @@ export const Command = v.variant('command', [
    */
   commandSchema('import', {
     torrent: importedTorrentSchema,
-    dryRun: v.optional(v.boolean(), false),
+    dryRun: flagSchema,
   }),
   commandSchema('pause', { torrents: infoHashListSchema }),
   /**
@@ -162,8 +173,8 @@ export const Command = v.variant('command', [
    */
   commandSchema('trackers', {
     torrent: infoHashSchema,
-    add: v.optional(v.pipe(v.array(trackerUrlSchema), v.maxLength(100))),
-    remove: v.optional(v.pipe(v.array(textSchema), v.maxLength(500))),
+    add: v.optional(listSchema(trackerUrlSchema, 100)),
+    remove: v.optional(listSchema(textSchema, 500)),
     replace: v.optional(v.strictObject({ from: textSchema, to: trackerUrlSchema })),
   }),
   /** Announces now. Torrents that are not running are left out. Result: `AffectedTorrents`. */
@@ -179,8 +190,8 @@ export const Command = v.variant('command', [
    */
   commandSchema('remove', {
     torrents: infoHashListSchema,
-    data: v.optional(v.boolean(), false),
-    adopted: v.optional(v.boolean(), false),
+    data: flagSchema,
+    adopted: flagSchema,
   }),
   commandSchema('label', {
     torrents: infoHashListSchema,
@@ -194,7 +205,7 @@ export const Command = v.variant('command', [
   commandSchema('verify', {
     torrents: infoHashListSchema,
     overwrite: overwriteSchema,
-    keepBoth: v.optional(v.boolean(), false),
+    keepBoth: flagSchema,
   }),
   /**
    * Sets rate limits for the agent, for torrents, or for one of their peers. An omitted limit is unchanged.
@@ -209,25 +220,21 @@ export const Command = v.variant('command', [
     torrent: infoHashSchema,
     /** File priorities by file index. */
     files: v.optional(
-      v.pipe(
-        v.array(
-          v.strictObject({
-            file: nonNegativeIntegerSchema,
-            priority: v.picklist(['skip', 'low', 'normal', 'high']),
-          }),
-        ),
-        v.maxLength(MAX_FILES_PER_COMMAND),
+      listSchema(
+        v.strictObject({
+          file: nonNegativeIntegerSchema,
+          priority: filePrioritySchema,
+        }),
+        MAX_FILES_PER_COMMAND,
       ),
     ),
     peers: v.optional(
-      v.pipe(
-        v.array(
-          v.strictObject({
-            peer: peerEndpointSchema,
-            priority: v.picklist(['ban', 'normal', 'boost', 'pin']),
-          }),
-        ),
-        v.maxLength(1000),
+      listSchema(
+        v.strictObject({
+          peer: peerEndpointSchema,
+          priority: peerPrioritySchema,
+        }),
+        1000,
       ),
     ),
     /** Downloads pieces in order, for streaming. */
@@ -242,10 +249,10 @@ export const Command = v.variant('command', [
     path: textSchema,
     name: v.optional(textSchema),
     version: v.optional(torrentVersionSchema, 'v1'),
-    private: v.optional(v.boolean(), false),
+    private: flagSchema,
     comment: v.optional(textSchema),
     /** Replaces the agent's default trackers. */
-    trackers: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
+    trackers: v.optional(listSchema(textSchema, 100)),
     pieceLengthBytes: v.optional(nonNegativeIntegerSchema),
     /** If `path` is an HTTP(S) URL: the expected digest of the file. */
     sha256: v.optional(sha256Schema),
@@ -275,7 +282,7 @@ export const Command = v.variant('command', [
     torrent: infoHashSchema,
     file: nonNegativeIntegerSchema,
     name: textSchema,
-    directory: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
+    directory: v.optional(listSchema(textSchema, 100)),
   }),
   commandSchema('add-peers', {
     torrent: infoHashSchema,

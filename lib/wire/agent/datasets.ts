@@ -3,7 +3,8 @@
 // (docs/decisions/0041-datasets.md).
 
 import * as v from 'valibot'
-import { base64Schema, infoHashSchema, sha256Schema, textSchema } from './control-fields.ts'
+import { integer } from '../json.ts'
+import { base64Schema, infoHashSchema, listSchema, sha256Schema, textSchema } from './control-fields.ts'
 import { originOptionsSchema, repositorySchema } from './origin.ts'
 
 /** A longer list would not fit into a resource. A repository can have more files. */
@@ -73,7 +74,7 @@ export type DatasetSource = v.InferOutput<typeof datasetSourceSchema>
 export type HttpSource = Extract<DatasetSource, { kind: 'urls' | 'repository' }>
 
 /** The addresses of the cluster's agents. Datasets are exchanged with no other peer. */
-export const clusterPeersSchema = v.pipe(v.array(v.pipe(v.string(), v.ip())), v.maxLength(MAX_CLUSTER_PEERS))
+export const clusterPeersSchema = listSchema(v.pipe(v.string(), v.ip()), MAX_CLUSTER_PEERS)
 
 /** The desired state of one dataset on one agent. */
 export const datasetSpecFields = {
@@ -81,7 +82,7 @@ export const datasetSpecFields = {
   /** The version to download and make current, or null if none has been published yet. */
   infoHash: v.nullable(infoHashSchema),
   /** Number of complete versions to keep, including the current one. */
-  keepVersions: v.pipe(v.number(), v.integer(), v.minValue(1), v.maxValue(MAX_KEPT_VERSIONS)),
+  keepVersions: integer(1, MAX_KEPT_VERSIONS),
   /** Whether the files should outlive the dataset. It is stored for the case that the resource is gone. */
   retainFiles: v.boolean(),
   /** Identifies the fetch from the origin that this agent runs. Null cancels a running fetch. */

@@ -3,8 +3,11 @@
 import * as v from 'valibot'
 import {
   categoryNameSchema,
+  filePrioritySchema,
+  flagSchema,
   goalOverridesSchema,
   labelListSchema,
+  listSchema,
   MAX_FILES_PER_COMMAND,
   nonNegativeIntegerSchema,
   rateLimitSchema,
@@ -12,7 +15,7 @@ import {
   torrentSourceSchema,
 } from './control-fields.ts'
 
-const urlListSchema = v.pipe(v.array(textSchema), v.maxLength(1000))
+const urlListSchema = listSchema(textSchema, 1000)
 const relativePathSchema = v.pipe(
   textSchema,
   v.check(
@@ -29,16 +32,14 @@ export const importedTorrentSchema = v.strictObject({
   /** The directory of the complete torrent. */
   folder: textSchema,
   /** The directories that may hold the files now. The client's incomplete directory comes last. */
-  searchFolders: v.pipe(v.array(textSchema), v.maxLength(2)),
+  searchFolders: listSchema(textSchema, 2),
   /** One entry per file, including pad files. `path` has `/` as separator, and is null if it is unchanged. */
-  files: v.pipe(
-    v.array(
-      v.strictObject({
-        path: v.nullable(relativePathSchema),
-        priority: v.picklist(['skip', 'low', 'normal', 'high']),
-      }),
-    ),
-    v.maxLength(MAX_FILES_PER_COMMAND),
+  files: listSchema(
+    v.strictObject({
+      path: v.nullable(relativePathSchema),
+      priority: filePrioritySchema,
+    }),
+    MAX_FILES_PER_COMMAND,
   ),
   /** What the client may have appended to the names of incomplete files. */
   incompleteSuffix: v.picklist(['.part', '.!qB']),
@@ -46,10 +47,10 @@ export const importedTorrentSchema = v.strictObject({
   pieces: v.string(),
   /** A file that was modified after this time is hashed. For the others, `pieces` is trusted. */
   trustedUntil: nonNegativeIntegerSchema,
-  tiers: v.pipe(v.array(urlListSchema), v.maxLength(1000)),
+  tiers: listSchema(urlListSchema, 1000),
   webSeeds: urlListSchema,
   category: v.nullable(categoryNameSchema),
-  autoManaged: v.optional(v.boolean(), false),
+  autoManaged: flagSchema,
   labels: labelListSchema,
   goal: goalOverridesSchema,
   paused: v.boolean(),

@@ -2,7 +2,7 @@
 // S3 bucket. `skep agent publish` and the operator both send this to an agent.
 
 import * as v from 'valibot'
-import { authorizationSchema, textSchema } from './control-fields.ts'
+import { authorizationSchema, listSchema, textSchema } from './control-fields.ts'
 
 export const MAX_FILES_PER_SOURCE = 100_000
 export const MAX_PATTERNS = 100
@@ -25,7 +25,7 @@ export const endpointSchema = v.pipe(
   textSchema,
   v.regex(/^https?:\/\/[^\s?#@]+$/, 'an endpoint must be an HTTP(S) URL without credentials or a query'),
 )
-const patternsSchema = v.optional(v.pipe(v.array(textSchema), v.maxLength(MAX_PATTERNS)))
+const patternsSchema = v.optional(listSchema(textSchema, MAX_PATTERNS))
 
 /** How to reach an origin, and which of its files to take. The agent keeps these fields in memory only. */
 export const originOptionsSchema = v.strictObject({
