@@ -28,6 +28,20 @@ export type OptionType<T> = {
   readonly secret?: boolean
 }
 
+/** An option whose value is the text that the user wrote, or null if `schema` allows that. */
+function textOption<T extends string | null>(
+  placeholder: string,
+  limits: string,
+  schema: v.GenericSchema<unknown, T>,
+): OptionType<T> {
+  return { placeholder, limits, schema, format: (value) => value }
+}
+
+/** Lets an option be unset. */
+function orNull<T extends string | number>(type: OptionType<T>): OptionType<T | null> {
+  return { ...type, schema: v.nullable(type.schema), format: (value) => value }
+}
+
 function describeRange(min: number, max: number, show: (n: number) => string): string {
   return `from ${show(min)} to ${show(max)}`
 }
@@ -64,8 +78,7 @@ export function optionalCountOption(
   min: number,
   max: number,
 ): OptionType<number | null> {
-  const type = countOption(placeholder, min, max)
-  return { ...type, schema: v.nullable(type.schema), format: (value) => value }
+  return orNull(countOption(placeholder, min, max))
 }
 
 /** A TCP or UDP port. 0 selects an ephemeral port. */
@@ -185,50 +198,38 @@ export const FOLDER: OptionType<string> = {
   path: true,
 }
 
-export const OPTIONAL_FILE: OptionType<string | null> = {
-  ...FOLDER,
-  placeholder: 'file',
-  schema: v.nullable(FOLDER.schema),
-  format: (value) => value,
-}
+export const OPTIONAL_FILE = { ...orNull(FOLDER), placeholder: 'file' }
 
-export const OPTIONAL_FOLDER: OptionType<string | null> = { ...OPTIONAL_FILE, placeholder: 'folder' }
+export const OPTIONAL_FOLDER = orNull(FOLDER)
 
 /** A replica name, which must be a valid DNS label. */
-export const NAME: OptionType<string> = {
-  placeholder: 'name',
-  limits: 'at most 63 letters, digits and inner hyphens',
-  schema: v.pipe(v.string(), v.regex(/^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/i)),
-  format: (value) => value,
-}
+export const NAME = textOption(
+  'name',
+  'at most 63 letters, digits and inner hyphens',
+  v.pipe(v.string(), v.regex(/^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/i)),
+)
 
-export const OPTIONAL_NAME: OptionType<string | null> = {
-  ...NAME,
-  schema: v.nullable(NAME.schema),
-  format: (value) => value,
-}
+export const OPTIONAL_NAME = orNull(NAME)
 
 /** An IP address or host name to listen on. */
-export const HOST: OptionType<string> = {
-  placeholder: 'host',
-  limits: 'an IP address or a host name',
-  schema: v.pipe(
+export const HOST = textOption(
+  'host',
+  'an IP address or a host name',
+  v.pipe(
     v.string(),
     v.check((host) => isIP(host) !== 0 || /^[a-z0-9]([a-z0-9.-]{0,252})$/i.test(host)),
   ),
-  format: (value) => value,
-}
+)
 
 /** An IP address to listen on. */
-export const ADDRESS: OptionType<string> = {
-  placeholder: 'address',
-  limits: 'an IP address',
-  schema: v.pipe(
+export const ADDRESS = textOption(
+  'address',
+  'an IP address',
+  v.pipe(
     v.string(),
     v.check((host) => isIP(host) !== 0),
   ),
-  format: (value) => value,
-}
+)
 
 /** A comma-separated list of `min` to `max` items. */
 export function listOption(
@@ -272,12 +273,11 @@ export const NETWORKS = listOption('network,...', 'networks such as 10.0.0.0/8 o
 
 const INTERFACE_NAME = /^[^\s/:]{1,15}$/
 /** A network interface name, or null. */
-export const OPTIONAL_INTERFACE: OptionType<string | null> = {
-  placeholder: 'interface',
-  limits: 'a network interface such as eth0',
-  schema: v.nullable(v.pipe(v.string(), v.regex(INTERFACE_NAME))),
-  format: (value) => value,
-}
+export const OPTIONAL_INTERFACE = textOption(
+  'interface',
+  'a network interface such as eth0',
+  v.nullable(v.pipe(v.string(), v.regex(INTERFACE_NAME))),
+)
 
 /** Network interface names. */
 export const INTERFACES = listOption('interface,...', 'network interfaces such as eth0', 0, (item) =>
@@ -349,12 +349,11 @@ export const ORIGINS = listOption(
 )
 
 /** A contact URL: `mailto:` or `https://`. */
-export const CONTACT: OptionType<string> = {
-  placeholder: 'mailto:address',
-  limits: 'a mailto: or https:// URL',
-  schema: v.pipe(v.string(), v.maxLength(200), v.regex(/^(mailto:[^\s@]+@[^\s@]+|https:\/\/\S+)$/)),
-  format: (value) => value,
-}
+export const CONTACT = textOption(
+  'mailto:address',
+  'a mailto: or https:// URL',
+  v.pipe(v.string(), v.maxLength(200), v.regex(/^(mailto:[^\s@]+@[^\s@]+|https:\/\/\S+)$/)),
+)
 
 export const FOLDERS: OptionType<readonly string[]> = {
   ...listOption('folder,...', 'folders', 0, (item) => v.is(FOLDER.schema, item)),
@@ -420,12 +419,11 @@ function isHostPort(text: string): boolean {
   return Number(found[3]) >= 1 && Number(found[3]) <= 65_535
 }
 
-export const OPTIONAL_HOST_PORT: OptionType<string | null> = {
-  placeholder: 'host:port',
-  limits: 'a host and a port, such as r0.example:5560 or [fd00::1]:5560',
-  schema: v.nullable(v.pipe(v.string(), v.check(isHostPort))),
-  format: (value) => value,
-}
+export const OPTIONAL_HOST_PORT = textOption(
+  'host:port',
+  'a host and a port, such as r0.example:5560 or [fd00::1]:5560',
+  v.nullable(v.pipe(v.string(), v.check(isHostPort))),
+)
 
 export const HOST_PORTS = listOption('host:port,...', 'hosts with ports', 0, isHostPort)
 
@@ -445,14 +443,12 @@ const NAMED_ADDRESS_LIST = listOption(
 )
 
 export const MEMBERS: OptionType<readonly NamedMemberAddress[]> = {
-  placeholder: NAMED_ADDRESS_LIST.placeholder,
-  limits: NAMED_ADDRESS_LIST.limits,
+  ...NAMED_ADDRESS_LIST,
   schema: v.pipe(
     NAMED_ADDRESS_LIST.schema,
     v.transform((all) => all.map((text) => ({ name: text.split('=')[0]!, address: text.split('=')[1]! }))),
   ),
   format: (value) => value.map(({ name, address }) => `${name}=${address}`),
-  list: true,
 }
 
 function isCidrNetwork(text: string): boolean {
