@@ -48,19 +48,14 @@ export class HandshakeLimiter<T> {
     const timeoutTimer = setTimeout(() => this.evict(connection, 'timeout'), this.limits.timeoutMs)
     timeoutTimer.unref()
     this.pendingHandshakes.set(connection, { network, isKnownNetwork, timeoutTimer })
-    const { pendingByNetwork, total } = this.pendingByNetwork(isKnownNetwork)
-    const busiest =
-      total > this.limits.maxPendingHandshakes ? networkWithMostHandshakes(pendingByNetwork) : network
-    if (
-      total <= this.limits.maxPendingHandshakes &&
-      pendingByNetwork.get(network)! <= this.limits.maxPendingPerIpNetwork
-    )
-      return
-    for (const [oldest, k] of this.pendingHandshakes)
-      if (k.isKnownNetwork === isKnownNetwork && k.network === busiest) {
-        this.evict(oldest, 'limit')
-        return
-      }
+    const pool = [...this.pendingHandshakes].filter(([, other]) => other.isKnownNetwork === isKnownNetwork)
+    const byNetwork = Map.groupBy(pool, ([, other]) => other.network)
+    const isFull = pool.length > this.limits.maxPendingHandshakes
+    const crowded = isFull
+      ? byNetwork.values().reduce((largest, group) => (group.length > largest.length ? group : largest))
+      : byNetwork.get(network)!
+    const [oldest] = crowded[0]!
+    if (isFull || crowded.length > this.limits.maxPendingPerIpNetwork) this.evict(oldest, 'limit')
   }
 
   /** Stops tracking a connection that has authenticated or closed. */
@@ -69,31 +64,10 @@ export class HandshakeLimiter<T> {
     this.pendingHandshakes.delete(connection)
   }
 
-  private pendingByNetwork(known: boolean): {
-    pendingByNetwork: Map<string, number>
-    total: number
-  } {
-    const pendingByNetwork = new Map<string, number>()
-    let total = 0
-    for (const k of this.pendingHandshakes.values())
-      if (k.isKnownNetwork === known) {
-        pendingByNetwork.set(k.network, (pendingByNetwork.get(k.network) ?? 0) + 1)
-        total++
-      }
-    return { pendingByNetwork, total }
-  }
-
   private evict(connection: T, reason: 'limit' | 'timeout'): void {
     this.remove(connection)
     this.onEvict(connection, reason)
   }
-}
-
-function networkWithMostHandshakes(countByNetwork: ReadonlyMap<string, number>): string {
-  return [...countByNetwork].reduce((max, each) => (each[1] > max[1] ? each : max), ['', 0] as [
-    string,
-    number,
-  ])[0]
 }
 
 /** Returns the key for per-network limits: the /64 of an IPv6 address, or the IPv4 address itself. */
