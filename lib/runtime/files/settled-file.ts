@@ -199,15 +199,11 @@ type FileReadAttempt = {
  */
 async function readFileOnce(path: string, maxBytes: number): Promise<FileReadAttempt> {
   // O_NONBLOCK avoids blocking on a FIFO that has replaced the file since the stat.
-  const file = await open(path, constants.O_RDONLY | (constants.O_NONBLOCK ?? 0))
-  try {
-    const { stamp } = stampFromStats(await file.stat({ bigint: true }), maxBytes)
-    const text = await readTextUpTo(file, maxBytes)
-    const after = stampFromStats(await file.stat({ bigint: true }), maxBytes)
-    return { stamp, text, isComplete: after.stamp === stamp, ownership: after.ownership }
-  } finally {
-    await file.close()
-  }
+  await using file = await open(path, constants.O_RDONLY | (constants.O_NONBLOCK ?? 0))
+  const { stamp } = stampFromStats(await file.stat({ bigint: true }), maxBytes)
+  const text = await readTextUpTo(file, maxBytes)
+  const after = stampFromStats(await file.stat({ bigint: true }), maxBytes)
+  return { stamp, text, isComplete: after.stamp === stamp, ownership: after.ownership }
 }
 
 async function readTextUpTo(file: FileHandle, maxBytes: number): Promise<string> {

@@ -131,7 +131,7 @@ function signCertificate(
     derElement(0xa3, derSequence(...all)),
   )
   const certificateDer = derSequence(content, algorithm, derBitString(sign('sha256', content, signingKey)))
-  const cert = `-----BEGIN CERTIFICATE-----\n${certificateDer.toString('base64').replace(/.{1,64}/g, '$&\n')}-----END CERTIFICATE-----\n`
+  const cert = new X509Certificate(certificateDer).toString()
   return { cert, key: key.export({ type: 'pkcs8', format: 'pem' }) as string }
 }
 

@@ -30,20 +30,11 @@ export function listingToken(networkKey: string, hkdf: Hkdf): string {
 }
 
 function deriveToken(networkKey: string, hkdf: Hkdf, label: string): string {
-  return btoa(String.fromCharCode(...toUint8Array(hkdf('sha256', networkKey, '', label, TOKEN_BYTES))))
-    .replaceAll('+', '-')
-    .replaceAll('/', '_')
-    .replaceAll('=', '')
+  const token = new Uint8Array(hkdf('sha256', networkKey, '', label, TOKEN_BYTES))
+  return token.toBase64({ alphabet: 'base64url', omitPadding: true })
 }
 
 /** Returns the key's ID: 12 derived bytes in hex, which reveal nothing about the key. */
 export function networkKeyId(networkKey: string, hkdf: Hkdf): string {
-  return Array.from(
-    toUint8Array(hkdf('sha256', networkKey, '', 'skep replica key name v1', KEY_ID_BYTES)),
-    (byte) => byte.toString(16).padStart(2, '0'),
-  ).join('')
-}
-
-function toUint8Array(derived: ArrayBuffer | Uint8Array): Uint8Array {
-  return new Uint8Array(derived)
+  return new Uint8Array(hkdf('sha256', networkKey, '', 'skep replica key name v1', KEY_ID_BYTES)).toHex()
 }
