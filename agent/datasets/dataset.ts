@@ -3,6 +3,7 @@
 
 import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
+import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import {
   type DatasetFailure,
   type DatasetFetchRow,
@@ -63,8 +64,8 @@ export class Dataset {
   private originFetch: OriginFetch | null = null
   /** Resolves when all fetches have ended. They run one at a time, because they share a directory. */
   private fetchesEnded: Promise<void> = Promise.resolve()
-  /** The tail of the queue that serializes changes to the store. */
-  private lastTask: Promise<unknown> = Promise.resolve()
+  /** Serializes changes to the store. */
+  private readonly enqueue = limitConcurrency(1)
   private isReconciling = false
   private isRemoving = false
   private announceRetriedAtMs = 0
@@ -141,7 +142,7 @@ export class Dataset {
   async stop(): Promise<void> {
     this.fetch?.aborter.abort()
     await this.fetchesEnded
-    await this.lastTask
+    await this.enqueue(async () => {})
   }
 
   toRow(): DatasetRow {
@@ -186,12 +187,6 @@ export class Dataset {
         this.failure = failure
         this.isReconciling = false
       })
-  }
-
-  private enqueue<T>(task: () => Promise<T>): Promise<T> {
-    const done = this.lastTask.then(task)
-    this.lastTask = done.catch(() => {})
-    return done
   }
 
   private async convergeOnSpec(): Promise<void> {

@@ -1,5 +1,6 @@
 // The datasets in --dataset-dir, and the control commands through which the Kubernetes operator manages them.
 
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Command } from '@skep/wire/agent/control.ts'
 import {
@@ -12,7 +13,6 @@ import * as v from 'valibot'
 import type { Session } from '../session/session.ts'
 import { CommandError } from '../session/state/command-error.ts'
 import { type ClaimSpace, createSpaceClaims } from '../storage/fs/free-space.ts'
-import { readFileIfExists } from '../storage/fs/state-files.ts'
 import { Dataset, STATE_FILE_NAME } from './dataset.ts'
 import { listNames, STORE_DIR_NAME } from './files.ts'
 
@@ -47,7 +47,7 @@ export class Datasets {
     )
     for (const name of await listNames(join(datasetDir, STORE_DIR_NAME))) {
       const path = join(datasetDir, STORE_DIR_NAME, name, STATE_FILE_NAME)
-      const saved = v.safeParse(stateFileSchema, String(await readFileIfExists(path).catch(() => null)))
+      const saved = v.safeParse(stateFileSchema, await readFile(path, 'utf8').catch(() => ''))
       if (saved.success)
         this.datasetsByName.set(
           saved.output.spec.name,

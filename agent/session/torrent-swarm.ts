@@ -28,6 +28,7 @@ import {
   RECORD_DEFAULTS,
   type TorrentRecord,
 } from './state/record.ts'
+import { lowerLimit } from './state/speed-schedule.ts'
 import { transferTotalsOf } from './status.ts'
 import type { FileOperationControls, KnownMetadata } from './torrent-files.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
@@ -154,8 +155,7 @@ export class TorrentSwarm {
 
   private configure(run: TorrentRun, before: TorrentRecord): void {
     const { record, slowSeedingLimit } = this.torrent
-    const up = Math.min(record.upLimit ?? Infinity, slowSeedingLimit ?? Infinity)
-    run.setRateLimits({ down: record.downLimit, up: up === Infinity ? null : up })
+    run.setRateLimits({ down: record.downLimit, up: lowerLimit(record.upLimit, slowSeedingLimit) })
     applySettings(run, record, before)
   }
 

@@ -17,7 +17,7 @@ const MIN_TOKEN_LENGTH = 32
  */
 export async function loadOrCreateControlToken({ dataDir, controlTokenFile }: AgentConfig): Promise<string> {
   const path = join(dataDir, 'control-token')
-  const stored = (await readFileIfExists(path))?.toString().trim()
+  const stored = readFileIfExists(path)?.toString().trim()
   const token =
     controlTokenFile === null
       ? (stored ?? randomBytes(32).toString('base64url'))

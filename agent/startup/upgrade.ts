@@ -11,7 +11,7 @@ import { leftoverChange } from '../session/state/state-store.ts'
 import { commitFileOf, copyPathOf } from '../storage/database/connection.ts'
 import { type Change, createDatabase } from '../storage/database/table.ts'
 import { fsyncDirectory } from '../storage/fs/atomic-write.ts'
-import { makePrivateFolder } from '../storage/fs/state-files.ts'
+import { makePrivateFolder, readFileIfExists } from '../storage/fs/state-files.ts'
 import { ledgerPartKey } from '../storage/guard/ledger.ts'
 import { parseDevicesFile } from './devices.ts'
 import { parsePushState } from './push.ts'
@@ -37,10 +37,6 @@ function listTorrentFiles(dataDir: string): string[] {
   return existsSync(folder) ? readdirSync(folder).filter((name) => TORRENT_FILE_PATTERN.test(name)) : []
 }
 
-function readIfExists(path: string): Buffer | null {
-  return existsSync(path) ? readFileSync(path) : null
-}
-
 /**
  * Throws `UsageError` if a torrent has run without an ownership ledger. The paths and owners of its files are
  * then unknown.
@@ -52,7 +48,7 @@ export function rejectOlderState(dataDir: string): void {
     const [infoHash, extension] = name.split('.')
     if (extension !== 'resume' || names.has(`${infoHash}.files`)) continue
     // A crash during `import` or `remove` also leaves resume data without a ledger.
-    const record = readIfExists(join(folder, `${infoHash}.json`))
+    const record = readFileIfExists(join(folder, `${infoHash}.json`))
     if (record === null || /"format":|"hasLedger":true/.test(String(record))) continue
     throw new UsageError(
       `cannot open ${dataDir}: torrent ${infoHash} last ran under a release that did not record file ownership. ` +
@@ -107,7 +103,7 @@ function stateFilesIn(dir: string, torrentFiles: string[], otherFiles: string[] 
 
 function* readStateFiles(dataDir: string, names: readonly string[], log: Logger): Generator<Change> {
   for (const [name, validate] of Object.entries(GLOBAL_FILES)) {
-    const bytes = readIfExists(join(dataDir, name))
+    const bytes = readFileIfExists(join(dataDir, name))
     if (bytes === null) continue
     validate?.(String(bytes), join(dataDir, name))
     // A damaged cache is dropped.
@@ -121,7 +117,7 @@ function* readStateFiles(dataDir: string, names: readonly string[], log: Logger)
       yield leftoverChange(infoHash, readFileSync(path), statSync(path).mtimeMs)
     if (extension !== 'json') continue
     const [text, metainfo, resume, ledger] = ['json', 'torrent', 'resume', 'files'].map((extension) =>
-      readIfExists(join(dataDir, 'torrents', `${infoHash}.${extension}`)),
+      readFileIfExists(join(dataDir, 'torrents', `${infoHash}.${extension}`)),
     )
     const stored = parseOrNull(() => text)
     if (stored?.infoHash !== infoHash) {

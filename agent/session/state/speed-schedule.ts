@@ -33,7 +33,7 @@ export type ActiveRateLimits = {
 }
 
 /** Returns the lower of two rate limits; null means unlimited. */
-function lowerLimit(a: number | null, b: number | null): number | null {
+export function lowerLimit(a: number | null, b: number | null): number | null {
   return a === null || b === null ? (a ?? b) : Math.min(a, b)
 }
 

@@ -27,7 +27,7 @@ export function writeFileAtomic(path: string, bytes: string | Uint8Array): Promi
 }
 
 /** Returns a file's contents, or null if it does not exist. */
-export async function readFileIfExists(path: string): Promise<Buffer | null> {
+export function readFileIfExists(path: string): Buffer | null {
   try {
     return readFileSync(path)
   } catch (error) {
