@@ -146,9 +146,7 @@ async function runRemoveCommand(context: CommandContext, ...args: string[]): Pro
   const selected = await findTorrents(context, args)
   const torrents = infoHashesOf(selected)
   const result =
-    torrents.length === 0
-      ? null
-      : await client.request({ command: 'remove', torrents, data, ...(adopted && { adopted }) })
+    torrents.length === 0 ? null : await client.request({ command: 'remove', torrents, data, adopted })
   const deleted = data && result !== null ? `; deleted ${formatCount(result.deleted, 'file')}` : ''
   printResult(
     data ? { torrents, ...result } : torrents,
@@ -264,8 +262,8 @@ async function runPrioritizeCommand(
   await client.request({
     command: 'prioritize',
     torrent,
-    ...(files.length === 0 ? {} : { files }),
-    ...(peers.length === 0 ? {} : { peers }),
+    files,
+    peers,
     sequential: sequential && sequential === 'on',
   })
   printResult(

@@ -47,8 +47,6 @@ export type FetchResult =
   | {
       readonly ok: true
       readonly status: number
-      /** Lowercase media type, or empty if the header is missing. */
-      readonly mediaType: string
       readonly retryAfterSeconds: number | null
       readonly bytes: Uint8Array
       /** IP address of the server that responded, or its host name if a proxy resolved it. */
@@ -82,13 +80,12 @@ export async function fetchWithLimits(url: string, limits: FetchLimits): Promise
   limits.signal?.addEventListener('abort', abort)
   try {
     const { response, serverAddress } = await openFollowingRedirects(url, { ...limits, signal })
-    const { statusCode = 0, headers } = response
+    const { statusCode = 0 } = response
     return {
       ok: true,
       status: statusCode,
       serverAddress,
       bytes: await readBody(response, limits.maxBytes),
-      mediaType: (headers['content-type'] ?? '').split(';')[0]!.trim().toLowerCase(),
       retryAfterSeconds: parseRetryAfterSeconds(response),
     }
   } catch (error) {

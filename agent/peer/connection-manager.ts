@@ -163,10 +163,6 @@ export class ConnectionManager {
     this.utp = utp
   }
 
-  get connectionCount(): number {
-    return this.openTransports.size
-  }
-
   register(torrent: ConnectableTorrent): void {
     for (const infoHash of torrent.infoHashes) {
       const key = infoHashKey(infoHash)

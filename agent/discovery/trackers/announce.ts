@@ -317,7 +317,7 @@ export async function fetchFromTracker(
   const { origin } = new URL(url)
   const retryAfterSeconds = ((busyUntilMsByOrigin.get(origin) ?? 0) - performance.now()) / 1000
   if (retryAfterSeconds > 0 && !isUrgent)
-    return { ok: true, status: 429, retryAfterSeconds, bytes: Buffer.of(), serverAddress: '', mediaType: '' }
+    return { ok: true, status: 429, retryAfterSeconds, bytes: Buffer.of(), serverAddress: '' }
   const fetched = await fetchWithLimits(url, {
     ...context,
     ...limits,
@@ -342,12 +342,7 @@ type HttpReplyContext = Pick<AnnounceParams, 'event' | 'port' | 'onPeers'> & {
 
 /** Interprets an HTTP tracker response, including failures and malformed bodies. */
 export function interpretHttpResponse(
-  {
-    status,
-    retryAfterSeconds,
-    bytes,
-    serverAddress,
-  }: Omit<Extract<FetchResult, { ok: true }>, 'ok' | 'mediaType'>,
+  { status, retryAfterSeconds, bytes, serverAddress }: Omit<Extract<FetchResult, { ok: true }>, 'ok'>,
   params: HttpReplyContext,
 ): AnnounceOutcome {
   const reply = decodeAnnounceReply(bytes)
