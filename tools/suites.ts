@@ -66,11 +66,11 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     docs: [
       'The reference pages of options and limits',
       'tracker/config/manual.ts',
-      'agent/startup/manual.ts',
+      'tools/agent-options.ts',
       'tools/limits.ts',
     ],
     manifests: ['The CRDs, manifests/ and the generated files of the chart', 'tools/chart/generate.ts'],
-    proto: ['The protobuf code', 'lib/wire/proto/generate.ts'],
+    proto: ['The protobuf code', 'tools/proto.ts'],
     screenshots: ['Screenshots of every screen of the web UI', 'pwa/e2e/screenshots.ts'],
   },
 }

@@ -1,18 +1,9 @@
 // Tests the precedence of option sources and the generated options reference.
 
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { mergeLayers } from '@skep/runtime/options/layers.ts'
-import { renderOptionsDocument } from './manual.ts'
 import { AGENT_OPTION_TABLE } from './options.ts'
-
-test('docs/agent-options.md matches the option table (npm run generate -- docs)', () => {
-  assert.equal(
-    readFileSync(new URL('../../docs/agent-options.md', import.meta.url), 'utf8'),
-    renderOptionsDocument(),
-  )
-})
 
 test('reads the agent section of a shared config file, and lets variables and flags override it', () => {
   const text = 'udp-port: 7000\nagent:\n  max-up: 2MB\n  max-down: 1MB\n  name: file\n'

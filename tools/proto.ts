@@ -1,13 +1,12 @@
-// Generates gen/ from the .proto files with buf and protoc-gen-es, which npx fetches on demand. The output is
-// committed, so this is needed only after a .proto change.
+// Generates lib/wire/proto/gen/ from the .proto files with buf and protoc-gen-es, which npx fetches on
+// demand. The output is committed, so this is needed only after a .proto change.
 
 import { type SpawnSyncReturns, spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
-import { fileURLToPath } from 'node:url'
 
-const PROTO_DIR = fileURLToPath(new URL('.', import.meta.url))
+export const PROTO_DIR = join(import.meta.dirname, '../lib/wire/proto')
 const NPX_PACKAGE_ARGS = ['-p', '@bufbuild/buf@1.75.0', '-p', '@bufbuild/protoc-gen-es@2.17.0']
 
 /** Returns the expected contents of gen/SOURCES: the digests of each .proto file and of buf.gen.yaml. */

@@ -1,15 +1,12 @@
-// Checks by digest that gen/ matches the .proto files. generate.slow.test.ts regenerates the code.
+// Checks by digest that gen/ matches the .proto files. proto.slow.test.ts regenerates the code.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { fileURLToPath } from 'node:url'
-import { Cluster } from './gen/skep/cluster/v1/cluster_pb.js'
-import { Tracker } from './gen/skep/tracker/v1/tracker_pb.js'
-import { computeSourceDigests } from './generate.ts'
-
-const PROTO_DIR = fileURLToPath(new URL('.', import.meta.url))
+import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { computeSourceDigests, PROTO_DIR } from './proto.ts'
 
 test('gen/ was generated from the current .proto files (npm run generate -- proto)', () => {
   assert.equal(readFileSync(join(PROTO_DIR, 'gen/SOURCES'), 'utf8'), computeSourceDigests())

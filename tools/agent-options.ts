@@ -3,8 +3,8 @@
 
 import { writeFileSync } from 'node:fs'
 import { renderOptionTables } from '@skep/runtime/options/manual.ts'
-import { AGENT_METRICS } from '../startup/metrics.ts'
-import { AGENT_OPTION_TABLE } from './options.ts'
+import { AGENT_METRICS } from '../agent/startup/metrics.ts'
+import { AGENT_OPTION_TABLE } from '../agent/startup/options.ts'
 
 /** Returns the full text of docs/agent-options.md. */
 export function renderOptionsDocument(): string {
@@ -38,4 +38,4 @@ export function renderOptionsDocument(): string {
 }
 
 if (import.meta.main)
-  writeFileSync(new URL('../../docs/agent-options.md', import.meta.url), renderOptionsDocument())
+  writeFileSync(new URL('../docs/agent-options.md', import.meta.url), renderOptionsDocument())

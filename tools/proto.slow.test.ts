@@ -5,7 +5,7 @@ import { globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { bufGenerateArgs, runBuf } from './generate.ts'
+import { bufGenerateArgs, PROTO_DIR, runBuf } from './proto.ts'
 
 function listGeneratedFiles(folder: string): string[] {
   return globSync('gen/**/*.{js,ts}', { cwd: folder }).sort()
@@ -18,10 +18,10 @@ test('regenerating the protobuf code produces the committed files', (t) => {
   t.after(() => rmSync(output, { recursive: true }))
   const { status, stderr } = runBuf(...bufGenerateArgs(output))
   assert.equal(status, 0, stderr)
-  assert.deepEqual(listGeneratedFiles(output), listGeneratedFiles(import.meta.dirname))
+  assert.deepEqual(listGeneratedFiles(output), listGeneratedFiles(PROTO_DIR))
   for (const file of listGeneratedFiles(output))
     assert.ok(
-      readFileSync(join(output, file)).equals(readFileSync(join(import.meta.dirname, file))),
+      readFileSync(join(output, file)).equals(readFileSync(join(PROTO_DIR, file))),
       `${file} is out of date; run npm run generate -- proto`,
     )
 })
