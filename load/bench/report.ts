@@ -5,8 +5,8 @@ import { writeFileSync } from 'node:fs'
 import { cpus, release, totalmem } from 'node:os'
 import { join } from 'node:path'
 import manifest from '../../package.json' with { type: 'json' }
-import { median, medianInterval } from '../stats/statistics.ts'
 import { formatTable } from '../stats/table.ts'
+import { median, medianInterval } from './statistics.ts'
 
 /** The values of one measurement. Each key names a quantity and its unit. */
 export type Sample = Readonly<Record<string, number>>

@@ -4,7 +4,7 @@
 import { EVENT_NONE, EVENT_STARTED } from '@skep/wire/tracker/udp-tracker.ts'
 import { seededRandom } from '../../generator/random.ts'
 import { LatencyHistogram } from '../../stats/latency.ts'
-import { cpuStealMs } from '../../stats/process-cost.ts'
+import { cpuStealMs } from '../process-cost.ts'
 import type { Sample } from '../report.ts'
 import { Sources } from './flood-sources.ts'
 import type { RunningServer } from './servers.ts'

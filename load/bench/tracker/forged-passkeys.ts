@@ -13,8 +13,8 @@ import { addCredentialEntry } from '@skep/tracker/swarm/credentials/credential-e
 import { findCredentialByName, readSigningKeys } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { ERROR, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
-import { median } from '../../stats/statistics.ts'
 import type { Bench, Scenario } from '../runner.ts'
+import { median } from '../statistics.ts'
 
 const PASSKEY_COUNT = 1000
 const VERIFICATIONS_PER_BLOCK = 1000

@@ -7,8 +7,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Flags } from '@skep/testing/harness/processes.ts'
 import type { Workload } from '../../generator/sender.ts'
 import type { LoadSockets } from '../../generator/sockets.ts'
-import { anonymousBytes, cpuMicroseconds, residentBytes } from '../../stats/process-cost.ts'
+import { cpuMicroseconds, residentBytes } from '../../stats/process-cost.ts'
 import { waitUntilIdle } from '../idle.ts'
+import { anonymousBytes } from '../process-cost.ts'
 import { type Bench, type Scenario, SKEP } from '../runner.ts'
 import {
   atRate,

@@ -4,7 +4,7 @@
 
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { median } from '@skep/load/stats/statistics.ts'
+import { median } from '@skep/load/bench/statistics.ts'
 import { Flag, integerArgumentParser } from '@skep/runtime/command.ts'
 import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import { setUpTestNetwork } from '@skep/testing/harness/network.ts'

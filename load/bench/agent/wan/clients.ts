@@ -8,7 +8,7 @@ import { Libtorrent, TCP_ONLY } from '@skep/testing/harness/libtorrent.ts'
 import { type Program, startProgram, toFlags } from '@skep/testing/harness/processes.ts'
 import { type SkepOptions, skepCommand } from '@skep/testing/harness/skep.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
-import { processCpuSeconds } from '../../../stats/process-cost.ts'
+import { processCpuSeconds } from '../../process-cost.ts'
 import type { Host } from './internet.ts'
 
 const START_TIMEOUT_MS = 120_000

@@ -9,9 +9,9 @@ import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { installMiniupnpd } from '@skep/testing/harness/router.ts'
 import { forEachConcurrent } from '@skep/testing/harness/wait.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
-import { median } from '../../../stats/statistics.ts'
 import type { Sample } from '../../report.ts'
 import type { Scenario } from '../../runner.ts'
+import { median } from '../../statistics.ts'
 import {
   type Client,
   LIBTORRENT,

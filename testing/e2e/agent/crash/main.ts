@@ -3,7 +3,7 @@
 // agents counts the bytes, so the test does not rely on their own statistics.
 
 import { join } from 'node:path'
-import { median } from '@skep/load/stats/statistics.ts'
+import { median } from '@skep/load/bench/statistics.ts'
 import { integerArgumentParser } from '@skep/runtime/command.ts'
 import { type RunningAgent, startAgent } from '@skep/testing/harness/agent.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'

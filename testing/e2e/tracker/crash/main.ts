@@ -4,7 +4,7 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { median } from '@skep/load/stats/statistics.ts'
+import { median } from '@skep/load/bench/statistics.ts'
 import { integerArgumentParser } from '@skep/runtime/command.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import {
