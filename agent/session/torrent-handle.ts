@@ -197,8 +197,12 @@ export class TorrentHandle {
 
   /** Stores the queue's decision. Returns true if the torrent must start or stop as a result. */
   setQueueStatus(status: QueueStatus): boolean {
-    const { isQueued, isStalled, position } = this.queueStatus
-    if (status.isQueued === isQueued && status.isStalled === isStalled && status.position === position)
+    const { isQueued, needsSeedSlot, position } = this.queueStatus
+    if (
+      status.isQueued === isQueued &&
+      status.needsSeedSlot === needsSeedSlot &&
+      status.position === position
+    )
       return false
     this.queueStatus = status
     this.onChange()

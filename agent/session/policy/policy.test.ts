@@ -20,12 +20,11 @@ test('gives the slots to the first torrents that transfer data, separately for d
   ]
   const plan = (maxDownloads: number | null, maxSeeds: number | null): string =>
     assignSlots(entries, { maxDownloads, maxSeeds, stalledAfterSeconds: 60 })
-      .map(
-        ({ isQueued, isStalled, position }) => `${isQueued ? 'q' : isStalled ? 's' : 'r'}${position ?? ''}`,
-      )
+      .map(({ isQueued, position }) => `${isQueued ? 'q' : 'r'}${position ?? ''}`)
       .join(' ')
   assert.equal(plan(null, null), 'r r r r r r')
-  assert.equal(plan(1, null), 'r1 s2 r r3 q4 r')
+  // The stalled second download runs, and leaves the only slot to the third.
+  assert.equal(plan(1, null), 'r1 r2 r r3 q4 r')
   assert.equal(plan(0, 1), 'r1 q2 r1 q3 q4 q2')
 })
 

@@ -15,15 +15,13 @@ export type QueueEntry = {
 
 export type QueueStatus = {
   readonly isQueued: boolean
-  /** True if the torrent runs without a slot, because it transfers no data. */
-  readonly isStalled: boolean
   /** True for a seed that holds a slot or waits for one. */
   readonly needsSeedSlot?: boolean
   /** The position among the downloads or among the seeds, from 1. Null if those have no limit. */
   readonly position: number | null
 }
 
-export const NOT_IN_QUEUE: QueueStatus = { isQueued: false, isStalled: false, position: null }
+export const NOT_IN_QUEUE: QueueStatus = { isQueued: false, position: null }
 
 /** Returns the status of each entry. The entries are in queue order, and the first ones get the slots. */
 export function assignSlots(entries: readonly QueueEntry[], settings: Settings['queue']): QueueStatus[] {
@@ -32,9 +30,10 @@ export function assignSlots(entries: readonly QueueEntry[], settings: Settings['
   return entries.map(({ isSeed, needsSlot, mustWait, inactiveMs }) => {
     const group = isSeed ? seeds : downloads
     if (group.limit === null) return NOT_IN_QUEUE
+    // A torrent that transfers no data runs without a slot.
     const isStalled = needsSlot && group.limit > 0 && inactiveMs >= settings.stalledAfterSeconds * 1000
     const isQueued = needsSlot && !isStalled && (mustWait || group.usedSlots++ >= group.limit)
-    return { isQueued, isStalled, needsSeedSlot: isSeed && needsSlot && !isStalled, position: ++group.count }
+    return { isQueued, needsSeedSlot: isSeed && needsSlot && !isStalled, position: ++group.count }
   })
 }
 
