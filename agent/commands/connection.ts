@@ -4,7 +4,7 @@
 import { addAbortListener } from 'node:events'
 import { ExitError } from '@skep/runtime/command.ts'
 import { FAILURE, NO_PERMISSION, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/runtime/exit-codes.ts'
-import type { CommandInput, ErrorCode, MessageFromAgent, Results } from '@skep/wire/agent/control.ts'
+import type { CommandInput, ErrorCode, MessageFromAgent, ResultOf } from '@skep/wire/agent/control.ts'
 import { CLOSE, CONTROL_PATH, PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 import { WebSocket } from 'ws'
 
@@ -24,7 +24,6 @@ const EXIT_CODE_BY_ERROR: { readonly [code in ErrorCode]: number } = {
 /** `Omit`, distributed over the members of a union. */
 type DistributiveOmit<T, K extends string> = T extends unknown ? Omit<T, K> : never
 export type AgentRequest = DistributiveOmit<CommandInput, 'id' | 'key'>
-type ResultOfRequest<A> = A extends { command: infer C extends keyof Results } ? Results[C] : null
 
 type PendingRequest = {
   readonly resolve: (result: never) => void
@@ -103,7 +102,7 @@ export class AgentClient {
   request<const A extends AgentRequest>(
     command: A,
     onProgress: (fraction: number) => void = () => {},
-  ): Promise<ResultOfRequest<A>> {
+  ): Promise<ResultOf<A>> {
     return new Promise((resolve, reject) => {
       if (this.closeError !== null) return reject(this.closeError)
       const id = ++this.lastRequestId

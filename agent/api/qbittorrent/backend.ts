@@ -2,14 +2,13 @@
 // one from a WebSocket.
 
 import type { Logger } from '@skep/runtime/log.ts'
-import { type CommandInput, type Results, readCommand, type TorrentRow } from '@skep/wire/agent/control.ts'
+import { type CommandInput, type ResultOf, readCommand, type TorrentRow } from '@skep/wire/agent/control.ts'
 import type { CommandHandler } from '../../handlers/handlers.ts'
 import type { ControlPortCommandName } from '../../session/state/controlled-agent.ts'
 import { ApiError, type Form } from './form.ts'
 
 type WithoutId<C> = C extends { command: ControlPortCommandName } ? never : Omit<C, 'id'>
 type Request = WithoutId<CommandInput>
-type ResultOf<R extends Request> = R['command'] extends keyof Results ? Results[R['command']] : null
 
 export class Backend {
   readonly agent: CommandHandler

@@ -822,6 +822,9 @@ export type Results = {
   datasets: DatasetList
 }
 
+/** The result of the command `C`, or null if it has none. */
+export type ResultOf<C> = C extends { command: infer Name extends keyof Results } ? Results[Name] : null
+
 export type ErrorCode =
   /** The command does not match the schema. */
   | 'malformed'
