@@ -6,7 +6,8 @@ import { UsageError } from '@skep/runtime/command.ts'
 import { OK } from '@skep/runtime/exit-codes.ts'
 import { parseArgument, parseChoice, wholeNumberBetween } from '@skep/runtime/options/arguments.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
-import type { FilePriority, KeptFile, KeptFiles, PeerPriority, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { KeptFile, KeptFiles, PeerPriority, TorrentRow } from '@skep/wire/agent/control.ts'
+import { filePrioritySchema } from '@skep/wire/agent/control-fields.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import { selectFiles } from './selectors.ts'
 import {
@@ -145,9 +146,7 @@ async function runRemoveCommand(context: CommandContext, ...args: string[]): Pro
   const selected = await findTorrents(context, args)
   const torrents = infoHashesOf(selected)
   const result =
-    torrents.length === 0
-      ? null
-      : await client.request({ command: 'remove', torrents, data, ...(adopted && { adopted }) })
+    torrents.length === 0 ? null : await client.request({ command: 'remove', torrents, data, adopted })
   const deleted = data && result !== null ? `; deleted ${formatCount(result.deleted, 'file')}` : ''
   printResult(
     data ? { torrents, ...result } : torrents,
@@ -231,7 +230,6 @@ async function runRenameCommand(context: CommandContext, arg = '', fileArg = '',
   printUndeletedFiles(context, result)
 }
 
-const FILE_PRIORITIES: readonly FilePriority[] = ['skip', 'low', 'normal', 'high']
 const PEER_PRIORITIES: readonly PeerPriority[] = ['pin', 'boost', 'normal', 'ban']
 const PEER_ENDPOINT_PATTERN = /^(\[[0-9a-f:.]+\]|\d+\.\d+\.\d+\.\d+):\d{1,5}$/i
 
@@ -252,7 +250,7 @@ async function runPrioritizeCommand(
   const files = fileAssignments.flatMap(({ target, priority }) =>
     selectFiles(target, rows).map(({ file }) => ({
       file,
-      priority: parseChoice('priority', priority, FILE_PRIORITIES)!,
+      priority: parseChoice('priority', priority, filePrioritySchema.options)!,
     })),
   )
   const peers = read
@@ -264,8 +262,8 @@ async function runPrioritizeCommand(
   await client.request({
     command: 'prioritize',
     torrent,
-    ...(files.length === 0 ? {} : { files }),
-    ...(peers.length === 0 ? {} : { peers }),
+    files,
+    peers,
     sequential: sequential && sequential === 'on',
   })
   printResult(

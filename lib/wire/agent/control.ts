@@ -8,15 +8,19 @@
 import * as v from 'valibot'
 import {
   categoryNameSchema,
+  filePrioritySchema,
+  flagSchema,
   type GoalOverrides,
   goalOverridesSchema,
   infoHashListSchema,
   infoHashSchema,
   labelListSchema,
+  listSchema,
   MAX_FILES_PER_COMMAND,
   nonNegativeIntegerSchema,
   passkeySchema,
   peerEndpointSchema,
+  peerPrioritySchema,
   portSchema,
   pushSubscriptionSchema,
   rateLimitSchema,
@@ -42,18 +46,30 @@ import type { Reachability } from './reachability.ts'
  * `queued`: the torrent waits for a slot of `Settings.queue`. `stalled`: a download runs but has received no
  * data for `stalledAfterSeconds`, so it holds no slot. `checking` includes moving files.
  */
-export type TorrentState =
-  'metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed' | 'queued' | 'stalled'
-/** `skip` means that the file is not downloaded. */
-export type FilePriority = 'skip' | 'low' | 'normal' | 'high'
-/** `pin`: always connected and unchoked. `boost`: unchoked before others. `ban`: never connected. */
-export type PeerPriority = 'ban' | 'normal' | 'boost' | 'pin'
+export const TORRENT_STATES = [
+  'metadata',
+  'checking',
+  'downloading',
+  'seeding',
+  'paused',
+  'failed',
+  'queued',
+  'stalled',
+] as const
+export type TorrentState = (typeof TORRENT_STATES)[number]
+export type FilePriority = v.InferOutput<typeof filePrioritySchema>
+export type PeerPriority = v.InferOutput<typeof peerPrioritySchema>
 
 const commonFields = {
-  id: v.pipe(v.number(), v.safeInteger(), v.minValue(0)),
+  id: nonNegativeIntegerSchema,
   key: v.optional(v.pipe(v.string(), v.minLength(8), v.maxLength(64))),
   /** The `agentId` of the `welcome` message. Any other agent rejects the command. */
   agentId: v.optional(textSchema),
+}
+
+/** Returns the schema of the command `name`, which has these fields besides the common ones. */
+function commandSchema<const N extends string, const F extends v.ObjectEntries>(name: N, fields: F) {
+  return v.strictObject({ ...commonFields, command: v.literal(name), ...fields })
 }
 
 /** The parts of a torrent's details. They are requested individually because some are large. */
@@ -62,10 +78,10 @@ export type DetailsPart = v.InferOutput<typeof detailsPartSchema>
 const detailsPartsSchema = v.pipe(v.array(detailsPartSchema), v.minLength(1), v.maxLength(6))
 
 /** Data saver mode: updates every five seconds, and no piece map unless it is requested. */
-const dataSaverSchema = v.optional(v.boolean(), false)
+const dataSaverSchema = flagSchema
 
 /** Include the tracker URLs, web seeds and comments that can contain a passkey. */
-const includePasskeysSchema = v.optional(v.boolean(), false)
+const includePasskeysSchema = flagSchema
 
 /**
  * Where a torrent's files go below its folder. `subfolder` gives a single file a directory with its name,
@@ -75,7 +91,7 @@ export const contentLayoutSchema = v.picklist(['original', 'subfolder', 'no-subf
 export type ContentLayout = v.InferOutput<typeof contentLayoutSchema>
 
 /** Lets the agent overwrite existing files that differ from the torrent, instead of using another name. */
-const overwriteSchema = v.optional(v.boolean(), false)
+const overwriteSchema = flagSchema
 
 /**
  * A command. `id` is chosen by the client and echoed in the reply. `key` is a random idempotency key: a
@@ -89,14 +105,12 @@ export const Command = v.variant('command', [
    * `category`, or else `Settings.downloadDir`. An unknown category is created. Adding an existing torrent
    * succeeds with `known` set. Result: `AddResult`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('add'),
+  commandSchema('add', {
     source: torrentSourceSchema,
     start: v.optional(v.picklist(['now', 'metadata', 'paused', 'forced']), 'now'),
     folder: v.optional(textSchema),
-    trackers: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
-    sequential: v.optional(v.boolean(), false),
+    trackers: v.optional(listSchema(textSchema, 100)),
+    sequential: flagSchema,
     labels: v.optional(labelListSchema, []),
     category: v.optional(categoryNameSchema),
     /** As in `set-category`. It changes the default of `folder`. */
@@ -113,53 +127,41 @@ export const Command = v.variant('command', [
    * Adds a torrent that another client has saved, and takes ownership of its files. `dryRun` changes nothing.
    * Result: `ImportResult`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('import'),
+  commandSchema('import', {
     torrent: importedTorrentSchema,
-    dryRun: v.optional(v.boolean(), false),
+    dryRun: flagSchema,
   }),
-  v.strictObject({ ...commonFields, command: v.literal('pause'), torrents: infoHashListSchema }),
+  commandSchema('pause', { torrents: infoHashListSchema }),
   /**
    * With `force`, the torrents ignore the queue and their seeding goals until the next `pause` or `resume`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('resume'),
+  commandSchema('resume', {
     torrents: infoHashListSchema,
     force: v.optional(v.boolean()),
   }),
   /** Changes the position of torrents in the queue. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('queue'),
+  commandSchema('queue', {
     torrents: infoHashListSchema,
     to: v.picklist(['top', 'up', 'down', 'bottom']),
   }),
   /** Replaces the torrents' own seeding goal. With `{}`, the global goal applies again. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('set-goal'),
+  commandSchema('set-goal', {
     torrents: infoHashListSchema,
     goal: goalOverridesSchema,
   }),
   /** Creates a category or changes its folder. It moves no files. `AgentRow.categories` lists all. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('save-category'),
+  commandSchema('save-category', {
     name: categoryNameSchema,
     folder: v.nullable(textSchema),
   }),
   /** Removes a category. Its torrents and their files stay. */
-  v.strictObject({ ...commonFields, command: v.literal('remove-category'), name: categoryNameSchema }),
+  commandSchema('remove-category', { name: categoryNameSchema }),
   /**
    * Puts torrents in a category, which is created if it is unknown. Null means no category. With `move`,
    * their files move to the category's folder. `autoManaged` is qBittorrent's automatic torrent management:
    * it implies `move`, and a category without a folder then has one with its name. Result: `KeptFiles`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('set-category'),
+  commandSchema('set-category', {
     torrents: infoHashListSchema,
     category: v.nullable(categoryNameSchema),
     move: v.optional(v.boolean()),
@@ -169,20 +171,16 @@ export const Command = v.variant('command', [
    * Edits a torrent's trackers, or only lists them. `remove` and `from` are whole URLs from an earlier
    * result. Result: `TrackerList`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('trackers'),
+  commandSchema('trackers', {
     torrent: infoHashSchema,
-    add: v.optional(v.pipe(v.array(trackerUrlSchema), v.maxLength(100))),
-    remove: v.optional(v.pipe(v.array(textSchema), v.maxLength(500))),
+    add: v.optional(listSchema(trackerUrlSchema, 100)),
+    remove: v.optional(listSchema(textSchema, 500)),
     replace: v.optional(v.strictObject({ from: textSchema, to: trackerUrlSchema })),
   }),
   /** Announces now. Torrents that are not running are left out. Result: `AffectedTorrents`. */
-  v.strictObject({ ...commonFields, command: v.literal('reannounce'), torrents: infoHashListSchema }),
+  commandSchema('reannounce', { torrents: infoHashListSchema }),
   /** Replaces a passkey in the tracker and web seed URLs of all torrents. Result: `PasskeyReplaced`. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('replace-passkey'),
+  commandSchema('replace-passkey', {
     from: passkeySchema,
     to: passkeySchema,
   }),
@@ -190,16 +188,12 @@ export const Command = v.variant('command', [
    * `data` also deletes the files that the agent created. With `adopted`, it also deletes the files
    * that pass their hashes, unless they are published. Result: `Removed`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('remove'),
+  commandSchema('remove', {
     torrents: infoHashListSchema,
-    data: v.optional(v.boolean(), false),
-    adopted: v.optional(v.boolean(), false),
+    data: flagSchema,
+    adopted: flagSchema,
   }),
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('label'),
+  commandSchema('label', {
     torrents: infoHashListSchema,
     add: v.optional(labelListSchema, []),
     remove: v.optional(labelListSchema, []),
@@ -208,49 +202,39 @@ export const Command = v.variant('command', [
    * Rechecks the data on disk. The state is `checking` meanwhile. For a torrent with `hasConflict`,
    * `overwrite` repairs the files in place, and `keepBoth`, which has precedence, continues on copies.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('verify'),
+  commandSchema('verify', {
     torrents: infoHashListSchema,
     overwrite: overwriteSchema,
-    keepBoth: v.optional(v.boolean(), false),
+    keepBoth: flagSchema,
   }),
   /**
    * Sets rate limits for the agent, for torrents, or for one of their peers. An omitted limit is unchanged.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('limit'),
+  commandSchema('limit', {
     torrents: v.optional(infoHashListSchema),
     peer: v.optional(peerEndpointSchema),
     down: v.optional(rateLimitSchema),
     up: v.optional(rateLimitSchema),
   }),
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('prioritize'),
+  commandSchema('prioritize', {
     torrent: infoHashSchema,
     /** File priorities by file index. */
     files: v.optional(
-      v.pipe(
-        v.array(
-          v.strictObject({
-            file: nonNegativeIntegerSchema,
-            priority: v.picklist(['skip', 'low', 'normal', 'high']),
-          }),
-        ),
-        v.maxLength(MAX_FILES_PER_COMMAND),
+      listSchema(
+        v.strictObject({
+          file: nonNegativeIntegerSchema,
+          priority: filePrioritySchema,
+        }),
+        MAX_FILES_PER_COMMAND,
       ),
     ),
     peers: v.optional(
-      v.pipe(
-        v.array(
-          v.strictObject({
-            peer: peerEndpointSchema,
-            priority: v.picklist(['ban', 'normal', 'boost', 'pin']),
-          }),
-        ),
-        v.maxLength(1000),
+      listSchema(
+        v.strictObject({
+          peer: peerEndpointSchema,
+          priority: peerPrioritySchema,
+        }),
+        1000,
       ),
     ),
     /** Downloads pieces in order, for streaming. */
@@ -261,16 +245,14 @@ export const Command = v.variant('command', [
    * HTTP(S) URL, the agent first downloads it to its download folder. Sends `progress` messages while
    * downloading and hashing. Result: `PublishResult`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('publish'),
+  commandSchema('publish', {
     path: textSchema,
     name: v.optional(textSchema),
     version: v.optional(torrentVersionSchema, 'v1'),
-    private: v.optional(v.boolean(), false),
+    private: flagSchema,
     comment: v.optional(textSchema),
     /** Replaces the agent's default trackers. */
-    trackers: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
+    trackers: v.optional(listSchema(textSchema, 100)),
     pieceLengthBytes: v.optional(nonNegativeIntegerSchema),
     /** If `path` is an HTTP(S) URL: the expected digest of the file. */
     sha256: v.optional(sha256Schema),
@@ -279,9 +261,7 @@ export const Command = v.variant('command', [
     passkeys: includePasskeysSchema,
   }),
   /** Result: `ExportResult`. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('export'),
+  commandSchema('export', {
     torrent: infoHashSchema,
     passkeys: includePasskeysSchema,
   }),
@@ -289,9 +269,7 @@ export const Command = v.variant('command', [
    * Moves a torrent's files to another folder on the agent's machine. Replies once they are moved. Result:
    * `KeptFiles`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('move'),
+  commandSchema('move', {
     torrent: infoHashSchema,
     folder: textSchema,
   }),
@@ -300,94 +278,76 @@ export const Command = v.variant('command', [
    * directory, unless `directory` has the components of another one below the torrent's folder. Result:
    * `KeptFiles`.
    */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('rename'),
+  commandSchema('rename', {
     torrent: infoHashSchema,
     file: nonNegativeIntegerSchema,
     name: textSchema,
-    directory: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
+    directory: v.optional(listSchema(textSchema, 100)),
   }),
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('add-peers'),
+  commandSchema('add-peers', {
     torrent: infoHashSchema,
     peers: v.pipe(v.array(peerEndpointSchema), v.minLength(1), v.maxLength(100)),
   }),
   /** Moves the peer listen port (TCP and UDP) until the agent restarts, and announces the new port. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('set-listen-port'),
+  commandSchema('set-listen-port', {
     port: portSchema,
   }),
   /** Changes the given settings. Result: the complete `Settings`. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('settings'),
+  commandSchema('settings', {
     ...v.partial(v.strictObject(settingsFields)).entries,
   }),
   /** Result: `Statistics`. */
-  v.strictObject({ ...commonFields, command: v.literal('statistics') }),
+  commandSchema('statistics', {}),
   /** Result: `ListResult`. */
-  v.strictObject({ ...commonFields, command: v.literal('list') }),
+  commandSchema('list', {}),
   /** Result: `Details`, with all rows. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('show'),
+  commandSchema('show', {
     torrent: infoHashSchema,
     parts: detailsPartsSchema,
   }),
   /** Subscribes to a `State` followed by `Patch` messages. Sending it again yields a new `State`. */
-  v.strictObject({ ...commonFields, command: v.literal('subscribe'), dataSaver: dataSaverSchema }),
-  v.strictObject({ ...commonFields, command: v.literal('unsubscribe') }),
+  commandSchema('subscribe', { dataSaver: dataSaverSchema }),
+  commandSchema('unsubscribe', {}),
   /** Subscribes to one torrent's `Details`, replacing the previous watch. Null stops watching. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('watch'),
+  commandSchema('watch', {
     torrent: v.nullable(infoHashSchema),
     parts: v.optional(detailsPartsSchema),
     dataSaver: dataSaverSchema,
   }),
   /** Returns a URL for streaming a file, even while it downloads. Result: `Media`. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('media'),
+  commandSchema('media', {
     torrent: infoHashSchema,
     file: nonNegativeIntegerSchema,
   }),
   /** Issues a pairing code for a new device. Result: `PairingOffer`. */
-  v.strictObject({ ...commonFields, command: v.literal('pair') }),
+  commandSchema('pair', {}),
   /** Result: `Devices`. */
-  v.strictObject({ ...commonFields, command: v.literal('devices') }),
+  commandSchema('devices', {}),
   /**
    * Revokes a device and the devices paired through it, and closes their connections. Result: `RevokeResult`.
    */
-  v.strictObject({ ...commonFields, command: v.literal('revoke'), device: textSchema }),
+  commandSchema('revoke', { device: textSchema }),
   /** Returns the key with which browsers subscribe to the agent's notifications. Result: `PushKey`. */
-  v.strictObject({ ...commonFields, command: v.literal('push-key') }),
+  commandSchema('push-key', {}),
   /** Subscribes a browser to notifications (lib/wire/agent/notification.ts), until its device is revoked. */
-  v.strictObject({ ...commonFields, command: v.literal('push'), subscription: pushSubscriptionSchema }),
-  v.strictObject({ ...commonFields, command: v.literal('push-end'), endpoint: textSchema }),
+  commandSchema('push', { subscription: pushSubscriptionSchema }),
+  commandSchema('push-end', { endpoint: textSchema }),
   /** Sends a test notification. Replies once the push service has accepted it. */
-  v.strictObject({ ...commonFields, command: v.literal('push-test'), endpoint: textSchema }),
+  commandSchema('push-test', { endpoint: textSchema }),
   /**
    * Lists a folder that `publish`, `move` and `add` may use. Without `path`, lists the allowed roots. Result:
    * `Folder`.
    */
-  v.strictObject({ ...commonFields, command: v.literal('browse'), path: v.optional(textSchema) }),
+  commandSchema('browse', { path: v.optional(textSchema) }),
   /** Lists the datasets. `peers` replaces the addresses of the cluster's agents. Result: `DatasetList`. */
-  v.strictObject({ ...commonFields, command: v.literal('datasets'), peers: v.optional(clusterPeersSchema) }),
+  commandSchema('datasets', { peers: v.optional(clusterPeersSchema) }),
   /** Sets the desired state of a dataset, which the agent then reaches in the background. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('dataset-set'),
+  commandSchema('dataset-set', {
     ...datasetSpecFields,
     ...datasetPayloadFields,
   }),
   /** Starts to remove a dataset. With `retainFiles`, its complete versions stay on disk. */
-  v.strictObject({
-    ...commonFields,
-    command: v.literal('dataset-remove'),
+  commandSchema('dataset-remove', {
     name: datasetNameSchema,
     retainFiles: v.boolean(),
   }),
@@ -861,6 +821,9 @@ export type Results = {
   revoke: RevokeResult
   datasets: DatasetList
 }
+
+/** The result of the command `C`, or null if it has none. */
+export type ResultOf<C> = C extends { command: infer Name extends keyof Results } ? Results[Name] : null
 
 export type ErrorCode =
   /** The command does not match the schema. */
