@@ -16,6 +16,7 @@ import type { SessionContext } from '../session/context.ts'
 import type { Session } from '../session/session.ts'
 import { resolveTorrentSource, STORED_TORRENT_PARSE_LIMITS, type TorrentSource } from '../session/sources.ts'
 import { errorOfProblem } from '../session/state/errors.ts'
+import { progressOf, transferTotalsOf } from '../session/status.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 import { storedFilesOf } from './files.ts'
@@ -99,7 +100,9 @@ async function fetchTorrent(found: TorrentSource, target: string, context: Fetch
   const torrent = session.requireTorrent(infoHash)
   try {
     for (let [countedBytes, lastProgressMs] = [0, performance.now()]; ; ) {
-      const { state, downloadedBytes, progress, leftBytes } = torrent.toStatusRow()
+      const { state, record, swarm } = torrent
+      const { progress, leftBytes } = progressOf(torrent)
+      const { downloadedBytes } = transferTotalsOf(record, swarm.run)
       if (torrent.problem !== null) throw errorOfProblem(torrent.problem)
       await context.claimSpace?.(leftBytes)
       if (downloadedBytes > countedBytes || state === 'checking') lastProgressMs = performance.now()

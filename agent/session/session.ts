@@ -189,7 +189,7 @@ export class Session {
     const saved = this.context.recordStore.add(record, file?.bytes ?? null, resumeData)
     // The ledger of an import is in the same transaction, so `saved` reports its failure too.
     entry.fileManager?.ledger.writePendingChanges().catch(() => {})
-    // A torrent that starts before it is saved could leave files that a crash makes nobody's.
+    // A torrent that starts before it is saved could leave files without an owner after a crash.
     entry.executor.reconcile(
       saved.then(
         () => this.scheduler.applyQueue([entry]),
