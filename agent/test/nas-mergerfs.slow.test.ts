@@ -80,7 +80,8 @@ describe('on mergerfs', { skip }, () => {
       renameSync(second, `${second}.away`)
       mkdirSync(second)
       for (const next of [
-        () => {},
+        // A dormant torrent looks at its files only when it wakes.
+        () => isComplete && f.stream(torrent),
         () => f.restartAgent(CONFIG),
         () => f.runAndWaitForCheck('resume', torrent),
       ]) {
