@@ -119,6 +119,19 @@ describe('files that share a piece', CONCURRENT_TEST_OPTIONS, () => {
     f.assertExactFiles(userData)
   })
 
+  for (const isPaused of [false, true])
+    test(`remove --data deletes a parts file that a crash has left empty (paused: ${isPaused})`, async (t) => {
+      const [f, torrent] = [await Fixture.startWithFiles(t), filmWithNfo()]
+      await f.addAndCheck(torrent)
+      if (isPaused) await f.runAndWaitForCheck('pause', torrent)
+      await f.stopAgent()
+      f.writeFiles({ [`.skep-parts/${torrent.infoHash}`]: Buffer.alloc(0) })
+      await f.restartAgent()
+      await f.waitUntilChecked(torrent)
+      await f.removeWithData(torrent)
+      f.assertExactFiles({})
+    })
+
   test("after a crash, remove --data deletes a download that shares a piece with a user's file", async (t) => {
     const [f, torrent] = [await Fixture.startWithFiles(t), filmWithNfo()]
     await f.addAndCheck(torrent)

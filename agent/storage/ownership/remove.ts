@@ -100,7 +100,7 @@ export async function deleteFiles(
   const error = results.find((result) => result instanceof Error) ?? null
   await Promise.all([...users.values()].flat().map((user) => user.ledger.writeUnlessDiskFull()))
   // The inspection also recognizes a copy of the parts file.
-  ledger.updateFileRecord(ledger.partsFileIndex, { id: inspection.fileStats.at(-1)?.fileId })
+  ledger.updateFileRecord(ledger.partsFileIndex, { role: 'created', id: inspection.fileStats.at(-1)?.fileId })
   await deletePartsFile(ledger)
   const isAllGone = deleted > 0 && kept.length === 0
   await paths.removeEmptyDirectories(
