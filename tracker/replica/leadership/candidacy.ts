@@ -4,6 +4,9 @@
 import { MSG_PRE_VOTE, MSG_TIMEOUT_NOW, MSG_VOTE } from '@skep/raft/message.ts'
 import { campaignRank, type ElectionTimeoutOptions, ElectionTimer } from './election.ts'
 
+/** After this many terms without a leader, the candidates are presumed to campaign at the same moments. */
+const MAX_LEADERLESS_TERMS = 6
+
 export type CandidacyOptions = ElectionTimeoutOptions & {
   readonly memberId: number
   /** Returns a member's priority for leadership. The member with the highest priority campaigns first. */
@@ -25,6 +28,8 @@ export class Candidacy {
   private readonly noVotingUntilMs: number
   private lastKnownLeaderId = 0
   private lastKnownLeaderTerm = 0
+  private leaderlessTerms = 0
+  private term = 0
   /**
    * Number of vote requests and MsgTimeoutNow messages ignored because they came too soon after a restart.
    */
@@ -42,6 +47,8 @@ export class Candidacy {
   /** Records the current leader's ID. 0 (no leader) is ignored, so that the failed leader stays known. */
   setLeader(leader: number, term: number): void {
     if (leader !== 0) [this.lastKnownLeaderId, this.lastKnownLeaderTerm] = [leader, term]
+    this.leaderlessTerms = leader === 0 ? this.leaderlessTerms + Number(term !== this.term) : 0
+    this.term = term
   }
 
   /** Returns the leader of the current `term`, even if it has become silent, or 0 if it was never heard. */
@@ -65,14 +72,18 @@ export class Candidacy {
     // Fast path: do not compute the order of candidates before the election timeout has ended.
     if (nowMs < this.electionTimer.timeoutEndsAtMs) return this.electionTimer.timeoutEndsAtMs
     const voters = getVoters()
-    const { memberId, leaderPriorityOf } = this.options
+    const { memberId, leaderPriorityOf, tickMs } = this.options
+    // Two candidates can stay in step: the last leader shares its rank with another voter, and the interval
+    // between repeated campaigns is the same for all ranks. Distinct ranks and intervals separate them.
+    const isVoteSplit = this.leaderlessTerms >= MAX_LEADERLESS_TERMS
     const rank = campaignRank({
       memberId,
       voters,
-      lastKnownLeaderId: this.lastKnownLeaderId,
+      lastKnownLeaderId: isVoteSplit ? 0 : this.lastKnownLeaderId,
       leaderPriorityOf,
     })
-    return Math.max(this.electionTimer.nextCampaignAtMs(rank, voters.length), this.noVotingUntilMs)
+    const atMs = this.electionTimer.nextCampaignAtMs(rank, voters.length) + (isVoteSplit ? rank * tickMs : 0)
+    return Math.max(atMs, this.noVotingUntilMs)
   }
 
   /** Records a campaign. Returns true if it is the first since the last message from a leader. */
