@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { MSG_HEARTBEAT } from '@skep/raft/message.ts'
+import { MSG_HEARTBEAT, MSG_PRE_VOTE } from '@skep/raft/message.ts'
 import { type LeaderVerdict, LeaderWatch, type LeaderWatchInput } from './leader-watch.ts'
 
 const [SELF, FOLLOWER, LEADER] = [1, 2, 3]
@@ -76,4 +76,11 @@ test('a failed leader is trusted again after ten minutes or a restart, and a sil
   watch.forgetFailures(LEADER)
   assert.ok(watch.isTrusted(LEADER, 10_000))
   assert.ok(runWithoutLease(SERVED, () => ({ isLeaderHeard: false })).isTrusted(LEADER, 10_000))
+})
+
+test('a failed member that has missed a term gets a response to its pre-vote', () => {
+  const watch = runWithoutLease(SERVED, () => ({ term: 5, leaseUntilMs: Infinity }))
+  watch.recordFailure(FOLLOWER, 3, 5000)
+  const ignoresInTerm = (term: number) => watch.ignores(MSG_PRE_VOTE, FOLLOWER, term, 7000, 5000)
+  assert.deepEqual([4, 5, 6].map(ignoresInTerm), [false, true, true])
 })

@@ -155,9 +155,12 @@ export class LeaderWatch {
 
   /**
    * Returns true if a Raft message must be ignored. A member that has failed gets no pre-vote until the
-   * others have had time to win, counted from `timeoutEndsAtMs`, the end of the election timeout.
+   * others have had time to win, counted from `timeoutEndsAtMs`, the end of the election timeout. `term` is
+   * the sender's own. A sender in an earlier term gets Raft's response, which may be its only way to learn
+   * the current term.
    */
   ignores(type: number, from: number, term: number, timeoutEndsAtMs: number, nowMs: number): boolean {
+    if (term < (this.last?.term ?? 0)) return false
     if (type === MSG_PRE_VOTE) return nowMs < timeoutEndsAtMs + this.intervalMs && this.hasFailed(from, nowMs)
     return this.isIgnoringLeader && term === this.last?.term && (type === MSG_APP || type === MSG_HEARTBEAT)
   }
