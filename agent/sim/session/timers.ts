@@ -5,7 +5,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import timers from 'node:timers/promises'
 import type { MemberClock, Timer } from '@skep/testing/sim/clock.ts'
 
-/** Replaces the timers until the result is disposed. `statfs`, which only probes a disk, succeeds at once. */
+/** Replaces the timers until the result is disposed. `statfs` reports free space at once. */
 export function useVirtualTimers(clock: MemberClock): Disposable {
   const schedule = (repeats: boolean) => (run: () => void, ms: number) => {
     let timer: Timer

@@ -239,8 +239,8 @@ function isNotStored({ layout, resumeData }: TorrentFilesContext, file: number) 
 function ownsPartsFile({ ledger, resumeData }: TorrentFilesContext, now: FileState): boolean {
   const { role, id } = ledger.files.at(-1)!
   const isRecorded = matchesStoredFileId(now, id) || hasSameSize(resumeData?.fileStats.at(-1), now)
-  // As with other files, a crash can come between the creation and its record.
-  return (role === 'none' ? now.sizeBytes === 0n : isRecorded) && !now.isSymlink
+  // As with other files, a crash can come between the creation at a reserved path and its record.
+  return (role === 'none' ? ledger.hasFinalPaths && now.sizeBytes === 0n : isRecorded) && !now.isSymlink
 }
 
 /** True if the file was published or held verified pieces, so that its absence means that data was lost. */
