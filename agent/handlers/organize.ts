@@ -67,13 +67,13 @@ export async function editTrackers(
   edit: TrackerEdit,
   { extraTrackerUrls, now }: SessionContext,
 ): Promise<TrackerList> {
-  if (edit.replace !== undefined || edit.remove?.length || edit.add?.length)
-    entry.throwIfInDataset('edit the trackers of')
+  const removes = edit.replace !== undefined || edit.remove?.length
+  const changes = removes || edit.add?.length
+  if (changes) entry.throwIfInDataset('edit the trackers of')
   const lists = applyTrackerEdit(entry.record, extraTrackerUrls, edit)
   // A private torrent must drop the peers of a tracker that it leaves (BEP 27).
-  if (edit.replace !== undefined || (edit.remove?.length && entry.swarm.isPrivate))
-    await entry.replaceUrls(lists)
-  else if (edit.remove?.length || edit.add?.length) await entry.updateRecord(lists)
+  if (removes && entry.swarm.isPrivate) await entry.replaceUrls(lists)
+  else if (changes) await entry.updateRecord(lists)
   const own = tiersByAnnounceUrl(entry.record, extraTrackerUrls)
   const shared = isSourceAllowed('other-trackers', entry.swarm.isPrivate) ? extraTrackerUrls : []
   const running = new Map(trackerRows(entry.swarm.trackerStatuses(true), now()).map((row) => [row.url, row]))

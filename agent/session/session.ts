@@ -257,17 +257,17 @@ export class Session {
 
   /**
    * Only the metadata shows that a v1 link and a v2 link name one hybrid torrent. The torrent that has
-   * received it keeps its peers and replaces the other. The earlier `add` decides where the files go, and
-   * whether they may overwrite what is there.
+   * received it keeps its peers and replaces the other. The earlier `add` decides where the files go,
+   * whether they may overwrite what is there, and how long they are seeded.
    */
   private async mergeHybrid(entry: TorrentHandle): Promise<void> {
     const [first, other] = this.findByInfoHashes(entry.contents!)
     if (first !== entry || other?.fileManager !== null) return
     const { record } = other
-    const { folder, finalFolder, givenFolders, category, overwrite } = record
+    const { folder, finalFolder, givenFolders, category, overwrite, goal } = record
     await Promise.all([
       record.addedAt <= entry.record.addedAt &&
-        entry.updateRecord({ folder, finalFolder, givenFolders, category, overwrite }),
+        entry.updateRecord({ folder, finalFolder, givenFolders, category, overwrite, goal }),
       this.mergeIntoExisting(entry, [other], { ...record, file: null }, record, {}),
     ])
   }

@@ -281,7 +281,8 @@ export class TorrentFiles {
     keepsPreexistingFiles: boolean,
   ): Promise<KeptFile[]> {
     const { record } = this.owner
-    const pathOptions = record.finalFolder === null ? null : record
+    // An interrupted move may have begun in the incomplete directory.
+    const pathOptions = record.finalFolder !== null || record.previousFolders.length > 0 ? record : null
     return await moveFiles(
       await this.loadTorrentData(operation),
       root,

@@ -12,6 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { until, withTimeout } from '@skep/testing/harness/wait.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { listMountPoints } from '../storage/fs/mount-points.ts'
+import { detectFileNameRules } from '../storage/fs/name-rules.ts'
 import { HashPool } from '../storage/io/hashing/pool.ts'
 import { mountExt4, mountMergerfs, NEEDS_MERGERFS, NEEDS_ROOT } from './disks.case.ts'
 import {
@@ -318,6 +319,21 @@ test('a removal on an unresponsive disk blocks no removal on another disk', NEED
   const removals = [blocked, other].map((torrent) => f.removeWithData(torrent))
   await withTimeout('using the other disk', 60_000, removals[1]!).finally(() => server.kill('SIGCONT'))
   for (const removal of removals) assert.equal((await removal)?.deleted, 1)
+})
+
+test('a move and a long name on an unresponsive disk block no other disk', NEEDS_MERGERFS, async (t) => {
+  const { server, mountPoint } = await mountStoppableDisk(t)
+  const f = await Fixture.createWithoutAgent(t)
+  await f.restartAgent({ shareDirs: [mountPoint, f.shareDir] })
+  const [blocked, other] = [testTorrent('blocked', randomBytes(1000)), singleFileTorrent()]
+  await f.addAndDownload(blocked, { folder: mountPoint })
+  await f.addAndDownload(other)
+  await f.runAndWaitForCheck('pause', blocked)
+  server.kill('SIGSTOP')
+  const rules = detectFileNameRules(mountPoint, [['long'.repeat(50)]])
+  const moves = [blocked, other].map((torrent) => f.move(torrent, f.shareDir))
+  await withTimeout('using the other disk', 60_000, moves[1]!).finally(() => server.kill('SIGCONT'))
+  await Promise.all([...moves, rules])
 })
 
 for (const kind of ['stopped', 'frozen'] as const)

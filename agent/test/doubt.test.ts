@@ -45,6 +45,15 @@ describe('after a new mtime', CONCURRENT_TEST_OPTIONS, () => {
       assert.deepEqual([state, progress], ['downloading', 0])
     })
 
+  test('holes are found at once in a torrent of one piece', async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), testTorrent('note', randomBytes(PIECE_BYTES))]
+    await f.addAndDownload(torrent)
+    await f.stopAgent()
+    f.writeFiles({ note: Buffer.alloc(PIECE_BYTES) })
+    await f.restartAgent()
+    assert.equal((await f.waitUntilChecked(torrent)).progress, 0)
+  })
+
   test('a small edit is shown as doubt, and found without a read', async (t) => {
     const { f, torrent, edit } = await seedFilm(t)
     await f.stopAgent()

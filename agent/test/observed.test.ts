@@ -25,8 +25,8 @@ import { PIECE_BYTES, pieceHashes, type TestTorrent, testTorrent } from './seede
 
 const TIMEOUT_MS = 60_000
 
-async function openTracker(t: TestContext) {
-  const tracker = await startFakeTracker()
+async function openTracker(t: TestContext, host?: string) {
+  const tracker = await startFakeTracker(host)
   t.after(() => tracker.close())
   return tracker
 }
@@ -67,6 +67,31 @@ describe('announces', CONCURRENT_TEST_OPTIONS, () => {
     await f.runAndWaitForCheck('pause', torrent)
     const { url } = await tracker.waitForAnnounce(({ event }) => event === 'stopped')
     assert.equal(amountIn(url, 'downloaded'), PIECE_BYTES)
+  })
+
+  test('a replaced tracker is the only one that gets `stopped`, and its successor counts from 0', async (t) => {
+    const [kept, old, next] = [
+      await openTracker(t),
+      await openTracker(t, '127.0.0.2'),
+      await openTracker(t, '127.0.0.3'),
+    ]
+    const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    await f.addAndCheck(torrent, { trackers: [kept.httpUrl, old.httpUrl] })
+    await f.fetchFromSeeder(torrent, 1)
+    const replace = { from: old.httpUrl, to: next.httpUrl }
+    await f.client.request({ command: 'trackers', torrent: torrent.infoHash, replace })
+    const downloadedAt = async (tracker: typeof kept, event: string) =>
+      amountIn((await tracker.waitForAnnounce((one) => one.event === event)).url, 'downloaded')
+    assert.deepEqual(
+      [await downloadedAt(old, 'stopped'), await downloadedAt(next, 'started')],
+      [PIECE_BYTES, 0],
+    )
+    await f.fetchFromSeeder(torrent)
+    assert.deepEqual(
+      [await downloadedAt(kept, 'completed'), await downloadedAt(next, 'completed')],
+      [torrent.data.length, torrent.data.length - PIECE_BYTES],
+    )
+    assert.ok(kept.receivedAnnounces.every(({ event }) => event !== 'stopped'))
   })
 
   test('at shutdown, a torrent with unreported uploads announces before the others', async (t) => {
@@ -210,7 +235,7 @@ describe('a hybrid torrent that is added by both of its links', CONCURRENT_TEST_
       const { f, data, sources, peers } = await seedHybrid(t)
       const hashes: string[] = []
       for (const [i, source] of sources.entries()) {
-        const options = { labels: [`label${i}`], folder: `folder${i}` }
+        const options = { labels: [`label${i}`], folder: `folder${i}`, goal: { ratio: 5 + i } }
         hashes.push((await f.client.request({ command: 'add', source, ...options })).infoHash)
       }
       await Promise.all(
@@ -221,8 +246,8 @@ describe('a hybrid torrent that is added by both of its links', CONCURRENT_TEST_
       for (const torrent of hashes) await f.client.request({ command: 'show', torrent, parts: ['files'] })
       await f.restartAgent()
       assert.deepEqual(
-        (await list()).map(({ labels }) => labels.toSorted()),
-        [['label0', 'label1']],
+        (await list()).map(({ labels, goal }) => [labels.toSorted(), goal?.ratio]),
+        [[['label0', 'label1'], 5]],
       )
       f.assertExactFiles({ 'folder0/film': data })
     })
@@ -264,6 +289,17 @@ describe('downloads with one name that share the incomplete directory', CONCURRE
     await f.move(b, 'b')
     await f.fetchFromSeeder(b)
     assert.deepEqual(await f.assertComplete(b), ['Season 1/e1 (2020).mkv', 'Season 1/e2.mkv'])
+  })
+
+  test('keep their name after a `move` that a crash has interrupted', async (t) => {
+    const [a, b] = [season(), season()]
+    const f = await addAll(t, [a, b], ['a', 'a'])
+    await f.stopAgent()
+    f.editStoredRecord(b, { folder: f.downloadPath('b'), previousFolders: [f.shareDir], finalFolder: null })
+    await f.restartAgent({ incompleteDir: f.shareDir })
+    await f.waitUntilChecked(b)
+    await f.fetchFromSeeder(b)
+    assert.deepEqual(await f.assertComplete(b), ['Season 1/e1.mkv', 'Season 1/e2.mkv'])
   })
 
   test('stay numbered at one destination, even if the second one completes first', async (t) => {

@@ -239,6 +239,8 @@ export class TorrentAnnouncer {
     string,
     { event: AnnounceEvent; uploaded: number; hasSucceeded: boolean }
   > = {}
+  /** For a tracker that has replaced another, the counts that it must not be told again. */
+  private reportedElsewhere?: Record<string, AnnounceStats>
   private readonly trackerIds: AnnounceParams['trackerIds'] = {}
   /** The tracker URLs that acknowledged `completed`. */
   private readonly completedAckedUrls: string[]
@@ -388,17 +390,20 @@ export class TorrentAnnouncer {
 
   /**
    * Replaces the trackers. Existing ones keep their schedule, except those listed in `reset` that have
-   * never succeeded. Removed ones get `stopped`. `extraTiers` are announced to independently of the torrent's
-   * own.
+   * never succeeded. Removed ones get `stopped`, and those in `reset` then count their bytes from 0.
+   * `extraTiers` are announced to independently of the torrent's own.
    */
   setTiers(tiers: TieredUrls = [], extraTiers: TieredUrls = [], reset: readonly string[] = []): void {
     const ownTrackers = new Set(tiers.flat())
     for (const list of this.ownAndExtraTiers) {
       list.isPrivate = this.options.private
       for (const tracker of this.listContactedTrackers(list))
-        if (!ownTrackers.has(tracker.url) && !extraTiers.flat().includes(tracker.url))
+        if (!ownTrackers.has(tracker.url) && !extraTiers.flat().includes(tracker.url)) {
+          const stats = this.options.stats()
+          for (const url of reset) this.reportedElsewhere = { ...this.reportedElsewhere, [url]: stats }
           // A remaining tracker may be a replica of this one, and would no longer list the peer.
-          void this.announceStopped(tracker, [], this.options.stats()).then(() => this.reannounce(true))
+          void this.announceStopped(tracker, [], stats).then(() => this.reannounce(true))
+        }
     }
     this.ownAndExtraTiers[0]!.setTrackers(tiers, trackerUrlError, reset)
     this.ownAndExtraTiers[1]!.setTrackers(
@@ -517,6 +522,7 @@ export class TorrentAnnouncer {
       () => context.trackerHosts.setUnresponsive(origin, true),
       UNRESPONSIVE_AFTER_MS,
     )
+    const { uploaded = 0, downloaded = 0 } = this.reportedElsewhere?.[url] ?? {}
     const cancel = new AbortController()
     const requests: Promise<unknown>[] = []
     const reply = announce(context, {
@@ -525,7 +531,11 @@ export class TorrentAnnouncer {
       peerId,
       port: context.getListenPort(),
       event,
-      stats,
+      stats: {
+        ...stats,
+        uploaded: Math.max(0, stats.uploaded - uploaded),
+        downloaded: Math.max(0, stats.downloaded - downloaded),
+      },
       signal: cancel.signal,
       trackerIds: this.trackerIds,
       private: options.private,

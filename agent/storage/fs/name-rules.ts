@@ -1,9 +1,8 @@
 // Finds out which names a file system accepts by trying them in a temporary directory. The type of a file
 // system does not tell: ext4 can fold case, and an SMB or FUSE mount can have any rules.
 
-import { lstatSync } from 'node:fs'
 import { join } from 'node:path'
-import { mkdir, mkdtemp, readdir, rm } from './calls.ts'
+import { lstat, mkdir, mkdtemp, readdir, rm } from './calls.ts'
 import { exists } from './file-state.ts'
 import { adaptPathsToRules, type FileNameRules, foldCase, POSIX_RULES } from './names.ts'
 
@@ -22,10 +21,12 @@ export async function detectFileNameRules(
   root: string,
   paths: readonly (readonly string[])[],
 ): Promise<FileNameRules> {
+  const hasLongName = paths.some((path) =>
+    path.some((name) => Buffer.byteLength(name) > ALWAYS_ACCEPTED_NAME_BYTES),
+  )
   const lenient: FileNameRules = {
     ...POSIX_RULES,
-    isShortEnough: (name) =>
-      Buffer.byteLength(name) <= ALWAYS_ACCEPTED_NAME_BYTES || acceptsNameLength(root, name),
+    ...(hasLongName && { isShortEnough: await probeNameLength(root) }),
     maxDirectoryPathBytes: MAX_PATH_BYTES - PATH_BYTES_RESERVED_FOR_NAME - Buffer.byteLength(root),
   }
   const strict = { ...lenient, hasWindowsRestrictions: true, toComparisonKey: foldCase }
@@ -37,16 +38,18 @@ export async function detectFileNameRules(
   return { ...lenient, ...(await probeNameRules(root).catch(() => ({}))) }
 }
 
-function acceptsNameLength(root: string, name: string): boolean {
-  // No file system accepts more than 255 characters. Check that here, because some, such as FAT, report a
-  // name as too long only when the file is created.
-  if (name.length > 255) return false
-  try {
-    lstatSync(join(root, name.replace(/[/\0]/g, '_')))
-  } catch (error) {
-    return (error as NodeJS.ErrnoException).code !== 'ENAMETOOLONG'
-  }
-  return true
+/** A file system limits names to some number of bytes, or else to 255 UTF-16 code units. */
+async function probeNameLength(root: string): Promise<FileNameRules['isShortEnough']> {
+  const isTooLong = (name: string) =>
+    lstat(join(root, name)).then(
+      () => false,
+      ({ code }) => code === 'ENAMETOOLONG',
+    )
+  // Some, such as FAT, report a name as too long only when the file is created.
+  if (!(await isTooLong('\u00e9'.repeat(255)))) return (name) => name.length <= 255
+  let maxBytes = 255
+  while (maxBytes > ALWAYS_ACCEPTED_NAME_BYTES && (await isTooLong('a'.repeat(maxBytes)))) maxBytes--
+  return (name) => Buffer.byteLength(name) <= maxBytes
 }
 
 async function probeNameRules(

@@ -18,7 +18,7 @@ import type { CompletedFileCheckOptions } from './final-check.ts'
 import type { ResumeData } from './resume.ts'
 
 const SAMPLED_PIECES = 4
-/** Otherwise the samples of a library of small torrents would be a check of all its data. */
+/** Otherwise the samples of a library of small torrents would be most of its data. */
 const MIN_SAMPLE_STEP = 6
 /** The slow check leaves the disk to starting torrents, and to the program that is changing the files. */
 const SLOW_CHECK_DELAY_MS = 10_000
@@ -36,7 +36,7 @@ type Options = CompletedFileCheckOptions & { onPiecePassed(): void }
 export function samplePieces(layout: FileLayout, files: DoubtedFileStats): number[] {
   const pieces = piecesWithNewMtime(layout, files)
   const step = Math.max(MIN_SAMPLE_STEP, Math.ceil(pieces.length / SAMPLED_PIECES))
-  return pieces.filter((_, i) => i % step === step >> 1)
+  return pieces.filter((_, i) => i % step === Math.min(step, pieces.length) >> 1)
 }
 
 function piecesWithNewMtime(layout: FileLayout, files: DoubtedFileStats): number[] {

@@ -19,6 +19,7 @@ import {
   statRegularFile,
 } from '../fs/file-state.ts'
 import { freeBytesIn, STAT_BLOCK_BYTES } from '../fs/free-space.ts'
+import { mountPointOf } from '../fs/mount-points.ts'
 import { detectFileNameRules } from '../fs/name-rules.ts'
 import { adaptPathsToRules, sanitizeFileName } from '../fs/names.ts'
 import { type FileLocation, fullPath, type OwnershipLedger } from '../guard/ledger.ts'
@@ -109,8 +110,9 @@ export async function moveFiles(
       path.join(sep),
     )
     registry.reserveMoveTargets(ledger, root, paths)
-    // Moves to one directory run one at a time, so that torrents that share files see each other's results.
-    return await registry.locks.run(`move to ${root}`, async () => {
+    // Moves to one directory run one at a time, so that each sees which names the others have taken. A move
+    // from an unresponsive disk must not block those from other disks.
+    return await registry.locks.run(`move from ${mountPointOf(ledger.root)} to ${root}`, async () => {
       if (pathOptions && paths.some((path) => path.match(NUMBER_SUFFIXES)))
         paths = await withoutNumbers(data, root, paths, pathOptions)
       registry.reserveMoveTargets(ledger, root, paths)
