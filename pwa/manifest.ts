@@ -30,7 +30,7 @@ export const manifest: Partial<ManifestOptions> = {
       title: 'title',
       text: 'text',
       url: 'url',
-      files: [{ name: 'torrents', accept: ['.torrent', 'application/x-bittorrent'] }],
+      files: [{ name: 'torrents', accept: ['*/*'] }],
     },
   },
 }

@@ -7,6 +7,7 @@ import { createInvocation, runSubcommands } from '@skep/runtime/subcommand.ts'
 import { ADD_PUBLISH_EXPORT_COMMANDS } from './add.ts'
 import { addConnectionOptions, connectToAgent } from './connection-options.ts'
 import { LIMIT_COMMANDS } from './limit.ts'
+import { LINK_COMMAND } from './link.ts'
 import { MANAGE_COMMANDS } from './manage.ts'
 import { MODIFY_COMMANDS } from './modify.ts'
 import { PAIRING_COMMANDS } from './pair.ts'
@@ -15,6 +16,7 @@ import type { AgentSubcommand } from './subcommand.ts'
 
 export const SUBCOMMANDS: readonly AgentSubcommand[] = [
   ...ADD_PUBLISH_EXPORT_COMMANDS,
+  LINK_COMMAND,
   ...READ_ONLY_SUBCOMMANDS,
   ...MODIFY_COMMANDS,
   ...LIMIT_COMMANDS,

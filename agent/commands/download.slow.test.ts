@@ -29,7 +29,7 @@ const cwd = mkdtempSync(join(tmpdir(), 'skep-download-'))
 const env = bareEnvironment({ SKEP_AGENT_LISTEN_HOST: '127.0.0.1' })
 
 function skep(...args: string[]) {
-  return spawnProgram(skepCommand([...args, '--lan']), { cwd, env })
+  return spawnProgram(skepCommand(args[0] === 'share' ? args : [...args, '--lan']), { cwd, env })
 }
 
 function listFiles(dir: string): string[] {
@@ -48,7 +48,7 @@ after(async () => {
   assert.deepEqual([code, out], [0, `${link}\n`])
   assert.match(
     err,
-    /on this machine can download.*\nIt is not announced on the public DHT.\nSkipped .*: \.hidden\nRecipients must use skep download --lan/,
+    /on this machine can download.*\nIt is not announced on the public DHT.\nSkipped .*: \.hidden\nhttp:\/\/127\.0\.0\.1:\d+\/[\w-]{22}\n/,
   )
 })
 
@@ -107,6 +107,40 @@ test('--seed serves the download until it is stopped', async () => {
   for (const dir of ['seeded', 'second']) assertOnlyData(dir)
 })
 
+test('--once exits after a browser has all files', async () => {
+  const sender = skep('share', 'photos', '--once', '--json')
+  const { url, magnet } = JSON.parse(await sender.nextLine())
+  assert.match(magnet, /&x\.unlisted=1$/)
+  await (await fetch(`${url}/1/b.jpg`)).bytes()
+  await (await fetch(`${url}/0/a.bin`)).bytes()
+  assert.equal((await sender.ended).code, 0)
+})
+
+test('resumes from the new short link of a restarted share, which then exits with --once', async () => {
+  const start = async () => {
+    const sender = skep('share', 'photos', '--once')
+    return [sender, await sender.waitFor('the link', () => /^http:.*/m.exec(sender.text())?.[0])] as const
+  }
+  const [before, oldUrl] = await start()
+  const first = skep('download', oldUrl, '-o', 'restarted', '--max-down', '300KB')
+  await before.waitFor(
+    'progress',
+    () => /127\.0\.0\.1 is receiving: (?!0\.0)/.exec(before.text()) ?? undefined,
+  )
+  for (const { child, ended } of [first, before]) {
+    child.kill('SIGINT')
+    await ended
+  }
+  assert.doesNotMatch(before.text(), /finished/)
+  const [sender, url] = await start()
+  assert.notEqual(new URL(url).pathname, new URL(oldUrl).pathname)
+  assert.equal((await skep('download', url, '-o', 'restarted').ended).code, 0)
+  assertOnlyData('restarted')
+  const { code, err } = await sender.ended
+  assert.equal(code, 0)
+  assert.match(err, /127\.0\.0\.1 has finished/)
+})
+
 test('takes a .torrent file or its URL', async () => {
   const path = join(cwd, 'one.torrent')
   writeFileSync(
@@ -122,7 +156,7 @@ test('takes a .torrent file or its URL', async () => {
 for (const [args, exitCode, message] of [
   [['share', 'missing'], 66, /missing: no such file or directory/],
   [['share', './disk is full'], 66, /disk is full: no such file or directory/],
-  [['share', '--proxy=socks5://127.0.0.1:9', 'photos'], 64, /--lan needs --tracker/],
+  [['share', '--proxy=socks5://127.0.0.1:9', 'photos'], 64, /add --tracker or --public/],
   [['download', 'missing.torrent'], 66, /missing.torrent: no such file or directory/],
   [['download', 'magnet:?xt=1'], 64, /invalid magnet link/],
   [['download', 'photos'], 64, /photos is not a .torrent file; to share it, use skep share/],

@@ -15,12 +15,14 @@ import { formatCount, formatSize } from '@skep/wire/format.ts'
 import { Agent, type AgentOptions } from '../library/agent.ts'
 import { loadSource } from '../library/source.ts'
 import type { FileFilter, Torrent, TorrentFile } from '../library/torrent.ts'
+import { isUnlistedLink } from '../session/sources.ts'
 import { DataDirInUseError } from '../startup/agent.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
 import {
   addNetworkFlags,
   agentOptionsOf,
+  NO_DISCOVERY,
   runInForeground,
   type StatusLine,
   seedUntilStopped,
@@ -33,7 +35,7 @@ const TIMEOUT = durationBetween(1000, 20 * 86_400_000, '30s or 2h')
 export function newDownloadCommand() {
   return addNetworkFlags(
     newCommand('skep download', 'Download and verify a torrent. Run the same command again to resume.')
-      .argument('<source>', 'magnet link (in quotes), info-hash, .torrent file or its URL')
+      .argument('<source>', 'short link, magnet link (in quotes), info-hash, .torrent file or its URL')
       .option('-o, --output <folder>', 'Directory that receives the file or folder.', '.')
       .option('--list', 'List the files, and download nothing.')
       .option(
@@ -43,6 +45,7 @@ export function newDownloadCommand() {
       )
       .option('--overwrite', 'Repair existing files that differ in place.')
       .option('--keep-both', 'Leave files that differ as they are, and continue on numbered copies.')
+      .option('--lan', 'Use no DHT, local discovery or port mapping. The links of skep share imply this.')
       .option('--seed', 'Keep seeding after the download, until Ctrl-C.')
       .option('--timeout <duration>', 'Give up when no data has arrived for this long, or none.', '5m'),
   ).addHelpText(
@@ -60,8 +63,9 @@ export async function downloadCommand(args: string[]): Promise<number> {
 async function download(command: Command, line: StatusLine, interrupted: AbortSignal): Promise<void> {
   const { output: dir, list, select: patterns, seed, timeout, json } = command.opts()
   const timeoutMs = parseArgumentOrNone('--timeout', timeout, TIMEOUT)
-  const options = agentOptionsOf(command)
-  const { source, infoHash } = await identify(command.args[0]!, options, interrupted)
+  const given = agentOptionsOf(command)
+  const { source, infoHash, isUnlisted } = await identify(command.args[0]!, given, interrupted)
+  const options = isUnlisted || command.opts().lan ? { ...given, ...NO_DISCOVERY } : given
   const dataDir = join(dir, `.skep-${infoHash}`)
   const isResuming = existsSync(dataDir)
   const removeState = () => rm(dataDir, { recursive: true, force: true })
@@ -125,7 +129,11 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
 /** Reads the source before the agent starts, because the info-hash names the directory of the resume data. */
 async function identify(text: string, options: AgentOptions, signal: AbortSignal) {
   const { infoHashV1, infoHashV2, link, file } = await loadSource(text, options, signal)
-  return { source: link ?? file!.bytes, infoHash: (infoHashV1 ?? infoHashV2!).toHex() }
+  return {
+    source: link ?? file!.bytes,
+    infoHash: (infoHashV1 ?? infoHashV2!).toHex(),
+    isUnlisted: isUnlistedLink(link),
+  }
 }
 
 /** Returns a signal that aborts when the torrent has not advanced for `timeoutMs`. */

@@ -27,20 +27,20 @@ import { AGENT_OPTION_TABLE } from '../startup/options.ts'
 import { PortInUseError } from '../startup/ports.ts'
 import { isDiskFullError } from '../storage/fs/free-space.ts'
 import { withOptionNames } from './format.ts'
+import { formatFinished, formatReceiving } from './link.ts'
 
 /** Minimum interval between status lines if standard error is not a terminal. */
 const LOG_INTERVAL_MS = 5000
 const SEEDING_INTERVAL_MS = 500
 
-/** Except for `--lan` and `--json`, these are flags of `skep agent`, and its option table validates them. */
+/** The options of a process whose only torrent is unlisted. */
+export const NO_DISCOVERY = { dht: 'off', lsd: false, portMapping: false } as const
+
+/** Except for `--json`, these are flags of `skep agent`, and its option table validates them. */
 export function addNetworkFlags(command: Command): Command {
   return command
     .option('--json', 'Print the result as JSON, and no progress.')
     .optionsGroup('Network:')
-    .option(
-      '--lan',
-      'Use no DHT, local discovery or port mapping, only the addresses in the link and --tracker.',
-    )
     .option('--tracker <url>', 'Announce URL of a tracker. Can be repeated.', appendValue)
     .option('--listen-port <port>', 'Port for peers. Default: a free port.')
     .option('--max-down <size>', 'Download limit per second, such as 5MB.')
@@ -55,7 +55,7 @@ export function addNetworkFlags(command: Command): Command {
 export function agentOptionsOf(command: Command): AgentOptions {
   const { config } = resolveConfig(command, AGENT_OPTION_TABLE, process.env)
   const { maxDown, maxUp, bindInterface, proxy, listenHost, trackers, dht, lsd, portMapping } = config
-  const { lan, listenPort } = command.opts()
+  const { listenPort } = command.opts()
   return {
     maxDown,
     maxUp,
@@ -64,7 +64,9 @@ export function agentOptionsOf(command: Command): AgentOptions {
     listenHost,
     trackers,
     ...(listenPort !== undefined && { listenPort: config.listenPort }),
-    ...(lan ? { dht: 'off', lsd: false, portMapping: false } : { dht, lsd, portMapping }),
+    dht,
+    lsd,
+    portMapping,
   }
 }
 
@@ -95,17 +97,25 @@ export class StatusLine {
   }
 }
 
-/** Shows the uploads until `signal` aborts. Rejects if the torrent fails, as when a shared file changes. */
+/**
+ * Shows the uploads until `signal` aborts, or with `once` until a recipient has finished and no other is
+ * receiving. Rejects if the torrent fails, as when a shared file changes.
+ */
 export async function seedUntilStopped(
   torrent: Torrent,
   line: StatusLine,
   signal: AbortSignal,
+  once = false,
 ): Promise<void> {
-  while (!signal.aborted) {
+  for (let printedCount = 0; !signal.aborted; ) {
     const { peers, uploadedBytes, problem } = torrent.status
     if (problem !== null) throw new ExitError(`stopped seeding: ${sanitizeForTerminal(problem)}`)
+    const { receiving, finished } = torrent.recipients
+    for (; printedCount < finished.length; printedCount++) line.print(formatFinished(finished[printedCount]!))
+    if (once && printedCount > 0 && receiving.length === 0) return
     line.show(
-      `Seeding to ${formatCount(peers, 'peer')}, ${formatSize(uploadedBytes)} sent. Press Ctrl-C to stop.`,
+      formatReceiving(receiving) ||
+        `Seeding to ${formatCount(peers, 'peer')}, ${formatSize(uploadedBytes)} sent. Press Ctrl-C to stop.`,
     )
     await sleep(SEEDING_INTERVAL_MS, null, { signal }).catch(() => {})
   }

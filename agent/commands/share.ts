@@ -1,11 +1,17 @@
-// `skep share`: prints the magnet link of a file or directory, and seeds it in the foreground.
+// `skep share`: prints the links of a file or directory, and seeds it in the foreground.
 
 import { newCommand, UsageError } from '@skep/runtime/command.ts'
 import { runningTrackerAnnounceUrls } from '@skep/runtime/instances.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { formatSize } from '@skep/wire/format.ts'
 import { Agent, type AgentOptions } from '../library/agent.ts'
-import { addNetworkFlags, agentOptionsOf, runInForeground, seedUntilStopped } from './foreground.ts'
+import {
+  addNetworkFlags,
+  agentOptionsOf,
+  NO_DISCOVERY,
+  runInForeground,
+  seedUntilStopped,
+} from './foreground.ts'
 import { formatPercent } from './format.ts'
 import { renderQrCodeLines } from './pair.ts'
 import { formatPublishReport } from './reachability.ts'
@@ -17,57 +23,69 @@ export function newShareCommand() {
   return addNetworkFlags(
     newCommand(
       'skep share',
-      'Print a magnet link for a file or directory, and seed it until Ctrl-C.',
-    ).argument('<path>', 'file or directory; it is only read'),
+      'Print a link to a file or directory, for a browser or skep download, and serve it until Ctrl-C.',
+    )
+      .argument('<path>', 'file or directory; it is only read')
+      .option('--once', 'Exit when a recipient has all files and no other is receiving.')
+      .option(
+        '--public',
+        'Announce the share on the DHT and the local network, and ask the router to forward the port.',
+      ),
   ).addHelpText(
     'after',
-    '\nWithout --tracker or --lan, the link names the tracker of skep start if it runs, and otherwise this machine.\n' +
-      'Only the link goes to standard output. Exit codes: 0 stopped, 66 no such path, 77 no permission.',
+    '\nWithout --public, the share is announced only to --tracker. Transfers are not encrypted.\n' +
+      'In a pipe, only the magnet link goes to standard output.\nExit codes: 0 stopped, 66 no such path, 77 no permission.',
   )
 }
 
 export async function shareCommand(args: string[]): Promise<number> {
   const command = newShareCommand().parse(args, { from: 'user' })
   const options = agentOptionsOf(command)
-  const { lan = false, json } = command.opts()
+  const { public: isPublic = false, once, json } = command.opts()
   return await runInForeground(command, async (line, signal) => {
-    await using agent = await Agent.start({ ...options, trackers: trackersOf(options, lan) })
+    await using agent = await Agent.start({
+      ...options,
+      ...(!isPublic && NO_DISCOVERY),
+      trackers: trackersOf(options, isPublic),
+    })
     const onProgress = (fraction: number): void => line.show(`Hashing: ${formatPercent(fraction)}`)
-    const { torrent, ...share } = await agent.share(command.args[0]!, { onProgress, signal })
+    const { torrent, ...share } = await agent.share(command.args[0]!, {
+      onProgress,
+      signal,
+      public: isPublic,
+    })
     const { infoHash, name, sizeBytes } = torrent.status
     const { stdout } = process
     line.print()
-    if (json) stdout.write(`${JSON.stringify({ infoHash, name, sizeBytes, ...share })}\n`)
-    else if (!stdout.isTTY) stdout.write(`${share.magnet}\n`)
-    else {
-      const qrCode = renderQrCodeLines(share.magnet, stdout.hasColors())
-      stdout.write(
-        `\n${qrCode.join('\n')}\n\nOn the other machine:\n  skep download ${lan ? '--lan ' : ''}'${share.magnet.replaceAll("'", '%27')}'\n\n`,
-      )
-    }
-    // These lines come last, so that the QR code does not push them off a small terminal.
+    const { url, magnet } = share
     line.print(
       `Sharing ${sanitizeForTerminal(name)} (${formatSize(sizeBytes)})`,
       ...formatPublishReport(share),
     )
-    if (lan)
-      line.print(
-        'Recipients must use skep download --lan. Otherwise their client may announce the share, and others can then download it without the link.',
-      )
-    await seedUntilStopped(torrent, line, signal)
+    if (json) stdout.write(`${JSON.stringify({ infoHash, name, sizeBytes, ...share })}\n`)
+    else if (stdout.isTTY)
+      stdout.write(`${[...renderQrCodeLines(url ?? magnet, stdout.hasColors()), url ?? magnet].join('\n')}\n`)
+    else {
+      if (url) line.print(url)
+      stdout.write(`${magnet}\n`)
+    }
+    await seedUntilStopped(torrent, line, signal, once)
   })
 }
 
 /**
  * Returns the given trackers, or else those of the running Skep, whose addresses a VPN or proxy must hide.
- * With `lan`, the running Skep is not used, because its tracker can list the info-hash.
+ * Unless `isPublic`, the running Skep is not used, because its tracker can list the info-hash.
  */
-function trackersOf({ trackers = [], bindInterface, proxy }: AgentOptions, lan: boolean): readonly string[] {
+function trackersOf(
+  { trackers = [], bindInterface, proxy }: AgentOptions,
+  isPublic: boolean,
+): readonly string[] {
   if (trackers.length > 0) return trackers
   const hidesAddresses = bindInterface || proxy
-  if (lan && hidesAddresses)
+  if (!isPublic && hidesAddresses)
     throw new UsageError(
-      '--lan needs --tracker with --bind-interface or --proxy, because the link then names no address',
+      'with --bind-interface or --proxy, the link names no address; add --tracker or --public',
     )
-  return lan || hidesAddresses ? [] : runningTrackerAnnounceUrls().slice(0, MAX_LOCAL_TRACKERS)
+  return !isPublic || hidesAddresses ? [] : runningTrackerAnnounceUrls().slice(0, MAX_LOCAL_TRACKERS)
 }

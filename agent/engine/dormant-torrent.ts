@@ -9,7 +9,7 @@ import type { TorrentRun } from './torrent-loop.ts'
 
 type DormantTorrentOwner = {
   readonly infoHashes: readonly Uint8Array[]
-  readonly isPrivate: boolean
+  readonly isUnlisted: boolean
   readonly record: { readonly infoHashV2: string | null }
   admitsPeer(address: string): boolean
   /** Opens the torrent. Resolves with null if that fails. */
@@ -30,8 +30,8 @@ export class DormantTorrent implements ConnectableTorrent {
   }
 
   get localHandshake(): Handshake {
-    const { infoHashes, isPrivate, record } = this.owner
-    return localHandshakeOf(infoHashes, isPrivate, record.infoHashV2 !== null, this.resources)
+    const { infoHashes, isUnlisted, record } = this.owner
+    return localHandshakeOf(infoHashes, isUnlisted, record.infoHashV2 !== null, this.resources)
   }
 
   admitsAddress(address: string): boolean {

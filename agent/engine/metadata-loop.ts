@@ -6,7 +6,6 @@ import { type Contents, readContents } from '@skep/wire/bittorrent/contents.ts'
 import { decodeMetadata, EXTENDED_MESSAGE_ID, encodeMetadata } from '@skep/wire/bittorrent/extensions.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
-import { sendExtendedHandshake } from '../peer/extensions.ts'
 import type { PeerConnection, PeerOwner, PeerRateLimiters } from '../peer/peer-connection.ts'
 import { RateLimiter } from '../peer/rate-limit.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
@@ -26,6 +25,7 @@ export type MetadataDownloadOptions = {
   readonly infoHashV2: Uint8Array | null
   /** Returns false for an IP address that must not be a peer. By default, every address may be one. */
   readonly admitsPeer?: (address: string) => boolean
+  readonly isUnlisted?: boolean
   readonly events: {
     /**
      * Called with the downloaded metadata. The caller should open the torrent and pass this download as
@@ -51,7 +51,7 @@ export class MetadataDownload extends Swarm<MetadataInputEvent> implements PeerO
 
   constructor(options: MetadataDownloadOptions, resources: SharedTorrentResources) {
     const { infoHashV1, infoHashV2 } = options
-    super(swarmHashes(options), false, infoHashV2 !== null, resources)
+    super(swarmHashes(options), options.isUnlisted === true, infoHashV2 !== null, resources)
     this.options = options
     const matchesInfoHash = (info: Uint8Array): boolean =>
       (infoHashV1 === null || Buffer.compare(hash('sha1', info), infoHashV1) === 0) &&
@@ -127,8 +127,8 @@ export class MetadataDownload extends Swarm<MetadataInputEvent> implements PeerO
       sendBitfield: (to) => {
         const connection = peer(to)!
         if (connection.remoteHandshake.fast) connection.sendMessage(MESSAGE.haveNone)
-        sendExtendedHandshake(connection, resources.localIdentity, null, false)
-        if (resources.dht !== null && connection.remoteHandshake.dht)
+        this.sendExtendedHandshake(connection, null, false)
+        if (resources.dht !== null && this.localHandshake.dht && connection.remoteHandshake.dht)
           connection.sendMessage(MESSAGE.port, resources.dht.port)
       },
       connect: (candidate) => resources.connectionManager.dial(this, candidate),

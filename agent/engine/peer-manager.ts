@@ -70,7 +70,7 @@ export class PeerManager implements SharedTorrentResources {
   private readonly closedTotals = zeroTransferTotals()
   private readonly metadataDownloads = new Set<MetadataDownload>()
   private readonly tickTimer: NodeJS.Timeout
-  private readonly listenHost: string
+  readonly listenHost: string
 
   constructor(options: PeerManagerOptions) {
     this.connectionManager = new ConnectionManager(

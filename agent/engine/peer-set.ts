@@ -2,13 +2,14 @@
 // passes their events, one at a time, to the subclass's state machine. Events raised while another is being
 // handled are queued.
 
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { decodePex, EXTENDED_MESSAGE_ID } from '@skep/wire/bittorrent/extensions.ts'
 import { decodeHolePunch, encodeHolePunch } from '@skep/wire/bittorrent/hole-punch.ts'
 import { type Handshake, MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import { maySourceAdvertisePeer } from '../network/address-policy.ts'
 import type { PeerTransport } from '../network/transport/transport.ts'
 import type { ConnectableTorrent, ConnectionManager } from '../peer/connection-manager.ts'
-import type { LocalIdentity } from '../peer/extensions.ts'
+import { type LocalIdentity, sendExtendedHandshake } from '../peer/extensions.ts'
 import { type HolePunchEffects, onHolePunchMessage, requestRendezvous } from '../peer/hole-punch.ts'
 import { PeerConnection, type PeerOwner, type PeerRateLimiters } from '../peer/peer-connection.ts'
 import type { TokenBucket } from '../peer/rate-limit.ts'
@@ -39,14 +40,14 @@ export type SharedTorrentResources = {
 
 export function localHandshakeOf(
   infoHashes: readonly Uint8Array[],
-  isPrivate: boolean,
+  isUnlisted: boolean,
   v2: boolean,
   resources: SharedTorrentResources,
 ): Handshake {
   return {
     infoHash: infoHashes[0]!,
     peerId: resources.localIdentity.peerId,
-    dht: resources.dht !== null && isSourceAllowed('dht', isPrivate),
+    dht: resources.dht !== null && isSourceAllowed('dht', isUnlisted),
     fast: true,
     extended: true,
     v2,
@@ -61,7 +62,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   protected readonly resources: SharedTorrentResources
   lastPeerNumber: PeerNumber = 0
   isStopped = false
-  private readonly isPrivate: boolean
+  private readonly isUnlisted: boolean
   private readonly holePunchEffects: HolePunchEffects<PeerConnection> = {
     send: (to, message) =>
       to.sendMessageWithPayload(MESSAGE.extended, encodeHolePunch(to.extendedHandshake!.holePunch, message)),
@@ -73,14 +74,14 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   /** `v2` is true if the torrent has a v2 info-hash, regardless of which hash a handshake uses. */
   constructor(
     infoHashes: readonly Uint8Array[],
-    isPrivate: boolean,
+    isUnlisted: boolean,
     v2: boolean,
     resources: SharedTorrentResources,
   ) {
     this.infoHashes = infoHashes
-    this.isPrivate = isPrivate
+    this.isUnlisted = isUnlisted
     this.resources = resources
-    this.localHandshake = localHandshakeOf(infoHashes, isPrivate, v2, resources)
+    this.localHandshake = localHandshakeOf(infoHashes, isUnlisted, v2, resources)
   }
 
   protected abstract stepStateMachine(event: E | TorrentEvent, nowMs: number): void
@@ -122,6 +123,10 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   tick(): void {
     for (const connection of this.connections.values()) connection.checkIdleAndKeepAlive()
     this.handleEvent({ kind: 'tick' })
+  }
+
+  protected sendExtendedHandshake(to: PeerConnection, contents: Contents | null, uploadOnly: boolean): void {
+    sendExtendedHandshake(to, this.resources.localIdentity, contents, uploadOnly, this.isUnlisted)
   }
 
   /** Stops accepting and making connections. */
@@ -175,7 +180,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   }
 
   private get usesHolePunching(): boolean {
-    return this.resources.localIdentity.hasUtp && isSourceAllowed('pex', this.isPrivate)
+    return this.resources.localIdentity.hasUtp && isSourceAllowed('pex', this.isUnlisted)
   }
 
   // The following methods are called by peer connections.

@@ -13,7 +13,7 @@ import {
 import { LEAF_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import { maySourceAdvertisePeer } from '../network/address-policy.ts'
-import { sendExtendedHandshake, sendMetadataPiece } from '../peer/extensions.ts'
+import { sendMetadataPiece } from '../peer/extensions.ts'
 import { findPeerAt, supportsHolePunch } from '../peer/hole-punch.ts'
 import type { PeerConnection, PeerOwner, PeerRateLimiters } from '../peer/peer-connection.ts'
 import { RateLimiter, TokenBucket } from '../peer/rate-limit.ts'
@@ -52,6 +52,7 @@ export type TorrentRunOptions = StoreOptions & {
   readonly webSeeds?: Pick<WebSeedsOptions, 'urls' | 'addressPolicy' | 'userAgent'>
   /** Returns false for an IP address that must not be a peer. By default, every address may be one. */
   readonly admitsPeer?: (address: string) => boolean
+  readonly isUnlisted?: boolean
   readonly events: TorrentRunCallbacks
 }
 
@@ -65,6 +66,8 @@ export type TorrentRunCallbacks = {
   onAllDownloaded?(): void
   /** Called when the last missing v2 piece layer has been received from peers. */
   onPieceLayers?(pieceLayers: ReadonlyMap<string, Uint8Array>): void
+  /** Called when a peer that has received data from this torrent has all pieces. */
+  onPeerFinished?(address: string): void
   /** Adds an entry to the torrent's event log. */
   logEvent?(kind: LogRow['kind'], detail?: string): void
 }
@@ -97,8 +100,8 @@ export class TorrentRun extends Swarm implements PeerOwner {
   readonly roots: PieceRoots | null
 
   constructor(options: TorrentRunOptions, resources: SharedTorrentResources, store: TorrentStore) {
-    const { v2PieceRoots = null } = options
-    super(options.infoHashes, options.contents.private, v2PieceRoots !== null, resources)
+    const { v2PieceRoots = null, isUnlisted = options.contents.private } = options
+    super(options.infoHashes, isUnlisted, v2PieceRoots !== null, resources)
     this.roots = v2PieceRoots
     this.hashExchange =
       v2PieceRoots &&
@@ -124,6 +127,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     this.effects = this.createEffects()
     this.torrent = new Torrent(options.contents, store.have, Math.random, {
       ...resources.torrentLimits,
+      isUnlisted,
       peerId: resources.localIdentity.peerId,
       sha1: (bytes) => hash('sha1', bytes),
     })
@@ -393,12 +397,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     transferPeers(magnet.metadataState, this.torrent, nowMs, this.effects)
     this.handleQueuedEventsAndEnd(nowMs)
     for (const connection of this.connections.values())
-      sendExtendedHandshake(
-        connection,
-        this.resources.localIdentity,
-        this.contents,
-        this.torrent.hasAllWantedPieces,
-      )
+      this.sendExtendedHandshake(connection, this.contents, this.torrent.hasAllWantedPieces)
     this.hashExchange?.sendDueHashRequests(nowMs)
   }
 
@@ -429,6 +428,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
       pex: (to, added, dropped) => this.sendPex(peer(to), added, dropped),
       onCorruptPiece: (from, piece) => this.webSeeds?.onCorruptPiece(from, piece),
       disconnect: (to, reason) => this.disconnectPeer(peer(to), reason),
+      onPeerFinished: (address) => this.events.onPeerFinished?.(address),
       onComplete: () => this.onWantedPiecesDownloaded(),
     }
   }
@@ -463,7 +463,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     if (to.remoteHandshake.fast && (all || verifiedPieceCount === 0))
       to.sendMessage(all ? MESSAGE.haveAll : MESSAGE.haveNone)
     else if (verifiedPieceCount > 0) to.sendMessageWithPayload(MESSAGE.bitfield, have)
-    sendExtendedHandshake(to, this.resources.localIdentity, this.contents, this.torrent.hasAllWantedPieces)
+    this.sendExtendedHandshake(to, this.contents, this.torrent.hasAllWantedPieces)
     this.hashExchange?.sendDueHashRequests(performance.now())
     const { dht } = this.resources
     if (dht !== null && this.localHandshake.dht && to.remoteHandshake.dht)
@@ -471,8 +471,11 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   private onWantedPiecesDownloaded(): void {
-    for (const connection of this.connections.values())
-      sendExtendedHandshake(connection, this.resources.localIdentity, this.contents, true)
+    for (const connection of this.connections.values()) {
+      this.sendExtendedHandshake(connection, this.contents, true)
+      // Seeders are disconnected next. Only the last `have` tells them that this download has finished.
+      connection.flushMessages()
+    }
     // Pieces that a check has found were not downloaded.
     if (this.areFilesOpen && this.torrent.hasAllPieces) this.events.onAllDownloaded?.()
     this.reportIfComplete()

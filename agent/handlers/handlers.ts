@@ -32,8 +32,10 @@ import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
 import { exportForSharing } from './export.ts'
 import { importTorrent } from './import.ts'
+import { runLinkCommand, withOwnAddresses } from './link.ts'
 import { assignCategory, defaultFolderOf, editTrackers, removeCategory, replacePasskey } from './organize.ts'
 import { publishPath } from './publish.ts'
+import { Uploads } from './upload.ts'
 
 type CommandOf<C extends SessionCommand['command']> = Extract<SessionCommand, { command: C }>
 type DatasetCommand = CommandOf<'datasets' | 'dataset-set' | 'dataset-remove'>
@@ -57,6 +59,7 @@ export class CommandHandler implements ControlledAgent {
   private readonly options: CommandHandlerOptions
   /** Tracker URLs with passkeys hidden. The array is never replaced, so state patches do not resend it. */
   private readonly maskedTrackerUrls: readonly string[]
+  private readonly uploads = new Uploads()
 
   constructor(session: Session, options: CommandHandlerOptions) {
     this.session = session
@@ -183,6 +186,10 @@ export class CommandHandler implements ControlledAgent {
         return detailsOf(session.requireTorrent(command.torrent), command.parts)
       case 'export':
         return this.exportTorrent(command)
+      case 'link':
+        return await runLinkCommand(session, command)
+      case 'upload':
+        return await this.uploads.write(session, command)
       case 'publish':
         return await this.publish(command, progress, AbortSignal.any([signal, this.options.signal]))
       case 'datasets':
@@ -443,7 +450,7 @@ export class CommandHandler implements ControlledAgent {
       { bytes, contents, trackerTiers: personal, isCreatedByThisAgent: published && !contents.private },
       passkeys,
     )
-    return { ...sharing, name, torrent: file.toBase64() }
+    return { ...sharing, ...withOwnAddresses(entry, sharing.magnet), name, torrent: file.toBase64() }
   }
 }
 

@@ -75,7 +75,7 @@ export async function editTrackers(
     await entry.replaceUrls(lists)
   else if (edit.remove?.length || edit.add?.length) await entry.updateRecord(lists)
   const own = tiersByAnnounceUrl(entry.record, extraTrackerUrls)
-  const shared = isSourceAllowed('other-trackers', entry.swarm.isPrivate) ? extraTrackerUrls : []
+  const shared = isSourceAllowed('other-trackers', entry.swarm.isUnlisted) ? extraTrackerUrls : []
   const running = new Map(trackerRows(entry.swarm.trackerStatuses(true), now()).map((row) => [row.url, row]))
   const unknown = { problem: null, lastEndpoint: null, seeders: null, leechers: null, nextAt: null }
   return {

@@ -12,8 +12,11 @@ import { errorOfProblem } from '../session/state/errors.ts'
 import type { PublishDirOrigin } from '../session/state/record.ts'
 import { awaitFileClock } from '../storage/fs/file-state.ts'
 import { exportForSharing } from './export.ts'
+import { ownEndpointsOf, setShortLink, withOwnAddresses } from './link.ts'
 import { distinctApiEndpoints, reportPublishedTorrent } from './tracker-api.ts'
 
+/** Maximum time that a listed share waits for the router, so that its link can name the external address. */
+const ROUTER_WAIT_MS = 2000
 const MAX_LISTED_SKIPPED_PATHS = 100
 const OPEN_TO_THE_INTERNET: readonly ReachabilityState[] = ['reachable', 'mapped', 'public-address']
 
@@ -25,12 +28,23 @@ type PublishRequest = Omit<CreateTorrentOptions, 'hashPool'> & {
   /** Keeps the passkeys in the link and the .torrent file. */
   readonly passkeys?: boolean
   readonly origin?: PublishDirOrigin | null
+  /** Keeps the info-hash from the DHT, LSD, PEX and the agent's trackers, unless the torrent is already listed. */
+  readonly unlisted?: boolean | undefined
+  /** Creates a short link, and adds the agent's addresses to the magnet link. */
+  readonly link?: boolean | undefined
 }
 
 /** Resolves once the torrent is seeding. The caller must check that `path` is allowed. */
 export async function publishPath(session: Session, request: PublishRequest): Promise<PublishResult> {
   const { context } = session
-  const { path, trackers = [], trackerApiUrls = [], passkeys = false, origin = null } = request
+  const {
+    path,
+    trackers = [],
+    trackerApiUrls = [],
+    passkeys = false,
+    origin = null,
+    unlisted = false,
+  } = request
   const writer = session.torrents.values().find(({ fileManager }) => fileManager?.isDownloadingInto(path))
   if (writer !== undefined)
     throw new CommandError(
@@ -46,7 +60,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   })
   if (!created.ok) throw new CommandError('impossible', created.reason)
   const { metainfo: contents, customPaths, skipped } = created
-  const trackerUrls = trackers.length > 0 ? trackers : context.extraTrackerUrls
+  const trackerUrls = trackers.length > 0 || unlisted ? trackers : context.extraTrackerUrls
   const trackerTiers = trackerUrls.map((url) => [url])
   const original = { bytes: created.torrentFileBytes, contents, trackerTiers, isCreatedByThisAgent: true }
   const { bytes, ...sharing } = exportForSharing(original, passkeys)
@@ -55,7 +69,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   const tiers = trackerUrls.map((url) => [skepPasskeyOf(url) === null ? url : publicUrl(url)])
   const { infoHash, known } = await session.add(
     { ...readTorrent(bytes), tiers },
-    { folder: created.seedDirectory, published: true, customPaths, trackers, origin },
+    { folder: created.seedDirectory, published: true, customPaths, trackers, origin, unlisted },
     { hashingStartedAtMs },
   )
   // If the torrent was added earlier, its .torrent file may contain passkeys, so replace it with the version
@@ -64,6 +78,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   const torrent = await context.recordStore.exportTorrentFile(infoHash, bytes)
   // Wait until the torrent is seeding before its link is handed out.
   const entry = session.requireTorrent(infoHash)
+  if (entry.record.unlisted && !unlisted) await entry.updateRecord({ unlisted })
   if (entry.record.paused && origin === null) await session.resume([entry])
   await entry.whenIdle()
   const { problem } = entry
@@ -72,23 +87,28 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
       cause: errorOfProblem(problem),
     })
   const localServices = trackers.length > 0 ? [] : trackerApiUrls
-  reportPublishedTorrent(context, distinctApiEndpoints(localServices, trackerUrls), contents)
-  const dht = context.dht?.isEnabled === true && !contents.private
-  const hosts = trackerHostsOf(trackerUrls)
+  if (!unlisted) reportPublishedTorrent(context, distinctApiEndpoints(localServices, trackerUrls), contents)
+  if (request.link) {
+    await setShortLink(session, entry, true)
+    if (!unlisted) await context.portMapper.waitForFirstAttempt(ROUTER_WAIT_MS)
+  }
+  const { isUnlisted } = entry.swarm
+  const dht = context.dht?.isEnabled === true && !isUnlisted
+  const hosts = [
+    ...ownEndpointsOf(entry).map(({ address }) => address),
+    ...trackerUrls.flatMap((url) => hostPortOf(url)?.host ?? []),
+  ]
   const { state: reachability } = context.portMapper.getReachability()
   return {
     ...sharing,
+    ...withOwnAddresses(entry, sharing.magnet),
     infoHash,
     torrent,
-    audience: audienceOf({ hosts, dht, lsd: context.lsd !== null && !contents.private, reachability }),
+    audience: audienceOf({ hosts, dht, lsd: context.lsd !== null && !isUnlisted, reachability }),
     dht,
     skipped: skipped.slice(0, MAX_LISTED_SKIPPED_PATHS),
     skippedCount: skipped.length,
   }
-}
-
-export function trackerHostsOf(urls: readonly string[]): string[] {
-  return urls.flatMap((url) => hostPortOf(url)?.host ?? [])
 }
 
 /** The ways in which a link leads to the agent. `hosts` are the trackers and peers that it names. */

@@ -76,7 +76,9 @@ export function startReportingAgentName(
   const reportTo = async (service: ApiEndpoint): Promise<void> => {
     let [waitMs, failures] = [FIRST_NAME_REPORT_RETRY_MS, 0]
     while (await setTimeout(waitMs, true, { signal: ended.signal }).catch(() => false)) {
-      const announced = [...session.torrentRows()].filter(isActivePublicTorrent)
+      const announced = [...session.torrentRows()].filter(
+        (row) => isActive(row) && !session.requireTorrent(row.infoHash).swarm.isUnlisted,
+      )
       const infoHash = announced[failures % announced.length]?.infoHash.slice(0, 40)
       if (infoHash === undefined) {
         waitMs = Math.min(2 * waitMs, MAX_IDLE_RETRY_MS)
@@ -99,8 +101,8 @@ export function startReportingAgentName(
   return () => ended.abort()
 }
 
-function isActivePublicTorrent(row: TorrentRow): boolean {
-  return !row.private && (row.state === 'downloading' || row.state === 'stalled' || row.state === 'seeding')
+function isActive(row: TorrentRow): boolean {
+  return ['downloading', 'stalled', 'seeding'].includes(row.state)
 }
 
 /** Calls an API method. Resolves to the HTTP status, or to an error message if there was no response. */

@@ -45,7 +45,7 @@ test('shares a directory without writing beside it, and downloads it with progre
   const before = changeTimes()
   await using sender = await startAgent()
   await using receiver = await startAgent({ maxDown: 2_000_000 })
-  const { magnet, torrent: _, ...report } = await sender.share(album)
+  const { magnet, url: _url, torrent: _, ...report } = await sender.share(album)
   assert.deepEqual(report, { audience: 'machine', dht: false, skipped: ['.hidden'], skippedCount: 1 })
   const torrent = await receiver.add(magnet, { dir })
   const [{ path, progress }, [event]] = await Promise.all([torrent.done(), once(torrent, 'progress')])

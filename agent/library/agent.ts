@@ -16,7 +16,6 @@ import { CommandError } from '../session/state/command-error.ts'
 import { openSession, runShutdownCleanups, type StartupContext } from '../startup/agent.ts'
 import { AGENT_OPTION_TABLE } from '../startup/options.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
-import { withOwnAddresses } from './link.ts'
 import { loadSource } from './source.ts'
 import { type FileFilter, Torrent } from './torrent.ts'
 
@@ -28,13 +27,13 @@ export type AgentOptions = {
   readonly listenHost?: string
   /** Default: a free port. */
   readonly listenPort?: number
-  /** Announce URLs for all torrents except private ones. The links of `share` name them. */
+  /** Announce URLs for all torrents except private and unlisted ones. The links of `share` name them. */
   readonly trackers?: readonly string[]
   /** Default: `fallback`, which uses the public DHT while trackers fail or return no peers. */
   readonly dht?: 'on' | 'off' | 'fallback'
   /** Announces each info-hash on the local network (BEP 14) and to trackers found there. Default: true. */
   readonly lsd?: boolean
-  /** Asks the router to forward the listen port. Default: true, unless `bindInterface` or `proxy` is set. */
+  /** Asks the router to forward the listen port. Default: false. */
   readonly portMapping?: boolean
   /** The only network interface to use, such as that of a VPN (Linux). */
   readonly bindInterface?: string | null
@@ -57,13 +56,20 @@ export type AddOptions = {
 }
 
 export type ShareOptions = {
+  /** Announces the share on the DHT and the local network. By default, only those who get a link can find it. */
+  readonly public?: boolean | undefined
   /** Reports the progress of hashing, from 0 to 1. */
   readonly onProgress?: (fraction: number) => void
   /** Cancels hashing. */
   readonly signal?: AbortSignal | undefined
 }
 
-export type Share = PublishReport & { readonly magnet: string; readonly torrent: Torrent }
+/** `url` is the short link. There is none with `bindInterface` or `proxy`. */
+export type Share = PublishReport & {
+  readonly magnet: string
+  readonly url: string | undefined
+  readonly torrent: Torrent
+}
 
 /** A BitTorrent client. It never changes or deletes a file that it did not download. */
 export class Agent implements AsyncDisposable {
@@ -79,7 +85,11 @@ export class Agent implements AsyncDisposable {
 
   /** Starts an agent. Rejects if an option is invalid, or if the listen port or `dataDir` is in use. */
   static async start(options: AgentOptions = {}): Promise<Agent> {
-    const { config } = resolveOptions(AGENT_OPTION_TABLE, { ...options, listenPort: options.listenPort ?? 0 })
+    const { config } = resolveOptions(AGENT_OPTION_TABLE, {
+      ...options,
+      listenPort: options.listenPort ?? 0,
+      portMapping: options.portMapping ?? false,
+    })
     const dataDir = options.dataDir ?? (await mkdtemp(join(tmpdir(), '.skep-')))
     const context: StartupContext = {
       // Without a download directory, each torrent may write only below its own directory.
@@ -136,21 +146,23 @@ export class Agent implements AsyncDisposable {
   }
 
   /**
-   * Hashes a file or directory and seeds it in place, without writing there. The link names this machine's
-   * addresses, so it also works without the Internet.
+   * Hashes a file or directory and seeds it in place, without writing there. The links name this machine's
+   * addresses, so they also work without the Internet.
    */
-  async share(path: string, { signal, ...options }: ShareOptions = {}): Promise<Share> {
+  async share(path: string, { signal, public: isPublic, ...options }: ShareOptions = {}): Promise<Share> {
     const session = this.#session
     await access(path, constants.R_OK)
-    const request = { ...options, path: await realpath(path), signal: this.#withClosing(signal) }
-    const [published] = await Promise.all([
-      publishPath(session, { ...request, version: 'v1' }),
-      session.context.portMapper.waitForFirstAttempt(ROUTER_WAIT_MS),
-    ])
-    const { infoHash, dht, skipped, skippedCount } = published
+    const { infoHash, magnet, url, audience, dht, skipped, skippedCount } = await publishPath(session, {
+      ...options,
+      path: await realpath(path),
+      signal: this.#withClosing(signal),
+      version: 'v1',
+      trackers: session.context.extraTrackerUrls,
+      unlisted: !isPublic,
+      link: true,
+    })
     const torrent = new Torrent(session, infoHash, this.#closing.signal)
-    const link = withOwnAddresses(published, session.context, this.#context.config.listenHost)
-    return { ...link, dht, skipped, skippedCount, torrent }
+    return { magnet, url, audience, dht, skipped, skippedCount, torrent }
   }
 
   /** Saves the resume data, tells the trackers, removes the port mapping and closes all sockets. */
@@ -171,6 +183,3 @@ export class Agent implements AsyncDisposable {
     return combined
   }
 }
-
-/** Maximum time that `share` waits for the router, so that the link can name the external address. */
-const ROUTER_WAIT_MS = 2000

@@ -3,7 +3,8 @@
 import { EventEmitter } from 'node:events'
 import { Readable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { FileRow, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
+import type { FileRow, ShortLink, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
+import { recipientsOf } from '../session/recipients.ts'
 import type { Session } from '../session/session.ts'
 import { filePrioritiesFromMagnet, peersInMagnetLink } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
@@ -79,6 +80,11 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
   /** The state of each tracker, with the error of its last announce. */
   get trackers(): readonly TrackerRow[] {
     return detailsOf(this.#handle, ['trackers']).trackers!
+  }
+
+  /** For a share: the IP addresses that are receiving it, and those that have received all of it. */
+  get recipients(): Omit<ShortLink, 'url'> {
+    return recipientsOf(this.#handle.swarm)
   }
 
   /** Waits for the metadata, and returns the files. Those that are not selected have the priority `skip`. */

@@ -3,6 +3,7 @@
 // incoming ones are closed.
 
 import type { AddressInfo, Server } from 'node:net'
+import type { Duplex } from 'node:stream'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import { DIRECT_NETWORK, type Network } from '../network/network.ts'
 import {
@@ -20,7 +21,7 @@ import type { Candidate } from '../torrent/state/events.ts'
 import { obfuscatedInfoHash } from './encryption/keys.ts'
 import { MseInitiator, MseReceiver } from './encryption/mse-handshake.ts'
 import { EncryptionDetector, type HandshakeCallbacks, PeerHandshake } from './handshake.ts'
-import { isHttpGet, respondToAnnounce } from './self-tracker.ts'
+import { respondToAnnounce } from './self-tracker.ts'
 
 /** A torrent as the connection manager sees it. */
 export type ConnectableTorrent = {
@@ -66,6 +67,7 @@ const RESERVED_OUTGOING_FRACTION = 0.1
 const CONNECT_TIMEOUT_MS = 10_000
 /** Maximum time from connecting to the end of the peer's handshake. */
 const HANDSHAKE_TIMEOUT_MS = 10_000
+const HTTP_REQUEST = /^(?:GET|HEAD) \/(announce\?)?/
 /** Maximum number of queued dials. Further candidates are reported as unreachable and may be retried. */
 const MAX_QUEUED_DIALS = 2000
 /** Maximum number of concurrent hole punches. They cannot wait in the queue, because the peer dials now. */
@@ -113,8 +115,10 @@ export class ConnectionManager {
   private server: Server | null = null
   /** The uTP connections, or null if uTP is off. */
   utp: UtpEndpoint | null = null
-  /** True once a link names the peer port as its tracker (see self-tracker.ts). */
-  respondsToAnnounces = false
+  /** True once a torrent has a short link. The port then serves HTTP announces and `onHttpConnection`. */
+  respondsToHttp = false
+  /** The connection has the limits of an unfinished handshake until the callback calls `admit`. */
+  onHttpConnection?: (stream: Duplex, address: string, admit: () => void) => void
   /** Called with the remote address of each incoming TCP connection, before any limit applies. */
   onTcpAccepted: (address: string) => void = () => {}
 
@@ -368,8 +372,11 @@ export class ConnectionManager {
       onFailure,
     }
     const onDetected = (isPlaintext: boolean, first: Buffer): void => {
-      if (this.respondsToAnnounces && isHttpGet(first))
+      const [http, announce] = (this.respondsToHttp && HTTP_REQUEST.exec(first.toString('latin1'))) || []
+      if (announce)
         respondToAnnounce(transport, (infoHash) => this.findTorrent(infoHash, transport.address) !== null)
+      else if (http && transport.toStream)
+        this.onHttpConnection!(transport.toStream(), transport.address, cleanUp)
       else if (!isPlaintext)
         new MseReceiver(
           transport,

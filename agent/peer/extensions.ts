@@ -39,10 +39,11 @@ export function sendExtendedHandshake(
   { clientVersion, agentName, listenPort, hasUtp, network }: LocalIdentity,
   contents: Contents | null,
   uploadOnly: boolean,
+  isUnlisted: boolean,
 ): void {
   if (!to.remoteHandshake.extended) return
-  // PEX is disabled for private torrents (BEP 27). So is hole punching, which also introduces peers.
-  const allowsPex = isSourceAllowed('pex', contents?.private ?? false)
+  // PEX is disabled for unlisted and private torrents. So is hole punching, which also introduces peers.
+  const allowsPex = isSourceAllowed('pex', isUnlisted)
   const body = encodeExtendedHandshake({
     client: clientVersion,
     name: agentName,

@@ -9,10 +9,6 @@ import type { PeerTransport } from '../network/transport/transport.ts'
 const MAX_REQUEST_BYTES = 4096
 const INTERVAL_SECONDS = 60
 
-export function isHttpGet(firstBytes: Buffer): boolean {
-  return firstBytes.toString('latin1', 0, 4) === 'GET '
-}
-
 type HasTorrent = (infoHash: Uint8Array) => boolean
 
 /** Reads one request from a new connection, responds and closes. The handshake timeout limits the wait. */

@@ -50,8 +50,8 @@ export function startPeriodicScrape(
   { trackerClient, extraTrackerUrls }: SessionContext,
   owner: TorrentSwarm,
 ): PeerDiscovery {
-  const { record, infoHashes, isPrivate } = owner
-  const others = isSourceAllowed('other-trackers', isPrivate) ? extraTrackerUrls : []
+  const { record, infoHashes, isUnlisted } = owner
+  const others = isSourceAllowed('other-trackers', isUnlisted) ? extraTrackerUrls : []
   let views: readonly TrackerStatus[] = []
   trackerClient.addToAllowlist(record.trackers)
   const ownUrls = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackerUrls]).flat()
@@ -129,16 +129,16 @@ export class ActiveDiscovery {
     const { owner } = this
     const { dht, lsd, lanTrackerDiscovery } = this.context
     this.updateTrackers()
-    if (dht !== null && isSourceAllowed('dht', this.private))
+    if (dht !== null && isSourceAllowed('dht', owner.isUnlisted))
       this.dhtTorrents = this.swarms.map((swarm) =>
         dht.subscribe(swarm, this, this.announcer.needsOtherPeerSources()),
       )
-    if (isSourceAllowed('other-trackers', this.private) && owner.record.tiers.length === 0)
+    if (isSourceAllowed('other-trackers', owner.isUnlisted) && owner.record.tiers.length === 0)
       this.leaveClusters = lanTrackerDiscovery?.subscribe((tiers) => {
         this.localTiers = tiers
         this.updateTrackers()
       })
-    if (isSourceAllowed('lsd', this.private))
+    if (isSourceAllowed('lsd', owner.isUnlisted))
       this.leaveLsd = lsd?.subscribe(this.infoHashes, (peers) => owner.addCandidatePeers('lsd', peers))
   }
 
@@ -196,7 +196,7 @@ export class ActiveDiscovery {
     trackerClient.addToAllowlist(trackers)
     const all = [...trackers, ...extraTrackerUrls]
     // A dataset is private, but has no other trackers than those of `--tracker`.
-    const usesAll = isSourceAllowed('other-trackers', this.private) || datasetRole === 'version'
+    const usesAll = isSourceAllowed('other-trackers', this.owner.isUnlisted) || datasetRole === 'version'
     const extraTiers: (readonly string[])[] = (usesAll ? all : trackers).map((url) => [url])
     // Skep trackers discovered on the LAN are used only for a torrent without trackers of its own. They are
     // listed after the user's trackers.

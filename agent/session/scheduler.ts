@@ -66,8 +66,8 @@ export class TorrentScheduler {
    */
   private isDiscoverable({ swarm, record }: TorrentHandle, dhtNodes: number | null): boolean {
     if (swarm.trackerStatuses().some(({ state }) => state === 'working')) return true
-    if (!swarm.isPrivate && dhtNodes !== null) return dhtNodes > 0
-    const others = swarm.isPrivate ? [] : this.session.context.extraTrackerUrls
+    if (!swarm.isUnlisted && dhtNodes !== null) return dhtNodes > 0
+    const others = swarm.isUnlisted ? [] : this.session.context.extraTrackerUrls
     return record.tiers.length + record.trackers.length + others.length === 0
   }
 

@@ -16,7 +16,7 @@ import type { SessionContext } from './context.ts'
 import { diskOf, scanFiles } from './file-scan.ts'
 import { applyTorrentFile } from './metadata.ts'
 import { TorrentScheduler } from './scheduler.ts'
-import { readStoredMetadata, type TorrentSource } from './sources.ts'
+import { isUnlistedLink, readStoredMetadata, type TorrentSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
 import { CommandError, UnknownTorrentError } from './state/command-error.ts'
 import { agentStoppingError } from './state/errors.ts'
@@ -56,6 +56,8 @@ type AddOptions = {
 
 export class Session {
   readonly torrents = new Map<string, TorrentHandle>()
+  /** The info-hashes of the torrents with a short link, by the hash of its secret (agent/handlers/link.ts). */
+  readonly links = new Map<string, string>()
   readonly indexes: SharedTorrentState
   readonly settingsStore: SettingsStore
   readonly scheduler: TorrentScheduler = new TorrentScheduler(this)
@@ -165,6 +167,7 @@ export class Session {
       infoHashV2: infoHashV2?.toHex() ?? null,
       name: name || infoHash,
       link,
+      unlisted: isUnlistedLink(link),
       tiers,
       webSeeds,
       addedAt: this.context.now(),

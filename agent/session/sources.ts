@@ -90,7 +90,8 @@ async function fetchTorrentFromUrl(
   url: string,
   { userAgent, ...options }: FetchOptions,
 ): Promise<TorrentSource> {
-  const headers = { 'user-agent': userAgent }
+  // A short link returns its page unless the request asks for a torrent.
+  const headers = { 'user-agent': userAgent, accept: 'application/x-bittorrent, */*' }
   const response = await fetchWithLimits(url, {
     ...options,
     headers,
@@ -185,6 +186,10 @@ export function parseMagnetLink(link: string): TorrentSource {
  */
 export function peersInMagnetLink(link: string | null): readonly Candidate[] {
   return validMagnetOf(link)?.peers.filter(({ address }) => isIP(address) !== 0) ?? []
+}
+
+export function isUnlistedLink(link: string | null): boolean {
+  return validMagnetOf(link)?.unlisted === true
 }
 
 /** Returns file priorities that skip all files outside the link's `so` selection (BEP 53). */

@@ -23,11 +23,16 @@ let lastReaderId = 0
 
 /**
  * Returns a file for streaming, or null if there is no such file. Throws if none of its data is there and
- * none can arrive. A read throws when it reaches missing data of a torrent that does not run.
+ * none can arrive. A read throws when it reaches missing data of a torrent that does not run. A caller that
+ * opens many files passes `indexes` to compute them once.
  */
-export function streamableFileOf(torrent: TorrentHandle, file: number): MediaFile | null {
+export function streamableFileOf(
+  torrent: TorrentHandle,
+  file: number,
+  indexes = torrent.contents && nonPadFileIndexes(torrent.contents),
+): MediaFile | null {
   const { contents, record, swarm } = torrent
-  const at = contents && nonPadFileIndexes(contents)[file]
+  const at = indexes?.[file]
   if (contents === null || typeof at !== 'number') return null
   const { offsetBytes, lengthBytes, path } = contents.files[at]!
   const have = swarm.bitfieldWhenStopped

@@ -19,6 +19,7 @@ import {
   TARGET_PEER_COUNT,
 } from './peer-sources.ts'
 import type { Facts, Phase } from './plan.ts'
+import type { Recipients } from './recipients.ts'
 import { buildTorrentFile, fetchExactSource, peersInMagnetLink } from './sources.ts'
 import { notRunningError } from './state/errors.ts'
 import { applySettings, numericFilePriorities } from './state/priorities.ts'
@@ -40,6 +41,8 @@ export class TorrentSwarm {
   run: TorrentRun | null = null
   dormant: DormantTorrent | null = null
   discovery: PeerDiscovery | null = null
+  /** Set once the torrent has a short link. */
+  recipients?: Recipients
   /** Bitfield of the verified pieces while the torrent is stopped, or null if it is not known. */
   bitfieldWhenStopped: Uint8Array | null = null
   /** True if the last check has found all data, of which the agent had never downloaded the end. */
@@ -79,6 +82,11 @@ export class TorrentSwarm {
 
   get isPrivate(): boolean {
     return this.torrent.fileManager?.outline.private ?? false
+  }
+
+  /** True if the torrent uses no DHT, LSD or PEX, and only its own trackers. A private torrent is unlisted. */
+  get isUnlisted(): boolean {
+    return this.record.unlisted || this.isPrivate
   }
 
   /** The 20-byte info-hashes used in handshakes. A hybrid torrent has two, and a dataset a secret one. */
@@ -145,6 +153,7 @@ export class TorrentSwarm {
   /** Applies the rate limits, and the settings and trackers that differ from those of `before`. */
   applyRecord(before: TorrentRecord): void {
     const { record, run } = this
+    if (record.unlisted !== before.unlisted) this.stopDiscovery()
     if (record.trackers !== before.trackers || record.tiers !== before.tiers)
       if (this.discovery?.updateTrackers)
         this.discovery.updateTrackers(record.trackers.filter((url) => !before.trackers.includes(url)))
@@ -204,6 +213,7 @@ export class TorrentSwarm {
     }
     this.metadataDownload = context.peerManager.startMetadataDownload({
       admitsPeer: (address) => this.admitsPeer(address),
+      isUnlisted: this.isUnlisted,
       infoHashV1: infoHashV2?.startsWith(infoHash) ? null : Uint8Array.fromHex(infoHash),
       infoHashV2: infoHashV2 === null ? null : Uint8Array.fromHex(infoHashV2),
       events: {
@@ -244,6 +254,7 @@ export class TorrentSwarm {
       rehashAllFiles,
       infoHashes: this.infoHashes,
       admitsPeer: (address) => this.admitsPeer(address),
+      isUnlisted: this.isUnlisted,
       magnet: this.metadataDownload,
       folder: record.folder,
       overwrite: record.overwrite,
@@ -265,6 +276,7 @@ export class TorrentSwarm {
           if (this.record.completedEvent === 'waiting')
             void torrent.updateRecordOrLogError({ completedEvent: 'due' })
         },
+        onPeerFinished: (address) => this.recipients?.finished.add(address),
         logEvent: eventLog.add.bind(eventLog),
         onPieceLayers: (pieceLayers) => this.savePieceLayers({ ...contents, pieceLayers }),
       },

@@ -6,6 +6,7 @@ import { dirname, resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
+import { serveShortLinks } from '../api/link/server.ts'
 import { Datasets } from '../datasets/datasets.ts'
 import { CommandHandler } from '../handlers/handlers.ts'
 import { distinctApiEndpoints, startReportingAgentName } from '../handlers/tracker-api.ts'
@@ -138,6 +139,7 @@ export async function openSession(
   const session = new Session({ ...shared, verifiesLazily, warning }, settingsStore, allowedPaths)
   await session.loadAndStartTorrents(overrides)
   shutdownCleanups.push(() => session.stop())
+  serveShortLinks(session)
   return session
 }
 

@@ -191,6 +191,7 @@ export function dropIfNeitherSideInterested(t: Torrent, peer: Peer, effects: Tor
   // A seeder must have at least one piece. In an empty torrent every peer would otherwise count as a seeder,
   // even one that still needs the metadata.
   const full = peer.havePieceCount > 0 && peer.havePieceCount === t.contents.piecesCount
+  if (full && peer.uploadedBytes > 0) effects.onPeerFinished?.(peer.address)
   if (full || (peer.uploadOnly && !peer.peerInterested))
     dropPeer(t, peer, 'neither side is interested', effects)
 }

@@ -1,4 +1,4 @@
-// Peer exchange (PEX, BEP 11). It is disabled for private torrents (BEP 27). Only peers with a known listen
+// Peer exchange (PEX, BEP 11). It is disabled for unlisted and private torrents. Only peers with a known listen
 // port are shared.
 
 import type { PexPeer } from '@skep/wire/bittorrent/extensions.ts'
@@ -24,7 +24,7 @@ const MAX_PEERS_PER_MESSAGE = 50
 
 /** Sends the PEX messages that are due. Call it frequently. */
 export function sendDuePexMessages(t: Torrent, effects: TorrentEffects): void {
-  if (!isSourceAllowed('pex', t.contents.private)) return
+  if (!isSourceAllowed('pex', t.settings.isUnlisted ?? t.contents.private)) return
   for (const peer of t.peers.values()) {
     if (!peer.supportsPex || t.nowMs < peer.nextPexSendAtMs) continue
     peer.nextPexSendAtMs = t.nowMs + SEND_INTERVAL_MS

@@ -14,6 +14,7 @@ test('publishes a private hybrid torrent with custom trackers and piece size', a
   await page.getByRole('link', { name: 'Share' }).click()
   await page.getByRole('button', { name: /^\/.*downloads$/ }).click()
   await page.getByRole('button', { name: 'Choose: mine.txt' }).click()
+  await page.getByText('Options', { exact: true }).click()
   await page.getByLabel('Private').check()
   await page.getByLabel('Tracker URLs, one per line').fill('http://tracker.invalid/KEY/announce')
   await page.getByLabel('Piece size').selectOption('1 MiB')
@@ -35,6 +36,41 @@ test('publishes a private hybrid torrent with custom trackers and piece size', a
   await page.getByLabel('Include all tracker URLs').click()
   await expect(page.getByText('can use your passkey')).toBeVisible()
   await expect(link).toHaveValue(/KEY/)
+})
+
+test('uploads files after a confirmation, shows their recipients and revokes the link', async ({
+  testbed,
+}) => {
+  const agent = await testbed.startAgent()
+  const page = await testbed.openPage(agent.url, PHONE, { bypassCSP: true })
+  await page.getByRole('link', { name: 'Share' }).click()
+  const buffers = [Buffer.alloc(2_500_000, 'bees'), Buffer.from('second'), Buffer.alloc(0)]
+  await page
+    .getByLabel('Choose files on this device')
+    .setInputFiles(buffers.map((buffer) => ({ name: 'image.jpg', mimeType: 'image/jpeg', buffer })))
+  await expect(page.getByLabel('Publish to the tracker')).not.toBeChecked()
+  await expect(page.getByLabel('Piece size')).toBeHidden()
+  await checkCurrentScreen(page, 'the confirmation of an upload')
+  expect(readdirSync(agent.downloads)).toEqual([])
+  await page.getByRole('button', { name: 'Upload to the agent and share' }).click()
+  const url = await page.getByRole('textbox', { name: 'Short link' }).inputValue()
+  const recipient = await (await page.context().browser()!.newContext({ javaScriptEnabled: false })).newPage()
+  await recipient.goto(url)
+  await expect(recipient.getByRole('listitem')).toHaveCount(3)
+  const save = async (name: string | RegExp) => {
+    const [download] = await Promise.all([
+      recipient.waitForEvent('download'),
+      recipient.getByRole('link', { name }).click(),
+    ])
+    return readFileSync(await download.path())
+  }
+  expect((await save(/^image\.jpg/)).equals(buffers[0]!)).toBe(true)
+  expect((await save('Download all as ZIP')).includes('second')).toBe(true)
+  await expect(page.getByText('127.0.0.1 has finished')).toBeVisible()
+  await page.getByLabel('Link for browsers').click()
+  await expect(page.getByRole('textbox', { name: 'Short link' })).toBeHidden()
+  expect((await recipient.reload())!.status()).toBe(404)
+  await recipient.context().close()
 })
 
 test('says the same as the CLI about who can reach a shared folder and what was skipped', async ({

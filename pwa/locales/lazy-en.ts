@@ -354,6 +354,17 @@ export const lazyEn = {
   resizeColumn: 'On a heading: change the column width',
   publishTitle: 'Share a file or folder',
   showTorrent: 'Show the torrent',
+  chooseFromDevice: 'Choose files on this device',
+  uploadAndShare: 'Upload to the agent and share',
+  uploading: 'Uploading and hashing',
+  publishToTracker: 'Publish to the tracker',
+  publishToTrackerText:
+    'Publishing lists the name and size on the tracker, and announces the torrent on the DHT and the local network. Otherwise only those who get a link can find it. Transfers are not encrypted.',
+  shareOptions: 'Options',
+  shortLink: 'Short link',
+  shortLinkOn: 'Link for browsers (turn off to revoke it; the magnet link stays valid)',
+  hasFinished: (address: string) => `${address} has finished\n`,
+  isReceiving: (address: string, percent: string) => `${address} is receiving: ${percent}\n`,
   audiences: {
     machine: "Only programs on the agent's machine can download with this link.",
     network: 'Devices on this network can download with this link.',

@@ -360,6 +360,17 @@ export const lazyEs: LazyMessages = {
   resizeColumn: 'En un encabezado: cambiar el ancho de la columna',
   publishTitle: 'Compartir un archivo o una carpeta',
   showTorrent: 'Ver el torrent',
+  chooseFromDevice: 'Elegir archivos de este dispositivo',
+  uploadAndShare: 'Subir al agente y compartir',
+  uploading: 'Subiendo y calculando hashes',
+  publishToTracker: 'Publicar en el tracker',
+  publishToTrackerText:
+    'Al publicar, el nombre y el tamaño aparecen en el tracker, y el torrent se anuncia en la DHT y en la red local. Si no, solo lo encuentra quien recibe un enlace. Las transferencias no se cifran.',
+  shareOptions: 'Opciones',
+  shortLink: 'Enlace corto',
+  shortLinkOn: 'Enlace para navegadores (desactívalo para revocarlo; el enlace magnet sigue siendo válido)',
+  hasFinished: (address: string) => `${address} ha terminado\n`,
+  isReceiving: (address: string, percent: string) => `${address} está recibiendo: ${percent}\n`,
   audiences: {
     machine: 'Solo los programas del equipo del agente pueden descargar con este enlace.',
     network: 'Los dispositivos de esta red pueden descargar con este enlace.',

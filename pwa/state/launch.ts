@@ -1,5 +1,5 @@
 // Receives magnet links and files that the OS opens with the app or that other apps share (stored by
-// pwa/worker/sw.ts until the app runs). Nothing is added automatically: the user confirms on the add screen.
+// pwa/worker/sw.ts until the app runs). Nothing is added automatically: the user confirms it.
 
 import { signal } from '@preact/signals'
 import { routeToFragment } from '../model/route.ts'
@@ -14,7 +14,7 @@ declare global {
   }
 }
 
-/** Files waiting on the add screen. */
+/** Files waiting on the add screen or the share screen. */
 export const pendingFiles = signal<readonly File[]>([])
 
 export function handleLaunches(): void {
@@ -44,11 +44,15 @@ async function handleLaunch(address: string, files: readonly File[]): Promise<vo
   if (text !== '' || all.length > 0) openAddScreen(text, all)
 }
 
-/** Opens the add screen with the given text and files. */
+/** Opens the add screen with the given text and files, or the share screen if no file is a .torrent file. */
 export function openAddScreen(text: string, files: readonly File[]): void {
   pendingFiles.value = files
-  const { pathname } = location
-  history.replaceState(null, '', `${pathname}${routeToFragment({ screen: 'add', prefill: text })}`)
+  const isShare = files.length > 0 && !files.some(({ name, type }) => /torrent$/im.test(`${name}\n${type}`))
+  history.replaceState(
+    null,
+    '',
+    location.pathname + (isShare ? '#/publish' : routeToFragment({ screen: 'add', prefill: text })),
+  )
   dispatchEvent(new HashChangeEvent('hashchange'))
 }
 
@@ -60,8 +64,9 @@ async function readSharedFiles(): Promise<{ text: string; files: File[] }> {
     await cache.delete(request)
     if (response === undefined) continue
     const name = response.headers.get('x-name')
-    if (name === null) found.text = await response.text()
-    else found.files.push(new File([await response.blob()], decodeURIComponent(name)))
+    const blob = await response.blob()
+    if (name === null) found.text = await blob.text()
+    else found.files.push(new File([blob], decodeURIComponent(name), blob))
   }
   return found
 }

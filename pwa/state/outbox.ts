@@ -24,8 +24,15 @@ export function showCommandError({ message }: Error): void {
 
 type PendingCommand = { readonly waiting: OutboxEntry; settle(reply: Reply): void }
 
-/** The queries that have fields. A command without fields is always a query. */
-const QUERY_COMMANDS: readonly Command['command'][] = ['browse', 'export', 'media', 'push-test', 'show']
+/** The queries that have fields, and `link`, which is safe to repeat. A command without fields is always a query. */
+const QUERY_COMMANDS: readonly Command['command'][] = [
+  'browse',
+  'export',
+  'link',
+  'media',
+  'push-test',
+  'show',
+]
 const pendingCommandsById = new Map<number, PendingCommand>()
 /** Infohashes of the torrents that have a command pending. */
 export const pendingInfoHashes = signal<ReadonlySet<string>>(new Set())

@@ -14,6 +14,7 @@ import { lazyMessages } from '../state/lazy-messages.ts'
 import { type CommandRequest, send, showCommandError } from '../state/outbox.ts'
 import { categories, linkState } from '../state/store.ts'
 import { showToast } from '../state/toast.ts'
+import { readAsBase64 } from '../state/upload.ts'
 import '../styles/screens.css'
 
 /** The agent's limit for a .torrent file. */
@@ -225,9 +226,5 @@ async function readTorrentSource(file: File): Promise<Source> {
   // The agent would close the connection, and the outbox would send the command again forever.
   if (file.size > MAX_TORRENT_MIB * 2 ** 20)
     throw new Error(lazyMessages.value.torrentTooLarge(MAX_TORRENT_MIB))
-  const bytes = new Uint8Array(await file.arrayBuffer())
-  let text = ''
-  for (let at = 0; at < bytes.length; at += 8192)
-    text += String.fromCharCode(...bytes.subarray(at, at + 8192))
-  return { kind: 'torrent', torrent: btoa(text) }
+  return { kind: 'torrent', torrent: await readAsBase64(file) }
 }

@@ -1,5 +1,5 @@
-// The screen for creating a torrent from a file or folder on the agent's machine, which is then seeded in
-// place.
+// The screen for sharing a file or folder on the agent's machine, which is then seeded in place, or files of
+// this device, which are uploaded once the user confirms.
 
 import type { PublishResult } from '@skep/wire/agent/control.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
@@ -9,8 +9,10 @@ import { ChoiceField } from '../components/forms/fields.tsx'
 import { Switch } from '../components/switch.tsx'
 import { formatPercent } from '../model/format.ts'
 import { routeToFragment } from '../model/route.ts'
+import { pendingFiles } from '../state/launch.ts'
 import { commandProgress, send } from '../state/outbox.ts'
 import { agent } from '../state/store.ts'
+import { uploadFiles } from '../state/upload.ts'
 import '../styles/screens.css'
 import { lazyMessages } from '../state/lazy-messages.ts'
 
@@ -18,29 +20,46 @@ export function Publish() {
   const t = lazyMessages.value
   const [chosen, choose] = useState<string | null>(null)
   const [problem, setError] = useState('')
+  const source = pendingFiles.value.length > 0 ? pendingFiles.value : chosen
+  const reset = (): void => {
+    pendingFiles.value = []
+    choose(null)
+  }
+  useEffect(() => reset, [])
   return (
     <section class="publish" aria-labelledby="title">
       <h1 id="title">{t.publishTitle}</h1>
       <p class="problem" role="alert">
         {problem}
       </p>
-      {chosen === null ? (
-        <FolderBrowser
-          description={t.publishText}
-          name={t.choose}
-          files={true}
-          onChange={choose}
-          onError={setError}
-        />
+      {source === null ? (
+        <>
+          <label class="button-like">
+            {t.chooseFromDevice}
+            <input
+              type="file"
+              multiple
+              onChange={({ currentTarget }) => (pendingFiles.value = [...currentTarget.files!])}
+            />
+          </label>
+          <FolderBrowser
+            description={t.publishText}
+            name={t.choose}
+            files={true}
+            onChange={choose}
+            onError={setError}
+          />
+        </>
       ) : (
-        <CreateForm path={chosen} onError={setError} onBack={() => choose(null)} />
+        <CreateForm key={source} source={source} onError={setError} onBack={reset} />
       )}
     </section>
   )
 }
 
 type CreateFormProps = {
-  readonly path: string
+  /** A path on the agent's machine, or files to upload. */
+  readonly source: string | readonly File[]
   readonly onError: (problem: string) => void
   readonly onBack: () => void
 }
@@ -48,31 +67,31 @@ type CreateFormProps = {
 /** The labels of the piece sizes, by their length in bytes. */
 const PIECE_SIZES = { 262144: '256 KiB', 1048576: '1 MiB', 4194304: '4 MiB', 16777216: '16 MiB' }
 
-function splitOnWhitespace(text: string): string[] {
-  return text.split(/\s+/).filter((line) => line !== '')
-}
-
-function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
+function CreateForm({ source, onError: setError, onBack }: CreateFormProps) {
   const t = lazyMessages.value
   const [isPrivate, setPrivate] = useState(false)
   const [isCreating, setCreating] = useState(false)
   const [published, setPublished] = useState<PublishResult | null>(null)
   const [pieceSize, setPieceSize] = useState('0')
   const [version, setVersion] = useState<keyof typeof t.formats>('v1')
-  const defaultTrackers = (agent.value?.trackers ?? []).join('\n')
-  const [trackers, setTrackers] = useState(defaultTrackers)
+  const [isListed, setListed] = useState(false)
+  const [trackers, setTrackers] = useState<string>()
+  const isPath = typeof source === 'string'
+  const path = isPath ? source : source.map(({ name }) => name).join(', ')
   const publish = async (): Promise<void> => {
     setError('')
     setCreating(true)
     try {
       const result = (await send({
         command: 'publish',
-        path,
+        path: isPath ? source : await uploadFiles(source),
+        unlisted: !isListed,
+        link: true,
         private: isPrivate,
         version,
         pieceLengthBytes: Number(pieceSize) || undefined,
         // Omit unchanged trackers, so that the agent uses its own full configuration, including passkeys.
-        ...(trackers === defaultTrackers ? {} : { trackers: splitOnWhitespace(trackers) }),
+        trackers: trackers?.match(/\S+/g) ?? [],
       })) as PublishResult
       setPublished(result)
     } catch (error) {
@@ -86,29 +105,10 @@ function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
       <p>
         <bdi>{path}</bdi>
       </p>
-      <Switch name={t.private} on={isPrivate} onChange={setPrivate} />
-      <label>
-        {t.trackers}
-        <textarea
-          rows={3}
-          value={trackers}
-          spellcheck={false}
-          autocomplete="off"
-          onInput={({ currentTarget }) => setTrackers(currentTarget.value)}
-        />
-      </label>
-      <ChoiceField
-        name={t.pieceSize}
-        value={pieceSize}
-        choices={{ 0: t.automatic, ...PIECE_SIZES }}
-        onChange={setPieceSize}
-      />
-      <ChoiceField name={t.format} value={version} choices={t.formats} onChange={setVersion} />
-      <p class="hint">{t.formatText}</p>
       {isCreating ? (
         <p role="status">
-          <progress value={commandProgress.value ?? 0} aria-label={t.hashing} /> {t.hashing}{' '}
-          {formatPercent(commandProgress.value ?? 0)}
+          <progress value={commandProgress.value ?? 0} aria-label={t.hashing} />{' '}
+          {isPath ? t.hashing : t.uploading} {formatPercent(commandProgress.value ?? 0)}
         </p>
       ) : (
         <div class="actions">
@@ -116,10 +116,36 @@ function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
             {t.cancel}
           </button>
           <button type="button" class="primary" onClick={() => void publish()}>
-            {t.share}
+            {isPath ? t.share : t.uploadAndShare}
           </button>
         </div>
       )}
+      <Switch name={t.publishToTracker} on={isListed} onChange={setListed} />
+      <p class="hint">{t.publishToTrackerText}</p>
+      <details>
+        <summary>{t.shareOptions}</summary>
+        <div class="add">
+          <Switch name={t.private} on={isPrivate} onChange={setPrivate} />
+          <label>
+            {t.trackers}
+            <textarea
+              rows={3}
+              value={trackers ?? (isListed ? agent.value?.trackers.join('\n') : '')}
+              spellcheck={false}
+              autocomplete="off"
+              onInput={({ currentTarget }) => setTrackers(currentTarget.value)}
+            />
+          </label>
+          <ChoiceField
+            name={t.pieceSize}
+            value={pieceSize}
+            choices={{ 0: t.automatic, ...PIECE_SIZES }}
+            onChange={setPieceSize}
+          />
+          <ChoiceField name={t.format} value={version} choices={t.formats} onChange={setVersion} />
+          <p class="hint">{t.formatText}</p>
+        </div>
+      </details>
     </div>
   )
 }

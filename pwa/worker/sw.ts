@@ -13,7 +13,7 @@ declare const self: ServiceWorkerGlobalScope & {
 /** Navigations that are served from the cache. Everything else, especially media, goes to the agent. */
 const APP_PATH = /^\/(\?|$)/
 /** Maximum number of files per share. */
-const MAX_SHARED_FILES = 100
+const MAX_SHARED_FILES = 10_000
 
 handlePushEvents()
 precacheAndRoute(self.__WB_MANIFEST)

@@ -117,32 +117,15 @@ export class MediaServer {
     const found = this.findMediaFile(infoHash, Number(file))
     if (found instanceof CommandError) return sendError(response, 409, found.message)
     if (found === null) return sendError(response, 404, 'the torrent was removed')
-    const range = parseRange(request.headers.range, found.sizeBytes)
     // Browsers ignore the `download` attribute of a cross-origin link, so the URL asks for an attachment.
-    const type = path.endsWith('?download') ? null : mediaTypeOf(found.name)
-    response.setHeader('accept-ranges', 'bytes')
-    response.setHeader('cache-control', 'private, no-store')
-    response.setHeader('content-security-policy', type === null ? ATTACHMENT_CSP : INLINE_MEDIA_CSP)
-    response.setHeader('cross-origin-resource-policy', 'same-site')
-    if (type === null)
-      response.setHeader(
-        'content-disposition',
-        `attachment; filename*=UTF-8''${encodeURIComponent(found.name.toWellFormed())}`,
+    const range = writeFileHead(response, found, path.endsWith('?download'))
+    if (range === null) return true
+    if (!this.streamSlots.tryAcquire(response, slotOwnerOf(principal))) response.destroy()
+    else
+      await this.streamBody(
+        found.read(range.from, range.to, this.streamAbortSignal(response, principal)),
+        response,
       )
-    if (range === null) {
-      response.setHeader('content-range', `bytes */${found.sizeBytes}`)
-      return sendError(response, 416, 'range not satisfiable')
-    }
-    const { from, to } = range
-    if (range.isPartialContent)
-      response.setHeader('content-range', `bytes ${from}-${to - 1}/${found.sizeBytes}`)
-    response.setHeader('content-length', to - from)
-    response.writeHead(range.isPartialContent ? 206 : 200, {
-      'content-type': type ?? ATTACHMENT_CONTENT_TYPE,
-    })
-    if (request.method === 'HEAD' || from === to) response.end()
-    else if (!this.streamSlots.tryAcquire(response, slotOwnerOf(principal))) response.destroy()
-    else await this.streamBody(found.read(from, to, this.streamAbortSignal(response, principal)), response)
     return true
   }
 
@@ -178,12 +161,47 @@ export class MediaServer {
   }
 }
 
-function mediaTypeOf(name: string): string | null {
+/**
+ * Writes the status and headers for an untrusted file, and returns the range to send. Returns null if that
+ * has ended the response.
+ */
+export function writeFileHead(
+  response: ServerResponse,
+  { name, sizeBytes }: Omit<MediaFile, 'read'>,
+  isAttachment: boolean,
+  acceptsRanges = true,
+): ByteRange | null {
+  const range = parseRange(acceptsRanges ? response.req.headers.range : '', sizeBytes)
+  const type = isAttachment ? null : mediaTypeOf(name)
+  response.setHeader('accept-ranges', acceptsRanges ? 'bytes' : 'none')
+  response.setHeader('cache-control', 'private, no-store')
+  response.setHeader('content-security-policy', type === null ? ATTACHMENT_CSP : INLINE_MEDIA_CSP)
+  response.setHeader('cross-origin-resource-policy', 'same-site')
+  if (type === null)
+    response.setHeader(
+      'content-disposition',
+      `attachment; filename*=UTF-8''${encodeURIComponent(name.toWellFormed())}`,
+    )
+  if (range === null) {
+    response.setHeader('content-range', `bytes */${sizeBytes}`)
+    sendError(response, 416, 'range not satisfiable')
+    return null
+  }
+  const { from, to } = range
+  if (range.isPartialContent) response.setHeader('content-range', `bytes ${from}-${to - 1}/${sizeBytes}`)
+  response.setHeader('content-length', to - from)
+  response.writeHead(range.isPartialContent ? 206 : 200, { 'content-type': type ?? ATTACHMENT_CONTENT_TYPE })
+  if (response.req.method !== 'HEAD' && from < to) return range
+  response.end()
+  return null
+}
+
+export function mediaTypeOf(name: string): string | null {
   const end = name.slice(name.lastIndexOf('.') + 1).toLowerCase()
   return Object.hasOwn(MEDIA_TYPES_BY_EXTENSION, end) ? MEDIA_TYPES_BY_EXTENSION[end]! : null
 }
 
-function sendError(response: ServerResponse, code: number, text: string): true {
+export function sendError(response: ServerResponse, code: number, text: string): true {
   response.writeHead(code, { 'content-type': 'text/plain; charset=utf-8' })
   response.end(`${text}\n`)
   return true

@@ -2,6 +2,7 @@
 // quarter of the CPU of allocating a chunk per read, and no memory for idle peers.
 
 import { createServer, type Server, type Socket } from 'node:net'
+import { Duplex } from 'node:stream'
 import { addOnRead, canAddOnRead } from '@skep/native/node-sockets.ts'
 import type { Network } from '../../network/network.ts'
 import { useBbr } from './bbr.ts'
@@ -91,6 +92,21 @@ class TcpTransport implements PeerTransport {
   close(): void {
     this.closeReason = 'closed locally'
     this.socket.destroy()
+  }
+
+  toStream(): Duplex {
+    const { socket } = this
+    const stream = new Duplex({
+      read: () => this.resume(),
+      write: (bytes, _, done) => socket.write(bytes, done),
+      final: (done) => socket.end(done),
+    })
+    this.listener = {
+      onClose: this.listener.onClose,
+      onData: (bytes, from, to) => stream.push(Buffer.from(bytes.subarray(from, to))) || this.pause(),
+    }
+    socket.on('end', () => stream.push(null)).on('close', () => stream.destroy())
+    return stream.on('close', () => this.close())
   }
 }
 

@@ -1,6 +1,8 @@
 // The transport interface: an ordered byte stream to one peer. It is implemented by TCP (tcp.ts), uTP
 // (utp.ts) and the MSE wrapper (agent/peer/encryption/rc4-transport.ts).
 
+import type { Duplex } from 'node:stream'
+
 export type PeerTransport = {
   readonly address: string
   readonly port: number
@@ -25,6 +27,8 @@ export type PeerTransport = {
   resume(): void
   /** Closes immediately and discards unsent data. The listener's `onClose` is called afterwards. */
   close(): void
+  /** TCP only: takes over the listener's data. The stream emits `end` only if the peer has closed in order. */
+  toStream?(): Duplex
 }
 
 export type TransportListener = {

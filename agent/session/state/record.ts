@@ -96,6 +96,10 @@ const TorrentRecord = v.object({
   peers: dictionary(PeerSettings),
   /** True if the torrent was created from local files with `publish`. */
   published: flag,
+  /** True if the info-hash is a secret. The torrent then has only the peer sources of a private one. */
+  unlisted: flag,
+  /** The path of the torrent's short link, or null if it has none. */
+  linkSecret: orNull(v.string()),
   /** True if the user allows the torrent to overwrite existing files when it first starts. */
   overwrite: flag,
   /** True once `remove --data` has begun to delete the files. After a crash, the next start finishes that. */

@@ -161,4 +161,6 @@ export type TorrentEffects = {
   disconnect(peer: PeerNumber, reason: string): void
   /** Called when all wanted pieces have been written. */
   onComplete(): void
+  /** Called when a peer that has received data from this seeder has all pieces. */
+  onPeerFinished?(address: string): void
 }

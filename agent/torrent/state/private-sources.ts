@@ -1,4 +1,4 @@
-// Defines which peer sources a private torrent (BEP 27) may use. All code that discovers, shares or accepts
+// Defines which peer sources an unlisted or private (BEP 27) torrent may use. All code that discovers, shares or accepts
 // peers checks here.
 
 import type { PeerDiscoverySource } from './events.ts'
@@ -9,6 +9,6 @@ type PeerSource = PeerDiscoverySource | 'other-trackers'
 /** A private torrent gets peers only from its own trackers, the user and incoming connections. */
 const SOURCES_ALLOWED_IF_PRIVATE: readonly PeerSource[] = ['tracker', 'manual', 'incoming']
 
-export function isSourceAllowed(source: PeerSource, isPrivate: boolean): boolean {
-  return !isPrivate || SOURCES_ALLOWED_IF_PRIVATE.includes(source)
+export function isSourceAllowed(source: PeerSource, isUnlisted: boolean): boolean {
+  return !isUnlisted || SOURCES_ALLOWED_IF_PRIVATE.includes(source)
 }

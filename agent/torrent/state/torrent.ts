@@ -19,6 +19,8 @@ export type TorrentSettings = {
   peerId: Uint8Array
   /** SHA-1 function for computing allowed fast sets (BEP 6). Null disables them. */
   sha1: ((bytes: Uint8Array) => Uint8Array) | null
+  /** Turns off PEX. By default, it is off for a private torrent. */
+  isUnlisted?: boolean
 }
 
 const DEFAULT_TORRENT_SETTINGS: TorrentSettings = {

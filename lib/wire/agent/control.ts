@@ -7,6 +7,7 @@
 
 import * as v from 'valibot'
 import {
+  base64Schema,
   categoryNameSchema,
   filePrioritySchema,
   flagSchema,
@@ -250,6 +251,10 @@ export const Command = v.variant('command', [
     name: v.optional(textSchema),
     version: v.optional(torrentVersionSchema, 'v1'),
     private: flagSchema,
+    /** Keeps the info-hash from the DHT, LSD, PEX and the agent's default trackers. */
+    unlisted: v.optional(v.boolean()),
+    /** Also creates a short link. */
+    link: v.optional(v.boolean()),
     comment: v.optional(textSchema),
     /** Replaces the agent's default trackers. */
     trackers: v.optional(listSchema(textSchema, 100)),
@@ -259,6 +264,19 @@ export const Command = v.variant('command', [
     /** If `path` is a URL or a repository. */
     ...originOptionsSchema.entries,
     passkeys: includePasskeysSchema,
+  }),
+  /** Creates or revokes a torrent's short link, or without `enabled` only returns it. Result: `ShortLink`. */
+  commandSchema('link', { torrent: infoHashSchema, enabled: v.optional(v.boolean()) }),
+  /**
+   * Stores a part of a file. Without `folder`, it starts an upload of `totalBytes` into a new folder. A file
+   * is created, unless `append` continues the upload's latest file. Result: that folder.
+   */
+  commandSchema('upload', {
+    folder: v.optional(textSchema),
+    totalBytes: nonNegativeIntegerSchema,
+    name: textSchema,
+    append: flagSchema,
+    data: base64Schema,
   }),
   /** Result: `ExportResult`. */
   commandSchema('export', {
@@ -727,7 +745,15 @@ export type AddResult = {
 export type AffectedTorrents = { readonly torrents: readonly string[] }
 /** `inOptions` is true if a URL of `--tracker` has the old passkey. The command cannot change that URL. */
 export type PasskeyReplaced = AffectedTorrents & { readonly inOptions: boolean }
+/** `url` is missing if the torrent has no short link. `progress` is from 0 to 1. `finished` are IP addresses. */
+export type ShortLink = {
+  readonly url?: string | undefined
+  readonly receiving: readonly { readonly address: string; readonly progress: number }[]
+  readonly finished: readonly string[]
+}
 type SharedTorrent = {
+  /** The short link, if the torrent has one. */
+  readonly url?: string | undefined
   readonly magnet: string
   readonly torrent: string
   /** The number of announce URLs that were left out or lost their passkey. It is 0 if `passkeys` was set. */
@@ -810,6 +836,8 @@ export type Results = {
   'replace-passkey': PasskeyReplaced
   publish: PublishResult
   export: ExportResult
+  link: ShortLink
+  upload: { readonly folder: string }
   settings: Settings
   list: ListResult
   statistics: Statistics

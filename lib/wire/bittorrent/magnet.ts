@@ -23,6 +23,8 @@ export type Magnet = {
   readonly exactSources: readonly string[]
   /** The selected files (`so`, BEP 53) as inclusive index ranges. Null selects all. */
   readonly files: readonly (readonly [first: number, last: number])[] | null
+  /** `x.unlisted=1`, which only Skep reads: the info-hash is a secret, and must not be announced. */
+  readonly unlisted?: boolean
 }
 
 export type ReadMagnetResult =
@@ -73,6 +75,7 @@ export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & P
     ...(files === null
       ? []
       : [`so=${files.map(([first, last]) => (first === last ? first : `${first}-${last}`)).join(',')}`]),
+    ...(magnet.unlisted ? ['x.unlisted=1'] : []),
   ]
   return `magnet:?${members.join('&')}`
 }
@@ -115,6 +118,7 @@ function parseOptionalFields(query: string): Omit<Magnet, 'infoHashV1' | 'infoHa
     webSeeds: distinct('ws'),
     exactSources: distinct('xs'),
     files: wanted === null ? null : fileRangesOf(wanted),
+    ...(params.has('x.unlisted', '1') && { unlisted: true }),
   }
 }
 

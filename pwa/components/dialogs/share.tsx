@@ -1,9 +1,10 @@
-// Shares a torrent as a magnet link (to copy, to scan or for the system's share dialog) or as a .torrent
+// Shares a torrent as a short link or a magnet link (to copy, to scan or for the system's share dialog) or as a .torrent
 // file.
 
-import type { ExportResult } from '@skep/wire/agent/control.ts'
+import type { ExportResult, ShortLink } from '@skep/wire/agent/control.ts'
 import type { ComponentChildren } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
+import { formatPercent } from '../../model/format.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { send } from '../../state/outbox.ts'
 import { closeDialog } from '../../state/selected.ts'
@@ -12,6 +13,7 @@ import { QrCode } from '../qr-code.tsx'
 import { Switch } from '../switch.tsx'
 import { Dialog, type TorrentDialogProps } from './dialog.tsx'
 
+const RECIPIENTS_INTERVAL_MS = 1000
 /** A longer link makes a QR code that is too dense to scan. */
 const MAX_QR_CODE_LENGTH = 1500
 /** Time that the browser has to start a download, in milliseconds. */
@@ -34,26 +36,45 @@ export function ShareLink({ torrent, children }: { torrent: string; children: Co
   const t = lazyMessages.value
   const [shared, setShared] = useState<(ExportResult & { passkeys: boolean }) | null>(null)
   const [problem, setProblem] = useState('')
-  const load = (passkeys: boolean): void =>
+  const onError = (error: Error): void => setProblem(error.message)
+  const load = (passkeys = false): void =>
     void send({ command: 'export', torrent, passkeys }).then(
       (result) => setShared({ ...(result as ExportResult), passkeys }),
-      (error: Error) => setProblem(error.message),
+      onError,
     )
-  useEffect(() => load(false), [])
+  useEffect(load, [])
+  const link = shared?.url ?? shared?.magnet ?? ''
   return (
     <>
       {shared === null ? (
         problem === '' && <p aria-busy="true">{t.waiting}</p>
       ) : (
         <>
-          {shared.magnet.length <= MAX_QR_CODE_LENGTH && <QrCode text={shared.magnet} name={t.qrCode} />}
-          <input
-            class="magnet"
-            readOnly
-            value={shared.magnet}
-            aria-label={t.magnet}
-            onFocus={(e) => e.currentTarget.select()}
+          {link.length <= MAX_QR_CODE_LENGTH && <QrCode text={link} name={t.qrCode} />}
+          {[
+            [shared.url, t.shortLink],
+            [shared.magnet, t.magnet],
+          ].map(
+            ([value, name]) =>
+              value && (
+                <input
+                  key={name}
+                  class="magnet"
+                  readOnly
+                  value={value}
+                  aria-label={name}
+                  onFocus={(e) => e.currentTarget.select()}
+                />
+              ),
+          )}
+          <Switch
+            name={t.shortLinkOn}
+            on={!!shared.url}
+            onChange={(enabled) =>
+              void send({ command: 'link', torrent, enabled }).then(() => load(), onError)
+            }
           />
+          {shared.url && <Recipients torrent={torrent} />}
           {(shared.passkeys || shared.omittedTrackersCount > 0) && (
             <>
               <Switch name={t.withPasskeys} on={shared.passkeys} onChange={load} />
@@ -68,7 +89,7 @@ export function ShareLink({ torrent, children }: { torrent: string; children: Co
         {problem}
       </p>
       <div class="actions">
-        {shared && <CopyButton text={shared.magnet} name={t.copyLink} />}
+        {shared && <CopyButton text={link} name={t.copyLink} />}
         {shared && (
           <button type="button" onClick={() => saveTorrentFile(shared)}>
             {t.saveTorrent}
@@ -77,7 +98,7 @@ export function ShareLink({ torrent, children }: { torrent: string; children: Co
         {shared && navigator.share !== undefined && (
           <button
             type="button"
-            onClick={() => void navigator.share({ title: shared.name, url: shared.magnet }).catch(() => {})}
+            onClick={() => void navigator.share({ title: shared.name, url: link }).catch(() => {})}
           >
             {t.share}
           </button>
@@ -85,6 +106,29 @@ export function ShareLink({ torrent, children }: { torrent: string; children: Co
         {children}
       </div>
     </>
+  )
+}
+
+function Recipients({ torrent }: { torrent: string }) {
+  const t = lazyMessages.value
+  const [link, setLink] = useState<ShortLink>()
+  // Each reply schedules the next request, so requests do not pile up while the agent is unreachable.
+  useEffect(() => {
+    const timer = setTimeout(
+      () =>
+        send({ command: 'link', torrent }).then(
+          (reply) => setLink(reply as ShortLink),
+          () => {},
+        ),
+      RECIPIENTS_INTERVAL_MS,
+    )
+    return () => clearTimeout(timer)
+  }, [link])
+  return (
+    <p class="recipients">
+      {link?.finished.map(t.hasFinished)}
+      {link?.receiving.map(({ address, progress }) => t.isReceiving(address, formatPercent(progress)))}
+    </p>
   )
 }
 

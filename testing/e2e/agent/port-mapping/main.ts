@@ -227,13 +227,13 @@ const SCENARIOS: Readonly<Record<string, (f: Fixture) => Promise<void>>> = {
       await stop()
     }
   },
-  async 'skep download on the Internet gets the link of skep share, unless it has --lan'(f) {
+  async 'skep download on the Internet gets the link of skep share, only if it has --public'(f) {
     await f.startRouter('all')
     const bytes = randomBytes(3_000_000)
     writeFileSync(join(f.folder, 'file'), bytes)
     for (const [flags, report, exitCode] of [
-      [['--lan'], /Devices on this network can download.*\nIt is not announced/, 69],
-      [[], /Everyone who has this link can download.\nIt is announced on the public DHT/, 0],
+      [[], /Devices on this network can download.*\nIt is not announced/, 69],
+      [['--public'], /Everyone who has this link can download.\nIt is announced on the public DHT/, 0],
     ] as const) {
       const share = spawnProgram(skepCommand(['share', 'file', ...flags]), { cwd: f.folder })
       f.cleanups.push(() => share.child.kill('SIGKILL'))

@@ -1,0 +1,105 @@
+// The links of a share: the secret of its short link, and the agent's own addresses in its magnet link
+// (docs/decisions/0048-share-and-library.md). agent/api/link/ serves the short link.
+
+import { hash, randomBytes } from 'node:crypto'
+import { addressesForHost } from '@skep/runtime/addresses.ts'
+import type { ShortLink } from '@skep/wire/agent/control.ts'
+import { type Magnet, magnetLink } from '@skep/wire/bittorrent/magnet.ts'
+import { scopeOf } from '@skep/wire/net/scope.ts'
+import { Recipients, recipientsOf } from '../session/recipients.ts'
+import type { Session } from '../session/session.ts'
+import { requireMagnet } from '../session/sources.ts'
+import { CommandError } from '../session/state/command-error.ts'
+import { metadataUnknownError } from '../session/state/errors.ts'
+import type { TorrentHandle } from '../session/torrent-handle.ts'
+
+const SECRET_BYTES = 16
+/** Limits the length of the magnet link on a machine with many interfaces. */
+const MAX_LOCAL_ADDRESSES = 3
+
+export async function runLinkCommand(
+  session: Session,
+  { torrent: infoHash, enabled }: { torrent: string; enabled?: boolean | undefined },
+): Promise<ShortLink> {
+  const torrent = session.requireTorrent(infoHash)
+  if (enabled && !session.context.network.isDirect)
+    throw new CommandError(
+      'impossible',
+      'cannot create a short link: it would disclose an address that the VPN or proxy hides; use the magnet link',
+    )
+  if (enabled !== undefined) await setShortLink(session, torrent, enabled)
+  return { url: shortLinkOf(torrent), ...recipientsOf(torrent.swarm) }
+}
+
+/** Creates the torrent's short link unless it has one, or revokes it. */
+export async function setShortLink(
+  session: Session,
+  torrent: TorrentHandle,
+  enabled: boolean,
+): Promise<void> {
+  torrent.throwIfInDataset('link to')
+  if (torrent.fileManager === null) throw metadataUnknownError()
+  const secret = torrent.record.linkSecret ?? randomBytes(SECRET_BYTES).toString('base64url')
+  await torrent.updateRecord({ linkSecret: enabled ? secret : null })
+  registerShortLink(session, torrent)
+}
+
+/** Starts to serve the short link in the torrent's record, if there is one. */
+export function registerShortLink({ links, context }: Session, { record, swarm }: TorrentHandle): void {
+  if (record.linkSecret === null || !context.network.isDirect) return
+  links.set(hash('sha256', record.linkSecret), record.infoHash)
+  swarm.recipients ??= new Recipients()
+  context.peerManager.connectionManager.respondsToHttp = true
+}
+
+/**
+ * Returns the torrent of a short link, unless the link is revoked or the torrent is paused or removed. The
+ * index has hashes, so the time of a lookup discloses nothing about a secret.
+ */
+export function findLinkedTorrent({ links, torrents }: Session, secret: string): TorrentHandle | null {
+  const torrent = torrents.get(links.get(hash('sha256', secret)) ?? '')
+  return torrent?.record.linkSecret === secret && !torrent.record.paused ? torrent : null
+}
+
+/**
+ * Returns the short link, and the magnet link with `peers` and the mark of an unlisted torrent. If the magnet
+ * link has no tracker, the same addresses become its trackers.
+ */
+export function withOwnAddresses(torrent: TorrentHandle, magnet: string, peers = ownEndpointsOf(torrent)) {
+  const { unlisted } = torrent.record
+  if (!unlisted && peers.length === 0) return { magnet }
+  const link = { ...requireMagnet(magnet), peers, unlisted }
+  if (link.trackers.length === 0)
+    link.trackers = peers.map(({ address, port }) => `http://${address}:${port}/announce`)
+  return { magnet: magnetLink(link), url: shortLinkOf(torrent) }
+}
+
+/** The router's address has precedence, because it works from the most places. */
+function shortLinkOf(torrent: TorrentHandle): string | undefined {
+  const all = ownEndpointsOf(torrent)
+  const best = all.find(({ address }) => scopeOf(address) === 'global' && !torrent.record.unlisted) ?? all[0]
+  return best && `http://${best.address}:${best.port}/${torrent.record.linkSecret}`
+}
+
+/**
+ * Returns the IPv4 endpoints of the peer port for a torrent with a short link. Behind a VPN or proxy, they
+ * stay secret. Only a listed torrent gets the endpoint that the router forwards.
+ */
+export function ownEndpointsOf({ context, record }: TorrentHandle): Magnet['peers'] {
+  const { network, peerManager, portMapper } = context
+  if (record.linkSecret === null || !network.isDirect) return []
+  const { localAddress, mapping } = portMapper.getReachability()
+  const { listenHost, listenPort } = peerManager
+  const all = addressesForHost(listenHost === '::' ? '0.0.0.0' : listenHost).filter(
+    (host) => !host.includes(':'),
+  )
+  const others = all.filter((address) => scopeOf(address) !== 'loopback')
+  // The interface of the default route comes first, because aria2 tries the trackers in order.
+  const peers = (others.length > 0 ? others : all)
+    .sort((a, b) => Number(b === localAddress) - Number(a === localAddress))
+    .slice(0, MAX_LOCAL_ADDRESSES)
+    .map((address) => ({ address, port: listenPort }))
+  if (!record.unlisted && mapping?.externalAddress && scopeOf(mapping.externalAddress) === 'global')
+    peers.push({ address: mapping.externalAddress, port: mapping.tcpPort })
+  return peers
+}

@@ -1,0 +1,44 @@
+// Who is receiving a shared torrent, and who has all of it: both browsers and peers, by IP address. This is
+// not saved.
+
+import type { ShortLink } from '@skep/wire/agent/control.ts'
+import type { TorrentRun } from '../engine/torrent-loop.ts'
+
+/** Maximum number of separate byte ranges that are remembered for one address. */
+const MAX_RANGES_PER_ADDRESS = 1000
+
+type Range = [from: number, to: number]
+
+export class Recipients {
+  /** In the order in which they have finished. */
+  readonly finished = new Set<string>()
+  /** The HTTP downloads in progress. */
+  readonly downloads = new Set<ShortLink['receiving'][number]>()
+  private readonly rangesByAddress = new Map<string, Range[]>()
+
+  /** Records that an address has a range of the share's `totalBytes`, with all files laid end to end. */
+  addRange(address: string, range: Range, totalBytes: number): void {
+    const merged: Range[] = []
+    for (const next of [range, ...(this.rangesByAddress.get(address) ?? [])].sort(([a], [b]) => a - b)) {
+      const last = merged.at(-1)
+      if (last && next[0] <= last[1]) last[1] = Math.max(last[1], next[1])
+      else merged.push(next)
+    }
+    this.rangesByAddress.set(address, merged.slice(0, MAX_RANGES_PER_ADDRESS))
+    if (merged.some(([from, to]) => to - from === totalBytes)) this.finished.add(address)
+  }
+}
+
+export function recipientsOf({
+  recipients,
+  run,
+}: {
+  recipients?: Recipients
+  run: TorrentRun | null
+}): Omit<ShortLink, 'url'> {
+  if (!recipients) return { receiving: [], finished: [] }
+  const peers = [...(run?.torrent.peers.values() ?? [])]
+    .filter(({ peerInterested, uploadedBytes }) => peerInterested || uploadedBytes > 0)
+    .map(({ address, havePieceCount }) => ({ address, progress: havePieceCount / run!.contents.piecesCount }))
+  return { receiving: [...recipients.downloads, ...peers], finished: [...recipients.finished] }
+}
