@@ -56,7 +56,6 @@ export async function shareCommand(args: string[]): Promise<number> {
     })
     const { infoHash, name, sizeBytes } = torrent.status
     const { stdout } = process
-    line.print()
     const { url, magnet } = share
     line.print(
       `Sharing ${sanitizeForTerminal(name)} (${formatSize(sizeBytes)})`,

@@ -324,6 +324,10 @@ export class TorrentRun extends Swarm implements PeerOwner {
     super.onConnectionClosed(connection)
   }
 
+  onPeerFinished(address: string): void {
+    this.events.onPeerFinished?.(address)
+  }
+
   /** Resumes connections that were waiting for buffer memory. */
   onMemoryAvailable(): void {
     for (const connection of this.connections.values()) connection.onPieceBufferFreed()
@@ -428,7 +432,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
       pex: (to, added, dropped) => this.sendPex(peer(to), added, dropped),
       onCorruptPiece: (from, piece) => this.webSeeds?.onCorruptPiece(from, piece),
       disconnect: (to, reason) => this.disconnectPeer(peer(to), reason),
-      onPeerFinished: (address) => this.events.onPeerFinished?.(address),
+      onPeerFinished: (address) => this.onPeerFinished(address),
       onComplete: () => this.onWantedPiecesDownloaded(),
     }
   }

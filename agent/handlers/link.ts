@@ -3,7 +3,7 @@
 
 import { hash, randomBytes } from 'node:crypto'
 import { addressesForHost } from '@skep/runtime/addresses.ts'
-import type { ShortLink } from '@skep/wire/agent/control.ts'
+import type { Command, ShortLink } from '@skep/wire/agent/control.ts'
 import { type Magnet, magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
 import { Recipients, recipientsOf } from '../session/recipients.ts'
@@ -19,7 +19,7 @@ const MAX_LOCAL_ADDRESSES = 3
 
 export async function runLinkCommand(
   session: Session,
-  { torrent: infoHash, enabled }: { torrent: string; enabled?: boolean | undefined },
+  { torrent: infoHash, enabled }: Extract<Command, { command: 'link' }>,
 ): Promise<ShortLink> {
   const torrent = session.requireTorrent(infoHash)
   if (enabled && !session.context.network.isDirect)
@@ -74,10 +74,10 @@ export function withOwnAddresses(torrent: TorrentHandle, magnet: string, peers =
   return { magnet: magnetLink(link), url: shortLinkOf(torrent) }
 }
 
-/** The router's address has precedence, because it works from the most places. */
+/** A public address has precedence, because it works from the most places. */
 function shortLinkOf(torrent: TorrentHandle): string | undefined {
   const all = ownEndpointsOf(torrent)
-  const best = all.find(({ address }) => scopeOf(address) === 'global' && !torrent.record.unlisted) ?? all[0]
+  const best = all.find(({ address }) => scopeOf(address) === 'global') ?? all[0]
   return best && `http://${best.address}:${best.port}/${torrent.record.linkSecret}`
 }
 

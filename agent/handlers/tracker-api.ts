@@ -5,7 +5,6 @@
 import { request as requestHttp } from 'node:http'
 import { request as requestHttps } from 'node:https'
 import { setTimeout } from 'node:timers/promises'
-import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
@@ -76,10 +75,10 @@ export function startReportingAgentName(
   const reportTo = async (service: ApiEndpoint): Promise<void> => {
     let [waitMs, failures] = [FIRST_NAME_REPORT_RETRY_MS, 0]
     while (await setTimeout(waitMs, true, { signal: ended.signal }).catch(() => false)) {
-      const announced = [...session.torrentRows()].filter(
-        (row) => isActive(row) && !session.requireTorrent(row.infoHash).swarm.isUnlisted,
+      const announced = [...session.torrents.values()].filter(
+        ({ swarm, state }) => !swarm.isUnlisted && ['downloading', 'stalled', 'seeding'].includes(state),
       )
-      const infoHash = announced[failures % announced.length]?.infoHash.slice(0, 40)
+      const infoHash = announced[failures % announced.length]?.record.infoHash
       if (infoHash === undefined) {
         waitMs = Math.min(2 * waitMs, MAX_IDLE_RETRY_MS)
         continue
@@ -99,10 +98,6 @@ export function startReportingAgentName(
   }
   for (const service of services) void reportTo(service)
   return () => ended.abort()
-}
-
-function isActive(row: TorrentRow): boolean {
-  return ['downloading', 'stalled', 'seeding'].includes(row.state)
 }
 
 /** Calls an API method. Resolves to the HTTP status, or to an error message if there was no response. */

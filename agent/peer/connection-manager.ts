@@ -25,6 +25,8 @@ import { respondToAnnounce } from './self-tracker.ts'
 
 /** A torrent as the connection manager sees it. */
 export type ConnectableTorrent = {
+  /** Called when a peer announces to the peer port that it has completed its download. */
+  onPeerFinished?(address: string): void
   /**
    * The torrent's 20-byte infohashes: v1, truncated v2 (BEP 52), or both. Outgoing connections use the
    * first.
@@ -374,7 +376,12 @@ export class ConnectionManager {
     const onDetected = (isPlaintext: boolean, first: Buffer): void => {
       const [http, announce] = (this.respondsToHttp && HTTP_REQUEST.exec(first.toString('latin1'))) || []
       if (announce)
-        respondToAnnounce(transport, (infoHash) => this.findTorrent(infoHash, transport.address) !== null)
+        respondToAnnounce(transport, (infoHash, isCompleted) => {
+          const found = this.findTorrent(infoHash, transport.address)
+          // Transmission disconnects from seeders before it has sent its last `have`.
+          if (isCompleted) found?.torrent.onPeerFinished?.(transport.address)
+          return found !== null
+        })
       else if (http && transport.toStream)
         this.onHttpConnection!(transport.toStream(), transport.address, cleanUp)
       else if (!isPlaintext)

@@ -9,7 +9,8 @@ import type { PeerTransport } from '../network/transport/transport.ts'
 const MAX_REQUEST_BYTES = 4096
 const INTERVAL_SECONDS = 60
 
-type HasTorrent = (infoHash: Uint8Array) => boolean
+/** `isCompleted` is true if the announce has the event `completed`. */
+type HasTorrent = (infoHash: Uint8Array, isCompleted: boolean) => boolean
 
 /** Reads one request from a new connection, responds and closes. The handshake timeout limits the wait. */
 export function respondToAnnounce(transport: PeerTransport, hasTorrent: HasTorrent): void {
@@ -39,7 +40,7 @@ export function announceResponse(request: string, hasTorrent: HasTorrent): Buffe
   if (
     parseIPv4(address) === null ||
     !(port > 0 && port <= 0xffff) ||
-    !hasTorrent(Buffer.from(infoHash, 'latin1'))
+    !hasTorrent(Buffer.from(infoHash, 'latin1'), request.includes('&event=completed'))
   )
     return httpResponse('404 Not Found')
   const reply = {

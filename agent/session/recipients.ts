@@ -2,12 +2,13 @@
 // not saved.
 
 import type { ShortLink } from '@skep/wire/agent/control.ts'
-import type { TorrentRun } from '../engine/torrent-loop.ts'
+import type { TorrentSwarm } from './torrent-swarm.ts'
 
 /** Maximum number of separate byte ranges that are remembered for one address. */
 const MAX_RANGES_PER_ADDRESS = 1000
 
-type Range = [from: number, to: number]
+/** From the first offset up to, but without, the second. */
+type Range = [number, number]
 
 export class Recipients {
   /** In the order in which they have finished. */
@@ -29,13 +30,7 @@ export class Recipients {
   }
 }
 
-export function recipientsOf({
-  recipients,
-  run,
-}: {
-  recipients?: Recipients
-  run: TorrentRun | null
-}): Omit<ShortLink, 'url'> {
+export function recipientsOf({ recipients, run }: TorrentSwarm): Omit<ShortLink, 'url'> {
   if (!recipients) return { receiving: [], finished: [] }
   const peers = [...(run?.torrent.peers.values() ?? [])]
     .filter(({ peerInterested, uploadedBytes }) => peerInterested || uploadedBytes > 0)

@@ -1,6 +1,6 @@
 // Tests publishing, moving, verifying, playing and deleting a torrent's files.
 
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from '@playwright/test'
 import { assertNoCoveredControls, assertNoOverflow, checkCurrentScreen } from './support/accessibility.ts'

@@ -56,10 +56,8 @@ test('the installed app opens magnet links and .torrent files', async ({ testbed
     .toContain(true)
 })
 
-test('adds a .torrent file that another app shares', async ({ testbed }) => {
-  const agent = await testbed.startAgent()
-  const file = await createTorrentFile(testbed, agent)
-  const page = await testbed.openPage(agent.url, PHONE)
+/** Sends a file as the system's share sheet does. */
+async function shareWithApp(page: Page, file: Parameters<Locator['setInputFiles']>[0]): Promise<void> {
   await page.evaluate('navigator.serviceWorker.ready.then(() => true)')
   await page.reload()
   await page.evaluate(`{
@@ -72,7 +70,28 @@ test('adds a .torrent file that another app shares', async ({ testbed }) => {
     }`)
   await page.locator('#shared').setInputFiles(file)
   await page.evaluate(`document.querySelector('#shared').form.submit()`)
+}
+
+test('adds a .torrent file that another app shares', async ({ testbed }) => {
+  const agent = await testbed.startAgent()
+  const file = await createTorrentFile(testbed, agent)
+  const page = await testbed.openPage(agent.url, PHONE)
+  await shareWithApp(page, file)
   await expect(page.getByText('1 .torrent file')).toBeVisible()
   await page.getByRole('button', { name: 'Download' }).click()
   await expect(page.getByRole('heading', { name: 'letter.txt' })).toBeVisible()
+})
+
+test('uploads and shares a picture that another app shares, after a confirmation', async ({ testbed }) => {
+  const agent = await testbed.startAgent()
+  const page = await testbed.openPage(agent.url, PHONE)
+  await shareWithApp(page, { name: 'hive.jpg', mimeType: 'image/jpeg', buffer: Buffer.from('hive') })
+  await expect(page.getByText('hive.jpg')).toBeVisible()
+  expect(JSON.parse(await agent.run('list', '--json'))).toEqual([])
+  await page.getByRole('button', { name: 'Upload to the agent and share' }).click()
+  const url = await page.getByRole('textbox', { name: 'Short link' }).inputValue()
+  expect(await (await fetch(`${url}/0/hive.jpg`)).text()).toBe('hive')
+  expect((await agent.run('link', 'hive.jpg')).split('\n')[0]).toBe(url)
+  await agent.run('link', 'hive.jpg', '--revoke')
+  expect((await fetch(url)).status).toBe(404)
 })

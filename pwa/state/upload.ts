@@ -8,7 +8,8 @@ const PART_BYTES = 1024 * 1024
 /** Uploads files into a new folder. Resolves to the path of that folder, or of the only file. */
 export async function uploadFiles(files: readonly File[]): Promise<string> {
   const totalBytes = files.reduce((sum, { size }) => sum + size, 0)
-  let [folder, name, sentBytes] = [undefined as string | undefined, '', 0]
+  let folder: string | undefined
+  let [name, sentBytes] = ['', 0]
   for (const [i, file] of files.entries()) {
     // A phone can give the same name to all of its pictures.
     name = files.findIndex(({ name }) => name === file.name) < i ? `${i + 1} ${file.name}` : file.name

@@ -173,10 +173,11 @@ export function writeFileHead(
 ): ByteRange | null {
   const range = parseRange(acceptsRanges ? response.req.headers.range : '', sizeBytes)
   const type = isAttachment ? null : mediaTypeOf(name)
-  response.setHeader('accept-ranges', acceptsRanges ? 'bytes' : 'none')
-  response.setHeader('cache-control', 'private, no-store')
-  response.setHeader('content-security-policy', type === null ? ATTACHMENT_CSP : INLINE_MEDIA_CSP)
-  response.setHeader('cross-origin-resource-policy', 'same-site')
+  response
+    .setHeader('accept-ranges', acceptsRanges ? 'bytes' : 'none')
+    .setHeader('cache-control', 'private, no-store')
+    .setHeader('content-security-policy', type === null ? ATTACHMENT_CSP : INLINE_MEDIA_CSP)
+    .setHeader('cross-origin-resource-policy', 'same-site')
   if (type === null)
     response.setHeader(
       'content-disposition',

@@ -4,7 +4,7 @@ import { formatCount, formatSize } from '@skep/wire/format.ts'
 import { mediaTypeOf } from '../control/media.ts'
 
 /** `offset` is the total size of the files before this one. */
-export type SharedFile = { readonly path: string; readonly size: number; readonly offset: number }
+export type SharedFile = Readonly<{ path: string; size: number; offset: number }>
 
 const FILES_PER_PAGE = 200
 
@@ -58,7 +58,7 @@ export function renderPage(
     `${base}/${file}/${encodeURIComponent(files[file]!.path.split('/').pop()!.toWellFormed())}`
   const items = files.slice(from, next).map(({ path, size }, i) => {
     const url = urlOf(from + i)
-    const kind = mediaTypeOf(path)?.split('/')[0] ?? ''
+    const kind = mediaTypeOf(path)?.split('/')[0] ?? 'file'
     const preview = {
       image: `<a href="${url}?preview"><img src="${url}?preview" loading="lazy" alt="View ${escapeHtml(path)}"></a>`,
       video: `<video src="${url}?preview" controls preload="metadata"></video>`,

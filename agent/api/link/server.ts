@@ -9,7 +9,6 @@
 
 import { createServer, type ServerResponse } from 'node:http'
 import { isIPv4 } from 'node:net'
-import type { Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
@@ -29,11 +28,6 @@ const MAX_CONNECTIONS_PER_ADDRESS = 16
 const IDLE_TIMEOUT_MS = 120_000
 const RATE_LIMIT_WAIT_MS = 20
 const LINK_PATH = /^\/([\w-]{22})(?:\/(zip|\d+)(?:\/[^/?]*)?)?\/?(?:\?(.*))?$/
-const COMMON_HEADERS = new Map([
-  ['connection', 'close'],
-  ['referrer-policy', 'no-referrer'],
-  ['x-content-type-options', 'nosniff'],
-])
 
 /** A request with a valid secret. `signal` aborts when its connection closes. */
 type Visit = {
@@ -47,13 +41,16 @@ type Visit = {
 
 /** Serves the session's short links until its peer port closes. */
 export function serveShortLinks(session: Session): void {
-  const admitted = new Set<{ address: string }>()
+  const admitted = new Set<Visit>()
   for (const torrent of session.torrents.values()) registerShortLink(session, torrent)
-  session.context.peerManager.connectionManager.onHttpConnection = (stream: Duplex, address, admit) => {
+  session.context.peerManager.connectionManager.onHttpConnection = (stream, address, admit) => {
     const server = createServer().once('request', ({ url = '' }, response) => {
       const [, secret = '', item, query] = LINK_PATH.exec(url) ?? []
       const torrent = findLinkedTorrent(session, secret)
-      response.setHeaders(COMMON_HEADERS)
+      response
+        .setHeader('connection', 'close')
+        .setHeader('referrer-policy', 'no-referrer')
+        .setHeader('x-content-type-options', 'nosniff')
       if (torrent === null)
         return sendError(response, 404, 'This link is wrong or has ended. Ask for a new one.')
       if ([...admitted].filter((other) => other.address === address).length >= MAX_CONNECTIONS_PER_ADDRESS)
@@ -125,7 +122,7 @@ async function respond(visit: Visit, item: string | undefined, query: URLSearchP
 function sendPage({ torrent, response }: Visit, files: SharedFile[], sizeBytes: number, from: number): void {
   const { published, tiers, linkSecret } = torrent.record
   const { infoHashV1, infoHashV2, name } = torrent.contents!
-  const { accept = '', host } = response.req.headers
+  const { accept, host } = response.req.headers
   // The trackers of a torrent from elsewhere can have a passkey in any form.
   const trackers = published ? tiers.flat().flatMap((url) => shareableUrl(url) ?? []) : []
   // The address that has led here is right on each side of a NAT. The others could belong to strangers there.
@@ -135,7 +132,7 @@ function sendPage({ torrent, response }: Visit, files: SharedFile[], sizeBytes: 
     magnetLink({ infoHashV1, infoHashV2, name, sizeBytes, trackers }),
     isIPv4(address) ? [{ address, port: Number(port || 80) }] : undefined,
   )
-  if (accept.includes('application/x-bittorrent')) response.writeHead(302, { location: magnet }).end()
+  if (accept?.includes('application/x-bittorrent')) response.writeHead(302, { location: magnet }).end()
   else
     response
       .writeHead(200, PAGE_HEADERS)

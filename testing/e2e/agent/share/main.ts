@@ -1,5 +1,5 @@
-// Entry point of `npm run e2e -- share`. Runs `skep share` with and without `--lan` on a LAN without the
-// Internet, and downloads its link with each client on another host.
+// Entry point of `npm run e2e -- share`. Runs `skep share` with and without `--public` on a LAN without the
+// Internet, and downloads its links with each client on another host.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -8,19 +8,23 @@ import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { buildNetwork, type Host } from '@skep/testing/harness/network.ts'
-import { runProgram, spawnProgram, type WatchedProcess } from '@skep/testing/harness/processes.ts'
+import { hasProgram, runProgram, spawnProgram, type WatchedProcess } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { print, runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { until } from '@skep/testing/harness/wait.ts'
+import { installPackages } from '@skep/testing/tools/packages.ts'
 import { installClients } from '../../clients/drivers/install.ts'
 import { availableClients, startClient } from '../../clients/drivers/programs.ts'
+import { checkLargeZip } from './large-zip.ts'
+import { checkUnlisted } from './unlisted.ts'
 
 const TIMEOUT_MS = 120_000
 const CLIENT_NAMES = ['libtorrent', 'transmission', 'aria2']
 
-async function testShare(suite: Suite): Promise<void> {
+async function testShare(suite: Suite, isFull: boolean): Promise<void> {
   const { folder } = suite
-  const names = ['sender', 'lan sender', 'lan recipient', 'skep', 'full disk', ...CLIENT_NAMES]
-  const [sender, lanSender, lanRecipient, ...hosts] = await buildNetwork(names)
+  const names = ['sender', 'quiet sender', 'quiet recipient', 'skep', 'full disk', ...CLIENT_NAMES]
+  const [sender, quietSender, quietRecipient, ...hosts] = await buildNetwork(names)
   const env = bareEnvironment({ XDG_STATE_HOME: join(folder, 'state') })
   const skep = (host: Host, ...args: string[]): WatchedProcess =>
     spawnProgram(skepCommand(args, { commandPrefix: host.enter }), { cwd: folder, env })
@@ -31,13 +35,14 @@ async function testShare(suite: Suite): Promise<void> {
     (await runProgram(['diff', '-r', 'photos', join(dir, 'photos')], { cwd: folder })).code === 0
   const clients = availableClients().filter(({ name }) => CLIENT_NAMES.includes(name))
 
-  const downloadWithEachClient = (label: string, link: string) =>
+  const downloadWithEachClient = (label: string, link: string, sender?: WatchedProcess) =>
     Promise.all([
       suite.scenario(`${label}: skep download`, async () => {
         const { code, err } = await skep(hosts[0]!, 'download', link, '-o', `${label}-skep`, '--timeout=1m')
           .ended
         assert.equal(code, 0, err)
         assert.ok(await isComplete(`${label}-skep`))
+        await until('the sender sees the end', TIMEOUT_MS, () => hasFinished(sender, hosts[0]!) || undefined)
       }),
       ...clients.map((client, i) =>
         suite.scenario(`${label}: ${client.name}`, async () => {
@@ -46,7 +51,11 @@ async function testShare(suite: Suite): Promise<void> {
           // aria2 exits when it is done, unless it is told to seed.
           const program = startClient(client, { ...task, seeding: true })
           await program
-            .until('the files are equal', TIMEOUT_MS, () => isComplete(content))
+            .until(
+              'the files are equal, and the sender sees that',
+              TIMEOUT_MS,
+              async () => hasFinished(sender, task.host) && (await isComplete(content)),
+            )
             .finally(program.stop)
         }),
       ),
@@ -55,7 +64,7 @@ async function testShare(suite: Suite): Promise<void> {
   const share = skep(sender!, 'share', 'photos')
   const link = await share.nextLine()
   print(link)
-  await downloadWithEachClient('alone', link)
+  await downloadWithEachClient('alone', link, share)
   await suite.scenario(
     'a full disk ends the download with 75, and it resumes when there is space',
     async () => {
@@ -77,8 +86,8 @@ async function testShare(suite: Suite): Promise<void> {
 
   const tracker = skep(sender!, 'start')
   await tracker.waitFor('its announce URLs', () => /udp:\/\//.exec(tracker.text()) ?? undefined)
-  const secondLink = await skep(sender!, 'share', 'photos').nextLine()
-  await suite.scenario('the link names only the running tracker', async () => {
+  const secondLink = await skep(sender!, 'share', 'photos', '--public').nextLine()
+  await suite.scenario('a public link names only the running tracker', async () => {
     const urls = new URLSearchParams(secondLink).getAll('tr')
     assert.ok(urls.includes(`udp://${sender!.address4}:6969/announce`), secondLink)
     assert.ok(
@@ -87,45 +96,28 @@ async function testShare(suite: Suite): Promise<void> {
     )
   })
   await downloadWithEachClient('beside-a-tracker', secondLink)
+  await checkUnlisted(suite, skep, quietSender!, quietRecipient!, hosts[0]!, sender!)
 
-  const lanLink = await skep(lanSender!, 'share', 'photos', '--lan').nextLine()
-  await downloadWithEachClient('lan', lanLink)
-  const lanDownload = skep(lanRecipient!, 'download', lanLink, '--lan', '-o', 'quiet')
-  await checkLanPrivacy(suite, lanLink, lanDownload, [sender!, lanSender!, lanRecipient!])
+  if (isFull) await checkLargeZip(suite)
 }
 
-/** Checks a transfer between `lanHosts`, which both use `--lan`. `defaultSender` has shared without it. */
-async function checkLanPrivacy(
-  suite: Suite,
-  link: string,
-  download: WatchedProcess,
-  [defaultSender, ...lanHosts]: readonly [Host, ...Host[]],
-): Promise<void> {
-  await suite.scenario('with --lan, the link names only the sender, although a tracker runs', async () => {
-    const fields = new URLSearchParams(link)
-    assert.deepEqual(fields.getAll('tr'), [`http://${fields.get('x.pe')}/announce`])
-  })
-  await suite.scenario('with --lan, neither the sender nor the recipient sends a multicast', async () => {
-    const { code, err } = await download.ended
-    assert.equal(code, 0, err)
-    assert.ok(countSentMulticasts(defaultSender) > 0, 'the counter misses the multicasts of a default share')
-    assert.deepEqual(lanHosts.map(countSentMulticasts), [0, 0])
-  })
+/** True if the sender has reported that `host` has finished, or if no sender is checked. */
+function hasFinished(sender: WatchedProcess | undefined, { address4 }: Host): boolean {
+  return sender?.text().includes(`${address4} has finished`) ?? true
 }
 
-/** Returns how many IPv4 multicast packets a host has sent. Both LSD and tracker discovery send them. */
-function countSentMulticasts({ enter: [program, ...args] }: Host): number {
-  const counters = execFileSync(program!, [...args, 'nstat', '-asz', 'IpExtOutMcastPkts'], {
-    encoding: 'utf8',
-  })
-  return Number(/Pkts +(\d+)/.exec(counters)![1])
-}
-
-await runSuite(
-  suiteCommand('share', 'Test skep share against real clients on a LAN. Needs Debian and root.'),
+await runSuite<{ full?: true }>(
+  suiteCommand('share', 'Test skep share against real clients on a LAN. Needs Debian and root.').option(
+    '--full',
+    'Also read a ZIP of 5 GiB with two other tools.',
+  ),
   {
     namespaces: 'required',
-    prepare: () => installClients(print),
-    run: testShare,
+    async prepare() {
+      if (!['tcpdump', 'unzip', 'curl'].every(hasProgram))
+        installPackages(['tcpdump', 'unzip', 'curl'], print)
+      await installClients(print)
+    },
+    run: (suite, { full }) => testShare(suite, full === true),
   },
 )
