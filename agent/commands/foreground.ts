@@ -115,7 +115,7 @@ export async function seedUntilStopped(
     if (once && printedCount > 0 && receiving.length === 0) return
     line.show(
       formatReceiving(receiving) ||
-        `Seeding to ${formatCount(peers, 'peer')}, ${formatSize(uploadedBytes)} sent. Press Ctrl-C to stop.`,
+        `Seeding to ${formatCount(peers, 'peer')}, ${formatSize(uploadedBytes)} sent to peers. Press Ctrl-C to stop.`,
     )
     await sleep(SEEDING_INTERVAL_MS, null, { signal }).catch(() => {})
   }

@@ -21,7 +21,7 @@ export class Uploads {
   async write(
     session: Session,
     { folder, totalBytes, name, append, data }: Extract<Command, { command: 'upload' }>,
-  ): Promise<{ folder: string }> {
+  ) {
     const refuse = (reason: string) => new CommandError('impossible', `cannot upload ${name}: ${reason}`)
     if (!FILE_NAME.test(name)) throw refuse('the name starts with a dot or has a slash or colon; rename it')
     if (totalBytes > MAX_UPLOAD_BYTES)

@@ -35,6 +35,8 @@ a { color: var(--accent) } :focus-visible { outline: 3px solid var(--accent); ou
 ul { display: grid; grid-template-columns: repeat(auto-fill, minmax(min(10rem, 40vw), 1fr)); gap: 0.5rem;
   margin: 1.5rem 0; padding: 0 }
 li { display: grid; grid-column: 1 / -1; overflow: hidden } li.image { grid-column: auto; align-content: start }
+li.video { grid-column: span 2; align-content: start } video { aspect-ratio: 16 / 9 }
+small::before { content: "\\2193\\a0" / ""; color: var(--accent) }
 li:only-child { grid-column: 1 / -1 } li:only-child img { aspect-ratio: auto; object-fit: contain }
 img, video { display: block; width: 100%; max-height: 26rem; background: var(--sunken) }
 img { aspect-ratio: 4 / 3; object-fit: cover }
@@ -61,7 +63,7 @@ export function renderPage(
     const kind = mediaTypeOf(path)?.split('/')[0] ?? 'file'
     const preview = {
       image: `<a href="${url}?preview"><img src="${url}?preview" loading="lazy" alt="View ${escapeHtml(path)}"></a>`,
-      video: `<video src="${url}?preview" controls preload="metadata"></video>`,
+      video: `<video src="${url}?preview#t=0.001" controls preload="metadata"></video>`,
     }[kind]
     return `<li class="${kind}">${preview ?? ''}<a href="${url}" download><bdi>${escapeHtml(path)}</bdi> <small>${formatSize(size)}</small></a></li>`
   })

@@ -85,7 +85,7 @@ async function respond(visit: Visit, item: string | undefined, query: URLSearchP
   const contents = torrent.contents!
   const indexes = nonPadFileIndexes(contents)
   let totalBytes = 0
-  const files = indexes.map((at): SharedFile => {
+  const files = indexes.map((at) => {
     const { path, lengthBytes: size } = contents.files[at]!
     return { path: path.join('/'), size, offset: (totalBytes += size) - size }
   })
