@@ -28,7 +28,10 @@ type PublishRequest = Omit<CreateTorrentOptions, 'hashPool'> & {
   /** Keeps the passkeys in the link and the .torrent file. */
   readonly passkeys?: boolean
   readonly origin?: PublishDirOrigin | null
-  /** Keeps the info-hash from the DHT, LSD, PEX and the agent's trackers, unless the torrent is already listed. */
+  /**
+   * Keeps the info-hash from the DHT, LSD, PEX and the agent's trackers, unless the torrent is already
+   * listed.
+   */
   readonly unlisted?: boolean | undefined
   /** Creates a short link, and adds the agent's addresses to the magnet link. */
   readonly link?: boolean | undefined

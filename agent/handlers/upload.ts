@@ -1,5 +1,5 @@
-// Stores the files that a device uploads in order to share them. Each upload gets a new folder in the download
-// directory, and can only add files there.
+// Stores the files that a device uploads in order to share them. Each upload gets a new folder in the
+// download directory, and can only add files there.
 
 import { constants } from 'node:fs'
 import { join } from 'node:path'

@@ -56,7 +56,9 @@ export type AddOptions = {
 }
 
 export type ShareOptions = {
-  /** Announces the share on the DHT and the local network. By default, only those who get a link can find it. */
+  /**
+   * Announces the share on the DHT and the local network. By default, only those who get a link can find it.
+   */
   readonly public?: boolean
   /** Reports the progress of hashing, from 0 to 1. */
   readonly onProgress?: (fraction: number) => void

@@ -56,7 +56,9 @@ type AddOptions = {
 
 export class Session {
   readonly torrents = new Map<string, TorrentHandle>()
-  /** The info-hashes of the torrents with a short link, by the hash of its secret (agent/handlers/link.ts). */
+  /**
+   * The info-hashes of the torrents with a short link, by the hash of its secret (agent/handlers/link.ts).
+   */
   readonly links = new Map<string, string>()
   readonly indexes: SharedTorrentState
   readonly settingsStore: SettingsStore

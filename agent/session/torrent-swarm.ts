@@ -84,7 +84,9 @@ export class TorrentSwarm {
     return this.torrent.fileManager?.outline.private ?? false
   }
 
-  /** True if the torrent uses no DHT, LSD or PEX, and only its own trackers. A private torrent is unlisted. */
+  /**
+   * True if the torrent uses no DHT, LSD or PEX, and only its own trackers. A private torrent is unlisted.
+   */
   get isUnlisted(): boolean {
     return this.record.unlisted || this.isPrivate
   }

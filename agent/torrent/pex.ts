@@ -1,5 +1,5 @@
-// Peer exchange (PEX, BEP 11). It is disabled for unlisted and private torrents. Only peers with a known listen
-// port are shared.
+// Peer exchange (PEX, BEP 11). It is disabled for unlisted and private torrents. Only peers with a known
+// listen port are shared.
 
 import type { PexPeer } from '@skep/wire/bittorrent/extensions.ts'
 import { dialCandidates } from './admission.ts'

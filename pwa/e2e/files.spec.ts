@@ -52,7 +52,7 @@ test('uploads files after a confirmation, shows their recipients and revokes the
   await expect(page.getByLabel('Piece size')).toBeHidden()
   await checkCurrentScreen(page, 'the confirmation of an upload')
   expect(readdirSync(agent.downloads)).toEqual([])
-  await page.getByRole('button', { name: 'Upload to the agent and share' }).click()
+  await page.getByRole('button', { name: 'Upload and share' }).click()
   const url = await page.getByRole('textbox', { name: 'Short link' }).inputValue()
   const recipient = await (await page.context().browser()!.newContext({ javaScriptEnabled: false })).newPage()
   await recipient.goto(url)

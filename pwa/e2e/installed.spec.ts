@@ -2,7 +2,7 @@
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { type BrowserContext, chromium, expect, type Page } from '@playwright/test'
+import { type BrowserContext, chromium, expect, type Locator, type Page } from '@playwright/test'
 import type { Agent } from './support/agent.ts'
 import { test } from './support/test.ts'
 import { DESKTOP, launchOptions, PHONE, type Testbed } from './support/testbed.ts'
@@ -88,7 +88,7 @@ test('uploads and shares a picture that another app shares, after a confirmation
   await shareWithApp(page, { name: 'hive.jpg', mimeType: 'image/jpeg', buffer: Buffer.from('hive') })
   await expect(page.getByText('hive.jpg')).toBeVisible()
   expect(JSON.parse(await agent.run('list', '--json'))).toEqual([])
-  await page.getByRole('button', { name: 'Upload to the agent and share' }).click()
+  await page.getByRole('button', { name: 'Upload and share' }).click()
   const url = await page.getByRole('textbox', { name: 'Short link' }).inputValue()
   expect(await (await fetch(`${url}/0/hive.jpg`)).text()).toBe('hive')
   expect((await agent.run('link', 'hive.jpg')).split('\n')[0]).toBe(url)

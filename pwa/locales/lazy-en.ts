@@ -355,7 +355,7 @@ export const lazyEn = {
   publishTitle: 'Share a file or folder',
   showTorrent: 'Show the torrent',
   chooseFromDevice: 'Choose files on this device',
-  uploadAndShare: 'Upload to the agent and share',
+  uploadAndShare: 'Upload and share',
   uploading: 'Uploading and hashing',
   publishToTracker: 'Publish to the tracker',
   publishToTrackerText:

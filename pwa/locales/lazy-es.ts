@@ -361,7 +361,7 @@ export const lazyEs: LazyMessages = {
   publishTitle: 'Compartir un archivo o una carpeta',
   showTorrent: 'Ver el torrent',
   chooseFromDevice: 'Elegir archivos de este dispositivo',
-  uploadAndShare: 'Subir al agente y compartir',
+  uploadAndShare: 'Subir y compartir',
   uploading: 'Subiendo y calculando hashes',
   publishToTracker: 'Publicar en el tracker',
   publishToTrackerText:

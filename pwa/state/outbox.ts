@@ -24,7 +24,10 @@ export function showCommandError({ message }: Error): void {
 
 type PendingCommand = { readonly waiting: OutboxEntry; settle(reply: Reply): void }
 
-/** The queries that have fields, and `link`, which is safe to repeat. A command without fields is always a query. */
+/**
+ * The queries that have fields, and `link`, which is safe to repeat. A command without fields is always a
+ * query.
+ */
 const QUERY_COMMANDS: readonly Command['command'][] = [
   'browse',
   'export',

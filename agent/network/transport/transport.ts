@@ -27,7 +27,9 @@ export type PeerTransport = {
   resume(): void
   /** Closes immediately and discards unsent data. The listener's `onClose` is called afterwards. */
   close(): void
-  /** TCP only: takes over the listener's data. The stream emits `end` only if the peer has closed in order. */
+  /**
+   * TCP only: takes over the listener's data. The stream emits `end` only if the peer has closed in order.
+   */
   toStream?(): Duplex
 }
 

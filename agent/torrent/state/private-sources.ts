@@ -1,5 +1,5 @@
-// Defines which peer sources an unlisted or private (BEP 27) torrent may use. All code that discovers, shares or accepts
-// peers checks here.
+// Defines which peer sources an unlisted or private (BEP 27) torrent may use. All code that discovers, shares
+// or accepts peers checks here.
 
 import type { PeerDiscoverySource } from './events.ts'
 

@@ -745,7 +745,9 @@ export type AddResult = {
 export type AffectedTorrents = { readonly torrents: readonly string[] }
 /** `inOptions` is true if a URL of `--tracker` has the old passkey. The command cannot change that URL. */
 export type PasskeyReplaced = AffectedTorrents & { readonly inOptions: boolean }
-/** `url` is missing if the torrent has no short link. `progress` is from 0 to 1. `finished` are IP addresses. */
+/**
+ * `url` is missing if the torrent has no short link. `progress` is from 0 to 1. `finished` are IP addresses.
+ */
 export type ShortLink = {
   readonly url?: string | undefined
   readonly receiving: readonly { readonly address: string; readonly progress: number }[]

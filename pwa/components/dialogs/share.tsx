@@ -1,5 +1,5 @@
-// Shares a torrent as a short link or a magnet link (to copy, to scan or for the system's share dialog) or as a .torrent
-// file.
+// Shares a torrent as a short link or a magnet link (to copy, to scan or for the system's share dialog) or as
+// a .torrent file.
 
 import type { ExportResult, ShortLink } from '@skep/wire/agent/control.ts'
 import type { ComponentChildren } from 'preact'
