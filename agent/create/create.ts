@@ -2,11 +2,12 @@
 // paths to seed from. Creation fails if a file changes during hashing or if there would be too many pieces.
 
 import { constants } from 'node:fs'
-import { basename, dirname, join } from 'node:path'
+import { basename, dirname, sep } from 'node:path'
 import { NODE_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { type Metainfo, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { nonPadFileIndexes } from '../session/state/priorities.ts'
 import { access } from '../storage/fs/calls.ts'
+import { hasSameSizeAndMtime } from '../storage/fs/file-state.ts'
 import { FileHandleCache } from '../storage/fs/handles.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { FileGuard } from '../storage/guard/guard.ts'
@@ -18,7 +19,7 @@ import { hash } from '../storage/io/hashing/hash.ts'
 import { HASH_BYTES_BY_KIND } from '../storage/io/hashing/job.ts'
 import type { HashPool } from '../storage/io/hashing/pool.ts'
 import { preferredFilePaths } from '../storage/ownership/place.ts'
-import { InvalidSourceError, listSourceFiles, type SourceFile, statSourceFile } from './files.ts'
+import { InvalidSourceError, listSourceFiles, type SourceFile } from './files.ts'
 import {
   defaultPieceLengthFor,
   encodeTorrentFile,
@@ -44,6 +45,8 @@ export type CreateTorrentOptions = TorrentFields & {
   readonly hashPool: HashPool
   /** The hashes that were computed while the files were written. Those pieces are not read. */
   readonly streamedHashes?: StreamedHashes | undefined
+  /** True if the caller detects a file that changes after it was read, as the first start of a torrent does. */
+  readonly skipsFinalCheck?: boolean
   /** Reports the hashing progress as a fraction from 0 to 1, at most 100 times. */
   readonly onProgress?: (fraction: number) => void
   /** Cancels creation, which then rejects with the signal's reason. */
@@ -94,10 +97,9 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
     throw new InvalidSourceError(`the name ${JSON.stringify(name)} contains "/": choose another one`)
   if (version === 'v1') for (const file of sources.files) assertPortablePath([name, ...file.path])
   const layout = new FileLayout(layOutFiles(sources, name, pieceLengthBytes, version))
-  const sourcePaths = sources.files.map((file) => join(basename(path), ...file.path))
-  const hashes = await hashAllPieces(options, layout, sourcePaths)
-  for (const file of sources.files)
-    if (hasFileChanged(path, file)) throw fileChangedError(join(path, ...file.path))
+  const top = basename(path)
+  const sourcePaths = sources.files.map((file) => [top, ...file.path].join(sep))
+  const hashes = await hashAllPieces(options, layout, sources.files, sourcePaths)
   const torrentFileBytes = encodeTorrentFile(layout.contents, hashes, options)
   const read = readMetainfo(torrentFileBytes, hash)
   if (!read.ok) throw new InvalidSourceError(`cannot create a torrent from ${path}: ${read.reason}`)
@@ -137,11 +139,6 @@ function formatSkippedCount(count: number): string {
   return count === 0 ? '' : ` (${count} hidden files or links are left out)`
 }
 
-function hasFileChanged(folder: string, before: SourceFile): boolean {
-  const now = statSourceFile(folder, before.path)
-  return now.lengthBytes !== before.lengthBytes || now.mtimeNs !== before.mtimeNs
-}
-
 function fileChangedError(path: string): InvalidSourceError {
   return new InvalidSourceError(`${path} changed during hashing; publish it again`)
 }
@@ -156,24 +153,24 @@ async function hashAllPieces(
     version,
     hashPool,
     streamedHashes,
+    skipsFinalCheck,
     onProgress,
     signal = new AbortController().signal,
   }: CreateTorrentOptions,
   layout: FileLayout,
+  sources: readonly SourceFile[],
   sourcePaths: readonly string[],
 ): Promise<PieceHashes> {
   const { piecesCount, files } = layout.contents
   const sha1 = version === 'v2' ? null : new Uint8Array(piecesCount * HASH_BYTES_BY_KIND.sha1)
   const merkleRoots = version === 'v1' ? null : new Uint8Array(piecesCount * NODE_BYTES)
-  const dataFiles = nonPadFileIndexes(layout.contents)
-  const names = new Map(dataFiles.map((file, i) => [file, sourcePaths[i]!]))
   const ledger = new OwnershipLedger(layout.contents)
-  ledger.files = files.map((_, file) => ({
-    root: dirname(path),
-    path: names.get(file) ?? '',
-    role: 'published',
-  }))
-  const knownStats = await hashPool.statFiles(files.map((_, file) => ledger.pathOf(file)))
+  const root = dirname(path)
+  let next = 0
+  const knownStats = files.map(({ padding }) => {
+    ledger.files.push({ root, path: padding ? '' : sourcePaths[next]!, role: 'published' })
+    return padding ? null : sources[next++]!.state
+  })
   const guard = new FileGuard(
     ledger,
     { registry: new LedgerRegistry(), fileHandles: new FileHandleCache(1) },
@@ -206,9 +203,13 @@ async function hashAllPieces(
   })
   signal.throwIfAborted()
   if (unread >= 0) {
-    const paths = layout.filesOverlappingPiece(unread).map((file) => join(dirname(path), names.get(file)!))
+    const paths = layout.filesOverlappingPiece(unread).map((file) => ledger.pathOf(file))
     for (const one of paths) await access(one, constants.R_OK)
     throw fileChangedError(paths[0]!)
   }
+  if (skipsFinalCheck) return { sha1, merkleRoots }
+  const after = await hashPool.statFiles(knownStats.map((known, file) => known && ledger.pathOf(file)))
+  const changed = knownStats.findIndex((known, file) => known && !hasSameSizeAndMtime(known, after[file]))
+  if (changed >= 0) throw fileChangedError(ledger.pathOf(changed))
   return { sha1, merkleRoots }
 }

@@ -1,15 +1,16 @@
 // Lists the regular files for a new torrent in BEP 52 order: sorted by the bytes of their names within each
 // directory. Symbolic links are not followed. Rejects names that are not valid UTF-8.
 
-import { type Dirent, lstatSync } from 'node:fs'
-import { join } from 'node:path'
+import { type BigIntStats, lstatSync } from 'node:fs'
+import { join, sep } from 'node:path'
 import { lstat, readdir } from '../storage/fs/calls.ts'
+import { type FileState, fileStateFromStats } from '../storage/fs/file-state.ts'
 
 export type SourceFile = {
   /** Path components below the directory. Empty for a single-file torrent. */
   readonly path: readonly string[]
   readonly lengthBytes: number
-  readonly mtimeNs: bigint
+  readonly state: FileState
   /** True if the owner has execute permission (BEP 47). */
   readonly executable: boolean
 }
@@ -17,7 +18,10 @@ export type SourceFile = {
 export type SourceListing = {
   readonly isDirectory: boolean
   readonly files: readonly SourceFile[]
-  /** The skipped entries, as paths below the directory: hidden and system files, links and special files. */
+  /**
+   * The skipped entries, as paths below the directory: hidden and system files, links, special files and
+   * empty directories.
+   */
   readonly skipped: readonly string[]
 }
 
@@ -48,24 +52,28 @@ export async function listSourceFiles(path: string, includeHidden: boolean): Pro
   const top = await lstat(path, { bigint: true }).catch((error: Error) => {
     throw new InvalidSourceError(error.message)
   })
-  if (top.isFile()) return { isDirectory: false, files: [statSourceFile(path, [])], skipped: [] }
+  if (top.isFile()) return { isDirectory: false, files: [sourceFileOf([], top)], skipped: [] }
   if (!top.isDirectory()) throw new InvalidSourceError(`${path} is not a regular file or directory`)
   const files: SourceFile[] = []
   const skipped: string[] = []
   const walk = async (below: readonly string[]): Promise<void> => {
     if (below.length > MAX_DIRECTORY_DEPTH)
       throw new InvalidSourceError(`directories are nested more than ${MAX_DIRECTORY_DEPTH} levels deep`)
-    const entries = await readdir(join(path, ...below), { withFileTypes: true, encoding: 'buffer' })
-    if (!includeHidden && entries.some(({ name }) => SECRET_FILE_NAMES.includes(String(name)))) {
+    const folder = join(path, ...below, sep)
+    // With one character per byte, the names sort by their bytes.
+    const names = (await readdir(folder, 'latin1')).sort()
+    if (!includeHidden && SECRET_FILE_NAMES.some((name) => names.includes(name))) {
       if (below.length === 0)
         throw new InvalidSourceError(`${path} holds Skep's secret keys; share another path`)
       return void skipped.push(join(...below))
     }
-    for (const entry of entries.sort((a, b) => Buffer.compare(a.name, b.name))) {
-      const name = decodeFileName(entry, join(path, ...below))
+    if (names.length === 0 && below.length > 0) skipped.push(join(...below, sep))
+    for (const name of names.map((bytes) => decodeFileName(bytes, folder))) {
       const isIncluded = !name.startsWith('.skep-') && (includeHidden || !isHiddenOrSystemFile(name))
-      if (isIncluded && entry.isDirectory()) await walk([...below, name])
-      else if (isIncluded && entry.isFile()) files.push(statSourceFile(path, [...below, name]))
+      // A synchronous call takes a tenth of the time of one with a promise.
+      const stats = isIncluded ? lstatSync(folder + name, { bigint: true }) : null
+      if (stats?.isFile()) files.push(sourceFileOf([...below, name], stats))
+      else if (stats?.isDirectory()) await walk([...below, name])
       else skipped.push(join(...below, name))
       if (files.length > MAX_FILES_PER_TORRENT)
         throw new InvalidSourceError(`more than ${MAX_FILES_PER_TORRENT} files`)
@@ -76,17 +84,14 @@ export async function listSourceFiles(path: string, includeHidden: boolean): Pro
 }
 
 /** Decodes a file name. Torrents require UTF-8, but a file system allows any bytes. */
-function decodeFileName({ name }: Dirent<Buffer>, folder: string): string {
-  const text = name.toString()
-  if (Buffer.from(text).equals(name)) return text
+function decodeFileName(bytes: string, folder: string): string {
+  if (!/[\x80-\xff]/.test(bytes)) return bytes
+  const text = Buffer.from(bytes, 'latin1').toString()
+  if (Buffer.from(text).toString('latin1') === bytes) return text
   throw new InvalidSourceError(`${join(folder, text)}: the name is not valid UTF-8; rename it first`)
 }
 
-/**
- * Reads a file's metadata synchronously. That takes a few milliseconds per 1,000 files, a tenth of the time
- * with promises.
- */
-export function statSourceFile(folder: string, path: readonly string[]): SourceFile {
-  const { size, mtimeNs, mode } = lstatSync(join(folder, ...path), { bigint: true })
-  return { path, lengthBytes: Number(size), mtimeNs, executable: (mode & 0o100n) !== 0n }
+function sourceFileOf(path: readonly string[], stats: BigIntStats): SourceFile {
+  const state = fileStateFromStats(stats)
+  return { path, lengthBytes: Number(stats.size), state, executable: (state.mode & 0o100) !== 0 }
 }

@@ -61,7 +61,7 @@ export function findPieceLengthError(lengthBytes: number, sizeBytes: number): st
  * file to a piece boundary.
  */
 export function layOutFiles(
-  { files, isDirectory }: { files: readonly Omit<SourceFile, 'mtimeNs'>[]; isDirectory: boolean },
+  { files, isDirectory }: { files: readonly Omit<SourceFile, 'state'>[]; isDirectory: boolean },
   name: string,
   pieceLengthBytes: number,
   version: TorrentVersion,

@@ -5,8 +5,9 @@ import type { ExportResult } from '@skep/wire/agent/control.ts'
 import { type Bencode, decodeMembers, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, sizeOf } from '@skep/wire/bittorrent/contents.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
+import { readTrackerTiers } from '@skep/wire/bittorrent/metainfo.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
-import { readStoredMetadata, STORED_TORRENT_PARSE_LIMITS } from '../session/sources.ts'
+import { STORED_TORRENT_PARSE_LIMITS } from '../session/sources.ts'
 import type { TorrentRecord } from '../session/state/record.ts'
 
 const TRACKER_BENCODE_KEYS = ['announce', 'announce-list']
@@ -41,7 +42,7 @@ export function exportForSharing(
   { bytes, contents, trackerTiers, isCreatedByThisAgent }: TorrentToExport,
   withPasskeys: boolean,
 ): ShareableTorrent {
-  const decoded = decodeMembers(bytes, STORED_TORRENT_PARSE_LIMITS)
+  const decoded = decodeMembers(bytes, { ...STORED_TORRENT_PARSE_LIMITS, encodedItemsKey: 'files' })
   if (!decoded.ok) throw new RangeError(decoded.reason)
   const shared = (url: string): string | null =>
     withPasskeys ? url : contents.private && !isCreatedByThisAgent ? null : shareableUrl(url)
@@ -66,8 +67,8 @@ export function exportForSharing(
     omittedTrackersCount === 0 &&
     !isPersonal &&
     urls.every((url) => inFile.includes(url)) &&
-    readStoredMetadata(bytes)
-      .tiers.flat()
+    readTrackerTiers(decoded.value.get('announce-list')?.value, decoded.value.get('announce')?.value)
+      .flat()
       .every((url) => urls.includes(url))
   for (const field of [...leftOut, ...TRACKER_BENCODE_KEYS]) fields.delete(field)
   if (urls.length > 0) fields.set('announce', encode(urls[0]!))

@@ -6,7 +6,6 @@ import { publicUrl, skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { type CreateTorrentOptions, createTorrent } from '../create/create.ts'
 import { hostPortOf, scopeOfHost } from '../network/address-policy.ts'
 import type { Session } from '../session/session.ts'
-import { readTorrent } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
 import { errorOfProblem } from '../session/state/errors.ts'
 import type { PublishDirOrigin } from '../session/state/record.ts'
@@ -54,7 +53,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   // current options, so a renewed passkey takes effect.
   const tiers = trackerUrls.map((url) => [skepPasskeyOf(url) === null ? url : publicUrl(url)])
   const { infoHash, known } = await session.add(
-    { ...readTorrent(bytes), tiers },
+    { ...contents, tiers, link: null, file: { bytes, contents } },
     { folder: created.seedDirectory, published: true, customPaths, trackers, origin },
     { hashingStartedAtMs },
   )

@@ -144,7 +144,7 @@ export class Agent implements AsyncDisposable {
     await access(path, constants.R_OK)
     const request = { ...options, path: await realpath(path), signal: this.#withClosing(signal) }
     const [published] = await Promise.all([
-      publishPath(session, { ...request, version: 'v1' }),
+      publishPath(session, { ...request, version: 'v1', skipsFinalCheck: true }),
       session.context.portMapper.waitForFirstAttempt(ROUTER_WAIT_MS),
     ])
     const { infoHash, dht, skipped, skippedCount } = published

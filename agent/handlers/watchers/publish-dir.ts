@@ -106,7 +106,8 @@ async function scanDirectory(
  */
 function fingerprintFilesAt(path: string): Promise<string | Error> {
   return listSourceFiles(path, false).then(
-    ({ files }) => hash('sha256', files.map((file) => [file.path, file.lengthBytes, file.mtimeNs]).join('/')),
+    ({ files }) =>
+      hash('sha256', files.map((file) => [file.path, file.lengthBytes, file.state.mtimeNs]).join('/')),
     (error: Error) => error,
   )
 }

@@ -61,7 +61,7 @@ export function pathAsInTorrent(
   layout?: ContentLayout,
 ): readonly string[] {
   const { path } = files[file]!
-  if (folder) return layout === 'no-subfolder' ? path : [name].concat(path)
+  if (folder) return layout === 'no-subfolder' ? path : [name, ...path]
   return layout === 'subfolder' ? [splitExtension(name)[0], ...path] : path
 }
 
@@ -178,8 +178,15 @@ function uniquePaths(
     return child
   }
   const top = newDirectoryNode([], 0)
+  // Most files are in the same directory as the previous one.
+  let [previous, directory] = [[''] as readonly string[], top]
   return paths.map((path) => {
-    const directory = path.slice(0, -1).map(clean).reduce(enter, top)
-    return directory.path.concat(claim(directory, clean(path.at(-1)!)))
+    if (
+      path.length !== previous.length ||
+      path.some((name, i) => name !== previous[i] && i < path.length - 1)
+    )
+      directory = path.slice(0, -1).map(clean).reduce(enter, top)
+    previous = path
+    return [...directory.path, claim(directory, clean(path.at(-1)!))]
   })
 }

@@ -1,7 +1,7 @@
 // Compares a torrent's files with its ledger and resume data, hashes what has changed, and decides what the
 // torrent may do with each file. Opening, moving and removing a torrent all start with an inspection.
 
-import { bitfieldByteLength, clearBit, hasBit, setBit } from '../../torrent/state/bitfield.ts'
+import { bitfieldByteLength, clearBit, fullBitfield, hasBit, setBit } from '../../torrent/state/bitfield.ts'
 import {
   directoryIdOf,
   earliestFileTimestampNs,
@@ -114,6 +114,19 @@ export async function inspectTorrentFiles(
   for (const file of resumeData?.skippedFiles ?? []) if (fileStats[file]?.sizeBytes) fileStats[file] = null
   const parts = fileStats.at(-1)
   if (parts && !ownsPartsFile(data, parts)) fileStats[ledger.partsFileIndex] = null
+  if (isUnchangedSinceHashing(data, fileStats, options)) {
+    const have = fullBitfield(layout.contents.piecesCount)
+    return {
+      fileStats,
+      verdicts: fileStats.map((now) => (now ? 'published' : 'absent')),
+      filesWithVerifiedPieces: new Set(fileStats.keys()),
+      filesToWrite: new Set(),
+      doubtedFiles: new Map(),
+      have,
+      newlyVerified: new Uint8Array(have.length),
+      partial: new Map(),
+    }
+  }
   const fileSet = await openFileSet(data, fileStats)
   const doubtedFiles = findDoubtedFiles(data, fileStats, options)
   // The rest of the inspection sees a doubted file as unchanged.
@@ -142,6 +155,20 @@ export async function openFileSet(
   const resources = { ...disk, fileHandles: disk.fileHandles.of(ledger.root) }
   const guard = new FileGuard(ledger, resources, (await directoryIdOf(ledger.root)) ?? '', knownStats)
   return new TorrentFileSet(layout, resources, guard, resumeData?.skippedFiles)
+}
+
+/** True if a newly published torrent has all its files, and none has changed since their hashing began. */
+function isUnchangedSinceHashing(
+  { layout }: TorrentFilesContext,
+  states: readonly (FileState | null)[],
+  { hashingStartedAtMs }: InspectOptions,
+): boolean {
+  if (!hashingStartedAtMs) return false
+  const startNs = earliestFileTimestampNs(hashingStartedAtMs)
+  return layout.contents.files.every(({ padding, lengthBytes }, file) => {
+    const now = states[file]
+    return padding || (Number(now?.sizeBytes) === lengthBytes && now!.ctimeNs < startNs)
+  })
 }
 
 function findDoubtedFiles(
@@ -255,7 +282,7 @@ async function hashChangedPieces(
   { layout, ledger, disk, verifier, resumeData, signal, progress }: TorrentFilesContext,
   fileSet: TorrentFileSet,
   states: readonly (FileState | null)[],
-  { rehashAllFiles, hashingStartedAtMs, needsOwnershipDecision }: InspectOptions,
+  { rehashAllFiles, needsOwnershipDecision }: InspectOptions,
   isUnwritten: (piece: number) => boolean,
   sample: readonly number[],
 ) {
@@ -268,13 +295,6 @@ async function hashChangedPieces(
   const { trustedPieces, partial, piecesToHash } = compareResumeDataWithFiles(layout, trusted, states)
   const newlyVerified = new Uint8Array(bitfieldByteLength(layout.contents.piecesCount))
   const actualHashByFailedPiece = new Map<number, string>()
-  if (
-    hashingStartedAtMs &&
-    states.every((now) => now === null || now.ctimeNs < earliestFileTimestampNs(hashingStartedAtMs))
-  ) {
-    for (const piece of piecesToHash) setBit(trustedPieces, piece)
-    return { have: trustedPieces, newlyVerified, partial, actualHashByFailedPiece }
-  }
   for (const piece of sample) clearBit(trustedPieces, piece)
   const pieceIndexes = [...new Set([...sample, ...piecesToHash])].filter(
     (piece) =>

@@ -301,8 +301,11 @@ class Writer {
       if (typeof value === 'number' && !Number.isSafeInteger(value))
         throw new RangeError(`not an integer: ${value}`)
       this.writeLatin1(`i${value}e`)
-    } else if (typeof value === 'string') this.string(utf8Encoder.encode(value))
-    else if (value instanceof Uint8Array) this.string(value)
+    } else if (typeof value === 'string') {
+      // The encoder allocates a buffer, which costs more than copying a short ASCII text.
+      if (/[^\0-\x7f]/.test(value)) this.string(utf8Encoder.encode(value))
+      else this.writeAsString(value)
+    } else if (value instanceof Uint8Array) this.string(value)
     else if (Array.isArray(value)) {
       this.writeLatin1('l')
       for (const item of value as readonly Encodable[]) this.value(item)
@@ -318,8 +321,7 @@ class Writer {
     this.writeLatin1('d')
     for (const [key, member] of members) {
       if (member === undefined) continue
-      this.writeLatin1(`${key.length}:`)
-      this.writeLatin1(key)
+      this.writeAsString(key)
       this.value(member)
     }
     this.writeLatin1('e')
@@ -330,6 +332,11 @@ class Writer {
     this.reserve(bytes.length)
     this.bytes.set(bytes, this.at)
     this.at += bytes.length
+  }
+
+  private writeAsString(text: string): void {
+    this.writeLatin1(`${text.length}:`)
+    this.writeLatin1(text)
   }
 
   /** Writes one byte per character. */

@@ -125,7 +125,8 @@ function readUrl(value: Bencode | undefined): string | undefined {
   return (tryDecodeUtf8(bytes) ?? latin1(bytes).replace(/[\x80-\xff]/g, escaped)).trim() || undefined
 }
 
-function readTrackerTiers(list: Bencode | undefined, single: Bencode | undefined): string[][] {
+/** Returns the tiers of a .torrent file from its `announce-list` and `announce` fields. */
+export function readTrackerTiers(list: Bencode | undefined, single: Bencode | undefined): string[][] {
   let remaining = MAX_URLS
   const urls = (tier: Bencode): string[] => {
     const taken = (isList(tier) ? tier : [])
