@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
 import { formatPercent, formatSchedule, formatTorrentTable } from './format.ts'
 import { parseSchedule } from './limit.ts'
-import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
+import { matchFiles, selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
 import { AgentStateMirror } from './watch.ts'
 
 function makeTorrentRow(infoHash: string, name: string, more: Partial<TorrentRow> = {}): TorrentRow {
@@ -93,6 +93,27 @@ test('resolves a file by a path suffix if the suffix is unique', () => {
     /is ambiguous: it matches 2 files: one\/song.mp3, two\/song.mp3/,
   )
   assert.throws(() => selectFiles('ong.jpg', files), /no file matches ong.jpg/)
+})
+
+test('--select takes a name literally before it tries a pattern, and an index never also as a directory', () => {
+  const paths = ['[Group] 01.mkv', 'G 01.mkv', '1/a.jpg', '[x]/a.jpg', 'x/[ab].txt', 'x/a.txt']
+  const files = paths.map((path, file) => makeFileRow(file, path))
+  for (const [arg, expected] of Object.entries({
+    '[Group] 01.mkv': [0],
+    '1': [1],
+    '1/': [2],
+    '[x]': [3],
+    '[ab].txt': [4],
+    'a.jpg': [2, 3],
+    '*.mkv': [0, 1],
+    'x/*': [4, 5],
+  }))
+    assert.deepEqual(
+      matchFiles(arg, files).map(({ file }) => file),
+      expected,
+      arg,
+    )
+  assert.deepEqual(selectFiles('1', files), [files[1]])
 })
 
 test('selects files by index, path or directory; a number that is also a file path selects that path', () => {

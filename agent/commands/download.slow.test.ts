@@ -2,7 +2,7 @@
 // clients.
 
 import assert from 'node:assert/strict'
-import { randomBytes } from 'node:crypto'
+import { hash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import {
   mkdirSync,
@@ -12,6 +12,7 @@ import {
   renameSync,
   rmSync,
   statSync,
+  symlinkSync,
   writeFileSync,
 } from 'node:fs'
 import { createServer } from 'node:http'
@@ -20,13 +21,14 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { freePort } from '@skep/testing/harness/ports.ts'
-import { spawnProgram } from '@skep/testing/harness/processes.ts'
+import { runProgram, spawnProgram } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 
 const FILES = { 'a.bin': randomBytes(6_000_000), 'b.jpg': randomBytes(300_000) }
 const cwd = mkdtempSync(join(tmpdir(), 'skep-download-'))
-const env = bareEnvironment({ SKEP_AGENT_LISTEN_HOST: '127.0.0.1' })
+const env = bareEnvironment({ SKEP_AGENT_LISTEN_HOST: '127.0.0.1', TMPDIR: join(cwd, 'tmp') })
+mkdirSync(join(cwd, 'tmp'))
 
 function skep(...args: string[]) {
   return spawnProgram(skepCommand([...args, '--lan']), { cwd, env })
@@ -39,6 +41,7 @@ function listFiles(dir: string): string[] {
 mkdirSync(join(cwd, 'photos'))
 for (const [name, bytes] of Object.entries({ ...FILES, '.hidden': 'x' }))
   writeFileSync(join(cwd, 'photos', name), bytes)
+mkdirSync(join(cwd, 'photos/void'))
 const share = skep('share', 'photos')
 const link = await share.nextLine()
 after(async () => {
@@ -48,7 +51,7 @@ after(async () => {
   assert.deepEqual([code, out], [0, `${link}\n`])
   assert.match(
     err,
-    /on this machine can download.*\nIt is not announced on the public DHT.\nSkipped .*: \.hidden\nRecipients must use skep download --lan/,
+    /on this machine can download.*\nIt is not announced on the public DHT.\nSkipped .*: \.hidden, void\/\nRecipients must use skep download --lan/,
   )
 })
 
@@ -107,6 +110,92 @@ test('--seed serves the download until it is stopped', async () => {
   for (const dir of ['seeded', 'second']) assertOnlyData(dir)
 })
 
+function flipByte(bytes: Buffer, at: number): Buffer {
+  return Buffer.from(bytes.with(at, bytes.at(at)! ^ 1))
+}
+
+for (const [where, old] of Object.entries({
+  'in its length': { 'b.jpg': Buffer.from('old') },
+  'at its start': { 'a.bin': flipByte(FILES['a.bin'], 0) },
+  'in a piece that it shares': { 'a.bin': flipByte(FILES['a.bin'], -1) },
+  'like all others': { 'a.bin': Buffer.from('old'), 'b.jpg': Buffer.from('old') },
+}))
+  test(`stops if a file differs ${where}, and replaces it only with --overwrite`, async () => {
+    const files = Object.entries({ ...FILES, ...old })
+    const run = async (...flags: string[]) => {
+      const dir = `${where}${flags}`
+      mkdirSync(join(cwd, dir, 'photos'), { recursive: true })
+      for (const [name, bytes] of files) writeFileSync(join(cwd, dir, 'photos', name), bytes)
+      return { dir, ...(await skep('download', link, '-o', dir, ...flags).ended) }
+    }
+    const [stopped, kept, replaced] = await Promise.all([run(), run('--keep-both'), run('--overwrite')])
+    assert.deepEqual([stopped.code, kept.code, replaced.code], [1, 0, 0], kept.err + replaced.err)
+    assert.match(stopped.err, RegExp(`differs .*${Object.keys(old)[0]}.*\n.*--overwrite .*--keep-both`))
+    assert.doesNotMatch(listFiles(stopped.dir).join(), /\(2\)/)
+    assert.match(kept.err, /is saved as .*\(2\)/)
+    for (const { dir } of [stopped, kept])
+      for (const [name, bytes] of files) assert.ok(readFileSync(join(cwd, dir, 'photos', name)).equals(bytes))
+    assertOnlyData(replaced.dir)
+  })
+
+test('--overwrite keeps the old file until the new one is complete, and the result is then adopted', async () => {
+  const path = join(cwd, 'slow/photos/a.bin')
+  mkdirSync(join(cwd, 'slow/photos'), { recursive: true })
+  writeFileSync(path, 'old')
+  const first = skep('download', link, '-o', 'slow', '--overwrite', '--max-down', '200KB')
+  await first.waitFor('progress', () => /downloading (?!0\.0)/.exec(first.text()) ?? undefined)
+  first.child.kill('SIGKILL')
+  await first.ended
+  assert.equal(readFileSync(path, 'utf8'), 'old')
+  for (const flags of [['--overwrite'], []]) {
+    assert.equal((await skep('download', link, '-o', 'slow', ...flags).ended).code, 0)
+    assertOnlyData('slow')
+  }
+})
+
+test('--overwrite does not write through a link that leads out of the directory', async () => {
+  for (const dir of ['linked', 'outside']) mkdirSync(join(cwd, dir))
+  writeFileSync(join(cwd, 'outside/b.jpg'), 'old')
+  symlinkSync('../outside', join(cwd, 'linked/photos'))
+  assert.equal((await skep('download', link, '-o', 'linked', '--overwrite').ended).code, 77)
+  assert.deepEqual(listFiles('outside'), ['b.jpg'])
+  assert.equal(readFileSync(join(cwd, 'outside/b.jpg'), 'utf8'), 'old')
+})
+
+test('-o - writes one file, ends quietly at a closed pipe, and leaves no files', async () => {
+  const before = [listFiles('tmp').filter((path) => !path.includes('/')), readdirSync(cwd)]
+  const command = skepCommand(['download', link, '--lan', '-o', '-', '--select', 'a.bin'])
+  for (const reader of ['cmp - photos/a.bin', 'head -c 1 >/dev/null']) {
+    const shell = ['bash', '-o', 'pipefail', '-c', `"$@" | ${reader}`, 'bash', ...command]
+    const { code, err } = await runProgram(shell, { cwd, env })
+    assert.equal(code, 0, err)
+  }
+  assert.deepEqual([readdirSync(join(cwd, 'tmp')).sort(), readdirSync(cwd)], before)
+})
+
+test('says before the timeout that the sender refuses connections, and that a link needs WebRTC', async () => {
+  const dead = `magnet:?xt=urn:btih:${'cd'.repeat(20)}&x.pe=127.0.0.1:${await freePort()}&tr=wss://127.0.0.1`
+  const download = skep('download', dead, '--list', '--timeout', 'none')
+  await download.waitFor(
+    'the reasons',
+    () => /refuses connections.*\n.*needs WebRTC/.exec(download.text()) ?? undefined,
+  )
+  download.child.kill('SIGINT')
+  await download.ended
+})
+
+test('names a symbolic link that it does not reproduce', async () => {
+  const files = [
+    { length: 1, path: ['a'] },
+    { attr: 'l', length: 0, path: ['b'], 'symlink path': ['a'] },
+  ]
+  const info = { files, name: 'links', 'piece length': 16_384, pieces: hash('sha1', 'x', 'buffer') }
+  writeFileSync(join(cwd, 'links.torrent'), encode({ info }))
+  mkdirSync(join(cwd, 'links'))
+  writeFileSync(join(cwd, 'links/a'), 'x')
+  assert.match((await skep('download', 'links.torrent').ended).err, /^b is a symbolic link/)
+})
+
 test('takes a .torrent file or its URL', async () => {
   const path = join(cwd, 'one.torrent')
   writeFileSync(
@@ -127,11 +216,12 @@ for (const [args, exitCode, message] of [
   [['download', 'magnet:?xt=1'], 64, /invalid magnet link/],
   [['download', 'photos'], 64, /photos is not a .torrent file; to share it, use skep share/],
   [['download', link, '-o', 'empty', '--select', '*.png'], 64, /--select \*.png: no file matches/],
+  [['download', link, '-o', '-'], 64, /-o - writes one file, not 2/],
   [['download', 'ab'.repeat(20), '-o', 'empty', '--timeout', '1s'], 69, /no peers for 1s/],
 ] as const)
   test(`exits with ${exitCode} and says "${message.source}"`, async () => {
     const { code, out, err } = await skep(...args).ended
     assert.match(err, message)
     assert.deepEqual([code, out], [exitCode, ''])
-    if (args.length > 3) assert.deepEqual(listFiles('empty'), [])
+    if (args.includes('empty')) assert.deepEqual(listFiles('empty'), [])
   })

@@ -1,13 +1,18 @@
 // `skep download`: downloads one torrent in the foreground. Until it is complete, its resume data is in a
 // hidden directory beside the files.
 
-import { existsSync } from 'node:fs'
-import { access, constants, rm } from 'node:fs/promises'
-import { join, posix } from 'node:path'
+import { existsSync, rmSync } from 'node:fs'
+import { access, constants, mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { Writable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { aborted } from 'node:util'
 import { type Command, ExitError, newCommand, UsageError } from '@skep/runtime/command.ts'
 import { UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
 import { durationBetween, parseArgumentOrNone } from '@skep/runtime/options/arguments.ts'
 import { formatMilliseconds } from '@skep/runtime/options/values.ts'
+import { ignoreOutputErrors } from '@skep/runtime/process-setup.ts'
 import { appendValue } from '@skep/runtime/subcommand.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { formatColumns } from '@skep/runtime/terminal/table.ts'
@@ -17,7 +22,7 @@ import { loadSource } from '../library/source.ts'
 import type { FileFilter, Torrent, TorrentFile } from '../library/torrent.ts'
 import { DataDirInUseError } from '../startup/agent.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
-import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
+import { deleteNumberedFiles, findConflictError, replaceExistingFiles } from './existing-files.ts'
 import {
   addNetworkFlags,
   agentOptionsOf,
@@ -26,29 +31,37 @@ import {
   seedUntilStopped,
 } from './foreground.ts'
 import { formatProgressLine } from './format.ts'
+import { explainMissingPeers } from './missing-peers.ts'
+import { matchFiles } from './selectors.ts'
 
 const MAX_DETAIL_LINES = 10
+/** Time without progress after which the command says why it has no peers. */
+const EXPLAIN_AFTER_MS = 2000
 const TIMEOUT = durationBetween(1000, 20 * 86_400_000, '30s or 2h')
 
 export function newDownloadCommand() {
   return addNetworkFlags(
     newCommand('skep download', 'Download and verify a torrent. Run the same command again to resume.')
       .argument('<source>', 'magnet link (in quotes), info-hash, .torrent file or its URL')
-      .option('-o, --output <folder>', 'Directory that receives the file or folder.', '.')
+      .option(
+        '-o, --output <folder>',
+        'Directory that receives the file or folder, or - to write one file to standard output.',
+        '.',
+      )
       .option('--list', 'List the files, and download nothing.')
       .option(
         '--select <file>',
-        'File to download: a number from --list, a path, a directory or a pattern such as "*.jpg". Can be repeated.',
+        'File to download: a number from --list, a name, a path, a directory or a pattern such as "*.jpg". Can be repeated.',
         appendValue,
       )
-      .option('--overwrite', 'Repair existing files that differ in place.')
-      .option('--keep-both', 'Leave files that differ as they are, and continue on numbered copies.')
+      .option('--overwrite', 'Replace existing files that differ, once the download is complete.')
+      .option('--keep-both', 'Leave existing files that differ, and download to numbered names.')
       .option('--seed', 'Keep seeding after the download, until Ctrl-C.')
       .option('--timeout <duration>', 'Give up when no data has arrived for this long, or none.', '5m'),
   ).addHelpText(
     'after',
-    '\nExit codes: 0 complete, 64 invalid link or option, 66 no such path, 69 no peers or no data until the\n' +
-      'timeout, 74 disk error or already running, 75 disk full, 77 no permission, 130 interrupted.',
+    '\nExit codes: 0 complete, 1 existing files differ, 64 invalid link or option, 66 no such path, 69 no peers or\n' +
+      'no data until the timeout, 74 disk error or already running, 75 disk full, 77 no permission, 130 interrupted.',
   )
 }
 
@@ -58,10 +71,16 @@ export async function downloadCommand(args: string[]): Promise<number> {
 }
 
 async function download(command: Command, line: StatusLine, interrupted: AbortSignal): Promise<void> {
-  const { output: dir, list, select: patterns, seed, timeout, json } = command.opts()
+  const { output, list, select: patterns, seed, timeout, json, overwrite, keepBoth } = command.opts()
+  const isPiped = output === '-' && !list
+  if (isPiped && (json || seed)) throw new UsageError('-o - cannot be used with --json or --seed')
+  if (overwrite && keepBoth) throw new UsageError('use either --overwrite or --keep-both')
+  // With `--overwrite` too, the old file stays until the new one is complete.
+  const onConflict = overwrite || keepBoth ? 'keep-both' : undefined
   const timeoutMs = parseArgumentOrNone('--timeout', timeout, TIMEOUT)
   const options = agentOptionsOf(command)
   const { source, infoHash } = await identify(command.args[0]!, options, interrupted)
+  const dir: string = isPiped ? await makeTemporaryFolder() : output
   const dataDir = join(dir, `.skep-${infoHash}`)
   const isResuming = existsSync(dataDir)
   const removeState = () => rm(dataDir, { recursive: true, force: true })
@@ -70,13 +89,17 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
     if (!isResuming && !(error instanceof DataDirInUseError)) await removeState()
     throw error
   })
-  let [torrent, isComplete] = [null as Torrent | null, false]
+  let [torrent, isFinished] = [null as Torrent | null, false]
   try {
     torrent = await agent.add(
       source,
       list
         ? { select: () => false }
-        : { dir, select: patterns && filterOf(patterns), onConflict: conflictChoiceOf(command.opts()) },
+        : {
+            dir,
+            select: filterOf(patterns, isPiped),
+            onConflict,
+          },
     )
     torrent.on('progress', (status) =>
       line.show(
@@ -85,22 +108,53 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
           : formatProgressLine(status),
       ),
     )
+    const { session } = agent
+    const handle = session.requireTorrent(torrent.status.infoHash)
+    whenStalled(torrent, EXPLAIN_AFTER_MS, async () =>
+      line.print(...(await explainMissingPeers(handle, source))),
+    )
     const signal = AbortSignal.any([
       interrupted,
       ...(timeoutMs ? [abortWhenStalled(torrent, timeoutMs)] : []),
     ])
     const files = await torrent.files({ signal })
     if (list) return printResult(line, json ? files.map(describeFile) : formatFileList(files))
-    const unmatched = patterns?.find((pattern: string) => !files.some(filterOf([pattern])))
-    if (unmatched !== undefined) throw new UsageError(`--select ${unmatched}: no file matches; see --list`)
-    const { name, path, sizeBytes } = await torrent.done({ signal })
+    if (isPiped) return await writeToStdout(torrent, files.find(isSelected)!, signal)
+    const findConflict = async () => (onConflict ? null : await findConflictError(handle))
+    // The files have their paths once the torrent is idle.
+    await Promise.race([handle.whenIdle(), aborted(signal, handle)])
+    const conflict = await findConflict()
+    // This deletes only the files that this run has created.
+    if (conflict && !isResuming) {
+      await session.remove([handle], true)
+      isFinished = true
+    }
+    if (conflict) throw conflict
+    const done = (): Promise<unknown> =>
+      torrent!.done({ signal }).catch(async (error) => {
+        // An edit near the end of a file shows only when the piece that it shares with the next one arrives.
+        if (signal.aborted || !handle.fileManager!.hasConflict) throw error
+        if (!onConflict) throw await findConflict()
+        await handle.requestRecheck(onConflict)
+        await handle.whenIdle()
+        return await done()
+      })
+    await done()
     // An earlier run may have begun files that are not selected now. Only the state can finish them in place.
     const isPartial = (file: TorrentFile) =>
-      file.progress < 1 && existsSync(join(dir, file.savedAs ?? join(name, file.path)))
-    const all = await torrent.files()
-    isComplete = !(isResuming && all.some(isPartial))
+      file.progress < 1 && existsSync(join(dir, file.savedAs ?? join(handle.record.name, file.path)))
+    const hasPartialFiles = isResuming && (await torrent.files()).some(isPartial)
     torrent.removeAllListeners('progress')
-    const selected = all.filter(({ priority }) => priority !== 'skip')
+    await session.pause([handle])
+    await handle.whenIdle()
+    // An edit that keeps the size of a small file shows only when the file's piece arrives.
+    const lateConflict = await findConflict()
+    if (lateConflict) await deleteNumberedFiles(handle)
+    else if (!keepBoth) await replaceExistingFiles(handle, dataDir)
+    isFinished = !hasPartialFiles
+    if (lateConflict) throw lateConflict
+    const { name, path, sizeBytes } = torrent.status
+    const selected = (await torrent.files()).filter(isSelected)
     line.print(
       ...selected.flatMap(formatOtherName).slice(0, MAX_DETAIL_LINES),
       `Downloaded and verified ${formatCount(selected.length, 'file')} (${formatSize(sizeBytes)})`,
@@ -111,9 +165,9 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
         ? { infoHash, name, path, sizeBytes, files: selected.map(describeFile) }
         : sanitizeForTerminal(path!),
     )
-    if (seed) await seedUntilStopped(torrent, line, interrupted)
+    if (seed) await session.resume([handle]).then(() => seedUntilStopped(torrent!, line, interrupted))
   } finally {
-    const keepsState = !isComplete && (isResuming || (torrent?.status.downloadedBytes ?? 0) > 0)
+    const keepsState = !isFinished && !isPiped && (isResuming || (torrent?.status.downloadedBytes ?? 0) > 0)
     // Removing the torrent also deletes the parts of skipped files that it has stored.
     if (!keepsState) await torrent?.remove()
     await agent.close()
@@ -128,15 +182,43 @@ async function identify(text: string, options: AgentOptions, signal: AbortSignal
   return { source: link ?? file!.bytes, infoHash: (infoHashV1 ?? infoHashV2!).toHex() }
 }
 
-/** Returns a signal that aborts when the torrent has not advanced for `timeoutMs`. */
-function abortWhenStalled(torrent: Torrent, timeoutMs: number): AbortSignal {
-  const controller = new AbortController()
+/** Creates a directory that is deleted at exit, also after a second Ctrl-C. */
+async function makeTemporaryFolder(): Promise<string> {
+  const dir = await mkdtemp(join(tmpdir(), '.skep-'))
+  process.once('exit', () => rmSync(dir, { recursive: true, force: true, maxRetries: 3 }))
+  return dir
+}
+
+/** Writes the verified bytes of a file as they arrive. A reader that closes the pipe ends it without error. */
+async function writeToStdout(torrent: Torrent, { path }: TorrentFile, signal: AbortSignal): Promise<void> {
+  ignoreOutputErrors()
+  // With `process.stdout` itself, the pipeline would end before the last bytes are written.
+  const stdout = new Writable({ write: (bytes, _, done) => process.stdout.write(bytes, done) })
+  await pipeline(torrent.stream(path), stdout, { signal }).catch((error) => {
+    signal.throwIfAborted()
+    if (error.code !== 'EPIPE') throw error
+  })
+}
+
+/** Calls `onStall` whenever a download has not advanced for `delayMs`. */
+function whenStalled(torrent: Torrent, delayMs: number, onStall: () => void): void {
   const advanceOf = ({ state, progress, downloadedBytes } = torrent.status) =>
     `${state} ${progress} ${downloadedBytes}`
   let last = advanceOf()
   const timer = setTimeout(() => {
-    const { state, peers } = torrent.status
-    if (state === 'checking') return void timer.refresh()
+    if (['checking', 'seeding', 'paused'].includes(torrent.status.state)) timer.refresh()
+    else onStall()
+  }, delayMs).unref()
+  torrent.on('progress', () => {
+    if (last !== (last = advanceOf())) timer.refresh()
+  })
+}
+
+/** Returns a signal that aborts when the torrent has not advanced for `timeoutMs`. */
+function abortWhenStalled(torrent: Torrent, timeoutMs: number): AbortSignal {
+  const controller = new AbortController()
+  whenStalled(torrent, timeoutMs, () => {
+    const { peers } = torrent.status
     const problem = peers === 0 ? 'no peers' : `no data from ${formatCount(peers, 'peer')}`
     const advice = 'check that the sender is running and reachable, or raise --timeout'
     const trackers = torrent.trackers.flatMap(({ url, problem }) =>
@@ -147,22 +229,26 @@ function abortWhenStalled(torrent: Torrent, timeoutMs: number): AbortSignal {
       ...trackers.slice(0, MAX_DETAIL_LINES),
     ]
     controller.abort(new ExitError(lines.join('\n'), UNAVAILABLE))
-  }, timeoutMs).unref()
-  torrent.on('progress', () => {
-    if (last !== (last = advanceOf())) timer.refresh()
   })
   return controller.signal
 }
 
-/** A pattern without a slash also matches the name of a file in any directory. */
-function filterOf(patterns: readonly string[]): FileFilter {
-  return ({ file, path }) =>
-    patterns.some(
-      (pattern) =>
-        pattern === String(file) ||
-        `${path}/`.startsWith(`${pattern.replace(/\/$/, '')}/`) ||
-        posix.matchesGlob(pattern.includes('/') ? path : posix.basename(path), pattern),
-    )
+/** The filter throws before anything is downloaded if a pattern matches nothing, or `-o -` gets two files. */
+function filterOf(patterns: readonly string[] | undefined, needsOneFile: boolean): FileFilter | undefined {
+  if (!patterns && !needsOneFile) return undefined
+  let selected: Set<TorrentFile>
+  return (file, all) => {
+    selected ??= new Set(patterns?.flatMap((pattern) => matchFiles(pattern, all)) ?? all)
+    if (needsOneFile && selected.size > 1)
+      throw new UsageError(
+        `-o - writes one file, not ${selected.size}; choose it with --select, and see --list`,
+      )
+    return selected.has(file)
+  }
+}
+
+function isSelected({ priority }: TorrentFile): boolean {
+  return priority !== 'skip'
 }
 
 function describeFile({ file, path, sizeBytes, savedAs }: TorrentFile) {
@@ -179,8 +265,9 @@ function formatFileList(files: readonly TorrentFile[]): string {
   )
 }
 
-/** Reports a file whose name was taken by other data, or is not allowed on this file system. */
-function formatOtherName({ path, savedAs }: TorrentFile): string[] {
+/** Reports a link, and a file whose name was taken by other data or is not allowed on this file system. */
+function formatOtherName({ path, savedAs, isLink }: TorrentFile): string[] {
+  if (isLink) return [sanitizeForTerminal(`${path} is a symbolic link, and is saved as an empty file`)]
   return savedAs === undefined ? [] : [sanitizeForTerminal(`${path} is saved as ${savedAs}`)]
 }
 

@@ -50,22 +50,52 @@ export function formatReachability(
   return lines.flatMap((line) => (line ? sanitizeForTerminal(line) : [])).join('\n')
 }
 
-const AUDIENCE_TEXTS = {
-  machine: 'Only programs on this machine can download with this link.',
-  network: 'Devices on this network can download with this link.',
-  everyone: 'Everyone who has this link can download.',
-}
-const MAX_SKIPPED_PATHS_SHOWN = 10
-
 /** Returns the lines that `skep share` and `skep agent publish` print beside a link. */
-export function formatPublishReport({ audience, dht, skipped, skippedCount }: PublishReport): string[] {
-  const shown = skipped.slice(0, MAX_SKIPPED_PATHS_SHOWN).map(sanitizeForTerminal)
-  if (skippedCount > shown.length) shown.push(`${formatNumber(skippedCount - shown.length)} more`)
+export function formatPublishReport(report: PublishReport): string[] {
+  const { dht, skipped, skippedCount } = report
   return [
-    AUDIENCE_TEXTS[audience],
+    ...formatAudience(report),
     dht
-      ? 'It is announced on the public DHT, so people elsewhere may find and download it without the link.'
+      ? 'Skep will try to announce it on the public DHT, where others can find it without the link.'
       : 'It is not announced on the public DHT.',
-    ...(skippedCount > 0 ? [`Skipped hidden files, system files and links: ${shown.join(', ')}`] : []),
+    ...(skippedCount > 0
+      ? [
+          `Skipped hidden files, system files, links and empty folders: ${formatFirstPaths(skipped, skippedCount)}`,
+        ]
+      : []),
   ]
+}
+
+const MAX_PATHS_SHOWN = 10
+
+/** Returns the first of `count` untrusted paths, and the number of the others. */
+export function formatFirstPaths(paths: readonly string[], count = paths.length): string {
+  const shown = paths.slice(0, MAX_PATHS_SHOWN).map(sanitizeForTerminal)
+  if (count > shown.length) shown.push(`${formatNumber(count - shown.length)} more`)
+  return shown.join(', ')
+}
+
+/** Says who can download. The agent cannot observe a firewall, so it never promises a connection. */
+function formatAudience({ audience, reachability }: PublishReport): string[] {
+  const { state, localAddress } = reachability ?? {}
+  if (state === 'proxied')
+    return ['Through a proxy, only recipients that accept connections can download. Skep has no relay.']
+  if (audience === 'machine') return ['Only programs on this machine can download with this link.']
+  if (audience === 'everyone')
+    return [
+      `People on the Internet can probably download with this link. ${TEXTS[state ?? 'public-address'][1]}`,
+    ]
+  const cause =
+    localAddress === null ? 'this machine has no IPv4 route to the Internet' : BLOCKING_CAUSES[state!]
+  return [
+    'Devices on this network can probably download with this link.',
+    ...(cause ? [`Others are probably blocked: ${cause}. Skep has no relay.`] : []),
+  ]
+}
+
+const BLOCKING_CAUSES: Partial<Record<ReachabilityState, string>> = {
+  'mapping-off': 'the router was not asked to forward a port',
+  searching: 'the router has not forwarded a port yet',
+  'mapping-failed': 'the router did not forward a port',
+  'double-nat': 'the router is behind another NAT',
 }

@@ -1,6 +1,7 @@
 // Resolves command-line arguments to torrents and files. A torrent can be given as an info-hash in any
 // encoding, an info-hash prefix, a magnet link, its exact name, or `all`. Ambiguous arguments are errors.
 
+import { posix } from 'node:path'
 import { ExitError, UsageError } from '@skep/runtime/command.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
@@ -50,12 +51,9 @@ export function selectFiles(arg: string, files: readonly FileRow[]): readonly Fi
   if (files.length === 0)
     throw new ExitError('the file list is not available until the metadata is downloaded')
   if (arg === 'all') return files
-  const found = files.filter(({ file, path }) => path === arg || String(file) === arg)
-  const exact = found.find(({ path }) => path === arg) ?? found[0]
-  if (exact !== undefined) return [exact]
-  const inDirectory = files.filter(({ path }) => path.startsWith(`${arg.replace(/\/$/, '')}/`))
-  if (inDirectory.length > 0) return inDirectory
-  const suffixMatches = files.filter(({ path }) => path.endsWith(`/${arg}`))
+  const found = findFilesByLocation(arg, files)
+  if (found.length > 0) return found
+  const suffixMatches = findFilesBySuffix(arg, files)
   if (suffixMatches.length === 1) return suffixMatches
   const label = sanitizeForTerminal(arg)
   if (suffixMatches.length === 0) throw new UsageError(`no file matches ${label}; see skep agent show`)
@@ -63,4 +61,29 @@ export function selectFiles(arg: string, files: readonly FileRow[]): readonly Fi
   throw new UsageError(
     `${label} is ambiguous: it matches ${suffixMatches.length} files: ${examples.join(', ')}`,
   )
+}
+
+/**
+ * Returns the files that `skep download --select` names. Unlike in `selectFiles`, a suffix can match several
+ * files. An argument that names no file is a glob pattern; without a slash, it applies in every directory.
+ */
+export function matchFiles(arg: string, files: readonly FileRow[]): readonly FileRow[] {
+  let found = findFilesByLocation(arg, files)
+  if (found.length === 0) found = findFilesBySuffix(arg, files)
+  if (found.length === 0)
+    found = files.filter(({ path }) =>
+      posix.matchesGlob(arg.includes('/') ? path : posix.basename(path), arg),
+    )
+  if (found.length === 0) throw new UsageError(`--select ${arg}: no file matches; see --list`)
+  return found
+}
+
+/** Returns the file with this path, or else the one with this index, or else those in this directory. */
+function findFilesByLocation(arg: string, files: readonly FileRow[]): readonly FileRow[] {
+  const exact = files.find(({ path }) => path === arg) ?? files.find(({ file }) => String(file) === arg)
+  return exact ? [exact] : files.filter(({ path }) => path.startsWith(`${arg.replace(/\/$/, '')}/`))
+}
+
+function findFilesBySuffix(arg: string, files: readonly FileRow[]): readonly FileRow[] {
+  return files.filter(({ path }) => path.endsWith(`/${arg}`))
 }

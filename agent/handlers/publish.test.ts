@@ -14,7 +14,12 @@ for (const [audience, when, sources] of [
   ['network', 'the tracker is on the LAN', { hosts: ['192.168.1.5', 'nas.local'], reachability: 'mapped' }],
   ['network', 'the DHT is on, but the router does not forward the port', { dht: true }],
   ['everyone', 'the DHT is on, and the router forwards the port', { dht: true, reachability: 'mapped' }],
-  ['everyone', 'a tracker is public', { hosts: ['192.168.1.5', 'tracker.example.org'] }],
+  ['network', 'a tracker is public, but the router does not forward the port', { hosts: ['example.org'] }],
+  [
+    'everyone',
+    'a tracker is public and the port is open',
+    { hosts: ['example.org'], reachability: 'mapped' },
+  ],
 ] as const)
   test(`the audience is "${audience}" if ${when}`, () => {
     assert.equal(audienceOf({ ...NO_SOURCES, ...sources }), audience)

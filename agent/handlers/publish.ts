@@ -74,12 +74,18 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   reportPublishedTorrent(context, distinctApiEndpoints(localServices, trackerUrls), contents)
   const dht = context.dht?.isEnabled === true && !contents.private
   const hosts = trackerHostsOf(trackerUrls)
-  const { state: reachability } = context.portMapper.getReachability()
+  const reachability = context.portMapper.getReachability()
   return {
     ...sharing,
     infoHash,
     torrent,
-    audience: audienceOf({ hosts, dht, lsd: context.lsd !== null && !contents.private, reachability }),
+    audience: audienceOf({
+      hosts,
+      dht,
+      lsd: context.lsd !== null && !contents.private,
+      reachability: reachability.state,
+    }),
+    reachability,
     dht,
     skipped: skipped.slice(0, MAX_LISTED_SKIPPED_PATHS),
     skippedCount: skipped.length,
@@ -98,10 +104,10 @@ type PeerSources = {
   readonly reachability: ReachabilityState
 }
 
-/** Returns who can download with a link. Through a public tracker, the agent also dials the downloaders. */
+/** Returns who can probably find the agent with a link, and connect to it. */
 export function audienceOf({ hosts, dht, lsd, reachability }: PeerSources): PublishReport['audience'] {
   const scopes = hosts.map(scopeOfHost)
-  if (scopes.includes('global') || (dht && OPEN_TO_THE_INTERNET.includes(reachability))) return 'everyone'
+  if ((dht || scopes.includes('global')) && OPEN_TO_THE_INTERNET.includes(reachability)) return 'everyone'
   const isFindable = dht || lsd || scopes.some((scope) => scope !== 'loopback')
   return isFindable && reachability !== 'loopback' ? 'network' : 'machine'
 }

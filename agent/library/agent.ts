@@ -153,6 +153,11 @@ export class Agent implements AsyncDisposable {
     return { ...link, dht, skipped, skippedCount, torrent }
   }
 
+  /** @internal */
+  get session(): Session {
+    return this.#session
+  }
+
   /** Saves the resume data, tells the trackers, removes the port mapping and closes all sockets. */
   close(): Promise<void> {
     this.#closing.abort(new CommandError('impossible', 'the agent is closed'))

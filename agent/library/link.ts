@@ -19,9 +19,10 @@ export function withOwnAddresses(
   { magnet, dht, audience }: PublishResult,
   { network, peerManager, portMapper, lsd }: SessionContext,
   listenHost: string,
-): Pick<PublishResult, 'magnet' | 'audience'> {
-  if (!network.isDirect) return { magnet, audience }
-  const { localAddress, mapping, state: reachability } = portMapper.getReachability()
+): Pick<PublishResult, 'magnet' | 'audience' | 'reachability'> {
+  const reachability = portMapper.getReachability()
+  if (!network.isDirect) return { magnet, audience, reachability }
+  const { localAddress, mapping, state } = reachability
   const all = addressesForHost(listenHost === '::' ? '0.0.0.0' : listenHost).filter(
     (host) => !host.includes(':'),
   )
@@ -39,5 +40,10 @@ export function withOwnAddresses(
     peerManager.connectionManager.respondsToAnnounces = true
   }
   const hosts = [...peers.map(({ address }) => address), ...trackerHostsOf(link.trackers)]
-  return { magnet: magnetLink(link), audience: audienceOf({ hosts, dht, lsd: lsd !== null, reachability }) }
+  const discovery = { dht: dht && others.length > 0, lsd: lsd !== null && others.length > 0 }
+  return {
+    magnet: magnetLink(link),
+    audience: audienceOf({ hosts, ...discovery, reachability: state }),
+    reachability,
+  }
 }

@@ -19,7 +19,7 @@ const PROGRESS_INTERVAL_MS = 250
 const POLL_INTERVAL_MS = 20
 
 export type TorrentFile = FileRow
-export type FileFilter = (file: TorrentFile) => boolean
+export type FileFilter = (file: TorrentFile, all: readonly TorrentFile[]) => boolean
 export type TorrentStatus = Pick<
   TorrentRow,
   | 'infoHash'
@@ -137,8 +137,8 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
     await this.#until(() => handle.contents !== null)
     const inLink = filePrioritiesFromMagnet(link, handle.contents!)
     const indexes = nonPadFileIndexes(handle.contents!)
-    const files = detailsOf(handle, ['files']).files!.map((row) => {
-      const isSelected = select ? select(row) : inLink[indexes[row.file]!] !== 'skip'
+    const files = detailsOf(handle, ['files']).files!.map((row, _, all) => {
+      const isSelected = select ? select(row, all) : inLink[indexes[row.file]!] !== 'skip'
       return { file: row.file, priority: isSelected ? 'normal' : 'skip', was: row.priority } as const
     })
     await handle.setPriorities({ files: files.filter(({ priority, was }) => priority !== was) })

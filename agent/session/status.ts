@@ -262,7 +262,7 @@ function fileRows(
   { record, fileManager }: TorrentHandle,
 ): FileRow[] {
   return nonPadFileIndexes(contents).map((at, file) => {
-    const { path, lengthBytes, offsetBytes } = contents.files[at]!
+    const { path, lengthBytes, offsetBytes, isLink } = contents.files[at]!
     const progress = have === null ? 0 : verifiedBytes(contents, have, offsetBytes, offsetBytes + lengthBytes)
     const savedAs = fileManager!.relativePathOf(at).replaceAll(sep, '/')
     const originalPath = pathPrefixOf(contents) + path.join('/')
@@ -273,6 +273,7 @@ function fileRows(
       progress: lengthBytes === 0 ? 1 : progress / lengthBytes,
       priority: record.files[at] ?? 'normal',
       ...(savedAs !== originalPath && { savedAs }),
+      ...(isLink && { isLink }),
     }
   })
 }

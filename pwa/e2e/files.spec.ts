@@ -53,7 +53,7 @@ test('says the same as the CLI about who can reach a shared folder and what was 
   await expect(page.locator(':focus').getByRole('listitem')).toHaveText([
     "Only programs on the agent's machine can download with this link.",
     'It is not announced on the public DHT.',
-    'Skipped hidden files, system files and links: .secret',
+    'Skipped hidden files, system files, links and empty folders: .secret',
   ])
   await checkCurrentScreen(page, 'the shared link')
 })

@@ -356,12 +356,13 @@ export const lazyEn = {
   showTorrent: 'Show the torrent',
   audiences: {
     machine: "Only programs on the agent's machine can download with this link.",
-    network: 'Devices on this network can download with this link.',
-    everyone: 'Everyone who has this link can download.',
+    network:
+      'Devices on this network can probably download with this link. Others are probably blocked, and Skep has no relay.',
+    everyone: 'People on the Internet can probably download with this link.',
   },
-  onDht: 'It is announced on the public DHT, so people elsewhere may find and download it without the link.',
+  onDht: 'Skep will try to announce it on the public DHT, where others can find it without the link.',
   notOnDht: 'It is not announced on the public DHT.',
-  skipped: 'Skipped hidden files, system files and links:',
+  skipped: 'Skipped hidden files, system files, links and empty folders:',
 }
 
 export type LazyMessages = typeof lazyEn

@@ -362,11 +362,12 @@ export const lazyEs: LazyMessages = {
   showTorrent: 'Ver el torrent',
   audiences: {
     machine: 'Solo los programas del equipo del agente pueden descargar con este enlace.',
-    network: 'Los dispositivos de esta red pueden descargar con este enlace.',
-    everyone: 'Cualquiera que tenga este enlace puede descargar.',
+    network:
+      'Los dispositivos de esta red probablemente pueden descargar con este enlace. Los demás probablemente están bloqueados, y Skep no tiene retransmisor.',
+    everyone: 'Probablemente se puede descargar desde Internet con este enlace.',
   },
   onDht:
-    'Se anuncia en la DHT pública, así que otras personas pueden encontrarlo y descargarlo sin el enlace.',
+    'Skep intentará anunciarlo en la DHT pública, donde otras personas pueden encontrarlo sin el enlace.',
   notOnDht: 'No se anuncia en la DHT pública.',
-  skipped: 'Archivos ocultos, archivos del sistema y enlaces omitidos:',
+  skipped: 'Archivos ocultos, archivos del sistema, enlaces y carpetas vacías omitidos:',
 }

@@ -1,10 +1,15 @@
 // Hashes pieces that are already on disk, in order and on all cores. The caller selects the pieces and
 // evaluates the results.
 
+import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
 import { fileAt } from '@skep/wire/bittorrent/contents.ts'
 import type { TorrentFileSet } from './file-set.ts'
 import type { HashKind } from './hashing/job.ts'
 import { type HashPool, MAX_JOB_BYTES, MAX_JOB_FILES } from './hashing/pool.ts'
+
+/** Less data than this gets one thread at first, because each further one costs 0.1 s of CPU time to warm up. */
+const MIN_BYTES_FOR_ALL_THREADS = 256 * 1024 * 1024
+const ONE_THREAD_TIMEOUT_MS = 1500
 
 export type HashPiecesOptions = {
   readonly fileSet: TorrentFileSet
@@ -31,8 +36,11 @@ export async function hashPieces(options: HashPiecesOptions): Promise<void> {
       for (let i = 0; i < pieceCount; i++) options.onHashed(firstPiece + i, hashes[i] ?? null)
     }
   }
+  const first = worker()
+  if (options.pieceIndexes.length * pieceLengthBytes < MIN_BYTES_FOR_ALL_THREADS)
+    await awaitOrTimeOut(ONE_THREAD_TIMEOUT_MS, first)
   // Keep one more job in flight than there are threads, so that no thread idles.
-  await Promise.all(Array.from({ length: options.hashPool.maxThreads + 1 }, worker))
+  await Promise.all([first, ...Array.from({ length: options.hashPool.maxThreads }, worker)])
 }
 
 /** Groups the pieces into runs of consecutive pieces, one run per hash job. */

@@ -521,6 +521,8 @@ export type FileRow = {
   readonly priority: FilePriority
   /** The path on disk below `TorrentRow.folder`, if it differs from the torrent's name and `path`. */
   readonly savedAs?: string
+  /** True for a symbolic link (BEP 47), which the agent stores as an empty file. */
+  readonly isLink?: true
 }
 
 /** A file that `remove`, `move` or `rename` has left where it was. */
@@ -737,11 +739,13 @@ type SharedTorrent = {
 }
 /** What a user must know before giving out the link of a published torrent. */
 export type PublishReport = {
-  /** Who can download with the link: programs on the agent's machine, the local network, or the Internet. */
+  /** Who can probably download with the link: the agent's machine, the local network, or the Internet. */
   readonly audience: 'machine' | 'network' | 'everyone'
-  /** True if the torrent is announced on the public DHT, where others can find it without the link. */
+  /** What the agent has observed of its connection to the Internet. Version 0.6.0 does not send it. */
+  readonly reachability?: Reachability | undefined
+  /** True if the agent tries to announce the torrent on the public DHT, where others can find it. */
   readonly dht: boolean
-  /** The first 100 of the `skippedCount` paths that were left out, such as hidden files and links. */
+  /** The first 100 of the `skippedCount` paths that were left out, such as links and empty directories. */
   readonly skipped: readonly string[]
   readonly skippedCount: number
 }

@@ -34,6 +34,8 @@ export type ContentFile = {
    */
   readonly padding: boolean
   readonly executable: boolean
+  /** True for a symbolic link (BEP 47). */
+  readonly isLink?: true
   /** Root of the file's Merkle tree over 16 KiB blocks (BEP 52). Null for v1 and for an empty file. */
   readonly piecesRoot: Uint8Array | null
 }
@@ -362,6 +364,7 @@ function parseFileEntry(
     offsetBytes,
     padding: hasAttribute(attrs, ATTR_PADDING),
     executable: hasAttribute(attrs, ATTR_EXECUTABLE),
+    ...(hasAttribute(attrs, ATTR_SYMLINK) && { isLink: true }),
     piecesRoot: lengthBytes === 0 ? null : root,
   }
 }

@@ -232,15 +232,16 @@ const SCENARIOS: Readonly<Record<string, (f: Fixture) => Promise<void>>> = {
     const bytes = randomBytes(3_000_000)
     writeFileSync(join(f.folder, 'file'), bytes)
     for (const [flags, report, exitCode] of [
-      [['--lan'], /Devices on this network can download.*\nIt is not announced/, 69],
-      [[], /Everyone who has this link can download.\nIt is announced on the public DHT/, 0],
+      [['--lan'], /probably blocked: the router was not asked.*no relay.\nIt is not announced/, 69],
+      [[], /on the Internet can probably download.*\nSkep will try to announce it on the public DHT/, 0],
     ] as const) {
       const share = spawnProgram(skepCommand(['share', 'file', ...flags]), { cwd: f.folder })
       f.cleanups.push(() => share.child.kill('SIGKILL'))
-      const args = ['download', await share.nextLine(), '-o', 'out', `--timeout=${exitCode === 0 ? 60 : 2}s`]
+      const args = ['download', await share.nextLine(), '-o', 'out', `--timeout=${exitCode === 0 ? 60 : 8}s`]
       const download = skepCommand(args, { commandPrefix: f.network.internet })
       const { code, err } = await runProgram(download, { cwd: f.folder })
       assert.equal(code, exitCode, err)
+      if (exitCode !== 0) assert.match(err, /cannot be reached: .*probably blocked/)
       assert.equal((await listForwardingRules(f.network)).length, exitCode === 0 ? 2 : 0)
       share.child.kill('SIGINT')
       assert.match((await share.ended).err, report)
