@@ -162,6 +162,13 @@ test('--overwrite does not write through a link that leads out of the directory'
   assert.equal(readFileSync(join(cwd, 'outside/b.jpg'), 'utf8'), 'old')
 })
 
+test('stops before the download if a file has the name of the directory', async () => {
+  mkdirSync(join(cwd, 'blocked'))
+  writeFileSync(join(cwd, 'blocked/photos'), 'old')
+  assert.equal((await skep('download', link, '-o', 'blocked').ended).code, 1)
+  assert.deepEqual(listFiles('blocked'), ['photos'])
+})
+
 test('-o - writes one file, ends quietly at a closed pipe, and leaves no files', async () => {
   const before = [listFiles('tmp').filter((path) => !path.includes('/')), readdirSync(cwd)]
   const command = skepCommand(['download', link, '--lan', '-o', '-', '--select', 'a.bin'])

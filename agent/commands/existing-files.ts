@@ -11,31 +11,16 @@ import { TorrentPathManager } from '../storage/guard/paths.ts'
 import { preferredFilePaths } from '../storage/ownership/place.ts'
 import { formatFirstPaths } from './reachability.ts'
 
-/** Returns the selected files that have a numbered path, each with the location that it should have. */
-async function findNumberedFiles({ contents, fileManager, record }: TorrentHandle) {
-  const { root, files, hasFinalPaths } = fileManager!.ledger
-  const paths = hasFinalPaths ? await preferredFilePaths(contents!, root) : []
-  return paths.flatMap((path, file) =>
-    path === files[file]!.path || contents!.files[file]!.padding || record.files[file] === 'skip'
-      ? []
-      : {
-          file,
-          wanted: { root, path },
-          from: fullPath(files[file]!),
-          isOwn: files[file]!.role === 'created',
-        },
-  )
-}
-
 /** Returns the error that offers the user a choice, or null if no selected file would replace anything. */
 export async function findConflictError(handle: TorrentHandle): Promise<ExitError | null> {
+  const paths = pathManagerOf(handle)
   const taken = handle.fileManager!.ledger.files.filter(({ differs }) => differs).map(fullPath)
   for (const { file, wanted } of await findNumberedFiles(handle)) {
     const path = fullPath(wanted)
     // A file of the right size may only share a piece with one that differs, so it is listed last.
     if (Number((await statRegularFile(path))?.sizeBytes) === handle.contents!.files[file]!.lengthBytes)
       taken.push(path)
-    else if (await exists(path)) taken.unshift(path)
+    else if ((await exists(path)) || (await paths.firstUnusableDirectory(wanted))) taken.unshift(path)
   }
   if (taken.length === 0) return null
   return new ExitError(
@@ -55,7 +40,7 @@ export async function deleteNumberedFiles(handle: TorrentHandle): Promise<void> 
  */
 export async function replaceExistingFiles(handle: TorrentHandle, tempDir: string): Promise<void> {
   const { ledger } = handle.fileManager!
-  const paths = new TorrentPathManager(ledger, handle.context.peerManager.disk.registry)
+  const paths = pathManagerOf(handle)
   const copy = join(tempDir, 'copy')
   for (const { file, wanted, from, isOwn } of await findNumberedFiles(handle)) {
     await paths.createDirectories(wanted)
@@ -65,4 +50,24 @@ export async function replaceExistingFiles(handle: TorrentHandle, tempDir: strin
     ledger.updateFileRecord(file, wanted)
   }
   for (const directory of [...ledger.directories].reverse()) await rmdir(directory).catch(() => {})
+}
+
+/** Returns the selected files that have a numbered path, each with the location that it should have. */
+async function findNumberedFiles({ contents, fileManager, record }: TorrentHandle) {
+  const { root, files, hasFinalPaths } = fileManager!.ledger
+  const paths = hasFinalPaths ? await preferredFilePaths(contents!, root) : []
+  return paths.flatMap((path, file) =>
+    path === files[file]!.path || contents!.files[file]!.padding || record.files[file] === 'skip'
+      ? []
+      : {
+          file,
+          wanted: { root, path },
+          from: fullPath(files[file]!),
+          isOwn: files[file]!.role === 'created',
+        },
+  )
+}
+
+function pathManagerOf({ fileManager, context }: TorrentHandle): TorrentPathManager {
+  return new TorrentPathManager(fileManager!.ledger, context.peerManager.disk.registry)
 }
