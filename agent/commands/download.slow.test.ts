@@ -230,5 +230,5 @@ for (const [args, exitCode, message] of [
     const { code, out, err } = await skep(...args).ended
     assert.match(err, message)
     assert.deepEqual([code, out], [exitCode, ''])
-    if (args.includes('empty')) assert.deepEqual(listFiles('empty'), [])
+    if (args[3] === 'empty') assert.deepEqual(listFiles('empty'), [])
   })

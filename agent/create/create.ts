@@ -45,7 +45,7 @@ export type CreateTorrentOptions = TorrentFields & {
   readonly hashPool: HashPool
   /** The hashes that were computed while the files were written. Those pieces are not read. */
   readonly streamedHashes?: StreamedHashes | undefined
-  /** True if the caller detects a file that changes after it was read, as the first start of a torrent does. */
+  /** True if the caller detects a file that changes after it was read, as a torrent's first start does. */
   readonly skipsFinalCheck?: boolean
   /** Reports the hashing progress as a fraction from 0 to 1, at most 100 times. */
   readonly onProgress?: (fraction: number) => void

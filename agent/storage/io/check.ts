@@ -7,7 +7,7 @@ import type { TorrentFileSet } from './file-set.ts'
 import type { HashKind } from './hashing/job.ts'
 import { type HashPool, MAX_JOB_BYTES, MAX_JOB_FILES } from './hashing/pool.ts'
 
-/** Less data than this gets one thread at first, because each further one costs 0.1 s of CPU time to warm up. */
+/** Less data than this gets one thread at first, because each one needs CPU time to warm up. */
 const MIN_BYTES_FOR_ALL_THREADS = 256 * 1024 * 1024
 const ONE_THREAD_TIMEOUT_MS = 1500
 
