@@ -6,7 +6,6 @@ import { publicUrl, skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import { type CreateTorrentOptions, createTorrent } from '../create/create.ts'
 import { hostPortOf, scopeOfHost } from '../network/address-policy.ts'
 import type { Session } from '../session/session.ts'
-import { readTorrent } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
 import { errorOfProblem } from '../session/state/errors.ts'
 import type { PublishDirOrigin } from '../session/state/record.ts'
@@ -71,7 +70,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   // current options, so a renewed passkey takes effect.
   const tiers = trackerUrls.map((url) => [skepPasskeyOf(url) === null ? url : publicUrl(url)])
   const { infoHash, known } = await session.add(
-    { ...readTorrent(bytes), tiers },
+    { ...contents, tiers, link: null, file: { bytes, contents } },
     { folder: created.seedDirectory, published: true, customPaths, trackers, origin, unlisted },
     { hashingStartedAtMs },
   )
@@ -97,17 +96,20 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   }
   const { isUnlisted } = entry.swarm
   const dht = context.dht?.isEnabled === true && !isUnlisted
-  const hosts = [
-    ...ownEndpointsOf(entry).map(({ address }) => address),
-    ...trackerUrls.flatMap((url) => hostPortOf(url)?.host ?? []),
-  ]
-  const { state: reachability } = context.portMapper.getReachability()
+  const addresses = ownEndpointsOf(entry).map(({ address }) => address)
+  const reachability = context.portMapper.getReachability()
   return {
     ...sharing,
     ...withOwnAddresses(entry, sharing.magnet),
     infoHash,
     torrent,
-    audience: audienceOf({ hosts, dht, lsd: context.lsd !== null && !isUnlisted, reachability }),
+    audience: audienceOf({
+      hosts: [...addresses, ...trackerUrls.flatMap((url) => hostPortOf(url)?.host ?? [])],
+      hasDiscovery: (dht || (context.lsd !== null && !isUnlisted)) && addresses[0] !== '127.0.0.1',
+      dht,
+      reachability: reachability.state,
+    }),
+    reachability,
     dht,
     skipped: skipped.slice(0, MAX_LISTED_SKIPPED_PATHS),
     skippedCount: skipped.length,
@@ -118,14 +120,20 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
 type PeerSources = {
   readonly hosts: readonly string[]
   readonly dht: boolean
-  readonly lsd: boolean
+  /** True if the DHT or local discovery announces the torrent, on another interface than loopback. */
+  readonly hasDiscovery: boolean
   readonly reachability: ReachabilityState
 }
 
-/** Returns who can download with a link. Through a public tracker, the agent also dials the downloaders. */
-export function audienceOf({ hosts, dht, lsd, reachability }: PeerSources): PublishReport['audience'] {
+/** Returns who can probably find the agent with a link, and connect to it. */
+export function audienceOf({
+  hosts,
+  dht,
+  hasDiscovery,
+  reachability,
+}: PeerSources): PublishReport['audience'] {
   const scopes = hosts.map(scopeOfHost)
-  if (scopes.includes('global') || (dht && OPEN_TO_THE_INTERNET.includes(reachability))) return 'everyone'
-  const isFindable = dht || lsd || scopes.some((scope) => scope !== 'loopback')
+  if ((dht || scopes.includes('global')) && OPEN_TO_THE_INTERNET.includes(reachability)) return 'everyone'
+  const isFindable = hasDiscovery || scopes.some((scope) => scope !== 'loopback')
   return isFindable && reachability !== 'loopback' ? 'network' : 'machine'
 }

@@ -154,17 +154,26 @@ export class Agent implements AsyncDisposable {
   async share(path: string, { signal, public: isPublic, ...options }: ShareOptions = {}): Promise<Share> {
     const session = this.#session
     await access(path, constants.R_OK)
-    const { infoHash, magnet, url, audience, dht, skipped, skippedCount } = await publishPath(session, {
-      ...options,
-      path: await realpath(path),
-      signal: this.#withClosing(signal),
-      version: 'v1',
-      trackers: session.context.extraTrackerUrls,
-      unlisted: !isPublic,
-      link: true,
-    })
+    const { infoHash, magnet, url, audience, reachability, dht, skipped, skippedCount } = await publishPath(
+      session,
+      {
+        ...options,
+        path: await realpath(path),
+        signal: this.#withClosing(signal),
+        version: 'v1',
+        trackers: session.context.extraTrackerUrls,
+        unlisted: !isPublic,
+        link: true,
+        skipsFinalCheck: true,
+      },
+    )
     const torrent = new Torrent(session, infoHash, this.#closing.signal)
-    return { magnet, url, audience, dht, skipped, skippedCount, torrent }
+    return { magnet, url, audience, reachability, dht, skipped, skippedCount, torrent }
+  }
+
+  /** @internal */
+  get session(): Session {
+    return this.#session
   }
 
   /** Saves the resume data, tells the trackers, removes the port mapping and closes all sockets. */

@@ -13,7 +13,6 @@ import { pipeline } from 'node:stream/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
-import { makeZip, predictLength } from 'client-zip'
 import { findLinkedTorrent, registerShortLink, withOwnAddresses } from '../../handlers/link.ts'
 import type { Session } from '../../session/session.ts'
 import { nonPadFileIndexes } from '../../session/state/priorities.ts'
@@ -21,6 +20,7 @@ import { streamableFileOf } from '../../session/stream-reader.ts'
 import type { TorrentHandle } from '../../session/torrent-handle.ts'
 import { sendError, writeFileHead } from '../control/media.ts'
 import { PAGE_HEADERS, renderPage, type SharedFile } from './page.ts'
+import { createZip } from './zip.ts'
 
 /** Maximum number of admitted connections of one address. A browser opens six. */
 const MAX_CONNECTIONS_PER_ADDRESS = 16
@@ -92,16 +92,18 @@ async function respond(visit: Visit, item: string | undefined, query: URLSearchP
   const open = (file: number) => streamableFileOf(torrent, file, indexes)
   if (item === undefined) return sendPage(visit, files, totalBytes, Number(query.get('from')) >>> 0)
   if (item === 'zip') {
-    // The paths on disk are sanitized, unlike those in a torrent from elsewhere.
-    const entries = files.map(({ size }, file) => ({
-      name: torrent.fileManager!.relativePathOf(indexes[file]!).replaceAll('\\', '/'),
-      size,
-    }))
-    const sizeBytes = Number(predictLength(entries))
-    if (!writeFileHead(response, { name: `${contents.name}.zip`, sizeBytes }, true, false)) return
-    const zip = makeZip(
-      entries.values().map((entry, file) => ({ ...entry, input: open(file)!.read(0, entry.size, signal) })),
+    const { zip, sizeBytes } = await createZip(
+      files.map(({ size }, file) => ({
+        // The paths on disk are sanitized, unlike those in a torrent from elsewhere.
+        path: torrent.fileManager!.relativePathOf(indexes[file]!),
+        size,
+        async *read() {
+          yield* open(file)!.read(0, size, signal)
+        },
+      })),
+      signal,
     )
+    if (!writeFileHead(response, { name: `${contents.name}.zip`, sizeBytes }, true, false)) return
     if ((await download(visit, zip, sizeBytes)) === sizeBytes)
       torrent.swarm.recipients!.finished.add(visit.address)
     return
