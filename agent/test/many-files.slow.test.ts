@@ -72,7 +72,10 @@ test('a restart with very many files checks a sample, and each other file before
   }
   assert.equal((await restartAfter(edit)).state, 'seeding')
   assert.deepEqual(await f.stream(torrent, 5000), torrent.files[5000]!.data)
-  assert.equal(await f.stream(torrent, 9001), null)
+  const streamed = f.stream(torrent, 9001)
+  await f.waitForState(torrent, 'downloading')
+  await f.fetchFromSeeder(torrent)
+  assert.deepEqual(await streamed, data)
   const { problem } = await restartAfter(() => fs.rmSync(f.downloadPath('many/50'), { recursive: true }))
   assert.match(problem!, /files are missing: .*5000\.bin and 99 more/)
   f.assertFileContent(path, copyWithUserEdit(data))

@@ -260,7 +260,9 @@ export class Fixture {
         headers: { range: `bytes=${range}` },
       })
       return response.ok ? Buffer.from(await response.arrayBuffer()) : null
-    } catch {
+    } catch (error) {
+      // A stream that waits for data until `fetch` gives up has not been refused.
+      if (/TIMEOUT/.test((error as { cause?: { code?: string } }).cause?.code ?? '')) throw error
       return null
     }
   }

@@ -76,13 +76,12 @@ export function testChangedMetadata(start: Start): void {
       const added = await (origin === 'published' ? f.publishAndSeed('film.mkv') : f.addAndCheck(torrent))
       const hashedBytes = countHashedBytes(t)
       await changeVisibly(f.downloadPath('film.mkv'), (path) => fs.utimesSync(path, 1, 1))
-      // The torrent restarts when it notices the change, which ends a stream.
-      const streamed = await until(
-        'a stream',
-        TIMEOUT_MS,
-        async () => (await f.stream(added, 0, '0-99')) ?? false,
-      )
-      assert.deepEqual(streamed, torrent.data.subarray(0, 100))
+      const streamStart = async () =>
+        assert.deepEqual(await f.stream(added, 0, '0-99'), torrent.data.subarray(0, 100))
+      // During the check that the first read causes, a stream hashes its pieces without the pool.
+      await streamStart()
+      await f.waitUntilChecked(added)
+      await streamStart()
       assert.equal(hashedBytes(), SAMPLE_BYTES + PIECE_BYTES)
     })
 
