@@ -8,6 +8,7 @@
 import { statSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { join, relative, resolve } from 'node:path'
+import { Readable } from 'node:stream'
 import { type RunOptions, run } from 'node:test'
 import { spec, type TestEvent } from 'node:test/reporters'
 import { parseArgs } from 'node:util'
@@ -99,8 +100,8 @@ async function runFiles(files: string[], options: RunOptions): Promise<void> {
       if (type !== 'test:diagnostic' || data.file !== undefined) yield event
     }
   }
-  const recorded = events.compose(record)
-  const shown = values.verbose ? recorded : recorded.compose(onlyFailures)
+  const recorded = Readable.from(record(events))
+  const shown = values.verbose ? recorded : Readable.from(onlyFailures(recorded))
   for await (const text of shown.compose(new spec())) print(text)
   clearTimeout(idle)
   // Each process sends a summary after its last test, and the run adds its own. node:test does not report a

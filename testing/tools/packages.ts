@@ -70,8 +70,9 @@ export async function buildRqbit(): Promise<string> {
   return join(folder, 'bin', 'rqbit')
 }
 
-function runBuildTool(tool: string, args: readonly string[], env: NodeJS.ProcessEnv): void {
+function runBuildTool(tool: string, args: readonly string[], env: NodeJS.ProcessEnv, cwd?: string): void {
   const done = spawnSync(tool, args, {
+    cwd,
     encoding: 'utf8',
     env: { ...process.env, ...env },
     timeout: BUILD_TIMEOUT_MS,
@@ -152,7 +153,21 @@ export function bootstrapDebian(): Promise<string> {
  * Returns the command that starts `transmission-cli`.
  */
 export async function unpackTransmission4(): Promise<string[]> {
-  const root = await getOrCreateCachedFolder('transmission-debian-13', async (folder) => {
+  const download = ['install', '-y', '--download-only', '--no-install-recommends', 'transmission-cli']
+  const root = await unpackFromDebian13('transmission-debian-13', download)
+  const [loader] = globSync(join(root, 'usr/lib/*-linux-gnu/ld-linux*'))
+  return [loader!, '--library-path', dirname(loader!), join(root, 'usr/bin/transmission-cli')]
+}
+
+/** Unpacks Wine 10 and the libraries that it needs for console programs, and returns their root. */
+export function unpackWine10(): Promise<string> {
+  const packages = ['wine64', 'libwine', 'libc6', 'libunwind8', 'libz-mingw-w64']
+  return unpackFromDebian13('wine-debian-13', ['download', ...packages])
+}
+
+/** Unpacks what `apt-get` downloads with the arguments `download` into the cache entry `name`. */
+function unpackFromDebian13(name: string, download: readonly string[]): Promise<string> {
+  return getOrCreateCachedFolder(name, async (folder) => {
     const apt = join(folder, 'apt')
     for (const name of ['lists', 'archives']) mkdirSync(join(apt, name, 'partial'), { recursive: true })
     writeFileSync(join(apt, 'sources.list'), `deb ${findDebianMirror()} trixie main\n`)
@@ -165,12 +180,19 @@ export async function unpackTransmission4(): Promise<string[]> {
       `State::lists=${apt}/lists`,
       `State::status=${apt}/status`,
     ].flatMap((option) => ['-o', `Dir::${option}`])
-    const download = ['install', '-y', '--download-only', '--no-install-recommends', 'transmission-cli']
-    for (const args of [['update'], download]) runBuildTool('apt-get', [...options, ...args], {})
+    for (const args of [['update'], download])
+      runBuildTool('apt-get', [...options, ...args], {}, join(apt, 'archives'))
     for (const file of readdirSync(join(apt, 'archives')).filter((name) => name.endsWith('.deb')))
       runBuildTool('dpkg-deb', ['--extract', join(apt, 'archives', file), folder], {})
     rmSync(apt, { recursive: true })
   })
-  const [loader] = globSync(join(root, 'usr/lib/*-linux-gnu/ld-linux*'))
-  return [loader!, '--library-path', dirname(loader!), join(root, 'usr/bin/transmission-cli')]
+}
+
+/** Installs an npm package, given as NAME@VERSION, whatever platform it is for. Returns its folder. */
+export async function unpackNpmPackage(spec: string): Promise<string> {
+  const folder = await getOrCreateCachedFolder(`npm-${keyOf([spec])}`, async (folder) => {
+    const flags = ['--force', '--ignore-scripts', '--no-fund', '--no-audit']
+    runBuildTool('npm', ['install', '--prefix', folder, ...flags, spec], {})
+  })
+  return join(folder, 'node_modules', spec.slice(0, spec.lastIndexOf('@')))
 }

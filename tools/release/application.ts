@@ -6,7 +6,8 @@ import { NATIVE_PACKAGES } from '../bundle.ts'
 import { type Entry, fileEntriesAt, fileEntry, textEntry } from './archive.ts'
 import { BUNDLE_DIR, buildReleaseBundle, type ReleaseBundle } from './bundle.ts'
 import { LIBRARY_EXPORTS, libraryFiles } from './library.ts'
-import { MIN_NODE_MAJOR, ROOT } from './version.ts'
+import { NODE_ENGINES, RUNTIME_CHECK } from './runtimes.ts'
+import { ROOT } from './version.ts'
 
 const LICENSE_FILE_PATTERN = /^(licen[sc]e|copying|notice)/i
 const NOTICES_INTRODUCTION = `Skep includes the following software. The source code of each package is published on npm under the name and
@@ -34,13 +35,11 @@ function installedDirOf(name: string): string {
   return join(ROOT, 'node_modules', name)
 }
 
-/** A script that checks the version of Node.js and then starts Skep. Old versions can parse it. */
+/** A script that checks the runtime and then starts Skep. Old versions can parse it. */
 const LAUNCHER_SCRIPT = `#!/usr/bin/env node
-if (Number.parseInt(process.versions.node, 10) < ${MIN_NODE_MAJOR}) {
-  console.error(
-    \`skep: Node.js ${MIN_NODE_MAJOR} or later is required, but this is \${process.version}. \` +
-      'Upgrade Node.js, or install the Linux archive, which includes it.',
-  )
+${RUNTIME_CHECK}
+if (problem) {
+  console.error(\`skep: \${problem}, or install the Linux archive, which includes it\`)
   process.exit(70)
 }
 await import('./${BUNDLE_DIR}/compile-cache.mjs')
@@ -58,7 +57,7 @@ function packageJson(version: string, typePackages: readonly string[] | null = n
     type: 'module',
     bin: { skep: 'skep.js' },
     ...(typePackages && { exports: LIBRARY_EXPORTS }),
-    engines: { node: `>=${MIN_NODE_MAJOR}` },
+    engines: { node: NODE_ENGINES },
     dependencies: Object.fromEntries(
       [...NATIVE_PACKAGES, ...(typePackages ?? [])].map((one) => [
         one,

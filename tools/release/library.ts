@@ -6,7 +6,8 @@ import { tmpdir } from 'node:os'
 import { dirname, join, relative } from 'node:path'
 import { type Entry, fileEntriesAt, textEntry } from './archive.ts'
 import { BUNDLE_DIR } from './bundle.ts'
-import { MIN_NODE_MAJOR, ROOT } from './version.ts'
+import { RUNTIME_CHECK } from './runtimes.ts'
+import { ROOT } from './version.ts'
 
 const TYPES_DIR = 'types'
 const PROTO_DIR = 'lib/wire/proto'
@@ -30,8 +31,8 @@ export function libraryFiles(exportNames: readonly string[]): { files: Entry[]; 
 /** An `import` would fail on the bundle's syntax before the check could run, so this uses `require`. */
 function entryScript(exportNames: readonly string[]): string {
   return `import { createRequire } from 'node:module'
-if (Number.parseInt(process.versions.node, 10) < ${MIN_NODE_MAJOR})
-  throw new Error(\`skep needs Node.js ${MIN_NODE_MAJOR} or later, but this is \${process.version}; upgrade Node.js\`)
+${RUNTIME_CHECK}
+if (problem) throw new Error(\`skep \${problem}\`)
 export const { ${exportNames.join(', ')} } = createRequire(import.meta.url)('./${BUNDLE_DIR}/index.mjs')
 `
 }

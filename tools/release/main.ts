@@ -14,7 +14,7 @@ const HELP = `Usage: npm run release -- [ARTIFACT...] [--output FOLDER]
 
 Build the named artifacts, or all except \`folder\`, into FOLDER (default: dist), and list them in SHA256SUMS.
 
-  package  The npm package. It needs Node.js 26 or later.
+  package  The npm package. It does not include Node.js.
   archive  The archive with Node.js, for Linux on the architecture of this machine.
   image    The container image, for docker load. Its name is localhost/skep:VERSION.
   charts   The Helm charts.

@@ -4,8 +4,6 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 export const ROOT = join(import.meta.dirname, '../..')
-/** The oldest major version of Node.js that runs the release. */
-export const MIN_NODE_MAJOR = 26
 /** The version of this tree. */
 export const VERSION: string = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')).version
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer, get } from 'node:https'
-import type { AddressInfo } from 'node:net'
+import type { AddressInfo, Socket } from 'node:net'
 import { test } from 'node:test'
 import { createCertificateAuthority, type KeyPair } from './certificate-authority.ts'
 import { createPinnedAgent } from './pinned-agent.ts'
@@ -23,7 +23,7 @@ test('accepts the pinned certificate despite wrong name and expiry, and sends no
       requestCount++
       response.end(request.headers.authorization)
     })
-    server.on('connection', (socket) => socket.unref())
+    server.on('connection', (socket) => (socket as Socket).unref())
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')
     t.after(() => server.close())

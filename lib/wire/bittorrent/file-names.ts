@@ -22,6 +22,8 @@ const MAX_LABEL_BYTES = 40
 /** The name of a file whose path has only empty components, as in libtorrent. */
 const UNNAMED_FILE = '_'
 
+type TextDecoder = InstanceType<typeof TextDecoder>
+
 const strictUtf8Decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 const lenientUtf8Decoder = new TextDecoder('utf-8', { ignoreBOM: true })
 

@@ -19,10 +19,11 @@ import { hasProgram, runProgram } from '@skep/testing/harness/processes.ts'
 import { print, runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { requireKubeTools } from '@skep/testing/tools/kube.ts'
-import { bootstrapDebian, installPackages } from '@skep/testing/tools/packages.ts'
+import { bootstrapDebian, installPackages, unpackNpmPackage } from '@skep/testing/tools/packages.ts'
 import { renderChart } from '../../../tools/chart/manifests.ts'
 import type { ImageConfig } from '../../../tools/release/archive.ts'
 import { buildRelease, FILE_NAMES } from '../../../tools/release/main.ts'
+import { OLDEST_NODE_VERSIONS } from '../../../tools/release/runtimes.ts'
 import { ROOT, VERSION } from '../../../tools/release/version.ts'
 
 const NOBODY = 65534
@@ -134,7 +135,7 @@ async function testGlobalInstall(all: Installations): Promise<string> {
   await smokeTest([...AS_NOBODY, 'skep'], home, env)
   await assert.rejects(
     run([process.execPath, '--import', OLD_NODE, join(home, 'bin/skep')], home, env),
-    /exited with 70:\nskep: Node\.js 26 or later is required/,
+    /exited with 70:\nskep: cannot run on Node\.js 20\.0\.0; use Node\.js 24/,
   )
   return size
 }
@@ -147,7 +148,10 @@ async function testNpx(all: Installations): Promise<void> {
   await smokeTest(npx, home, { ...env, npm_config_offline: 'true' })
 }
 
-/** Installs the package in an empty project, checks the types of the examples, and runs them. */
+/**
+ * Installs the package in an empty project, checks the types of the examples, and runs them and the command
+ * on the oldest supported release of each version of Node.js.
+ */
 async function testLibrary(all: Installations): Promise<void> {
   const home = all.createHome('library')
   const env = await all.npmEnvironment(home)
@@ -163,12 +167,17 @@ async function testLibrary(all: Installations): Promise<void> {
   writeFileSync(join(home, 'misuse.ts'), misuse)
   const flags = ['--noEmit', '--strict', '--module', 'nodenext', '--target', 'esnext']
   await run([join(ROOT, 'node_modules/.bin/tsc'), ...flags, ...globSync('*.ts', { cwd: home })], home, env)
-  await runIsolated(['examples.ts'], home, env)
+  for (const version of OLDEST_NODE_VERSIONS) {
+    const node = join(await unpackNpmPackage(`node-linux-${process.arch}@${version}`), 'bin/node')
+    const cwd = mkdtempSync(join(home, `node-${version}-`))
+    await runIsolated(['examples.ts', node], cwd, env)
+    await smokeTest([node, join(home, 'node_modules/skep/skep.js')], cwd, env)
+  }
   for (const proto of ['skep/tracker/v1/tracker', 'skep/cluster/v1/cluster', 'buf/validate/validate'])
     await run([process.execPath, '--eval', `require.resolve('skep/proto/${proto}.proto')`], home, env)
   await assert.rejects(
     run([process.execPath, '--import', OLD_NODE, 'download.ts'], home, env),
-    /skep needs Node\.js 26 or later/,
+    /skep cannot run on Node\.js 20\.0\.0; use Node\.js 24/,
   )
 }
 

@@ -204,7 +204,7 @@ test('a backup of a shard contains neither the ring key nor the routing table', 
   const { store } = (await scenario.add(1)).learner
   const backup = backupOf(store, true)
   const ringKey = Int32Array.from(scenario.routes.topology()!.ringKey)
-  assert.equal(bytesOfBackup(backup).includes(new Uint8Array(ringKey.buffer)), false)
+  assert.equal(bytesOfBackup(backup).includes(Buffer.from(ringKey.buffer)), false)
   const routes = new ShardRoutes(await restoredTable(backup))
   assert.deepEqual([routes.isSharded, routes.topology()], [false, null])
 })

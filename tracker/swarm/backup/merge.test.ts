@@ -62,7 +62,7 @@ test('a merged backup adds up the totals, and has only the credentials of the fi
   first.announce({ torrent: 1 }, { event: 'started' }, { down: 3 })
   second.announce({ torrent: 2 }, { event: 'started' }, { down: 4 })
   const backup = await mergedBackupOf(backupOf(first.store), backupOf(second.store, true))
-  assert.equal(bytesOfBackup(backup).includes(readSigningKeys(second.store).signingKey!), false)
+  assert.equal(bytesOfBackup(backup).includes(Buffer.from(readSigningKeys(second.store).signingKey!)), false)
   const { downloadedBytes, peers } = findCredentialByName(await restoredTable(backup), 'passkey', 'ada')!
   assert.deepEqual([downloadedBytes, peers], [7 * MB, 2])
 })

@@ -168,7 +168,8 @@ test('a snapshot keeps all credentials, and a backup keeps passkeys but drops si
   assert.equal(tableChecksum(copy), tableChecksum(store))
 
   const left = bytesOfBackup(backupOf(store))
-  for (const keys of [filledBytes(8, 0x5c), filledBytes(8, 9)]) assert.equal(left.includes(keys), false)
+  for (const keys of [filledBytes(8, 0x5c), filledBytes(8, 9)])
+    assert.equal(left.includes(Buffer.from(keys)), false)
 
   const restored = await restoredTable(backupOf(store))
   assert.deepEqual(listCredentials(restored, 'token'), [])
