@@ -60,6 +60,10 @@ function workspaceOf(path: string): string {
   return /^(lib\/)?[^/]+/.exec(path)![0]
 }
 
+function isProduct(path: string): boolean {
+  return !/\.(test|case)\.ts$|(^|\/)(testing|test|tools|sim|e2e|bench)\//.test(path)
+}
+
 const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]) => boolean> = {
   'the libraries import no other workspace': ({ from, to }) =>
     /^lib\/\w+\/(?!sim\/)/.test(from) && workspaceOf(to) !== workspaceOf(from),
@@ -130,6 +134,15 @@ test('only lib/native uses Koffi and the private state of sockets', () => {
   )
 })
 
+test('only platform.ts detects Windows', () => {
+  assert.deepEqual(
+    sourceFiles
+      .filter(({ path, text }) => isProduct(path) && text.includes("'win32'"))
+      .map(({ path }) => path),
+    ['lib/runtime/platform.ts'],
+  )
+})
+
 test('there are no import cycles between folders', () => {
   assert.ok(importEdges.length > 1000, `only ${importEdges.length} imports were found`)
   const byFolder = Map.groupBy(
@@ -179,8 +192,6 @@ const READERS_OF_ERROR_TEXT = {
 test('no code classifies an error by its text', () => {
   const readsText =
     /\b(message|rawMessage|problem|reason)\b[?!)]*\.(includes|startsWith|endsWith|match)\(|\/i?\.(test|exec)\([\w.?!(]*\b(message|rawMessage|problem|reason(?=\)))\b/
-  const isProduct = (path: string): boolean =>
-    !/\.(test|case)\.ts$|(^|\/)(testing|test|tools|sim|e2e|bench)\//.test(path)
   assert.deepEqual(
     sourceFiles
       .filter(({ path, text }) => isProduct(path) && readsText.test(text))

@@ -1,9 +1,9 @@
 // One dataset on this agent. It works in the background towards the state that the operator has set: it
 // fetches and publishes a version, downloads one, makes it visible and deletes old ones.
 
-import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
+import { rename } from '@skep/runtime/platform.ts'
 import {
   type DatasetFailure,
   type DatasetFetchRow,

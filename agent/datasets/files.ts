@@ -7,9 +7,10 @@
 // The CSI plugin (operator/csi) creates the volumes of pods from the visible directory.
 
 import { constants } from 'node:fs'
-import { copyFile, link, mkdir, open, readdir, rename, rm, rmdir, unlink } from 'node:fs/promises'
+import { copyFile, link, mkdir, readdir, rm, rmdir, unlink } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { mapConcurrently } from '@skep/runtime/concurrency.ts'
+import { rename, syncPath } from '@skep/runtime/platform.ts'
 import type { ContentFile, Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { fsyncDirectory } from '../storage/fs/atomic-write.ts'
@@ -132,8 +133,7 @@ export class DatasetFiles {
       const target = join(isVisible ? final : temporary, path)
       const [stored, shown] = isVisible ? await statRegularFiles([storedAt, target]) : []
       if (stored && shown && sameInode(stored, shown)) return []
-      await using handle = await open(storedAt, 'r')
-      await handle.sync()
+      await syncPath(storedAt)
       return [{ storedAt, target }]
     })
     const changedDirs = new Set<string>()

@@ -1,9 +1,9 @@
 // Fetches the files of a dataset from its source, on the one agent that publishes it. The source is a list of
 // URLs, a repository or an external torrent.
 
-import { rename } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { rename } from '@skep/runtime/platform.ts'
 import type { DatasetSource } from '@skep/wire/agent/datasets.ts'
 import { decode } from '@skep/wire/bittorrent/bencode.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'

@@ -1,8 +1,9 @@
 // The download step of `skep agent publish` for a URL or a repository.
 
-import { link, mkdtemp, rename, rm } from 'node:fs/promises'
+import { link, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Logger } from '@skep/runtime/log.ts'
+import { rename } from '@skep/runtime/platform.ts'
 import type { Command } from '@skep/wire/agent/control.ts'
 import { fileNameOfUrl, type HttpSource, isValidDatasetPath } from '@skep/wire/agent/datasets.ts'
 import { PUBLIC_HUB, repositorySchema } from '@skep/wire/agent/origin.ts'

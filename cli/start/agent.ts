@@ -11,6 +11,7 @@ import { type Command, Flag, UsageError } from '@skep/runtime/command.ts'
 import { NO_PERMISSION, OK, USAGE } from '@skep/runtime/exit-codes.ts'
 import { FLAGS_FORWARDED_TO_AGENT } from '@skep/runtime/options/agent-flags.ts'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
+import { IS_WINDOWS, requestStop } from '@skep/runtime/platform.ts'
 import { originalUmask } from '@skep/runtime/process-setup.ts'
 import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
 import type { ServingReplica } from '@skep/tracker/commands/serve.ts'
@@ -128,7 +129,7 @@ export class AgentSupervisor {
     this.replicas = this.replicas.with(index, endpoints)
     if (this.isStopping || this.isRestarting || isDeepStrictEqual(before, endpointVariables(this.replicas)))
       return
-    this.isRestarting = this.process.kill('SIGTERM')
+    this.isRestarting = requestStop(this.process)
     if (this.isRestarting)
       print('restarting the agent, because the address or a port of the tracker has changed')
   }
@@ -143,7 +144,7 @@ export class AgentSupervisor {
       env: { ...process.env, ...variables, ...endpointVariables(this.replicas) },
       // Run the agent in a separate process group. Otherwise Ctrl-C would signal the agent directly, in
       // addition to the signal that this process sends.
-      detached: process.platform !== 'win32',
+      detached: !IS_WINDOWS,
       windowsHide: true,
     })
     process.umask(previousUmask)
@@ -178,7 +179,7 @@ export class AgentSupervisor {
     this.isStopping = true
     clearTimeout(this.restartTimer)
     // A second signal would force an unclean stop.
-    if (!this.isRestarting) this.process.kill('SIGTERM')
+    if (!this.isRestarting) requestStop(this.process)
     const killTimer = setTimeout(() => this.process.kill('SIGKILL'), AGENT_STOP_TIMEOUT_MS)
     await this.processExited
     clearTimeout(killTimer)

@@ -11,6 +11,7 @@ import { type Command, ExitError, Flag, UsageError } from '@skep/runtime/command
 import { printErrorLines } from '@skep/runtime/errors.ts'
 import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
+import { IS_WINDOWS, requestStop } from '@skep/runtime/platform.ts'
 import { catchSignals, type Signals } from '@skep/runtime/signals.ts'
 import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
 import { readOrGenerateNetworkKey } from '@skep/tracker/admin/keys/network-key.ts'
@@ -190,7 +191,7 @@ function spawnReplica(plan: ReplicaLaunchPlan): ReplicaProcess {
     stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
     // Run each replica in a separate process group. Otherwise Ctrl-C would signal each replica twice, which
     // forces an unclean stop.
-    detached: process.platform !== 'win32',
+    detached: !IS_WINDOWS,
     windowsHide: true,
   })
   // Standard output needs no prefix, because log lines already include the replica's name.
@@ -210,7 +211,7 @@ function stopAllReplicas(children: readonly ReplicaProcess[], signals: Signals):
   signals.second.catch(() => {
     for (const child of children) child.process.kill('SIGKILL')
   })
-  for (const child of children) child.process.kill('SIGTERM')
+  for (const child of children) requestStop(child.process)
   return Promise.all(children.map(({ exited }) => exited))
 }
 

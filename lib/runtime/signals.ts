@@ -1,6 +1,8 @@
 // Signal handling: the first signal requests a graceful shutdown, and a second forces an exit. A duplicate
 // that follows immediately is ignored, as when a supervisor signals both the process group and the process.
 
+import { STOP_MESSAGE } from './platform.ts'
+
 /**
  * A second signal within this many milliseconds is a duplicate. The window is shorter for Ctrl-C at a
  * terminal.
@@ -54,6 +56,7 @@ function installSignalHandlers(survivesHangup: boolean): Signals {
       second.reject(new ForcedExitError(`received a second ${signal}; exiting immediately`))
   }
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => onSignal(signal))
+  process.on('message', (message) => message === STOP_MESSAGE && onSignal('SIGTERM'))
   // Also shut down when the parent's IPC channel closes, so that child replicas exit with their parent.
   process.once('disconnect', () => onSignal('the parent process exited'))
   return { first: first.promise, second: second.promise, startupSignal: startup.signal }

@@ -5,9 +5,10 @@
 
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
-import { open, rename, rm } from 'node:fs/promises'
+import { open, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { BACKUP_FORMAT_VERSION, BACKUP_MAGIC } from '@skep/runtime/backup-signature.ts'
+import { rename, syncPath } from '@skep/runtime/platform.ts'
 import * as v from 'valibot'
 import {
   BACKUP_HEADER_SCHEMA,
@@ -86,8 +87,7 @@ export async function writeBackup(path: string, pieces: AsyncIterable<Uint8Array
     await rm(part, { force: true })
     throw error
   }
-  const dir = await open(dirname(path), 'r')
-  await dir.sync().finally(() => dir.close())
+  await syncPath(dirname(path))
   return bytes
 }
 

@@ -23,6 +23,7 @@ import {
 import { dirname, join, resolve } from 'node:path'
 import { ExitError } from '@skep/runtime/command.ts'
 import { IO, NO_PERMISSION, TEMPORARY, USAGE } from '@skep/runtime/exit-codes.ts'
+import { IS_WINDOWS } from '@skep/runtime/platform.ts'
 import { checkLogFormat } from '../replica/log/format.ts'
 import { LogDamaged, LogFormatUnsupported } from '../replica/log/log.ts'
 
@@ -182,7 +183,9 @@ export function toDataDirError(path: string, at: string, error: unknown): DataDi
     )
   if (PERMISSION_DENIED_PATTERN.test(text))
     return new DataDirError(
-      `${subject}: user ${process.getuid?.() ?? ''} may not access ${at}${describeOwner(at)}. Change its owner (chown -R), run as its owner, or choose another directory with --data-dir`,
+      IS_WINDOWS
+        ? `${subject}: ${text.trim()}. Grant this user access to ${at}, close programs that use it, or choose another directory with --data-dir`
+        : `${subject}: user ${process.getuid!()} may not access ${at}${describeOwner(at)}. Change its owner (chown -R), run as its owner, or choose another directory with --data-dir`,
       NO_PERMISSION,
     )
   return new DataDirError(`${subject}: ${text.trim()}; choose another directory with --data-dir`, IO)

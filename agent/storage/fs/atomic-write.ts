@@ -2,7 +2,7 @@
 // contents.
 
 import { dirname } from 'node:path'
-import { open, rename, writeFile } from './calls.ts'
+import { rename, syncPath, writeFile } from './calls.ts'
 
 /** Owner-only permissions for the agent's state files, which contain keys and the user's torrent list. */
 const OWNER_ONLY_FILE_MODE = 0o600
@@ -22,6 +22,5 @@ export async function replaceFileAtomically(path: string, bytes: string | Uint8A
  * Syncs a directory so that its new entries survive a power failure. Does nothing where this is unsupported.
  */
 export async function fsyncDirectory(path: string): Promise<void> {
-  await using folder = await open(path, 'r').catch(() => null)
-  await folder?.sync().catch(() => {})
+  await syncPath(path).catch(() => {})
 }

@@ -5,6 +5,7 @@
 
 import fs from 'node:fs/promises'
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
+import * as platform from '@skep/runtime/platform.ts'
 import { PerDisk } from './mount-points.ts'
 
 export type { FileHandle } from 'node:fs/promises'
@@ -18,8 +19,13 @@ export const diskCalls = new PerDisk(() => limitConcurrency(MAX_CALLS_PER_DISK))
 
 type Calls = Record<string, (...args: unknown[]) => Promise<unknown>>
 
+const portableFs = Object.assign(Object.create(fs) as typeof fs, {
+  rename: platform.rename,
+  syncPath: platform.syncPath,
+})
+
 /** Each call waits for the disk of its first argument. */
-const limited = new Proxy<typeof fs>(fs, {
+const limited = new Proxy<typeof portableFs>(portableFs, {
   get:
     (all: object, name: string) =>
     (path: string, ...args: unknown[]) =>
@@ -41,6 +47,7 @@ export const {
   rmdir,
   stat,
   statfs,
+  syncPath,
   unlink,
   writeFile,
 } = limited

@@ -4,6 +4,7 @@ import type { BigIntStats } from 'node:fs'
 import { dirname, isAbsolute, sep } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { mapConcurrently, shareCalls } from '@skep/runtime/concurrency.ts'
+import { IS_WINDOWS } from '@skep/runtime/platform.ts'
 import { lstat, readlink, stat } from './calls.ts'
 
 /** A file's metadata is stored as this many signed 64-bit words, in the order of `fileStateFromStats`. */
@@ -59,7 +60,7 @@ export class FileState extends FileStatSnapshot {
     return this.word(5)
   }
 
-  /** The creation time, or 0 if the file system has none. */
+  /** The creation time, or 0 on Windows and if the file system has none. */
   get creationTimeNs() {
     return this.word(6)
   }
@@ -82,8 +83,11 @@ export class FileState extends FileStatSnapshot {
 export function fileStateFromStats(stats: BigIntStats, isSymlink = false): FileState {
   const { size, mtimeNs, ctimeNs, ino, nlink, dev, birthtimeNs, mode } = stats
   const links = nlink > 255n ? 255n : nlink || 1n
+  // The creation time identifies no file on Windows: a file that replaces another inherits it ("tunneling"),
+  // and under Wine it changes with each write.
+  const createdNs = IS_WINDOWS ? 0n : birthtimeNs
   return new FileState(
-    BigInt64Array.of(size, mtimeNs, ctimeNs, ino, links, dev, birthtimeNs, isSymlink ? -mode : mode),
+    BigInt64Array.of(size, mtimeNs, ctimeNs, ino, links, dev, createdNs, isSymlink ? -mode : mode),
   )
 }
 

@@ -3,6 +3,7 @@
 
 import { lstatSync } from 'node:fs'
 import { join } from 'node:path'
+import { IS_WINDOWS } from '@skep/runtime/platform.ts'
 import { mkdir, mkdtemp, readdir, rm } from './calls.ts'
 import { exists } from './file-state.ts'
 import { adaptPathsToRules, type FileNameRules, foldCase, POSIX_RULES } from './names.ts'
@@ -29,7 +30,7 @@ export async function detectFileNameRules(
     maxDirectoryPathBytes: MAX_PATH_BYTES - PATH_BYTES_RESERVED_FOR_NAME - Buffer.byteLength(root),
   }
   const strict = { ...lenient, hasWindowsRestrictions: true, toComparisonKey: foldCase }
-  if (process.platform === 'win32') return { ...strict, isShortEnough: (name) => name.length <= 255 }
+  if (IS_WINDOWS) return { ...strict, isShortEnough: (name) => name.length <= 255 }
   if (adaptPathsToRules(paths, strict).every((path, i) => path.join('/') === paths[i]!.join('/')))
     return lenient
   // Probe the file system's naming rules with test entries. If that fails, as in a read-only directory, use

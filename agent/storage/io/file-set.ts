@@ -5,6 +5,8 @@
 import type { FileHandle } from 'node:fs/promises'
 import { totalBytesOf } from '@skep/native/multi-buffer.ts'
 import { mapConcurrently } from '@skep/runtime/concurrency.ts'
+import { IS_WINDOWS } from '@skep/runtime/platform.ts'
+import { syncPath } from '../fs/calls.ts'
 import { errnoError, type FileState, unpackFileState } from '../fs/file-state.ts'
 import type { FileLayout, FileRange } from '../fs/layout.ts'
 import type { Preallocate } from '../fs/preallocate.ts'
@@ -262,7 +264,10 @@ export class TorrentFileSet {
       const isSynced =
         group.length >= MIN_FILES_FOR_BATCHES &&
         (await sync(first, (handle) => trySyncFileSystem(handle, ledger.pathOf(first))))
-      if (!isSynced) await mapConcurrently(group, (file) => sync(file, (handle) => handle.datasync()))
+      if (!isSynced)
+        await mapConcurrently(group, (file) =>
+          sync(file, (handle) => (IS_WINDOWS ? syncPath(ledger.pathOf(file)) : handle.datasync())),
+        )
     }
   }
 

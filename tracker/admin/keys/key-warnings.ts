@@ -2,6 +2,7 @@
 // key is not rejected, because it is needed until all replicas have its replacement.
 
 import { deflateRawSync } from 'node:zlib'
+import { IS_WINDOWS } from '@skep/runtime/platform.ts'
 import type { KeyFile } from './network-key.ts'
 
 /** Minimum estimated entropy of a key, in bits. A key with less can be brute-forced. */
@@ -14,7 +15,7 @@ export function keyWarnings({ path, keys, modeAndOwner: { mode, uid } }: KeyFile
   const warnings: string[] = []
   const isOwner = uid === process.getuid?.()
   // A mounted Secret is often readable by the process's group. Tolerate that if another user owns the file.
-  if (process.platform !== 'win32' && (mode & (isOwner ? 0o077 : 0o007)) !== 0)
+  if (!IS_WINDOWS && (mode & (isOwner ? 0o077 : 0o007)) !== 0)
     warnings.push(
       `network key ${path} is readable by other users (mode ${(mode & 0o777).toString(8)}), who could use it to access the cluster; run chmod 600 ${path}`,
     )

@@ -7,6 +7,7 @@ import { statfs } from 'node:fs/promises'
 import { isIP } from 'node:net'
 import { Code, ConnectError } from '@connectrpc/connect'
 import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
+import { IS_WINDOWS } from '@skep/runtime/platform.ts'
 import { type Member, State, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { describeHealth, type Health, healthOf } from '@skep/wire/tracker/health.ts'
 import type { ClusterClient } from '../../admin/client/client.ts'
@@ -70,7 +71,7 @@ async function runChecks(config: TrackerConfig, client: ClusterClient): Promise<
   const report = status instanceof Error ? null : status
   return [
     healthFinding(report === null ? healthOf() : await fetchHealth(client)),
-    checkNodeVersion(),
+    goodFinding(`Node ${process.versions.node}`),
     ...(status instanceof Error ? [controlApiErrorFinding(config, status)] : checkReplica(status)),
     ...(report === null
       ? []
@@ -91,13 +92,6 @@ function healthFinding(health: Health): DoctorFinding {
   const [summary, ...problems] = describeHealth(health)
   const message = `health: ${summary}`
   return health.state === 'healthy' ? goodFinding(message) : failureFinding(message, problems.join('; '))
-}
-
-function checkNodeVersion(): DoctorFinding {
-  const major = Number(process.versions.node.split('.')[0])
-  return major >= 26
-    ? goodFinding(`Node ${process.versions.node}`)
-    : failureFinding(`Node ${process.versions.node}`, 'Skep requires Node 26; run npm ci to install it')
 }
 
 export function controlApiErrorFinding(
@@ -205,7 +199,7 @@ async function checkNetworkKey(config: TrackerConfig): Promise<DoctorFinding> {
   try {
     const { keys, modeAndOwner } = await readNetworkKeys(path)
     // Group read access is allowed, because Kubernetes mounts Secrets that way for non-root pods.
-    if ((modeAndOwner.mode & 0o027) !== 0)
+    if (!IS_WINDOWS && (modeAndOwner.mode & 0o027) !== 0)
       return warningFinding(`network key ${path} is readable by other users`, `chmod 640 ${path}`)
     return goodFinding(`network key ${path}${keys.length === 1 ? '' : `, a file with ${keys.length} keys`}`)
   } catch (error) {

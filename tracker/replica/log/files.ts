@@ -8,9 +8,10 @@
 //   snapshots/    snapshot files, with the suffix `.part` while incomplete
 
 import { closeSync, openSync, readSync, writeSync } from 'node:fs'
-import { mkdir, open, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
+import { mkdir, open, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
+import { rename, syncPath } from '@skep/runtime/platform.ts'
 import { createBulkFileWriter, readBulkFileChunks } from './bulk-file.ts'
 import type { KeyValueStore, LogDisk, SnapshotFileWriter } from './disk.ts'
 import { CHECKPOINT_SLOT_BYTES } from './disk.ts'
@@ -48,10 +49,10 @@ class FileDisk implements LogDisk {
         )
       }
       await writeAndSyncFile(join(this.location, 'FORMAT'), FORMAT_FILE_CONTENTS)
-    } else await syncFile(join(this.location, 'FORMAT'))
+    } else await syncPath(join(this.location, 'FORMAT'))
     // Sync the directory even if FORMAT existed, because the process that wrote it may have died before
     // syncing.
-    await syncFile(this.location)
+    await syncPath(this.location)
     return isNew
   }
 
@@ -95,7 +96,7 @@ class FileDisk implements LogDisk {
   }
 
   syncCheckpointFile(): Promise<void> {
-    return syncFile(join(this.location, 'checkpoint'))
+    return syncPath(join(this.location, 'checkpoint'))
   }
 
   async createSnapshotFile(name: string): Promise<SnapshotFileWriter> {
@@ -107,7 +108,7 @@ class FileDisk implements LogDisk {
       async finish() {
         await file.finish()
         await rename(part, join(dir, name))
-        await syncFile(dir)
+        await syncPath(dir)
       },
       async abort() {
         await file.abort()
@@ -150,16 +151,6 @@ async function writeAndSyncFile(path: string, text: string): Promise<void> {
   const file = await open(path, 'w')
   try {
     await file.write(text)
-    await file.sync()
-  } finally {
-    await file.close()
-  }
-}
-
-/** Syncs a file, or the entries of a directory. */
-async function syncFile(path: string): Promise<void> {
-  const file = await open(path, 'r')
-  try {
     await file.sync()
   } finally {
     await file.close()

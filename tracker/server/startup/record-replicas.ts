@@ -1,10 +1,11 @@
 // Keeps the list of member addresses in the data directory up to date (see config/known-replicas.ts).
 
-import { rename, rm, writeFile } from 'node:fs/promises'
+import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { connectAddressOf } from '@skep/runtime/addresses.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
+import { rename } from '@skep/runtime/platform.ts'
 import {
   KNOWN_REPLICAS_FILE_NAME,
   type KnownReplica,
