@@ -8,7 +8,7 @@ import { fetchScreen, Lazy } from './components/lazy.tsx'
 import { ToastBar } from './components/toast.tsx'
 import { formatRate } from './model/format.ts'
 import type { Route } from './model/route.ts'
-import { send } from './state/outbox.ts'
+import { query, send } from './state/outbox.ts'
 import { currentPairedAgent } from './state/paired-agent.ts'
 import { language, messages } from './state/preferences.ts'
 import { openedDialog, selectedTorrents } from './state/selected.ts'
@@ -264,7 +264,7 @@ function Header() {
 }
 
 async function setAlternativeSpeed(on: boolean): Promise<void> {
-  const { alternative } = (await send({ command: 'settings' })) as Settings
+  const { alternative } = await query({ command: 'settings' })
   if (on && alternative.down === null && alternative.up === null) unsetLimits.value = alternative
   else await send({ command: 'settings', alternative: { ...alternative, on } })
 }

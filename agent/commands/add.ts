@@ -12,7 +12,7 @@ import { parseArgument, parseChoice } from '@skep/runtime/options/arguments.ts'
 import { parseBytes } from '@skep/runtime/options/values.ts'
 import { originalUmask } from '@skep/runtime/process-setup.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
-import type { AddResult, CommandInput, ExportResult, PublishResult } from '@skep/wire/agent/control.ts'
+import type { AddResult, ExportResult, Fields, PublishResult } from '@skep/wire/agent/control.ts'
 import { isOriginUrl, originOptionsFrom } from '@skep/wire/agent/origin.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { isLink, linkLabel, splitLinks } from '@skep/wire/bittorrent/source-list.ts'
@@ -105,7 +105,7 @@ export const ADD_PUBLISH_EXPORT_COMMANDS: readonly AgentSubcommand[] = [
   },
 ]
 
-type TorrentSource = Extract<CommandInput, { command: 'add' }>['source']
+type TorrentSource = Fields<'add'>['source']
 
 /**
  * One link or .torrent file to add. `label` names it in errors. `source` is an error if the input cannot be

@@ -6,7 +6,6 @@ import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
 import { formatPercent, formatSchedule, formatTorrentTable } from './format.ts'
 import { parseSchedule } from './limit.ts'
 import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
-import { AgentStateMirror } from './watch.ts'
 
 function makeTorrentRow(infoHash: string, name: string, more: Partial<TorrentRow> = {}): TorrentRow {
   return {
@@ -135,23 +134,4 @@ test('rounds progress down, escapes control characters in names, and fits rows t
       assert.ok(row.length <= columns, `${row.length} of ${columns}`)
   // The name must fit on a standard 80-column terminal.
   assert.match(formatTorrentTable([makeTorrentRow('ab', 'debian-13.iso')], 80)[1]!, /debian-13\.iso$/)
-})
-
-test('applies state patches from the agent and reports a gap in their sequence numbers', () => {
-  const watched = new AgentStateMirror()
-  const agent = { name: 'a' } as never
-  const first = makeTorrentRow('ab', 'one')
-  assert.ok(
-    watched.applyMessage({ kind: 'state', number: 7, agent, torrents: [first, makeTorrentRow('cd', 'two')] }),
-  )
-  assert.ok(
-    watched.applyMessage({
-      kind: 'patch',
-      number: 8,
-      removed: [makeTorrentRow('cd', '').infoHash],
-      torrents: [{ infoHash: first.infoHash, progress: 1 }],
-    }),
-  )
-  assert.deepEqual(watched.currentState?.torrents, [{ ...first, progress: 1 }])
-  assert.equal(watched.applyMessage({ kind: 'patch', number: 10 }), false)
 })

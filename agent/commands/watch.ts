@@ -4,53 +4,15 @@
 import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
 import { LiveScreen } from '@skep/runtime/terminal/live-screen.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/runtime/terminal/screen.ts'
-import type { ListResult, MessageFromAgent, Patch, State, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { ListResult, TorrentRow } from '@skep/wire/agent/control.ts'
 import { hasAllWantedData } from '@skep/wire/agent/seeding.ts'
+import { StateMirror } from '@skep/wire/agent/state-mirror.ts'
 import type { AgentClient } from './connection.ts'
 import { formatProgressLine, formatTorrentTable } from './format.ts'
 import type { CommandContext } from './subcommand.ts'
 
 /** Minimum interval between progress lines when there is no live terminal view, in milliseconds. */
 const PROGRESS_LINE_INTERVAL_MS = 5000
-
-/** A subscriber's copy of the agent's state, built from a snapshot and a numbered sequence of patches. */
-export class AgentStateMirror {
-  private state: State | null = null
-  private readonly torrentsByInfoHash = new Map<string, TorrentRow>()
-
-  /**
-   * Applies a state snapshot or patch from the agent. Returns false if a patch was missed; the caller must
-   * then request the full state again.
-   */
-  applyMessage(message: MessageFromAgent): boolean {
-    if (message.kind === 'state') {
-      this.state = message
-      this.torrentsByInfoHash.clear()
-      for (const torrent of message.torrents) this.torrentsByInfoHash.set(torrent.infoHash, torrent)
-    } else if (message.kind === 'patch') return this.applyPatch(message)
-    return true
-  }
-
-  private applyPatch({ number, agent, torrents = [], removed = [] }: Patch): boolean {
-    if (this.state === null) return true
-    if (number !== this.state.number + 1) return false
-    this.state = { ...this.state, number, agent: { ...this.state.agent, ...agent } }
-    for (const infoHash of removed) this.torrentsByInfoHash.delete(infoHash)
-    for (const changed of torrents)
-      this.torrentsByInfoHash.set(changed.infoHash, {
-        ...this.torrentsByInfoHash.get(changed.infoHash)!,
-        ...changed,
-      })
-    return true
-  }
-
-  /** The current state, or null until the first snapshot arrives. */
-  get currentState(): ListResult | null {
-    return this.state === null
-      ? null
-      : { agent: this.state.agent, torrents: [...this.torrentsByInfoHash.values()] }
-  }
-}
 
 /**
  * Calls the callback on every state update until it returns true or `signal` aborts. Rejects with an
@@ -61,14 +23,15 @@ export async function watchAgentState(
   signal: AbortSignal,
   onUpdate: (listed: ListResult) => boolean,
 ): Promise<void> {
-  const watched = new AgentStateMirror()
+  const watched = new StateMirror()
   await new Promise<void>((resolve, reject) => {
     signal.addEventListener('abort', () => resolve(), { once: true })
     if (signal.aborted) resolve()
     client.onDisconnect = reject
     client.onMessage = (message) => {
-      if (!watched.applyMessage(message)) client.request({ command: 'subscribe' }).catch(reject)
-      else if (watched.currentState !== null && onUpdate(watched.currentState)) resolve()
+      if (message.kind !== 'state' && message.kind !== 'patch') return
+      if (watched.apply(message) === null) client.request({ command: 'subscribe' }).catch(reject)
+      else if (onUpdate({ agent: watched.agent!, torrents: [...watched.torrents.values()] })) resolve()
     }
     client.request({ command: 'subscribe' }).catch(reject)
   })

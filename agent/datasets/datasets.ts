@@ -2,7 +2,7 @@
 
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Command } from '@skep/wire/agent/control.ts'
+import type { Fields } from '@skep/wire/agent/control.ts'
 import {
   type DatasetList,
   type DatasetRow,
@@ -74,26 +74,27 @@ export class Datasets {
     for (const [name, { isRemoved }] of this.datasetsByName) if (isRemoved) this.datasetsByName.delete(name)
   }
 
-  /** Runs a dataset command. It returns at once, and `datasets` shows the progress. */
-  runCommand(command: Extract<Command, { command: `dataset${string}` }>): DatasetList | null {
+  list({ peers }: Fields<'datasets'>): DatasetList {
+    if (peers !== undefined) this.session.context.datasetAccess.setClusterPeers(peers)
+    return { datasets: this.listRows() }
+  }
+
+  /** Returns at once, and `list` shows the progress. */
+  remove({ name, retainFiles }: Fields<'dataset-remove'>): void {
     this.forgetRemovedDatasets()
-    if (command.command === 'datasets') {
-      if (command.peers !== undefined) this.session.context.datasetAccess.setClusterPeers(command.peers)
-      return { datasets: this.listRows() }
-    }
-    const known = this.datasetsByName.get(command.name)
-    if (command.command === 'dataset-remove') {
-      known?.remove(command.retainFiles)
-      return null
-    }
+    this.datasetsByName.get(name)?.remove(retainFiles)
+  }
+
+  /** Returns at once, and `list` shows the progress. */
+  set({ torrent, source, ...spec }: Fields<'dataset-set'>): void {
+    this.forgetRemovedDatasets()
+    const { name } = spec
+    const known = this.datasetsByName.get(name)
     if (known === undefined && this.datasetsByName.size >= MAX_DATASETS)
       throw new CommandError('busy', `the limit of ${MAX_DATASETS} datasets is reached; delete some first`)
-    const { name, infoHash, keepVersions, retainFiles, fetchId, torrent, source } = command
-    const spec = { name, infoHash, keepVersions, retainFiles, fetchId }
     const dataset =
       known ?? new Dataset({ spec, history: [] }, this.session, this.datasetDir, this.spaceClaimsOf(name))
     dataset.set(spec, torrent, source)
     this.datasetsByName.set(name, dataset)
-    return null
   }
 }

@@ -4,43 +4,41 @@
 import { existsSync } from 'node:fs'
 import type {
   AgentRow,
+  Command,
   Details,
   DetailsPart,
-  Results,
+  Fields,
+  PublishResult,
+  Result,
+  SessionCommandName,
   Settings,
   TorrentRow,
 } from '@skep/wire/agent/control.ts'
 import { isOriginUrl } from '@skep/wire/agent/origin.ts'
-import { shareableUrl, withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
+import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
 import { createTorrent } from '../create/create.ts'
+import type { Datasets } from '../datasets/datasets.ts'
 import type { TransferTotals } from '../engine/peer-manager.ts'
 import { tiersByAnnounceUrl } from '../session/policy/tracker-edits.ts'
 import type { Session } from '../session/session.ts'
-import { resolveTorrentSource } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
-import type {
-  CommandResult,
-  ControlledAgent,
-  MediaFile,
-  SessionCommand,
+import {
+  type Call,
+  type ControlledAgent,
+  dispatch,
+  type Handlers,
+  type MediaFile,
 } from '../session/state/controlled-agent.ts'
-import { parsePeerAddress } from '../session/state/priorities.ts'
 import type { PublishDirOrigin } from '../session/state/record.ts'
-import { detailsOf, summarizeKeptFiles } from '../session/status.ts'
+import { detailsOf } from '../session/status.ts'
 import { streamableFileOf } from '../session/stream-reader.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
-import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
-import { exportForSharing } from './export.ts'
-import { importTorrent } from './import.ts'
-import { assignCategory, defaultFolderOf, editTrackers, removeCategory, replacePasskey } from './organize.ts'
 import { publishPath } from './publish.ts'
-
-type CommandOf<C extends SessionCommand['command']> = Extract<SessionCommand, { command: C }>
-type DatasetCommand = CommandOf<'datasets' | 'dataset-set' | 'dataset-remove'>
+import { torrentHandlersOf } from './torrents.ts'
 
 type CommandHandlerOptions = {
   /** Runs the dataset commands. Null without --dataset-dir. */
-  readonly datasets: { runCommand(command: DatasetCommand): CommandResult } | null
+  readonly datasets: Datasets | null
   /** Free space monitor for the disk of the default download directory. */
   readonly freeSpaceMonitor: FreeSpaceMonitor
   readonly name: string
@@ -57,11 +55,21 @@ export class CommandHandler implements ControlledAgent {
   private readonly options: CommandHandlerOptions
   /** Tracker URLs with passkeys hidden. The array is never replaced, so state patches do not resend it. */
   private readonly maskedTrackerUrls: readonly string[]
+  private readonly handlers: Handlers<SessionCommandName>
 
   constructor(session: Session, options: CommandHandlerOptions) {
     this.session = session
     this.options = options
     this.maskedTrackerUrls = session.context.extraTrackerUrls.map(maskPasskeyInUrl)
+    this.handlers = {
+      ...torrentHandlersOf(session),
+      list: () => ({ agent: this.getAgentRow(), torrents: [...this.listTorrentRows()] }),
+      settings: (fields) => this.updateSettings(fields),
+      publish: (fields, call) => this.publish(fields, call),
+      datasets: (fields) => this.datasets.list(fields),
+      'dataset-set': (fields) => this.datasets.set(fields),
+      'dataset-remove': (fields) => this.datasets.remove(fields),
+    }
   }
 
   getAgentRow(): AgentRow {
@@ -135,137 +143,25 @@ export class CommandHandler implements ControlledAgent {
    * Runs a control command. System call errors, such as a full disk or a missing permission, become a
    * `CommandError` with the code `impossible`, so that the user sees them as ordinary failures.
    */
-  async runCommand(
-    command: SessionCommand,
-    progress: (share: number) => void,
-    signal = this.options.signal,
-  ): Promise<CommandResult> {
+  async runCommand(command: Command<SessionCommandName>, call: Call): Promise<Result> {
     try {
-      return await this.dispatch(command, progress, signal)
+      return await dispatch(this.handlers, command, call)
     } catch (error) {
       const { syscall, message } = error as NodeJS.ErrnoException
       throw syscall === undefined ? error : new CommandError('impossible', message)
     }
   }
 
-  private async dispatch(
-    command: SessionCommand,
-    progress: (share: number) => void,
-    signal: AbortSignal,
-  ): Promise<CommandResult> {
-    const { session } = this
-    switch (command.command) {
-      case 'add':
-        return await this.addTorrent(command)
-      case 'pause':
-        await session.pause(session.requireTorrents(command.torrents))
-        return null
-      case 'resume':
-        await session.resume(session.requireTorrents(command.torrents), command.force)
-        return null
-      case 'remove':
-        if (command.adopted && !command.data)
-          throw new CommandError('malformed', '`adopted` also needs `data`')
-        return await session.remove(session.requireTorrents(command.torrents), command.data, command.adopted)
-      case 'label':
-        await session.updateLabels(session.requireTorrents(command.torrents), command.add, command.remove)
-        return null
-      case 'limit':
-        return await this.setRateLimits(command)
-      case 'set-listen-port':
-        await session.context.setListenPort(command.port)
-        return null
-      case 'settings':
-        return await this.updateSettings(command)
-      case 'list':
-        return { agent: this.getAgentRow(), torrents: [...this.listTorrentRows()] }
-      case 'show':
-        return detailsOf(session.requireTorrent(command.torrent), command.parts)
-      case 'export':
-        return this.exportTorrent(command)
-      case 'publish':
-        return await this.publish(command, progress, AbortSignal.any([signal, this.options.signal]))
-      case 'datasets':
-      case 'dataset-set':
-      case 'dataset-remove':
-        return this.runDatasetCommand(command)
-      case 'browse':
-        return await session.allowedPaths.listDirectory(command.path)
-      case 'verify': {
-        const onConflict = conflictChoiceOf(command)
-        await Promise.all(
-          session.requireTorrents(command.torrents).map((entry) => entry.requestRecheck(onConflict)),
-        )
-        return null
-      }
-      case 'prioritize':
-        await session.requireTorrent(command.torrent).setPriorities(command)
-        return null
-      case 'add-peers':
-        session.requireTorrent(command.torrent).swarm.connectToPeers(command.peers.map(parsePeerAddress))
-        return null
-      case 'move':
-        return await this.moveTorrent(command)
-      case 'rename':
-        return summarizeKeptFiles(await session.requireTorrent(command.torrent).rename(command))
-      case 'import':
-        return await importTorrent(session, command)
-      case 'queue':
-        await session.scheduler.moveInQueue(session.requireTorrents(command.torrents), command.to)
-        return null
-      case 'set-goal':
-        await Promise.all(
-          session
-            .requireTorrents(command.torrents)
-            .map((entry) => entry.updateRecord({ goal: command.goal })),
-        )
-        return null
-      case 'save-category': {
-        const folder = command.folder === null ? null : session.allowedPaths.toAbsolute(command.folder)
-        if (folder !== null) await session.allowedPaths.resolveDestination(folder)
-        await session.settingsStore.saveCategory({ name: command.name, folder })
-        return null
-      }
-      case 'remove-category':
-        await removeCategory(session, command.name)
-        return null
-      case 'set-category':
-        return await assignCategory(session, session.requireTorrents(command.torrents), command)
-      case 'trackers':
-        return await editTrackers(session.requireTorrent(command.torrent), command, session.context)
-      case 'reannounce':
-        return {
-          torrents: session
-            .requireTorrents(command.torrents)
-            .filter(({ swarm }) => swarm.announceNow())
-            .map(({ record }) => record.infoHash),
-        }
-      case 'replace-passkey':
-        return await replacePasskey(session, command)
-    }
-  }
-
-  private async moveTorrent({ torrent, folder }: CommandOf<'move'>): Promise<CommandResult> {
-    const { allowedPaths } = this.session
-    const entry = this.session.requireTorrent(torrent)
-    const destination = await allowedPaths.resolveDestination(folder)
-    const kept = await entry.move(destination)
-    await entry.updateRecord({ givenFolders: [allowedPaths.toAbsolute(folder)], autoManaged: false })
-    return summarizeKeptFiles(kept)
-  }
-
-  private runDatasetCommand(command: DatasetCommand): CommandResult {
+  private get datasets(): Datasets {
     const { datasets } = this.options
     if (datasets === null) throw new CommandError('impossible', 'datasets need an agent with --dataset-dir')
-    return datasets.runCommand(command)
+    return datasets
   }
 
   /** Publishes a path, or downloads a URL and publishes that. */
-  private async publish(
-    command: CommandOf<'publish'>,
-    progress: (share: number) => void,
-    signal: AbortSignal,
-  ): Promise<CommandResult> {
+  private async publish(command: Fields<'publish'>, call: Call): Promise<PublishResult> {
+    const { onProgress: progress = () => {}, signal: cancelled = this.options.signal } = call
+    const signal = AbortSignal.any([cancelled, this.options.signal])
     const { context, allowedPaths, settingsStore } = this.session
     if (!isOriginUrl(command.path)) {
       if ([command.sha256, command.authorization, command.include, command.exclude].some(Boolean))
@@ -297,12 +193,7 @@ export class CommandHandler implements ControlledAgent {
     }
   }
 
-  private async updateSettings({
-    command,
-    id,
-    key,
-    ...changed
-  }: CommandOf<'settings'>): Promise<CommandResult> {
+  private async updateSettings(changed: Fields<'settings'>): Promise<Settings> {
     const { allowedPaths } = this.session
     for (const name of ['downloadDir', 'incompleteDir'] as const) {
       const path = changed[name]
@@ -313,49 +204,6 @@ export class CommandHandler implements ControlledAgent {
     await this.session.updateSettings(changed)
     if (changed.downloadDir !== undefined) await this.options.freeSpaceMonitor.setFolder(changed.downloadDir)
     return this.getSettings()
-  }
-
-  private async addTorrent(command: CommandOf<'add'>): Promise<CommandResult> {
-    const { session } = this
-    const { allowedPaths } = session
-    const { source, start, folder, trackers = [], sequential, labels, overwrite } = command
-    const {
-      category = null,
-      autoManaged = false,
-      contentLayout = 'original',
-      goal = {},
-      incompleteDir = session.settingsStore.settings.incompleteDir,
-    } = command
-    const given = allowedPaths.toAbsolute(folder ?? defaultFolderOf(session, category, autoManaged))
-    const givenFolders = incompleteDir === null ? [given] : [given, allowedPaths.toAbsolute(incompleteDir)]
-    const outputPath = await allowedPaths.resolveDestination(given)
-    // `overwrite` refers to the files at the destination, so it must not apply in the incomplete directory.
-    const incompletePath =
-      incompleteDir === null || overwrite ? null : await allowedPaths.resolveDestination(incompleteDir)
-    const found = await resolveTorrentSource(source, session.context)
-    if (category !== null) await session.settingsStore.ensureCategory(category)
-    const added = await session.add(
-      found,
-      {
-        folder: outputPath,
-        givenFolders,
-        category,
-        autoManaged,
-        contentLayout,
-        goal,
-        forced: start === 'forced',
-        sequential,
-        trackers,
-        labels,
-        overwrite,
-        paused: start === 'paused',
-        untilMetadata: start === 'metadata',
-      },
-      { incompleteDir: incompletePath, keepsExisting: command.merge === false },
-    )
-    const record = session.torrents.get(added.infoHash)?.record
-    const actual = record?.finalFolder ?? record?.folder ?? outputPath
-    return folder === undefined || actual === outputPath ? added : { ...added, existingFolder: actual }
   }
 
   /**
@@ -381,13 +229,13 @@ export class CommandHandler implements ControlledAgent {
   }
 
   private async createAndSeedTorrent(
-    command: Omit<CommandOf<'publish'>, 'command' | 'id'> & {
+    command: Fields<'publish'> & {
       readonly webSeeds?: readonly string[]
       readonly signal?: AbortSignal
     },
     onProgress: (share: number) => void,
     origin: PublishDirOrigin | null = null,
-  ): Promise<Results['publish']> {
+  ): Promise<PublishResult> {
     const { session } = this
     const { allowedPaths, context } = session
     // The web UI sends the agent's own trackers back with their passkeys hidden, so restore the full URLs.
@@ -413,37 +261,6 @@ export class CommandHandler implements ControlledAgent {
       trackerApiUrls,
       onProgress,
     })
-  }
-
-  private async setRateLimits({ torrents, peer, down, up }: CommandOf<'limit'>): Promise<CommandResult> {
-    if (torrents === undefined && peer !== undefined)
-      throw new CommandError('malformed', 'a peer limit needs at least one torrent')
-    if (torrents === undefined) await this.session.updateSettings({ down, up })
-    for (const entry of this.session.requireTorrents(torrents ?? [])) {
-      const { downLimit, upLimit } = entry.record
-      const limits = { ...(down !== undefined && { down }), ...(up !== undefined && { up }) }
-      if (peer !== undefined) await entry.updatePeerSettings(parsePeerAddress(peer), limits)
-      else
-        await entry.updateRecord({
-          downLimit: down === undefined ? downLimit : down,
-          upLimit: up === undefined ? upLimit : up,
-        })
-    }
-    return null
-  }
-
-  private exportTorrent({ torrent, passkeys }: CommandOf<'export'>): CommandResult {
-    const entry = this.session.requireTorrent(torrent)
-    const { contents, bytes } = entry.torrentFile()
-    const { name, tiers, trackers, published } = entry.record
-    const personal = published
-      ? withPersonalUrls(tiers, [...trackers, ...this.session.context.extraTrackerUrls])
-      : tiers
-    const { bytes: file, ...sharing } = exportForSharing(
-      { bytes, contents, trackerTiers: personal, isCreatedByThisAgent: published && !contents.private },
-      passkeys,
-    )
-    return { ...sharing, name, torrent: file.toBase64() }
   }
 }
 

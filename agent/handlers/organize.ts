@@ -2,7 +2,7 @@
 
 import { join } from 'node:path'
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
-import type { Command, KeptFile, KeptFiles, PasskeyReplaced, TrackerList } from '@skep/wire/agent/control.ts'
+import type { Fields, KeptFile, KeptFiles, PasskeyReplaced, TrackerList } from '@skep/wire/agent/control.ts'
 import type { SessionContext } from '../session/context.ts'
 import {
   applyTrackerEdit,
@@ -35,7 +35,7 @@ export function defaultFolderOf(
 export async function assignCategory(
   session: Session,
   entries: readonly TorrentHandle[],
-  { category, autoManaged = false, move = autoManaged }: Extract<Command, { command: 'set-category' }>,
+  { category, autoManaged = false, move = autoManaged }: Fields<'set-category'>,
 ): Promise<KeptFiles> {
   if (move) for (const entry of entries) entry.throwIfInPublishDir('move')
   const given = defaultFolderOf(session, category, autoManaged)
@@ -89,7 +89,7 @@ export async function editTrackers(
 
 export async function replacePasskey(
   session: Session,
-  { from, to }: Extract<Command, { command: 'replace-passkey' }>,
+  { from, to }: Fields<'replace-passkey'>,
 ): Promise<PasskeyReplaced> {
   const replace = (url: string): string => withReplacedPasskey(url, from, to)
   const hasPasskey = (url: string): boolean => url.includes(from) && replace(url) !== url

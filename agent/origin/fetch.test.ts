@@ -119,8 +119,6 @@ test('a `publish` that is canceled while it waits for the origin rejects with th
   const log = { warn: () => setImmediate(() => aborter.abort(reason)) } as unknown as Logger
   const download = downloadForPublishing(
     {
-      command: 'publish',
-      id: 1,
       path: origin.serve('/file', BYTES),
       version: 'v1',
       private: false,

@@ -3,7 +3,7 @@
 import { link, mkdtemp, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Logger } from '@skep/runtime/log.ts'
-import type { Command } from '@skep/wire/agent/control.ts'
+import type { Fields } from '@skep/wire/agent/control.ts'
 import { fileNameOfUrl, type HttpSource, isValidDatasetPath } from '@skep/wire/agent/datasets.ts'
 import { PUBLIC_HUB, repositorySchema } from '@skep/wire/agent/origin.ts'
 import * as v from 'valibot'
@@ -14,7 +14,7 @@ import { exists } from '../storage/fs/file-state.ts'
 import { OriginError } from './client.ts'
 import { type FetchOptions, OriginFetch } from './fetch.ts'
 
-type PublishCommand = Extract<Command, { command: 'publish' }>
+type PublishCommand = Fields<'publish'>
 
 /** The paths that commands in this process are downloading to. */
 const pathsInUse = new Set<string>()

@@ -1,7 +1,7 @@
 // Applies the queue and the seeding goals to the session's torrents, and reports their errors
 // to the error hook. The rules are in policy/queue.ts and lib/wire/agent/seeding.ts.
 
-import type { Command } from '@skep/wire/agent/control.ts'
+import type { Fields } from '@skep/wire/agent/control.ts'
 import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, isGoalReached, isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
@@ -151,10 +151,7 @@ export class TorrentScheduler {
   }
 
   /** Moves torrents in the queue, and resolves once the new order is saved. */
-  async moveInQueue(
-    entries: readonly TorrentHandle[],
-    to: Extract<Command, { command: 'queue' }>['to'],
-  ): Promise<void> {
+  async moveInQueue(entries: readonly TorrentHandle[], to: Fields<'queue'>['to']): Promise<void> {
     const [all, selected] = [this.listInQueueOrder(), new Set(entries)]
     const orders = new Map<TorrentHandle, number>()
     if (to === 'top' || to === 'bottom') {

@@ -3,7 +3,7 @@
 
 import { isIP } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
-import type { Command } from '@skep/wire/agent/control.ts'
+import type { Fields } from '@skep/wire/agent/control.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { type Magnet, magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
@@ -54,7 +54,7 @@ export function readStoredMetadata(bytes: Uint8Array): Metainfo {
   return readTorrent(bytes, STORED_TORRENT_PARSE_LIMITS).file!.contents
 }
 
-type AddCommandSource = Extract<Command, { command: 'add' }>['source']
+type AddCommandSource = Fields<'add'>['source']
 
 /** Resolves a source that the user has named. Rejects if it is invalid or cannot be downloaded. */
 export async function resolveTorrentSource(

@@ -3,7 +3,7 @@
 
 import { join, sep } from 'node:path'
 import { crc32 } from 'node:zlib'
-import type { Command, KeptFile } from '@skep/wire/agent/control.ts'
+import type { Fields, KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { readVerifiedBytes } from '../storage/closed-read.ts'
@@ -52,7 +52,7 @@ export type KnownMetadata = Contents &
 /** The torrent that the files belong to. */
 type OwningTorrent = { readonly record: TorrentRecord; readonly swarm: { readonly isDormant: boolean } }
 
-export type FileRename = Pick<Extract<Command, { command: 'rename' }>, 'file' | 'name' | 'directory'>
+export type FileRename = Omit<Fields<'rename'>, 'torrent'>
 
 export type FileOperationControls = Pick<TorrentFilesOptions, 'signal' | 'progress'>
 

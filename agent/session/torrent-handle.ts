@@ -2,7 +2,7 @@
 // request with the executor. The planner (plan.ts) decides what follows. A torrent has no timers; the session
 // drives periodic work.
 
-import type { Command, KeptFile, Problem, TorrentRow, TorrentState } from '@skep/wire/agent/control.ts'
+import type { Fields, KeptFile, Problem, TorrentRow, TorrentState } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import type { ConflictChoice } from '../storage/ownership/inspect.ts'
@@ -29,7 +29,7 @@ import { currentRowOf, transferTotalsOf } from './status.ts'
 import type { FileOperationControls, FileRename, KnownMetadata, TorrentFiles } from './torrent-files.ts'
 import { TorrentSwarm } from './torrent-swarm.ts'
 
-type PriorityChanges = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'peers' | 'sequential'>
+type PriorityChanges = Omit<Fields<'prioritize'>, 'torrent'>
 
 /** What the torrents of a session share. Each keeps its entries in the indexes up to date. */
 export type SharedTorrentState = {

@@ -6,6 +6,8 @@ import * as v from 'valibot'
 export type Immutable<T> = { readonly [K in keyof T]: unknown extends T[K] ? T[K] : Immutable<T[K]> }
 /** The type of the messages that a schema accepts. */
 export type Message<S extends v.GenericSchema> = Immutable<v.InferInput<S>>
+/** The type of the values that a schema returns. */
+export type Parsed<S extends v.GenericSchema> = Immutable<v.InferOutput<S>>
 
 export const text = v.string()
 export const flag = v.boolean()

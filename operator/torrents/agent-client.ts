@@ -4,8 +4,8 @@
 import { once } from 'node:events'
 import { isIPv6 } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { CommandInput } from '@skep/wire/agent/control.ts'
-import { infoHashSchema, nonNegativeIntegerSchema, textSchema } from '@skep/wire/agent/control-fields.ts'
+import { ControlClient } from '@skep/wire/agent/client.ts'
+import type { AgentRequest, Reply } from '@skep/wire/agent/control.ts'
 import {
   CLOSE,
   CONTROL_PATH,
@@ -13,13 +13,7 @@ import {
   PROTOCOL,
   tokenSubprotocol,
 } from '@skep/wire/agent/control-socket.ts'
-import {
-  DATASET_FAILURE_REASONS,
-  type DatasetRow,
-  datasetSpecFields,
-  MAX_DATASETS,
-  MAX_UNUSED_PATTERNS,
-} from '@skep/wire/agent/datasets.ts'
+import { type DatasetRow, datasetListSchema } from '@skep/wire/agent/datasets.ts'
 import * as v from 'valibot'
 import { WebSocket } from 'ws'
 
@@ -29,36 +23,6 @@ const CONNECT_TIMEOUT_MS = 5000
 /** An agent that does not respond to a command within this time is unavailable. */
 const TIMEOUT_MS = 15_000
 
-const failureSchema = v.nullable(
-  v.object({ reason: v.fallback(v.picklist(DATASET_FAILURE_REASONS), 'StorageError'), message: v.string() }),
-)
-const datasetListSchema = v.object({
-  datasets: v.pipe(
-    v.array(v.unknown()),
-    v.maxLength(MAX_DATASETS),
-    v.array(
-      v.object({
-        ...datasetSpecFields,
-        state: v.picklist(['waiting', 'downloading', 'ready', 'removing']),
-        progress: v.number(),
-        isReceiving: v.boolean(),
-        sizeBytes: nonNegativeIntegerSchema,
-        failure: failureSchema,
-        fetch: v.nullable(
-          v.object({
-            originBytes: nonNegativeIntegerSchema,
-            progress: v.number(),
-            waitingAfter: v.nullable(v.string()),
-            infoHash: v.nullable(infoHashSchema),
-            commit: v.optional(v.pipe(v.string(), v.maxLength(64))),
-            unusedPatterns: v.optional(v.pipe(v.array(textSchema), v.maxLength(MAX_UNUSED_PATTERNS))),
-            failure: failureSchema,
-          }),
-        ),
-      }),
-    ),
-  ),
-})
 const replySchema = v.pipe(
   v.string(),
   v.parseJson(),
@@ -70,14 +34,14 @@ const replySchema = v.pipe(
   }),
 )
 
-type WithoutId<C> = C extends unknown ? Omit<C, 'id'> : never
-
 export class AgentClient {
   /** The error of the last command about a dataset, by the dataset's name. */
   readonly commandErrors = new Map<string, string>()
   private socket: WebSocket | null = null
-  private readonly pendingById = new Map<number, PromiseWithResolvers<unknown>>()
-  private lastId = 0
+  private readonly client = new ControlClient(
+    (command) => this.socket!.send(JSON.stringify(command)),
+    ({ message }) => new Error(message),
+  )
   private runningPoll: Promise<void> | null = null
   private lastResult: DatasetRow[] | Error = new Error('the agent has not responded yet')
   /** The peers that the agent got on this connection. */
@@ -126,25 +90,19 @@ export class AgentClient {
   }
 
   /** Sends a command and returns its result. A timeout closes the connection. */
-  async request(command: WithoutId<CommandInput>): Promise<unknown> {
+  async request(command: AgentRequest): Promise<unknown> {
     if (this.socket === null) throw new Error('the connection to the agent was lost')
-    const [id, pending] = [++this.lastId, Promise.withResolvers<unknown>()]
     const timer = setTimeout(
       () => this.close(`the agent did not respond within ${TIMEOUT_MS / 1000} s`),
       TIMEOUT_MS,
     )
-    this.pendingById.set(id, pending)
-    this.socket.send(JSON.stringify({ ...command, id }))
-    return await pending.promise.finally(() => {
-      clearTimeout(timer)
-      this.pendingById.delete(id)
-    })
+    return await this.client.request(command).finally(() => clearTimeout(timer))
   }
 
   close(reason = 'the connection was closed'): void {
     this.socket?.terminate()
     this.socket = null
-    for (const { reject } of this.pendingById.values()) reject(new Error(reason))
+    this.client.rejectAll(new Error(reason))
   }
 
   private async connect(host: string, port: number, token: string): Promise<void> {
@@ -164,10 +122,7 @@ export class AgentClient {
     })
     socket.on('message', (data) => {
       const reply = v.safeParse(replySchema, String(data))
-      if (!reply.success) return
-      const { id, result, error } = reply.output
-      if (error === undefined) this.pendingById.get(id)?.resolve(result)
-      else this.pendingById.get(id)?.reject(new Error(error.message))
+      if (reply.success) this.client.receive(reply.output as Reply)
     })
     await once(socket, 'open', { signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) }).catch((error: Error) => {
       socket.terminate()

@@ -3,7 +3,7 @@
 import type { Folder } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { formatBytes } from '../model/format.ts'
-import { send } from '../state/outbox.ts'
+import { query } from '../state/outbox.ts'
 import { language } from '../state/preferences.ts'
 import { Icon } from './icon.tsx'
 
@@ -21,10 +21,7 @@ type Props = {
 export function FolderBrowser({ description, name, files, onChange, onError: setError }: Props) {
   const [folder, setFolder] = useState<Folder | null>(null)
   const browse = (path?: string): void => {
-    send({ command: 'browse', ...(path === undefined ? {} : { path }) }).then(
-      (found) => setFolder(found as Folder),
-      (error: Error) => setError(error.message),
-    )
+    query({ command: 'browse', path }).then(setFolder, (error: Error) => setError(error.message))
   }
   useEffect(() => browse(), [])
   if (folder === null) return null

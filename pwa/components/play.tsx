@@ -1,10 +1,9 @@
 // Plays or saves a torrent's file. Audio and video stream while downloading, from a temporary URL, and the
 // agent prioritizes the pieces being played.
 
-import type { Media } from '@skep/wire/agent/control.ts'
 import { useRef, useState } from 'preact/hooks'
 import { lazyMessages } from '../state/lazy-messages.ts'
-import { send, showCommandError } from '../state/outbox.ts'
+import { query, showCommandError } from '../state/outbox.ts'
 import { agentOrigin } from '../state/store.ts'
 import { Icon } from './icon.tsx'
 
@@ -26,7 +25,7 @@ export function Play({ infoHash, file, path }: Props) {
   const dialog = useRef<HTMLDialogElement>(null)
   const [address, setAddress] = useState('')
   const open = async (): Promise<void> => {
-    const media = (await send({ command: 'media', torrent: infoHash, file })) as Media
+    const media = await query({ command: 'media', torrent: infoHash, file })
     const url = `${agentOrigin()}${media.path}`
     if (!canPlay) return Object.assign(document.createElement('a'), downloadLink(url)).click()
     setAddress(url)

@@ -1,9 +1,9 @@
 // Finds the torrent sources in text that a user pasted, dropped or shared.
 
-import type { CommandInput } from '@skep/wire/agent/control.ts'
+import type { Fields } from '@skep/wire/agent/control.ts'
 import { isLink, splitLinks } from '@skep/wire/bittorrent/source-list.ts'
 
-export type Source = Extract<CommandInput, { command: 'add' }>['source']
+export type Source = Fields<'add'>['source']
 export type LinkSource = Exclude<Source, { kind: 'torrent' }>
 
 /**

@@ -2,13 +2,12 @@
 // service, are raised by the open web UI itself. Permission is requested only in response to a tap.
 
 import { signal } from '@preact/signals'
-import type { PushKey } from '@skep/wire/agent/control.ts'
 import { type AgentNotification, notificationFor } from '@skep/wire/agent/notification.ts'
 import { formatNotification } from '../model/notification-text.ts'
 import { read, write } from '../storage/indexed-db.ts'
 import type { OpenRouteMessage } from '../worker/shared.ts'
 import { lazyMessages } from './lazy-messages.ts'
-import { send } from './outbox.ts'
+import { query, send } from './outbox.ts'
 import { torrentChangeHook } from './store.ts'
 import { subscribe } from './subscribe.ts'
 import { showToast } from './toast.ts'
@@ -53,7 +52,7 @@ export async function requestPermission(): Promise<boolean> {
 }
 
 async function enableNotifications(): Promise<void> {
-  const { publicKey } = (await send({ command: 'push-key' })) as PushKey
+  const { publicKey } = await query({ command: 'push-key' })
   const subscription = await subscribe(await navigator.serviceWorker.ready, publicKey).catch(() => null)
   if (subscription !== null) await send({ command: 'push', subscription })
   await setMode(subscription === null ? 'page' : 'push')
@@ -73,7 +72,7 @@ export async function sendTestNotification(): Promise<void> {
   if (notificationMode.value === 'page') return await showNotification({ kind: 'test' })
   const { pushManager } = await navigator.serviceWorker.ready
   const subscription = await pushManager.getSubscription()
-  await send({ command: 'push-test', endpoint: subscription?.endpoint ?? '-' })
+  await query({ command: 'push-test', endpoint: subscription?.endpoint ?? '-' })
 }
 
 async function setMode(chosen: NotificationMode): Promise<void> {

@@ -3,16 +3,12 @@
 // allow undo. Queries are not persisted.
 
 import { signal } from '@preact/signals'
-import type { Command, CommandInput, Reply, Results } from '@skep/wire/agent/control.ts'
+import { ControlClient } from '@skep/wire/agent/client.ts'
+import type { AgentRequest, CommandInput, CommandName, QueryName, Result } from '@skep/wire/agent/control.ts'
 import { type OutboxEntry, read, readAll, remove, write } from '../storage/indexed-db.ts'
 import { currentPairedAgent } from './paired-agent.ts'
 import { messages } from './preferences.ts'
 import { showKeptFiles, showToast } from './toast.ts'
-
-type DistributiveOmit<T, K extends PropertyKey> = T extends unknown ? Omit<T, K> : never
-/** A command as the views submit it, without ID or key. */
-export type CommandRequest = DistributiveOmit<CommandInput, 'id' | 'key'>
-type Result = Results[keyof Results] | null
 
 /**
  * Shows a command error in the notification bar, for commands whose screen may have closed by the time of the
@@ -22,109 +18,86 @@ export function showCommandError({ message }: Error): void {
   showToast({ text: messages.value.commandFailed(message) })
 }
 
-type PendingCommand = { readonly waiting: OutboxEntry; settle(reply: Reply): void }
-
-/** The queries that have fields. A command without fields is always a query. */
-const QUERY_COMMANDS: readonly Command['command'][] = ['browse', 'export', 'media', 'push-test', 'show']
-const pendingCommandsById = new Map<number, PendingCommand>()
+/** The stored commands without a reply, including the delayed ones. */
+const entries = new Set<OutboxEntry>()
 /** Infohashes of the torrents that have a command pending. */
 export const pendingInfoHashes = signal<ReadonlySet<string>>(new Set())
 /** Progress of the current long-running command, from 0 to 1, or null if there is none. */
 export const commandProgress = signal<number | null>(null)
-let lastCommandId = 0
-let lastDelayedCommandId = 0
-let transmit: (command: CommandInput) => boolean = () => false
+let lastDelayed: OutboxEntry | undefined
+let transmit: (command: CommandInput) => unknown = () => {}
 
-/**
- * Loads the commands that were still pending when the app was closed. `sender` returns false while
- * disconnected.
- */
+/** Its commands stay pending while the agent is unreachable. */
+export const client = new ControlClient(
+  (command) => transmit(command),
+  ({ message, infoHash }) => new Error(infoHash ? messages.value.torrentNotFound : message),
+)
+
+/** Loads the commands that were still pending when the app was closed. */
 export async function openOutbox(ofAgent: string, sender: typeof transmit): Promise<void> {
   transmit = sender
-  pendingCommandsById.clear()
-  const stored = (await readAll('outbox'))
-    .filter((each) => each.agent === ofAgent)
-    .sort((a, b) => a.at - b.at)
-  for (const waiting of stored) {
-    const id = ++lastCommandId
-    const command = { ...waiting.command, id }
-    const settle = (reply: Reply): void => {
-      if ('error' in reply) showCommandError(toError(reply.error))
-    }
-    pendingCommandsById.set(id, { waiting: { ...waiting, command }, settle })
-    // Another tab may have undone it.
-    sendWhenDue(id, async () => (await read('outbox', command.key!)) !== undefined)
-  }
+  client.pendingById.clear()
+  entries.clear()
+  const stored = (await readAll('outbox')).filter(({ agent }) => agent === ofAgent)
+  for (const entry of stored.sort((a, b) => a.at - b.at)) deliver(entry, true).catch(showCommandError)
   updatePending()
 }
 
+/** Sends a query, which is not stored. Without fields, `settings` is one too. */
+export function query<const R extends AgentRequest<QueryName> | { command: 'settings' }>(request: R) {
+  return client.request(request)
+}
+
 /**
- * Sends a command. The promise stays pending while the agent is unreachable, and rejects if the agent rejects
- * the command. `afterMs` delays sending, so that the command can be undone.
+ * Stores and sends a command. Rejects if the agent rejects it. `afterMs` delays sending, so that the command
+ * can be undone.
  */
-export function send(request: CommandRequest, afterMs = 0): Promise<Result> {
-  const id = ++lastCommandId
-  const isQuery = QUERY_COMMANDS.includes(request.command) || Object.keys(request).length === 1
+export function send<const R extends AgentRequest<Exclude<CommandName, QueryName>>>(request: R, afterMs = 0) {
   const { id: agent = '', agentId } = currentPairedAgent.peek() ?? {}
   const key = newIdempotencyKey()
-  const command = { ...request, id, ...(isQuery ? {} : { key, agentId }) } as CommandInput
-  const waiting = { agent, at: Date.now() + afterMs, command }
-  if (!isQuery) void write('outbox', key, waiting)
-  return new Promise((resolve, reject) => {
-    const settle = (reply: Reply): void =>
-      'error' in reply ? reject(toError(reply.error)) : resolve(reply.result)
-    pendingCommandsById.set(id, { waiting, settle })
-    updatePending()
-    if (afterMs > 0) {
-      lastDelayedCommandId = id
-      sendWhenDue(id, async () => true)
-    } else transmit(command)
-  })
+  const entry = { agent, at: Date.now() + afterMs, command: { ...(request as AgentRequest), key, agentId } }
+  if (afterMs > 0) lastDelayed = entry
+  void write('outbox', key, entry)
+  return deliver(entry) as Promise<Result<R['command']>>
 }
 
 /** Undoes the last delayed command if it has not been sent yet. Other commands may have followed it. */
 export function undoLastCommand(): void {
-  const last = pendingCommandsById.get(lastDelayedCommandId)
-  if (last === undefined || last.waiting.at <= Date.now()) return
-  pendingCommandsById.delete(lastDelayedCommandId)
-  void remove('outbox', last.waiting.command.key!)
-  updatePending()
-}
-
-function sendWhenDue(id: number, isStillWanted: () => Promise<boolean>): void {
-  const { at, command } = pendingCommandsById.get(id)!.waiting
-  const ms = at - Date.now()
-  if (ms > 0)
-    setTimeout(async () => {
-      if (await isStillWanted()) {
-        if (pendingCommandsById.has(id)) transmit(command)
-      } else if (pendingCommandsById.delete(id)) updatePending()
-    }, ms)
-}
-
-/** Converts an error reply. The error for an unknown torrent gets a translated message. */
-function toError({ message, infoHash }: Extract<Reply, { error: unknown }>['error']): Error {
-  return new Error(infoHash ? messages.value.torrentNotFound : message)
+  if (lastDelayed && lastDelayed.at > Date.now()) forget(lastDelayed)
 }
 
 /** Resends the pending commands in order after a reconnect. */
 export function resendPendingCommands(): void {
-  const now = Date.now()
-  for (const { waiting } of pendingCommandsById.values())
-    if (waiting.at <= now && !transmit(waiting.command)) return
+  for (const { command } of client.pendingById.values()) transmit(command)
 }
 
-export function handleReply(reply: Reply): void {
-  const one = pendingCommandsById.get(reply.id)
-  if (one === undefined) return
-  pendingCommandsById.delete(reply.id)
-  const { key } = one.waiting.command
-  if (key !== undefined) void remove('outbox', key)
-  commandProgress.value = null
+/** Sends an entry when it is due. Resolves to null if it was undone, which another tab can do if `isLoaded`. */
+async function deliver(entry: OutboxEntry, isLoaded = false): Promise<Result> {
+  const { at, command } = entry
+  entries.add(entry)
   updatePending()
-  // The screen that sent the command may be closed by now, or the page reloaded.
-  if ('result' in reply && reply.result !== null && 'keptCount' in reply.result) showKeptFiles(reply.result)
-  one.settle(reply)
+  if (at > Date.now()) {
+    await new Promise((resolve) => setTimeout(resolve, at - Date.now()))
+    if (isLoaded && !(await read('outbox', command.key))) forget(entry)
+    if (!entries.has(entry)) return null
+  }
+  try {
+    const result = await client.request(command, (fraction) => {
+      commandProgress.value = fraction
+    })
+    // The screen that sent the command may be closed by now, or the page reloaded.
+    if (result !== null && 'keptCount' in result) showKeptFiles(result)
+    return result
+  } finally {
+    commandProgress.value = null
+    forget(entry)
+  }
+}
+
+function forget(entry: OutboxEntry): void {
+  entries.delete(entry)
+  void remove('outbox', entry.command.key)
+  updatePending()
 }
 
 /**
@@ -139,9 +112,7 @@ function newIdempotencyKey(): string {
 
 function updatePending(): void {
   const found = new Set<string>()
-  for (const { waiting } of pendingCommandsById.values()) {
-    const { command } = waiting
-    if (QUERY_COMMANDS.includes(command.command)) continue
+  for (const { command } of entries) {
     if ('torrents' in command) for (const infoHash of command.torrents ?? []) found.add(infoHash)
     if ('torrent' in command && typeof command.torrent === 'string') found.add(command.torrent)
   }

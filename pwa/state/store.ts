@@ -2,6 +2,7 @@
 
 import { batch, computed, type Signal, signal } from '@preact/signals'
 import type { AgentRow, Details, MessageFromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
+import { type StateChanges, StateMirror } from '@skep/wire/agent/state-mirror.ts'
 import { pairingCodeIn, parseRoute, type Route } from '../model/route.ts'
 import {
   affectsOrder,
@@ -11,11 +12,10 @@ import {
   GROUPINGS,
   type Selection,
 } from '../model/selection.ts'
-import { type TransferChanges, Transfers } from '../model/transfers.ts'
 import { type PairedAgent, read, readAll, remove, write } from '../storage/indexed-db.ts'
 import { viewState } from '../storage/view-state.ts'
 import { AgentLink, type LinkState } from './connection.ts'
-import { commandProgress, handleReply, openOutbox, resendPendingCommands } from './outbox.ts'
+import { client, openOutbox, resendPendingCommands } from './outbox.ts'
 import { currentPairedAgent } from './paired-agent.ts'
 import { dataSaverEnabled } from './preferences.ts'
 
@@ -48,7 +48,7 @@ export const torrentChangeHook: { listener: ((before: TorrentRow, after: Torrent
   listener: null,
 }
 
-const transfers = new Transfers()
+const transfers = new StateMirror()
 const rowSignals = new Map<string, Signal<TorrentRow>>()
 /** Incremented when the order or membership of the list may have changed. */
 const torrentListVersion = signal(0)
@@ -179,7 +179,7 @@ async function connect(pairedAgent: PairedAgent): Promise<void> {
       applyChanges(transfers.loadCached(last.agent, last.torrents))
       staleSince.value = last.at
     })
-  await openOutbox(pairedAgent.id, (command) => agentLink?.send(command) ?? false)
+  await openOutbox(pairedAgent.id, (command) => agentLink?.send(command))
   // Screens may send commands from here on.
   currentPairedAgent.value = pairedAgent
   agentLink = new AgentLink(agentOrigin(), pairedAgent.token, { onMessage, onStateChange })
@@ -229,11 +229,8 @@ function onMessage(message: MessageFromAgent): void {
       torrentDetails.value = { ...before, ...message, ...mergeFileRows(before, message) }
       return
     }
-    case 'progress':
-      commandProgress.value = message.progress
-      return
-    case 'reply':
-      handleReply(message)
+    default:
+      client.receive(message)
   }
 }
 
@@ -245,7 +242,7 @@ function mergeFileRows(before: Details | null, { files }: Details): Pick<Details
   return { files: merged }
 }
 
-function applyChanges({ changed, removed }: TransferChanges): void {
+function applyChanges({ changed, removed }: StateChanges): void {
   agent.value = transfers.agent
   const { order } = selection.peek()
   let moved = removed.length > 0

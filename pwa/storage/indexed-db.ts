@@ -2,7 +2,7 @@
 // This is the only module that imports idb. The database closes when a newer version needs to upgrade it. If
 // IndexedDB is unavailable, nothing is stored.
 
-import type { AgentRow, CommandInput, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { AgentRequest, AgentRow, TorrentRow } from '@skep/wire/agent/control.ts'
 // biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import { type DBSchema, type IDBPDatabase, openDB } from 'idb'
 
@@ -25,7 +25,11 @@ export type LastState = {
 }
 
 /** A mutating command that awaits its reply. `command.key` makes it idempotent. */
-export type OutboxEntry = { readonly agent: string; readonly at: number; readonly command: CommandInput }
+export type OutboxEntry = {
+  readonly agent: string
+  readonly at: number
+  readonly command: AgentRequest & { readonly key: string }
+}
 
 interface Schema extends DBSchema {
   agents: { key: string; value: PairedAgent }

@@ -1,7 +1,7 @@
 // The screen for adding torrents from links, files or another app's share. Nothing starts until the user
 // confirms.
 
-import type { AddResult, Settings } from '@skep/wire/agent/control.ts'
+import type { AddResult, AgentRequest } from '@skep/wire/agent/control.ts'
 import { linkLabel } from '@skep/wire/bittorrent/source-list.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { CategoryInput, FolderInput } from '../components/forms/fields.tsx'
@@ -11,7 +11,7 @@ import { routeToFragment } from '../model/route.ts'
 import { type LinkSource, parseTorrentLinks, type Source } from '../model/source.ts'
 import { pendingFiles as files } from '../state/launch.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
-import { type CommandRequest, send, showCommandError } from '../state/outbox.ts'
+import { query, send, showCommandError } from '../state/outbox.ts'
 import { categories, linkState } from '../state/store.ts'
 import { showToast } from '../state/toast.ts'
 import '../styles/screens.css'
@@ -20,7 +20,7 @@ import '../styles/screens.css'
 const MAX_TORRENT_MIB = 32
 const MAX_LISTED_FILES = 5
 
-type AddOptions = Pick<Extract<CommandRequest, { command: 'add' }>, 'start' | 'folder' | 'category'>
+type AddOptions = Pick<AgentRequest<'add'>, 'start' | 'folder' | 'category'>
 type TorrentInput = LinkSource | File
 type Failure = { readonly input: TorrentInput; readonly reason: string }
 
@@ -92,8 +92,8 @@ function AddOptionFields({
   useEffect(() => {
     // The default folder is only a hint, so the form works without it.
     if (linkState.value === 'open')
-      send({ command: 'settings' }).then(
-        (settings) => setDownloadDir((settings as Settings).downloadDir),
+      query({ command: 'settings' }).then(
+        (settings) => setDownloadDir(settings.downloadDir),
         () => {},
       )
   }, [linkState.value])
@@ -145,7 +145,7 @@ async function addTorrents(inputs: readonly TorrentInput[], options: AddOptions)
   for (const input of inputs)
     try {
       const source = input instanceof File ? await readTorrentSource(input) : input
-      const reply = send({ command: 'add', source, ...fields }) as Promise<AddResult>
+      const reply = send({ command: 'add', source, ...fields })
       const result = await resultUnlessOffline(reply)
       if (result !== null) added.push(result)
       else {

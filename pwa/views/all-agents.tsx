@@ -3,6 +3,7 @@
 
 import { signal } from '@preact/signals'
 import type { MessageFromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
+import { StateMirror } from '@skep/wire/agent/state-mirror.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import { VirtualList } from '../components/list.tsx'
@@ -10,7 +11,6 @@ import { Search } from '../components/search-field.tsx'
 import { RowFacts, STATE_ICONS } from '../components/transfer-row.tsx'
 import { selectAcrossAgents } from '../model/all-agents.ts'
 import { hasProblem, isStopped } from '../model/selection.ts'
-import { Transfers } from '../model/transfers.ts'
 import { AgentLink, type LinkState } from '../state/connection.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { agentDisplayName, agentOrigin, switchAgent } from '../state/store.ts'
@@ -24,7 +24,7 @@ const FIRST_COMMAND_ID = 1
 
 type AgentConnection = {
   readonly paired: PairedAgent
-  readonly transfers: Transfers
+  readonly transfers: StateMirror
   state: LinkState
   link: AgentLink | null
 }
@@ -33,7 +33,7 @@ type AgentConnection = {
 const renderVersion = signal(0)
 
 async function connectAgent(paired: PairedAgent): Promise<AgentConnection> {
-  const known: AgentConnection = { paired, transfers: new Transfers(), state: 'connecting', link: null }
+  const known: AgentConnection = { paired, transfers: new StateMirror(), state: 'connecting', link: null }
   const last = await read('states', paired.id)
   if (last !== undefined) known.transfers.loadCached(last.agent, last.torrents)
   const onMessage = (message: MessageFromAgent): void => {

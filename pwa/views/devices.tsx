@@ -1,12 +1,12 @@
 // Settings section that lists the agent's paired devices, and pairs or revokes them.
 
-import type { DeviceRow, Devices as Listed, PairingOffer } from '@skep/wire/agent/control.ts'
+import type { DeviceRow, PairingOffer } from '@skep/wire/agent/control.ts'
 import { formatPairingCode, pairingUrl } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { ConfirmButton } from '../components/confirm-button.tsx'
 import { QrCode } from '../components/qr-code.tsx'
 import { lazyMessages } from '../state/lazy-messages.ts'
-import { send, showCommandError } from '../state/outbox.ts'
+import { query, send, showCommandError } from '../state/outbox.ts'
 import { language } from '../state/preferences.ts'
 import { agentOrigin } from '../state/store.ts'
 
@@ -14,8 +14,8 @@ export function Devices() {
   const t = lazyMessages.value
   const [devices, know] = useState<readonly DeviceRow[]>([])
   const refresh = (): void =>
-    void send({ command: 'devices' })
-      .then((listed) => know((listed as Listed).devices))
+    void query({ command: 'devices' })
+      .then((listed) => know(listed.devices))
       .catch(showCommandError)
   useEffect(refresh, [])
   return (
@@ -65,7 +65,7 @@ function PairDevice({ onDone }: { onDone: () => void }) {
   const dialog = useRef<HTMLDialogElement>(null)
   const [offer, know] = useState<PairingOffer | null>(null)
   const open = async (): Promise<void> => {
-    know((await send({ command: 'pair' })) as PairingOffer)
+    know(await query({ command: 'pair' }))
     dialog.current?.showModal()
   }
   const origin = offer === null ? '' : originFor(offer)

@@ -65,7 +65,7 @@ function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
     setError('')
     setCreating(true)
     try {
-      const result = (await send({
+      const result = await send({
         command: 'publish',
         path,
         private: isPrivate,
@@ -73,7 +73,7 @@ function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
         pieceLengthBytes: Number(pieceSize) || undefined,
         // Omit unchanged trackers, so that the agent uses its own full configuration, including passkeys.
         ...(trackers === defaultTrackers ? {} : { trackers: splitOnWhitespace(trackers) }),
-      })) as PublishResult
+      })
       setPublished(result)
     } catch (error) {
       setCreating(false)

@@ -17,7 +17,7 @@ import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import { Switch } from '../components/switch.tsx'
 import { routeToFragment } from '../model/route.ts'
-import { send, showCommandError } from '../state/outbox.ts'
+import { query, send, showCommandError } from '../state/outbox.ts'
 import {
   dataSaverEnabled,
   type Language,
@@ -59,10 +59,10 @@ export function Settings({ section: wanted }: { section: string }) {
   /** Undefined until the agent replies, and null if it returned an error. */
   const [settings, setSettings] = useState<AgentSettings | null>()
   const set = async (change: Partial<AgentSettings>): Promise<void> =>
-    setSettings((await send({ command: 'settings', ...change })) as AgentSettings)
+    setSettings(await send({ command: 'settings', ...change }))
   // The switch in the header changes the settings too.
   useEffect(() => {
-    set({}).catch((error: Error) => {
+    query({ command: 'settings' }).then(setSettings, (error: Error) => {
       showCommandError(error)
       setSettings((before) => before ?? null)
     })

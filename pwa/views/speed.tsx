@@ -4,7 +4,7 @@ import type { Statistics, TorrentRow } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { formatBytes, formatDuration, formatRate } from '../model/format.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
-import { send } from '../state/outbox.ts'
+import { query } from '../state/outbox.ts'
 import { dataSaverEnabled, language } from '../state/preferences.ts'
 import { agent, allTorrents } from '../state/store.ts'
 import '../styles/screens.css'
@@ -100,11 +100,7 @@ function useStatistics(): Statistics | null {
   const [statistics, setStatistics] = useState<Statistics | null>(null)
   useEffect(() => {
     const intervalMs = dataSaverEnabled.value ? DATA_SAVER_POLL_INTERVAL_MS : POLL_INTERVAL_MS
-    const poll = (): void =>
-      void send({ command: 'statistics' }).then(
-        (result) => setStatistics(result as Statistics),
-        () => {},
-      )
+    const poll = (): void => void query({ command: 'statistics' }).then(setStatistics, () => {})
     // Each reply starts the next wait, so no queries pile up while the agent is unreachable.
     const timer = setTimeout(poll, statistics === null ? 0 : intervalMs)
     return () => clearTimeout(timer)

@@ -3,16 +3,12 @@
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { CommandInput, ListResult, MessageFromAgent, Results } from '@skep/wire/agent/control.ts'
+import type { AgentRequest, ListResult, MessageFromAgent, Result } from '@skep/wire/agent/control.ts'
 import { CONTROL_PATH, PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 import { until } from './wait.ts'
 
 const OPEN_TIMEOUT_MS = 60_000
 const RETRY_DELAY_MS = 50
-
-type OmitId<C> = C extends { id: number } ? Omit<C, 'id'> : never
-type CommandWithoutId = OmitId<CommandInput>
-type Result<C extends CommandWithoutId> = C['command'] extends keyof Results ? Results[C['command']] : null
 
 export class AgentClient {
   private readonly socket: WebSocket
@@ -57,12 +53,12 @@ export class AgentClient {
   }
 
   /** Sends a command and returns its result. Rejects with the agent's error, or if the connection closes. */
-  async request<C extends CommandWithoutId>(command: C): Promise<Result<C>> {
+  async request<C extends AgentRequest>(command: C): Promise<Result<C['command']>> {
     if (this.socket.readyState !== WebSocket.OPEN) throw new Error('the agent has closed the connection')
     const id = ++this.lastRequestId
     this.socket.send(JSON.stringify({ ...command, id }))
     return new Promise((done, fail) =>
-      this.pendingRequests.set(id, { done: (result) => done(result as Result<C>), fail }),
+      this.pendingRequests.set(id, { done: (result) => done(result as Result<C['command']>), fail }),
     )
   }
 

@@ -3,18 +3,28 @@
 // client that is not reading.
 
 import {
+  COMMANDS,
   type Command,
+  type CommandName,
   type Details,
   type DetailsPart,
+  type Fields,
   type FileRow,
   type MessageFromAgent,
   type PairingOffer,
   type Reply,
+  type Result,
   readCommand,
+  type SessionCommandName,
 } from '@skep/wire/agent/control.ts'
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 import { CommandError, UnknownTorrentError } from '../../session/state/command-error.ts'
-import type { CommandResult, ControlledAgent } from '../../session/state/controlled-agent.ts'
+import {
+  type Call,
+  type ControlledAgent,
+  dispatch,
+  type Handlers,
+} from '../../session/state/controlled-agent.ts'
 import type { DeviceRegistry, Principal } from '../auth/devices.ts'
 import type { PushNotifier } from '../push/subscriptions.ts'
 import { DATA_SAVER_INTERVAL_MS, type FeedSubscriber, type StateFeed } from './feed.ts'
@@ -33,21 +43,6 @@ const CLOSE_INTERNAL_ERROR = 1011
 
 const DATA_SAVER_DETAILS_PARTS: readonly DetailsPart[] = ['files', 'peers', 'trackers', 'log', 'info']
 const ALL_DETAILS_PARTS: readonly DetailsPart[] = [...DATA_SAVER_DETAILS_PARTS, 'pieces']
-
-/** Commands that bypass the idempotency cache. Repeating them is harmless and returns current data. */
-const READ_ONLY_COMMANDS: readonly Command['command'][] = [
-  'subscribe',
-  'unsubscribe',
-  'watch',
-  'media',
-  'list',
-  'show',
-  'export',
-  'browse',
-  'devices',
-  'push-key',
-  'statistics',
-]
 
 export type ControlSocket = {
   send(text: string): void
@@ -79,7 +74,7 @@ export type ControlConnectionOptions = ControlServices & {
   readonly stateFeed: StateFeed
   /** The feed for clients that save data, which sends patches less often. */
   readonly dataSaverFeed: StateFeed
-  readonly resultCache: IdempotencyCache<CommandResult>
+  readonly resultCache: IdempotencyCache<Result>
   readonly mediaServer: MediaServer
   readonly issuePairingOffer: () => PairingOffer
 }
@@ -90,9 +85,26 @@ export class ControlConnection implements FeedSubscriber {
   /** Polls the details of the watched torrent. */
   private watchTimer: NodeJS.Timeout | undefined
   private readonly closing = new AbortController()
+  private readonly handlers: Handlers<Exclude<CommandName, SessionCommandName>>
 
   constructor(options: ControlConnectionOptions) {
+    const { mediaServer, devices, push, principal, speedHistory } = options
     this.options = options
+    this.handlers = {
+      // The subscription starts after the reply.
+      subscribe() {},
+      unsubscribe: () => this.unsubscribe(),
+      watch: (fields) => this.watchTorrent(fields),
+      statistics: () => speedHistory.statistics,
+      media: ({ torrent, file }) => mediaServer.createSignedUrl(torrent, file, principal),
+      pair: options.issuePairingOffer,
+      devices: () => ({ devices: devices.listDeviceRows(principal) }),
+      revoke: async ({ device }) => ({ revoked: await devices.revoke(device) }),
+      'push-key': async () => ({ publicKey: await push.getVapidPublicKey() }),
+      push: ({ subscription }) => push.subscribe(subscription, principal.deviceName),
+      'push-end': ({ endpoint }) => push.unsubscribe(endpoint),
+      'push-test': ({ endpoint }) => push.sendTestNotification(endpoint),
+    }
     this.sendMessage({ kind: 'welcome', agentId: options.agentId, agent: options.agent.getAgentRow() })
   }
 
@@ -176,75 +188,36 @@ export class ControlConnection implements FeedSubscriber {
     this.options.dataSaverFeed.unsubscribe(this)
   }
 
-  private runCommandAtMostOnce(command: Command): Promise<CommandResult> {
+  private runCommandAtMostOnce(command: Command): Promise<Result> {
     const { id, key, agentId = this.options.agentId, ...request } = command
     if (agentId !== this.options.agentId)
       throw new CommandError(
         'impossible',
         `wrong agent: ${command.command} was meant for another agent at this address`,
       )
-    if (key === undefined || READ_ONLY_COMMANDS.includes(command.command)) return this.runCommand(command)
+    if (key === undefined || COMMANDS[command.command].isQuery) return this.runCommand(command)
     const { resultCache, now } = this.options
     return resultCache.runOnce(key, JSON.stringify(request), now(), () => this.runCommand(command))
   }
 
-  private async runCommand(command: Command): Promise<CommandResult> {
-    const { agent, mediaServer, devices, push, principal } = this.options
-    switch (command.command) {
-      case 'subscribe':
-        return null
-      case 'unsubscribe':
-        this.unsubscribe()
-        return null
-      case 'watch':
-        this.watchTorrent(
-          command.torrent,
-          command.parts ?? (command.dataSaver ? DATA_SAVER_DETAILS_PARTS : ALL_DETAILS_PARTS),
-          command.dataSaver,
-        )
-        return null
-      case 'statistics':
-        return this.options.speedHistory.statistics
-      case 'media':
-        return mediaServer.createSignedUrl(command.torrent, command.file, principal)
-      case 'pair':
-        return this.options.issuePairingOffer()
-      case 'devices':
-        return { devices: devices.listDeviceRows(principal) }
-      case 'revoke':
-        return { revoked: await devices.revoke(command.device) }
-      case 'push-key':
-        return { publicKey: await push.getVapidPublicKey() }
-      case 'push':
-        await push.subscribe(command.subscription, principal.deviceName)
-        return null
-      case 'push-end':
-        await push.unsubscribe(command.endpoint)
-        return null
-      case 'push-test':
-        await push.sendTestNotification(command.endpoint)
-        return null
-      default:
-        return await agent.runCommand(
-          command,
-          (progress) => this.sendMessage({ kind: 'progress', id: command.id, progress }),
-          // With a key, the client can get the result on another connection.
-          command.key === undefined ? this.closing.signal : undefined,
-        )
+  private runCommand(command: Command): Promise<Result> {
+    const call: Call = {
+      onProgress: (progress) => this.sendMessage({ kind: 'progress', id: command.id, progress }),
+      // With a key, the client can get the result on another connection.
+      signal: command.key === undefined ? this.closing.signal : undefined,
     }
+    return command.command in this.handlers
+      ? dispatch(this.handlers, command, call)
+      : this.options.agent.runCommand(command as Command<SessionCommandName>, call)
   }
 
-  private watchTorrent(
-    infoHash: string | null,
-    detailsParts: readonly DetailsPart[],
-    dataSaver: boolean,
-  ): void {
+  private watchTorrent({ torrent: infoHash, parts, dataSaver }: Fields<'watch'>): void {
     clearInterval(this.watchTimer)
     if (infoHash === null || this.closing.signal.aborted) return
     if (this.options.agent.getTorrentDetails(infoHash, []) === null) throw new UnknownTorrentError(infoHash)
     const watched: WatchedTorrent = {
       infoHash,
-      detailsParts,
+      detailsParts: parts ?? (dataSaver ? DATA_SAVER_DETAILS_PARTS : ALL_DETAILS_PARTS),
       lastSentFileRows: [],
       lastSentJsonByPart: new Map(),
     }

@@ -9,7 +9,7 @@ import type { Duplex } from 'node:stream'
 import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
 import { limitUnauthenticatedConnections } from '@skep/runtime/limits/server-connections.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
-import type { PairingOffer } from '@skep/wire/agent/control.ts'
+import type { PairingOffer, Result } from '@skep/wire/agent/control.ts'
 import {
   CLOSE,
   CONTROL_PATH,
@@ -20,7 +20,6 @@ import {
 import { PAIRING_PATH } from '@skep/wire/agent/pairing.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { WebUiFiles } from '../../../pwa/files.ts'
-import type { CommandResult } from '../../session/state/controlled-agent.ts'
 import type { AccessControl } from '../auth/access.ts'
 import { type Principal, slotOwnerOf } from '../auth/devices.ts'
 import type { ControlHttpResponse } from './body.ts'
@@ -110,7 +109,7 @@ export class ControlServer {
   private readonly stateFeed: StateFeed
   private readonly dataSaverFeed: StateFeed
   private readonly mediaServer: MediaServer
-  private readonly resultCache = new IdempotencyCache<CommandResult>()
+  private readonly resultCache = new IdempotencyCache<Result>()
   private readonly webUiFiles = new WebUiFiles()
   private pingTimer: NodeJS.Timeout | undefined
   private readonly closeAllSockets: () => void

@@ -2,13 +2,15 @@
 // one from a WebSocket.
 
 import type { Logger } from '@skep/runtime/log.ts'
-import { type CommandInput, type ResultOf, readCommand, type TorrentRow } from '@skep/wire/agent/control.ts'
+import {
+  type AgentRequest,
+  type Result,
+  readCommand,
+  type SessionCommandName,
+  type TorrentRow,
+} from '@skep/wire/agent/control.ts'
 import type { CommandHandler } from '../../handlers/handlers.ts'
-import type { ControlPortCommandName } from '../../session/state/controlled-agent.ts'
 import { ApiError, type Form } from './form.ts'
-
-type WithoutId<C> = C extends { command: ControlPortCommandName } ? never : Omit<C, 'id'>
-type Request = WithoutId<CommandInput>
 
 export class Backend {
   readonly agent: CommandHandler
@@ -22,13 +24,13 @@ export class Backend {
   }
 
   /** Runs a control command. One for an empty list of torrents does nothing, and resolves to null. */
-  async run<R extends Request>(
+  async run<R extends AgentRequest<SessionCommandName>>(
     request: R,
-  ): Promise<R extends { torrents: unknown } ? ResultOf<R> | null : ResultOf<R>> {
+  ): Promise<Result<R['command']> | (R extends { torrents: unknown } ? null : never)> {
     if ('torrents' in request && request.torrents?.length === 0) return null as never
     const read = readCommand(JSON.stringify({ ...request, id: 0 }))
     if (!read.ok) throw new ApiError(400, read.reason)
-    return (await this.agent.runCommand(read.command as never, () => {})) as never
+    return (await this.agent.runCommand(read.command as never, {})) as never
   }
 
   /** Returns the torrents with these hashes, without unknown ones. */

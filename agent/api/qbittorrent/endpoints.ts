@@ -2,7 +2,7 @@
 // lists how they differ from qBittorrent's.
 
 import { isAbsolute, join } from 'node:path'
-import type { CommandInput, ContentLayout, FilePriority, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { ContentLayout, Fields, FilePriority, TorrentRow } from '@skep/wire/agent/control.ts'
 import { type GoalOverrides, labelListSchema } from '@skep/wire/agent/control-fields.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import * as v from 'valibot'
@@ -186,10 +186,8 @@ function stateCommands(backend: Backend): Endpoints {
 function optionCommands(backend: Backend): Endpoints {
   const setLimit = (direction: 'down' | 'up') => (form: Form) =>
     backend.run({ command: 'limit', torrents: backend.hashesOf(form), [direction]: requiredRateLimit(form) })
-  const editTrackers = (
-    form: Form,
-    edit: Pick<Extract<CommandInput, { command: 'trackers' }>, 'add' | 'remove' | 'replace'>,
-  ) => backend.run({ command: 'trackers', torrent: backend.rowOf(form).infoHash, ...edit })
+  const editTrackers = (form: Form, edit: Omit<Fields<'trackers'>, 'torrent'>) =>
+    backend.run({ command: 'trackers', torrent: backend.rowOf(form).infoHash, ...edit })
   return {
     'torrents/setDownloadLimit': setLimit('down'),
     'torrents/setUploadLimit': setLimit('up'),

@@ -1,14 +1,14 @@
 // Computes a torrent's tracker lists after an edit by the user.
 
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
-import type { Command } from '@skep/wire/agent/control.ts'
+import type { Fields } from '@skep/wire/agent/control.ts'
 import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import { trackerOrigin } from '../../discovery/trackers/trackers.ts'
 import { CommandError } from '../state/command-error.ts'
 import { MAX_URLS_PER_LIST, type TorrentRecord } from '../state/record.ts'
 
 type TrackerLists = Pick<TorrentRecord, 'tiers' | 'trackers'>
-export type TrackerEdit = Pick<Extract<Command, { command: 'trackers' }>, 'add' | 'remove' | 'replace'>
+export type TrackerEdit = Omit<Fields<'trackers'>, 'torrent'>
 
 /**
  * Returns the tier of each URL that a torrent announces to, without the trackers that all torrents share.

@@ -4,30 +4,28 @@
 import type {
   AgentRow,
   Command,
+  CommandName,
   Details,
   DetailsPart,
-  Results,
+  Fields,
+  Result,
+  SessionCommandName,
   TorrentRow,
 } from '@skep/wire/agent/control.ts'
 
-/** Commands that the control port handles itself instead of passing them to `runCommand`. */
-export type ControlPortCommandName =
-  | 'subscribe'
-  | 'unsubscribe'
-  | 'watch'
-  | 'media'
-  | 'pair'
-  | 'devices'
-  | 'revoke'
-  | 'statistics'
-  | 'push-key'
-  | 'push'
-  | 'push-end'
-  | 'push-test'
+/** What a long-running command needs. `signal` cancels the download and the hashing of `publish`. */
+export type Call = {
+  /** Reports the progress, from 0 to 1. */
+  readonly onProgress?: (fraction: number) => void
+  readonly signal?: AbortSignal | undefined
+}
 
-export type SessionCommand = Exclude<Command, { command: ControlPortCommandName }>
+type Returned<R> = R extends null ? Promise<void> | void : Promise<R> | R
 
-export type CommandResult = Results[keyof Results] | null
+/** One function for each of the commands `N`. The handler of a command without a result returns nothing. */
+export type Handlers<N extends CommandName> = {
+  readonly [K in N]: (fields: Fields<K>, call: Call) => Returned<Result<K>>
+}
 
 export type ControlledAgent = {
   getAgentRow(): AgentRow
@@ -38,15 +36,8 @@ export type ControlledAgent = {
    * rows keep their object identity between calls.
    */
   getTorrentDetails(infoHash: string, parts: readonly DetailsPart[]): Details | null
-  /**
-   * Executes a command, or rejects with a command error. Long-running commands call `progress` with a value
-   * from 0 to 1. `signal` cancels the download and the hashing of `publish`.
-   */
-  runCommand(
-    command: SessionCommand,
-    progress: (part: number) => void,
-    signal?: AbortSignal,
-  ): Promise<CommandResult>
+  /** Executes a command, or rejects with a command error. */
+  runCommand(command: Command<SessionCommandName>, call: Call): Promise<Result>
   /**
    * Returns a torrent's file for streaming, or null if the torrent or file does not exist. Throws a command
    * error if the file cannot be read at the moment.
@@ -60,4 +51,13 @@ export type MediaFile = {
   readonly sizeBytes: number
   /** Streams the byte range [from, to) as it is downloaded. The pieces in the range are prioritized. */
   read(from: number, to: number, signal: AbortSignal): AsyncIterable<Uint8Array>
+}
+
+/** Passes a command to its handler, and resolves to its result. */
+export async function dispatch<N extends CommandName>(
+  handlers: Handlers<N>,
+  { command, id, key, agentId, ...fields }: Command,
+  call: Call,
+): Promise<Result> {
+  return ((await handlers[command as N](fields, call)) ?? null) as Result
 }

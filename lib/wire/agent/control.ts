@@ -60,16 +60,36 @@ export type TorrentState = (typeof TORRENT_STATES)[number]
 export type FilePriority = v.InferOutput<typeof filePrioritySchema>
 export type PeerPriority = v.InferOutput<typeof peerPrioritySchema>
 
-const commonFields = {
+/** The fields that every command has. */
+const envelopeSchema = v.object({
+  /** Chosen by the client, and echoed in the reply. */
   id: nonNegativeIntegerSchema,
+  /**
+   * A random idempotency key. A command that repeats a key within an hour, on any connection, gets the earlier
+   * result and does not run again.
+   */
   key: v.optional(v.pipe(v.string(), v.minLength(8), v.maxLength(64))),
   /** The `agentId` of the `welcome` message. Any other agent rejects the command. */
   agentId: v.optional(textSchema),
+})
+export type Envelope = v.InferOutput<typeof envelopeSchema>
+
+/** Returns the table entry of a command that changes something. Without `result`, its result is null. */
+function command<const F extends v.ObjectEntries, R = null>(fields: F, result?: R) {
+  return { schema: v.strictObject(fields), result: result as R, isQuery: false }
 }
 
-/** Returns the schema of the command `name`, which has these fields besides the common ones. */
-function commandSchema<const N extends string, const F extends v.ObjectEntries>(name: N, fields: F) {
-  return v.strictObject({ ...commonFields, command: v.literal(name), ...fields })
+/**
+ * Returns the table entry of a command that is harmless to repeat or to lose. The agent ignores its `key`,
+ * and the web UI does not store it.
+ */
+function query<const F extends v.ObjectEntries, R = null>(fields: F, result?: R) {
+  return { ...command(fields, result), isQuery: true as const }
+}
+
+/** Names the type of a command's result. Only the compiler uses it. */
+function returns<R>() {
+  return null as R
 }
 
 /** The parts of a torrent's details. They are requested individually because some are large. */
@@ -94,106 +114,122 @@ export type ContentLayout = v.InferOutput<typeof contentLayoutSchema>
 const overwriteSchema = flagSchema
 
 /**
- * A command. `id` is chosen by the client and echoed in the reply. `key` is a random idempotency key: a
- * command that repeats a key within an hour, on any connection, gets the earlier result and does not run
- * again. A command on several `torrents` does nothing unless all of them exist.
+ * The commands that act on the torrents and settings. A command on several `torrents` does nothing unless all
+ * of them exist.
  */
-export const Command = v.variant('command', [
+const SESSION_COMMANDS = {
   /**
    * Adds a torrent. With `start: 'metadata'` it fetches the file list and then waits, so that files can be
    * selected. `forced` is as in `resume`. `folder` is the download folder; the default is the folder of
    * `category`, or else `Settings.downloadDir`. An unknown category is created. Adding an existing torrent
-   * succeeds with `known` set. Result: `AddResult`.
+   * succeeds with `known` set.
    */
-  commandSchema('add', {
-    source: torrentSourceSchema,
-    start: v.optional(v.picklist(['now', 'metadata', 'paused', 'forced']), 'now'),
-    folder: v.optional(textSchema),
-    trackers: v.optional(listSchema(textSchema, 100)),
-    sequential: flagSchema,
-    labels: v.optional(labelListSchema, []),
-    category: v.optional(categoryNameSchema),
-    /** As in `set-category`. It changes the default of `folder`. */
-    autoManaged: v.optional(v.boolean()),
-    contentLayout: v.optional(contentLayoutSchema),
-    goal: v.optional(goalOverridesSchema),
-    /** Replaces `Settings.incompleteDir` for this torrent. */
-    incompleteDir: v.optional(settingsFields.incompleteDir),
-    overwrite: overwriteSchema,
-    /** With false, an existing torrent gets no trackers, web seeds or labels from this command. */
-    merge: v.optional(v.boolean()),
-  }),
+  add: command(
+    {
+      source: torrentSourceSchema,
+      start: v.optional(v.picklist(['now', 'metadata', 'paused', 'forced']), 'now'),
+      folder: v.optional(textSchema),
+      trackers: v.optional(listSchema(textSchema, 100)),
+      sequential: flagSchema,
+      labels: v.optional(labelListSchema, []),
+      category: v.optional(categoryNameSchema),
+      /** As in `set-category`. It changes the default of `folder`. */
+      autoManaged: v.optional(v.boolean()),
+      contentLayout: v.optional(contentLayoutSchema),
+      goal: v.optional(goalOverridesSchema),
+      /** Replaces `Settings.incompleteDir` for this torrent. */
+      incompleteDir: v.optional(settingsFields.incompleteDir),
+      overwrite: overwriteSchema,
+      /** With false, an existing torrent gets no trackers, web seeds or labels from this command. */
+      merge: v.optional(v.boolean()),
+    },
+    returns<AddResult>(),
+  ),
   /**
    * Adds a torrent that another client has saved, and takes ownership of its files. `dryRun` changes nothing.
-   * Result: `ImportResult`.
    */
-  commandSchema('import', {
-    torrent: importedTorrentSchema,
-    dryRun: flagSchema,
-  }),
-  commandSchema('pause', { torrents: infoHashListSchema }),
+  import: command(
+    {
+      torrent: importedTorrentSchema,
+      dryRun: flagSchema,
+    },
+    returns<ImportResult>(),
+  ),
+  pause: command({ torrents: infoHashListSchema }),
   /**
    * With `force`, the torrents ignore the queue and their seeding goals until the next `pause` or `resume`.
    */
-  commandSchema('resume', {
+  resume: command({
     torrents: infoHashListSchema,
     force: v.optional(v.boolean()),
   }),
   /** Changes the position of torrents in the queue. */
-  commandSchema('queue', {
+  queue: command({
     torrents: infoHashListSchema,
     to: v.picklist(['top', 'up', 'down', 'bottom']),
   }),
   /** Replaces the torrents' own seeding goal. With `{}`, the global goal applies again. */
-  commandSchema('set-goal', {
+  'set-goal': command({
     torrents: infoHashListSchema,
     goal: goalOverridesSchema,
   }),
   /** Creates a category or changes its folder. It moves no files. `AgentRow.categories` lists all. */
-  commandSchema('save-category', {
+  'save-category': command({
     name: categoryNameSchema,
     folder: v.nullable(textSchema),
   }),
   /** Removes a category. Its torrents and their files stay. */
-  commandSchema('remove-category', { name: categoryNameSchema }),
+  'remove-category': command({ name: categoryNameSchema }),
   /**
    * Puts torrents in a category, which is created if it is unknown. Null means no category. With `move`,
    * their files move to the category's folder. `autoManaged` is qBittorrent's automatic torrent management:
-   * it implies `move`, and a category without a folder then has one with its name. Result: `KeptFiles`.
+   * it implies `move`, and a category without a folder then has one with its name.
    */
-  commandSchema('set-category', {
-    torrents: infoHashListSchema,
-    category: v.nullable(categoryNameSchema),
-    move: v.optional(v.boolean()),
-    autoManaged: v.optional(v.boolean()),
-  }),
+  'set-category': command(
+    {
+      torrents: infoHashListSchema,
+      category: v.nullable(categoryNameSchema),
+      move: v.optional(v.boolean()),
+      autoManaged: v.optional(v.boolean()),
+    },
+    returns<KeptFiles>(),
+  ),
   /**
    * Edits a torrent's trackers, or only lists them. `remove` and `from` are whole URLs from an earlier
-   * result. Result: `TrackerList`.
+   * result.
    */
-  commandSchema('trackers', {
-    torrent: infoHashSchema,
-    add: v.optional(listSchema(trackerUrlSchema, 100)),
-    remove: v.optional(listSchema(textSchema, 500)),
-    replace: v.optional(v.strictObject({ from: textSchema, to: trackerUrlSchema })),
-  }),
-  /** Announces now. Torrents that are not running are left out. Result: `AffectedTorrents`. */
-  commandSchema('reannounce', { torrents: infoHashListSchema }),
-  /** Replaces a passkey in the tracker and web seed URLs of all torrents. Result: `PasskeyReplaced`. */
-  commandSchema('replace-passkey', {
-    from: passkeySchema,
-    to: passkeySchema,
-  }),
+  trackers: command(
+    {
+      torrent: infoHashSchema,
+      add: v.optional(listSchema(trackerUrlSchema, 100)),
+      remove: v.optional(listSchema(textSchema, 500)),
+      replace: v.optional(v.strictObject({ from: textSchema, to: trackerUrlSchema })),
+    },
+    returns<TrackerList>(),
+  ),
+  /** Announces now. Torrents that are not running are left out. */
+  reannounce: command({ torrents: infoHashListSchema }, returns<AffectedTorrents>()),
+  /** Replaces a passkey in the tracker and web seed URLs of all torrents. */
+  'replace-passkey': command(
+    {
+      from: passkeySchema,
+      to: passkeySchema,
+    },
+    returns<PasskeyReplaced>(),
+  ),
   /**
    * `data` also deletes the files that the agent created. With `adopted`, it also deletes the files
-   * that pass their hashes, unless they are published. Result: `Removed`.
+   * that pass their hashes, unless they are published.
    */
-  commandSchema('remove', {
-    torrents: infoHashListSchema,
-    data: flagSchema,
-    adopted: flagSchema,
-  }),
-  commandSchema('label', {
+  remove: command(
+    {
+      torrents: infoHashListSchema,
+      data: flagSchema,
+      adopted: flagSchema,
+    },
+    returns<Removed>(),
+  ),
+  label: command({
     torrents: infoHashListSchema,
     add: v.optional(labelListSchema, []),
     remove: v.optional(labelListSchema, []),
@@ -202,7 +238,7 @@ export const Command = v.variant('command', [
    * Rechecks the data on disk. The state is `checking` meanwhile. For a torrent with `hasConflict`,
    * `overwrite` repairs the files in place, and `keepBoth`, which has precedence, continues on copies.
    */
-  commandSchema('verify', {
+  verify: command({
     torrents: infoHashListSchema,
     overwrite: overwriteSchema,
     keepBoth: flagSchema,
@@ -210,13 +246,13 @@ export const Command = v.variant('command', [
   /**
    * Sets rate limits for the agent, for torrents, or for one of their peers. An omitted limit is unchanged.
    */
-  commandSchema('limit', {
+  limit: command({
     torrents: v.optional(infoHashListSchema),
     peer: v.optional(peerEndpointSchema),
     down: v.optional(rateLimitSchema),
     up: v.optional(rateLimitSchema),
   }),
-  commandSchema('prioritize', {
+  prioritize: command({
     torrent: infoHashSchema,
     /** File priorities by file index. */
     files: v.optional(
@@ -243,118 +279,151 @@ export const Command = v.variant('command', [
   /**
    * Creates a torrent from a file or folder on the agent's machine and seeds it in place. If `path` is an
    * HTTP(S) URL, the agent first downloads it to its download folder. Sends `progress` messages while
-   * downloading and hashing. Result: `PublishResult`.
+   * downloading and hashing.
    */
-  commandSchema('publish', {
-    path: textSchema,
-    name: v.optional(textSchema),
-    version: v.optional(torrentVersionSchema, 'v1'),
-    private: flagSchema,
-    comment: v.optional(textSchema),
-    /** Replaces the agent's default trackers. */
-    trackers: v.optional(listSchema(textSchema, 100)),
-    pieceLengthBytes: v.optional(nonNegativeIntegerSchema),
-    /** If `path` is an HTTP(S) URL: the expected digest of the file. */
-    sha256: v.optional(sha256Schema),
-    /** If `path` is a URL or a repository. */
-    ...originOptionsSchema.entries,
-    passkeys: includePasskeysSchema,
-  }),
-  /** Result: `ExportResult`. */
-  commandSchema('export', {
-    torrent: infoHashSchema,
-    passkeys: includePasskeysSchema,
-  }),
-  /**
-   * Moves a torrent's files to another folder on the agent's machine. Replies once they are moved. Result:
-   * `KeptFiles`.
-   */
-  commandSchema('move', {
-    torrent: infoHashSchema,
-    folder: textSchema,
-  }),
+  publish: command(
+    {
+      path: textSchema,
+      name: v.optional(textSchema),
+      version: v.optional(torrentVersionSchema, 'v1'),
+      private: flagSchema,
+      comment: v.optional(textSchema),
+      /** Replaces the agent's default trackers. */
+      trackers: v.optional(listSchema(textSchema, 100)),
+      pieceLengthBytes: v.optional(nonNegativeIntegerSchema),
+      /** If `path` is an HTTP(S) URL: the expected digest of the file. */
+      sha256: v.optional(sha256Schema),
+      /** If `path` is a URL or a repository. */
+      ...originOptionsSchema.entries,
+      passkeys: includePasskeysSchema,
+    },
+    returns<PublishResult>(),
+  ),
+  export: query(
+    {
+      torrent: infoHashSchema,
+      passkeys: includePasskeysSchema,
+    },
+    returns<ExportResult>(),
+  ),
+  /** Moves a torrent's files to another folder on the agent's machine. Replies once they are moved. */
+  move: command(
+    {
+      torrent: infoHashSchema,
+      folder: textSchema,
+    },
+    returns<KeptFiles>(),
+  ),
   /**
    * Renames one file, even if it is not downloaded yet. `name` is not a path. The file stays in its
-   * directory, unless `directory` has the components of another one below the torrent's folder. Result:
-   * `KeptFiles`.
+   * directory, unless `directory` has the components of another one below the torrent's folder.
    */
-  commandSchema('rename', {
-    torrent: infoHashSchema,
-    file: nonNegativeIntegerSchema,
-    name: textSchema,
-    directory: v.optional(listSchema(textSchema, 100)),
-  }),
-  commandSchema('add-peers', {
+  rename: command(
+    {
+      torrent: infoHashSchema,
+      file: nonNegativeIntegerSchema,
+      name: textSchema,
+      directory: v.optional(listSchema(textSchema, 100)),
+    },
+    returns<KeptFiles>(),
+  ),
+  'add-peers': command({
     torrent: infoHashSchema,
     peers: v.pipe(v.array(peerEndpointSchema), v.minLength(1), v.maxLength(100)),
   }),
   /** Moves the peer listen port (TCP and UDP) until the agent restarts, and announces the new port. */
-  commandSchema('set-listen-port', {
+  'set-listen-port': command({
     port: portSchema,
   }),
-  /** Changes the given settings. Result: the complete `Settings`. */
-  commandSchema('settings', {
-    ...v.partial(v.strictObject(settingsFields)).entries,
-  }),
-  /** Result: `Statistics`. */
-  commandSchema('statistics', {}),
-  /** Result: `ListResult`. */
-  commandSchema('list', {}),
-  /** Result: `Details`, with all rows. */
-  commandSchema('show', {
-    torrent: infoHashSchema,
-    parts: detailsPartsSchema,
-  }),
-  /** Subscribes to a `State` followed by `Patch` messages. Sending it again yields a new `State`. */
-  commandSchema('subscribe', { dataSaver: dataSaverSchema }),
-  commandSchema('unsubscribe', {}),
-  /** Subscribes to one torrent's `Details`, replacing the previous watch. Null stops watching. */
-  commandSchema('watch', {
-    torrent: v.nullable(infoHashSchema),
-    parts: v.optional(detailsPartsSchema),
-    dataSaver: dataSaverSchema,
-  }),
-  /** Returns a URL for streaming a file, even while it downloads. Result: `Media`. */
-  commandSchema('media', {
-    torrent: infoHashSchema,
-    file: nonNegativeIntegerSchema,
-  }),
-  /** Issues a pairing code for a new device. Result: `PairingOffer`. */
-  commandSchema('pair', {}),
-  /** Result: `Devices`. */
-  commandSchema('devices', {}),
-  /**
-   * Revokes a device and the devices paired through it, and closes their connections. Result: `RevokeResult`.
-   */
-  commandSchema('revoke', { device: textSchema }),
-  /** Returns the key with which browsers subscribe to the agent's notifications. Result: `PushKey`. */
-  commandSchema('push-key', {}),
-  /** Subscribes a browser to notifications (lib/wire/agent/notification.ts), until its device is revoked. */
-  commandSchema('push', { subscription: pushSubscriptionSchema }),
-  commandSchema('push-end', { endpoint: textSchema }),
-  /** Sends a test notification. Replies once the push service has accepted it. */
-  commandSchema('push-test', { endpoint: textSchema }),
-  /**
-   * Lists a folder that `publish`, `move` and `add` may use. Without `path`, lists the allowed roots. Result:
-   * `Folder`.
-   */
-  commandSchema('browse', { path: v.optional(textSchema) }),
-  /** Lists the datasets. `peers` replaces the addresses of the cluster's agents. Result: `DatasetList`. */
-  commandSchema('datasets', { peers: v.optional(clusterPeersSchema) }),
+  /** Changes the given settings. Returns all of them. */
+  settings: command(v.partial(v.strictObject(settingsFields)).entries, returns<Settings>()),
+  list: query({}, returns<ListResult>()),
+  /** Returns the details with all rows. */
+  show: query(
+    {
+      torrent: infoHashSchema,
+      parts: detailsPartsSchema,
+    },
+    returns<Details>(),
+  ),
+  /** Lists a folder that `publish`, `move` and `add` may use. Without `path`, lists the allowed roots. */
+  browse: query({ path: v.optional(textSchema) }, returns<Folder>()),
+  /** Lists the datasets. `peers` replaces the addresses of the cluster's agents. */
+  datasets: command({ peers: v.optional(clusterPeersSchema) }, returns<DatasetList>()),
   /** Sets the desired state of a dataset, which the agent then reaches in the background. */
-  commandSchema('dataset-set', {
+  'dataset-set': command({
     ...datasetSpecFields,
     ...datasetPayloadFields,
   }),
   /** Starts to remove a dataset. With `retainFiles`, its complete versions stay on disk. */
-  commandSchema('dataset-remove', {
+  'dataset-remove': command({
     name: datasetNameSchema,
     retainFiles: v.boolean(),
   }),
-])
-export type Command = v.InferOutput<typeof Command>
-/** A command as a client writes it, with defaults optional. */
-export type CommandInput = v.InferInput<typeof Command>
+}
+
+/** The commands that only the control port has, because they concern its connections and devices. */
+const CONTROL_PORT_COMMANDS = {
+  statistics: query({}, returns<Statistics>()),
+  /** Subscribes to a `State` followed by `Patch` messages. Sending it again yields a new `State`. */
+  subscribe: query({ dataSaver: dataSaverSchema }),
+  unsubscribe: query({}),
+  /** Subscribes to one torrent's `Details`, replacing the previous watch. Null stops watching. */
+  watch: query({
+    torrent: v.nullable(infoHashSchema),
+    parts: v.optional(detailsPartsSchema),
+    dataSaver: dataSaverSchema,
+  }),
+  /** Returns a URL for streaming a file, even while it downloads. */
+  media: query(
+    {
+      torrent: infoHashSchema,
+      file: nonNegativeIntegerSchema,
+    },
+    returns<Media>(),
+  ),
+  /** Issues a pairing code for a new device. */
+  pair: query({}, returns<PairingOffer>()),
+  devices: query({}, returns<Devices>()),
+  /** Revokes a device and the devices paired through it, and closes their connections. */
+  revoke: command({ device: textSchema }, returns<RevokeResult>()),
+  /** Returns the key with which browsers subscribe to the agent's notifications. */
+  'push-key': query({}, returns<PushKey>()),
+  /** Subscribes a browser to notifications (lib/wire/agent/notification.ts), until its device is revoked. */
+  push: command({ subscription: pushSubscriptionSchema }),
+  'push-end': command({ endpoint: textSchema }),
+  /** Sends a test notification. Replies once the push service has accepted it. */
+  'push-test': query({ endpoint: textSchema }),
+}
+
+export const COMMANDS = { ...SESSION_COMMANDS, ...CONTROL_PORT_COMMANDS }
+
+type Table = typeof COMMANDS
+export type CommandName = keyof Table
+export type SessionCommandName = keyof typeof SESSION_COMMANDS
+export type QueryName = { [N in CommandName]: Table[N]['isQuery'] extends true ? N : never }[CommandName]
+
+/** The fields of the command `N` as its handler gets them, with their defaults. */
+export type Fields<N extends CommandName> = v.InferOutput<Table[N]['schema']>
+/** A command as a program writes it, with defaults optional. The client adds the `id`. */
+export type AgentRequest<N extends CommandName = CommandName> = N extends unknown
+  ? { command: N } & v.InferInput<Table[N]['schema']>
+  : never
+/** A command as it is sent. */
+export type CommandInput = AgentRequest & Envelope
+/** A command as the agent has read it. */
+export type Command<N extends CommandName = CommandName> = N extends unknown
+  ? { command: N } & Fields<N> & Envelope
+  : never
+/** The result of the command `N`, or null if it has none. */
+export type Result<N extends CommandName = CommandName> = Table[N]['result']
+
+const commandSchema = v.variant(
+  'command',
+  Object.entries(COMMANDS).map(([name, { schema }]) =>
+    v.strictObject({ ...envelopeSchema.entries, command: v.literal(name), ...schema.entries }),
+  ),
+)
 
 export type ReadCommandResult =
   | { readonly ok: true; readonly command: Command }
@@ -369,9 +438,9 @@ export function readCommand(message: string): ReadCommandResult {
   } catch {
     return { ok: false, id: null, reason: 'invalid JSON' }
   }
-  const read = v.safeParse(Command, raw, { abortEarly: true })
-  if (read.success) return { ok: true, command: read.output }
-  const id = v.safeParse(v.object({ id: commonFields.id }), raw)
+  const read = v.safeParse(commandSchema, raw, { abortEarly: true })
+  if (read.success) return { ok: true, command: read.output as Command }
+  const id = v.safeParse(v.object({ id: nonNegativeIntegerSchema }), raw)
   const [issue] = read.issues
   const at = v.getDotPath(issue)
   return {
@@ -796,35 +865,6 @@ export type PairingOffer = {
 /** The agent's VAPID public key in base64url (RFC 8292). */
 export type PushKey = { readonly publicKey: string }
 
-/** Result types by command. Other commands return null. */
-export type Results = {
-  'push-key': PushKey
-  add: AddResult
-  import: ImportResult
-  remove: Removed
-  move: KeptFiles
-  rename: KeptFiles
-  'set-category': KeptFiles
-  trackers: TrackerList
-  reannounce: AffectedTorrents
-  'replace-passkey': PasskeyReplaced
-  publish: PublishResult
-  export: ExportResult
-  settings: Settings
-  list: ListResult
-  statistics: Statistics
-  show: Details
-  media: Media
-  browse: Folder
-  pair: PairingOffer
-  devices: Devices
-  revoke: RevokeResult
-  datasets: DatasetList
-}
-
-/** The result of the command `C`, or null if it has none. */
-export type ResultOf<C> = C extends { command: infer Name extends keyof Results } ? Results[Name] : null
-
 export type ErrorCode =
   /** The command does not match the schema. */
   | 'malformed'
@@ -839,14 +879,12 @@ export type ErrorCode =
   /** An internal error. The agent's log has details. */
   | 'internal'
 
-export type Reply =
-  | { readonly kind: 'reply'; readonly id: number; readonly result: Results[keyof Results] | null }
-  | {
-      readonly kind: 'reply'
-      readonly id: number
-      /** `infoHash` names the torrent if the error is that it does not exist. */
-      readonly error: { readonly code: ErrorCode; readonly message: string; readonly infoHash?: string }
-    }
+/** `infoHash` names the torrent if the error is that it does not exist. */
+export type ReplyError = { readonly code: ErrorCode; readonly message: string; readonly infoHash?: string }
+export type Reply = { readonly kind: 'reply'; readonly id: number } & (
+  | { readonly result: Result }
+  | { readonly error: ReplyError }
+)
 
 /** A full snapshot, which replaces all earlier state. */
 export type State = { readonly kind: 'state'; readonly number: number } & ListResult

@@ -3,8 +3,15 @@
 // (docs/decisions/0041-datasets.md).
 
 import * as v from 'valibot'
-import { integer } from '../json.ts'
-import { base64Schema, infoHashSchema, listSchema, sha256Schema, textSchema } from './control-fields.ts'
+import { integer, type Parsed } from '../json.ts'
+import {
+  base64Schema,
+  infoHashSchema,
+  listSchema,
+  nonNegativeIntegerSchema,
+  sha256Schema,
+  textSchema,
+} from './control-fields.ts'
 import { originOptionsSchema, repositorySchema } from './origin.ts'
 
 /** A longer list would not fit into a resource. A repository can have more files. */
@@ -98,51 +105,60 @@ export const datasetPayloadFields = {
   source: v.optional(datasetSourceSchema),
 }
 
-export const DATASET_FAILURE_REASONS = [
-  'DigestMismatch',
-  'OriginUnreachable',
-  'OriginForbidden',
-  'InvalidSource',
-  'DiskFull',
-  'StorageError',
-] as const
-
-export type DatasetFailure = {
-  readonly reason: (typeof DATASET_FAILURE_REASONS)[number]
+const failureSchema = v.object({
+  reason: v.fallback(
+    v.picklist([
+      'DigestMismatch',
+      'OriginUnreachable',
+      'OriginForbidden',
+      'InvalidSource',
+      'DiskFull',
+      'StorageError',
+    ]),
+    'StorageError',
+  ),
   /** Contains no credentials, and no part of a URL except the host. */
-  readonly message: string
-}
+  message: v.string(),
+})
+export type DatasetFailure = Parsed<typeof failureSchema>
 
 /** The state of a fetch from the origin. It has ended if `infoHash` or `failure` is set. */
-export type DatasetFetchRow = {
+const fetchRowSchema = v.object({
   /** Payload bytes received from the origin. */
-  readonly originBytes: number
+  originBytes: nonNegativeIntegerSchema,
   /** From 0 to 1. It stays 0 if the size of the source is unknown. */
-  readonly progress: number
+  progress: v.number(),
   /** The failure of the origin that the agent is waiting out, or null. */
-  readonly waitingAfter: string | null
+  waitingAfter: v.nullable(v.string()),
   /** The version that the fetch published, and its commit if the source is a Git repository. */
-  readonly infoHash: string | null
-  readonly commit?: string | undefined
+  infoHash: v.nullable(infoHashSchema),
+  commit: v.optional(v.pipe(v.string(), v.maxLength(64))),
   /** The first patterns that match no file of the repository. */
-  readonly unusedPatterns?: readonly string[] | undefined
-  readonly failure: DatasetFailure | null
-}
+  unusedPatterns: v.optional(listSchema(textSchema, MAX_UNUSED_PATTERNS)),
+  failure: v.nullable(failureSchema),
+})
+export type DatasetFetchRow = Parsed<typeof fetchRowSchema>
 
-export type DatasetRow = DatasetSpec & {
+const datasetRowSchema = v.object({
+  ...datasetSpecFields,
   /**
    * The state of the version `infoHash`. `waiting`: the agent lacks its .torrent file. `ready`: its files are
    * complete and visible. `removing` applies to the whole dataset.
    */
-  readonly state: 'waiting' | 'downloading' | 'ready' | 'removing'
+  state: v.picklist(['waiting', 'downloading', 'ready', 'removing']),
   /** From 0 to 1. */
-  readonly progress: number
+  progress: v.number(),
   /** True if peers are sending data of the version. */
-  readonly isReceiving: boolean
+  isReceiving: v.boolean(),
   /** Size of the version's files, or 0 if it is not known. */
-  readonly sizeBytes: number
-  readonly failure: DatasetFailure | null
-  readonly fetch: DatasetFetchRow | null
-}
+  sizeBytes: nonNegativeIntegerSchema,
+  failure: v.nullable(failureSchema),
+  fetch: v.nullable(fetchRowSchema),
+})
+export type DatasetRow = Parsed<typeof datasetRowSchema>
 
-export type DatasetList = { readonly datasets: readonly DatasetRow[] }
+/** The result of `datasets`. The operator validates it, and checks the length before the rows. */
+export const datasetListSchema = v.object({
+  datasets: v.pipe(listSchema(v.unknown(), MAX_DATASETS), v.array(datasetRowSchema)),
+})
+export type DatasetList = Parsed<typeof datasetListSchema>

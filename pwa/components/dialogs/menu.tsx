@@ -1,6 +1,5 @@
 // The menu of all actions on torrents: the table's context menu, and the menu of the More buttons.
 
-import type { AffectedTorrents } from '@skep/wire/agent/control.ts'
 import { useLayoutEffect } from 'preact/hooks'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { send, showCommandError } from '../../state/outbox.ts'
@@ -16,8 +15,7 @@ type Item = readonly [name: string, run: () => void, shortcut?: string | undefin
 
 export function reannounce(torrents: readonly string[]): void {
   send({ command: 'reannounce', torrents: [...torrents] }).then(
-    (result) =>
-      showToast({ text: lazyMessages.value.reannounced((result as AffectedTorrents).torrents.length) }),
+    (result) => showToast({ text: lazyMessages.value.reannounced(result.torrents.length) }),
     showCommandError,
   )
 }

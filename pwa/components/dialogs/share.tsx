@@ -5,7 +5,7 @@ import type { ExportResult } from '@skep/wire/agent/control.ts'
 import type { ComponentChildren } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { send } from '../../state/outbox.ts'
+import { query } from '../../state/outbox.ts'
 import { closeDialog } from '../../state/selected.ts'
 import { CopyButton } from '../copy-button.tsx'
 import { QrCode } from '../qr-code.tsx'
@@ -35,8 +35,8 @@ export function ShareLink({ torrent, children }: { torrent: string; children: Co
   const [shared, setShared] = useState<(ExportResult & { passkeys: boolean }) | null>(null)
   const [problem, setProblem] = useState('')
   const load = (passkeys: boolean): void =>
-    void send({ command: 'export', torrent, passkeys }).then(
-      (result) => setShared({ ...(result as ExportResult), passkeys }),
+    void query({ command: 'export', torrent, passkeys }).then(
+      (result) => setShared({ ...result, passkeys }),
       (error: Error) => setProblem(error.message),
     )
   useEffect(() => load(false), [])

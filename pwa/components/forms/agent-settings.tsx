@@ -1,6 +1,6 @@
 // Sections of the settings screen: queue, folders, categories, passkey replacement and network.
 
-import type { PasskeyReplaced, Settings } from '@skep/wire/agent/control.ts'
+import type { Settings } from '@skep/wire/agent/control.ts'
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
 import { lazyMessages, withAgentOptionNames } from '../../state/lazy-messages.ts'
@@ -129,8 +129,7 @@ export function ReplacePasskey() {
     const form = event.currentTarget as HTMLFormElement
     const [from = '', to = ''] = [...new FormData(form).values()].map((value) => String(value).trim())
     setOutcome(t.waiting)
-    send({ command: 'replace-passkey', from, to }).then((result) => {
-      const { torrents, inOptions } = result as PasskeyReplaced
+    send({ command: 'replace-passkey', from, to }).then(({ torrents, inOptions }) => {
       const note = inOptions ? ` ${withAgentOptionNames(t.passkeyInOptions)}` : ''
       // Keep the fields, so that a mistyped passkey can be corrected.
       if (torrents.length === 0) return setOutcome(new Error(t.passkeyNotFound + note))

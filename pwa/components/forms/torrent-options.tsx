@@ -1,11 +1,11 @@
 // The labels, rate limits and seeding goal of one or more torrents.
 
-import type { Settings, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import type { GoalOverrides, SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal } from '@skep/wire/agent/seeding.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { send, showCommandError } from '../../state/outbox.ts'
+import { query, send, showCommandError } from '../../state/outbox.ts'
 import { Switch } from '../switch.tsx'
 import { LimitFields } from './fields.tsx'
 import { GoalForm } from './goal.tsx'
@@ -35,10 +35,7 @@ function OwnGoal({ rows }: Props) {
   const [globalGoal, setGlobalGoal] = useState<SeedingGoal | null>(null)
   useEffect(() => {
     if (isOn)
-      send({ command: 'settings' }).then(
-        (settings) => setGlobalGoal((settings as Settings).seedingGoal),
-        showCommandError,
-      )
+      query({ command: 'settings' }).then((settings) => setGlobalGoal(settings.seedingGoal), showCommandError)
   }, [isOn])
   const save = (goal: GoalOverrides) =>
     send({ command: 'set-goal', torrents: rows.map(({ infoHash }) => infoHash), goal })

@@ -1,14 +1,14 @@
 // A torrent's trackers, DHT status and web seeds: which cluster member responded, swarm counts and the next
 // announce. The trackers can be edited.
 
-import type { DhtRow, TrackerList, TrackerRow, WebSeedRow } from '@skep/wire/agent/control.ts'
+import type { DhtRow, Fields, TrackerList, TrackerRow, WebSeedRow } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { reannounce } from '../../components/dialogs/menu.tsx'
 import { AddField, ValueField } from '../../components/forms/fields.tsx'
 import { Icon } from '../../components/icon.tsx'
 import { formatDuration } from '../../model/format.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { type CommandRequest, send, showCommandError } from '../../state/outbox.ts'
+import { send, showCommandError } from '../../state/outbox.ts'
 import { agent, torrentDetails } from '../../state/store.ts'
 
 export function Trackers({ infoHash }: { infoHash: string }) {
@@ -29,14 +29,14 @@ export function Trackers({ infoHash }: { infoHash: string }) {
   )
 }
 
-type TrackerEdit = Omit<Extract<CommandRequest, { command: 'trackers' }>, 'command' | 'torrent'>
+type TrackerEdit = Omit<Fields<'trackers'>, 'torrent'>
 
 /** Shows whole URLs, which can contain a passkey, so it appears only on request. */
 function TrackerEditor({ torrent }: { torrent: string }) {
   const t = lazyMessages.value
   const [trackers, setTrackers] = useState<TrackerList['trackers']>([])
   const edit = async (change: TrackerEdit): Promise<void> =>
-    setTrackers(((await send({ command: 'trackers', torrent, ...change })) as TrackerList).trackers)
+    setTrackers((await send({ command: 'trackers', torrent, ...change })).trackers)
   useEffect(() => void edit({}).catch(showCommandError), [torrent])
   return (
     <>

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { AgentRow, TorrentRow } from '@skep/wire/agent/control.ts'
-import { Transfers } from './transfers.ts'
+import type { AgentRow, TorrentRow } from './control.ts'
+import { StateMirror } from './state-mirror.ts'
 
 const agent = { name: 'home', upLimit: null } as AgentRow
 
@@ -12,7 +12,7 @@ function makeTorrentRow(infoHash: string, progress = 0): TorrentRow {
 }
 
 test('a patch changes only the fields and torrents that it names', () => {
-  const transfers = new Transfers()
+  const transfers = new StateMirror()
   transfers.apply({ kind: 'state', number: 7, agent, torrents: [makeTorrentRow('a'), makeTorrentRow('b')] })
   const changes = transfers.apply({
     kind: 'patch',
@@ -27,7 +27,7 @@ test('a patch changes only the fields and torrents that it names', () => {
 })
 
 test('after a sequence gap, ignores patches until the next snapshot', () => {
-  const transfers = new Transfers()
+  const transfers = new StateMirror()
   transfers.apply({ kind: 'state', number: 7, agent, torrents: [makeTorrentRow('a')] })
   assert.equal(transfers.apply({ kind: 'patch', number: 9, removed: ['a'] }), null)
   assert.equal(transfers.apply({ kind: 'patch', number: 10 }), null)
@@ -40,7 +40,7 @@ test('after a sequence gap, ignores patches until the next snapshot', () => {
 })
 
 test('shows a cached state but never applies patches to it', () => {
-  const transfers = new Transfers()
+  const transfers = new StateMirror()
   assert.deepEqual(transfers.loadCached(agent, [makeTorrentRow('a')]).changed, ['a'])
   for (const number of [-1, 0, 1]) assert.equal(transfers.apply({ kind: 'patch', number }), null)
 })

@@ -1,0 +1,141 @@
+// The handlers of the commands that need only the session. The control port and the library share them. Paths
+// are checked against the allowed directories before they are used.
+
+import type { AddResult, ExportResult, Fields, SessionCommandName } from '@skep/wire/agent/control.ts'
+import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
+import type { Session } from '../session/session.ts'
+import { resolveTorrentSource } from '../session/sources.ts'
+import { CommandError } from '../session/state/command-error.ts'
+import type { Handlers } from '../session/state/controlled-agent.ts'
+import { parsePeerAddress } from '../session/state/priorities.ts'
+import { detailsOf, summarizeKeptFiles } from '../session/status.ts'
+import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
+import { exportForSharing } from './export.ts'
+import { importTorrent } from './import.ts'
+import { assignCategory, defaultFolderOf, editTrackers, removeCategory, replacePasskey } from './organize.ts'
+
+export function torrentHandlersOf(session: Session) {
+  const { allowedPaths, context } = session
+  return {
+    add: (fields) => addTorrent(session, fields),
+    import: (fields) => importTorrent(session, fields),
+    pause: ({ torrents }) => session.pause(session.requireTorrents(torrents)),
+    resume: ({ torrents, force }) => session.resume(session.requireTorrents(torrents), force),
+    remove({ torrents, data, adopted }) {
+      if (adopted && !data) throw new CommandError('malformed', '`adopted` also needs `data`')
+      return session.remove(session.requireTorrents(torrents), data, adopted)
+    },
+    label: ({ torrents, add, remove }) =>
+      session.updateLabels(session.requireTorrents(torrents), add, remove),
+    limit: (fields) => setRateLimits(session, fields),
+    'set-listen-port': ({ port }) => context.setListenPort(port),
+    show: ({ torrent, parts }) => detailsOf(session.requireTorrent(torrent), parts),
+    export: (fields) => exportTorrent(session, fields),
+    browse: ({ path }) => allowedPaths.listDirectory(path),
+    async verify(fields) {
+      const entries = session.requireTorrents(fields.torrents)
+      await Promise.all(entries.map((entry) => entry.requestRecheck(conflictChoiceOf(fields))))
+    },
+    prioritize: (fields) => session.requireTorrent(fields.torrent).setPriorities(fields),
+    'add-peers': ({ torrent, peers }) =>
+      session.requireTorrent(torrent).swarm.connectToPeers(peers.map(parsePeerAddress)),
+    async move({ torrent, folder }) {
+      const entry = session.requireTorrent(torrent)
+      const kept = await entry.move(await allowedPaths.resolveDestination(folder))
+      await entry.updateRecord({ givenFolders: [allowedPaths.toAbsolute(folder)], autoManaged: false })
+      return summarizeKeptFiles(kept)
+    },
+    rename: (fields) => session.requireTorrent(fields.torrent).rename(fields).then(summarizeKeptFiles),
+    queue: ({ torrents, to }) => session.scheduler.moveInQueue(session.requireTorrents(torrents), to),
+    async 'set-goal'({ torrents, goal }) {
+      await Promise.all(session.requireTorrents(torrents).map((entry) => entry.updateRecord({ goal })))
+    },
+    async 'save-category'({ name, folder }) {
+      folder &&= allowedPaths.toAbsolute(folder)
+      if (folder !== null) await allowedPaths.resolveDestination(folder)
+      await session.settingsStore.saveCategory({ name, folder })
+    },
+    'remove-category': ({ name }) => removeCategory(session, name),
+    'set-category': (fields) => assignCategory(session, session.requireTorrents(fields.torrents), fields),
+    trackers: (fields) => editTrackers(session.requireTorrent(fields.torrent), fields, context),
+    reannounce: ({ torrents }) => ({
+      torrents: session
+        .requireTorrents(torrents)
+        .filter(({ swarm }) => swarm.announceNow())
+        .map(({ record }) => record.infoHash),
+    }),
+    'replace-passkey': (fields) => replacePasskey(session, fields),
+  } satisfies Partial<Handlers<SessionCommandName>>
+}
+
+async function addTorrent(session: Session, command: Fields<'add'>): Promise<AddResult> {
+  const { allowedPaths } = session
+  const { source, start, folder, trackers = [], sequential, labels, overwrite } = command
+  const {
+    category = null,
+    autoManaged = false,
+    contentLayout = 'original',
+    goal = {},
+    incompleteDir = session.settingsStore.settings.incompleteDir,
+  } = command
+  const given = allowedPaths.toAbsolute(folder ?? defaultFolderOf(session, category, autoManaged))
+  const givenFolders = incompleteDir === null ? [given] : [given, allowedPaths.toAbsolute(incompleteDir)]
+  const outputPath = await allowedPaths.resolveDestination(given)
+  // `overwrite` refers to the files at the destination, so it must not apply in the incomplete directory.
+  const incompletePath =
+    incompleteDir === null || overwrite ? null : await allowedPaths.resolveDestination(incompleteDir)
+  const found = await resolveTorrentSource(source, session.context)
+  if (category !== null) await session.settingsStore.ensureCategory(category)
+  const added = await session.add(
+    found,
+    {
+      folder: outputPath,
+      givenFolders,
+      category,
+      autoManaged,
+      contentLayout,
+      goal,
+      forced: start === 'forced',
+      sequential,
+      trackers,
+      labels,
+      overwrite,
+      paused: start === 'paused',
+      untilMetadata: start === 'metadata',
+    },
+    { incompleteDir: incompletePath, keepsExisting: command.merge === false },
+  )
+  const record = session.torrents.get(added.infoHash)?.record
+  const actual = record?.finalFolder ?? record?.folder ?? outputPath
+  return folder === undefined || actual === outputPath ? added : { ...added, existingFolder: actual }
+}
+
+async function setRateLimits(session: Session, { torrents, peer, down, up }: Fields<'limit'>): Promise<void> {
+  if (torrents === undefined && peer !== undefined)
+    throw new CommandError('malformed', 'a peer limit needs at least one torrent')
+  if (torrents === undefined) await session.updateSettings({ down, up })
+  for (const entry of session.requireTorrents(torrents ?? [])) {
+    const { downLimit, upLimit } = entry.record
+    const limits = { ...(down !== undefined && { down }), ...(up !== undefined && { up }) }
+    if (peer !== undefined) await entry.updatePeerSettings(parsePeerAddress(peer), limits)
+    else
+      await entry.updateRecord({
+        downLimit: down === undefined ? downLimit : down,
+        upLimit: up === undefined ? upLimit : up,
+      })
+  }
+}
+
+function exportTorrent(session: Session, { torrent, passkeys }: Fields<'export'>): ExportResult {
+  const entry = session.requireTorrent(torrent)
+  const { contents, bytes } = entry.torrentFile()
+  const { name, tiers, trackers, published } = entry.record
+  const personal = published
+    ? withPersonalUrls(tiers, [...trackers, ...session.context.extraTrackerUrls])
+    : tiers
+  const { bytes: file, ...sharing } = exportForSharing(
+    { bytes, contents, trackerTiers: personal, isCreatedByThisAgent: published && !contents.private },
+    passkeys,
+  )
+  return { ...sharing, name, torrent: file.toBase64() }
+}
