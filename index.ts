@@ -9,6 +9,7 @@ export {
   type ShareOptions,
 } from './agent/library/agent.ts'
 export type { Torrent, TorrentFile, TorrentStatus } from './agent/library/torrent.ts'
+export { SkepError, type SkepErrorCode } from './lib/runtime/library-error.ts'
 export {
   connectTracker,
   type RunningTracker,

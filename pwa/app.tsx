@@ -2,7 +2,7 @@
 // windows show the torrents as a table, with a sidebar of filters and one torrent's details beside it.
 
 import { signal } from '@preact/signals'
-import type { Settings } from '@skep/wire/agent/control.ts'
+import type { Settings } from '@skep/wire/agent/settings.ts'
 import { Icon } from './components/icon.tsx'
 import { fetchScreen, Lazy } from './components/lazy.tsx'
 import { ToastBar } from './components/toast.tsx'

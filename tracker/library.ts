@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { type Client, createClient } from '@connectrpc/connect'
 import { createConnectTransport } from '@connectrpc/connect-node'
 import { urlsForOtherMachines } from '@skep/runtime/addresses.ts'
+import { toSkepError } from '@skep/runtime/library-error.ts'
 import { openLogger } from '@skep/runtime/log.ts'
 import { resolveOptions } from '@skep/runtime/options/flags.ts'
 import { skepVersion } from '@skep/runtime/version.ts'
@@ -53,8 +54,8 @@ export type RunningTracker = AsyncDisposable & {
 }
 
 /**
- * Starts a single-replica tracker, and resolves once it serves announces. Rejects if an option is invalid, if
- * a port or `dataDir` is in use, or with the reason of `signal`.
+ * Starts a single-replica tracker, and resolves once it serves announces. Rejects with a `SkepError` if an option
+ * is invalid or a port or `dataDir` is in use, or with the reason of `signal`.
  */
 export async function startTracker({
   signal = new AbortController().signal,
@@ -113,7 +114,7 @@ export async function startTracker({
     }
   } catch (error) {
     await stop()
-    throw signal.aborted ? signal.reason : error
+    throw signal.aborted ? signal.reason : toSkepError(error as Error, OPTION_TABLE)
   }
 }
 

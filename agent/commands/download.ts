@@ -15,7 +15,6 @@ import { formatCount, formatSize } from '@skep/wire/format.ts'
 import { Agent, type AgentOptions } from '../library/agent.ts'
 import { loadSource } from '../library/source.ts'
 import type { FileFilter, Torrent, TorrentFile } from '../library/torrent.ts'
-import { DataDirInUseError } from '../startup/agent.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
 import {
@@ -67,7 +66,7 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
   const removeState = () => rm(dataDir, { recursive: true, force: true })
   if (!list) await makeFolder(dir).then(() => access(dir, constants.W_OK))
   const agent = await Agent.start(list ? options : { ...options, dataDir }).catch(async (error) => {
-    if (!isResuming && !(error instanceof DataDirInUseError)) await removeState()
+    if (!isResuming && error.code !== 'data-dir-in-use') await removeState()
     throw error
   })
   let [torrent, isComplete] = [null as Torrent | null, false]

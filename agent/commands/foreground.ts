@@ -13,6 +13,7 @@ import {
   UNAVAILABLE,
   USAGE,
 } from '@skep/runtime/exit-codes.ts'
+import { SkepError } from '@skep/runtime/library-error.ts'
 import { resolveConfig } from '@skep/runtime/options/flags.ts'
 import { originalUmask } from '@skep/runtime/process-setup.ts'
 import { catchSignals, ForcedExitError } from '@skep/runtime/signals.ts'
@@ -144,14 +145,17 @@ export async function runInForeground(
 }
 
 function toExitError(error: NodeJS.ErrnoException): Error {
+  // The cause names flags instead of the library's options.
+  if (error instanceof SkepError && error.cause) return toExitError(error.cause as Error)
   const { code = '', path, syscall } = error
   const message = sanitizeForTerminal(
-    withOptionNames(error.message, (error.cause as NodeJS.ErrnoException | undefined)?.code),
+    withOptionNames(error.message, (error.cause as NodeJS.ErrnoException | undefined)?.code ?? code),
   )
   const known = FILE_ERRORS[isDiskFullError(error) ? 'ENOSPC' : code]
   if (known && !path && known[0] !== TEMPORARY) return new ExitError(message, known[0])
   if (known) return new ExitError(`${path ? `${sanitizeForTerminal(path)}: ` : ''}${known[1]}`, known[0])
-  if (error instanceof CommandError) return new ExitError(message, code === 'malformed' ? USAGE : FAILURE)
+  if (error instanceof CommandError || error instanceof SkepError)
+    return new ExitError(message, code === 'malformed' ? USAGE : FAILURE)
   if (error instanceof PortInUseError) return new ExitError(message, UNAVAILABLE)
   if (error instanceof DataDirInUseError)
     return new ExitError('another skep download is writing this torrent to the same directory', IO)

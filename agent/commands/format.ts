@@ -11,12 +11,12 @@ import type {
   ListResult,
   LogRow,
   PeerRow,
-  Settings,
   TorrentRow,
   WebSeedRow,
 } from '@skep/wire/agent/control.ts'
 import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
 import { isOnlySeed, seedingSecondsOf, shareRatioOf } from '@skep/wire/agent/seeding.ts'
+import type { Settings } from '@skep/wire/agent/settings.ts'
 import { formatCount, formatNumber, formatSize } from '@skep/wire/format.ts'
 import type { TorrentStatus } from '../library/torrent.ts'
 import { formatReachabilitySummary } from './reachability.ts'

@@ -10,12 +10,17 @@ import {
   parseChoice,
   WHOLE_NUMBER,
 } from '@skep/runtime/options/arguments.ts'
+import { optionOf } from '@skep/runtime/options/options.ts'
 import { formatRoughDuration, parseBytes, parseMilliseconds } from '@skep/runtime/options/values.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import type { GoalOverrides, SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, hasAllWantedData } from '@skep/wire/agent/seeding.ts'
+import { OPTION_SETTINGS } from '@skep/wire/agent/settings.ts'
 import { formatCount } from '@skep/wire/format.ts'
+import { keysOf } from '@skep/wire/objects.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
+import * as v from 'valibot'
+import { AGENT_OPTION_TABLE } from '../startup/options.ts'
 import { formatGoal } from './format.ts'
 import {
   formatNameOrTorrentCount,
@@ -35,6 +40,10 @@ import {
 } from './subcommand.ts'
 
 const OPTIONAL_TORRENTS_ARGUMENT = ['[torrent...]', TORRENTS_ARGUMENT[1]] as const
+const SETTING_OPTIONS = keysOf(OPTION_SETTINGS).map((name) => ({
+  name,
+  ...optionOf(AGENT_OPTION_TABLE, name),
+}))
 
 export const MANAGE_COMMANDS: readonly AgentSubcommand[] = [
   {
@@ -111,15 +120,13 @@ export const MANAGE_COMMANDS: readonly AgentSubcommand[] = [
   {
     name: 'settings',
     summary: 'Set or show the listen port, directories, DHT and encryption.',
-    options: [
-      ['--listen-port <port>', 'Port for peers.'],
-      ['--download-dir <folder>', 'Default directory of new torrents, inside the allowed directories.'],
-      ['--incomplete-dir <folder>', 'Directory that holds new downloads until they are complete, or none.'],
-      ['--dht <mode>', 'off, on or fallback.'],
-      ['--encryption <policy>', 'allow, prefer or require. It applies to new connections.'],
-    ],
+    options: SETTING_OPTIONS.map(({ flag, type, description }) => [
+      `--${flag} <${type.placeholder}>`,
+      description,
+    ]),
     extraHelpText:
-      "A setting persists, and overrides the agent's option of the same name until that option is changed.",
+      "A setting persists, and overrides the agent's option of the same name until that option is changed.\n" +
+      'A directory must be inside the allowed directories. The value none clears an optional one.',
     run: runSettingsCommand,
   },
 ]
@@ -320,22 +327,25 @@ async function runPasskeyCommand(context: CommandContext, from = '', to = ''): P
 }
 
 async function runSettingsCommand(context: CommandContext): Promise<void> {
-  const { listenPort, downloadDir, incompleteDir, dht, encryption } = context.options
-  const settings = await context.client.request({
-    command: 'settings',
-    listenPort: parseArgument('--listen-port', listenPort, WHOLE_NUMBER),
-    ...(downloadDir !== undefined && { downloadDir: resolvePathForAgent(context, downloadDir) }),
-    ...(incompleteDir !== undefined && {
-      incompleteDir: incompleteDir === 'none' ? null : resolvePathForAgent(context, incompleteDir),
-    }),
-    dht: parseChoice('--dht', dht, ['off', 'on', 'fallback']),
-    encryption: parseChoice('--encryption', encryption, ['allow', 'prefer', 'require']),
-  })
-  printSanitized(context, settings, [
-    `listen port     ${settings.listenPort}`,
-    `download dir    ${settings.downloadDir}`,
-    `incomplete dir  ${settings.incompleteDir ?? 'none'}`,
-    `dht             ${settings.dht}`,
-    `encryption      ${settings.encryption}`,
-  ])
+  const changed: Record<string, unknown> = {}
+  for (const { name, flag, type, default: unset } of SETTING_OPTIONS) {
+    const text = context.options[name]
+    if (text === undefined) continue
+    if (text === 'none' && unset === null) changed[name] = null
+    else if (type.choices) changed[name] = parseChoice(`--${flag}`, text, type.choices)
+    else if (type.path) changed[name] = resolvePathForAgent(context, text)
+    else
+      changed[name] = parseArgument(`--${flag}`, text, {
+        expected: type.limits,
+        parse: v.parser(v.fallback(type.schema, null)),
+      })
+  }
+  const settings = await context.client.request({ command: 'settings', ...changed })
+  printSanitized(
+    context,
+    settings,
+    SETTING_OPTIONS.map(
+      ({ name, flag }) => `${flag.replaceAll('-', ' ').padEnd(15)} ${settings[name] ?? 'none'}`,
+    ),
+  )
 }

@@ -11,10 +11,11 @@ import type {
   PublishResult,
   Result,
   SessionCommandName,
-  Settings,
   TorrentRow,
 } from '@skep/wire/agent/control.ts'
 import { isOriginUrl } from '@skep/wire/agent/origin.ts'
+import { DIRECTORY_SETTINGS, type Settings } from '@skep/wire/agent/settings.ts'
+import { keysOf } from '@skep/wire/objects.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
 import { createTorrent } from '../create/create.ts'
 import type { Datasets } from '../datasets/datasets.ts'
@@ -195,7 +196,7 @@ export class CommandHandler implements ControlledAgent {
 
   private async updateSettings(changed: Fields<'settings'>): Promise<Settings> {
     const { allowedPaths } = this.session
-    for (const name of ['downloadDir', 'incompleteDir'] as const) {
+    for (const name of keysOf(DIRECTORY_SETTINGS)) {
       const path = changed[name]
       if (typeof path !== 'string') continue
       await allowedPaths.boundary.createDownloadDir(await allowedPaths.resolveDestination(path))

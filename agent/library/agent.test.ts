@@ -3,14 +3,24 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { cpSync, globSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import {
+  cpSync,
+  globSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
+import { SkepError } from '@skep/runtime/library-error.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { decodeAnnounceReply, percentEncode } from '@skep/wire/tracker/http-tracker.ts'
-import { requireMagnet } from '../session/sources.ts'
+import { readTorrent, requireMagnet } from '../session/sources.ts'
 import { makeTempDir, startTestAgent } from '../test/running-agent.case.ts'
 import { Agent, type AgentOptions } from './agent.ts'
 
@@ -132,7 +142,10 @@ test('a saved torrent continues only when it is added again, and only in the giv
 
 test('rejects invalid options, sources and paths', async (t) => {
   const { album } = await makeFiles(t)
-  await assert.rejects(startAgent({ listenPort: 70_000 }), /listen-port is 70000/)
+  await assert.rejects(startAgent({ listenPort: 70_000 }), {
+    code: 'invalid-option',
+    message: /^listenPort is 70000/,
+  })
   await assert.rejects(startAgent({ dth: 'off' } as AgentOptions), /unknown option dth/)
   await using agent = await startAgent()
   await assert.rejects(agent.add('magnet:?xt=1'), { code: 'malformed' })
@@ -176,4 +189,111 @@ test('announces to a tracker on loopback only at the usual path', async (t) => {
   await other.remove()
   await agent.add(`${UNKNOWN_LINK}&tr=${origin}/announce`, { dir })
   assert.equal(await until('an announce', 30_000, () => paths[0]), '/announce')
+})
+
+test('a paused torrent is not done until it is resumed, and emits done for each selection', async (t) => {
+  const { album, dir } = await makeFiles(t)
+  await using sender = await startAgent()
+  await using receiver = await startAgent()
+  const { magnet } = await sender.share(album)
+  const torrent = await receiver.add(magnet, { dir })
+  const sizes: number[] = []
+  torrent.on('done', ({ sizeBytes }) => sizes.push(sizeBytes))
+  await torrent.pause()
+  const selected = torrent.select(({ path }) => path === 'a.bin')
+  await assert.rejects(torrent.done({ signal: AbortSignal.timeout(300) }), { name: 'TimeoutError' })
+  assert.deepEqual([torrent.status.state, torrent.status.path], ['paused', null])
+  await Promise.all([torrent.resume(), selected, torrent.done()])
+  assert.ok(!listFiles(dir).includes('album/sub/b: c.bin'))
+  await torrent.pause()
+  await torrent.done()
+  await torrent.select(() => true)
+  assert.equal(torrent.status.state, 'paused')
+  await assert.rejects(buffer(torrent.stream('sub/b: c.bin', { start: 800_000 })), {
+    code: 'impossible',
+    message: /is paused$/,
+  })
+  await Promise.all([torrent.resume(), torrent.done()])
+  assert.ok(readFileSync(join(dir, 'album/sub/b: c.bin')).equals(FILES['sub/b: c.bin']))
+  assert.deepEqual(sizes, [700_000, 1_600_000])
+})
+
+test('done waits for the files that select adds to a seeding torrent', async (t) => {
+  const { album, dir } = await makeFiles(t)
+  await using sender = await startAgent()
+  await using receiver = await startAgent()
+  const torrent = await receiver.add((await sender.share(album)).magnet, {
+    dir,
+    select: ({ file }) => file === 0,
+  })
+  await torrent.done()
+  await Promise.all([torrent.select(() => true), torrent.done()])
+  assert.ok(readFileSync(join(dir, 'album/sub/b: c.bin')).equals(FILES['sub/b: c.bin']))
+})
+
+test('lists its torrents, with their links and .torrent files', async (t) => {
+  const { album, dir } = await makeFiles(t)
+  await using sender = await startAgent()
+  await using receiver = await startAgent()
+  const { magnet, torrent: shared } = await sender.share(album)
+  await once(shared, 'done')
+  const torrent = await receiver.add(await shared.torrentFile(), { dir, select: () => false })
+  assert.equal(shared.magnet, magnet)
+  assert.deepEqual(requireMagnet(torrent.magnet).infoHashV1, requireMagnet(magnet).infoHashV1)
+  assert.ok(receiver.torrents.length === 1 && receiver.torrents[0] === torrent)
+  await torrent.remove()
+  assert.deepEqual(receiver.torrents, [])
+  await assert.rejects(torrent.resume(), { code: 'unknown' })
+})
+
+test('makes a private torrent only with a tracker', async (t) => {
+  const { album } = await makeFiles(t)
+  const trackers = ['http://127.0.0.1:1/announce']
+  await using other = await startAgent()
+  await assert.rejects(other.share(album, { private: true }), { code: 'invalid-option' })
+  await using agent = await startAgent({ trackers })
+  const { torrent } = await agent.share(album, { private: true })
+  const { file, tiers } = readTorrent(await torrent.torrentFile({ passkeys: true }))
+  assert.deepEqual([torrent.status.private, file!.contents.private, tiers], [true, true, [trackers]])
+})
+
+test('emits error with the code that done rejects with, and resume tries again', async (t) => {
+  const { album, dir } = await makeFiles(t)
+  await using sender = await startAgent()
+  await using receiver = await startAgent()
+  const torrent = await receiver.add((await sender.share(album)).magnet, { dir })
+  await torrent.done()
+  await torrent.pause()
+  rmSync(join(dir, 'album/a.bin'))
+  const [[error]] = await Promise.all([once(torrent, 'error'), torrent.resume()])
+  assert.ok(error instanceof SkepError)
+  assert.equal(error.code, 'missing-files')
+  await assert.rejects(torrent.done(), { code: 'missing-files' })
+  cpSync(join(album, 'a.bin'), join(dir, 'album/a.bin'))
+  await torrent.resume()
+  await until('seeding', 30_000, () => torrent.status.state === 'seeding' || undefined)
+  await torrent.done()
+})
+
+test('errors have one class, and name options instead of flags', async (t) => {
+  const dataDir = await makeTempDir(t)
+  await using server = createServer()
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const { port } = server.address() as { port: number }
+  await using agent = await startAgent({ dataDir })
+  const name = 'SkepError'
+  await assert.rejects(startAgent({ dataDir }), { name, code: 'data-dir-in-use', message: /change dataDir$/ })
+  await assert.rejects(startAgent({ listenPort: port }), {
+    name,
+    code: 'port-in-use',
+    message: /with listenPort$/,
+  })
+  await assert.rejects(agent.share(join(dataDir, 'none')), { name, code: 'ENOENT' })
+  const reason = Object.assign(new Error('mine'), { code: 'MINE' })
+  await assert.rejects(
+    agent.add(UNKNOWN_LINK, { signal: AbortSignal.abort(reason) }),
+    (error) => error === reason,
+  )
+  await agent.close()
+  await assert.rejects(agent.add(UNKNOWN_LINK), { name, code: 'closed' })
 })

@@ -4,6 +4,7 @@ import { existsSync } from 'node:fs'
 import { access, constants, mkdtemp, realpath, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { SkepError } from '@skep/runtime/library-error.ts'
 import { openLogger } from '@skep/runtime/log.ts'
 import { resolveOptions } from '@skep/runtime/options/flags.ts'
 import { skepVersion } from '@skep/runtime/version.ts'
@@ -13,9 +14,11 @@ import { publishPath } from '../handlers/publish.ts'
 import { hostPortOf, scopeOfHost } from '../network/address-policy.ts'
 import type { Session } from '../session/session.ts'
 import { CommandError } from '../session/state/command-error.ts'
+import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { openSession, runShutdownCleanups, type StartupContext } from '../startup/agent.ts'
 import { AGENT_OPTION_TABLE } from '../startup/options.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
+import { withSkepErrors } from './errors.ts'
 import { withOwnAddresses } from './link.ts'
 import { loadSource } from './source.ts'
 import { type FileFilter, Torrent } from './torrent.ts'
@@ -57,6 +60,8 @@ export type AddOptions = {
 }
 
 export type ShareOptions = {
+  /** Makes a private torrent (BEP 27). It needs `trackers`, and recipients need its .torrent file. */
+  readonly private?: boolean
   /** Reports the progress of hashing, from 0 to 1. */
   readonly onProgress?: (fraction: number) => void
   /** Cancels hashing. */
@@ -65,11 +70,12 @@ export type ShareOptions = {
 
 export type Share = PublishReport & { readonly magnet: string; readonly torrent: Torrent }
 
-/** A BitTorrent client. It never changes or deletes a file that it did not download. */
+/** A BitTorrent client. It never changes or deletes a file that it did not download. It throws `SkepError`. */
 export class Agent implements AsyncDisposable {
   readonly #session: Session
   readonly #context: StartupContext
   readonly #closing = new AbortController()
+  readonly #torrents = new WeakMap<TorrentHandle, Torrent>()
   #closed: Promise<void> | undefined
 
   private constructor(session: Session, context: StartupContext) {
@@ -78,7 +84,11 @@ export class Agent implements AsyncDisposable {
   }
 
   /** Starts an agent. Rejects if an option is invalid, or if the listen port or `dataDir` is in use. */
-  static async start(options: AgentOptions = {}): Promise<Agent> {
+  static start(options: AgentOptions = {}): Promise<Agent> {
+    return withSkepErrors(() => Agent.#start(options))
+  }
+
+  static async #start(options: AgentOptions): Promise<Agent> {
     const { config } = resolveOptions(AGENT_OPTION_TABLE, { ...options, listenPort: options.listenPort ?? 0 })
     const dataDir = options.dataDir ?? (await mkdtemp(join(tmpdir(), '.skep-')))
     const context: StartupContext = {
@@ -106,9 +116,13 @@ export class Agent implements AsyncDisposable {
    * URL, path or bytes of a .torrent file. Data that is already in `dir` is checked and used. Rejects if the
    * torrent is already running.
    */
-  async add(
+  add(source: string | Uint8Array, options: AddOptions = {}): Promise<Torrent> {
+    return withSkepErrors(() => this.#add(source, options), options.signal)
+  }
+
+  async #add(
     source: string | Uint8Array,
-    { dir = '.', select, onConflict, signal }: AddOptions = {},
+    { dir = '.', select, onConflict, signal }: AddOptions,
   ): Promise<Torrent> {
     const session = this.#session
     const found = await loadSource(source, this.#context.config, this.#withClosing(signal))
@@ -132,15 +146,21 @@ export class Agent implements AsyncDisposable {
     )
       session.context.trackerClient.addToAllowlist(urls)
     const { infoHash } = await session.add(found, { folder, untilMetadata: Boolean(select ?? onConflict) })
-    return new Torrent(session, infoHash, this.#closing.signal, { link: found.link, select, onConflict })
+    return this.#torrentOf(infoHash).start(found.link, { select, onConflict })
   }
 
   /**
    * Hashes a file or directory and seeds it in place, without writing there. The link names this machine's
    * addresses, so it also works without the Internet.
    */
-  async share(path: string, { signal, ...options }: ShareOptions = {}): Promise<Share> {
+  share(path: string, options: ShareOptions = {}): Promise<Share> {
+    return withSkepErrors(() => this.#share(path, options), options.signal)
+  }
+
+  async #share(path: string, { signal, ...options }: ShareOptions): Promise<Share> {
     const session = this.#session
+    if (options.private && session.context.extraTrackerUrls.length === 0)
+      throw new SkepError('invalid-option', "private needs the agent's option trackers")
     await access(path, constants.R_OK)
     const request = { ...options, path: await realpath(path), signal: this.#withClosing(signal) }
     const [published] = await Promise.all([
@@ -148,20 +168,31 @@ export class Agent implements AsyncDisposable {
       session.context.portMapper.waitForFirstAttempt(ROUTER_WAIT_MS),
     ])
     const { infoHash, dht, skipped, skippedCount } = published
-    const torrent = new Torrent(session, infoHash, this.#closing.signal)
     const link = withOwnAddresses(published, session.context, this.#context.config.listenHost)
-    return { ...link, dht, skipped, skippedCount, torrent }
+    return { ...link, dht, skipped, skippedCount, torrent: this.#torrentOf(infoHash).start(link.magnet) }
+  }
+
+  /** The torrents from `add` and `share` that were not removed. */
+  get torrents(): Torrent[] {
+    return [...this.#session.torrents.values()].flatMap((handle) => this.#torrents.get(handle) ?? [])
   }
 
   /** Saves the resume data, tells the trackers, removes the port mapping and closes all sockets. */
   close(): Promise<void> {
-    this.#closing.abort(new CommandError('impossible', 'the agent is closed'))
+    this.#closing.abort(new SkepError('closed', 'the agent is closed'))
     this.#closed ??= runShutdownCleanups(this.#context)
     return this.#closed
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
+  }
+
+  #torrentOf(infoHash: string): Torrent {
+    const handle = this.#session.requireTorrent(infoHash)
+    if (!this.#torrents.has(handle))
+      this.#torrents.set(handle, new Torrent(this.#session, handle, this.#closing.signal))
+    return this.#torrents.get(handle)!
   }
 
   /** Returns a signal that also aborts at `close`. Throws if it has already aborted. */

@@ -1,22 +1,22 @@
 // A torrent of the library's `Agent`: its progress, its files and the end of its download.
 
-import { EventEmitter } from 'node:events'
+import { EventEmitter, once } from 'node:events'
 import { Readable } from 'node:stream'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { SkepError, toSkepError } from '@skep/runtime/library-error.ts'
 import type { FileRow, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
+import { torrentHandlersOf } from '../handlers/torrents.ts'
 import type { Session } from '../session/session.ts'
 import { filePrioritiesFromMagnet, peersInMagnetLink } from '../session/sources.ts'
-import { CommandError } from '../session/state/command-error.ts'
 import { errorOfProblem } from '../session/state/errors.ts'
 import { nonPadFileIndexes } from '../session/state/priorities.ts'
 import { detailsOf } from '../session/status.ts'
 import { streamableFileOf } from '../session/stream-reader.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
+import { AGENT_OPTION_TABLE } from '../startup/options.ts'
 import type { ConflictChoice } from '../storage/ownership/inspect.ts'
+import { withSkepErrors } from './errors.ts'
 
 const PROGRESS_INTERVAL_MS = 250
-/** Interval at which a waiting call checks the torrent's state. */
-const POLL_INTERVAL_MS = 20
 
 export type TorrentFile = FileRow
 export type FileFilter = (file: TorrentFile) => boolean
@@ -24,6 +24,7 @@ export type TorrentStatus = Pick<
   TorrentRow,
   | 'infoHash'
   | 'name'
+  | 'private'
   | 'state'
   | 'problem'
   | 'problemCode'
@@ -39,28 +40,42 @@ export type TorrentStatus = Pick<
   | 'upBytesPerSecond'
 >
 type Cancellable = { readonly signal?: AbortSignal | undefined }
-type Selection = {
-  readonly link: string | null
-  readonly select: FileFilter | undefined
-  readonly onConflict: ConflictChoice | undefined
+type Choices = { readonly select?: FileFilter | undefined; readonly onConflict?: ConflictChoice | undefined }
+type TorrentEvents = {
+  progress: [status: TorrentStatus]
+  done: [status: TorrentStatus]
+  error: [error: Error]
 }
 
 /**
- * Emits `progress` up to four times per second while its status changes. The calls that wait reject if the
- * torrent fails, its disk is full, it is removed, or the agent is closed.
+ * The calls that wait reject with a `SkepError` if the torrent fails, its disk is full, it is removed, or the
+ * agent is closed. Events:
+ * - `progress`: up to four times per second while the status changes.
+ * - `done`: when the selected files are verified and on disk, and again after each `select`.
+ * - `error`: when the torrent fails or its disk is full. Without a listener, it does not end the process.
  */
-export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }> {
-  readonly #session: Session
+export class Torrent extends EventEmitter<TorrentEvents> {
+  readonly #handlers: ReturnType<typeof torrentHandlersOf>
   readonly #handle: TorrentHandle
   readonly #removal = new AbortController()
   readonly #ended: AbortSignal
-  #isReady = false
+  /** Emits `change` for the calls that wait. */
+  readonly #changes = new EventEmitter().setMaxListeners(0)
+  #link: string | null = null
+  #choices: Choices = {}
+  /** The number of selections that are not applied yet. */
+  #pendingSelections = 0
+  #hasSelectedFiles = true
+  #isPaused = false
+  #isDone = false
+  #startError: Error | undefined
+  #reportedProblem: string | undefined
 
   /** @internal */
-  constructor(session: Session, infoHash: string, closing: AbortSignal, selection?: Selection) {
+  constructor(session: Session, handle: TorrentHandle, closing: AbortSignal) {
     super()
-    this.#session = session
-    this.#handle = session.requireTorrent(infoHash)
+    this.#handlers = torrentHandlersOf(session)
+    this.#handle = handle
     this.#ended = AbortSignal.any([closing, this.#removal.signal])
     let last: TorrentStatus | undefined
     const timer = setInterval(() => {
@@ -68,8 +83,29 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
       else if (this.listenerCount('progress') > 0 && this.status !== last)
         this.emit('progress', (last = this.status))
     }, PROGRESS_INTERVAL_MS).unref()
-    if (selection === undefined) this.#isReady = true
-    else this.#start(selection).catch((error) => this.#removal.abort(error))
+    // Listeners must not run inside the session's step, nor before the caller has had time to add them.
+    handle.onReconciled = () => setImmediate(() => this.#report())
+  }
+
+  /**
+   * Applies the choices of `add`, which can be called again for a paused torrent. A share has none.
+   * @internal
+   */
+  start(link: string | null, choices?: Choices): this {
+    this.#link = link
+    this.#isPaused = false
+    this.#startError = undefined
+    this.#handle.onReconciled!()
+    if (choices)
+      this.#select(choices).catch((error) => {
+        this.#startError = error
+      })
+    return this
+  }
+
+  /** The link that was added or shared. For a .torrent file, it is a new link without passkeys. */
+  get magnet(): string {
+    return this.#link ?? this.#handlers.export({ torrent: this.status.infoHash, passkeys: false }).magnet
   }
 
   get status(): TorrentStatus {
@@ -83,14 +119,44 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
 
   /** Waits for the metadata, and returns the files. Those that are not selected have the priority `skip`. */
   async files({ signal }: Cancellable = {}): Promise<readonly TorrentFile[]> {
-    await this.#until(() => this.#isReady, signal)
+    await this.#until(() => this.#pendingSelections === 0, signal)
     return detailsOf(this.#handle, ['files']).files!
   }
 
-  /** Resolves when all selected files are verified and on disk. */
+  /**
+   * Waits for the metadata, and returns the .torrent file. Without `passkeys`, it lacks the trackers, web seeds
+   * and comments that can contain a passkey. That includes all trackers of a private torrent.
+   */
+  async torrentFile({
+    passkeys = false,
+    signal,
+  }: Cancellable & { readonly passkeys?: boolean } = {}): Promise<Uint8Array> {
+    await this.#until(() => this.#handle.contents !== null, signal)
+    return Buffer.from(this.#handlers.export({ torrent: this.status.infoHash, passkeys }).torrent, 'base64')
+  }
+
+  /** Resolves when all selected files are verified and on disk. It keeps waiting while the torrent is paused. */
   async done({ signal }: Cancellable = {}): Promise<TorrentStatus> {
-    await this.#until(() => this.#isReady && ['seeding', 'paused'].includes(this.#handle.state), signal)
+    await this.#until(() => this.#isDone, signal)
     return this.status
+  }
+
+  /** Replaces the selection, once the metadata is known. Files that are no longer selected stay on disk. */
+  select(select: FileFilter): Promise<void> {
+    return this.#select({ ...(this.#pendingSelections > 0 && this.#choices), select })
+  }
+
+  /** Leaves the swarm and closes the files. */
+  pause(): Promise<void> {
+    this.#isPaused = true
+    return this.#run(() => this.#handlers.pause({ torrents: [this.status.infoHash] }))
+  }
+
+  /** Continues a paused torrent, or tries again after a failure. */
+  resume(): Promise<void> {
+    this.#isPaused = false
+    if (this.#startError) this.start(this.#link, this.#choices)
+    return this.#run(() => this.#resumeIfWanted())
   }
 
   /**
@@ -118,68 +184,119 @@ export class Torrent extends EventEmitter<{ progress: [status: TorrentStatus] }>
 
   /** Stops the torrent and deletes its resume data. Its files stay. */
   async remove(): Promise<void> {
-    this.#removal.abort(new CommandError('unknown', `${this.status.name} was removed`))
-    await this.#session.remove([this.#handle], false)
+    if (this.#removal.signal.aborted) return
+    await this.#run(() => {
+      this.#removal.abort(this.#removedError())
+      return this.#handlers.remove({ torrents: [this.status.infoHash], data: false, adopted: false })
+    })
   }
 
-  /** Waits for the metadata, applies the selection, and starts the download. */
-  async #start({ link, select, onConflict }: Selection): Promise<void> {
+  #removedError(): Error {
+    return new SkepError('unknown', `${this.status.name} was removed`)
+  }
+
+  /** Waits for the metadata, applies the latest selection, and starts the download. */
+  async #select(choices: Choices): Promise<void> {
     const handle = this.#handle
-    const resume = async (): Promise<void> => {
-      if (handle.record.paused) await this.#session.resume([handle])
-      // The torrent may be saved with an older link.
-      handle.swarm.connectToPeers(peersInMagnetLink(link))
+    this.#choices = choices
+    this.#isDone = false
+    this.#pendingSelections++
+    try {
+      await this.#run(async () => {
+        if (handle.contents === null) {
+          await this.#resumeIfWanted()
+          await this.#until(() => handle.contents !== null)
+        }
+        const { select } = this.#choices
+        const inLink = filePrioritiesFromMagnet(this.#link, handle.contents!)
+        const indexes = nonPadFileIndexes(handle.contents!)
+        const files = detailsOf(handle, ['files']).files!.map((row) => {
+          const isSelected = select ? select(row) : inLink[indexes[row.file]!] !== 'skip'
+          return { file: row.file, priority: isSelected ? 'normal' : 'skip', was: row.priority } as const
+        })
+        this.#hasSelectedFiles = files.some(({ priority }) => priority !== 'skip')
+        await handle.setPriorities({ files: files.filter(({ priority, was }) => priority !== was) })
+        if (choices.onConflict) await handle.requestRecheck(choices.onConflict)
+        if (handle.record.paused) await this.#resumeIfWanted()
+      })
+    } finally {
+      this.#pendingSelections--
+      handle.onReconciled!()
     }
-    if (handle.contents === null) {
-      await resume()
-      if (select ?? onConflict) await handle.updateRecord({ untilMetadata: true })
-    }
-    await this.#until(() => handle.contents !== null)
-    const inLink = filePrioritiesFromMagnet(link, handle.contents!)
-    const indexes = nonPadFileIndexes(handle.contents!)
-    const files = detailsOf(handle, ['files']).files!.map((row) => {
-      const isSelected = select ? select(row) : inLink[indexes[row.file]!] !== 'skip'
-      return { file: row.file, priority: isSelected ? 'normal' : 'skip', was: row.priority } as const
-    })
-    await handle.setPriorities({ files: files.filter(({ priority, was }) => priority !== was) })
-    if (onConflict) await handle.requestRecheck(onConflict)
-    if (files.some(({ priority }) => priority !== 'skip')) await resume()
-    this.#isReady = true
+  }
+
+  async #resumeIfWanted(): Promise<void> {
+    const handle = this.#handle
+    if (this.#isPaused || !this.#hasSelectedFiles) return
+    const { select, onConflict } = this.#choices
+    const saved = [this.#handlers.resume({ torrents: [this.status.infoHash] })]
+    // No file may start before the choices are applied.
+    if (handle.contents === null && (select ?? onConflict))
+      saved.push(handle.updateRecord({ untilMetadata: true }))
+    await Promise.all(saved)
+    // The torrent may be saved with an older link.
+    if (handle.executor.shouldRun) handle.swarm.connectToPeers(peersInMagnetLink(this.#link))
   }
 
   async *#read(path: string, { start = 0, end = Infinity }, signal: AbortSignal): AsyncIterable<Uint8Array> {
     const file = (await this.files({ signal })).find((one) => one.path === path)
-    if (file === undefined) throw new CommandError('unknown', `${this.status.name} has no file ${path}`)
+    if (file === undefined) throw new SkepError('unknown', `${this.status.name} has no file ${path}`)
     if (file.priority === 'skip')
-      throw new CommandError('impossible', `cannot stream ${path}: it is not selected`)
+      throw new SkepError('impossible', `cannot stream ${path}: it is not selected`)
     const to = Math.min(end + 1, file.sizeBytes)
     if (!(start >= 0 && Number.isInteger(start) && Number.isInteger(to)))
       throw new RangeError(`cannot stream bytes ${start} to ${end}: expected whole numbers from 0`)
     try {
       yield* streamableFileOf(this.#handle, file.file)!.read(start, to, signal)
+    } catch (cause) {
+      if (!this.#handle.record.paused) throw toSkepError(cause as Error, AGENT_OPTION_TABLE)
+      throw new SkepError('impossible', `cannot stream ${path}: the torrent is paused`, { cause })
     } finally {
       // A read that ends early throws the torrent's problem, or the reason of the signal.
       await this.#until(() => true, signal)
     }
   }
 
-  async #until(isMet: () => boolean, signal?: AbortSignal): Promise<void> {
-    for (; ; await sleep(POLL_INTERVAL_MS)) {
+  async #run(call: () => Promise<unknown>): Promise<void> {
+    await withSkepErrors(() => {
       this.#ended.throwIfAborted()
-      signal?.throwIfAborted()
-      const { infoHash, name } = this.#handle.record
-      if (this.#session.torrents.get(infoHash) !== this.#handle)
-        throw new CommandError('unknown', `${name} was removed`)
-      const { problem } = this.#handle
-      if (problem?.code === 'piece-hashes') continue
-      if (problem !== null) {
-        const cause = errorOfProblem(problem)
-        // A file error has the system's code, so that callers can test for it.
-        throw problem.code.startsWith('E')
-          ? cause
-          : new CommandError('impossible', problem.message, { cause })
-      }
+      return call()
+    })
+  }
+
+  /** What keeps the torrent from working, if it does not end by itself. */
+  get #error(): Error | undefined {
+    const { problem, executor } = this.#handle
+    // The session removes one of two torrents that turn out to be the same hybrid torrent.
+    if (executor.isEnding) return this.#removedError()
+    if (problem === null || problem.code === 'piece-hashes') return this.#startError
+    const { code, message } = problem
+    // A file error has the system's code, and its cause has the path.
+    if (code === 'other') return new SkepError('impossible', message)
+    return new SkepError(code, message, code.startsWith('E') ? { cause: errorOfProblem(problem) } : {})
+  }
+
+  /** Emits the events that are due, and wakes the calls that wait. */
+  #report(): void {
+    if (this.#ended.aborted) return
+    const error = this.#error
+    const isComplete =
+      !error && this.#pendingSelections === 0 && (this.#handle.state === 'seeding' || !this.#hasSelectedFiles)
+    const [isNewlyDone, isNewError] = [isComplete && !this.#isDone, error?.message !== this.#reportedProblem]
+    this.#isDone ||= isComplete
+    this.#reportedProblem = error?.message
+    this.#changes.emit('change')
+    if (isNewlyDone) this.emit('done', this.status)
+    if (error && isNewError && this.listenerCount('error') > 0) this.emit('error', error)
+  }
+
+  async #until(isMet: () => boolean, cancelled?: AbortSignal): Promise<void> {
+    const signal = AbortSignal.any([this.#ended, cancelled ?? this.#ended])
+    for (;;) {
+      signal.throwIfAborted()
+      if (this.#error) throw this.#error
       if (isMet()) return
+      await once(this.#changes, 'change', { signal }).catch(() => {})
     }
   }
 }

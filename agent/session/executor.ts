@@ -171,6 +171,7 @@ export class TorrentExecutor {
         await this.onStepError(error as Error)
       }
     this.currentStep = this.operation = null
+    this.torrent.onReconciled?.()
     if (step === 'wait') return
     this.torrent.onChange()
     this.reconcile()

@@ -57,6 +57,8 @@ export class TorrentHandle {
   queueStatus: QueueStatus = NOT_IN_QUEUE
   /** Upload limit of a reached seeding goal with the action `slow`, in bytes per second, or null. */
   slowSeedingLimit: number | null = null
+  /** Called whenever the planner has looked at the torrent, which follows each change of its state. */
+  onReconciled: (() => void) | undefined
   readonly context: SessionContext
   readonly shared: SharedTorrentState
   readonly eventLog: EventLog

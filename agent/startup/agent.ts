@@ -5,7 +5,10 @@ import { realpath } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
 import type { Logger } from '@skep/runtime/log.ts'
+import { flagOf } from '@skep/runtime/options/options.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
+import { DIRECTORY_SETTINGS, PEER_SETTINGS } from '@skep/wire/agent/settings.ts'
+import { keysOf, mapValues } from '@skep/wire/objects.ts'
 import { Datasets } from '../datasets/datasets.ts'
 import { CommandHandler } from '../handlers/handlers.ts'
 import { distinctApiEndpoints, startReportingAgentName } from '../handlers/tracker-api.ts'
@@ -56,7 +59,9 @@ export type RunningAgent = {
 }
 
 /** Thrown if another agent is using the data directory. */
-export class DataDirInUseError extends Error {}
+export class DataDirInUseError extends Error {
+  readonly code = 'data-dir-in-use'
+}
 
 /** Returns the directories that torrents may use, and those that hold Skep's own state. */
 function directoryBoundaryOf({ config, colocatedCluster }: StartupContext): WriteBoundary {
@@ -121,7 +126,7 @@ export async function openSession(
 
   const boundary = directoryBoundaryOf(context)
   await boundary.load(database)
-  for (const dir of [config.downloadDir, config.incompleteDir])
+  for (const dir of DOWNLOAD_DIR_KEYS.map((key) => config[key]))
     if (dir !== null)
       await boundary.requireDisk(boundary.realDirOf(resolve(dir))).then(
         () => makeFolder(dir),
@@ -129,9 +134,9 @@ export async function openSession(
       )
   const allowedPaths = new AllowedPaths(boundary)
   const settingsStore = await SettingsStore.load(config, database, allowedPaths, log)
-  const { listenPort, dht, encryption } = settingsStore.settings
+  const peerSettings: object = mapValues(PEER_SETTINGS, (_, name) => settingsStore.settings[name])
   const shared = await openSharedServices(
-    { ...context, config: { ...config, listenPort, dht, encryption } },
+    { ...context, config: { ...config, ...peerSettings } },
     boundary,
     database,
   )
@@ -201,18 +206,12 @@ async function openCommandHandler(
   return commands
 }
 
-function allowedDirectories({
-  downloadDir,
-  shareDirs,
-  publishDir,
-  incompleteDir,
-  datasetDir,
-}: AgentConfig): string[] {
-  return [
-    downloadDir,
-    ...shareDirs,
-    ...[publishDir, incompleteDir, datasetDir].filter((path) => path !== null),
-  ]
+/** The options that name the directories into which torrents download. */
+const DOWNLOAD_DIR_KEYS = keysOf(DIRECTORY_SETTINGS)
+
+function allowedDirectories(config: AgentConfig): string[] {
+  const keys = ['downloadDir', 'shareDirs', 'publishDir', ...DOWNLOAD_DIR_KEYS, 'datasetDir'] as const
+  return keys.flatMap((key) => config[key] ?? [])
 }
 
 /**
@@ -222,17 +221,12 @@ function allowedDirectories({
 async function createAndCheckPublishDir(path: string, config: AgentConfig): Promise<string> {
   await makeFolder(path)
   const folder = await realpath(path)
-  const reservedDirs = {
-    'data-dir': config.dataDir,
-    'download-dir': config.downloadDir,
-    'incomplete-dir': config.incompleteDir,
-    'watch-dir': config.watchDir,
-    'dataset-dir': config.datasetDir,
-  }
-  for (const [flag, other] of Object.entries(reservedDirs))
+  for (const key of ['dataDir', ...DOWNLOAD_DIR_KEYS, 'watchDir', 'datasetDir'] as const) {
+    const other = config[key]
     if (other !== null && isWithin(await realpath(other).catch(() => other), folder))
       throw new UsageError(
-        `--${flag} is inside --publish-dir, so its contents would be published; choose another directory`,
+        `--${flagOf(key)} is inside --publish-dir, so its contents would be published; choose another directory`,
       )
+  }
   return folder
 }

@@ -5,7 +5,9 @@ import type { Logger } from '@skep/runtime/log.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 
 /** Thrown if a port cannot be bound. The message names the option to change. */
-export class PortInUseError extends Error {}
+export class PortInUseError extends Error {
+  readonly code = 'port-in-use'
+}
 
 export type ListenPortOption = {
   /** The flag that sets the port, without dashes, such as `control-port`. */

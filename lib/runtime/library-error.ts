@@ -1,6 +1,6 @@
 // The error class of the library. docs/reference/library.md describes its codes.
 
-import { UsageError } from './command.ts'
+import { ExitError, UsageError } from './command.ts'
 import type { OptionTable } from './options/options.ts'
 
 export type SkepErrorCode =
@@ -36,11 +36,16 @@ export class SkepError extends Error {
  * option names. An error without a code is a bug or comes from the caller, and is returned unchanged.
  * @internal
  */
-export function toSkepError<C>(cause: Error & { code?: unknown }, { options }: OptionTable<C>): Error {
-  const code = cause instanceof UsageError ? 'invalid-option' : cause?.code
+export function toSkepError<C>(cause: Error, { options }: OptionTable<C>): Error {
+  const code = codeOf(cause)
   if (typeof code !== 'string' || cause instanceof SkepError) return cause
   let { message } = cause
   for (const name in options)
     message = message.replace(new RegExp(`(?<!\\S)--${options[name].flag}(?![\\w-])`, 'g'), name)
   return new SkepError(code as SkepErrorCode, message, { cause })
+}
+
+function codeOf(error: NodeJS.ErrnoException): unknown {
+  if (error instanceof ExitError) return error instanceof UsageError ? 'invalid-option' : 'impossible'
+  return error?.code === 'EADDRINUSE' ? 'port-in-use' : error?.code
 }

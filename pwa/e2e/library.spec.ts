@@ -3,7 +3,7 @@
 import { mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from '@playwright/test'
-import type { Settings } from '@skep/wire/agent/control.ts'
+import type { Settings } from '@skep/wire/agent/settings.ts'
 import { addLibrary, addSeries, connectTo } from './support/library.ts'
 import { openSettings } from './support/settings.ts'
 import { test } from './support/test.ts'

@@ -1,6 +1,6 @@
 // The settings screen, in six sections that each have their own address.
 
-import type { Settings as AgentSettings } from '@skep/wire/agent/control.ts'
+import type { Settings as AgentSettings } from '@skep/wire/agent/settings.ts'
 import { useEffect, useState } from 'preact/hooks'
 import {
   Categories,

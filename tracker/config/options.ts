@@ -2,7 +2,7 @@
 // docs/reference/configuration.md are all derived from it.
 
 import { availableParallelism } from 'node:os'
-import type { ConfigOf, Options } from '@skep/runtime/options/options.ts'
+import { type ConfigOf, optionGroup } from '@skep/runtime/options/options.ts'
 import {
   ADDRESS,
   ADDRESSES,
@@ -21,24 +21,11 @@ import {
   secondsOption,
 } from '@skep/runtime/options/values.ts'
 import { isPublicUrl } from '@skep/wire/tracker/public-urls.ts'
-import { REPLICA_OPTIONS } from './replica-options.ts'
+import { REPLICA_OPTIONS, STORAGE_OPTIONS } from './replica-options.ts'
 
 /** A replica's effective configuration, after merging all sources. */
 export type TrackerConfig = ConfigOf<typeof OPTIONS>
 export type ConfigKey = keyof TrackerConfig
-
-/** Section headings of the help and the manual, in display order. */
-export const HELP_GROUPS = {
-  addresses: 'Names and addresses',
-  replicas: 'Replication (not needed for a single replica)',
-  storage: 'Storage',
-  cluster: 'Cluster settings (applied at bootstrap)',
-  access: 'Access control',
-  udp: 'UDP',
-  http: 'HTTP',
-  tls: 'TLS for HTTP and the control API',
-  log: 'Logging',
-} as const
 
 const KIB = 1024
 const MIB = 1024 * KIB
@@ -49,17 +36,13 @@ function defaultUdpWorkerCount(): number {
   return Math.max(1, Math.min(8, availableParallelism() - 1))
 }
 
-export const OPTIONS = {
+const ADDRESS_OPTIONS = optionGroup('Names and addresses', {
   name: {
-    flag: 'name',
-    group: 'addresses',
     type: NAME,
     default: 'r0',
     description: 'Name of this replica, unique within the cluster.',
   },
   id: {
-    flag: 'id',
-    group: 'addresses',
     type: optionalCountOption('number', 1, 65_535),
     default: null,
     defaultText: 'the number at the end of its name plus one (r0 gets 1), or the lowest free ID',
@@ -67,36 +50,27 @@ export const OPTIONS = {
   },
   hosts: {
     flag: 'host',
-    group: 'addresses',
     type: ADDRESSES,
     default: ['0.0.0.0', '::'],
     description: 'Addresses to listen on for UDP and HTTP announces.',
   },
   udpPort: {
-    flag: 'udp-port',
-    group: 'addresses',
     type: PORT,
     default: 6969,
     description: 'UDP port of the tracker (BEP 15).',
   },
   httpPort: {
-    flag: 'http-port',
-    group: 'addresses',
     type: PORT,
     default: 8168,
     description: 'TCP port for HTTP announces and scrapes, the web UI, /stats and /metrics.',
   },
   healthPort: {
-    flag: 'health-port',
-    group: 'addresses',
     type: PORT,
     default: 8167,
     description:
       'Dedicated TCP port for /livez, /readyz, /stats and /metrics. Skipped if the default port is in use.',
   },
   statsPort: {
-    flag: 'stats-port',
-    group: 'addresses',
     type: choiceOption('http', 'health'),
     default: 'http',
     description:
@@ -104,7 +78,6 @@ export const OPTIONS = {
   },
   publicUrls: {
     flag: 'public-url',
-    group: 'addresses',
     type: listOption(
       'url,...',
       'host names or URLs such as https://tracker.example.org or udp://tracker.example.org:6969',
@@ -116,54 +89,43 @@ export const OPTIONS = {
       "The address at which clients reach the cluster, used in every printed announce URL. A URL such as https://tracker.example.org sets the scheme and port too, and a host name keeps the replica's ports. List one per replica for failover.",
   },
   proxiedUdpHost: {
-    flag: 'proxied-udp-host',
-    group: 'addresses',
     type: ADDRESS,
     default: '127.0.0.1',
     description: 'Address to listen on for proxied UDP.',
   },
   proxiedUdpPort: {
-    flag: 'proxied-udp-port',
-    group: 'addresses',
     type: PORT,
     default: 5557,
     description:
       'UDP port for proxies and the multicast sidecar. Each datagram needs a PROXY or SPP header. 0 disables it. Skipped if the default port is in use.',
   },
   controlHost: {
-    flag: 'control-host',
-    group: 'addresses',
     type: HOST,
     default: '127.0.0.1',
     description: 'Address of the control API. Without --tls-cert, tokens are sent unencrypted.',
   },
   controlPort: {
-    flag: 'control-port',
-    group: 'addresses',
     type: PORT,
     default: 8169,
     description: 'TCP port of the control API, which skep ctl uses.',
   },
   controlNames: {
-    flag: 'control-names',
-    group: 'addresses',
     type: HOST_NAMES,
     default: [],
     description:
       "More host names under which the control API may be called. It always accepts IP addresses, this machine's name, --replica-address and the names in --tls-cert.",
   },
-  ...REPLICA_OPTIONS,
+})
+
+const CLUSTER_OPTIONS = optionGroup('Cluster settings (applied at bootstrap)', {
   memoryBytes: {
     flag: 'memory',
-    group: 'cluster',
     type: byteSizeOption(16 * MIB, 1024 * GIB),
     default: 512 * MIB,
     description:
       'Maximum size of the swarm table, fixed at bootstrap. Memory is used only as the table fills.',
   },
   peerDetails: {
-    flag: 'peer-details',
-    group: 'cluster',
     type: SWITCH,
     default: true,
     description:
@@ -171,74 +133,67 @@ export const OPTIONS = {
   },
   intervalSeconds: {
     flag: 'interval',
-    group: 'cluster',
     type: secondsOption(10, 86_400),
     default: 1800,
     description: 'Announce interval under normal load. Lonely peers get a shorter one.',
   },
   intervalMaxSeconds: {
     flag: 'interval-max',
-    group: 'cluster',
     type: secondsOption(10, 86_400),
     default: 3600,
     description: 'Maximum announce interval under heavy load. A silent peer expires after twice this time.',
   },
   allowPrivate: {
     flag: 'allow-private-ips',
-    group: 'cluster',
     type: { ...choiceOption('auto', 'on', 'off'), valueOptional: true },
     default: 'auto',
     description:
       'Peers with private IP addresses: auto returns them only to clients with private addresses, on treats them like any peer, and off rejects them.',
   },
   publish: {
-    flag: 'publish',
-    group: 'cluster',
     type: choiceOption('anyone', 'token', 'nobody'),
     default: 'anyone',
     description: "Who may register a torrent's name and size. The first registration wins.",
   },
   passkeys: {
-    flag: 'passkeys',
-    group: 'cluster',
     type: choiceOption('off', 'optional', 'required'),
     default: 'off',
     description:
       'Personal announce URLs: off ignores passkeys, optional records the usage of clients that have one, and required rejects all other clients.',
   },
+})
+
+const ACCESS_OPTIONS = optionGroup('Access control', {
   allowListFile: {
     flag: 'allow-list',
-    group: 'access',
     type: OPTIONAL_FILE,
     default: null,
     description: 'File of info_hashes to track; all other torrents are rejected. Reloaded on change.',
   },
   denyListFile: {
     flag: 'deny-list',
-    group: 'access',
     type: OPTIONAL_FILE,
     default: null,
     description: 'File of info_hashes to reject; their peers are removed. Reloaded on change.',
   },
   denyNetworksFile: {
     flag: 'deny-networks',
-    group: 'access',
     type: OPTIONAL_FILE,
     default: null,
     description:
       'File of networks whose traffic is dropped, such as 192.0.2.0/24 or 2001:db8::/32. Reloaded on change.',
   },
   floodThreshold: {
-    flag: 'flood-threshold',
-    group: 'access',
     type: countOption('changes/s', 0, 10_000_000),
     default: 40_000,
     description:
       'Joins, completions and leaves per second above which this replica applies rate limits. Short bursts are exempt. Anonymous joins from the busiest senders then get peers but are not stored, and their other changes get no response (UDP) or a 503 (HTTP). When datagrams queue up, heavy senders are served last. 0 disables both.',
   },
+})
+
+const UDP_OPTIONS = optionGroup('UDP', {
   udpWorkerCount: {
     flag: 'udp-workers',
-    group: 'udp',
     type: countOption('threads', 1, 64),
     default: defaultUdpWorkerCount(),
     defaultText: 'the number of cores minus one, from 1 to 8',
@@ -246,14 +201,15 @@ export const OPTIONS = {
   },
   udpMaxResponseBytes: {
     flag: 'udp-max-response-size',
-    group: 'udp',
     type: byteSizeOption(512, 1472),
     default: 1200,
     description: 'Maximum size of a UDP response. Larger responses hold more peers but may be fragmented.',
   },
+})
+
+const HTTP_OPTIONS = optionGroup('HTTP', {
   intervalMinSeconds: {
     flag: 'interval-min',
-    group: 'http',
     type: secondsOption(0, 86_400),
     default: 0,
     defaultText: '0s (none)',
@@ -261,38 +217,32 @@ export const OPTIONS = {
       'Minimum interval for lonely peers over UDP and HTTP, and the "min interval" of HTTP responses. The value of --interval-max turns short intervals off. aria2 uses "min interval" as its announce interval, so 1m makes aria2 announce 30 times too often.',
   },
   trustedProxies: {
-    flag: 'trusted-proxies',
-    group: 'http',
     type: NETWORKS,
     default: [],
     description:
       'Networks that may report client addresses: by X-Forwarded-For, by the PROXY protocol, or through --proxied-udp-port.',
   },
   trustedProxiesFile: {
-    flag: 'trusted-proxies-file',
-    group: 'http',
     type: OPTIONAL_FILE,
     default: null,
     description: 'File of more trusted networks, one per line. Reloaded on change.',
   },
   fullScrape: {
-    flag: 'full-scrape',
-    group: 'http',
     type: SWITCH,
     default: false,
     description: 'Return all torrents for a scrape without an info_hash.',
   },
   maxHttpConnections: {
-    flag: 'max-http-connections',
-    group: 'http',
     type: countOption('connections', 1, 1_000_000),
     default: 10_000,
     description:
       'Maximum number of open HTTP connections, capped at three quarters of the open file limit. One IP address may use up to a quarter of them.',
   },
+})
+
+const TLS_OPTIONS = optionGroup('TLS for HTTP and the control API', {
   tlsCertFile: {
     flag: 'tls-cert',
-    group: 'tls',
     type: OPTIONAL_FILE,
     default: null,
     description:
@@ -300,14 +250,11 @@ export const OPTIONS = {
   },
   tlsKeyFile: {
     flag: 'tls-key',
-    group: 'tls',
     type: OPTIONAL_FILE,
     default: null,
     description: 'PEM file with the unencrypted private key for --tls-cert. Reloaded on change.',
   },
   tls: {
-    flag: 'tls',
-    group: 'tls',
     type: choiceOption('required', 'optional', 'off'),
     default: 'optional',
     defaultText: 'optional with a certificate, otherwise off',
@@ -315,25 +262,34 @@ export const OPTIONS = {
       'TLS on the HTTP and control ports: optional also accepts plain HTTP, and required redirects it to HTTPS. The control API always accepts plain HTTP from loopback.',
   },
   hsts: {
-    flag: 'hsts',
-    group: 'tls',
     type: SWITCH,
     default: false,
     description:
       'Send the HSTS header, so that browsers use only HTTPS for six months. This is hard to undo.',
   },
+})
+
+const LOG_OPTIONS = optionGroup('Logging', {
   logLevel: {
-    flag: 'log-level',
-    group: 'log',
     type: choiceOption('trace', 'debug', 'info', 'warn', 'error', 'fatal'),
     default: 'info',
     description: 'Minimum severity to log. Requests are never logged.',
   },
   logFormat: {
-    flag: 'log-format',
-    group: 'log',
     type: choiceOption('auto', 'json', 'pretty'),
     default: 'auto',
     description: 'Log format. auto uses pretty on a terminal and json otherwise.',
   },
-} as const satisfies Options
+})
+
+export const OPTIONS = {
+  ...ADDRESS_OPTIONS,
+  ...REPLICA_OPTIONS,
+  ...STORAGE_OPTIONS,
+  ...CLUSTER_OPTIONS,
+  ...ACCESS_OPTIONS,
+  ...UDP_OPTIONS,
+  ...HTTP_OPTIONS,
+  ...TLS_OPTIONS,
+  ...LOG_OPTIONS,
+}

@@ -1,6 +1,6 @@
 // The replication and storage options. options.ts merges them into the full table.
 
-import type { Options } from '@skep/runtime/options/options.ts'
+import { optionGroup } from '@skep/runtime/options/options.ts'
 import {
   byteSizeOption,
   choiceOption,
@@ -23,64 +23,48 @@ const DAY_MS = 86_400_000
 const MIB = 1024 * 1024
 const GIB = 1024 * MIB
 
-export const REPLICA_OPTIONS = {
+export const REPLICA_OPTIONS = optionGroup('Replication (not needed for a single replica)', {
   initialMembers: {
-    flag: 'initial-members',
-    group: 'replicas',
     type: MEMBERS,
     default: [],
     description:
       'The replicas that form a new cluster, including this one. Use the same list on each. The cluster bootstraps once all are running.',
   },
   join: {
-    flag: 'join',
-    group: 'replicas',
     type: HOST_PORTS,
     default: [],
     description:
       'Replicas of an existing cluster to join. This replica starts as a learner and is promoted when it has caught up.',
   },
   peersFile: {
-    flag: 'peers-file',
-    group: 'replicas',
     type: OPTIONAL_FILE,
     default: null,
     description:
       'JSON file with addresses of other replicas, as ["host:port", ...]. A new replica uses it like --join, and a member uses it to find replicas that have moved. Reloaded on change.',
   },
   shard: {
-    flag: 'shard',
-    group: 'replicas',
     type: countOption('number', 0, MAX_SHARDS - 1),
     default: 0,
     description:
       'The shard that this replica belongs to. A shard other than 0 is a cluster of its own that takes over a share of the torrents.',
   },
   shardJoin: {
-    flag: 'shard-join',
-    group: 'replicas',
     type: HOST_PORTS,
     default: [],
     description: 'With --shard: replicas of shard 0, which must have the same network key.',
   },
   replicaPort: {
-    flag: 'replica-port',
-    group: 'replicas',
     type: PORT,
     default: 5560,
     description:
       'TCP port for traffic between replicas. Opened only with --initial-members, --join or --peers-file.',
   },
   replicaHost: {
-    flag: 'replica-host',
-    group: 'replicas',
     type: HOST,
     default: '0.0.0.0',
     description: 'Address to listen on for other replicas. All traffic between replicas is encrypted.',
   },
   replicaAddress: {
-    flag: 'replica-address',
-    group: 'replicas',
     type: OPTIONAL_HOST_PORT,
     default: null,
     defaultText: 'its address in --initial-members, or else --replica-host and --replica-port',
@@ -88,15 +72,11 @@ export const REPLICA_OPTIONS = {
       'Address that this replica advertises to the others. Host names are resolved for each connection.',
   },
   learner: {
-    flag: 'learner',
-    group: 'replicas',
     type: SWITCH,
     default: false,
     description: 'Join as a permanent learner, which serves clients but never votes.',
   },
   maxVoters: {
-    flag: 'max-voters',
-    group: 'replicas',
     type: countOption('voters', 1, 9),
     default: 5,
     description:
@@ -104,30 +84,24 @@ export const REPLICA_OPTIONS = {
   },
   raiseClusterVersionAfterMs: {
     flag: 'raise-cluster-version-after',
-    group: 'replicas',
     type: millisecondsOrNever(0, 30 * DAY_MS),
     default: 600_000,
     description:
       'How long an upgraded replica runs before it agrees to raise the cluster version. Once all replicas agree, a rollback is no longer possible. Set never on one replica to keep the rollback open.',
   },
   preferHighest: {
-    flag: 'prefer-highest',
-    group: 'replicas',
     type: SWITCH,
     default: true,
     description: 'Transfer leadership to the up-to-date voter with the highest --id.',
   },
   keepaliveMs: {
     flag: 'keepalive',
-    group: 'replicas',
     type: millisecondsOption(50, 60_000),
     default: 1000,
     description:
       'Raft heartbeat interval. Two missed heartbeats start an election. Use the same value on all replicas.',
   },
   consistency: {
-    flag: 'consistency',
-    group: 'replicas',
     type: choiceOption('committed', 'relaxed'),
     default: 'committed',
     description:
@@ -135,31 +109,27 @@ export const REPLICA_OPTIONS = {
   },
   batchDelayMs: {
     flag: 'batch-delay',
-    group: 'replicas',
     type: millisecondsOption(0, 200),
     default: 50,
     description:
       'Longest time that a change waits to share a commit with others, which saves CPU and disk writes. A cluster waits 1.8 times as long, and an idle tracker not at all. 0 gives the lowest latency.',
   },
   allowFaults: {
-    flag: 'allow-faults',
-    group: 'replicas',
     type: SWITCH,
     default: false,
     description:
       'Allow fault injection with skep ctl fault. For testing only. With skep start on loopback, the default is on.',
   },
+})
+
+export const STORAGE_OPTIONS = optionGroup('Storage', {
   dataDir: {
-    flag: 'data-dir',
-    group: 'storage',
     type: FOLDER,
     default: './skep-data',
     description:
       'Directory for the Raft log, snapshots and network key. Created if missing. Only one process may use it.',
   },
   networkKeyFile: {
-    flag: 'network-key-file',
-    group: 'storage',
     type: OPTIONAL_FILE,
     default: null,
     defaultText: 'network.key in the data directory, created with mode 0600',
@@ -168,46 +138,37 @@ export const REPLICA_OPTIONS = {
   },
   snapshotLogBytes: {
     flag: 'snapshot-log-size',
-    group: 'storage',
     type: byteSizeOption(MIB, 64 * GIB),
     default: 64 * MIB,
     description: 'Log size at which a snapshot is taken and the log is compacted.',
   },
   restoreFrom: {
-    flag: 'restore-from',
-    group: 'storage',
     type: OPTIONAL_FILE,
     default: null,
     description:
       'Backup file to bootstrap a new cluster from. Ignored, with a log message, if the cluster already exists.',
   },
   backupDir: {
-    flag: 'backup-dir',
-    group: 'storage',
     type: OPTIONAL_FOLDER,
     default: null,
     description: 'Existing directory for periodic backups of the swarm table.',
   },
   backupIntervalMs: {
     flag: 'backup-interval',
-    group: 'storage',
     type: millisecondsOption(10_000, 30 * DAY_MS),
     default: 600_000,
     description: 'Time between backups to --backup-dir.',
   },
   maxBackupFiles: {
     flag: 'backup-keep',
-    group: 'storage',
     type: countOption('files', 1, 10_000),
     default: 12,
     description: "Number of this replica's backups to keep.",
   },
   backupCredentials: {
-    flag: 'backup-credentials',
-    group: 'storage',
     type: SWITCH,
     default: false,
     description:
       'Include credentials in the backups to --backup-dir, so that passkeys, client keys and tokens stay valid after a restore.',
   },
-} as const satisfies Options
+})

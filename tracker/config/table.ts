@@ -6,12 +6,11 @@ import * as flags from '@skep/runtime/options/flags.ts'
 import type * as layers from '@skep/runtime/options/layers.ts'
 import { type OptionTable, optionKeys } from '@skep/runtime/options/options.ts'
 import type { ConfigKey, TrackerConfig } from './options.ts'
-import { HELP_GROUPS, OPTIONS } from './options.ts'
+import { OPTIONS } from './options.ts'
 import { optionConflictError } from './validation.ts'
 
 export const OPTION_TABLE: OptionTable<TrackerConfig> = {
   options: OPTIONS,
-  groups: HELP_GROUPS,
   prefix: 'SKEP',
   otherVariables: ['SKEP_CONFIG', 'SKEP_TOKEN', 'SKEP_AGENT', 'SKEP_NO_NATIVE'],
   otherSections: ['agent'],

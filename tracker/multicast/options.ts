@@ -1,10 +1,9 @@
 // The option table of `skep multicast`, from which its help, environment variables, config file and
 // `--print-config` are derived.
 
-import { type Option, type OptionTable, optionKeys } from '@skep/runtime/options/options.ts'
+import { type ConfigOf, type OptionTable, optionGroup, optionKeys } from '@skep/runtime/options/options.ts'
 import {
   ENDPOINT,
-  type Endpoint,
   HOST,
   INTERFACES,
   LOOPBACK_LIST,
@@ -12,71 +11,41 @@ import {
   PORT,
 } from '@skep/runtime/options/values.ts'
 import { DISCOVERY_GROUP_4, DISCOVERY_GROUP_6, DISCOVERY_PORT } from '@skep/wire/tracker/discovery.ts'
-import type { TrackerConfig } from '../config/options.ts'
 import { OPTIONS as TRACKER } from '../config/options.ts'
 
 /** The difference between the port numbers of consecutive replicas in `skep start --replicas`. */
 const PORT_STEP_BETWEEN_REPLICAS = 10
 const MAX_LOCAL_REPLICAS = 9
 
-export type MulticastConfig = Pick<
-  TrackerConfig,
-  'dataDir' | 'networkKeyFile' | 'healthPort' | 'logLevel' | 'logFormat'
-> & {
-  /** Names of the network interfaces for multicast. Empty means the interface of the default route. */
-  readonly interfaces: readonly string[]
-  readonly replica: Endpoint
-  readonly control: Endpoint
-  /** The IPv4 multicast group and port, or null to disable IPv4. `group6` is the same for IPv6. */
-  readonly group: Endpoint | null
-  readonly group6: Endpoint | null
-  readonly healthHost: string
-  /**
-   * Loopback addresses for local clients. If any is set, the process runs as a proxy instead of a sidecar.
-   */
-  readonly listen: readonly string[]
-}
+export type MulticastConfig = ConfigOf<typeof OPTIONS>
 
-const HELP_GROUPS = {
-  link: 'Local network',
-  replica: 'Local replica',
-  clients: 'Proxy mode',
-  health: 'Probes, metrics and logging',
-} as const
-
-const OPTIONS: { readonly [K in keyof MulticastConfig]: Option<MulticastConfig[K]> } = {
+const NETWORK_OPTIONS = optionGroup('Local network', {
   interfaces: {
     flag: 'interface',
-    group: 'link',
     type: INTERFACES,
     default: [],
     defaultText: 'the interface of the default route',
     description: 'Network interfaces on which to join the multicast groups. They may go down and come back.',
   },
   group: {
-    flag: 'group',
-    group: 'link',
     type: multicastGroupOption(4),
     default: { host: DISCOVERY_GROUP_4, port: DISCOVERY_PORT },
     description: 'IPv4 multicast group and UDP port. Two clusters on one network need different groups.',
   },
   group6: {
-    flag: 'group6',
-    group: 'link',
     type: multicastGroupOption(6),
     default: { host: DISCOVERY_GROUP_6, port: DISCOVERY_PORT },
     description: 'IPv6 multicast group and UDP port.',
   },
+})
+
+const REPLICA_OPTIONS = optionGroup('Local replica', {
   replica: {
-    flag: 'replica',
-    group: 'replica',
     type: ENDPOINT,
     default: { host: '127.0.0.1', port: 5557 },
     description: "Address of the replica's --proxied-udp-port.",
   },
   control: {
-    flag: 'control',
-    group: 'replica',
     type: ENDPOINT,
     default: { host: '127.0.0.1', port: 8169 },
     description:
@@ -84,42 +53,42 @@ const OPTIONS: { readonly [K in keyof MulticastConfig]: Option<MulticastConfig[K
   },
   dataDir: {
     ...TRACKER.dataDir,
-    group: 'replica',
     description:
       "The replica's data directory, from which the network key is read. The sidecar writes nothing there.",
   },
   networkKeyFile: {
     ...TRACKER.networkKeyFile,
-    group: 'replica',
     defaultText: 'network.key in the data directory',
     description: 'File with the secret that all replicas share. Reloaded on change.',
   },
+})
+
+const PROXY_OPTIONS = optionGroup('Proxy mode', {
   listen: {
-    flag: 'listen',
-    group: 'clients',
     type: LOOPBACK_LIST,
     default: [],
     defaultText: 'none (run as a sidecar)',
     description:
       'Run as a proxy instead of a sidecar: accept announces from local BitTorrent clients on these addresses and forward them to the multicast group. Needs no key or replica.',
   },
+})
+
+const HEALTH_OPTIONS = optionGroup('Probes, metrics and logging', {
   healthHost: {
-    flag: 'health-host',
-    group: 'health',
     type: HOST,
     default: '127.0.0.1',
     description: 'Address to listen on for probes and metrics.',
   },
   healthPort: {
-    flag: 'health-port',
-    group: 'health',
     type: PORT,
     default: 8170,
     description: 'TCP port for /livez, /readyz and /metrics.',
   },
-  logLevel: { ...TRACKER.logLevel, group: 'health' },
-  logFormat: { ...TRACKER.logFormat, group: 'health' },
-}
+  logLevel: TRACKER.logLevel,
+  logFormat: TRACKER.logFormat,
+})
+
+const OPTIONS = { ...NETWORK_OPTIONS, ...REPLICA_OPTIONS, ...PROXY_OPTIONS, ...HEALTH_OPTIONS }
 
 /**
  * Returns the port offset of the local replica with this `--proxied-udp-port`, or 0 if `skep start
@@ -149,7 +118,6 @@ function shiftDefaultPortsToReplica(
 
 export const OPTION_TABLE: OptionTable<MulticastConfig> = {
   options: OPTIONS,
-  groups: HELP_GROUPS,
   prefix: 'SKEP_MULTICAST',
   otherVariables: ['SKEP_MULTICAST_CONFIG'],
   programs: 'skep multicast',

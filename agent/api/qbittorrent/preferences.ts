@@ -1,6 +1,7 @@
 // Converts between the agent's settings and the preferences of qBittorrent's Web API.
 
-import type { Settings } from '@skep/wire/agent/control.ts'
+import { DEFAULT_SETTINGS, type Settings } from '@skep/wire/agent/settings.ts'
+import { mapValues } from '@skep/wire/objects.ts'
 import * as v from 'valibot'
 import { ApiError } from './form.ts'
 import { NO_LIMIT, toShareLimit } from './views.ts'
@@ -21,7 +22,24 @@ export function toRateLimit(limit: number): number | null {
   return limit <= 0 ? null : Math.max(MIN_RATE_LIMIT, Math.round(limit))
 }
 
+/** These preferences describe fixed behavior. */
+const FIXED_PREFERENCES: Record<string, unknown> = {
+  pex: true,
+  random_port: false,
+  max_active_torrents: NO_LIMIT,
+  dont_count_slow_torrents: true,
+  auto_tmm_enabled: false,
+  torrent_changed_tmm_enabled: true,
+  category_changed_tmm_enabled: true,
+  use_category_paths_in_manual_mode: true,
+  torrent_content_layout: 'Original',
+}
+
 export function preferencesOf(settings: Settings): object {
+  return { ...writablePreferencesOf(settings), ...FIXED_PREFERENCES }
+}
+
+function writablePreferencesOf(settings: Settings) {
   const { queue, seedingGoal: goal, alternative } = settings
   return {
     listen_port: settings.listenPort,
@@ -44,30 +62,16 @@ export function preferencesOf(settings: Settings): object {
     max_inactive_seeding_time_enabled: goal.idleSeconds !== null,
     max_inactive_seeding_time: toShareLimit(goal.idleSeconds, 60),
     max_ratio_act: GOAL_ACTIONS.indexOf(goal.action),
-    // These preferences describe fixed behavior.
-    pex: true,
-    random_port: false,
-    max_active_torrents: NO_LIMIT,
-    dont_count_slow_torrents: true,
-
-    auto_tmm_enabled: false,
-    torrent_changed_tmm_enabled: true,
-    category_changed_tmm_enabled: true,
-    use_category_paths_in_manual_mode: true,
-    torrent_content_layout: 'Original',
   }
 }
 
 /** Scripts often quote numbers. */
 const number = v.union([v.number(), v.pipe(v.string(), v.decimal(), v.transform(Number))])
+const SCHEMA_BY_TYPE: Record<string, v.GenericSchema> = { string: v.string(), boolean: v.boolean(), number }
+/** A preference is written with the type with which it is read. */
 const WritablePreferences = v.partial(
   v.object({
-    ...v.entriesFromList(['save_path', 'temp_path'], v.string()),
-    ...v.entriesFromList(['temp_path_enabled', 'dht', 'queueing_enabled', 'max_ratio_enabled'], v.boolean()),
-    ...v.entriesFromList(['max_seeding_time_enabled', 'max_inactive_seeding_time_enabled'], v.boolean()),
-    ...v.entriesFromList(['listen_port', 'dl_limit', 'up_limit', 'alt_dl_limit', 'alt_up_limit'], number),
-    ...v.entriesFromList(['max_active_downloads', 'max_active_uploads', 'max_ratio'], number),
-    ...v.entriesFromList(['max_seeding_time', 'max_inactive_seeding_time'], number),
+    ...mapValues(writablePreferencesOf(DEFAULT_SETTINGS), (value) => SCHEMA_BY_TYPE[typeof value]!),
     encryption: v.picklist([0, 1, 2]),
     max_ratio_act: v.picklist([0, 1, 2, 3]),
   }),
@@ -90,7 +94,7 @@ export function parsePreferences(
       400,
       `${v.getDotPath(parsed.issues[0]) ?? 'json'}: ${parsed.issues[0].message}`.slice(0, 200),
     )
-  const p = parsed.output
+  const p = parsed.output as Partial<ReturnType<typeof writablePreferencesOf>> & Record<string, unknown>
   const limit = (isOn: boolean | undefined, value: number | undefined, current: number | null, unit = 1) =>
     isOn === false ? null : value === undefined ? current : value < 0 ? null : value * unit
   const rate = (value: number | undefined, current: number | null) =>
@@ -111,7 +115,7 @@ export function parsePreferences(
     downloadDir: p.save_path ?? now.downloadDir,
     incompleteDir,
     dht: p.dht === false ? 'off' : p.dht && now.dht === 'off' ? 'on' : now.dht,
-    encryption: p.encryption === undefined ? now.encryption : ENCRYPTION_POLICIES[p.encryption],
+    encryption: p.encryption === undefined ? now.encryption : ENCRYPTION_POLICIES[p.encryption]!,
     down: rate(p.dl_limit, now.down),
     up: rate(p.up_limit, now.up),
     alternative: {
@@ -130,7 +134,7 @@ export function parsePreferences(
         goal.idleSeconds,
         60,
       ),
-      action: p.max_ratio_act === undefined ? goal.action : GOAL_ACTIONS[p.max_ratio_act],
+      action: p.max_ratio_act === undefined ? goal.action : GOAL_ACTIONS[p.max_ratio_act]!,
     },
   }
   const differs = ([key, value]: [string, unknown]) =>

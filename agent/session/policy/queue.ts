@@ -1,6 +1,6 @@
 // Decides which torrents run and which wait in the queue. See docs/decisions/0043-queue-goals-and-hooks.md.
 
-import type { Settings } from '@skep/wire/agent/control.ts'
+import type { Settings } from '@skep/wire/agent/settings.ts'
 
 export type QueueEntry = {
   /** True if the torrent has all wanted data. Seeds and downloads have separate limits and positions. */

@@ -5,8 +5,16 @@ import { resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
 import { shareCalls } from '@skep/runtime/concurrency.ts'
 import type { Logger } from '@skep/runtime/log.ts'
-import type { Category, Settings } from '@skep/wire/agent/control.ts'
-import { categoryNameSchema, settingsFields } from '@skep/wire/agent/control-fields.ts'
+import type { Category, Fields } from '@skep/wire/agent/control.ts'
+import { categoryNameSchema } from '@skep/wire/agent/control-fields.ts'
+import {
+  DEFAULT_SETTINGS,
+  DIRECTORY_SETTINGS,
+  OPTION_SETTINGS,
+  type Settings,
+  settingsChangeFields,
+} from '@skep/wire/agent/settings.ts'
+import { keysOf, mapValues } from '@skep/wire/objects.ts'
 import * as v from 'valibot'
 import type { StateDatabase } from '../../storage/database/database.ts'
 import type { AllowedPaths } from './allowed-paths.ts'
@@ -15,20 +23,18 @@ import { saveChanges } from './state-store.ts'
 
 const MAX_CATEGORIES = 1000
 
-/** The settings whose startup option applies again when that option is changed. */
-const OPTION_SETTINGS = ['listenPort', 'downloadDir', 'incompleteDir', 'dht', 'encryption'] as const
-
-type StartupOptions = Pick<Settings, (typeof OPTION_SETTINGS)[number]> & {
+type OptionValues = Pick<Settings, keyof typeof OPTION_SETTINGS>
+type StartupOptions = OptionValues & {
   readonly maxDown: number | null
   readonly maxUp: number | null
 }
 
 /** A settings update. Undefined fields stay unchanged. */
-export type SettingsUpdate = { readonly [K in keyof Settings]?: Settings[K] | undefined }
+export type SettingsUpdate = Fields<'settings'>
 
 const StoredSettings = v.object({
   format: v.optional(v.literal(1)),
-  ...v.partial(v.object(settingsFields)).entries,
+  ...settingsChangeFields,
   categories: v.optional(v.array(v.object({ name: categoryNameSchema, folder: v.nullable(v.string()) })), []),
   /** The values of the startup options when the settings were saved. */
   options: v.optional(v.record(v.string(), v.unknown()), {}),
@@ -42,18 +48,18 @@ export function parseSettings(text: string, path: string) {
 }
 
 function defaultSettings(options: StartupOptions): Settings {
-  return {
+  const defaults = {
+    ...DEFAULT_SETTINGS,
     down: options.maxDown,
     up: options.maxUp,
-    alternative: { down: null, up: null, on: false, schedule: null },
-    seedingGoal: { ratio: null, seedingSeconds: null, idleSeconds: null, action: 'stop', up: 50 * 1024 },
-    queue: { maxDownloads: null, maxSeeds: null, stalledAfterSeconds: 120 },
-    listenPort: options.listenPort,
-    downloadDir: resolve(options.downloadDir),
-    incompleteDir: options.incompleteDir === null ? null : resolve(options.incompleteDir),
-    dht: options.dht,
-    encryption: options.encryption,
+    ...optionValuesOf(options),
   }
+  for (const name of keysOf(DIRECTORY_SETTINGS)) defaults[name] &&= resolve(defaults[name])
+  return defaults
+}
+
+function optionValuesOf(values: OptionValues) {
+  return mapValues(OPTION_SETTINGS, (_, name) => values[name]) as OptionValues
 }
 
 export class SettingsStore {
@@ -87,10 +93,11 @@ export class SettingsStore {
     if (format === undefined) {
       // Settings without `format` have these directories with their symbolic links resolved.
       for (const category of categories) category.folder &&= allowedPaths.asGiven(category.folder, [])
-      overrides.downloadDir &&= allowedPaths.asGiven(overrides.downloadDir, [])
-      overrides.incompleteDir &&= allowedPaths.asGiven(overrides.incompleteDir, [])
+      for (const name of keysOf(DIRECTORY_SETTINGS))
+        overrides[name] &&= allowedPaths.asGiven(overrides[name], [])
     }
-    const saved = OPTION_SETTINGS.filter((name) => name in overrides)
+    // A startup option applies again when it is changed.
+    const saved = keysOf(OPTION_SETTINGS).filter((name) => name in overrides)
     const outdated = saved.filter((name) => earlierOptions[name] !== store.defaults[name])
     for (const name of outdated) delete overrides[name]
     for (const name of saved)
@@ -143,7 +150,7 @@ export class SettingsStore {
   }
 
   private save(): Promise<void> {
-    const options = Object.fromEntries(OPTION_SETTINGS.map((name) => [name, this.defaults[name]]))
+    const options = optionValuesOf(this.defaults)
     const text = JSON.stringify({ format: 1, ...this.overrides, categories: this.categories, options })
     return saveChanges(this.database, [['settings', text]])
   }

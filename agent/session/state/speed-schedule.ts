@@ -1,7 +1,7 @@
 // Selects the active rate limits: the normal ones, or the alternative ones if they are switched on or
 // scheduled.
 
-import type { Settings } from '@skep/wire/agent/control.ts'
+import type { Settings } from '@skep/wire/agent/settings.ts'
 
 type Schedule = NonNullable<Settings['alternative']['schedule']>
 

@@ -2,7 +2,7 @@
 // The storage, the database, the trackers and the hooks are models that check what they are asked to do.
 
 import { openLogger } from '@skep/runtime/log.ts'
-import type { Settings } from '@skep/wire/agent/control.ts'
+import type { Settings } from '@skep/wire/agent/settings.ts'
 import type { TorrentAnnounceOptions } from '../../discovery/trackers/trackers.ts'
 import type { MetadataDownloadOptions } from '../../engine/metadata-loop.ts'
 import { TorrentRun, type TorrentRunOptions } from '../../engine/torrent-loop.ts'

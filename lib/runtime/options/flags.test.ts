@@ -20,7 +20,6 @@ const TABLE: OptionTable<Config> = {
     },
     verbose: { flag: 'verbose', group: 'all', type: SWITCH, default: true, description: 'Log more.' },
   },
-  groups: { all: 'All' },
   prefix: 'X',
   otherVariables: [],
   programs: 'x',

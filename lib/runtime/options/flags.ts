@@ -12,7 +12,14 @@ import {
   type Sources,
 } from './layers.ts'
 import { formatDefaultValue, printConfig } from './manual.ts'
-import { environmentVariableName, type Key, type OptionTable, optionKeys, optionOf } from './options.ts'
+import {
+  environmentVariableName,
+  type Key,
+  keysByGroup,
+  type OptionTable,
+  optionKeys,
+  optionOf,
+} from './options.ts'
 
 /** Adds the flags for `keys` and `--config`. Also adds `--print-config` if `keys` covers all options. */
 export function addFlags<C>(
@@ -22,10 +29,9 @@ export function addFlags<C>(
 ): Command {
   const isWhole = keys.length === optionKeys(table).length
   const advanced: Flag[] = []
-  for (const [group, title] of Object.entries(table.groups))
-    for (const key of keys) {
-      const { flag, type, description, group: optionGroup } = optionOf(table, key)
-      if (optionGroup !== group) continue
+  for (const [title, groupKeys] of keysByGroup(table, keys))
+    for (const key of groupKeys) {
+      const { flag, type, description } = optionOf(table, key)
       const value = type.valueOptional ? `[${type.placeholder}]` : `<${type.placeholder}>`
       const option = new Flag(
         `--${flag} ${value}`,

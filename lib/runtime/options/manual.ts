@@ -2,7 +2,7 @@
 // and Markdown tables.
 
 import type { Sources } from './layers.ts'
-import { environmentVariableName, type Key, type OptionTable, optionKeys, optionOf } from './options.ts'
+import { environmentVariableName, type Key, keysByGroup, type OptionTable, optionOf } from './options.ts'
 import type { PlainValue } from './values.ts'
 import { loadYaml } from './yaml.ts'
 
@@ -32,11 +32,10 @@ export function printConfig<C>(
   ]
   const indent = table.section === undefined ? '' : '  '
   if (table.section !== undefined) lines.push(`${table.section}:`)
-  for (const [group, title] of Object.entries(table.groups)) {
+  for (const [title, keys] of keysByGroup(table)) {
     lines.push('', `${indent}# --- ${title} ---`)
-    for (const key of optionKeys(table)) {
-      const { flag, type, description, group: optionGroup } = optionOf(table, key)
-      if (optionGroup !== group) continue
+    for (const key of keys) {
+      const { flag, type, description } = optionOf(table, key)
       const source = sources.get(key) ?? 'default'
       const sourceLabels = {
         page: 'changed in the web UI',
@@ -68,7 +67,7 @@ export function printConfig<C>(
 /** Returns Markdown lines with a heading and a table for each option group. */
 export function renderOptionTables<C>(table: OptionTable<C>): string[] {
   const lines: string[] = []
-  for (const [group, title] of Object.entries(table.groups)) {
+  for (const [title, keys] of keysByGroup(table)) {
     lines.push(
       '',
       `## ${title}`,
@@ -76,11 +75,10 @@ export function renderOptionTables<C>(table: OptionTable<C>): string[] {
       '| Option | Value | Default | Description |',
       '| --- | --- | --- | --- |',
     )
-    for (const key of optionKeys(table)) {
-      const { flag, type, description, group: optionGroup } = optionOf(table, key)
+    for (const key of keys) {
+      const { flag, type, description } = optionOf(table, key)
       const limits = type.limits.replaceAll('|', '\\|')
-      if (optionGroup === group)
-        lines.push(`| \`--${flag}\` | ${limits} | ${formatDefaultValue(table, key)} | ${description} |`)
+      lines.push(`| \`--${flag}\` | ${limits} | ${formatDefaultValue(table, key)} | ${description} |`)
     }
   }
   return lines

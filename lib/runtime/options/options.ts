@@ -9,7 +9,7 @@ export type Option<T> = {
    * variable (`SKEP_UDP_PORT`).
    */
   readonly flag: string
-  /** A key of the table's `groups`. */
+  /** The heading in the help and the manual. */
   readonly group: string
   readonly type: OptionType<T>
   readonly default: T
@@ -19,8 +19,8 @@ export type Option<T> = {
   readonly description: string
 }
 
-/** Options by name, for `satisfies`. `OptionTable` checks each default against its type. */
-export type Options = Record<string, Record<'type', unknown> & Omit<Option<unknown>, 'type'>>
+/** Options by name, as they are written. `OptionTable` checks each default against its type. */
+type Options = Record<string, Record<'type' | 'default', unknown> & Partial<Omit<Option<unknown>, 'type'>>>
 
 /** The configuration that a set of options describes: the value of each option, by name. */
 export type ConfigOf<O extends Options> = {
@@ -31,8 +31,6 @@ export type Key<C> = keyof C & string
 
 export type OptionTable<C> = {
   readonly options: { readonly [K in keyof C]: Option<C[K]> }
-  /** Group headings for help and the manual, in order. */
-  readonly groups: Readonly<Record<string, string>>
   /** Prefix of the environment variables, such as `SKEP`. */
   readonly prefix: string
   /** Variables with the same prefix that are not options. */
@@ -51,6 +49,24 @@ export type OptionTable<C> = {
   readonly derive?: (config: C, isDefault: (key: Key<C>) => boolean) => C
   /** Returns an error message for the first conflict between options, or null if there is none. */
   readonly validate: (config: C) => string | null
+}
+
+/** Returns the options under one heading. Unless an option names its flag, `udpPort` has `--udp-port`. */
+export function optionGroup<const O extends Options>(group: string, options: O) {
+  const entries = Object.entries(options).map(([key, option]) => [
+    key,
+    { flag: flagOf(key), ...option, group },
+  ])
+  return Object.fromEntries(entries) as { [K in keyof O]: O[K] & Record<'flag' | 'group', string> }
+}
+
+export function flagOf(key: string): string {
+  return key.replaceAll(/[A-Z]/g, '-$&').toLowerCase()
+}
+
+/** Returns the keys by their heading. */
+export function keysByGroup<C>(table: OptionTable<C>, keys = optionKeys(table)) {
+  return Map.groupBy(keys, (key) => table.options[key].group)
 }
 
 export function optionKeys<C>(table: OptionTable<C>): readonly Key<C>[] {

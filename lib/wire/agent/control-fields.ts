@@ -117,16 +117,8 @@ export const torrentSourceSchema = v.variant('kind', [
   v.strictObject({ kind: v.literal('url'), url: v.pipe(v.string(), v.maxLength(MAX_TEXT_LENGTH), v.url()) }),
 ])
 
-/** When the alternative limits apply: minutes of the day in local time, and weekdays (0 is Sunday). */
-const scheduleSchema = v.strictObject({
-  fromMinute: integer(0, 1439),
-  /** The end. A value below `fromMinute` is on the next day. */
-  toMinute: integer(0, 1439),
-  days: v.pipe(v.array(integer(0, 6)), v.minLength(1), v.maxLength(7)),
-})
-
 /** When seeding ends. The goal is reached as soon as one of its limits is. Null turns a limit off. */
-const seedingGoalSchema = v.strictObject({
+export const seedingGoalSchema = v.strictObject({
   ratio: v.nullable(v.pipe(v.number(), v.minValue(0), v.maxValue(10_000))),
   seedingSeconds: v.nullable(nonNegativeIntegerSchema),
   /** Seeding time since the last upload. */
@@ -140,35 +132,6 @@ export type SeedingGoal = v.InferOutput<typeof seedingGoalSchema>
 /** A torrent's own seeding goal. Each omitted field is taken from the global goal. */
 export const goalOverridesSchema = v.partial(seedingGoalSchema)
 export type GoalOverrides = v.InferOutput<typeof goalOverridesSchema>
-
-/** Settings that can be changed at run time. They persist across restarts. */
-export const settingsFields = {
-  down: rateLimitSchema,
-  up: rateLimitSchema,
-  /** The alternative rate limits. `on` enables them manually until it is turned off. */
-  alternative: v.strictObject({
-    down: rateLimitSchema,
-    up: rateLimitSchema,
-    on: v.boolean(),
-    schedule: v.nullable(scheduleSchema),
-  }),
-  seedingGoal: seedingGoalSchema,
-  /** The maximum numbers of active downloads and seeds. Null means no limit, which is the default. */
-  queue: v.strictObject({
-    maxDownloads: v.nullable(nonNegativeIntegerSchema),
-    maxSeeds: v.nullable(nonNegativeIntegerSchema),
-    /** A torrent that has transferred no data for this long does not count against a limit. */
-    stalledAfterSeconds: integer(1, 86_400),
-  }),
-  listenPort: portSchema,
-  /** The default directory of new torrents. It must be an allowed directory or inside one (see `browse`). */
-  downloadDir: textSchema,
-  /** The directory that holds new torrents until they are complete, or null for none. */
-  incompleteDir: v.nullable(textSchema),
-  dht: v.picklist(['off', 'on', 'fallback']),
-  /** The encryption policy for new peer connections. */
-  encryption: v.picklist(['allow', 'prefer', 'require']),
-}
 
 /** Returns the schema of an array with at most `maxLength` items. */
 export function listSchema<S extends v.GenericSchema>(item: S, maxLength: number) {

@@ -24,7 +24,6 @@ import {
   portSchema,
   pushSubscriptionSchema,
   rateLimitSchema,
-  settingsFields,
   sha256Schema,
   textSchema,
   torrentSourceSchema,
@@ -41,6 +40,7 @@ import {
 import { type ImportResult, importedTorrentSchema } from './import.ts'
 import { originOptionsSchema } from './origin.ts'
 import type { Reachability } from './reachability.ts'
+import { type Settings, settingsChangeFields } from './settings.ts'
 
 /**
  * `queued`: the torrent waits for a slot of `Settings.queue`. `stalled`: a download runs but has received no
@@ -138,7 +138,7 @@ const SESSION_COMMANDS = {
       contentLayout: v.optional(contentLayoutSchema),
       goal: v.optional(goalOverridesSchema),
       /** Replaces `Settings.incompleteDir` for this torrent. */
-      incompleteDir: v.optional(settingsFields.incompleteDir),
+      incompleteDir: settingsChangeFields.incompleteDir,
       overwrite: overwriteSchema,
       /** With false, an existing torrent gets no trackers, web seeds or labels from this command. */
       merge: v.optional(v.boolean()),
@@ -336,7 +336,7 @@ const SESSION_COMMANDS = {
     port: portSchema,
   }),
   /** Changes the given settings. Returns all of them. */
-  settings: command(v.partial(v.strictObject(settingsFields)).entries, returns<Settings>()),
+  settings: command(settingsChangeFields, returns<Settings>()),
   list: query({}, returns<ListResult>()),
   /** Returns the details with all rows. */
   show: query(
@@ -449,8 +449,6 @@ export function readCommand(message: string): ReadCommandResult {
     reason: `${at === null ? '' : `${at}: `}${issue.message}`.slice(0, 500),
   }
 }
-
-export type Settings = v.InferOutput<v.StrictObjectSchema<typeof settingsFields, undefined>>
 
 /** What keeps a torrent from working. Programs decide by `code`, because `message` is for people. */
 export type Problem = {

@@ -1,6 +1,6 @@
 // Asks for the alternative rate limits when they are switched on and none are set.
 
-import type { Settings } from '@skep/wire/agent/control.ts'
+import type { Settings } from '@skep/wire/agent/settings.ts'
 import { useState } from 'preact/hooks'
 import { send, showCommandError } from '../../state/outbox.ts'
 import '../../styles/screens.css'

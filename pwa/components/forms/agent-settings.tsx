@@ -1,6 +1,6 @@
 // Sections of the settings screen: queue, folders, categories, passkey replacement and network.
 
-import type { Settings } from '@skep/wire/agent/control.ts'
+import type { Settings } from '@skep/wire/agent/settings.ts'
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
 import { lazyMessages, withAgentOptionNames } from '../../state/lazy-messages.ts'

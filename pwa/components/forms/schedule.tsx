@@ -1,6 +1,6 @@
 // An editor for the schedule of the alternative rate limits: a time range and weekdays.
 
-import type { Settings } from '@skep/wire/agent/control.ts'
+import type { Settings } from '@skep/wire/agent/settings.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { language } from '../../state/preferences.ts'
 import { Switch } from '../switch.tsx'

@@ -1,0 +1,106 @@
+// The table of the agent's settings, which can be changed at run time and persist across restarts. The
+// `settings` command, the stored form, the startup options and `skep agent settings` derive from it.
+
+import * as v from 'valibot'
+import { integer } from '../json.ts'
+import { mapValues } from '../objects.ts'
+import {
+  nonNegativeIntegerSchema,
+  portSchema,
+  rateLimitSchema,
+  seedingGoalSchema,
+  textSchema,
+} from './control-fields.ts'
+
+/** When the alternative limits apply: minutes of the day in local time, and weekdays (0 is Sunday). */
+const scheduleSchema = v.strictObject({
+  fromMinute: integer(0, 1439),
+  /** The end. A value below `fromMinute` is on the next day. */
+  toMinute: integer(0, 1439),
+  days: v.pipe(v.array(integer(0, 6)), v.minLength(1), v.maxLength(7)),
+})
+
+/** The agent creates these directories. At run time, each must be an allowed directory or inside one. */
+export const DIRECTORY_SETTINGS = {
+  downloadDir: {
+    schema: textSchema,
+    argument: 'folder',
+    default: './downloads',
+    description: 'Default directory for downloaded files.',
+  },
+  incompleteDir: {
+    schema: v.nullable(textSchema),
+    argument: 'optionalFolder',
+    default: null,
+    description: 'Directory that holds new downloads until they are complete.',
+  },
+} as const
+
+export const PEER_SETTINGS = {
+  listenPort: {
+    schema: portSchema,
+    argument: 'port',
+    default: 6881,
+    description: 'Port for peers (TCP) and the DHT (UDP). If the default is in use, a free port is chosen.',
+  },
+  dht: {
+    schema: v.picklist(['off', 'on', 'fallback']),
+    default: 'fallback',
+    description:
+      'DHT mode (BEP 5); fallback uses the DHT only while trackers fail or return no peers. Never used for private torrents.',
+  },
+  encryption: {
+    schema: v.picklist(['allow', 'prefer', 'require']),
+    default: 'allow',
+    description:
+      'Protocol encryption (MSE) of new connections: accept it, prefer it, or require it. It does not authenticate peers.',
+  },
+} as const
+
+/**
+ * The settings that are also startup options, and flags of `skep agent settings`. `argument` says how a flag's
+ * text is parsed, unless the schema lists the choices.
+ */
+export const OPTION_SETTINGS = { ...DIRECTORY_SETTINGS, ...PEER_SETTINGS }
+
+/** The other settings have the commands `skep agent limit`, `goal` and `queue`. */
+const SETTINGS = {
+  down: { schema: rateLimitSchema, default: null },
+  up: { schema: rateLimitSchema, default: null },
+  /** The alternative rate limits. `on` enables them manually until it is turned off. */
+  alternative: {
+    schema: v.strictObject({
+      down: rateLimitSchema,
+      up: rateLimitSchema,
+      on: v.boolean(),
+      schedule: v.nullable(scheduleSchema),
+    }),
+    default: { down: null, up: null, on: false, schedule: null },
+  },
+  seedingGoal: {
+    schema: seedingGoalSchema,
+    default: { ratio: null, seedingSeconds: null, idleSeconds: null, action: 'stop', up: 50 * 1024 },
+  },
+  /** The maximum numbers of active downloads and seeds. Null means no limit. */
+  queue: {
+    schema: v.strictObject({
+      maxDownloads: v.nullable(nonNegativeIntegerSchema),
+      maxSeeds: v.nullable(nonNegativeIntegerSchema),
+      /** A torrent that has transferred no data for this long does not count against a limit. */
+      stalledAfterSeconds: integer(1, 86_400),
+    }),
+    default: { maxDownloads: null, maxSeeds: null, stalledAfterSeconds: 120 },
+  },
+  ...OPTION_SETTINGS,
+} as const
+
+type Table = typeof SETTINGS
+export type Settings = { -readonly [K in keyof Table]: v.InferOutput<Table[K]['schema']> }
+
+export const DEFAULT_SETTINGS: Settings = columnOf('default')
+/** The fields of a change of settings. An omitted setting is unchanged. */
+export const settingsChangeFields = v.partial(v.object(columnOf('schema'))).entries
+
+function columnOf<C extends 'schema' | 'default'>(column: C) {
+  return mapValues(SETTINGS, (setting) => setting[column]) as { [K in keyof Table]: Table[K][C] }
+}

@@ -1,0 +1,9 @@
+// Helpers for objects that serve as tables.
+
+/** Like `Object.keys`, for an object whose type lists all its keys. */
+export const keysOf = Object.keys as <T>(table: T) => (keyof T & string)[]
+
+/** Returns an object with the same keys, and the results of `map` as values. */
+export function mapValues<T extends object, R>(table: T, map: (value: T[keyof T], key: keyof T) => R) {
+  return Object.fromEntries(keysOf(table).map((key) => [key, map(table[key], key)])) as Record<keyof T, R>
+}
