@@ -9,7 +9,7 @@ export function HealthSummary() {
   const t = clusterMessages.value
   const health = healthOf(shardList.value?.shards)
   const [summary, ...problems] = describeHealth(health, t.health, formatNumber)
-  const { leader = '', replicas = [] } = shardList.value?.shards[0] ?? {}
+  const { leader = '', replicas = [] } = shardList.value?.shards?.[0] ?? {}
   const stopped = instances.value.find(({ role }) => role === 'stopped')
   const details = {
     healthy: health.isSharded ? [] : [t.leaderSummary(leader, replicas.length)],
@@ -28,7 +28,7 @@ export function HealthSummary() {
 /** Says what happens to the cluster while the replica `name` is out of service. */
 export function OutageWarning({ name }: { name: string }) {
   const t = clusterMessages.value
-  const { replicas = [] } = shardList.value?.shards.find(({ id = 0 }) => id === shownShard.value) ?? {}
+  const { replicas = [] } = shardList.value?.shards?.find(({ id = 0 }) => id === shownShard.value) ?? {}
   const failed = replicas.filter((one) => one.name === name || !one.reachable || one.diskFailing)
   const spare = spareVotersOf(replicas, failed)
   if (spare < 0)

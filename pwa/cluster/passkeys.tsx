@@ -1,5 +1,9 @@
 // Lists, creates and revokes the passkeys of a private tracker.
 
+import type {
+  ListPasskeysResponseJson,
+  PasskeyJson,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { useEffect, useState } from 'preact/hooks'
 import { ConfirmButton } from '../components/confirm-button.tsx'
 import { CopyButton } from '../components/copy-button.tsx'
@@ -16,37 +20,22 @@ const PAGE_SIZE = 25
 /** Timeout of a change, which waits for a commit, in milliseconds. */
 const CHANGE_TIMEOUT_MS = 15_000
 
-type Passkey = {
-  readonly name: string
-  readonly expiresAt?: string
-  readonly uploadedBytes?: string
-  readonly downloadedBytes?: string
-  readonly seenSecondsAgo?: string
-}
-type PasskeyPage = { readonly passkeys?: readonly Passkey[]; readonly nextPageToken?: string }
-
 export function Passkeys() {
   const t = clusterMessages.value
   const leader = instances.value.find(({ role }) => role === 'leader')
   /** Stack of page tokens, ending with that of the current page. A new array reloads the page. */
   const [pages, setPages] = useState<readonly string[]>([''])
-  const [page, setPage] = useState<PasskeyPage | Error | null>(null)
+  const [page, setPage] = useState<ListPasskeysResponseJson | Error | null>(null)
   const [created, setCreated] = useState<{ name: string; text: string } | null>(null)
   useEffect(() => {
-    callClusterApi<PasskeyPage>(
-      'ListPasskeys',
-      { pageSize: PAGE_SIZE, pageToken: pages.at(-1) },
-      leader?.name,
-    ).then(setPage, setPage)
+    callClusterApi('ListPasskeys', { pageSize: PAGE_SIZE, pageToken: pages.at(-1) }, leader?.name).then(
+      setPage,
+      setPage,
+    )
   }, [pages, leader?.name])
   const change = async (method: 'AddPasskey' | 'RevokePasskey', name: string): Promise<void> => {
-    const { text } = await callClusterApi<{ text?: string }>(
-      method,
-      { name },
-      leader?.name,
-      CHANGE_TIMEOUT_MS,
-    )
-    setCreated(text ? { name, text } : null)
+    const response = await callClusterApi(method, { name }, leader?.name, CHANGE_TIMEOUT_MS)
+    setCreated('text' in response ? { name, text: response.text! } : null)
     setPages([...pages])
   }
   const { passkeys = [], nextPageToken = '' } = page instanceof Error || page === null ? {} : page
@@ -69,13 +58,13 @@ export function Passkeys() {
       {page instanceof Error && <p class="problem">{page.message}</p>}
       <ul class="rows" aria-label={t.passkeys}>
         {passkeys
-          .toSorted((a, b) => a.name.localeCompare(b.name))
+          .toSorted((a, b) => a.name!.localeCompare(b.name!))
           .map((passkey) => (
             <PasskeyRow
               key={passkey.name}
               passkey={passkey}
               onRevoke={() =>
-                reportOutcome(change('RevokePasskey', passkey.name), t.passkeyRevoked(passkey.name))
+                reportOutcome(change('RevokePasskey', passkey.name!), t.passkeyRevoked(passkey.name!))
               }
             />
           ))}
@@ -90,7 +79,7 @@ export function Passkeys() {
   )
 }
 
-function PasskeyRow({ passkey, onRevoke }: { passkey: Passkey; onRevoke: () => void }) {
+function PasskeyRow({ passkey, onRevoke }: { passkey: PasskeyJson; onRevoke: () => void }) {
   const t = clusterMessages.value
   const { name, expiresAt, uploadedBytes, downloadedBytes, seenSecondsAgo } = passkey
   const size = (bytes = '0'): string => formatBytes(Number(bytes), language.value)
@@ -110,7 +99,7 @@ function PasskeyRow({ passkey, onRevoke }: { passkey: Passkey; onRevoke: () => v
       <ConfirmButton
         icon="remove"
         name={t.revoke}
-        question={t.revokeQuestion(name)}
+        question={t.revokeQuestion(name!)}
         text={t.revokeText}
         onConfirm={onRevoke}
       />

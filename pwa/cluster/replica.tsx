@@ -110,7 +110,7 @@ function Configuration({ name }: { name: string }) {
     [t.addresses, (status.hosts ?? []).join(', ')],
     [t.udpPort, String(status.udpPort ?? '–')],
     [t.httpPort, String(status.httpPort ?? '–')],
-    [t.uptime, formatDuration(status.uptimeSeconds ?? 0)],
+    [t.uptime, formatDuration(Number(status.uptimeSeconds ?? 0))],
     [messages.value.version, instance.version],
     [t.torrents, formatNumber(Number(status.table?.torrents ?? 0))],
     [t.peers, formatNumber(Number(status.table?.peers ?? 0))],

@@ -1,9 +1,9 @@
 // The ring of a sharded deployment: each shard's arcs, leader and load, and the migrations in progress. The
 // table has everything that the drawing shows. It loads lazily, and only if there are several shards.
 
+import type { ListShardsResponseJson, ShardJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { ringEn } from '../locales/ring-en.ts'
 import { ringEs } from '../locales/ring-es.ts'
-import type { Shard, ShardList } from '../model/shards.ts'
 import { language } from '../state/preferences.ts'
 import { formatNumber } from './state/language.ts'
 import { shardList } from './state/watch.ts'
@@ -29,7 +29,7 @@ export function Ring() {
       <div class="shard-ring-parts">
         <RingDrawing list={list} />
         <div>
-          <ShardTable shards={list.shards.filter(({ phase }) => phase !== 'SHARD_PHASE_REMOVED')} />
+          <ShardTable shards={list.shards!.filter(({ phase }) => phase !== 'SHARD_PHASE_REMOVED')} />
           <Migrations list={list} />
         </div>
       </div>
@@ -58,9 +58,9 @@ function Arcs({ shardsBySlot, radius }: { shardsBySlot: readonly (number | undef
   )
 }
 
-function RingDrawing({ list: { slotOwners, pendingMoves = [] } }: { list: ShardList }) {
+function RingDrawing({ list: { slotOwners = [], pendingMoves = [] } }: { list: ListShardsResponseJson }) {
   const targets: (number | undefined)[] = []
-  for (const { to = 0, slots } of pendingMoves) for (const slot of slots) targets[slot] = to
+  for (const { to = 0, slots = [] } of pendingMoves) for (const slot of slots) targets[slot] = to
   const t = ringMessages()
   return (
     <svg viewBox="-100 -100 200 200" role="img" aria-label={t.drawing}>
@@ -75,7 +75,7 @@ function RingDrawing({ list: { slotOwners, pendingMoves = [] } }: { list: ShardL
   )
 }
 
-function ShardTable({ shards }: { shards: readonly Shard[] }) {
+function ShardTable({ shards }: { shards: readonly ShardJson[] }) {
   const t = ringMessages()
   return (
     <table>
@@ -89,7 +89,7 @@ function ShardTable({ shards }: { shards: readonly Shard[] }) {
         </tr>
       </thead>
       <tbody>
-        {shards.map(({ id = 0, phase, slots = 0, leader = '', peers = '0', requestsPerSecond = 0 }) => (
+        {shards.map(({ id = 0, phase = '', slots = 0, leader = '', peers = '0', requestsPerSecond = 0 }) => (
           <tr key={id}>
             <th scope="row">
               <span class="swatch" style={colorOf(id)} /> {id}{' '}
@@ -100,7 +100,7 @@ function ShardTable({ shards }: { shards: readonly Shard[] }) {
             </td>
             <td>{formatNumber(slots)}</td>
             <td>{leader === '' ? '–' : formatNumber(Number(peers))}</td>
-            <td>{formatNumber(requestsPerSecond)}</td>
+            <td>{formatNumber(Number(requestsPerSecond))}</td>
           </tr>
         ))}
       </tbody>
@@ -108,7 +108,7 @@ function ShardTable({ shards }: { shards: readonly Shard[] }) {
   )
 }
 
-function Migrations({ list: { pendingMoves = [], pauseReason = '' } }: { list: ShardList }) {
+function Migrations({ list: { pendingMoves = [], pauseReason = '' } }: { list: ListShardsResponseJson }) {
   const t = ringMessages()
   return (
     <>
@@ -116,7 +116,7 @@ function Migrations({ list: { pendingMoves = [], pauseReason = '' } }: { list: S
       <p role="status">
         {pendingMoves.length > 0 ? t.moving : pauseReason === '' ? t.idle : t.paused(pauseReason)}
       </p>
-      {pendingMoves.map(({ from = 0, to = 0, slots }) => (
+      {pendingMoves.map(({ from = 0, to = 0, slots = [] }) => (
         <p key={`${from} ${to}`}>{t.move(slots.length, from, to)}</p>
       ))}
     </>

@@ -1,12 +1,13 @@
 // The live cluster screen: replicas, the leader and recent events. It loads lazily.
 
+import type { ShardJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { useEffect } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import type { Instance } from '../model/cluster.ts'
 import { formatBytes } from '../model/format.ts'
 import { CLUSTER_TABS, routeToFragment } from '../model/route.ts'
-import { listedRoleOf, type Shard } from '../model/shards.ts'
+import { listedRoleOf } from '../model/shards.ts'
 import { language, messages } from '../state/preferences.ts'
 import { route } from '../state/store.ts'
 import { Elections } from './elections.tsx'
@@ -117,7 +118,7 @@ function loadRing() {
   return import('./ring.tsx').then(({ Ring }) => Ring)
 }
 
-function OtherShard({ id = 0, replicas = [], leader }: Shard) {
+function OtherShard({ id = 0, replicas = [], leader }: ShardJson) {
   const t = clusterMessages.value
   return (
     <>
@@ -151,7 +152,7 @@ function ReplicaCard({ one }: { one: Instance }) {
       <dl>
         <Stat
           name={t.responses}
-          value={status && t.perSecond(formatNumber(status.load?.responsesPerSecond ?? 0))}
+          value={status && t.perSecond(formatNumber(Number(status.load?.responsesPerSecond ?? 0)))}
         />
         <Stat
           name={t.lastHeartbeat}

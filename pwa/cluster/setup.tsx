@@ -1,38 +1,27 @@
 // A form for a stopped replica's options. The replica validates them like its command line, and they apply at
 // its next start.
 
+import type { ConfigurationOptionJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { useEffect, useState } from 'preact/hooks'
 import { TextInput } from '../components/forms/text-input.tsx'
 import { callClusterApi } from './state/api.ts'
 import { clusterMessages } from './state/language.ts'
 
-type Option = {
-  readonly name: string
-  readonly value?: string
-  readonly origin: string
-  readonly limits: string
-}
-type ConfigurationResponse = { readonly options?: readonly Option[] }
-
 /** `number` is the replica's effective ID, shown as a placeholder if none is configured. 0 means unknown. */
 export function ReplicaConfigForm({ name, number }: { name: string; number: number }) {
   const t = clusterMessages.value
-  const [options, setOptions] = useState<readonly Option[]>([])
+  const [options, setOptions] = useState<ConfigurationOptionJson[]>([])
   const [edits, setEdits] = useState<Readonly<Record<string, string>>>({})
   const [feedback, setFeedback] = useState({ text: '', isError: false })
   useEffect(() => {
-    void callClusterApi<ConfigurationResponse>('GetConfiguration', {}, name).then(
+    void callClusterApi('GetConfiguration', {}, name).then(
       ({ options: all = [] }) => setOptions(all),
       (error: Error) => setFeedback({ text: error.message, isError: true }),
     )
   }, [name])
   const change = async (changes: readonly { name: string; value?: string }[]): Promise<void> => {
     try {
-      const { options: all = [] } = await callClusterApi<ConfigurationResponse>(
-        'ChangeConfiguration',
-        { changes },
-        name,
-      )
+      const { options: all = [] } = await callClusterApi('ChangeConfiguration', { changes }, name)
       setOptions(all)
       setEdits({})
       setFeedback({ text: t.saved, isError: false })
@@ -49,7 +38,7 @@ export function ReplicaConfigForm({ name, number }: { name: string; number: numb
   const changed = options.filter(({ origin }) => origin === 'page')
   return (
     <form class="setup" aria-label={t.configuration} onSubmit={submit}>
-      {options.map(({ name: option, value = '', origin, limits }) => (
+      {options.map(({ name: option = '', value = '', origin, limits }) => (
         <label key={option}>
           <span>{t.options[option as keyof typeof t.options] ?? option}</span>
           <TextInput
@@ -73,7 +62,7 @@ export function ReplicaConfigForm({ name, number }: { name: string; number: numb
         {changed.length === 0 ? null : (
           <button
             type="button"
-            onClick={() => void change(changed.map(({ name: option }) => ({ name: option })))}
+            onClick={() => void change(changed.map(({ name: option = '' }) => ({ name: option })))}
           >
             {t.reset}
           </button>

@@ -1,57 +1,10 @@
 // Combines the replicas' status responses into one cluster view. Each replica is the best source for its own
 // state, and only the leader knows replication lag.
 
-/**
- * The displayed fields of a `Status` response in protobuf JSON: 64-bit integers are strings, and zero values
- * are omitted.
- */
-export type Status = {
-  /** Absent unless another shard has joined. */
-  readonly shard?: { readonly id?: number; readonly shardCount?: number }
-  readonly name?: string
-  readonly version?: string
-  readonly uptimeSeconds?: number
-  readonly state?: string
-  readonly notReady?: string
-  readonly warnings?: readonly string[]
-  readonly udpPort?: number
-  readonly httpPort?: number
-  readonly hosts?: readonly string[]
-  readonly passkeys?: string
-  readonly httpsOnly?: boolean
-  readonly publicUrls?: readonly string[]
-  readonly raft?: {
-    readonly clusterId?: string
-    readonly memberId?: string
-    readonly role?: string
-    readonly term?: string
-    readonly leaderId?: string
-    readonly commitIndex?: string
-    readonly appliedIndex?: string
-    readonly members?: readonly Member[]
-  }
-  readonly disk?: { readonly logBytes?: string; readonly freeBytes?: string; readonly full?: boolean }
-  readonly load?: {
-    readonly responsesPerSecond?: number
-    readonly announces?: string
-    readonly committedBatches?: string
-    readonly commitWaitSeconds?: number
-  }
-  readonly table?: { readonly torrents?: string; readonly peers?: string }
-}
+import type { MemberJson, StatusResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 
-type Member = {
-  readonly id: string
-  readonly name: string
-  readonly number?: number
-  readonly voter?: boolean
-  readonly self?: boolean
-  readonly lag?: string
-  readonly lastContactMsAgo?: number
-  readonly connection?: string
-  readonly version?: string
-  readonly diskBytes?: string
-}
+/** A `Status` response in protobuf JSON: 64-bit integers are strings, and zero values are omitted. */
+export type Status = StatusResponseJson
 
 export type Role = 'starting' | 'stopped' | 'leader' | 'follower' | 'candidate' | 'learner' | 'lost'
 
@@ -85,25 +38,22 @@ export function instancesFromStatuses(
   // A stopped replica's view of the others is stale.
   const views = running.length > 0 ? running : all
   const leader = leaderOf(views)
-  const members = new Map<string, Member>()
-  for (const view of views) for (const member of view.raft?.members ?? []) members.set(member.name, member)
-  for (const member of leader?.raft?.members ?? []) members.set(member.name, member)
+  const members = new Map<string, MemberJson>()
+  for (const view of views) for (const member of view.raft?.members ?? []) members.set(member.name!, member)
+  for (const member of leader?.raft?.members ?? []) members.set(member.name!, member)
   for (const [name, status] of statuses)
     if (status !== null && !members.has(name)) members.set(name, { id: name, name })
-  return [...members.values()]
-    .map((member) => {
-      const status = statuses.get(member.name) ?? null
+  return [...members]
+    .map(([name, member]) => {
+      const status = statuses.get(name) ?? null
       const lastContacts = views
         .flatMap(({ raft }) => raft?.members ?? [])
-        .filter(
-          ({ name, self, lastContactMsAgo }) =>
-            name === member.name && !self && lastContactMsAgo !== undefined,
-        )
-        .map(({ lastContactMsAgo }) => lastContactMsAgo! / 1000)
+        .filter((other) => other.name === name && !other.self && other.lastContactMsAgo !== undefined)
+        .map(({ lastContactMsAgo }) => Number(lastContactMsAgo) / 1000)
       return {
-        name: member.name,
-        id: member.id,
-        number: member.number ?? earlier.find(({ name }) => name === member.name)?.number ?? 0,
+        name,
+        id: member.id!,
+        number: member.number ?? earlier.find((known) => known.name === name)?.number ?? 0,
         status,
         role:
           // A replica whose Raft thread is frozen still responds, but without a role.

@@ -1,16 +1,10 @@
 // Derives leadership terms and leaderless gaps from a replica's event log. All times are on the reporting
 // replica's clock.
 
-/** An event of the `Events` call, in JSON. */
-export type ClusterEvent = {
-  readonly number: string
-  /** RFC 3339. */
-  readonly at: string
-  readonly kind: string
-  readonly term?: string
-  readonly memberName?: string
-  readonly detail?: string
-}
+import type { EventsResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+
+/** An event of the `Events` call. */
+export type ClusterEvent = EventsResponseJson
 
 /** One leader's term. Times are in Unix milliseconds. */
 export type LeaderTerm = {
@@ -32,7 +26,7 @@ export function leaderTermsOf(events: readonly ClusterEvent[]): LeaderTerm[] {
   const terms: LeaderTerm[] = []
   /** Time of the lost leader's last message, or null if no leader is missing. */
   let silentSince: number | null = null
-  for (const { at, kind, term = '0', memberName: leader = '', detail = '' } of events) {
+  for (const { at = '', kind, term = '0', memberName: leader = '', detail = '' } of events) {
     const now = Date.parse(at)
     const last = terms.at(-1)
     if (kind === 'leader lost') {

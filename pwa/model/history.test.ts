@@ -15,7 +15,7 @@ type StatusFields = {
   readonly announces?: number
   readonly waited?: readonly [batches: number, seconds: number]
   readonly isLeader?: boolean
-  readonly state?: string
+  readonly state?: Status['state']
 }
 
 const MEMBERS = [0, 1].map((i) => ({ id: `${i}00`, name: `r${i}`, number: i + 1, voter: true, lag: '5' }))

@@ -36,12 +36,12 @@ function computePlotPoint(
   const behind = role === 'leader' ? 0 : status === null || role === 'stopped' ? null : lag
   const [now, before] = [status?.load, was?.status?.load]
   const notRestarted =
-    (status?.uptimeSeconds ?? 0) >= (was?.status?.uptimeSeconds ?? Number.POSITIVE_INFINITY)
+    Number(status?.uptimeSeconds ?? 0) >= Number(was?.status?.uptimeSeconds ?? Number.POSITIVE_INFINITY)
   if (now === undefined || before === undefined || !notRestarted)
     return { announces: null, responseMs: null, lag: behind }
   const announces = Number(now.announces ?? 0) - Number(before.announces ?? 0)
   const batches = Number(now.committedBatches ?? 0) - Number(before.committedBatches ?? 0)
-  const commitWaitSeconds = (now.commitWaitSeconds ?? 0) - (before.commitWaitSeconds ?? 0)
+  const commitWaitSeconds = Number(now.commitWaitSeconds ?? 0) - Number(before.commitWaitSeconds ?? 0)
   return {
     announces: announces < 0 ? null : announces / seconds,
     responseMs: batches > 0 && commitWaitSeconds >= 0 ? (commitWaitSeconds / batches) * 1000 : null,
@@ -63,6 +63,6 @@ export function markedPeriodsOf(
       .map(({ from, gapMs }) => ({ fromMs: from - gapMs!, toMs: from })),
     ...events
       .filter(({ kind, detail = '' }) => kind === 'audit' && /: (InjectFault|Stop)\b/.test(detail))
-      .map(({ at }) => ({ fromMs: Date.parse(at), toMs: Date.parse(at) })),
+      .map(({ at = '' }) => ({ fromMs: Date.parse(at), toMs: Date.parse(at) })),
   ]
 }

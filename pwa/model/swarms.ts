@@ -2,19 +2,18 @@
 // published to it.
 
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
+import type { ListedSwarmJson } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 
-/** A swarm in protobuf JSON. */
-export type ListedSwarm = {
-  /** Base64. */
-  readonly infoHash: string
-  readonly seeders: number
-  readonly leechers: number
-  readonly completed: number
-  /** Base64. Set if `infoHash` is the v2 info-hash of a registered hybrid torrent. */
-  readonly hybridInfoHashV1?: string
-  /** Metadata that a publisher registered with the tracker. Absent if the torrent is unpublished. */
-  readonly publication?: { readonly name: string; readonly sizeBytes: string }
-}
+/** A response of the Tracker service. It has all fields, except those that the .proto file makes optional. */
+export type WithZeroValues<T> = T extends (infer Item)[]
+  ? readonly WithZeroValues<Item>[]
+  : T extends object
+    ? Pick<T, keyof T & OptionalField> & {
+        [K in Exclude<keyof T, OptionalField>]: WithZeroValues<NonNullable<T[K]>>
+      }
+    : T
+type OptionalField = 'publication' | 'hybridInfoHashV1'
+export type ListedSwarm = WithZeroValues<ListedSwarmJson>
 
 type KnownTorrent = Pick<TorrentRow, 'infoHash' | 'infoHashV2' | 'name' | 'totalBytes'>
 

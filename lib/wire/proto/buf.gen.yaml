@@ -8,5 +8,7 @@ plugins:
     opt:
       - target=js+dts
       - import_extension=js
+      # The web UI uses the JSON form, with only its types.
+      - json_types=true
       # The protovalidate package ships its own generated code.
       - rewrite_imports=./buf/validate/*_pb.js:@bufbuild/protovalidate/gen

@@ -1,9 +1,16 @@
 // The web UI's client for the cluster's Connect API. Calls go to the UI's own origin, which forwards them to
 // the target replica.
 
+import type { MessageJsonType } from '@bufbuild/protobuf'
+import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type {
+  ListSwarmsResponseJson,
+  SwarmPeerJson,
+  WatchSwarmsResponseJson,
+} from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import type { ClusterEvent } from '../../model/elections.ts'
-import type { ListedSwarm } from '../../model/swarms.ts'
+import type { ListedSwarm, WithZeroValues } from '../../model/swarms.ts'
 import { currentPairedAgent } from '../../state/paired-agent.ts'
 import { agentOrigin } from '../../state/store.ts'
 import { showToast } from '../../state/toast.ts'
@@ -16,6 +23,8 @@ const LIST_TIMEOUT_MS = 15_000
 const CLUSTER_SERVICE_PATH = '/skep.cluster.v1.Cluster/'
 const LIST_SWARMS_PATH = '/skep.tracker.v1.Tracker/ListSwarms'
 const WATCH_SWARMS_PATH = '/skep.tracker.v1.Tracker/WatchSwarms'
+
+type Methods = typeof Cluster.method
 
 /** A failed call. `code` is a Connect error code such as `permission_denied`. */
 export class CallError extends Error {
@@ -58,17 +67,17 @@ async function postRequest(
  * Calls a method of the Cluster service. `member` names the target replica, and empty means any. Rejects with
  * `CallError`, or with the error from reading the response.
  */
-export async function callClusterApi<T>(
-  method: string,
+export async function callClusterApi<M extends Capitalize<keyof Methods>>(
+  method: M,
   request: object = {},
   member = '',
   timeoutMs = CALL_TIMEOUT_MS,
-): Promise<T> {
+): Promise<MessageJsonType<Methods[Uncapitalize<M> & keyof Methods]['output']>> {
   const body = JSON.stringify(request)
   const signal = AbortSignal.timeout(timeoutMs)
-  return (await (
+  return await (
     await postRequest(CLUSTER_SERVICE_PATH + method, 'application/json', body, member, signal)
-  ).json()) as T
+  ).json()
 }
 
 /** Shows `text` when the promise resolves, or the error message when it rejects. */
@@ -79,16 +88,10 @@ export function reportOutcome(action: Promise<unknown>, text: string): void {
   )
 }
 
-export type ListedSwarms = {
-  readonly swarms: readonly ListedSwarm[]
-  /** Empty on the last page. */
-  readonly nextPageToken: string
-  /** Total across all pages. */
-  readonly totalCount: number
-}
+export type ListedSwarms = WithZeroValues<ListSwarmsResponseJson>
 
 export async function listSwarms(request: object): Promise<ListedSwarms> {
-  return (await (
+  return await (
     await postRequest(
       LIST_SWARMS_PATH,
       'application/json',
@@ -96,7 +99,7 @@ export async function listSwarms(request: object): Promise<ListedSwarms> {
       '',
       AbortSignal.timeout(LIST_TIMEOUT_MS),
     )
-  ).json()) as ListedSwarms
+  ).json()
 }
 
 /** Returns a member's events after sequence number `since`, oldest first. */
@@ -114,23 +117,8 @@ export async function fetchEventsSince(since: number, member: string): Promise<C
   return events
 }
 
-type WatchedSwarm = {
-  readonly swarms: readonly ListedSwarm[]
-  /** True if the update continues in the next message. */
-  readonly more: boolean
-  readonly gone: readonly string[]
-  readonly peers: readonly { readonly peers: readonly SwarmPeer[]; readonly moreCount: number }[]
-}
-export type SwarmPeer = {
-  /** Base64. Empty if the cluster does not store peer IDs. */
-  readonly peerId: string
-  /** Empty for a WebTorrent peer. */
-  readonly address: string
-  readonly port: number
-  readonly seeder: boolean
-  readonly downloadedBytes: string
-  readonly leftBytes: string
-}
+type WatchedSwarm = WithZeroValues<WatchSwarmsResponseJson>
+export type SwarmPeer = WithZeroValues<SwarmPeerJson>
 
 /** Streams the swarm's current state and then its changes, until `signal` aborts. */
 export function watchSwarm(request: object, signal: AbortSignal): AsyncGenerator<WatchedSwarm> {

@@ -1,6 +1,6 @@
 // Maps announce endpoints to cluster member names. Unreachable members are skipped.
 
-import { memberNameAtEndpoint, type Status } from '../../model/cluster.ts'
+import { memberNameAtEndpoint } from '../../model/cluster.ts'
 import { callClusterApi } from './api.ts'
 
 /**
@@ -8,10 +8,10 @@ import { callClusterApi } from './api.ts'
  * no member responds.
  */
 export async function memberNameResolver(): Promise<(endpoint: string) => string> {
-  const first = await callClusterApi<Status>('Status')
+  const first = await callClusterApi('Status')
   const others = (first.raft?.members ?? []).filter(({ name }) => name !== first.name)
   const statuses = await Promise.all(
-    others.map(({ name }) => callClusterApi<Status>('Status', {}, name).catch(() => null)),
+    others.map(({ name }) => callClusterApi('Status', {}, name).catch(() => null)),
   )
   return (endpoint) => memberNameAtEndpoint(endpoint, [first, ...statuses]) ?? endpoint
 }

@@ -2,11 +2,11 @@
 // is visible. Any replica that responds supplies the member list.
 
 import { batch, signal } from '@preact/signals'
+import type { ListShardsResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { asUnreachable, type Instance, instancesFromStatuses, type Status } from '../../model/cluster.ts'
 import { type ClusterEvent, leaderTermsOf } from '../../model/elections.ts'
 import { appendSample, type Sample } from '../../model/history.ts'
 import { checkInvariants, INITIAL_INVARIANT_STATE } from '../../model/invariants.ts'
-import type { ShardList } from '../../model/shards.ts'
 import { CALL_TIMEOUT_MS, CallError, callClusterApi, fetchEventsSince } from './api.ts'
 
 /** Polling interval in milliseconds. */
@@ -17,7 +17,7 @@ export const instances = signal<readonly Instance[]>([])
 /** The shard to which `instances` belong. */
 export const shownShard = signal(0)
 /** Null if the last poll failed, and undefined without a recent poll: an old list must not look healthy. */
-export const shardList = signal<ShardList | null | undefined>()
+export const shardList = signal<ListShardsResponseJson | null | undefined>()
 /** Each responding replica's event log, by name. */
 export const events = signal<ReadonlyMap<string, readonly ClusterEvent[]>>(new Map())
 /** Metric samples, one per poll. */
@@ -50,7 +50,7 @@ async function pollShards(): Promise<void> {
   // The replica that serves the web UI may be stopped, so name one that runs.
   const isAnyStopped = instances.value.some(({ status }) => status && !status.raft)
   const running = isAnyStopped ? instances.value.find(({ status }) => status?.raft) : undefined
-  shardList.value = await callClusterApi<ShardList>('ListShards', {}, running?.name).catch(() => null)
+  shardList.value = await callClusterApi('ListShards', {}, running?.name).catch(() => null)
 }
 
 /**
@@ -58,14 +58,14 @@ async function pollShards(): Promise<void> {
  * then asks a replica that it already shows.
  */
 async function fetchStatusOfShownShard(): Promise<Status> {
-  const ask = (): Promise<Status> => callClusterApi<Status>('Status')
+  const ask = (): Promise<Status> => callClusterApi('Status')
   const shown = lastPoll?.instances.filter((one) => one.status !== null) ?? []
   // After a frozen replica, the agent sends the next call to another one.
   const status = await (shown.length > 1 ? ask().catch(ask) : ask())
   if (shown.every((one) => (one.status?.shard?.id ?? 0) === (status.shard?.id ?? 0))) return status
-  return await Promise.any(
-    instances.value.map(({ name }) => callClusterApi<Status>('Status', {}, name)),
-  ).catch((error: AggregateError) => Promise.reject(error.errors[0]))
+  return await Promise.any(instances.value.map(({ name }) => callClusterApi('Status', {}, name))).catch(
+    (error: AggregateError) => Promise.reject(error.errors[0]),
+  )
 }
 
 async function pollReplicas(): Promise<void> {
@@ -80,7 +80,7 @@ async function pollReplicas(): Promise<void> {
       ({ name }, i) => name !== ownName && known.findIndex((candidate) => candidate.name === name) === i,
     )
     const statuses = await Promise.all(
-      others.map(async ({ name, connection }) => {
+      others.map(async ({ name = '', connection }) => {
         // A replica that its peers cannot reach may still respond to us. Use a short timeout if it did not
         // last time.
         const wasResponding = instances.value.some(
@@ -88,7 +88,7 @@ async function pollReplicas(): Promise<void> {
         )
         const timeoutMs =
           wasResponding || connection === 'connected' ? CALL_TIMEOUT_MS : UNREACHABLE_TIMEOUT_MS
-        return [name, await callClusterApi<Status>('Status', {}, name, timeoutMs).catch(() => null)] as const
+        return [name, await callClusterApi('Status', {}, name, timeoutMs).catch(() => null)] as const
       }),
     )
     const all = new Map([[ownName, first] as const, ...statuses])
