@@ -3,7 +3,7 @@
 
 import { signal } from '@preact/signals'
 import type { Settings } from '@skep/wire/agent/settings.ts'
-import { Icon } from './components/icon.tsx'
+import { Icon, IconButton } from './components/icon.tsx'
 import { fetchScreen, Lazy } from './components/lazy.tsx'
 import { ToastBar } from './components/toast.tsx'
 import { formatRate } from './model/format.ts'
@@ -235,15 +235,12 @@ function Header() {
           <span class="speed" title={t.up}>
             <Icon name="up" /> {formatRate(row.upBytesPerSecond, locale)}
           </span>
-          <button
-            type="button"
-            class="icon-button"
+          <IconButton
+            icon="slower"
             aria-pressed={row.alternative}
-            aria-label={t.useAlternativeLimits}
+            label={t.useAlternativeLimits}
             onClick={() => void setAlternativeSpeed(!row.alternative)}
-          >
-            <Icon name="slower" />
-          </button>
+          />
         </>
       )}
       {unsetLimits.value && (

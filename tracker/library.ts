@@ -54,8 +54,8 @@ export type RunningTracker = AsyncDisposable & {
 }
 
 /**
- * Starts a single-replica tracker, and resolves once it serves announces. Rejects with a `SkepError` if an option
- * is invalid or a port or `dataDir` is in use, or with the reason of `signal`.
+ * Starts a single-replica tracker, and resolves once it serves announces. Rejects with a `SkepError` if an
+ * option is invalid or a port or `dataDir` is in use, or with the reason of `signal`.
  */
 export async function startTracker({
   signal = new AbortController().signal,

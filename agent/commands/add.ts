@@ -14,7 +14,7 @@ import { originalUmask } from '@skep/runtime/process-setup.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import type { AddResult, ExportResult, Fields, PublishResult } from '@skep/wire/agent/control.ts'
 import { isOriginUrl, originOptionsFrom } from '@skep/wire/agent/origin.ts'
-import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
+import { readInfoHash, sourceOfLink } from '@skep/wire/bittorrent/info-hash.ts'
 import { isLink, linkLabel, splitLinks } from '@skep/wire/bittorrent/source-list.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import { readBody } from '../api/control/body.ts'
@@ -148,11 +148,7 @@ async function* inputsFromLinkOrPath(entry: string): AsyncIterable<AddInput> {
 }
 
 function parseLinkInput(link: string): AddInput {
-  const label = linkLabel(link)
-  if (/^https?:/i.test(link)) return { label, source: { kind: 'url', url: link } }
-  const infoHash = readInfoHash(link)
-  const isHash = infoHash !== null && !/^magnet:/i.test(link)
-  return { label, source: { kind: 'magnet', magnet: isHash ? `magnet:?xt=urn:btih:${infoHash}` : link } }
+  return { label: linkLabel(link), source: sourceOfLink(link) }
 }
 
 /**

@@ -70,7 +70,9 @@ export type ShareOptions = {
 
 export type Share = PublishReport & { readonly magnet: string; readonly torrent: Torrent }
 
-/** A BitTorrent client. It never changes or deletes a file that it did not download. It throws `SkepError`. */
+/**
+ * A BitTorrent client. It never changes or deletes a file that it did not download. It throws `SkepError`.
+ */
 export class Agent implements AsyncDisposable {
   readonly #session: Session
   readonly #context: StartupContext

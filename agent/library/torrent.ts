@@ -124,8 +124,8 @@ export class Torrent extends EventEmitter<TorrentEvents> {
   }
 
   /**
-   * Waits for the metadata, and returns the .torrent file. Without `passkeys`, it lacks the trackers, web seeds
-   * and comments that can contain a passkey. That includes all trackers of a private torrent.
+   * Waits for the metadata, and returns the .torrent file. Without `passkeys`, it lacks the trackers, web
+   * seeds and comments that can contain a passkey. That includes all trackers of a private torrent.
    */
   async torrentFile({
     passkeys = false,
@@ -135,7 +135,9 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     return Buffer.from(this.#handlers.export({ torrent: this.status.infoHash, passkeys }).torrent, 'base64')
   }
 
-  /** Resolves when all selected files are verified and on disk. It keeps waiting while the torrent is paused. */
+  /**
+   * Resolves when all selected files are verified and on disk. It keeps waiting while the torrent is paused.
+   */
   async done({ signal }: Cancellable = {}): Promise<TorrentStatus> {
     await this.#until(() => this.#isDone, signal)
     return this.status

@@ -3,6 +3,7 @@
 // incoming ones are closed.
 
 import type { AddressInfo, Server } from 'node:net'
+import type { Settings } from '@skep/wire/agent/settings.ts'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import { DIRECT_NETWORK, type Network } from '../network/network.ts'
 import {
@@ -45,7 +46,7 @@ export type ConnectableTorrent = {
  * - `prefer`: try it first on outgoing connections.
  * - `require`: never use plaintext.
  */
-export type EncryptionPolicy = 'allow' | 'prefer' | 'require'
+export type EncryptionPolicy = Settings['encryption']
 
 const DEFAULT_CONNECTION_LIMITS = {
   /** Maximum number of connections across all torrents, including half-open ones. */

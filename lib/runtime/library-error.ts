@@ -1,7 +1,6 @@
 // The error class of the library. docs/reference/library.md describes its codes.
 
 import { ExitError, UsageError } from './command.ts'
-import type { OptionTable } from './options/options.ts'
 
 export type SkepErrorCode =
   | 'invalid-option'
@@ -32,16 +31,16 @@ export class SkepError extends Error {
 }
 
 /**
- * Converts an error of Skep's own code, which becomes the `cause`. The flags of `table` in its message become
- * option names. An error without a code is a bug or comes from the caller, and is returned unchanged.
+ * Converts an error of Skep's own code, which becomes the `cause`. The flags of the table in its message
+ * become option names. An error without a code is a bug or comes from the caller, and is returned unchanged.
  * @internal
  */
-export function toSkepError<C>(cause: Error, { options }: OptionTable<C>): Error {
+export function toSkepError(cause: Error, { options }: { options: Record<string, { flag: string }> }): Error {
   const code = codeOf(cause)
   if (typeof code !== 'string' || cause instanceof SkepError) return cause
   let { message } = cause
-  for (const name in options)
-    message = message.replace(new RegExp(`(?<!\\S)--${options[name].flag}(?![\\w-])`, 'g'), name)
+  for (const [name, { flag }] of Object.entries(options))
+    message = message.replace(new RegExp(`(?<!\\S)--${flag}(?![\\w-])`, 'g'), name)
   return new SkepError(code as SkepErrorCode, message, { cause })
 }
 

@@ -2,6 +2,8 @@
 // kube/api.ts and controller/members.ts implement them over the network, and the simulator implements them in
 // memory. Implementations do not retry: a failed reconcile is requeued with backoff.
 
+// biome-ignore lint/style/noRestrictedImports: only the types of the API's objects
+import type * as k8s from '@kubernetes/client-node'
 import type { ReplicaStatusReport, ShardList } from './observed.ts'
 import type { ShardChange } from './steps.ts'
 import type { Torrent, TorrentPolicy, TrackerBackup, TrackerCluster } from './types.ts'
@@ -49,8 +51,26 @@ export type WatchedKind =
 
 type SkepResource = TrackerCluster | TorrentPolicy | TrackerBackup | Torrent
 
+type BuiltInResources = {
+  Pod: k8s.V1Pod
+  Service: k8s.V1Service
+  StatefulSet: k8s.V1StatefulSet
+  PersistentVolumeClaim: k8s.V1PersistentVolumeClaim
+  Job: k8s.V1Job
+  EndpointSlice: k8s.V1EndpointSlice
+}
+
+/** The JSON form of a model of the Kubernetes client, in which times are strings. */
+type Json<T> = T extends Date ? string : { readonly [K in keyof T]: Json<T[K]> }
+
 /** The type of an object of a kind. The API server has validated Skep's resources against their CRDs. */
-export type ObjectOfKind<K> = K extends SkepResource['kind'] ? Extract<SkepResource, { kind: K }> : KubeObject
+export type ObjectOfKind<K> = K extends SkepResource['kind']
+  ? Extract<SkepResource, { kind: K }>
+  : K extends keyof BuiltInResources
+    ? KubeObject & Json<Omit<BuiltInResources[K], 'metadata'>>
+    : KubeObject
+
+export type KubeEvent = Json<k8s.EventsV1Event>
 
 /** Cluster-scoped kinds. A namespace-scoped operator has no permission to list them. */
 export type ClusterScopedKind = 'Node' | 'Namespace'

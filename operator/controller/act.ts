@@ -273,7 +273,7 @@ async function expandVolumeClaim(writer: Writer, step: StepOfKind<'grow-claim'>)
       HTTP_CONFLICT,
       `PersistentVolumeClaim ${step.claimName} was deleted or recreated (expected UID ${step.uid})`,
     )
-  const { storageClassName: className } = existing.spec as { storageClassName?: string }
+  const className = existing.spec?.storageClassName
   const metadata = { name: step.claimName, namespace, uid: step.uid }
   await writer.apply(buildVolumeClaim(name, metadata, { size: step.storageSize, className }))
 }

@@ -1,7 +1,7 @@
 // Reconciles a TrackerBackup: its claim, its Job or CronJob, and its status. The snapshot itself is taken by
 // operator/jobs/backup.ts in the Job's pod. Deleting a TrackerBackup does not delete its files.
 
-import type { KubeObject, KubernetesApi } from '../api/clients.ts'
+import type { KubeObject, KubernetesApi, ObjectOfKind } from '../api/clients.ts'
 import { withDefaultImageRepository, withSpecDefaults } from '../api/defaults.ts'
 import { BACKUP_NAME_LABEL } from '../api/labels.ts'
 import {
@@ -140,16 +140,10 @@ function backupRunsOf({ api }: ReconcileContext, { metadata }: TrackerBackup): B
   return runs.sort((a, b) => (a.timestamp < b.timestamp ? 1 : -1))
 }
 
-type ContainerTerminationStatus = {
-  readonly state?: { readonly terminated?: { readonly message?: string; readonly finishedAt?: string } }
-}
-
 /** Returns the last line of the termination message of a Job's most recently finished pod. */
-function latestTerminationMessage(pods: readonly KubeObject[]): string {
+function latestTerminationMessage(pods: readonly ObjectOfKind<'Pod'>[]): string {
   const messages = pods.flatMap((pod) => {
-    const statuses = (pod.status as { containerStatuses?: readonly ContainerTerminationStatus[] } | undefined)
-      ?.containerStatuses
-    const ended = statuses?.[0]?.state?.terminated
+    const ended = pod.status?.containerStatuses?.[0]?.state?.terminated
     return ended === undefined
       ? []
       : [{ timestamp: ended.finishedAt ?? '', text: (ended.message ?? '').trim() }]

@@ -60,7 +60,7 @@ export type ClusterReconcileState = {
 export function replicaPodsOf(
   api: Pick<KubernetesApi, 'listCached'>,
   { metadata }: Pick<TrackerCluster, 'metadata'>,
-): readonly KubeObject[] {
+) {
   return api.listCached('Pod', metadata.namespace, selectorLabels(metadata.name, 'replica'))
 }
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { KubeObject } from '../api/clients.ts'
+import type { KubeObject, ObjectOfKind } from '../api/clients.ts'
 import type { ObservedMulticast, ObservedStatefulSet } from '../api/observed.ts'
 import type { TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
 import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
@@ -73,7 +73,7 @@ async function observeMulticastFor(
     clusterName: 'demo',
     usesTls: false,
   }
-  const pods = own.map((podObject) => ({
+  const pods = (own as ObjectOfKind<'Pod'>[]).map((podObject) => ({
     observed: toObservedPod('demo', podObject)!,
     podObject,
     controlApiAddress,

@@ -2,7 +2,7 @@
 // namespace's Pod Security level and each sidecar's readiness. Nodes are read only when multicast is being
 // enabled or the cluster may grow. Lacking permission to read them is not an error.
 
-import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
+import type { ControlApiAddress, KubeObject, ObjectOfKind } from '../api/clients.ts'
 import { type SpecWithDefaults, withSpecDefaults } from '../api/defaults.ts'
 import { CLUSTER_NAME_LABEL, COMPONENT_LABEL } from '../api/labels.ts'
 import type { ObservedMulticast, ObservedPod, ObservedStatefulSet } from '../api/observed.ts'
@@ -24,7 +24,7 @@ export async function observeMulticast(
   set: ObservedStatefulSet | null,
   pods: readonly {
     readonly observed: ObservedPod
-    readonly podObject: KubeObject
+    readonly podObject: ObjectOfKind<'Pod'>
     readonly controlApiAddress: ControlApiAddress | null
   }[],
 ): Promise<ObservedMulticast | null> {
@@ -37,7 +37,7 @@ export async function observeMulticast(
     : { nodes: null, podSecurityLevel: '' }
   const others = otherClustersHostNetworkPods(context, resource)
   const sidecars = pods.flatMap(({ observed, podObject, controlApiAddress }) => {
-    const { containers = [] } = (podObject.spec ?? {}) as { containers?: readonly { name: string }[] }
+    const { containers = [] } = podObject.spec ?? {}
     return containers.some((c) => c.name === SIDECAR_CONTAINER_NAME)
       ? [{ ordinal: observed.ordinal, controlApiAddress }]
       : []
@@ -98,7 +98,7 @@ function otherClustersHostNetworkPods(
   { metadata }: TrackerCluster,
 ): HostNetworkReplica[] {
   return api.listCached('Pod', null, { [COMPONENT_LABEL]: 'replica' }).flatMap((pod) => {
-    const { hostNetwork, nodeName = '' } = (pod.spec ?? {}) as { hostNetwork?: boolean; nodeName?: string }
+    const { hostNetwork, nodeName = '' } = pod.spec ?? {}
     const cluster = pod.metadata.labels?.[CLUSTER_NAME_LABEL] ?? ''
     const ours = cluster === metadata.name && pod.metadata.namespace === metadata.namespace
     return hostNetwork !== true || ours

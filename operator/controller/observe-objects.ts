@@ -1,7 +1,7 @@
 // Pure functions that convert Kubernetes objects to the observed state in operator/api/observed.ts, with
 // defaults for absent fields.
 
-import type { KubeObject } from '../api/clients.ts'
+import type { KubeObject, ObjectOfKind } from '../api/clients.ts'
 import {
   COMPONENT_LABEL,
   JOB_PURPOSE_LABEL,
@@ -25,26 +25,10 @@ import { parseTlsModeFromArgs } from '../resources/certificates.ts'
 import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
 import { claimTemplateOf } from '../resources/statefulset.ts'
 
-type KubeCondition = {
-  readonly type: string
-  readonly status: string
-  readonly reason?: string
-  readonly message?: string
-  readonly lastTransitionTime?: string
-}
-
-export function toObservedStatefulSet(object: KubeObject): ObservedStatefulSet {
-  const spec = object.spec as {
-    replicas?: number
-    template?: {
-      spec?: {
-        containers?: readonly { name: string; args?: readonly string[] }[]
-      }
-    }
-  }
-  const status = object.status as { observedGeneration?: number; updateRevision?: string } | undefined
-  const { containers = [] } = spec.template?.spec ?? {}
-  const replicas = spec.replicas ?? 1
+export function toObservedStatefulSet(object: ObjectOfKind<'StatefulSet'>): ObservedStatefulSet {
+  const { spec, status } = object
+  const { containers = [] } = spec?.template.spec ?? {}
+  const replicas = spec?.replicas ?? 1
   const size = Number(object.metadata.annotations?.[REPLICA_COUNT_ANNOTATION])
   return {
     uid: object.metadata.uid ?? '',
@@ -58,31 +42,14 @@ export function toObservedStatefulSet(object: KubeObject): ObservedStatefulSet {
   }
 }
 
-type ContainerTerminatedState = { readonly exitCode: number; readonly finishedAt?: string }
-type ContainerStatus = {
-  readonly name: string
-  readonly ready?: boolean
-  readonly state?: {
-    readonly waiting?: { readonly reason?: string; readonly message?: string }
-    readonly terminated?: ContainerTerminatedState
-  }
-  readonly lastState?: { readonly terminated?: ContainerTerminatedState }
-}
-type PodStatus = {
-  readonly phase?: ObservedPod['phase']
-  readonly hostIP?: string
-  readonly conditions?: readonly KubeCondition[]
-  readonly containerStatuses?: readonly ContainerStatus[]
-}
-
 /** Kubernetes container waiting reasons that are a normal part of pod startup. */
 const NORMAL_STARTUP_WAIT_REASONS = ['ContainerCreating', 'PodInitializing']
 
 /** Converts a Pod to its observed state. Returns null if its name is not `<cluster>-<ordinal>`. */
-export function toObservedPod(cluster: string, object: KubeObject): ObservedPod | null {
+export function toObservedPod(cluster: string, object: ObjectOfKind<'Pod'>): ObservedPod | null {
   const ordinal = parseOrdinalSuffix(cluster, object.metadata.name)
   if (ordinal === null) return null
-  const status = (object.status ?? {}) as PodStatus
+  const status = object.status ?? {}
   const ready = status.conditions?.find((c) => c.type === 'Ready')
   const sinceMs = parseTimestampMs(ready?.lastTransitionTime)
   return {
@@ -90,20 +57,23 @@ export function toObservedPod(cluster: string, object: KubeObject): ObservedPod 
     ordinal,
     uid: object.metadata.uid ?? '',
     podTemplateRevision: object.metadata.labels?.['controller-revision-hash'] ?? '',
-    phase: status.phase ?? 'Unknown',
+    phase: (status.phase ?? 'Unknown') as ObservedPod['phase'],
     isReady: ready?.status === 'True',
     readinessChangedAtMs: Number.isNaN(sinceMs) ? null : sinceMs,
     isTerminating: object.metadata.deletionTimestamp !== undefined,
     createdAtMs: parseTimestampMs(object.metadata.creationTimestamp),
-    nodeName: String(object.spec?.nodeName ?? ''),
+    nodeName: object.spec?.nodeName ?? '',
     ...(status.hostIP === undefined ? {} : { hostIP: status.hostIP }),
-    ...containerWaitingStateOf(status),
+    ...containerWaitingStateOf(object),
   }
 }
 
-function containerWaitingStateOf(
-  status: PodStatus,
-): Pick<ObservedPod, 'waitingReason' | 'waitingMessage' | 'lastExitCode' | 'lastExitAtMs'> {
+function containerWaitingStateOf({
+  status = {},
+}: ObjectOfKind<'Pod'>): Pick<
+  ObservedPod,
+  'waitingReason' | 'waitingMessage' | 'lastExitCode' | 'lastExitAtMs'
+> {
   const scheduled = status.conditions?.find((c) => c.type === 'PodScheduled')
   const tracker = status.containerStatuses?.find((c) => c.name === 'tracker')
   const ended = tracker?.state?.terminated ?? tracker?.lastState?.terminated
@@ -125,12 +95,11 @@ function containerWaitingStateOf(
 /** Converts a PersistentVolumeClaim to its observed state. Returns null unless it is a replica's volume. */
 export function toObservedVolumeClaim(
   cluster: { readonly name: string; readonly uid: string },
-  object: KubeObject,
+  object: ObjectOfKind<'PersistentVolumeClaim'>,
 ): ObservedVolumeClaim | null {
   const owner = object.metadata.ownerReferences?.find((o) => o.kind === 'TrackerCluster')
   const ordinal = parseOrdinalSuffix(`data-${cluster.name}`, object.metadata.name)
   if (ordinal === null) return null
-  const spec = object.spec as { resources?: { requests?: { storage?: string } } } | undefined
   return {
     name: object.metadata.name,
     ordinal,
@@ -139,7 +108,7 @@ export function toObservedVolumeClaim(
     // The garbage collector is about to delete a claim that belongs to an earlier cluster of the same name.
     isTerminating:
       object.metadata.deletionTimestamp !== undefined || (owner !== undefined && owner.uid !== cluster.uid),
-    requestedStorageBytes: parseByteQuantity(spec?.resources?.requests?.storage ?? '') ?? 0,
+    requestedStorageBytes: parseByteQuantity(object.spec?.resources?.requests?.storage ?? '') ?? 0,
     isOwnedByCluster: owner?.uid === cluster.uid,
     neverBound: neverBoundStateOf(object),
   }
@@ -152,21 +121,17 @@ export function neverBoundStateOf({ metadata, spec }: KubeObject): ObservedVolum
   return mayHoldData ? undefined : { storage, resourceVersion: metadata.resourceVersion }
 }
 
-export function toObservedService(object: KubeObject, protocol: 'udp' | 'http'): ObservedService {
-  const spec = (object.spec ?? {}) as {
-    type?: string
-    externalTrafficPolicy?: string
-    ports?: readonly { nodePort?: number }[]
-  }
-  const status = object.status as
-    | { loadBalancer?: { ingress?: readonly { ip?: string; hostname?: string }[] } }
-    | undefined
+export function toObservedService(
+  object: ObjectOfKind<'Service'>,
+  protocol: 'udp' | 'http',
+): ObservedService {
+  const { spec, status } = object
   return {
     name: object.metadata.name,
     protocol,
-    type: spec.type ?? 'ClusterIP',
-    externalTrafficPolicy: spec.externalTrafficPolicy ?? '',
-    nodePort: spec.ports?.[0]?.nodePort ?? null,
+    type: spec?.type ?? 'ClusterIP',
+    externalTrafficPolicy: spec?.externalTrafficPolicy ?? '',
+    nodePort: spec?.ports?.[0]?.nodePort ?? null,
     loadBalancerAddresses: (status?.loadBalancer?.ingress ?? []).flatMap((i) => i.ip ?? i.hostname ?? []),
   }
 }
@@ -174,16 +139,15 @@ export function toObservedService(object: KubeObject, protocol: 'udp' | 'http'):
 /** Converts a per-replica Service to its observed state. Returns null for other or terminating Services. */
 export function toObservedPerReplicaService(
   cluster: string,
-  object: KubeObject,
+  object: ObjectOfKind<'Service'>,
 ): ObservedPerReplicaService | null {
   const ordinal = Number(object.metadata.labels?.[REPLICA_ORDINAL_LABEL] ?? Number.NaN)
   if (!Number.isSafeInteger(ordinal) || object.metadata.deletionTimestamp !== undefined) return null
-  const { selector = {} } = (object.spec ?? {}) as { selector?: Readonly<Record<string, string>> }
   return {
     name: object.metadata.name,
     uid: object.metadata.uid ?? '',
     ordinal,
-    selectedPodOrdinal: parseOrdinalSuffix(cluster, selector[POD_NAME_LABEL] ?? ''),
+    selectedPodOrdinal: parseOrdinalSuffix(cluster, object.spec?.selector?.[POD_NAME_LABEL] ?? ''),
     exposure: toObservedService(
       object,
       object.metadata.labels?.[COMPONENT_LABEL] === 'replica-udp' ? 'udp' : 'http',
@@ -194,14 +158,12 @@ export function toObservedPerReplicaService(
 const JOB_PURPOSES: readonly string[] = ['restore', 'recover', 'purge'] satisfies JobPurpose[]
 
 /** Converts a restore, recover or purge Job to its observed state. Returns null for any other Job. */
-export function toObservedJob(object: KubeObject): ObservedJob | null {
+export function toObservedJob(object: ObjectOfKind<'Job'>): ObservedJob | null {
   const purpose = object.metadata.labels?.[JOB_PURPOSE_LABEL] ?? ''
   const ordinal = Number(object.metadata.labels?.[REPLICA_ORDINAL_LABEL])
   if (!JOB_PURPOSES.includes(purpose) || !Number.isSafeInteger(ordinal)) return null
-  const conditions =
-    (object.status as { conditions?: readonly KubeCondition[] } | undefined)?.conditions ?? []
-  const holds = (type: string): KubeCondition | undefined =>
-    conditions.find((c) => c.type === type && c.status === 'True')
+  const holds = (type: string) =>
+    object.status?.conditions?.find((c) => c.type === type && c.status === 'True')
   const failed = holds('Failed')
   return {
     name: object.metadata.name,
@@ -213,21 +175,12 @@ export function toObservedJob(object: KubeObject): ObservedJob | null {
 }
 
 /** True if a Job is unfinished but has no pod, which may mean that its pod was rejected. */
-export function isJobWithoutPod({ status }: KubeObject): boolean {
-  const { active = 0, conditions = [] } = (status ?? {}) as {
-    active?: number
-    conditions?: readonly KubeCondition[]
-  }
+export function isJobWithoutPod({ status }: ObjectOfKind<'Job'>): boolean {
+  const { active = 0, conditions = [] } = status ?? {}
   return active === 0 && !conditions.some((c) => c.status === 'True')
 }
 
-type EndpointSlice = {
-  readonly endpoints?: readonly { readonly conditions?: { readonly ready?: boolean } }[]
-}
-
 /** Counts the ready endpoints. An EndpointSlice has them at the top level, not in spec or status. */
-export function countReadyEndpoints(slices: readonly KubeObject[]): number {
-  return slices
-    .flatMap((slice) => (slice as unknown as EndpointSlice).endpoints ?? [])
-    .filter((e) => e.conditions?.ready !== false).length
+export function countReadyEndpoints(slices: readonly ObjectOfKind<'EndpointSlice'>[]): number {
+  return slices.flatMap((slice) => slice.endpoints ?? []).filter((e) => e.conditions?.ready !== false).length
 }

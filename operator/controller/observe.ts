@@ -3,7 +3,7 @@
 
 import { hkdfSync } from 'node:crypto'
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
-import type { ControlApiAddress, KubeObject, KubernetesApi } from '../api/clients.ts'
+import type { ControlApiAddress, KubeObject, KubernetesApi, ObjectOfKind } from '../api/clients.ts'
 import { withDefaultImageRepository, withSpecDefaults } from '../api/defaults.ts'
 import { CLUSTER_NAME_LABEL, selectorLabels } from '../api/labels.ts'
 import { certificateSecretName, configMapName, networkKeySecretName, udpServiceName } from '../api/names.ts'
@@ -125,7 +125,7 @@ function observeVolumeClaims(
   )
 }
 
-function udpEndpointSlicesOf(api: KubernetesApi, { metadata }: TrackerCluster): readonly KubeObject[] {
+function udpEndpointSlicesOf(api: KubernetesApi, { metadata }: TrackerCluster) {
   return api.listCached('EndpointSlice', metadata.namespace, {
     [CLUSTER_NAME_LABEL]: metadata.name,
     [SERVICE_NAME_LABEL]: udpServiceName(metadata.name),
@@ -163,12 +163,12 @@ function staleCacheReason(
  * Returns an owned object from the cache. An object that is terminating, or that belongs to an earlier
  * resource of the same name, is treated as absent.
  */
-function getOwnedObject(
+function getOwnedObject<K extends OwnedObjectKind>(
   api: KubernetesApi,
   { metadata }: TrackerCluster,
-  kind: OwnedObjectKind,
+  kind: K,
   name: string,
-): KubeObject | null {
+): ObjectOfKind<K> | null {
   const object = api.getCached(kind, metadata.namespace, name)
   if (object === null || object.metadata.deletionTimestamp !== undefined) return null
   return isControlledBy(object, metadata.uid) ? object : null
@@ -302,7 +302,7 @@ function pinReplicaCertificate(state: ClusterReconcileState, encoded: string | u
 async function fetchAllReplicaStatuses(
   context: ReconcileContext,
   resource: TrackerCluster,
-  pods: readonly KubeObject[],
+  pods: readonly ObjectOfKind<'Pod'>[],
   observedPods: readonly ObservedPod[],
   state: ClusterReconcileState,
 ): Promise<ObservedReplicaStatus[]> {
@@ -353,11 +353,14 @@ async function fetchAndCacheReplicaStatus(
 }
 
 /** Returns the address of a pod's control API, or null if the pod has no IP yet. */
-export function controlApiAddressOf(resource: TrackerCluster, pod: KubeObject): ControlApiAddress | null {
-  const podIp = String(pod.status?.podIP ?? '')
+export function controlApiAddressOf(
+  resource: TrackerCluster,
+  pod: ObjectOfKind<'Pod'>,
+): ControlApiAddress | null {
+  const podIp = pod.status?.podIP ?? ''
   const { name, namespace } = resource.metadata
   if (podIp === '') return null
-  const { volumes = [] } = (pod.spec ?? {}) as { volumes?: readonly { name: string }[] }
+  const { volumes = [] } = pod.spec ?? {}
   const usesTls = volumes.some((v) => v.name === 'tls')
   return {
     podName: pod.metadata.name,

@@ -1,7 +1,7 @@
 // Records Kubernetes Events (events.k8s.io/v1). A repeated event increments the series count of the existing
 // Event, which is written at most once a minute. Failures are counted and never fail a reconcile.
 
-import type { KubeEventToRecord, KubeObject } from '../api/clients.ts'
+import type { KubeEvent, KubeEventToRecord, KubeObject } from '../api/clients.ts'
 import type { KubeClient } from './client.ts'
 import type { Clock } from './clock.ts'
 import { apiPathOf } from './kinds.ts'
@@ -115,14 +115,6 @@ function truncateEventMessage(text: string): string {
     : `${text.slice(0, MAX_EVENT_MESSAGE_BYTES / 4 - 3)}...`
 }
 
-type CreationEvent = {
-  readonly reason?: string
-  readonly note?: string
-  readonly deprecatedLastTimestamp?: string | null
-  readonly eventTime?: string | null
-  readonly series?: { readonly lastObservedTime: string }
-}
-
 /** Implements `KubernetesApi.readCreationError`. The controllers report such errors only as Events. */
 export async function readCreationError(
   kube: Pick<KubeClient, 'request'>,
@@ -131,10 +123,10 @@ export async function readCreationError(
   const query = new URLSearchParams({ fieldSelector: `regarding.uid=${metadata.uid}` })
   const path = `${apiPathOf('Event', metadata.namespace!)}?${query}`
   const list = await kube.request({ method: 'GET', path }).catch(() => ({ items: [] }))
-  const timeMsOf = (event: CreationEvent): number =>
+  const timeMsOf = (event: KubeEvent): number =>
     Date.parse(event.series?.lastObservedTime ?? event.deprecatedLastTimestamp ?? event.eventTime ?? '')
-  const latest = (reason: RegExp): CreationEvent | undefined =>
-    (list as { items: CreationEvent[] }).items
+  const latest = (reason: RegExp): KubeEvent | undefined =>
+    (list as { items: KubeEvent[] }).items
       .filter((event) => reason.test(event.reason ?? ''))
       .sort((a, b) => timeMsOf(b) - timeMsOf(a))[0]
   const [failed, succeeded] = [

@@ -4,7 +4,7 @@
 import { randomBytes } from 'node:crypto'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import type { DatasetRow } from '@skep/wire/agent/datasets.ts'
-import type { KubeObject, KubernetesApi } from '../api/clients.ts'
+import type { KubernetesApi, ObjectOfKind } from '../api/clients.ts'
 import { CLUSTER_NAME_LABEL, COMPONENT_LABEL, OPERATOR_ANNOTATION } from '../api/labels.ts'
 import { agentsTokenSecretName } from '../api/names.ts'
 import { readAgentsToken } from '../controller/context.ts'
@@ -48,20 +48,7 @@ export function keyOfGroup({ namespace, cluster }: AgentGroup): string {
   return `${namespace}/${cluster}`
 }
 
-type AgentPod = KubeObject & {
-  readonly spec?: {
-    readonly nodeName?: string
-    readonly containers?: readonly { readonly ports?: readonly { name?: string; containerPort: number }[] }[]
-    readonly affinity?: {
-      readonly nodeAffinity?: {
-        readonly requiredDuringSchedulingIgnoredDuringExecution?: {
-          readonly nodeSelectorTerms: readonly { readonly matchFields?: readonly { values?: string[] }[] }[]
-        }
-      }
-    }
-  }
-  readonly status?: { readonly phase?: string; readonly podIPs?: readonly { readonly ip: string }[] }
-}
+type AgentPod = ObjectOfKind<'Pod'>
 
 /**
  * Polls the agents of the clusters that `operator` manages. `clientsByPodUid` holds the connections between
@@ -74,7 +61,7 @@ export async function observeAgents(
   nowMs: number,
   skippedGroupKeys: ReadonlySet<string>,
 ): Promise<AgentGroup[]> {
-  const pods = api.listCached('Pod', null, { [COMPONENT_LABEL]: 'agent' }) as readonly AgentPod[]
+  const pods = api.listCached('Pod', null, { [COMPONENT_LABEL]: 'agent' })
   const uids = new Set(pods.map(({ metadata }) => metadata.uid))
   for (const [uid, client] of clientsByPodUid)
     if (!uids.has(uid) && clientsByPodUid.delete(uid)) client.close()

@@ -3,6 +3,7 @@
 
 import { useEffect, useState } from 'preact/hooks'
 import { Search } from '../components/search-field.tsx'
+import { Select } from '../components/select.tsx'
 import { formatBytes } from '../model/format.ts'
 import { routeToFragment } from '../model/route.ts'
 import { hexToBase64, matchesOnTracker, type NamedSwarm, nameSwarms, swarmHashesOf } from '../model/swarms.ts'
@@ -51,17 +52,12 @@ export function Swarms() {
     <>
       <search class="toolbar">
         <Search value={filter} maxLength={60} onText={(text) => fromFirstPage(() => setFilter(text))} />
-        <select
-          aria-label={t.sortBy}
+        <Select
+          name={t.sortBy}
           value={order}
-          onChange={({ currentTarget }) => fromFirstPage(() => setOrder(currentTarget.value as Order))}
-        >
-          {(Object.keys(SORT_ORDERS) as Order[]).map((each) => (
-            <option key={each} value={each}>
-              {t.orders[each]}
-            </option>
-          ))}
-        </select>
+          choices={t.orders}
+          onChange={(chosen) => fromFirstPage(() => setOrder(chosen))}
+        />
       </search>
       {problem === '' ? null : <p class="note problem">{problem}</p>}
       {found === null ? (

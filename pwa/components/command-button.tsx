@@ -6,6 +6,18 @@ import { Icon } from './icon.tsx'
 
 type Props = { readonly torrents: readonly string[] }
 
+/** The commands for the selected torrents. */
+export function SelectionButtons({ torrents }: Props) {
+  return (
+    <>
+      <ActionButton action="resume" torrents={torrents} />
+      <ActionButton action="pause" torrents={torrents} />
+      <DialogButton kind="remove" torrents={torrents} />
+      <DialogButton kind="menu" torrents={torrents} />
+    </>
+  )
+}
+
 export function ActionButton({ action, torrents }: Props & { readonly action: 'resume' | 'pause' }) {
   return (
     <button type="button" disabled={torrents.length === 0} onClick={() => runAction(action, torrents)}>

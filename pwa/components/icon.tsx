@@ -1,6 +1,8 @@
 // Stroke icons on a 24x24 grid, in the current text color. They are hidden from screen readers, so each use
 // needs a text label or `aria-label`.
 
+import type { ComponentProps } from 'preact'
+
 const SHAPES = {
   transfers: 'M8 4v13m0 0-4-4m4 4 4-4M16 20V7m0 0-4 4m4-4 4 4',
   cluster:
@@ -37,5 +39,16 @@ export function Icon({ name }: { name: IconName }) {
     <svg class="icon" viewBox="0 0 24 24" aria-hidden="true">
       <path d={SHAPES[name]} />
     </svg>
+  )
+}
+
+type IconButtonProps = ComponentProps<'button'> & { readonly icon: IconName; readonly label: string }
+
+/** A button that shows only an icon. `label` is its accessible name. */
+export function IconButton({ icon, label, ...attributes }: IconButtonProps) {
+  return (
+    <button type="button" class="icon-button" aria-label={label} {...attributes}>
+      <Icon name={icon} />
+    </button>
   )
 }

@@ -5,7 +5,7 @@ import { useRef, useState } from 'preact/hooks'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { query, showCommandError } from '../state/outbox.ts'
 import { agentOrigin } from '../state/store.ts'
-import { Icon } from './icon.tsx'
+import { IconButton } from './icon.tsx'
 
 const PLAYABLE_EXTENSIONS = /\.(mp4|m4v|webm|mkv|mov|mp3|m4a|ogg|oga|opus|flac|wav)$/i
 
@@ -33,14 +33,11 @@ export function Play({ infoHash, file, path }: Props) {
   }
   return (
     <>
-      <button
-        type="button"
-        class="icon-button"
-        aria-label={`${canPlay ? t.play : t.save}: ${path}`}
+      <IconButton
+        icon={canPlay ? 'resume' : 'down'}
+        label={`${canPlay ? t.play : t.save}: ${path}`}
         onClick={() => void open().catch(showCommandError)}
-      >
-        <Icon name={canPlay ? 'resume' : 'down'} />
-      </button>
+      />
       <dialog ref={dialog} class="player" aria-label={path} onClose={() => setAddress('')}>
         {/* An agent on another site serves media only to CORS requests, whose origin it can check. */}
         {address !== '' && <Player crossOrigin="anonymous" src={address} controls autoplay playsInline />}

@@ -7,7 +7,7 @@ import { pendingInfoHashes } from '../state/outbox.ts'
 import { language, messages } from '../state/preferences.ts'
 import { runAction, selectedTorrents, toggleSelected } from '../state/selected.ts'
 import { route, rowOf } from '../state/store.ts'
-import { Icon } from './icon.tsx'
+import { IconButton } from './icon.tsx'
 
 export function TransferRow({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)?.value
@@ -63,16 +63,13 @@ export const STATE_ICONS = {
 export function StateButton({ row, tabIndex }: { row: TorrentRow; tabIndex?: number }) {
   const action = isStopped(row) ? 'resume' : 'pause'
   return (
-    <button
-      type="button"
-      class="icon-button"
+    <IconButton
+      icon={STATE_ICONS[row.state]}
       tabIndex={tabIndex}
       title={messages.value[action]}
-      aria-label={`${messages.value[action]}: ${row.name || row.infoHash}`}
+      label={`${messages.value[action]}: ${row.name || row.infoHash}`}
       onClick={() => runAction(action, [row.infoHash])}
-    >
-      <Icon name={STATE_ICONS[row.state]} />
-    </button>
+    />
   )
 }
 

@@ -15,8 +15,6 @@ export const FILTERS = [
   'troubled',
 ] as const
 export type Filter = (typeof FILTERS)[number]
-/** The orders that the list offers. The table can be sorted by every `Order`. */
-export const SORT_ORDERS = ['added', 'name', 'progress', 'size', 'rate', 'ratio', 'queue'] as const
 export type Order = keyof typeof SORT_KEYS
 
 /** The properties by which torrents are grouped, apart from their state. */

@@ -71,7 +71,9 @@ export function resendPendingCommands(): void {
   for (const { command } of client.pendingById.values()) transmit(command)
 }
 
-/** Sends an entry when it is due. Resolves to null if it was undone, which another tab can do if `isLoaded`. */
+/**
+ * Sends an entry when it is due. Resolves to null if it was undone, which another tab can do if `isLoaded`.
+ */
 async function deliver(entry: OutboxEntry, isLoaded = false): Promise<Result> {
   const { at, command } = entry
   entries.add(entry)

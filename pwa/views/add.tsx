@@ -5,7 +5,7 @@ import type { AddResult, AgentRequest } from '@skep/wire/agent/control.ts'
 import { linkLabel } from '@skep/wire/bittorrent/source-list.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { CategoryInput, FolderInput } from '../components/forms/fields.tsx'
-import { Icon } from '../components/icon.tsx'
+import { Icon, IconButton } from '../components/icon.tsx'
 import { Switch } from '../components/switch.tsx'
 import { routeToFragment } from '../model/route.ts'
 import { type LinkSource, parseTorrentLinks, type Source } from '../model/source.ts'
@@ -212,9 +212,7 @@ function FilePicker() {
                 .join(', ')}
             </small>
           </span>
-          <button type="button" class="icon-button" aria-label={t.remove} onClick={() => (files.value = [])}>
-            <Icon name="close" />
-          </button>
+          <IconButton icon="close" label={t.remove} onClick={() => (files.value = [])} />
         </div>
       )}
     </>

@@ -3,7 +3,7 @@
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { TextInput } from '../components/forms/text-input.tsx'
-import { Icon } from '../components/icon.tsx'
+import { IconButton } from '../components/icon.tsx'
 import { pairingCodeIn } from '../model/route.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { currentPairedAgent } from '../state/paired-agent.ts'
@@ -95,14 +95,11 @@ function PairedAgentRow({ pairedAgent, onRemoved }: { pairedAgent: PairedAgent; 
           >
             {t.show}
           </button>
-          <button
-            type="button"
-            class="icon-button"
-            aria-label={`${t.remove}: ${name}`}
+          <IconButton
+            icon="remove"
+            label={`${t.remove}: ${name}`}
             onClick={() => void forgetAgent(pairedAgent.id).then(onRemoved)}
-          >
-            <Icon name="remove" />
-          </button>
+          />
         </span>
       )}
     </li>

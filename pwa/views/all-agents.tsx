@@ -5,7 +5,7 @@ import { signal } from '@preact/signals'
 import type { MessageFromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
 import { StateMirror } from '@skep/wire/agent/state-mirror.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { Icon } from '../components/icon.tsx'
+import { IconButton } from '../components/icon.tsx'
 import { VirtualList } from '../components/list.tsx'
 import { Search } from '../components/search-field.tsx'
 import { RowFacts, STATE_ICONS } from '../components/transfer-row.tsx'
@@ -123,11 +123,10 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
   const name = row.name || row.infoHash
   return (
     <div class={`transfer ${row.state}`} data-error={hasProblem(row)}>
-      <button
-        type="button"
-        class="icon-button"
+      <IconButton
+        icon={STATE_ICONS[row.state]}
         disabled={state !== 'open'}
-        aria-label={`${t[action]}: ${name}, ${agentDisplayName(paired)}`}
+        label={`${t[action]}: ${name}, ${agentDisplayName(paired)}`}
         onClick={() =>
           link?.send({
             id: FIRST_COMMAND_ID,
@@ -135,9 +134,7 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
             torrents: [row.infoHash],
           })
         }
-      >
-        <Icon name={STATE_ICONS[row.state]} />
-      </button>
+      />
       <a
         href={`#/torrent/${row.infoHash}`}
         onClick={(event) => {

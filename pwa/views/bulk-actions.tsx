@@ -1,7 +1,7 @@
 // Bulk actions for the selected torrents.
 
-import { ActionButton, DialogButton } from '../components/command-button.tsx'
-import { Icon } from '../components/icon.tsx'
+import { SelectionButtons } from '../components/command-button.tsx'
+import { IconButton } from '../components/icon.tsx'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { selectedTorrents, visibleSelectedTorrents } from '../state/selected.ts'
 import { visibleTorrents } from '../state/store.ts'
@@ -17,20 +17,10 @@ export function BulkActions() {
         <button type="button" onClick={() => (selectedTorrents.value = new Set(visibleTorrents.value))}>
           {t.filter.all}
         </button>
-        <button
-          type="button"
-          class="icon-button"
-          aria-label={t.close}
-          onClick={() => (selectedTorrents.value = null)}
-        >
-          <Icon name="close" />
-        </button>
+        <IconButton icon="close" label={t.close} onClick={() => (selectedTorrents.value = null)} />
       </div>
       <div class="actions">
-        <ActionButton action="resume" torrents={torrents} />
-        <ActionButton action="pause" torrents={torrents} />
-        <DialogButton kind="remove" torrents={torrents} />
-        <DialogButton kind="menu" torrents={torrents} />
+        <SelectionButtons torrents={torrents} />
       </div>
     </section>
   )

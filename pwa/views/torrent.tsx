@@ -1,12 +1,12 @@
 // The torrent screen: pieces, files, peers, trackers and actions.
 
-import type { PeerPriority } from '@skep/wire/agent/control.ts'
 import { isOnlySeed, shareRatioOf } from '@skep/wire/agent/seeding.ts'
 import { useEffect } from 'preact/hooks'
 import { ActionButton, DialogButton } from '../components/command-button.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import { Pieces } from '../components/pieces.tsx'
+import { Select } from '../components/select.tsx'
 import { describeState } from '../components/transfer-row.tsx'
 import { formatBytes, formatDuration, formatPercent, formatRate, formatRatio } from '../model/format.ts'
 import { parseRoute, routeToFragment, TABS, type Tab } from '../model/route.ts'
@@ -159,8 +159,6 @@ function TabContent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
   }
 }
 
-const PEER_PRIORITIES: readonly PeerPriority[] = ['ban', 'normal', 'boost', 'pin']
-
 function Peers({ infoHash }: { infoHash: string }) {
   const t = lazyMessages.value
   const locale = language.value
@@ -179,23 +177,18 @@ function Peers({ infoHash }: { infoHash: string }) {
             {each.utp ? <span>uTP</span> : null}
             {each.encrypted ? <span>{t.encrypted}</span> : null}
           </span>
-          <select
-            aria-label={each.peer}
+          <Select
+            name={each.peer}
             value={each.priority}
-            onChange={({ currentTarget }) =>
+            choices={t.peerPriority}
+            onChange={(priority) =>
               void send({
                 command: 'prioritize',
                 torrent: infoHash,
-                peers: [{ peer: each.peer, priority: currentTarget.value as PeerPriority }],
+                peers: [{ peer: each.peer, priority }],
               }).catch(showCommandError)
             }
-          >
-            {PEER_PRIORITIES.map((priority) => (
-              <option key={priority} value={priority}>
-                {t.peerPriority[priority]}
-              </option>
-            ))}
-          </select>
+          />
         </li>
       ))}
     </ul>

@@ -1,12 +1,13 @@
 // The transfers screen: the agent's torrents with search, sorting and filters.
 
 import type { ComponentChildren } from 'preact'
-import { Icon } from '../components/icon.tsx'
+import { IconButton } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import { VirtualList } from '../components/list.tsx'
 import { SearchField } from '../components/search-field.tsx'
+import { Select } from '../components/select.tsx'
 import { TransferRow } from '../components/transfer-row.tsx'
-import { FILTERS, GROUPINGS, type Order, SORT_ORDERS } from '../model/selection.ts'
+import { FILTERS, GROUPINGS } from '../model/selection.ts'
 import { messages } from '../state/preferences.ts'
 import { selectedTorrents } from '../state/selected.ts'
 import {
@@ -60,31 +61,21 @@ function Toolbar() {
   return (
     <div class="toolbar">
       <SearchField />
-      <select
-        aria-label={t.sortBy}
+      <Select
+        name={t.sortBy}
         value={order}
-        onChange={({ currentTarget }) =>
-          changeSelection({ order: currentTarget.value as Order, isReversed: false })
-        }
-      >
-        {SORT_ORDERS.map((order) => (
-          <option key={order} value={order}>
-            {t.orders[order]}
-          </option>
-        ))}
-      </select>
-      <button
-        type="button"
-        class="icon-button"
-        aria-label={t.select}
+        choices={t.orders}
+        onChange={(order) => changeSelection({ order, isReversed: false })}
+      />
+      <IconButton
+        icon="select"
+        label={t.select}
         title={t.select}
         aria-pressed={selectedTorrents.value !== null}
         onClick={() => {
           selectedTorrents.value = selectedTorrents.value === null ? new Set() : null
         }}
-      >
-        <Icon name="select" />
-      </button>
+      />
       <FilterChips />
     </div>
   )

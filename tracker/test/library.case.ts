@@ -68,7 +68,10 @@ const SCENARIOS: Record<string, () => Promise<void>> = {
     assert.equal(await second.closed, null)
   },
   async failedStarts() {
-    await assert.rejects(startTracker({ udpPort: 70_000 }), /udp-port is 70000: it must be a port/)
+    await assert.rejects(startTracker({ udpPort: 70_000 }), {
+      code: 'invalid-option',
+      message: /^udpPort is 70000: it must be a port/,
+    })
     await assert.rejects(startTracker({ ...LOCAL, signal: AbortSignal.timeout(20) }), {
       name: 'TimeoutError',
     })
@@ -77,7 +80,7 @@ const SCENARIOS: Record<string, () => Promise<void>> = {
       (url) => Number(new URL(url).port),
     )
     for (const taken of [{ udpPort: udpPort! }, { httpPort: httpPort! }, { controlPort: controlPort! }])
-      await assert.rejects(startTracker({ ...LOCAL, ...taken }), /in use/)
+      await assert.rejects(startTracker({ ...LOCAL, ...taken }), { code: 'port-in-use', message: /in use/ })
     // A slow start finds a used HTTP port when a timer opens the startup server. A fast one finds it later.
     mock.timers.enable({ apis: ['setTimeout'] })
     await assert.rejects(startTracker({ ...LOCAL, httpPort: httpPort! }), /in use/)

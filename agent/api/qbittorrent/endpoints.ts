@@ -4,7 +4,7 @@
 import { isAbsolute, join } from 'node:path'
 import type { ContentLayout, Fields, FilePriority, TorrentRow } from '@skep/wire/agent/control.ts'
 import { type GoalOverrides, labelListSchema } from '@skep/wire/agent/control-fields.ts'
-import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
+import { sourceOfLink } from '@skep/wire/bittorrent/info-hash.ts'
 import * as v from 'valibot'
 import { CommandError } from '../../session/state/command-error.ts'
 import type { Backend } from './backend.ts'
@@ -138,7 +138,7 @@ function stateCommands(backend: Backend): Endpoints {
   const stop = (form: Form) => backend.run({ command: 'pause', torrents: backend.hashesOf(form) })
   const start = (form: Form, force = false) =>
     backend.run({ command: 'resume', torrents: backend.hashesOf(form), force })
-  const moveInQueue = (to: 'top' | 'up' | 'down' | 'bottom') => (form: Form) => {
+  const moveInQueue = (to: Fields<'queue'>['to']) => (form: Form) => {
     const { maxDownloads, maxSeeds } = backend.agent.getSettings().queue
     if (maxDownloads === null && maxSeeds === null)
       throw new ApiError(409, 'the queue is off; set a limit with skep agent queue')
@@ -381,16 +381,9 @@ async function addTorrents(backend: Backend, form: Form): Promise<ApiResponse> {
   const options = parseAddOptions(backend, form)
   const [down, up] = [toRateLimit(form.number('dlLimit') ?? 0), toRateLimit(form.number('upLimit') ?? 0)]
   const files = form.files.map((bytes) => ({ kind: 'torrent', torrent: bytes.toString('base64') }) as const)
-  const links = form.list('urls', '\n').map((url) =>
-    /^https?:/i.test(url)
-      ? ({ kind: 'url', url } as const)
-      : ({
-          kind: 'magnet',
-          magnet: /^magnet:/i.test(url) ? url : `magnet:?xt=urn:btih:${readInfoHash(url)}`,
-        } as const),
-  )
+  const links = form.list('urls', '\n').map(sourceOfLink)
   let [addedCount, failure] = [0, null as Error | null]
-  const add = async (source: (typeof files | typeof links)[number]): Promise<void> => {
+  const add = async (source: Fields<'add'>['source']): Promise<void> => {
     try {
       const { infoHash, known, metadataAdded } = await backend.run({ ...options, source })
       if (!known || metadataAdded) addedCount++

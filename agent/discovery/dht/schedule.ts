@@ -5,11 +5,12 @@
 // overdue first. Time and randomness are arguments. Private torrents are never added (see
 // agent/session/peer-sources.ts).
 
+import type { Settings } from '@skep/wire/agent/settings.ts'
 import type { Endpoint } from '@skep/wire/bittorrent/dht.ts'
 import { takeTurns } from '../turns.ts'
 
 /** `fallback` uses the DHT only while a torrent's trackers fail or it has none. */
-export type DhtMode = 'off' | 'on' | 'fallback'
+export type DhtMode = Settings['dht']
 
 /** Interval between a torrent's DHT announces, in milliseconds. Other clients use the same. */
 const ANNOUNCE_INTERVAL_MS = 15 * 60_000

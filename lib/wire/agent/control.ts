@@ -65,8 +65,8 @@ const envelopeSchema = v.object({
   /** Chosen by the client, and echoed in the reply. */
   id: nonNegativeIntegerSchema,
   /**
-   * A random idempotency key. A command that repeats a key within an hour, on any connection, gets the earlier
-   * result and does not run again.
+   * A random idempotency key. A command that repeats a key within an hour, on any connection, gets the
+   * earlier result and does not run again.
    */
   key: v.optional(v.pipe(v.string(), v.minLength(8), v.maxLength(64))),
   /** The `agentId` of the `welcome` message. Any other agent rejects the command. */

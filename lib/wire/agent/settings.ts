@@ -58,8 +58,8 @@ export const PEER_SETTINGS = {
 } as const
 
 /**
- * The settings that are also startup options, and flags of `skep agent settings`. `argument` says how a flag's
- * text is parsed, unless the schema lists the choices.
+ * The settings that are also startup options, and flags of `skep agent settings`. `argument` says how a
+ * flag's text is parsed, unless the schema lists the choices.
  */
 export const OPTION_SETTINGS = { ...DIRECTORY_SETTINGS, ...PEER_SETTINGS }
 

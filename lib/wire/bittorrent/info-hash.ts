@@ -15,3 +15,10 @@ export function readInfoHash(entry: string): string | null {
   const { infoHashV1, infoHashV2 } = read.magnet
   return (infoHashV1 ?? infoHashV2!.subarray(0, INFO_HASH_BYTES)).toHex()
 }
+
+/** Returns the source that the agent's command `add` takes for an HTTP URL, a magnet link or an info-hash. */
+export function sourceOfLink(link: string) {
+  if (/^https?:/i.test(link)) return { kind: 'url', url: link } as const
+  const magnet = /^magnet:/i.test(link) ? link : `magnet:?xt=urn:btih:${readInfoHash(link)}`
+  return { kind: 'magnet', magnet } as const
+}

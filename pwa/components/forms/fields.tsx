@@ -7,6 +7,7 @@ import { lazyMessages } from '../../state/lazy-messages.ts'
 import { language } from '../../state/preferences.ts'
 import { categories } from '../../state/store.ts'
 import { FolderBrowser } from '../browse.tsx'
+import { Select, type SelectProps } from '../select.tsx'
 import { TextInput } from './text-input.tsx'
 
 type ValueFieldProps<Kind extends FieldKind> = {
@@ -121,25 +122,12 @@ export function AddField({ name, onAdd }: { name: string; onAdd: (text: string) 
   )
 }
 
-type ChoiceProps<Value extends string> = {
-  readonly name: string
-  readonly value: Value
-  /** The label of each value. */
-  readonly choices: Readonly<Record<Value, string>>
-  readonly onChange: (value: Value) => void
-}
-
-export function ChoiceField<Value extends string>({ name, value, choices, onChange }: ChoiceProps<Value>) {
+export function ChoiceField<Value extends string>({ name, ...select }: SelectProps<Value>) {
   return (
+    // biome-ignore lint/a11y/noLabelWithoutControl: `Select` is the control
     <label class="field">
       {name}
-      <select value={value} onChange={({ currentTarget }) => onChange(currentTarget.value as Value)}>
-        {Object.entries<string>(choices).map(([choice, label]) => (
-          <option key={choice} value={choice}>
-            {label}
-          </option>
-        ))}
-      </select>
+      <Select {...select} />
     </label>
   )
 }

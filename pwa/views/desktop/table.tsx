@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from 'preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
-import { ActionButton, DialogButton } from '../../components/command-button.tsx'
+import { SelectionButtons } from '../../components/command-button.tsx'
 import { Icon } from '../../components/icon.tsx'
 import { Lazy } from '../../components/lazy.tsx'
 import { SearchField } from '../../components/search-field.tsx'
@@ -36,10 +36,7 @@ export function TransferTable({ children }: { children: ComponentChildren }) {
     <section class="table-pane" aria-label={t.transfers}>
       {route.value.screen !== 'torrent' && <h1 class="visually-hidden">{t.transfers}</h1>}
       <div class="table-toolbar">
-        <ActionButton action="resume" torrents={torrents} />
-        <ActionButton action="pause" torrents={torrents} />
-        <DialogButton kind="remove" torrents={torrents} />
-        <DialogButton kind="menu" torrents={torrents} />
+        <SelectionButtons torrents={torrents} />
         <SearchField />
         <button type="button" popovertarget="columns">
           <Icon name="columns" /> {t.chooseColumns}

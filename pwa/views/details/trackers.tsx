@@ -5,7 +5,7 @@ import type { DhtRow, Fields, TrackerList, TrackerRow, WebSeedRow } from '@skep/
 import { useEffect, useState } from 'preact/hooks'
 import { reannounce } from '../../components/dialogs/menu.tsx'
 import { AddField, ValueField } from '../../components/forms/fields.tsx'
-import { Icon } from '../../components/icon.tsx'
+import { IconButton } from '../../components/icon.tsx'
 import { formatDuration } from '../../model/format.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { send, showCommandError } from '../../state/outbox.ts'
@@ -50,14 +50,11 @@ function TrackerEditor({ torrent }: { torrent: string }) {
             value={url}
             onChange={(to) => edit({ replace: { from: url, to: to! } })}
           >
-            <button
-              type="button"
-              class="icon-button"
-              aria-label={`${t.remove}: ${t.trackerNumber(i + 1)}`}
+            <IconButton
+              icon="remove"
+              label={`${t.remove}: ${t.trackerNumber(i + 1)}`}
               onClick={() => void edit({ remove: [url] }).catch(showCommandError)}
-            >
-              <Icon name="remove" />
-            </button>
+            />
           </ValueField>
         ) : (
           <p key={url} class="hint">
