@@ -1,5 +1,6 @@
 // The library that `import 'skep'` loads (docs/reference/library.md). Importing it has no side effects.
 
+export { SkepError, type SkepErrorCode } from '@skep/runtime/library-error.ts'
 export { type AgentClient, connectAgent } from './agent/commands/connection.ts'
 export {
   type AddOptions,
@@ -9,7 +10,6 @@ export {
   type ShareOptions,
 } from './agent/library/agent.ts'
 export type { Torrent, TorrentFile, TorrentStatus } from './agent/library/torrent.ts'
-export { SkepError, type SkepErrorCode } from './lib/runtime/library-error.ts'
 export {
   connectTracker,
   type RunningTracker,
