@@ -1,5 +1,6 @@
 // The library that `import 'skep'` loads (docs/reference/library.md). Importing it has no side effects.
 
+export { SkepError, type SkepErrorCode } from '@skep/runtime/library-error.ts'
 export { type AgentClient, connectAgent } from './agent/commands/connection.ts'
 export {
   type AddOptions,

@@ -2,13 +2,13 @@
 // windows show the torrents as a table, with a sidebar of filters and one torrent's details beside it.
 
 import { signal } from '@preact/signals'
-import type { Settings } from '@skep/wire/agent/control.ts'
-import { Icon } from './components/icon.tsx'
+import type { Settings } from '@skep/wire/agent/settings.ts'
+import { Icon, IconButton } from './components/icon.tsx'
 import { fetchScreen, Lazy } from './components/lazy.tsx'
 import { ToastBar } from './components/toast.tsx'
 import { formatRate } from './model/format.ts'
 import type { Route } from './model/route.ts'
-import { send } from './state/outbox.ts'
+import { query, send } from './state/outbox.ts'
 import { currentPairedAgent } from './state/paired-agent.ts'
 import { language, messages } from './state/preferences.ts'
 import { openedDialog, selectedTorrents } from './state/selected.ts'
@@ -235,15 +235,12 @@ function Header() {
           <span class="speed" title={t.up}>
             <Icon name="up" /> {formatRate(row.upBytesPerSecond, locale)}
           </span>
-          <button
-            type="button"
-            class="icon-button"
+          <IconButton
+            icon="slower"
             aria-pressed={row.alternative}
-            aria-label={t.useAlternativeLimits}
+            label={t.useAlternativeLimits}
             onClick={() => void setAlternativeSpeed(!row.alternative)}
-          >
-            <Icon name="slower" />
-          </button>
+          />
         </>
       )}
       {unsetLimits.value && (
@@ -264,7 +261,7 @@ function Header() {
 }
 
 async function setAlternativeSpeed(on: boolean): Promise<void> {
-  const { alternative } = (await send({ command: 'settings' })) as Settings
+  const { alternative } = await query({ command: 'settings' })
   if (on && alternative.down === null && alternative.up === null) unsetLimits.value = alternative
   else await send({ command: 'settings', alternative: { ...alternative, on } })
 }

@@ -21,7 +21,6 @@ import { Agent, type AgentOptions } from '../library/agent.ts'
 import { loadSource } from '../library/source.ts'
 import type { FileFilter, Torrent, TorrentFile } from '../library/torrent.ts'
 import { isUnlistedLink } from '../session/sources.ts'
-import { DataDirInUseError } from '../startup/agent.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 import { deleteNumberedFiles, findConflictError, replaceExistingFiles } from './existing-files.ts'
 import {
@@ -90,7 +89,7 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
   const removeState = () => rm(dataDir, { recursive: true, force: true })
   if (!list) await makeFolder(dir).then(() => access(dir, constants.W_OK))
   const agent = await Agent.start(list ? options : { ...options, dataDir }).catch(async (error) => {
-    if (!isResuming && !(error instanceof DataDirInUseError)) await removeState()
+    if (!isResuming && error.code !== 'data-dir-in-use') await removeState()
     throw error
   })
   let [torrent, isFinished] = [null as Torrent | null, false]

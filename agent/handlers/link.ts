@@ -3,7 +3,7 @@
 
 import { hash, randomBytes } from 'node:crypto'
 import { addressesForHost } from '@skep/runtime/addresses.ts'
-import type { Command, ShortLink } from '@skep/wire/agent/control.ts'
+import type { Fields, ShortLink } from '@skep/wire/agent/control.ts'
 import { type Magnet, magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
 import { Recipients, recipientsOf } from '../session/recipients.ts'
@@ -19,7 +19,7 @@ const MAX_LOCAL_ADDRESSES = 3
 
 export async function runLinkCommand(
   session: Session,
-  { torrent: infoHash, enabled }: Extract<Command, { command: 'link' }>,
+  { torrent: infoHash, enabled }: Fields<'link'>,
 ): Promise<ShortLink> {
   const torrent = session.requireTorrent(infoHash)
   if (enabled && !session.context.network.isDirect)

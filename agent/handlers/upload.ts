@@ -3,7 +3,7 @@
 
 import { constants } from 'node:fs'
 import { join } from 'node:path'
-import type { Command } from '@skep/wire/agent/control.ts'
+import type { Fields } from '@skep/wire/agent/control.ts'
 import { formatSize } from '@skep/wire/format.ts'
 import type { Session } from '../session/session.ts'
 import { CommandError } from '../session/state/command-error.ts'
@@ -18,10 +18,7 @@ export class Uploads {
   /** The uploads since the agent started, by folder. `name` is the file that was created last. */
   private readonly byFolder = new Map<string, { bytesLeft: number; name?: string }>()
 
-  async write(
-    session: Session,
-    { folder, totalBytes, name, append, data }: Extract<Command, { command: 'upload' }>,
-  ) {
+  async write(session: Session, { folder, totalBytes, name, append, data }: Fields<'upload'>) {
     const refuse = (reason: string) => new CommandError('impossible', `cannot upload ${name}: ${reason}`)
     if (!FILE_NAME.test(name)) throw refuse('the name starts with a dot or has a slash or colon; rename it')
     if (totalBytes > MAX_UPLOAD_BYTES)

@@ -1,12 +1,11 @@
 // Plays or saves a torrent's file. Audio and video stream while downloading, from a temporary URL, and the
 // agent prioritizes the pieces being played.
 
-import type { Media } from '@skep/wire/agent/control.ts'
 import { useRef, useState } from 'preact/hooks'
 import { lazyMessages } from '../state/lazy-messages.ts'
-import { send, showCommandError } from '../state/outbox.ts'
+import { query, showCommandError } from '../state/outbox.ts'
 import { agentOrigin } from '../state/store.ts'
-import { Icon } from './icon.tsx'
+import { IconButton } from './icon.tsx'
 
 const PLAYABLE_EXTENSIONS = /\.(mp4|m4v|webm|mkv|mov|mp3|m4a|ogg|oga|opus|flac|wav)$/i
 
@@ -26,7 +25,7 @@ export function Play({ infoHash, file, path }: Props) {
   const dialog = useRef<HTMLDialogElement>(null)
   const [address, setAddress] = useState('')
   const open = async (): Promise<void> => {
-    const media = (await send({ command: 'media', torrent: infoHash, file })) as Media
+    const media = await query({ command: 'media', torrent: infoHash, file })
     const url = `${agentOrigin()}${media.path}`
     if (!canPlay) return Object.assign(document.createElement('a'), downloadLink(url)).click()
     setAddress(url)
@@ -34,14 +33,11 @@ export function Play({ infoHash, file, path }: Props) {
   }
   return (
     <>
-      <button
-        type="button"
-        class="icon-button"
-        aria-label={`${canPlay ? t.play : t.save}: ${path}`}
+      <IconButton
+        icon={canPlay ? 'resume' : 'down'}
+        label={`${canPlay ? t.play : t.save}: ${path}`}
         onClick={() => void open().catch(showCommandError)}
-      >
-        <Icon name={canPlay ? 'resume' : 'down'} />
-      </button>
+      />
       <dialog ref={dialog} class="player" aria-label={path} onClose={() => setAddress('')}>
         {/* An agent on another site serves media only to CORS requests, whose origin it can check. */}
         {address !== '' && <Player crossOrigin="anonymous" src={address} controls autoplay playsInline />}

@@ -1,6 +1,5 @@
 // Sends files of this device to the agent, in parts that fit a control message.
 
-import type { Results } from '@skep/wire/agent/control.ts'
 import { commandProgress, send } from './outbox.ts'
 
 const PART_BYTES = 1024 * 1024
@@ -18,7 +17,7 @@ export async function uploadFiles(files: readonly File[]): Promise<string> {
       const part = file.slice(at, at + PART_BYTES)
       const data = await readAsBase64(part)
       const reply = await send({ command: 'upload', folder, totalBytes, name, append: at > 0, data })
-      folder = (reply as Results['upload']).folder
+      folder = reply.folder
       commandProgress.value = (sentBytes += part.size) / totalBytes
     }
   }

@@ -1,17 +1,17 @@
 // The screen for adding torrents from links, files or another app's share. Nothing starts until the user
 // confirms.
 
-import type { AddResult, Settings } from '@skep/wire/agent/control.ts'
+import type { AddResult, AgentRequest } from '@skep/wire/agent/control.ts'
 import { linkLabel } from '@skep/wire/bittorrent/source-list.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { CategoryInput, FolderInput } from '../components/forms/fields.tsx'
-import { Icon } from '../components/icon.tsx'
+import { Icon, IconButton } from '../components/icon.tsx'
 import { Switch } from '../components/switch.tsx'
 import { routeToFragment } from '../model/route.ts'
 import { type LinkSource, parseTorrentLinks, type Source } from '../model/source.ts'
 import { pendingFiles as files } from '../state/launch.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
-import { type CommandRequest, send, showCommandError } from '../state/outbox.ts'
+import { query, send, showCommandError } from '../state/outbox.ts'
 import { categories, linkState } from '../state/store.ts'
 import { showToast } from '../state/toast.ts'
 import { readAsBase64 } from '../state/upload.ts'
@@ -21,7 +21,7 @@ import '../styles/screens.css'
 const MAX_TORRENT_MIB = 32
 const MAX_LISTED_FILES = 5
 
-type AddOptions = Pick<Extract<CommandRequest, { command: 'add' }>, 'start' | 'folder' | 'category'>
+type AddOptions = Pick<AgentRequest<'add'>, 'start' | 'folder' | 'category'>
 type TorrentInput = LinkSource | File
 type Failure = { readonly input: TorrentInput; readonly reason: string }
 
@@ -93,8 +93,8 @@ function AddOptionFields({
   useEffect(() => {
     // The default folder is only a hint, so the form works without it.
     if (linkState.value === 'open')
-      send({ command: 'settings' }).then(
-        (settings) => setDownloadDir((settings as Settings).downloadDir),
+      query({ command: 'settings' }).then(
+        (settings) => setDownloadDir(settings.downloadDir),
         () => {},
       )
   }, [linkState.value])
@@ -146,7 +146,7 @@ async function addTorrents(inputs: readonly TorrentInput[], options: AddOptions)
   for (const input of inputs)
     try {
       const source = input instanceof File ? await readTorrentSource(input) : input
-      const reply = send({ command: 'add', source, ...fields }) as Promise<AddResult>
+      const reply = send({ command: 'add', source, ...fields })
       const result = await resultUnlessOffline(reply)
       if (result !== null) added.push(result)
       else {
@@ -213,9 +213,7 @@ function FilePicker() {
                 .join(', ')}
             </small>
           </span>
-          <button type="button" class="icon-button" aria-label={t.remove} onClick={() => (files.value = [])}>
-            <Icon name="close" />
-          </button>
+          <IconButton icon="close" label={t.remove} onClick={() => (files.value = [])} />
         </div>
       )}
     </>

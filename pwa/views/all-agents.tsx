@@ -3,14 +3,14 @@
 
 import { signal } from '@preact/signals'
 import type { MessageFromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
+import { StateMirror } from '@skep/wire/agent/state-mirror.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { Icon } from '../components/icon.tsx'
+import { IconButton } from '../components/icon.tsx'
 import { VirtualList } from '../components/list.tsx'
 import { Search } from '../components/search-field.tsx'
 import { RowFacts, STATE_ICONS } from '../components/transfer-row.tsx'
 import { selectAcrossAgents } from '../model/all-agents.ts'
 import { hasProblem, isStopped } from '../model/selection.ts'
-import { Transfers } from '../model/transfers.ts'
 import { AgentLink, type LinkState } from '../state/connection.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { agentDisplayName, agentOrigin, switchAgent } from '../state/store.ts'
@@ -24,7 +24,7 @@ const FIRST_COMMAND_ID = 1
 
 type AgentConnection = {
   readonly paired: PairedAgent
-  readonly transfers: Transfers
+  readonly transfers: StateMirror
   state: LinkState
   link: AgentLink | null
 }
@@ -33,7 +33,7 @@ type AgentConnection = {
 const renderVersion = signal(0)
 
 async function connectAgent(paired: PairedAgent): Promise<AgentConnection> {
-  const known: AgentConnection = { paired, transfers: new Transfers(), state: 'connecting', link: null }
+  const known: AgentConnection = { paired, transfers: new StateMirror(), state: 'connecting', link: null }
   const last = await read('states', paired.id)
   if (last !== undefined) known.transfers.loadCached(last.agent, last.torrents)
   const onMessage = (message: MessageFromAgent): void => {
@@ -123,11 +123,10 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
   const name = row.name || row.infoHash
   return (
     <div class={`transfer ${row.state}`} data-error={hasProblem(row)}>
-      <button
-        type="button"
-        class="icon-button"
+      <IconButton
+        icon={STATE_ICONS[row.state]}
         disabled={state !== 'open'}
-        aria-label={`${t[action]}: ${name}, ${agentDisplayName(paired)}`}
+        label={`${t[action]}: ${name}, ${agentDisplayName(paired)}`}
         onClick={() =>
           link?.send({
             id: FIRST_COMMAND_ID,
@@ -135,9 +134,7 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
             torrents: [row.infoHash],
           })
         }
-      >
-        <Icon name={STATE_ICONS[row.state]} />
-      </button>
+      />
       <a
         href={`#/torrent/${row.infoHash}`}
         onClick={(event) => {

@@ -82,7 +82,7 @@ function CreateForm({ source, onError: setError, onBack }: CreateFormProps) {
     setError('')
     setCreating(true)
     try {
-      const result = (await send({
+      const result = await send({
         command: 'publish',
         path: isPath ? source : await uploadFiles(source),
         unlisted: !isListed,
@@ -92,7 +92,7 @@ function CreateForm({ source, onError: setError, onBack }: CreateFormProps) {
         pieceLengthBytes: Number(pieceSize) || undefined,
         // Omit unchanged trackers, so that the agent uses its own full configuration, including passkeys.
         trackers: trackers?.match(/\S+/g) ?? [],
-      })) as PublishResult
+      })
       setPublished(result)
     } catch (error) {
       setCreating(false)

@@ -5,21 +5,13 @@ import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { type TestContext, test } from 'node:test'
-import { until } from '@skep/testing/harness/wait.ts'
 import { createTorrent } from '../../create/create.ts'
 import { readTorrent } from '../../session/sources.ts'
 import { HashPool } from '../../storage/io/hashing/pool.ts'
 import { writeState } from '../../storage/sim/state.ts'
 import { copyWithUserEdit, Fixture, fileContentsByPath, singleFileTorrent } from '../ownership.case.ts'
 import { PIECE_BYTES, type TestTorrent, testTorrent } from '../seeder.case.ts'
-import {
-  CONFIG,
-  changeVisibly,
-  deleteWithFiles,
-  replaceWithCopy,
-  type Start,
-  TIMEOUT_MS,
-} from './helpers.case.ts'
+import { CONFIG, changeVisibly, deleteWithFiles, replaceWithCopy, type Start } from './helpers.case.ts'
 
 /** What a start hashes of `largeTorrent` while its new mtime is doubted. */
 const SAMPLE_BYTES = 4 * PIECE_BYTES

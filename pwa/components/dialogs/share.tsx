@@ -6,7 +6,7 @@ import type { ComponentChildren } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import { formatPercent } from '../../model/format.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { send } from '../../state/outbox.ts'
+import { query } from '../../state/outbox.ts'
 import { closeDialog } from '../../state/selected.ts'
 import { CopyButton } from '../copy-button.tsx'
 import { QrCode } from '../qr-code.tsx'
@@ -38,8 +38,8 @@ export function ShareLink({ torrent, children }: { torrent: string; children: Co
   const [problem, setProblem] = useState('')
   const onError = (error: Error): void => setProblem(error.message)
   const load = (passkeys = false): void =>
-    void send({ command: 'export', torrent, passkeys }).then(
-      (result) => setShared({ ...(result as ExportResult), passkeys }),
+    void query({ command: 'export', torrent, passkeys }).then(
+      (result) => setShared({ ...result, passkeys }),
       onError,
     )
   useEffect(load, [])
@@ -71,7 +71,7 @@ export function ShareLink({ torrent, children }: { torrent: string; children: Co
             name={t.shortLinkOn}
             on={!!shared.url}
             onChange={(enabled) =>
-              void send({ command: 'link', torrent, enabled }).then(() => load(), onError)
+              void query({ command: 'link', torrent, enabled }).then(() => load(), onError)
             }
           />
           {shared.url && <Recipients torrent={torrent} />}
@@ -116,7 +116,7 @@ function Recipients({ torrent }: { torrent: string }) {
   useEffect(() => {
     const timer = setTimeout(
       () =>
-        send({ command: 'link', torrent }).then(
+        query({ command: 'link', torrent }).then(
           (reply) => setLink(reply as ShortLink),
           () => {},
         ),
