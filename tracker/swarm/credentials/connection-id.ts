@@ -111,45 +111,9 @@ export class ConnectionIds {
     return good
   }
 
-  /**
-   * `computeIdForAddress` for an IPv4 address, unrolled like `Hashing.hashFiveWords` because almost every
-   * datagram needs it.
-   */
-  // biome-ignore format: four lines per round are easier to compare with the specification
-  private computeIdForIpv4(window: number, address: number): void {
-    const fresh = window >= this.firstWindowOfCurrentKey
-    const k0 = fresh ? this.currentKeyWord0 : this.previousKeyWord0, k1 = fresh ? this.currentKeyWord1 : this.previousKeyWord1, w = window | 0
-    let v0 = k0, v1 = k1, v2 = 0x6c796765 ^ k0, v3 = 0x74656462 ^ k1
-    v3 ^= address; v0 = (v0 + v1) | 0; v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0; v0 = (v0 << 16) | (v0 >>> 16)
-    v2 = (v2 + v3) | 0; v3 = ((v3 << 8) | (v3 >>> 24)) ^ v2
-    v0 = (v0 + v3) | 0; v3 = ((v3 << 7) | (v3 >>> 25)) ^ v0
-    v2 = (v2 + v1) | 0; v1 = ((v1 << 13) | (v1 >>> 19)) ^ v2; v2 = (v2 << 16) | (v2 >>> 16); v0 ^= address
-    v3 ^= w; v0 = (v0 + v1) | 0; v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0; v0 = (v0 << 16) | (v0 >>> 16)
-    v2 = (v2 + v3) | 0; v3 = ((v3 << 8) | (v3 >>> 24)) ^ v2
-    v0 = (v0 + v3) | 0; v3 = ((v3 << 7) | (v3 >>> 25)) ^ v0
-    v2 = (v2 + v1) | 0; v1 = ((v1 << 13) | (v1 >>> 19)) ^ v2; v2 = (v2 << 16) | (v2 >>> 16); v0 ^= w
-    v2 ^= 0xff
-    v0 = (v0 + v1) | 0; v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0; v0 = (v0 << 16) | (v0 >>> 16)
-    v2 = (v2 + v3) | 0; v3 = ((v3 << 8) | (v3 >>> 24)) ^ v2
-    v0 = (v0 + v3) | 0; v3 = ((v3 << 7) | (v3 >>> 25)) ^ v0
-    v2 = (v2 + v1) | 0; v1 = ((v1 << 13) | (v1 >>> 19)) ^ v2; v2 = (v2 << 16) | (v2 >>> 16)
-    v0 = (v0 + v1) | 0; v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0; v0 = (v0 << 16) | (v0 >>> 16)
-    v2 = (v2 + v3) | 0; v3 = ((v3 << 8) | (v3 >>> 24)) ^ v2
-    v0 = (v0 + v3) | 0; v3 = ((v3 << 7) | (v3 >>> 25)) ^ v0
-    v2 = (v2 + v1) | 0; v1 = ((v1 << 13) | (v1 >>> 19)) ^ v2; v2 = (v2 << 16) | (v2 >>> 16)
-    v0 = (v0 + v1) | 0; v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0; v0 = (v0 << 16) | (v0 >>> 16)
-    v2 = (v2 + v3) | 0; v3 = ((v3 << 8) | (v3 >>> 24)) ^ v2
-    v0 = (v0 + v3) | 0; v3 = ((v3 << 7) | (v3 >>> 25)) ^ v0
-    v2 = (v2 + v1) | 0; v1 = ((v1 << 13) | (v1 >>> 19)) ^ v2; v2 = (v2 << 16) | (v2 >>> 16)
-    this.idLowWord = v1 ^ v3
-    this.idHighWord = ((v0 ^ v2) & 0xffffff) | ((w & 0xff) << 24)
-  }
-
   private computeIdForAddress(window: number, a0: number, a1: number, a2: number, a3: number): void {
-    if ((a1 | a2 | a3) === 0) {
-      this.computeIdForIpv4(window, a0)
-      return
-    }
+    // An IPv4 address has one word.
+    const count = (a1 | a2 | a3) === 0 ? 1 : 4
     const fresh = window >= this.firstWindowOfCurrentKey
     const k0 = fresh ? this.currentKeyWord0 : this.previousKeyWord0
     const k1 = fresh ? this.currentKeyWord1 : this.previousKeyWord1
@@ -157,9 +121,9 @@ export class ConnectionIds {
     let v1 = k1
     let v2 = 0x6c796765 ^ k0
     let v3 = 0x74656462 ^ k1
-    for (let i = 0; i < 8; i++) {
-      const last = i - 5
-      const m = last >= 0 ? 0 : i === 0 ? a0 : i === 1 ? a1 : i === 2 ? a2 : i === 3 ? a3 : window | 0
+    for (let i = 0; i < count + 4; i++) {
+      const last = i - count - 1
+      const m = last >= 0 ? 0 : i === count ? window | 0 : i === 0 ? a0 : i === 1 ? a1 : i === 2 ? a2 : a3
       if (last === 0) v2 ^= 0xff
       v3 ^= m
       v0 = (v0 + v1) | 0
