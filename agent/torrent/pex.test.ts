@@ -26,3 +26,16 @@ test('omits link-local addresses with a zone ID from PEX messages', () => {
   const decoded = sent.map((body) => decodePex(body.subarray(1))!.map(({ address }) => address))
   assert.deepEqual(decoded, [['2001:db8::1'], ['10.0.0.1', '2001:db8::1'], ['10.0.0.1']])
 })
+
+for (const isUnlisted of [false, true])
+  test(`${isUnlisted ? 'an unlisted torrent ignores' : 'a listed torrent dials'} the peers of a PEX message`, () => {
+    let dials = 0
+    const effects = new Proxy({} as TorrentEffects, {
+      get: (_, name) => () => void (name === 'connect' && dials++),
+    })
+    const t = new Torrent(makeFakeTorrentContents(4, 65_536), null, () => 0.5, { isUnlisted })
+    const info = { address: '10.0.0.1', port: 5, incoming: true, peerId: new Uint8Array(20).fill(1) }
+    step(t, { kind: 'connected', peer: 1, ...info, supportsFastExtension: true }, 0, effects)
+    step(t, { kind: 'pex', peer: 1, added: [{ address: '10.0.0.2', port: 5, seeder: false }] }, 0, effects)
+    assert.equal(dials, isUnlisted ? 0 : 1)
+  })

@@ -24,7 +24,7 @@ const MAX_PEERS_PER_MESSAGE = 50
 
 /** Sends the PEX messages that are due. Call it frequently. */
 export function sendDuePexMessages(t: Torrent, effects: TorrentEffects): void {
-  if (!isSourceAllowed('pex', t.settings.isUnlisted ?? t.contents.private)) return
+  if (!isSourceAllowed('pex', t.settings.isUnlisted)) return
   for (const peer of t.peers.values()) {
     if (!peer.supportsPex || t.nowMs < peer.nextPexSendAtMs) continue
     peer.nextPexSendAtMs = t.nowMs + SEND_INTERVAL_MS
@@ -62,7 +62,7 @@ function droppedPeersFor(t: Torrent, peer: Peer): Candidate[] {
 /** Handles an incoming PEX message. */
 export function onPex(t: Torrent, peer: Peer, added: readonly PexPeer[], effects: TorrentEffects): void {
   if (
-    !isSourceAllowed('pex', t.contents.private) ||
+    !isSourceAllowed('pex', t.settings.isUnlisted) ||
     t.nowMs - peer.lastPexReceivedAtMs < MIN_RECEIVE_INTERVAL_MS
   ) {
     addFloodPenalty(t, peer, UNWANTED_PEX_PENALTY_POINTS, effects)

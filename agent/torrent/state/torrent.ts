@@ -20,10 +20,10 @@ export type TorrentSettings = {
   /** SHA-1 function for computing allowed fast sets (BEP 6). Null disables them. */
   sha1: ((bytes: Uint8Array) => Uint8Array) | null
   /** Turns off PEX. By default, it is off for a private torrent. */
-  isUnlisted?: boolean
+  isUnlisted: boolean
 }
 
-const DEFAULT_TORRENT_SETTINGS: TorrentSettings = {
+const DEFAULT_TORRENT_SETTINGS: Omit<TorrentSettings, 'isUnlisted'> = {
   uploadSlots: 8,
   maxConnections: 200,
   peerId: new Uint8Array(),
@@ -98,7 +98,7 @@ export class Torrent {
   ) {
     this.contents = contents
     this.random = random
-    this.settings = { ...DEFAULT_TORRENT_SETTINGS, ...settings }
+    this.settings = { ...DEFAULT_TORRENT_SETTINGS, isUnlisted: contents.private, ...settings }
     this.peerId = String.fromCharCode(...this.settings.peerId)
     this.have =
       have === null ? new Uint8Array(bitfieldByteLength(contents.piecesCount)) : new Uint8Array(have)
