@@ -225,6 +225,13 @@ test('says before the timeout that the sender refuses connections, and that a li
   await download.ended
 })
 
+test('gives up at once if the only sender of an unlisted share refuses connections', async () => {
+  const ended = link.replaceAll(/(?<=127\.0\.0\.1(:|%3A))\d+/g, String(await freePort()))
+  const { code, err } = await skep('download', ended, '--list', '--timeout', '20s').ended
+  assert.equal(code, 69)
+  assert.match(err, /^skep: The sender .* refuses connections/m)
+})
+
 test('names a symbolic link that it does not reproduce', async () => {
   const files = [
     { length: 1, path: ['a'] },

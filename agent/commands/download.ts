@@ -113,13 +113,15 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
     )
     const { session } = agent
     const handle = session.requireTorrent(torrent.status.infoHash)
-    whenStalled(torrent, EXPLAIN_AFTER_MS, async () =>
-      line.print(...(await explainMissingPeers(handle, source))),
+    const stalled = new AbortController()
+    whenStalled(torrent, EXPLAIN_AFTER_MS, () =>
+      explainMissingPeers(handle, source).then(
+        (lines) => line.print(...lines),
+        (error) => (timeoutMs ? stalled.abort(error) : line.print(error.message)),
+      ),
     )
-    const signal = AbortSignal.any([
-      interrupted,
-      ...(timeoutMs ? [abortWhenStalled(torrent, timeoutMs)] : []),
-    ])
+    if (timeoutMs) whenStalled(torrent, timeoutMs, () => stalled.abort(timeoutError(torrent!, timeoutMs)))
+    const signal = AbortSignal.any([interrupted, stalled.signal])
     const files = await torrent.files({ signal })
     if (list) return printResult(line, json ? files.map(describeFile) : formatFileList(files))
     if (isPiped) return await writeToStdout(torrent, files.find(isSelected)!, signal)
@@ -221,23 +223,15 @@ function whenStalled(torrent: Torrent, delayMs: number, onStall: () => void): vo
   })
 }
 
-/** Returns a signal that aborts when the torrent has not advanced for `timeoutMs`. */
-function abortWhenStalled(torrent: Torrent, timeoutMs: number): AbortSignal {
-  const controller = new AbortController()
-  whenStalled(torrent, timeoutMs, () => {
-    const { peers } = torrent.status
-    const problem = peers === 0 ? 'no peers' : `no data from ${formatCount(peers, 'peer')}`
-    const advice = 'check that the sender is running and reachable, or raise --timeout'
-    const trackers = torrent.trackers.flatMap(({ url, problem }) =>
-      problem ? sanitizeForTerminal(`${url}: ${problem}`) : [],
-    )
-    const lines = [
-      `${problem} for ${formatMilliseconds(timeoutMs)}; ${advice}`,
-      ...trackers.slice(0, MAX_DETAIL_LINES),
-    ]
-    controller.abort(new ExitError(lines.join('\n'), UNAVAILABLE))
-  })
-  return controller.signal
+function timeoutError({ status: { peers }, trackers }: Torrent, timeoutMs: number): ExitError {
+  const problem = peers === 0 ? 'no peers' : `no data from ${formatCount(peers, 'peer')}`
+  const lines = [
+    `${problem} for ${formatMilliseconds(timeoutMs)}; check that the sender is running and reachable, or raise --timeout`,
+    ...trackers
+      .flatMap(({ url, problem }) => (problem ? sanitizeForTerminal(`${url}: ${problem}`) : []))
+      .slice(0, MAX_DETAIL_LINES),
+  ]
+  return new ExitError(lines.join('\n'), UNAVAILABLE)
 }
 
 /** The filter throws before anything is downloaded if a pattern matches nothing, or `-o -` gets two files. */
