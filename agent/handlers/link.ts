@@ -2,6 +2,7 @@
 // (docs/decisions/0048-share-and-library.md). agent/api/link/ serves the short link.
 
 import { hash, randomBytes } from 'node:crypto'
+import { networkInterfaces } from 'node:os'
 import { addressesForHost } from '@skep/runtime/addresses.ts'
 import type { Fields, ShortLink } from '@skep/wire/agent/control.ts'
 import { type Magnet, magnetLink } from '@skep/wire/bittorrent/magnet.ts'
@@ -16,6 +17,8 @@ import type { TorrentHandle } from '../session/torrent-handle.ts'
 const SECRET_BYTES = 16
 /** Limits the length of the magnet link on a machine with many interfaces. */
 const MAX_LOCAL_ADDRESSES = 3
+/** The bridges of containers and virtual machines. */
+const VIRTUAL_INTERFACE = /^(docker|br-[\da-f]{12}|podman|cni|lx[cd]br|virbr|vmnet|vboxnet|bridge1\d\d)/
 
 export async function runLinkCommand(
   session: Session,
@@ -94,12 +97,27 @@ export function ownEndpointsOf({ context, record }: TorrentHandle): Magnet['peer
     (host) => !host.includes(':'),
   )
   const others = all.filter((address) => scopeOf(address) !== 'loopback')
-  // The interface of the default route comes first, because aria2 tries the trackers in order.
-  const peers = (others.length > 0 ? others : all)
-    .sort((a, b) => Number(b === localAddress) - Number(a === localAddress))
+  const peers = sortByReach(others.length > 0 ? others : all, localAddress)
     .slice(0, MAX_LOCAL_ADDRESSES)
     .map((address) => ({ address, port: listenPort }))
   if (!record.unlisted && mapping?.externalAddress && scopeOf(mapping.externalAddress) === 'global')
     peers.push({ address: mapping.externalAddress, port: mapping.tcpPort })
   return peers
+}
+
+/**
+ * Sorts local addresses by how likely a recipient reaches them: bridges and tunnels last, and otherwise the
+ * address of the default route first. The short link has the first one, and aria2 tries trackers in order.
+ */
+export function sortByReach(
+  addresses: string[],
+  routeAddress: string | null,
+  interfaces: NodeJS.Dict<{ address: string; mac: string }[]> = networkInterfaces(),
+): string[] {
+  // A tunnel has no MAC address.
+  const virtual = Object.entries(interfaces).flatMap(([name, all]) =>
+    all!.map(({ address, mac }) => (VIRTUAL_INTERFACE.test(name) || /^[0:]+$/.test(mac)) && address),
+  )
+  const rankOf = (address: string) => (virtual.includes(address) ? 2 : 0) - Number(address === routeAddress)
+  return addresses.sort((a, b) => rankOf(a) - rankOf(b))
 }
