@@ -118,7 +118,7 @@ export function formatTorrentDetails(
       : `${formatCount(seeders ?? 0, 'seeder')} and ${formatCount(leechers ?? 0, 'leecher')} in the swarm`
   return [
     formatProgressLine(torrent),
-    `  info-hash ${infoHash}${torrent.private ? ', private' : ''}`,
+    `  info-hash ${infoHash}${torrent.private ? ', private' : torrent.unlisted ? ', unlisted' : ''}`,
     `  in ${sanitizeForTerminal(folder)}`,
     ...formatPlacementLines(torrent),
     `  downloaded ${formatSize(downloadedBytes)}, uploaded ${formatSize(uploadedBytes)}; ${swarm}`,

@@ -147,6 +147,7 @@ function torrentRow(torrent: TorrentHandle): TorrentRow {
     addedAt: record.addedAt,
     completedAt: record.completedAt,
     private: swarm.isPrivate,
+    unlisted: record.unlisted,
     sequential: record.sequential,
     labels: record.labels,
     downLimit: record.downLimit,

@@ -272,6 +272,7 @@ export const lazyEn = {
     pieces: 'Pieces',
     visibility: 'Visibility',
     private: 'Private',
+    unlisted: 'Unlisted',
     public: 'Public',
   },
   invalidValue: {

@@ -275,6 +275,7 @@ export const lazyEs: LazyMessages = {
     pieces: 'Piezas',
     visibility: 'Visibilidad',
     private: 'Privado',
+    unlisted: 'No listado',
     public: 'Público',
   },
   invalidValue: {

@@ -78,12 +78,14 @@ function queries(
 ): Record<string, (form: Form) => ApiResponse | Promise<ApiResponse>> {
   const { agent } = backend
   const listing = new TorrentListing(backend)
-  const listTrackers = async ({ infoHash, private: isPrivate }: TorrentRow) =>
-    trackerList((await backend.run({ command: 'trackers', torrent: infoHash })).trackers, {
-      DHT: !isPrivate && agent.getSettings().dht !== 'off',
-      PeX: !isPrivate,
-      LSD: !isPrivate && usesLsd,
+  const listTrackers = async (row: TorrentRow) => {
+    const isListed = !row.private && !row.unlisted
+    return trackerList((await backend.run({ command: 'trackers', torrent: row.infoHash })).trackers, {
+      DHT: isListed && agent.getSettings().dht !== 'off',
+      PeX: isListed,
+      LSD: isListed && usesLsd,
     })
+  }
   return {
     'app/version': () => text(APP_VERSION),
     'app/webapiVersion': () => text(WEB_API_VERSION),

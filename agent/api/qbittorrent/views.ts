@@ -58,7 +58,7 @@ export function torrentFields(row: TorrentRow, globalGoal: SeedingGoal, announce
     infohash_v1: infoHashV1,
     infohash_v2: infoHashV2 ?? '',
     name,
-    magnet_uri: `magnet:?xt=urn:${topic}&dn=${encodeURIComponent(name.toWellFormed())}${trackers}`,
+    magnet_uri: `magnet:?xt=urn:${topic}&dn=${encodeURIComponent(name.toWellFormed())}${trackers}${row.unlisted ? '&x.unlisted=1' : ''}`,
     state: stateOf(row),
     has_metadata: totalBytes !== null,
     private: row.private,

@@ -521,6 +521,8 @@ export type TorrentRow = {
   readonly addedAt: number
   readonly completedAt: number | null
   readonly private: boolean
+  /** True if the info-hash is a secret. Release 0.6.0 omits it. */
+  readonly unlisted?: boolean
   readonly sequential: boolean
   /** The torrent's own limits in bytes per second, or null for none. */
   readonly downLimit: number | null

@@ -27,7 +27,7 @@ export function Info({ infoHash }: { infoHash: string }) {
     [t.columns.completed, date(row.completedAt)],
     [t.info.lastActive, date(row.lastActiveAt)],
     [t.info.seedingTime, seedingSeconds > 0 ? formatDuration(seedingSeconds) : null],
-    [t.info.visibility, info && (row.private ? t.info.private : t.info.public)],
+    [t.info.visibility, info && t.info[row.private ? 'private' : row.unlisted ? 'unlisted' : 'public']],
     [t.info.pieces, info && `${info.piecesCount} × ${size(info.pieceLengthBytes)}`],
     [t.info.created, date(info?.createdAt)],
     [t.info.createdBy, info?.createdBy],
