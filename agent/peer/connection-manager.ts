@@ -71,6 +71,8 @@ const CONNECT_TIMEOUT_MS = 10_000
 /** Maximum time from connecting to the end of the peer's handshake. */
 const HANDSHAKE_TIMEOUT_MS = 10_000
 const HTTP_REQUEST = /^(?:GET|HEAD) \/(announce\?)?/
+/** Node's HTTP server keeps each further request of a connection in memory. */
+const MAX_HTTP_REQUEST_BYTES = 20_000
 /** Maximum number of queued dials. Further candidates are reported as unreachable and may be retried. */
 const MAX_QUEUED_DIALS = 2000
 /** Maximum number of concurrent hole punches. They cannot wait in the queue, because the peer dials now. */
@@ -384,7 +386,7 @@ export class ConnectionManager {
           return found !== null
         })
       else if (http && transport.toStream)
-        this.onHttpConnection!(transport.toStream(), transport.address, cleanUp)
+        this.onHttpConnection!(transport.toStream(MAX_HTTP_REQUEST_BYTES), transport.address, cleanUp)
       else if (!isPlaintext)
         new MseReceiver(
           transport,

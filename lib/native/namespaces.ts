@@ -2,12 +2,12 @@
 
 import { constants, openSync } from 'node:fs'
 import { checked, declareFunction } from './koffi.ts'
+import { ioctl } from './sockets.ts'
 
 const TUNSETIFF = 0x400454ca
 const IFF_TUN_AND_NO_PI = 0x1001
 const CLONE_NEWNET = 0x40000000
 
-const ioctl = declareFunction('int ioctl(int fd, unsigned long request, void *argument)')
 const setns = declareFunction('int setns(int fd, int type)')
 
 /** Moves the calling thread into the network namespace that `fd` refers to. */

@@ -8,6 +8,7 @@ import { AF_INET, AF_INET6, portOf, SOCKADDR_BYTES, SOCKADDR_WORDS, writeSockadd
 export const O_CLOEXEC = 0o2000000
 export const O_NONBLOCK = 0o4000
 const SOCK_DGRAM = 2
+const SIOCOUTQ = 0x5411
 
 /**
  * The level and number of each socket option or control message: socket(7), ip(7), ipv6(7), tcp(7), udp(7).
@@ -55,6 +56,7 @@ const setsockopt = declareFunction(
   'int setsockopt(int fd, int level, int name, void *value, uint32_t length)',
 )
 const getsockopt = declareFunction('int getsockopt(int fd, int level, int name, void *value, void *length)')
+export const ioctl = declareFunction('int ioctl(int fd, unsigned long request, void *argument)')
 /** close(2). Unlike `closeSync`, it does not expect a descriptor that Node.js has opened. */
 export const closeDescriptor: (fd: number) => void = declareFunction('int close(int fd)')
 /** Returns the index of a network interface, or 0 if no interface has this name. */
@@ -115,6 +117,13 @@ export function receiveBufferBytesOf(fd: number): number {
 /** Returns the number of datagrams that the kernel has dropped (SK_MEMINFO_DROPS), or 0 if it is unknown. */
 export function receiveDropCountOf(fd: number): number {
   return readOption(fd, 'SO_MEMINFO')[8]! >>> 0
+}
+
+/** Returns the number of written bytes that the TCP peer has not acknowledged, or 0 if it is unknown. */
+export function unacknowledgedBytesOf(fd: number): number {
+  const words = allocateWords(1)
+  ioctl(fd, SIOCOUTQ, words)
+  return words[0]!
 }
 
 /** Joins the multicast `group` of 4 or 16 bytes on one interface, and sends there with a TTL of 1. */

@@ -4,15 +4,33 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { createServer } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
+import { sortByReach } from '../../handlers/link.ts'
+import { Uploads } from '../../handlers/upload.ts'
 import type { AgentConfig } from '../../startup/options.ts'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../../test/running-agent.case.ts'
+import {
+  isSeeding,
+  makeTempDir,
+  startTestAgent,
+  startTestSession,
+  waitForTorrent,
+} from '../../test/running-agent.case.ts'
+import { torrentFields } from '../qbittorrent/views.ts'
 import { renderPage } from './page.ts'
 
 const FILES = {
@@ -205,6 +223,37 @@ test('a recipient has finished only when its downloads cover all files', async (
   assert.deepEqual(await finished(), ['127.0.0.1'])
 })
 
+test('a recipient that closes while data is on its way has not finished', async (t) => {
+  // The file fits into the sender's socket buffer, but not into the recipient's.
+  const { url, link } = await share(t, {}, { a: randomBytes(600_000) })
+  const socket = request(url, `${new URL(url).pathname}/0/a`).pause()
+  t.after(() => socket.destroy())
+  await until('all is sent', 30_000, async () =>
+    (await link()).receiving.find(({ progress }) => progress === 1),
+  )
+  socket.end()
+  await until('the download ends', 30_000, async () => (await link()).receiving.length === 0 || undefined)
+  assert.deepEqual((await link()).finished, [])
+})
+
+test('closes a connection that sends more than a request', async (t) => {
+  const { url, link } = await share(t)
+  const socket = request(url, `${new URL(url).pathname}/1/a.jpg`).on('error', () => {})
+  t.after(() => socket.destroy())
+  await until('the download starts', 30_000, async () => (await link()).receiving[0])
+  socket.write('GET / HTTP/1.1\r\nhost: x\r\n\r\n'.repeat(2000))
+  await until('the download ends', 10_000, async () => (await link()).receiving.length === 0 || undefined)
+})
+
+test("the link names the LAN's address, also if a tunnel has the default route or there is none", () => {
+  const on = (address: string, mac = '02:00:00:00:00:01') => [{ address, mac }]
+  const [docker, lan, vpn] = ['172.17.0.1', '192.168.1.20', '10.8.0.2']
+  const interfaces = { docker0: on(docker), wg0: on(vpn, '00:00:00:00:00:00'), eth0: on(lan) }
+  for (const route of [null, vpn, lan])
+    assert.equal(sortByReach([docker, vpn, lan], route, interfaces)[0], lan)
+  assert.equal(sortByReach([docker, vpn], vpn, interfaces)[0], vpn)
+})
+
 test('neither agent tells its default tracker, until the share is published', async (t) => {
   const requests: string[] = []
   await using tracker = createServer(({ url }, response) => {
@@ -218,6 +267,11 @@ test('neither agent tells its default tracker, until the share is published', as
   const { infoHash } = await recipient.client.request({ command: 'add', source: { kind: 'url', url } })
   await waitForTorrent(recipient.client, isSeeding)
   await until('the recipient has finished', 30_000, async () => (await link()).finished[0])
+  const [row] = (await recipient.client.request({ command: 'list' })).torrents
+  assert.match(
+    torrentFields(row!, (await client.request({ command: 'settings' })).seedingGoal, []).magnet_uri,
+    /&x\.unlisted=1$/,
+  )
   await recipient.client.request({ command: 'pause', torrents: [infoHash] })
   await recipient.stop()
   assert.equal(requests.join(), '')
@@ -252,4 +306,18 @@ test('an upload goes to a new folder, replaces nothing and has a size limit', as
   rmSync(join(folder, 'a'))
   symlinkSync('mine', join(folder, 'a'))
   await assert.rejects(upload({ folder, append: true }), /ELOOP/)
+})
+
+test('an abandoned upload is deleted, but not a complete one or the files of others', async (t) => {
+  const { session } = await startTestSession(await makeTempDir(t))
+  const uploads = new Uploads()
+  const upload = async (totalBytes: number) =>
+    (await uploads.write(session, { totalBytes, name: 'a', append: false, data: btoa('ab') })).folder
+  t.mock.timers.enable({ apis: ['setTimeout'] })
+  const [complete, mixed, abandoned] = [await upload(2), await upload(3), await upload(3)]
+  writeFileSync(join(mixed, 'mine'), 'mine')
+  t.mock.timers.tick(600_000)
+  t.mock.timers.reset()
+  await until('the deletion', 10_000, () => ![abandoned, join(mixed, 'a')].some(existsSync) || undefined)
+  assert.deepEqual([readdirSync(complete), readdirSync(mixed)], [['a'], ['mine']])
 })

@@ -143,8 +143,8 @@ function sendPage({ torrent, response }: Visit, files: SharedFile[], sizeBytes: 
 
 /**
  * Sends a body as a download that the sender sees. Resolves, once the connection has closed, to an upper
- * bound of the bytes that have arrived. That is `sizeBytes` only if the client has closed in order: a client
- * that leaves data unread resets the connection.
+ * bound of the bytes that have arrived. That is `sizeBytes` only if the stream has ended (see `toStream`): a
+ * client that leaves data unread resets the connection.
  */
 async function download(visit: Visit, bytes: AsyncIterable<Uint8Array>, sizeBytes: number): Promise<number> {
   const { socket } = visit.response.req

@@ -3,7 +3,8 @@
 
 import { createServer, type Server, type Socket } from 'node:net'
 import { Duplex } from 'node:stream'
-import { addOnRead, canAddOnRead } from '@skep/native/node-sockets.ts'
+import { addOnRead, canAddOnRead, descriptorOf } from '@skep/native/node-sockets.ts'
+import { unacknowledgedBytesOf } from '@skep/native/sockets.ts'
 import type { Network } from '../../network/network.ts'
 import { useBbr } from './bbr.ts'
 import { isLocalPeer } from './dial.ts'
@@ -94,18 +95,27 @@ class TcpTransport implements PeerTransport {
     this.socket.destroy()
   }
 
-  toStream(): Duplex {
+  toStream(maxReadBytes: number): Duplex {
     const { socket } = this
     const stream = new Duplex({
-      read: () => this.resume(),
+      read() {},
       write: (bytes, _, done) => socket.write(bytes, done),
       final: (done) => socket.end(done),
     })
     this.listener = {
       onClose: this.listener.onClose,
-      onData: (bytes, from, to) => stream.push(Buffer.from(bytes.subarray(from, to))) || this.pause(),
+      onData: (bytes, from, to) =>
+        (maxReadBytes -= to - from) < 0 ? this.close() : stream.push(Buffer.from(bytes.subarray(from, to))),
     }
-    socket.on('end', () => stream.push(null)).on('close', () => stream.destroy())
+    socket
+      .on('close', () => stream.destroy())
+      .on('end', () => {
+        // On a slow link, a peer that gives up has read all that has arrived, so it also closes in order. The
+        // one byte is this side's FIN.
+        const fd = descriptorOf(socket)
+        if (fd !== null && unacknowledgedBytesOf(fd) > 1) this.close()
+        else stream.push(null)
+      })
     return stream.on('close', () => this.close())
   }
 }

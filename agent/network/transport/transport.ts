@@ -28,9 +28,10 @@ export type PeerTransport = {
   /** Closes immediately and discards unsent data. The listener's `onClose` is called afterwards. */
   close(): void
   /**
-   * TCP only: takes over the listener's data. The stream emits `end` only if the peer has closed in order.
+   * TCP only: takes over the listener's data. The stream closes if the peer sends more than `maxReadBytes`.
+   * It emits `end` only if the peer has closed in order and, with native calls, has acknowledged all data.
    */
-  toStream?(): Duplex
+  toStream?(maxReadBytes: number): Duplex
 }
 
 export type TransportListener = {
