@@ -21,6 +21,7 @@ import { SkepError } from '@skep/runtime/library-error.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { decodeAnnounceReply, percentEncode } from '@skep/wire/tracker/http-tracker.ts'
 import { readTorrent, requireMagnet } from '../session/sources.ts'
+import { mountExt4, NEEDS_ROOT } from '../test/disks.case.ts'
 import { makeTempDir, startTestAgent } from '../test/running-agent.case.ts'
 import { Agent, type AgentOptions } from './agent.ts'
 
@@ -149,6 +150,10 @@ test('rejects invalid options, sources and paths', async (t) => {
   })
   await assert.rejects(startAgent({ dth: 'off' } as AgentOptions), /unknown option dth/)
   await using agent = await startAgent()
+  const unknown = { code: 'invalid-option', message: /^unknown option/ }
+  await assert.rejects(agent.add(UNKNOWN_LINK, { path: album } as object), unknown)
+  await assert.rejects(agent.share(album, { privat: true } as object), unknown)
+  await assert.rejects(startAgent({ listenHost: '192.0.2.1' }), /choose another with listenHost$/)
   await assert.rejects(agent.add('magnet:?xt=1'), { code: 'malformed' })
   await assert.rejects(agent.add(album), /is not a .torrent file/)
   await assert.rejects(agent.add(join(album, 'none')), { code: 'ENOENT' })
@@ -245,6 +250,7 @@ test('lists its torrents, with their links and .torrent files', async (t) => {
   await torrent.remove()
   assert.deepEqual(receiver.torrents, [])
   await assert.rejects(torrent.resume(), { code: 'unknown' })
+  assert.match(torrent.magnet, /^magnet:/)
 })
 
 test('makes a private torrent only with a tracker', async (t) => {
@@ -295,6 +301,60 @@ test('errors have one class, and name options instead of flags', async (t) => {
     agent.add(UNKNOWN_LINK, { signal: AbortSignal.abort(reason) }),
     (error) => error === reason,
   )
-  await agent.close()
+  await Promise.all([assert.rejects(agent.add(UNKNOWN_LINK), { name, code: 'closed' }), agent.close()])
   await assert.rejects(agent.add(UNKNOWN_LINK), { name, code: 'closed' })
+})
+
+test('done after resume waits for the check that finds a file missing', async (t) => {
+  const { album, dir } = await makeFiles(t)
+  await using sender = await startAgent()
+  await using receiver = await startAgent()
+  const torrent = await receiver.add((await sender.share(album)).magnet, { dir })
+  await torrent.done()
+  await torrent.pause()
+  rmSync(join(dir, 'album/a.bin'))
+  await torrent.resume()
+  await assert.rejects(torrent.done(), { code: 'missing-files' })
+  await torrent.pause()
+  await assert.rejects(torrent.done({ signal: AbortSignal.timeout(100) }))
+})
+
+test('select replaces a filter of add that has thrown', async (t) => {
+  const { album, dir } = await makeFiles(t)
+  await using sender = await startAgent()
+  await using receiver = await startAgent()
+  const torrent = await receiver.add((await sender.share(album)).magnet, {
+    dir,
+    select: () => assert.fail('mine'),
+  })
+  await assert.rejects(torrent.done(), /mine/)
+  await torrent.select(() => true)
+  assert.equal((await torrent.done()).progress, 1)
+})
+
+test('a torrent that add has replaced does not control its replacement', async (t) => {
+  const base = await makeTempDir(t)
+  await using agent = await startAgent()
+  const replaced = await agent.add(UNKNOWN_LINK, { dir: join(base, 'one') })
+  await replaced.pause()
+  const torrent = await agent.add(UNKNOWN_LINK, { dir: join(base, 'two') })
+  for (const call of ['pause', 'remove'] as const) await assert.rejects(replaced[call](), { code: 'unknown' })
+  assert.ok(agent.torrents[0] === torrent && torrent.status.state !== 'paused')
+})
+
+test('done after resume waits for the download once a full disk has space', NEEDS_ROOT, async (t) => {
+  const { album } = await makeFiles(t)
+  const disk = mountExt4(t)
+  await using sender = await startAgent()
+  await using receiver = await startAgent({ maxDown: 1_000_000 })
+  const torrent = await receiver.add((await sender.share(album)).magnet, { dir: disk.path })
+  await until('a piece', 30_000, () => torrent.status.progress > 0 || undefined)
+  disk.fill()
+  await assert.rejects(torrent.done(), { code: 'ENOSPC' })
+  await torrent.resume()
+  await assert.rejects(torrent.done(), { code: 'ENOSPC' })
+  disk.free()
+  await torrent.resume()
+  const { path } = await torrent.done()
+  for (const [name, bytes] of Object.entries(FILES)) assert.ok(readFileSync(join(path!, name)).equals(bytes))
 })

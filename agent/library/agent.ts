@@ -10,6 +10,7 @@ import { resolveOptions } from '@skep/runtime/options/flags.ts'
 import { skepVersion } from '@skep/runtime/version.ts'
 import type { PublishReport } from '@skep/wire/agent/control.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
+import { exportForSharing } from '../handlers/export.ts'
 import { publishPath } from '../handlers/publish.ts'
 import { hostPortOf, scopeOfHost } from '../network/address-policy.ts'
 import type { Session } from '../session/session.ts'
@@ -127,16 +128,18 @@ export class Agent implements AsyncDisposable {
    * URL, path or bytes of a .torrent file. Data that is already in `dir` is checked and used. Rejects if the
    * torrent is already running.
    */
-  add(source: string | Uint8Array, options: AddOptions = {}): Promise<Torrent> {
-    return withSkepErrors(() => this.#add(source, options), options.signal)
+  add(source: string | Uint8Array, { signal, ...options }: AddOptions = {}): Promise<Torrent> {
+    return this.#run((signal) => this.#add(source, options, signal), signal)
   }
 
   async #add(
     source: string | Uint8Array,
-    { dir = '.', select, onConflict, signal }: AddOptions,
+    { dir = '.', select, onConflict, ...unknown }: AddOptions,
+    signal: AbortSignal,
   ): Promise<Torrent> {
+    rejectOptions(unknown)
     const session = this.#session
-    const found = await loadSource(source, this.#context.config, this.#withClosing(signal))
+    const found = await loadSource(source, this.#context.config, signal)
     await makeFolder(dir)
     const folder = await realpath(dir)
     for (const saved of session.findByInfoHashes(found)) {
@@ -157,26 +160,36 @@ export class Agent implements AsyncDisposable {
     )
       session.context.trackerClient.addToAllowlist(urls)
     const { infoHash } = await session.add(found, { folder, untilMetadata: Boolean(select ?? onConflict) })
-    return this.#torrentOf(infoHash).start(found.link, { select, onConflict })
+    const link =
+      found.link ??
+      exportForSharing({ ...found.file!, trackerTiers: found.tiers, isCreatedByThisAgent: false }, false)
+        .magnet
+    return this.#torrentOf(infoHash).start(link, { select, onConflict })
   }
 
   /**
    * Hashes a file or directory and seeds it in place, without writing there. The links name this machine's
    * addresses, so they also work without the Internet.
    */
-  share(path: string, options: ShareOptions = {}): Promise<Share> {
-    return withSkepErrors(() => this.#share(path, options), options.signal)
+  share(path: string, { signal, ...options }: ShareOptions = {}): Promise<Share> {
+    return this.#run((signal) => this.#share(path, options, signal), signal)
   }
 
-  async #share(path: string, { signal, public: isPublic, ...options }: ShareOptions): Promise<Share> {
+  async #share(
+    path: string,
+    { public: isPublic, private: isPrivate = false, onProgress = () => {}, ...unknown }: ShareOptions,
+    signal: AbortSignal,
+  ): Promise<Share> {
+    rejectOptions(unknown)
     const session = this.#session
-    if (options.private && session.context.extraTrackerUrls.length === 0)
+    if (isPrivate && session.context.extraTrackerUrls.length === 0)
       throw new SkepError('invalid-option', "private needs the agent's option trackers")
     await access(path, constants.R_OK)
     const published = await publishPath(session, {
-      ...options,
       path: await realpath(path),
-      signal: this.#withClosing(signal),
+      private: isPrivate,
+      onProgress,
+      signal,
       version: 'v1',
       trackers: session.context.extraTrackerUrls,
       unlisted: !isPublic,
@@ -216,10 +229,13 @@ export class Agent implements AsyncDisposable {
     return this.#torrents.get(handle)!
   }
 
-  /** Returns a signal that also aborts at `close`. Throws if it has already aborted. */
-  #withClosing(signal: AbortSignal | undefined): AbortSignal {
-    const combined = AbortSignal.any([this.#closing.signal, ...(signal ? [signal] : [])])
-    combined.throwIfAborted()
-    return combined
+  /** Runs `call` with a signal that also aborts at `close`. */
+  #run<T>(call: (signal: AbortSignal) => Promise<T>, cancelled = this.#closing.signal): Promise<T> {
+    const signal = AbortSignal.any([this.#closing.signal, cancelled])
+    return withSkepErrors(() => call(signal), signal)
   }
+}
+
+function rejectOptions(unknown: object): void {
+  for (const name in unknown) throw new SkepError('invalid-option', `unknown option ${name}`)
 }

@@ -52,7 +52,7 @@ type TorrentEvents = {
  * The calls that wait reject with a `SkepError` if the torrent fails, its disk is full, it is removed, or the
  * agent is closed. Events:
  * - `progress`: up to four times per second while the status changes.
- * - `done`: when the selected files are verified and on disk, and again after each `select`.
+ * - `done`: when the selected files are verified and on disk, and again after each `select` or recovery.
  * - `error`: when the torrent fails or its disk is full. Without a listener, it does not end the process.
  */
 export class Torrent extends EventEmitter<TorrentEvents> {
@@ -62,7 +62,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
   readonly #ended: AbortSignal
   /** Emits `change` for the calls that wait. */
   readonly #changes = new EventEmitter().setMaxListeners(0)
-  #link: string | null = null
+  #link = ''
   #choices: Choices = {}
   /** The number of selections that are not applied yet. */
   #pendingSelections = 0
@@ -92,10 +92,9 @@ export class Torrent extends EventEmitter<TorrentEvents> {
    * Applies the choices of `add`, which can be called again for a paused torrent. A share has none.
    * @internal
    */
-  start(link: string | null, choices?: Choices): this {
+  start(link: string, choices?: Choices): this {
     this.#link = link
     this.#isPaused = false
-    this.#startError = undefined
     this.#handle.onReconciled!()
     if (choices)
       this.#select(choices).catch((error) => {
@@ -106,7 +105,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
 
   /** The link that was added or shared. For a .torrent file, it is a new link without passkeys. */
   get magnet(): string {
-    return this.#link ?? this.#handlers.export({ torrent: this.status.infoHash, passkeys: false }).magnet
+    return this.#link
   }
 
   get status(): TorrentStatus {
@@ -145,7 +144,8 @@ export class Torrent extends EventEmitter<TorrentEvents> {
    * Resolves when all selected files are verified and on disk. It keeps waiting while the torrent is paused.
    */
   async done({ signal }: Cancellable = {}): Promise<TorrentStatus> {
-    await this.#until(() => this.#isDone, signal)
+    // A torrent that was done may be checking its files again, and find them changed.
+    await this.#until(() => this.#isDone && ['seeding', 'paused'].includes(this.#handle.state), signal)
     return this.status
   }
 
@@ -157,14 +157,18 @@ export class Torrent extends EventEmitter<TorrentEvents> {
   /** Leaves the swarm and closes the files. */
   pause(): Promise<void> {
     this.#isPaused = true
-    return this.#run(() => this.#handlers.pause({ torrents: [this.status.infoHash] }))
+    return this.#run((torrents) => this.#handlers.pause({ torrents }))
   }
 
   /** Continues a paused torrent, or tries again after a failure. */
   resume(): Promise<void> {
     this.#isPaused = false
     if (this.#startError) this.start(this.#link, this.#choices)
-    return this.#run(() => this.#resumeIfWanted())
+    return this.#run(async (torrents) => {
+      // A running torrent keeps its error until its next write attempt, and `done` would reject with it.
+      if (this.#handle.waitsForSpace) await this.#handlers.pause({ torrents })
+      await this.#resumeIfWanted()
+    })
   }
 
   /**
@@ -193,9 +197,9 @@ export class Torrent extends EventEmitter<TorrentEvents> {
   /** Stops the torrent and deletes its resume data. Its files stay. */
   async remove(): Promise<void> {
     if (this.#removal.signal.aborted) return
-    await this.#run(() => {
+    await this.#run((torrents) => {
       this.#removal.abort(this.#removedError())
-      return this.#handlers.remove({ torrents: [this.status.infoHash], data: false, adopted: false })
+      return this.#handlers.remove({ torrents, data: false, adopted: false })
     })
   }
 
@@ -207,6 +211,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
   async #select(choices: Choices): Promise<void> {
     const handle = this.#handle
     this.#choices = choices
+    this.#startError = undefined
     this.#isDone = false
     this.#pendingSelections++
     try {
@@ -265,10 +270,12 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     }
   }
 
-  async #run(call: () => Promise<unknown>): Promise<void> {
+  async #run(call: (torrents: string[]) => Promise<unknown>): Promise<void> {
     await withSkepErrors(() => {
       this.#ended.throwIfAborted()
-      return call()
+      // Another torrent may have the info-hash by now.
+      if (this.#handle.executor.isEnding) throw this.#removedError()
+      return call([this.status.infoHash])
     })
   }
 
@@ -291,7 +298,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     const isComplete =
       !error && this.#pendingSelections === 0 && (this.#handle.state === 'seeding' || !this.#hasSelectedFiles)
     const [isNewlyDone, isNewError] = [isComplete && !this.#isDone, error?.message !== this.#reportedProblem]
-    this.#isDone ||= isComplete
+    this.#isDone = isComplete || (this.#isDone && !error)
     this.#reportedProblem = error?.message
     this.#changes.emit('change')
     if (isNewlyDone) this.emit('done', this.status)

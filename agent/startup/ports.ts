@@ -35,7 +35,7 @@ export async function listenWithPortFallback<T>(
       throw new PortInUseError(
         code === 'EADDRINUSE'
           ? `port ${port} is already in use; choose another with ${option}`
-          : `cannot listen on port ${port}: ${message}; choose another with ${option}`,
+          : `cannot listen on port ${port}: ${message}; choose another with ${code === 'EADDRNOTAVAIL' ? agentOptionName(flagName.replace('port', 'host')) : option}`,
         { cause: error },
       )
     log.warn(`port ${port} is already in use; using a free port instead (set one with ${option})`)
