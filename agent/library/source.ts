@@ -3,10 +3,11 @@
 import { readFile, stat } from 'node:fs/promises'
 import { skepVersion } from '@skep/runtime/version.ts'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
+import { sourceOfLink } from '@skep/wire/bittorrent/info-hash.ts'
 import { isLink } from '@skep/wire/bittorrent/source-list.ts'
 import { BoundInterface } from '../network/bound-interface.ts'
 import { Network } from '../network/network.ts'
-import { parseMagnetLink, readTorrent, resolveTorrentSource, type TorrentSource } from '../session/sources.ts'
+import { readTorrent, resolveTorrentSource, type TorrentSource } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
 import type { AgentConfig } from '../startup/options.ts'
 
@@ -21,17 +22,16 @@ export async function loadSource(
   signal: AbortSignal,
 ): Promise<TorrentSource> {
   if (typeof source !== 'string') return readTorrent(source)
-  if (/^https?:\/\//i.test(source)) {
+  if (isLink(source)) {
     const boundInterface = bindInterface === null ? null : new BoundInterface(bindInterface)
     const context = {
       network: new Network({ boundInterface, proxyUrl: proxy }),
       userAgent: `Skep/${skepVersion()}`,
     }
-    return await resolveTorrentSource({ kind: 'url', url: source }, context, signal).finally(() =>
+    return await resolveTorrentSource(sourceOfLink(source), context, signal).finally(() =>
       signal.throwIfAborted(),
     )
   }
-  if (isLink(source)) return parseMagnetLink(source.includes(':') ? source : `magnet:?xt=urn:btih:${source}`)
   const stats = await stat(source)
   if (!stats.isFile() || stats.size > METAINFO_LIMITS.bytes)
     throw new CommandError('malformed', `${source} is not a .torrent file; to share it, use skep share`)

@@ -45,7 +45,8 @@ type Choices = { readonly select?: FileFilter | undefined; readonly onConflict?:
 type TorrentEvents = {
   progress: [status: TorrentStatus]
   done: [status: TorrentStatus]
-  error: [error: Error]
+  /** Only the error of a `select` function can lack a code. */
+  error: [error: Error & Partial<Pick<SkepError, 'code'>>]
 }
 
 /**
@@ -96,10 +97,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     this.#link = link
     this.#isPaused = false
     this.#handle.onReconciled!()
-    if (choices)
-      this.#select(choices).catch((error) => {
-        this.#startError = error
-      })
+    if (choices) this.#select(choices).catch((error) => (this.#startError = error))
     return this
   }
 
@@ -270,6 +268,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     }
   }
 
+  /** Runs `call` with the `torrents` field of a command. */
   async #run(call: (torrents: string[]) => Promise<unknown>): Promise<void> {
     await withSkepErrors(() => {
       this.#ended.throwIfAborted()

@@ -31,11 +31,12 @@ export async function listenWithPortFallback<T>(
     return await open(port)
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException
+    const culprit = code === 'EADDRNOTAVAIL' ? agentOptionName(flagName.replace('port', 'host')) : option
     if (code !== 'EADDRINUSE' || !isDefaultPort || port === 0)
       throw new PortInUseError(
         code === 'EADDRINUSE'
           ? `port ${port} is already in use; choose another with ${option}`
-          : `cannot listen on port ${port}: ${message}; choose another with ${code === 'EADDRNOTAVAIL' ? agentOptionName(flagName.replace('port', 'host')) : option}`,
+          : `cannot listen on port ${port}: ${message}; choose another with ${culprit}`,
         { cause: error },
       )
     log.warn(`port ${port} is already in use; using a free port instead (set one with ${option})`)
