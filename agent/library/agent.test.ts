@@ -321,6 +321,17 @@ test('done after resume waits for the check that finds a file missing', async (t
   await assert.rejects(torrent.done({ signal: AbortSignal.timeout(100) }))
 })
 
+test('lists the files of a torrent that has a conflict', async (t) => {
+  const { album, dir } = await makeFiles(t)
+  await using sender = await startAgent()
+  await using receiver = await startAgent()
+  cpSync(album, join(dir, 'album'), { recursive: true })
+  writeFileSync(join(dir, 'album/a.bin'), 'edit', { flag: 'r+' })
+  const torrent = await receiver.add((await sender.share(album)).magnet, { dir })
+  await assert.rejects(torrent.done(), { code: 'conflict' })
+  assert.equal((await torrent.files()).length, 2)
+})
+
 test('select replaces a filter of add that has thrown', async (t) => {
   const { album, dir } = await makeFiles(t)
   await using sender = await startAgent()
@@ -340,7 +351,8 @@ test('a torrent that add has replaced does not control its replacement', async (
   const replaced = await agent.add(UNKNOWN_LINK, { dir: join(base, 'one') })
   await replaced.pause()
   const torrent = await agent.add(UNKNOWN_LINK, { dir: join(base, 'two') })
-  for (const call of ['pause', 'remove'] as const) await assert.rejects(replaced[call](), { code: 'unknown' })
+  await assert.rejects(replaced.pause(), { code: 'unknown' })
+  await replaced.remove()
   assert.ok(agent.torrents[0] === torrent && torrent.status.state !== 'paused')
 })
 

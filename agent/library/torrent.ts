@@ -2,7 +2,7 @@
 
 import { EventEmitter, once } from 'node:events'
 import { Readable } from 'node:stream'
-import { SkepError, toSkepError } from '@skep/runtime/library-error.ts'
+import { SkepError, type SkepErrorCode, toSkepError } from '@skep/runtime/library-error.ts'
 import type { FileRow, ShortLink, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
 import { torrentHandlersOf } from '../handlers/torrents.ts'
 import { recipientsOf } from '../session/recipients.ts'
@@ -122,7 +122,8 @@ export class Torrent extends EventEmitter<TorrentEvents> {
 
   /** Waits for the metadata, and returns the files. Those that are not selected have the priority `skip`. */
   async files({ signal }: Cancellable = {}): Promise<readonly TorrentFile[]> {
-    await this.#until(() => this.#pendingSelections === 0, signal)
+    // The caller needs the files to resolve a conflict, which may be found before or after this call.
+    await this.#until(() => this.#pendingSelections === 0, signal).catch(ignoreCode('conflict'))
     return detailsOf(this.#handle, ['files']).files!
   }
 
@@ -192,13 +193,12 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     return stream
   }
 
-  /** Stops the torrent and deletes its resume data. Its files stay. */
+  /** Stops the torrent and deletes its resume data. Its files stay. Calling it again has no effect. */
   async remove(): Promise<void> {
-    if (this.#removal.signal.aborted) return
     await this.#run((torrents) => {
       this.#removal.abort(this.#removedError())
       return this.#handlers.remove({ torrents, data: false, adopted: false })
-    })
+    }).catch(ignoreCode('unknown'))
   }
 
   #removedError(): Error {
@@ -312,5 +312,11 @@ export class Torrent extends EventEmitter<TorrentEvents> {
       if (isMet()) return
       await once(this.#changes, 'change', { signal }).catch(() => {})
     }
+  }
+}
+
+function ignoreCode(code: SkepErrorCode) {
+  return (error: SkepError): void => {
+    if (error?.code !== code) throw error
   }
 }
