@@ -2,7 +2,7 @@
 
 import { EventEmitter, once } from 'node:events'
 import { Readable } from 'node:stream'
-import { SkepError, toSkepError } from '@skep/runtime/library-error.ts'
+import { SkepError, type SkepErrorCode, toSkepError } from '@skep/runtime/library-error.ts'
 import type { FileRow, ShortLink, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
 import { torrentHandlersOf } from '../handlers/torrents.ts'
 import { recipientsOf } from '../session/recipients.ts'
@@ -45,14 +45,15 @@ type Choices = { readonly select?: FileFilter | undefined; readonly onConflict?:
 type TorrentEvents = {
   progress: [status: TorrentStatus]
   done: [status: TorrentStatus]
-  error: [error: Error]
+  /** Only the error of a `select` function can lack a code. */
+  error: [error: Error & Partial<Pick<SkepError, 'code'>>]
 }
 
 /**
  * The calls that wait reject with a `SkepError` if the torrent fails, its disk is full, it is removed, or the
  * agent is closed. Events:
  * - `progress`: up to four times per second while the status changes.
- * - `done`: when the selected files are verified and on disk, and again after each `select`.
+ * - `done`: when the selected files are verified and on disk, and again after each `select` or recovery.
  * - `error`: when the torrent fails or its disk is full. Without a listener, it does not end the process.
  */
 export class Torrent extends EventEmitter<TorrentEvents> {
@@ -62,7 +63,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
   readonly #ended: AbortSignal
   /** Emits `change` for the calls that wait. */
   readonly #changes = new EventEmitter().setMaxListeners(0)
-  #link: string | null = null
+  #link = ''
   #choices: Choices = {}
   /** The number of selections that are not applied yet. */
   #pendingSelections = 0
@@ -92,21 +93,17 @@ export class Torrent extends EventEmitter<TorrentEvents> {
    * Applies the choices of `add`, which can be called again for a paused torrent. A share has none.
    * @internal
    */
-  start(link: string | null, choices?: Choices): this {
+  start(link: string, choices?: Choices): this {
     this.#link = link
     this.#isPaused = false
-    this.#startError = undefined
     this.#handle.onReconciled!()
-    if (choices)
-      this.#select(choices).catch((error) => {
-        this.#startError = error
-      })
+    if (choices) this.#select(choices).catch((error) => (this.#startError = error))
     return this
   }
 
   /** The link that was added or shared. For a .torrent file, it is a new link without passkeys. */
   get magnet(): string {
-    return this.#link ?? this.#handlers.export({ torrent: this.status.infoHash, passkeys: false }).magnet
+    return this.#link
   }
 
   get status(): TorrentStatus {
@@ -125,7 +122,8 @@ export class Torrent extends EventEmitter<TorrentEvents> {
 
   /** Waits for the metadata, and returns the files. Those that are not selected have the priority `skip`. */
   async files({ signal }: Cancellable = {}): Promise<readonly TorrentFile[]> {
-    await this.#until(() => this.#pendingSelections === 0, signal)
+    // The caller needs the files to resolve a conflict, which may be found before or after this call.
+    await this.#until(() => this.#pendingSelections === 0, signal).catch(ignoreCode('conflict'))
     return detailsOf(this.#handle, ['files']).files!
   }
 
@@ -145,7 +143,8 @@ export class Torrent extends EventEmitter<TorrentEvents> {
    * Resolves when all selected files are verified and on disk. It keeps waiting while the torrent is paused.
    */
   async done({ signal }: Cancellable = {}): Promise<TorrentStatus> {
-    await this.#until(() => this.#isDone, signal)
+    // A torrent that was done may be checking its files again, and find them changed.
+    await this.#until(() => this.#isDone && ['seeding', 'paused'].includes(this.#handle.state), signal)
     return this.status
   }
 
@@ -157,14 +156,18 @@ export class Torrent extends EventEmitter<TorrentEvents> {
   /** Leaves the swarm and closes the files. */
   pause(): Promise<void> {
     this.#isPaused = true
-    return this.#run(() => this.#handlers.pause({ torrents: [this.status.infoHash] }))
+    return this.#run((torrents) => this.#handlers.pause({ torrents }))
   }
 
   /** Continues a paused torrent, or tries again after a failure. */
   resume(): Promise<void> {
     this.#isPaused = false
     if (this.#startError) this.start(this.#link, this.#choices)
-    return this.#run(() => this.#resumeIfWanted())
+    return this.#run(async (torrents) => {
+      // A running torrent keeps its error until its next write attempt, and `done` would reject with it.
+      if (this.#handle.waitsForSpace) await this.#handlers.pause({ torrents })
+      await this.#resumeIfWanted()
+    })
   }
 
   /**
@@ -190,13 +193,12 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     return stream
   }
 
-  /** Stops the torrent and deletes its resume data. Its files stay. */
+  /** Stops the torrent and deletes its resume data. Its files stay. Calling it again has no effect. */
   async remove(): Promise<void> {
-    if (this.#removal.signal.aborted) return
-    await this.#run(() => {
+    await this.#run((torrents) => {
       this.#removal.abort(this.#removedError())
-      return this.#handlers.remove({ torrents: [this.status.infoHash], data: false, adopted: false })
-    })
+      return this.#handlers.remove({ torrents, data: false, adopted: false })
+    }).catch(ignoreCode('unknown'))
   }
 
   #removedError(): Error {
@@ -207,6 +209,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
   async #select(choices: Choices): Promise<void> {
     const handle = this.#handle
     this.#choices = choices
+    this.#startError = undefined
     this.#isDone = false
     this.#pendingSelections++
     try {
@@ -265,10 +268,13 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     }
   }
 
-  async #run(call: () => Promise<unknown>): Promise<void> {
+  /** Runs `call` with the `torrents` field of a command. */
+  async #run(call: (torrents: string[]) => Promise<unknown>): Promise<void> {
     await withSkepErrors(() => {
       this.#ended.throwIfAborted()
-      return call()
+      // Another torrent may have the info-hash by now.
+      if (this.#handle.executor.isEnding) throw this.#removedError()
+      return call([this.status.infoHash])
     })
   }
 
@@ -291,7 +297,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     const isComplete =
       !error && this.#pendingSelections === 0 && (this.#handle.state === 'seeding' || !this.#hasSelectedFiles)
     const [isNewlyDone, isNewError] = [isComplete && !this.#isDone, error?.message !== this.#reportedProblem]
-    this.#isDone ||= isComplete
+    this.#isDone = isComplete || (this.#isDone && !error)
     this.#reportedProblem = error?.message
     this.#changes.emit('change')
     if (isNewlyDone) this.emit('done', this.status)
@@ -306,5 +312,11 @@ export class Torrent extends EventEmitter<TorrentEvents> {
       if (isMet()) return
       await once(this.#changes, 'change', { signal }).catch(() => {})
     }
+  }
+}
+
+function ignoreCode(code: SkepErrorCode) {
+  return (error: SkepError): void => {
+    if (error?.code !== code) throw error
   }
 }
