@@ -1,4 +1,4 @@
-// Checks the unrolled HalfSipHash implementations against a simple reference, and against fixed values that
+// Checks the HalfSipHash implementations against a simple reference, and against fixed values that
 // stored data depends on.
 
 import assert from 'node:assert/strict'
