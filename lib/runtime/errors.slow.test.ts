@@ -98,7 +98,7 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
     [`skep ctl snapshot check ${key}`, 1, /key: /],
     [`skep ctl recover --data-dir=${folder}/none`, 1, /contains no replica data; set --data-dir/],
     ['skep operator --nonsense', 64, /unknown option '--nonsense'; see skep operator --help/],
-    ['skep operator backup-run', 64, /operator backup-run: --folder, .* are required/],
+    ['skep operator backup-run', 64, /operator backup-run requires --folder, --cluster/],
     ['skep operator backup-run --nonsense', 64, /Unknown option '--nonsense'.*; see skep operator --help/],
     ['skep operator crds', 64, /operator crds requires --folder/],
     ['skep bench nonsense', 64, /unknown command 'nonsense'; see skep bench --help/],

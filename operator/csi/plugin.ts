@@ -6,13 +6,11 @@ import { existsSync, rmSync } from 'node:fs'
 import { createServer } from 'node:http2'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
 import { Code, ConnectError, type Interceptor, type ServiceImpl } from '@connectrpc/connect'
 import { connectNodeAdapter } from '@connectrpc/connect-node'
 import { requireNativeCalls } from '@skep/native/koffi.ts'
 import { UsageError } from '@skep/runtime/command.ts'
-import { printErrorLines } from '@skep/runtime/errors.ts'
-import { OK, USAGE } from '@skep/runtime/exit-codes.ts'
+import { OK } from '@skep/runtime/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/runtime/log.ts'
 import { catchSignals } from '@skep/runtime/signals.ts'
 import { infoHashSchema } from '@skep/wire/agent/control-fields.ts'
@@ -20,6 +18,7 @@ import { Node } from '@skep/wire/proto/gen/kubelet/csi_pb.js'
 import { Registration } from '@skep/wire/proto/gen/kubelet/registration_pb.js'
 import * as v from 'valibot'
 import { API_GROUP, type Torrent } from '../api/types.ts'
+import { parseFlags } from '../jobs/flags.ts'
 import { getObjectOrNull } from '../kube/api.ts'
 import { createKubeClient } from '../kube/client.ts'
 import { apiPathOf } from '../kube/kinds.ts'
@@ -36,13 +35,11 @@ const POLL_INTERVAL_MS = 2000
 const ORPHAN_CHECK_INTERVAL_MS = 60_000
 
 export async function csiPluginCommand(args: string[]): Promise<number> {
-  const text = { type: 'string' } as const
-  const { values } = parseArgs({ args, options: { node: text, 'host-path': text, 'kubelet-dir': text } })
-  const { node, 'host-path': hostPath, 'kubelet-dir': kubeletDir } = values
-  if (node === undefined || hostPath === undefined || kubeletDir === undefined) {
-    printErrorLines('operator csi-plugin requires --node, --host-path and --kubelet-dir')
-    return USAGE
-  }
+  const {
+    node,
+    'host-path': hostPath,
+    'kubelet-dir': kubeletDir,
+  } = parseFlags('csi-plugin', args, ['node', 'host-path', 'kubelet-dir'])
   requireNativeCalls('operator csi-plugin', UsageError)
   const log = openLogger({ level: 'info', format: 'json', name: node })
   const nodeService = createNodeService(node, join(hostPath, 'datasets'), log)

@@ -6,10 +6,9 @@ import { spawn } from 'node:child_process'
 import { mkdirSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { parseArgs } from 'node:util'
 import { withoutOtherBackupFormats } from '@skep/runtime/backup-signature.ts'
-import { printErrorLines } from '@skep/runtime/errors.ts'
-import { FAILURE, OK, USAGE } from '@skep/runtime/exit-codes.ts'
+import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
+import { parseFlags } from './flags.ts'
 
 const SKEP_CLI_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 /** The kubelet reads the container's termination message from this file. */
@@ -27,7 +26,7 @@ export function backupFileName(cluster: string, nowMs: number): string {
  */
 export function backupsNewestFirst(names: readonly string[], cluster: string | null): string[] {
   return names
-    .filter((name) => name.endsWith(BACKUP_FILE_EXTENSION) && /-\d{8}T\d{6}Z\.skep$/.test(name))
+    .filter((name) => /-\d{8}T\d{6}Z\.skep$/.test(name))
     .filter((name) => cluster === null || name.slice(0, -'-20261121T140501Z.skep'.length) === cluster)
     .sort((a, b) => (timestampSuffixOf(a) < timestampSuffixOf(b) ? 1 : -1))
 }
@@ -37,25 +36,14 @@ function timestampSuffixOf(name: string): string {
 }
 
 export async function runBackupJob(args: string[]): Promise<number> {
-  const { values } = parseArgs({
-    args,
-    options: {
-      folder: { type: 'string' },
-      cluster: { type: 'string' },
-      keep: { type: 'string', default: '7' },
-      replica: { type: 'string', multiple: true },
-      'control-port': { type: 'string', default: '8169' },
-      'network-key-file': { type: 'string' },
-      ca: { type: 'string' },
-      'with-credentials': { type: 'boolean' },
-    },
+  const values = parseFlags('backup-run', args, ['folder', 'cluster', 'network-key-file', 'replica'], {
+    keep: { type: 'string', default: '7' },
+    replica: { type: 'string', multiple: true },
+    'control-port': { type: 'string', default: '8169' },
+    ca: { type: 'string' },
+    'with-credentials': { type: 'boolean' },
   })
-  const { folder, cluster, replica = [], keep, 'control-port': port, 'network-key-file': key } = values
-  if (folder === undefined || cluster === undefined || key === undefined || replica.length === 0)
-    return reportUsageError(
-      'backup-run',
-      '--folder, --cluster, --network-key-file and --replica are required',
-    )
+  const { folder, cluster, replica, keep, 'control-port': port, 'network-key-file': key } = values
   const trust = values.ca === undefined ? [] : ['--ca', values.ca]
   const credentials = values['with-credentials'] === true ? ['--with-credentials'] : []
   mkdirSync(folder, { recursive: true })
@@ -72,7 +60,7 @@ export async function runBackupJob(args: string[]): Promise<number> {
       key,
       ...trust,
     ]
-    const { code, text } = await runSkepSubcommand([
+    const { code, lastLine } = await runSkepSubcommand([
       'ctl',
       'snapshot',
       'save',
@@ -89,7 +77,7 @@ export async function runBackupJob(args: string[]): Promise<number> {
       return OK
     }
     rmSync(part, { force: true })
-    last = text.trim().split('\n').at(-1) ?? ''
+    last = lastLine
   }
   writeTerminationMessage(`backup failed on every replica: ${last}`)
   return FAILURE
@@ -104,41 +92,29 @@ async function pruneBackups(folder: string, cluster: string, keep: number): Prom
 }
 
 export async function runRestoreJob(args: string[]): Promise<number> {
-  const { values } = parseArgs({
-    args,
-    options: {
-      folder: { type: 'string' },
-      file: { type: 'string' },
-      'data-dir': { type: 'string' },
-      name: { type: 'string' },
-      'replica-address': { type: 'string' },
-    },
+  const values = parseFlags('restore-run', args, ['folder', 'data-dir', 'name', 'replica-address'], {
+    file: { type: 'string' },
   })
   const { folder, 'data-dir': dataDir, name, 'replica-address': address } = values
-  if (folder === undefined || dataDir === undefined || name === undefined || address === undefined)
-    return reportUsageError('restore-run', '--folder, --data-dir, --name and --replica-address are required')
   const file = values.file ?? backupsNewestFirst(readdirSync(folder), null)[0]
   if (file === undefined) {
     writeTerminationMessage(`no *${BACKUP_FILE_EXTENSION} file found on the backup volume`)
     return FAILURE
   }
   const memberArgs = ['--data-dir', dataDir, '--name', name, '--replica-address', address]
-  const { code, text } = await runSkepSubcommand([
+  const { code, lastLine } = await runSkepSubcommand([
     'ctl',
     'snapshot',
     'restore',
     join(folder, file),
     ...memberArgs,
   ])
-  writeTerminationMessage(code === OK ? JSON.stringify({ file }) : (text.trim().split('\n').at(-1) ?? ''))
+  writeTerminationMessage(code === OK ? JSON.stringify({ file }) : lastLine)
   return code
 }
 
-/**
- * Runs a skep subcommand, echoes its output, and returns its exit code and the last 4,096 characters of
- * output.
- */
-function runSkepSubcommand(args: readonly string[]): Promise<{ code: number; text: string }> {
+/** Runs a skep subcommand, echoes its output, and returns its exit code and the last line of its output. */
+function runSkepSubcommand(args: readonly string[]): Promise<{ code: number; lastLine: string }> {
   return new Promise((resolve, reject) => {
     const child = spawn(process.execPath, [SKEP_CLI_PATH, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
     let text = ''
@@ -148,7 +124,7 @@ function runSkepSubcommand(args: readonly string[]): Promise<{ code: number; tex
         process.stdout.write(chunk)
       })
     child.on('error', reject)
-    child.on('close', (code) => resolve({ code: code ?? FAILURE, text }))
+    child.on('close', (code) => resolve({ code: code ?? FAILURE, lastLine: text.trim().split('\n').at(-1)! }))
   })
 }
 
@@ -159,9 +135,4 @@ function writeTerminationMessage(text: string): void {
   } catch {
     // Ignore the error: the Kubernetes termination log may not be writable outside a pod.
   }
-}
-
-function reportUsageError(command: string, text: string): number {
-  printErrorLines(`operator ${command}: ${text}`)
-  return USAGE
 }

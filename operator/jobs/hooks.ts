@@ -6,9 +6,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
-import { printErrorLines } from '@skep/runtime/errors.ts'
-import { FAILURE, OK, USAGE } from '@skep/runtime/exit-codes.ts'
+import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
 import { RELEASE_SPEC_ANNOTATION } from '../api/labels.ts'
 import { API_GROUP, type TrackerCluster } from '../api/types.ts'
 import { parseByteQuantity } from '../api/units.ts'
@@ -16,6 +14,7 @@ import { type OpenApiSchema, openApiFieldPaths } from '../guard/field-paths.ts'
 import { getObjectOrNull } from '../kube/api.ts'
 import { createKubeClient, type KubeClient } from '../kube/client.ts'
 import { apiPathOf } from '../kube/kinds.ts'
+import { parseFlags } from './flags.ts'
 
 /** How long to wait for an applied CRD to get the Established condition. */
 const CRD_ESTABLISHED_TIMEOUT_MS = 30_000
@@ -34,17 +33,12 @@ function defaultDependencies(): HelmHookDependencies {
   return {
     kubeClient: createKubeClient(),
     printLine: (line) => void process.stdout.write(`${line}\n`),
-    sleep: (ms) => sleep(ms),
+    sleep,
   }
 }
 
 export async function applyCrdsCommand(args: string[]): Promise<number> {
-  const { values } = parseArgs({ args, options: { folder: { type: 'string' } } })
-  if (values.folder === undefined) {
-    printErrorLines('operator crds requires --folder')
-    return USAGE
-  }
-  const { folder } = values
+  const { folder } = parseFlags('crds', args, ['folder'])
   const files = readdirSync(folder).filter((name) => name.endsWith('.json'))
   return await applyCrds(
     files.map((name) => JSON.parse(readFileSync(join(folder, name), 'utf8')) as CrdManifest),
@@ -68,9 +62,11 @@ export async function applyCrds(
   definitions: readonly CrdManifest[],
   { kubeClient, printLine, sleep }: HelmHookDependencies,
 ): Promise<number> {
-  for (const definition of definitions) {
-    const { name } = definition.metadata
-    if (definition.kind !== 'CustomResourceDefinition' || !name.endsWith(`.${API_GROUP}`)) {
+  for (const {
+    kind,
+    metadata: { name },
+  } of definitions) {
+    if (kind !== 'CustomResourceDefinition' || !name.endsWith(`.${API_GROUP}`)) {
       printLine(`${name} is not a CustomResourceDefinition of ${API_GROUP}: no changes were made`)
       return FAILURE
     }
@@ -122,13 +118,8 @@ function isNewerCrd(installed: CrdManifest | null, own: CrdManifest): boolean {
 }
 
 export async function expandClaimsCommand(args: string[]): Promise<number> {
-  const options = { namespace: { type: 'string' }, size: { type: 'string' } } as const
-  const { values, positionals } = parseArgs({ args, options, allowPositionals: true })
-  if (values.namespace === undefined || values.size === undefined) {
-    printErrorLines('operator expand-claims requires --namespace and --size')
-    return USAGE
-  }
-  return await expandClaims(values.namespace, positionals, values.size, defaultDependencies())
+  const { namespace, size, positionals } = parseFlags('expand-claims', args, ['namespace', 'size'], {}, true)
+  return await expandClaims(namespace, positionals, size, defaultDependencies())
 }
 
 /** Raises the requested size of each PersistentVolumeClaim to the quantity `size`. Returns an exit code. */
@@ -160,16 +151,12 @@ export async function expandClaims(
 
 /** Waits until the cluster is reconciled, and then listens on `--port` for the pod's readiness probe. */
 export async function awaitRolloutCommand(args: string[]): Promise<number> {
-  const text = { type: 'string' } as const
-  const { values } = parseArgs({
-    args,
-    options: { namespace: text, name: text, 'release-spec': text, port: text },
-  })
-  const { namespace, name, 'release-spec': releaseSpec, port } = values
-  if (namespace === undefined || name === undefined || releaseSpec === undefined || port === undefined) {
-    printErrorLines('operator await-rollout requires --namespace, --name, --release-spec and --port')
-    return USAGE
-  }
+  const {
+    namespace,
+    name,
+    'release-spec': releaseSpec,
+    port,
+  } = parseFlags('await-rollout', args, ['namespace', 'name', 'release-spec', 'port'])
   const { kubeClient, printLine, sleep } = defaultDependencies()
   let printed = ''
   await pollUntil(Number.POSITIVE_INFINITY, sleep, async () => {

@@ -3,19 +3,13 @@
 
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { parseArgs } from 'node:util'
-import { printErrorLines } from '@skep/runtime/errors.ts'
+import { parseFlags } from './flags.ts'
 
 /** Directory entries that belong to the file system itself and are not deleted by a purge. */
 const FILE_NAMES_KEPT_BY_PURGE = ['lost+found']
 
 export async function runPurgeJob(args: string[]): Promise<number> {
-  const { values } = parseArgs({ args, options: { 'data-dir': { type: 'string' } } })
-  const folder = values['data-dir']
-  if (folder === undefined) {
-    printErrorLines('operator purge-run requires --data-dir')
-    return 64
-  }
+  const { 'data-dir': folder } = parseFlags('purge-run', args, ['data-dir'])
   for (const name of readdirSync(folder))
     if (!FILE_NAMES_KEPT_BY_PURGE.includes(name)) {
       rmSync(join(folder, name), { recursive: true, force: true })
