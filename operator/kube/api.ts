@@ -86,13 +86,11 @@ export function createCachingKubernetesApi(
     watchCaches.find(
       (c) => c.target.kind === kind && (c.target.namespace === null || c.target.namespace === namespace),
     )
-  const events = createEventRecorder(kube, options.reportingInstance, clock)
+
   return withSecretCache({
     watchCaches,
     whenSynced: Promise.all(watchCaches.map((c) => c.whenSynced)),
-    unsyncedKinds: () => [
-      ...new Set(watchCaches.filter((c) => !c.hasSynced()).map((c) => c.target.kind as WatchedKind)),
-    ],
+    unsyncedKinds: () => [...new Set(watchCaches.filter((c) => !c.hasSynced()).map((c) => c.target.kind))],
     async runWatches(signal) {
       await Promise.all(watchCaches.map((c) => c.runListAndWatchLoop(signal)))
     },
@@ -105,14 +103,12 @@ export function createCachingKubernetesApi(
     getCached: (kind, namespace, name) =>
       (cacheOf(kind, namespace)?.get(namespace, name) ?? null) as ObjectOfKind<typeof kind> | null,
     kindWithStalledWatch: () =>
-      (watchCaches.find((c) => c.msSinceLastContact() > CACHE_STALE_AFTER_MS)?.target.kind as
-        | WatchedKind
-        | undefined) ?? null,
-    readClusterScoped: (kind, name) => readClusterScoped(kube, kind, name),
+      watchCaches.find((c) => c.msSinceLastContact() > CACHE_STALE_AFTER_MS)?.target.kind ?? null,
+    readClusterScoped: (kind, name) => nullOnStatus(HTTP_FORBIDDEN, readClusterScoped(kube, kind, name)),
     getFromServer: (kind, namespace, name) => getObjectOrNull(kube, apiPathOf(kind, namespace, name)),
     ...createApiWriteMethods(kube),
     readCreationError: (controller) => readCreationError(kube, controller),
-    recordEvent: events.record,
+    recordEvent: createEventRecorder(kube, options.reportingInstance, clock),
   })
 }
 
@@ -151,8 +147,9 @@ function createApiWriteMethods(
       const path = `${apiPathOf(kind as WatchedKind, namespace!, name, 'status')}?fieldValidation=Strict`
       return write('PUT', path, object)
     },
-    delete: (kind, namespace, name, { uid, resourceVersion, force, orphan }) =>
-      ignoreNotFound(
+    delete: async (kind, namespace, name, { uid, resourceVersion, force, orphan }) =>
+      void (await nullOnStatus(
+        HTTP_NOT_FOUND,
         write('DELETE', apiPathOf(kind, namespace, name), {
           apiVersion: 'v1',
           kind: 'DeleteOptions',
@@ -160,16 +157,17 @@ function createApiWriteMethods(
           ...(uid === undefined ? {} : { preconditions: { uid, resourceVersion } }),
           ...(force ? { gracePeriodSeconds: 0 } : {}),
         }),
-      ),
-    evictPod: (namespace, pod, uid) =>
-      ignoreNotFound(
+      )),
+    evictPod: async (namespace, pod, uid) =>
+      void (await nullOnStatus(
+        HTTP_NOT_FOUND,
         write('POST', apiPathOf('Pod', namespace, pod, 'eviction'), {
           apiVersion: 'policy/v1',
           kind: 'Eviction',
           metadata: { name: pod, namespace },
           deleteOptions: { preconditions: { uid } },
         }),
-      ),
+      )),
   }
 }
 
@@ -220,12 +218,11 @@ function listCachedObjects(
   return found
 }
 
-async function ignoreNotFound(done: Promise<unknown>): Promise<void> {
-  try {
-    await done
-  } catch (error) {
-    if (!(error instanceof ApiError) || error.code !== HTTP_NOT_FOUND) throw error
-  }
+/** Returns the result of a request, or null if the API server responds with `code`. */
+export function nullOnStatus<T>(code: number, request: Promise<T>): Promise<T | null> {
+  return request.catch((error) =>
+    error instanceof ApiError && error.code === code ? null : Promise.reject(error),
+  )
 }
 
 /** Maximum number of cluster-scoped objects, such as Nodes, that the operator lists in its one request. */
@@ -236,19 +233,14 @@ async function readClusterScoped(
   kind: ClusterScopedKind,
   name: string | undefined,
 ): Promise<readonly KubeObject[] | null> {
-  try {
-    const path = apiPathOf(kind, null, name)
-    if (name !== undefined) return [(await kube.request({ method: 'GET', path })) as KubeObject]
-    type Page = { readonly items: readonly KubeObject[]; readonly metadata?: { readonly continue?: string } }
-    const { items, metadata } = (await kube.request({
-      method: 'GET',
-      path: `${path}?limit=${MAX_CLUSTER_SCOPED_OBJECTS}`,
-    })) as Page
-    return (metadata?.continue ?? '') === '' ? items : null
-  } catch (error) {
-    if (error instanceof ApiError && error.code === HTTP_FORBIDDEN) return null
-    throw error
-  }
+  const path = apiPathOf(kind, null, name)
+  if (name !== undefined) return [(await kube.request({ method: 'GET', path })) as KubeObject]
+  type Page = { readonly items: readonly KubeObject[]; readonly metadata?: { readonly continue?: string } }
+  const { items, metadata } = (await kube.request({
+    method: 'GET',
+    path: `${path}?limit=${MAX_CLUSTER_SCOPED_OBJECTS}`,
+  })) as Page
+  return (metadata?.continue ?? '') === '' ? items : null
 }
 
 /** Returns the object at `path`, or null if it does not exist. Its type `O` is not checked. */
@@ -256,10 +248,5 @@ export async function getObjectOrNull<O = KubeObject>(
   kube: Pick<KubeClient, 'request'>,
   path: string,
 ): Promise<O | null> {
-  try {
-    return (await kube.request({ method: 'GET', path })) as O
-  } catch (error) {
-    if (error instanceof ApiError && error.code === HTTP_NOT_FOUND) return null
-    throw error
-  }
+  return (await nullOnStatus(HTTP_NOT_FOUND, kube.request({ method: 'GET', path }))) as O | null
 }

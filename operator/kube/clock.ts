@@ -14,8 +14,5 @@ export type Clock = {
 export const REAL_CLOCK: Clock = {
   nowMs: () => performance.now(),
   random: () => Math.random(),
-  sleep: (ms, signal) =>
-    ms === Number.POSITIVE_INFINITY
-      ? new Promise((resolve) => signal.addEventListener('abort', () => resolve(), { once: true }))
-      : sleep(ms, undefined, { signal }).catch(() => {}),
+  sleep: (ms, signal) => sleep(ms, undefined, { signal }).catch(() => {}),
 }

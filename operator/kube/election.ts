@@ -1,14 +1,15 @@
 // Decision logic for Lease-based leader election, without I/O (see leader-elector.ts). Expiry is measured on
 // the local clock from when this process last saw the Lease change, so clocks need not be synchronized.
 
-/** The relevant fields of a coordination.k8s.io/v1 Lease. */
+/** The parts of a Lease object that the election reads. */
 export type Lease = {
-  /** Holder identity, or '' if the Lease is not held. */
-  readonly holderIdentity: string
-  readonly renewTime: string
-  readonly durationSeconds: number
-  readonly leaderTransitionCount: number
-  readonly resourceVersion: string
+  readonly metadata: { readonly resourceVersion: string }
+  /** The holder is absent or empty if the lease was released. */
+  readonly spec?: {
+    readonly holderIdentity?: string
+    readonly leaseDurationSeconds?: number
+    readonly leaseTransitions?: number
+  }
 }
 
 export const LEASE_DURATION_SECONDS = 15
@@ -27,7 +28,7 @@ export function updateObservedLease(
   lease: Lease | null,
   nowMs: number,
 ): ObservedLease {
-  return before !== null && before.lease?.resourceVersion === lease?.resourceVersion
+  return before !== null && before.lease?.metadata.resourceVersion === lease?.metadata.resourceVersion
     ? before
     : { lease, versionFirstSeenAtMs: nowMs }
 }
@@ -41,8 +42,8 @@ export function nextElectionAction(
   nowMs: number,
 ): ElectionAction {
   if (lease === null) return 'create'
-  if (lease.holderIdentity === own) return 'renew'
-  if (lease.holderIdentity === '' || nowMs - versionFirstSeenAtMs > lease.durationSeconds * 1000)
-    return 'take'
+  const { holderIdentity = '', leaseDurationSeconds = LEASE_DURATION_SECONDS } = lease.spec ?? {}
+  if (holderIdentity === own) return 'renew'
+  if (holderIdentity === '' || nowMs - versionFirstSeenAtMs > leaseDurationSeconds * 1000) return 'take'
   return 'wait'
 }

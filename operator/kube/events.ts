@@ -1,7 +1,7 @@
 // Records Kubernetes Events (events.k8s.io/v1). A repeated event increments the series count of the existing
 // Event, which is written at most once a minute. Failures are counted and never fail a reconcile.
 
-import type { KubeEvent, KubeEventToRecord, KubeObject } from '../api/clients.ts'
+import type { KubeEvent, KubeEventToRecord, KubeObject, KubernetesApi } from '../api/clients.ts'
 import type { KubeClient } from './client.ts'
 import type { Clock } from './clock.ts'
 import { apiPathOf } from './kinds.ts'
@@ -26,19 +26,13 @@ type RecordedEvent = {
   lastWrittenAtMs: number
 }
 
-export type EventRecorder = {
-  record(note: KubeEventToRecord): Promise<void>
-  /** `failed` is the number of Kubernetes Event writes that failed. */
-  readonly writeCounts: { failed: number }
-}
-
 export function createEventRecorder(
   kube: Pick<KubeClient, 'request'>,
   instance: string,
   clock: Pick<Clock, 'nowMs' | 'random'>,
-): EventRecorder {
+): KubernetesApi['recordEvent'] {
   const recorded = new Map<string, RecordedEvent>()
-  const writeCounts = { failed: 0 }
+
   const time = (): string => `${new Date().toISOString().slice(0, 23)}000Z`
 
   const make = async ({ regarding, type, reason, message }: KubeEventToRecord): Promise<RecordedEvent> => {
@@ -88,24 +82,20 @@ export function createEventRecorder(
     })
   }
 
-  return {
-    writeCounts,
-    async record(note) {
-      const key = [note.regarding.metadata.uid, note.type, note.reason, note.message].join('\n')
-      const before = recorded.get(key)
-      try {
-        if (before !== undefined && clock.nowMs() - before.firstRecordedAtMs < EVENT_DEDUP_WINDOW_MS)
-          await count(note, before)
-        else {
-          recorded.delete(key)
-          recorded.set(key, await make(note))
-          if (recorded.size > MAX_REMEMBERED_EVENTS) recorded.delete(recorded.keys().next().value!)
-        }
-      } catch {
-        writeCounts.failed++
+  return async (note) => {
+    const key = [note.regarding.metadata.uid, note.type, note.reason, note.message].join('\n')
+    const before = recorded.get(key)
+    try {
+      if (before !== undefined && clock.nowMs() - before.firstRecordedAtMs < EVENT_DEDUP_WINDOW_MS)
+        await count(note, before)
+      else {
         recorded.delete(key)
+        recorded.set(key, await make(note))
+        if (recorded.size > MAX_REMEMBERED_EVENTS) recorded.delete(recorded.keys().next().value!)
       }
-    },
+    } catch {
+      recorded.delete(key)
+    }
   }
 }
 

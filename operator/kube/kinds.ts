@@ -5,40 +5,15 @@ import { API_GROUP, API_VERSION } from '../api/types.ts'
 
 export type Kind = WatchedKind | ClusterScopedKind | 'Lease' | 'Event'
 
-function apiPathAndPlural(
-  apiGroupPath: string,
-  pluralName: string,
-): { readonly apiGroupPath: string; readonly pluralName: string } {
-  return {
-    apiGroupPath,
-    pluralName,
-  }
-}
-
-const SKEP_API_PATH = `/apis/${API_GROUP}/${API_VERSION}`
-
-const API_PATHS_BY_KIND: Readonly<
-  Record<Kind, { readonly apiGroupPath: string; readonly pluralName: string }>
-> = {
-  TrackerCluster: apiPathAndPlural(SKEP_API_PATH, 'trackerclusters'),
-  TorrentPolicy: apiPathAndPlural(SKEP_API_PATH, 'torrentpolicies'),
-  TrackerBackup: apiPathAndPlural(SKEP_API_PATH, 'trackerbackups'),
-  Torrent: apiPathAndPlural(SKEP_API_PATH, 'torrents'),
-  ConfigMap: apiPathAndPlural('/api/v1', 'configmaps'),
-  Secret: apiPathAndPlural('/api/v1', 'secrets'),
-  ServiceAccount: apiPathAndPlural('/api/v1', 'serviceaccounts'),
-  Service: apiPathAndPlural('/api/v1', 'services'),
-  Pod: apiPathAndPlural('/api/v1', 'pods'),
-  PersistentVolumeClaim: apiPathAndPlural('/api/v1', 'persistentvolumeclaims'),
-  EndpointSlice: apiPathAndPlural('/apis/discovery.k8s.io/v1', 'endpointslices'),
-  PodDisruptionBudget: apiPathAndPlural('/apis/policy/v1', 'poddisruptionbudgets'),
-  StatefulSet: apiPathAndPlural('/apis/apps/v1', 'statefulsets'),
-  Job: apiPathAndPlural('/apis/batch/v1', 'jobs'),
-  CronJob: apiPathAndPlural('/apis/batch/v1', 'cronjobs'),
-  Node: apiPathAndPlural('/api/v1', 'nodes'),
-  Namespace: apiPathAndPlural('/api/v1', 'namespaces'),
-  Lease: apiPathAndPlural('/apis/coordination.k8s.io/v1', 'leases'),
-  Event: apiPathAndPlural('/apis/events.k8s.io/v1', 'events'),
+/** All other kinds belong to the core group, `v1`. */
+const KINDS_BY_API_VERSION: Readonly<Record<string, readonly Kind[]>> = {
+  [`${API_GROUP}/${API_VERSION}`]: ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup', 'Torrent'],
+  'apps/v1': ['StatefulSet'],
+  'batch/v1': ['Job', 'CronJob'],
+  'coordination.k8s.io/v1': ['Lease'],
+  'discovery.k8s.io/v1': ['EndpointSlice'],
+  'events.k8s.io/v1': ['Event'],
+  'policy/v1': ['PodDisruptionBudget'],
 }
 
 /**
@@ -46,7 +21,9 @@ const API_PATHS_BY_KIND: Readonly<
  * cluster scope. `part` is a subresource.
  */
 export function apiPathOf(kind: Kind, namespace: string | null, name?: string, part?: string): string {
-  const { apiGroupPath, pluralName } = API_PATHS_BY_KIND[kind]
+  const apiVersion = apiVersionOf(kind)
+  const apiGroupPath = apiVersion === 'v1' ? '/api/v1' : `/apis/${apiVersion}`
+  const pluralName = `${kind.toLowerCase().replace(/y$/, 'ie')}s`
   const prefix =
     namespace === null ? apiGroupPath : `${apiGroupPath}/namespaces/${encodeURIComponent(namespace)}`
   return [prefix, pluralName, name === undefined ? undefined : encodeURIComponent(name), part]
@@ -55,5 +32,5 @@ export function apiPathOf(kind: Kind, namespace: string | null, name?: string, p
 }
 
 export function apiVersionOf(kind: Kind): string {
-  return API_PATHS_BY_KIND[kind].apiGroupPath.replace(/^\/apis?\//, '')
+  return Object.entries(KINDS_BY_API_VERSION).find(([, kinds]) => kinds.includes(kind))?.[0] ?? 'v1'
 }

@@ -2,7 +2,6 @@
 // loses the Lease, because two operators must never reconcile at the same time. The decision logic is in
 // election.ts.
 
-import { isWriteConflict } from '../api/clients.ts'
 import { getObjectOrNull } from './api.ts'
 import type { KubeClient } from './client.ts'
 import type { Clock } from './clock.ts'
@@ -22,16 +21,6 @@ export type ElectionOptions = {
   readonly leaseName: string
   /** Unique holder identity of this process. */
   readonly holderIdentity: string
-}
-
-type LeaseObject = {
-  readonly metadata: { readonly resourceVersion: string }
-  readonly spec?: {
-    readonly holderIdentity?: string
-    readonly renewTime?: string
-    readonly leaseDurationSeconds?: number
-    readonly leaseTransitions?: number
-  }
 }
 
 /**
@@ -62,7 +51,7 @@ export async function runLeaderElection(
         // delayed.
         renewedMs = requestedMs
       }
-      const holder = watching.lease?.holderIdentity ?? ''
+      const holder = watching.lease?.spec?.holderIdentity ?? ''
       if (holder !== lastHolder) onChange(holder === election.holderIdentity, holder)
       lastHolder = holder
     } catch {
@@ -85,71 +74,60 @@ async function readLease(
   kube: Pick<KubeClient, 'request'>,
   { namespace, leaseName }: ElectionOptions,
 ): Promise<Lease | null> {
-  const object = await getObjectOrNull<LeaseObject>(
+  return await getObjectOrNull<Lease>(
     { request: (request) => kube.request({ ...request, timeoutMs: LEASE_REQUEST_TIMEOUT_MS }) },
     apiPathOf('Lease', namespace, leaseName),
   )
-  return object === null ? null : parseLeaseObject(object)
-}
-
-function parseLeaseObject({ metadata, spec = {} }: LeaseObject): Lease {
-  return {
-    holderIdentity: spec.holderIdentity ?? '',
-    renewTime: spec.renewTime ?? '',
-    durationSeconds: spec.leaseDurationSeconds ?? LEASE_DURATION_SECONDS,
-    leaderTransitionCount: spec.leaseTransitions ?? 0,
-    resourceVersion: metadata.resourceVersion,
-  }
 }
 
 async function writeLease(
   kube: Pick<KubeClient, 'request'>,
-  { namespace, leaseName, holderIdentity }: ElectionOptions,
+  election: ElectionOptions,
   before: Lease | null,
   acquired: boolean,
 ): Promise<Lease> {
+  const { namespace, leaseName, holderIdentity } = election
   const now = `${new Date().toISOString().slice(0, 23)}000Z`
-  const transitions = (before?.leaderTransitionCount ?? -1) + (acquired ? 1 : 0)
+  const transitions = before === null ? 0 : (before.spec?.leaseTransitions ?? 0) + (acquired ? 1 : 0)
   const spec = {
     holderIdentity,
     leaseDurationSeconds: LEASE_DURATION_SECONDS,
     renewTime: now,
     ...(acquired ? { acquireTime: now } : {}),
-    leaseTransitions: Math.max(0, transitions),
+    leaseTransitions: transitions,
   }
-  const head = { apiVersion: 'coordination.k8s.io/v1', kind: 'Lease' }
-  const timeoutMs = LEASE_REQUEST_TIMEOUT_MS
-  const done =
-    before === null
-      ? await kube.request({
-          method: 'POST',
-          path: apiPathOf('Lease', namespace),
-          body: { ...head, metadata: { name: leaseName, namespace }, spec },
-          timeoutMs,
-        })
-      : // The resourceVersion makes the write conditional: the second writer gets 409.
-        await kube.request({
-          method: 'PATCH',
-          path: apiPathOf('Lease', namespace, leaseName),
-          contentType: 'application/merge-patch+json',
-          body: { metadata: { resourceVersion: before.resourceVersion }, spec },
-          timeoutMs,
-        })
-  return parseLeaseObject(done as LeaseObject)
+  if (before !== null) return await patchLease(kube, election, before, spec)
+  return (await kube.request({
+    method: 'POST',
+    path: apiPathOf('Lease', namespace),
+    body: {
+      apiVersion: 'coordination.k8s.io/v1',
+      kind: 'Lease',
+      metadata: { name: leaseName, namespace },
+      spec,
+    },
+    timeoutMs: LEASE_REQUEST_TIMEOUT_MS,
+  })) as Lease
+}
+
+/** The resourceVersion makes the write conditional: the second writer gets 409. */
+async function patchLease(
+  kube: Pick<KubeClient, 'request'>,
+  { namespace, leaseName }: ElectionOptions,
+  { metadata: { resourceVersion } }: Lease,
+  spec: object,
+): Promise<Lease> {
+  return (await kube.request({
+    method: 'PATCH',
+    path: apiPathOf('Lease', namespace, leaseName),
+    contentType: 'application/merge-patch+json',
+    body: { metadata: { resourceVersion }, spec },
+    timeoutMs: LEASE_REQUEST_TIMEOUT_MS,
+  })) as Lease
 }
 
 async function releaseLease(kube: Pick<KubeClient, 'request'>, election: ElectionOptions): Promise<void> {
   const lease = await readLease(kube, election)
-  if (lease?.holderIdentity !== election.holderIdentity) return
-  try {
-    await kube.request({
-      method: 'PATCH',
-      path: apiPathOf('Lease', election.namespace, election.leaseName),
-      contentType: 'application/merge-patch+json',
-      body: { metadata: { resourceVersion: lease.resourceVersion }, spec: { holderIdentity: '' } },
-      timeoutMs: LEASE_REQUEST_TIMEOUT_MS,
-    })
-  } catch (error) {
-    if (!isWriteConflict(error)) throw error
-  }
+  if (lease?.spec?.holderIdentity === election.holderIdentity)
+    await patchLease(kube, election, lease, { holderIdentity: '' })
 }

@@ -1,7 +1,8 @@
 // Lists the labels of all nodes, for the node selectors of Torrents. It requests only metadata, and reuses
 // the result for a few seconds. Nodes are not watched, because their status changes all the time.
 
-import { ApiError, HTTP_FORBIDDEN, type KubeObject } from '../api/clients.ts'
+import { HTTP_FORBIDDEN, type KubeObject } from '../api/clients.ts'
+import { nullOnStatus } from './api.ts'
 import type { KubeClient } from './client.ts'
 import type { Clock } from './clock.ts'
 import { apiPathOf } from './kinds.ts'
@@ -16,22 +17,17 @@ export function createNodeLabelLister(
   clock: Pick<Clock, 'nowMs'>,
 ): () => Promise<LabelsByNode | null> {
   let cached: { readonly labels: LabelsByNode | null; readonly atMs: number } | null = null
-  const list = async (): Promise<LabelsByNode | null> => {
-    try {
-      const { items } = (await kube.request({
-        method: 'GET',
-        path: apiPathOf('Node', null),
-        accept: 'application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1',
-      })) as { readonly items: readonly KubeObject[] | null }
-      return new Map(items?.map(({ metadata }) => [metadata.name, metadata.labels ?? {}]))
-    } catch (error) {
-      if (error instanceof ApiError && error.code === HTTP_FORBIDDEN) return null
-      throw error
-    }
+  const list = async (): Promise<LabelsByNode> => {
+    const { items } = (await kube.request({
+      method: 'GET',
+      path: apiPathOf('Node', null),
+      accept: 'application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1',
+    })) as { readonly items: readonly KubeObject[] | null }
+    return new Map(items?.map(({ metadata }) => [metadata.name, metadata.labels ?? {}]))
   }
   return async () => {
     if (cached === null || clock.nowMs() - cached.atMs > CACHE_TTL_MS)
-      cached = { labels: await list(), atMs: clock.nowMs() }
+      cached = { labels: await nullOnStatus(HTTP_FORBIDDEN, list()), atMs: clock.nowMs() }
     return cached.labels
   }
 }

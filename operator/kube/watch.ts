@@ -3,10 +3,10 @@
 // because bookmarks arrive every minute and TCP alone does not detect a dead connection. The cache reports
 // how long ago it last heard from the server.
 
-import { ApiError, type KubeObject } from '../api/clients.ts'
+import { ApiError, type KubeObject, type WatchedKind } from '../api/clients.ts'
 import type { KubeClient } from './client.ts'
 import type { Clock } from './clock.ts'
-import { apiPathOf, apiVersionOf, type Kind } from './kinds.ts'
+import { apiPathOf, apiVersionOf } from './kinds.ts'
 
 /** A watch is restarted after this long without an event. Bookmarks arrive about every 60 s. */
 const WATCH_IDLE_TIMEOUT_MS = 90_000
@@ -18,7 +18,7 @@ const INITIAL_BACKOFF_MS = 200
 const MAX_BACKOFF_MS = 15_000
 
 export type WatchTarget = {
-  readonly kind: Kind
+  readonly kind: WatchedKind
   /** The namespace to watch, or null for all namespaces. */
   readonly namespace: string | null
   /** Label selector. Empty matches all objects. */
