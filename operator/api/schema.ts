@@ -21,7 +21,7 @@ export function requiredField<S extends Schema>(schema: S, description: string):
 
 /** Returns the schema of an optional CRD field that has no default. */
 export function optionalField<S extends Schema>(schema: S, description: string) {
-  return v.exactOptional(requiredField(schema, description))
+  return v.optional(requiredField(schema, description))
 }
 
 /**

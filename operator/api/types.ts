@@ -3,6 +3,7 @@
 import { MAX_KEPT_VERSIONS, MAX_URLS_PER_SOURCE } from '@skep/wire/agent/datasets.ts'
 import { endpointSchema, MAX_PATTERNS, repositorySchema } from '@skep/wire/agent/origin.ts'
 import * as v from 'valibot'
+import type { KubeObject } from './clients.ts'
 import { CLUSTER_SPEC_SCHEMA } from './cluster-spec.ts'
 import {
   CLUSTER_STATUS_SCHEMA,
@@ -367,18 +368,12 @@ export const SCHEMAS_BY_RESOURCE_KIND = {
   ),
 }
 
-type ObjectMeta = {
-  readonly name: string
+/** The metadata of a resource that the API server has stored. */
+type ObjectMeta = KubeObject['metadata'] & {
   readonly namespace: string
   readonly uid: string
   readonly generation: number
   readonly resourceVersion: string
-  readonly labels?: Readonly<Record<string, string>>
-  readonly annotations?: Readonly<Record<string, string>>
-  readonly finalizers?: readonly string[]
-  /** Creation time in RFC 3339 format. */
-  readonly creationTimestamp?: string
-  readonly deletionTimestamp?: string
 }
 
 type CustomResource<Kind extends keyof typeof SCHEMAS_BY_RESOURCE_KIND, Spec, Status> = {

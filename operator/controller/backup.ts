@@ -1,6 +1,7 @@
 // Reconciles a TrackerBackup: its claim, its Job or CronJob, and its status. The snapshot itself is taken by
 // operator/jobs/backup.ts in the Job's pod. Deleting a TrackerBackup does not delete its files.
 
+import * as v from 'valibot'
 import type { KubeObject, KubernetesApi, ObjectOfKind } from '../api/clients.ts'
 import { withDefaultImageRepository, withSpecDefaults } from '../api/defaults.ts'
 import { BACKUP_NAME_LABEL } from '../api/labels.ts'
@@ -20,6 +21,12 @@ import { recordChangeOfReason, writeStatusIfChanged } from './status.ts'
 
 const REQUEUE_WHILE_JOB_RUNS_MS = 10_000
 const REQUEUE_WHEN_IDLE_MS = 60_000
+
+/** The termination message of a successful backup Job. */
+const backupResultSchema = v.fallback(
+  v.pipe(v.string(), v.parseJson(), v.partial(v.object({ file: v.string(), bytes: v.number() }))),
+  {},
+)
 
 /** Reconciles one TrackerBackup. Returns the requeue delay in milliseconds, or null if it was deleted. */
 export async function reconcileBackup(
@@ -94,18 +101,8 @@ type BackupJobRun = {
   /** When the Job ended or, if it is still running, when it was created (RFC 3339). */
   readonly timestamp: string
   readonly message: string
-  readonly file: string | null
-  readonly bytes: number | null
-}
-
-type JobStatus = {
-  readonly completionTime?: string
-  readonly conditions?: readonly {
-    readonly type: string
-    readonly status: string
-    readonly lastTransitionTime?: string
-    readonly message?: string
-  }[]
+  readonly file?: string | undefined
+  readonly bytes?: number | undefined
 }
 
 /** Returns the state of each Job of the TrackerBackup, newest first. */
@@ -113,29 +110,17 @@ function backupRunsOf({ api }: ReconcileContext, { metadata }: TrackerBackup): B
   const selector = { [BACKUP_NAME_LABEL]: metadata.name }
   const pods = api.listCached('Pod', metadata.namespace, selector)
   const runs = api.listCached('Job', metadata.namespace, selector).map((job): BackupJobRun => {
-    const status = (job.status ?? {}) as JobStatus
+    const status = job.status ?? {}
     const ended = status.conditions?.find((c) => c.status === 'True' && /^(Complete|Failed)$/.test(c.type))
     const message = latestTerminationMessage(
       pods.filter((p) => p.metadata.labels?.['batch.kubernetes.io/job-name'] === job.metadata.name),
     )
     if (ended === undefined)
-      return {
-        state: 'running',
-        timestamp: job.metadata.creationTimestamp ?? '',
-        message: '',
-        file: null,
-        bytes: null,
-      }
+      return { state: 'running', timestamp: job.metadata.creationTimestamp ?? '', message }
     const timestamp = status.completionTime ?? ended.lastTransitionTime ?? ''
     if (ended.type === 'Failed')
-      return {
-        state: 'failed',
-        timestamp,
-        message: message === '' ? (ended.message ?? '') : message,
-        file: null,
-        bytes: null,
-      }
-    return { state: 'succeeded', timestamp, message: '', ...parseBackupResult(message) }
+      return { state: 'failed', timestamp, message: message || (ended.message ?? '') }
+    return { state: 'succeeded', timestamp, message, ...v.parse(backupResultSchema, message) }
   })
   return runs.sort((a, b) => (a.timestamp < b.timestamp ? 1 : -1))
 }
@@ -154,18 +139,6 @@ function latestTerminationMessage(pods: readonly ObjectOfKind<'Pod'>[]): string 
       ?.text.split('\n')
       .at(-1) ?? ''
   )
-}
-
-function parseBackupResult(message: string): { file: string | null; bytes: number | null } {
-  try {
-    const { file, bytes } = JSON.parse(message) as { file?: unknown; bytes?: unknown }
-    return {
-      file: typeof file === 'string' ? file : null,
-      bytes: typeof bytes === 'number' ? bytes : null,
-    }
-  } catch {
-    return { file: null, bytes: null }
-  }
 }
 
 type BackupStatus = NonNullable<TrackerBackup['status']> & { readonly conditions: readonly Condition[] }
@@ -199,10 +172,10 @@ function backupStatusOf(
             : conditionState('Unknown', 'Waiting', 'no backup has completed yet')
   return {
     observedGeneration: backup.metadata.generation,
-    ...(lastSuccess === undefined ? {} : { lastSuccess }),
-    ...(lastFile === undefined ? {} : { lastFile }),
-    ...(lastBytes === undefined ? {} : { lastBytes }),
-    ...(lastFailure === undefined ? {} : { lastFailure }),
+    lastSuccess,
+    lastFile,
+    lastBytes,
+    lastFailure,
     conditions: [nextCondition(backup, 'Ready', readyCondition, context.nowMs())],
   }
 }

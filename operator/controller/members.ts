@@ -216,8 +216,8 @@ function outcomeOfRequestError(error: unknown): MembershipRequestOutcome {
 }
 
 /** Converts a protobuf uint64 to a number, or to 0 if it is absent. The values stay below 2^53. */
-function bigintToNumber(n: bigint | undefined): number {
-  return Number(n ?? 0n)
+function bigintToNumber(n = 0n): number {
+  return Number(n)
 }
 
 function toStatusReport(s: StatusResponse): ReplicaStatusReport {

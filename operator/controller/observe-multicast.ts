@@ -8,7 +8,7 @@ import { CLUSTER_NAME_LABEL, COMPONENT_LABEL } from '../api/labels.ts'
 import type { ObservedMulticast, ObservedPod, ObservedStatefulSet } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
-import { clusterState, type ReconcileContext } from './context.ts'
+import { type ClusterReconcileState, clusterState, type ReconcileContext } from './context.ts'
 
 const POD_SECURITY_LABEL = 'pod-security.kubernetes.io/enforce'
 /** How long the Node list and the namespace's Pod Security level are cached. */
@@ -62,15 +62,10 @@ export async function observeMulticast(
   }
 }
 
-type MulticastEnvironment = {
-  readonly nodes: readonly KubeObject[] | null
-  readonly podSecurityLevel: string
-}
-
 async function readMulticastEnvironment(
   context: ReconcileContext,
   resource: TrackerCluster,
-): Promise<MulticastEnvironment> {
+): Promise<NonNullable<ClusterReconcileState['multicastCache']>> {
   const state = clusterState(context, resource)
   if (
     state.multicastCache !== null &&

@@ -61,11 +61,13 @@ export async function observeCluster(
     .filter((p) => isControlledBy(p, set?.metadata.uid ?? null))
   const networkKey = await readNetworkKeySecret(api, trackerCluster, state)
   const certificate = await readCertificateSecret(api, trackerCluster, state)
-  const observedPods = pods.flatMap((p) => toObservedPod(name, p) ?? [])
+
   const observedSet = set === null ? null : toObservedStatefulSet(set)
-  const placed = observedPods.map((observed) => {
-    const podObject = pods.find((p) => p.metadata.uid === observed.uid)!
-    return { observed, podObject, controlApiAddress: controlApiAddressOf(trackerCluster, podObject) }
+  const placed = pods.flatMap((podObject) => {
+    const observed = toObservedPod(name, podObject)
+    return observed
+      ? { observed, podObject, controlApiAddress: controlApiAddressOf(trackerCluster, podObject) }
+      : []
   })
   const read = {
     trackerCluster,
@@ -77,7 +79,7 @@ export async function observeCluster(
     networkKey,
     certificate,
     statefulSet: observedSet,
-    pods: observedPods,
+    pods: placed.map(({ observed }) => observed),
     services: (['udp', 'http'] as const).flatMap((part) =>
       api.listCached('Service', namespace, selectorLabels(name, part)).map((s) => toObservedService(s, part)),
     ),
@@ -93,7 +95,7 @@ export async function observeCluster(
   }
   const [volumeClaims, members, multicast, podCreationError] = await Promise.all([
     observeVolumeClaims(api, trackerCluster),
-    fetchAllReplicaStatuses(context, trackerCluster, pods, observedPods, state),
+    fetchAllReplicaStatuses(context, placed, state),
     observeMulticast(context, trackerCluster, observedSet, placed),
     readPodCreationError(api, trackerCluster, pods.length < (observedSet?.replicas ?? 0) ? set : null),
   ])
@@ -174,14 +176,15 @@ function getOwnedObject<K extends OwnedObjectKind>(
   return isControlledBy(object, metadata.uid) ? object : null
 }
 
-/** Reads an owned Secret by name, which also caches it. The operator has no permission to list Secrets. */
-async function getOwnedSecret(
+/** Reads a Secret by name, which also caches it. The operator has no permission to list Secrets. */
+async function readSecret(
   api: KubernetesApi,
   resource: TrackerCluster,
   name: string,
+  mustBeOwned: boolean,
 ): Promise<KubeObject | null> {
-  await api.getFromServer('Secret', resource.metadata.namespace, name)
-  return getOwnedObject(api, resource, 'Secret', name)
+  const secret = await api.getFromServer('Secret', resource.metadata.namespace, name)
+  return mustBeOwned ? getOwnedObject(api, resource, 'Secret', name) : secret
 }
 
 /**
@@ -251,12 +254,15 @@ async function readNetworkKeySecret(
   resource: TrackerCluster,
   state: ClusterReconcileState,
 ): Promise<ObservedNetworkKey | null> {
-  const { name, namespace } = resource.metadata
+  const { name } = resource.metadata
   const { secretName, key } = withSpecDefaults(resource.spec).networkKey
   const isOperatorGenerated = secretName === undefined
-  const secret = isOperatorGenerated
-    ? await getOwnedSecret(api, resource, networkKeySecretName(name))
-    : await api.getFromServer('Secret', namespace, secretName)
+  const secret = await readSecret(
+    api,
+    resource,
+    secretName ?? networkKeySecretName(name),
+    isOperatorGenerated,
+  )
   if (secret === null) return null
   const { keysActiveFirst, rotationId, phase } = readNetworkKeys(secret, key)
   if (keysActiveFirst.length > 0) state.networkKeys = keysActiveFirst
@@ -274,13 +280,10 @@ async function readCertificateSecret(
   resource: TrackerCluster,
   state: ClusterReconcileState,
 ): Promise<ObservedCertificate | null> {
-  const { name, namespace } = resource.metadata
-  const desired = requiredCertificate(name, withSpecDefaults(resource.spec))
+  const desired = requiredCertificate(resource.metadata.name, withSpecDefaults(resource.spec))
   if (desired === null) return null
   const { secretName, isOperatorGenerated } = desired
-  const secret = isOperatorGenerated
-    ? await getOwnedSecret(api, resource, secretName)
-    : await api.getFromServer('Secret', namespace, secretName)
+  const secret = await readSecret(api, resource, secretName, isOperatorGenerated)
   pinReplicaCertificate(state, secret?.data?.['tls.crt'])
   const missing = TLS_SECRET_ENTRIES.filter((entry) => (secret?.data?.[entry] ?? '') === '')
   const error =
@@ -301,29 +304,29 @@ function pinReplicaCertificate(state: ClusterReconcileState, encoded: string | u
 
 async function fetchAllReplicaStatuses(
   context: ReconcileContext,
-  resource: TrackerCluster,
-  pods: readonly ObjectOfKind<'Pod'>[],
-  observedPods: readonly ObservedPod[],
+  pods: readonly { readonly observed: ObservedPod; readonly controlApiAddress: ControlApiAddress | null }[],
   state: ClusterReconcileState,
 ): Promise<ObservedReplicaStatus[]> {
-  const names = new Set(observedPods.map((p) => p.name))
+  const names = new Set(pods.map((p) => p.observed.name))
   for (const name of state.lastReports.keys()) if (!names.has(name)) state.lastReports.delete(name)
-  const queries = observedPods.map(async (pod): Promise<ObservedReplicaStatus> => {
-    const address = controlApiAddressOf(resource, pods.find((p) => p.metadata.uid === pod.uid)!)
-    if (address !== null && pod.phase === 'Running') await fetchAndCacheReplicaStatus(context, address, state)
-    const lastReport = state.lastReports.get(pod.name)
-    return {
-      podName: pod.name,
-      ordinal: pod.ordinal,
-      podUid: lastReport?.podUid ?? pod.uid,
-      reportAgeMs:
-        lastReport?.statusReport == null
-          ? Number.POSITIVE_INFINITY
-          : Math.max(0, context.nowMs() - lastReport.recordedAtMs),
-      report: lastReport?.statusReport ?? null,
-      error: lastReport?.lastRequestError ?? 'the pod is not running',
-    }
-  })
+  const queries = pods.map(
+    async ({ observed: pod, controlApiAddress: address }): Promise<ObservedReplicaStatus> => {
+      if (address !== null && pod.phase === 'Running')
+        await fetchAndCacheReplicaStatus(context, address, state)
+      const lastReport = state.lastReports.get(pod.name)
+      return {
+        podName: pod.name,
+        ordinal: pod.ordinal,
+        podUid: lastReport?.podUid ?? pod.uid,
+        reportAgeMs:
+          lastReport?.statusReport == null
+            ? Number.POSITIVE_INFINITY
+            : Math.max(0, context.nowMs() - lastReport.recordedAtMs),
+        report: lastReport?.statusReport ?? null,
+        error: lastReport?.lastRequestError ?? 'the pod is not running',
+      }
+    },
+  )
   return Promise.all(queries)
 }
 

@@ -4,11 +4,18 @@
 // has written a list, and the list is disabled once no policy names it.
 
 import { createHmac } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
 import { datasetSwarmId } from '@skep/wire/crypto/dataset-swarm.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import type { ControlApiAddress } from '../api/clients.ts'
 import { policyAnnotationOf } from '../api/labels.ts'
-import { nextCondition, type TorrentPolicy, type TrackerCluster } from '../api/types.ts'
+import {
+  type ConditionState,
+  conditionState,
+  nextCondition,
+  type TorrentPolicy,
+  type TrackerCluster,
+} from '../api/types.ts'
 import type { AccessListClient, ObservedAccessList } from './access-lists.ts'
 import { type ReconcileContext, readAgentsToken, replicaPodsOf } from './context.ts'
 import { controlApiAddressOf } from './observe.ts'
@@ -19,10 +26,9 @@ const REQUEUE_WHEN_NOT_READY_MS = 5000
 /** How often a policy's list is reapplied, which reverts manual changes made with `skep ctl access`. */
 const POLICY_RESYNC_INTERVAL_MS = 60_000
 
-type ReadyConditionState = { readonly isReady: boolean; readonly reason: string; readonly message: string }
 type PolicyOutcome = {
-  readonly readyCondition: ReadyConditionState
-  readonly statusFields: Partial<NonNullable<TorrentPolicy['status']>>
+  readonly readyCondition: ConditionState
+  readonly statusFields?: TorrentPolicy['status']
   readonly requeueAfterMs: number
 }
 
@@ -43,13 +49,8 @@ export async function reconcilePolicy(
     policy,
     cluster,
   )
-  const { isReady, ...state } = readyCondition
-  const condition = nextCondition(
-    policy,
-    'Ready',
-    { status: isReady ? 'True' : 'False', ...state },
-    context.nowMs(),
-  )
+
+  const condition = nextCondition(policy, 'Ready', readyCondition, context.nowMs())
   const status = { ...statusFields, observedGeneration: policy.metadata.generation, conditions: [condition] }
   await recordChangeOfReason(context, policy, condition)
   await writeStatusIfChanged(context, policy, status)
@@ -68,8 +69,7 @@ async function applyPolicyToCluster(
     message: string,
     requeueAfterMs = REQUEUE_WHEN_NOT_READY_MS,
   ): PolicyOutcome => ({
-    readyCondition: { isReady: false, reason, message },
-    statusFields: {},
+    readyCondition: conditionState('False', reason, message),
     requeueAfterMs,
   })
   if (cluster === null) return notReady('NoCluster', `TrackerCluster ${policy.spec.clusterName} not found`)
@@ -107,7 +107,7 @@ async function applyPolicyToCluster(
   const complete = applied === replicas.length
   return {
     readyCondition: {
-      isReady: complete,
+      status: complete ? 'True' : 'False',
       reason: complete ? 'Applied' : 'Propagating',
       message: `${formatCount(entries.length, 'torrent')}, applied on ${appliedText} replicas`,
     },
@@ -136,11 +136,7 @@ async function datasetSwarmIdsOf({ api }: ReconcileContext, { metadata }: Tracke
 }
 
 function matchesDesiredList(current: ObservedAccessList, desired: readonly string[]): boolean {
-  return (
-    current.isEnabled &&
-    current.hexEntries.length === desired.length &&
-    current.hexEntries.every((h, i) => h === desired[i])
-  )
+  return current.isEnabled && isDeepStrictEqual(current.hexEntries, desired)
 }
 
 async function readInfoHashConfigMap(

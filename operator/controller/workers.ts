@@ -87,8 +87,7 @@ export async function runReconcileWorkers(
   const one = async (key: string): Promise<void> => {
     try {
       const requeueMs = await reconcile(key)
-      if (requeueMs === null) queue.markSucceeded(key, null)
-      else queue.markSucceeded(key, clock.nowMs() + requeueMs)
+      queue.markSucceeded(key, requeueMs === null ? null : clock.nowMs() + requeueMs)
     } catch (error) {
       onFailure(key, error, queue.markFailed(key, clock.nowMs(), clock.random()))
     }

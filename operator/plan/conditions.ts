@@ -337,25 +337,25 @@ export function computeClusterStatus(
   const before = v.status
   const { leader, observed } = v
   const reports = [...v.reports.values()]
-  const recovery = decision.quorumRecoveryStatus ?? before.recovery
+
   const clusterId = decision.step.kind === 'record-bootstrap' ? decision.step.clusterID : v.clusterID
   const sum = (of: (r: ReplicaStatusReport) => number): number => reports.reduce((n, r) => n + of(r), 0)
-  const version = reports.map((r) => r.skepVersion).sort(compareVersions)[0] ?? before.version
-  const voters = leader === null ? before.voters : votersOf(v).length
-  const term = leader?.term ?? before.term
+  const version = reports.map((r) => r.skepVersion).sort(VERSION_COLLATOR.compare)[0] ?? before.version
+  const sinceMs = waitStartTimeMs(v, decision, settled)
   const announceURLs = externalAnnounceUrls(v)
-  const rotating = observed.networkKey?.isOperatorGenerated === true && observed.networkKey.rotationId !== ''
+  const key = observed.networkKey
+  const rotating = key?.isOperatorGenerated && key.rotationId !== ''
   return {
     observedGeneration: observed.trackerCluster.metadata.generation,
     conditions,
-    ...(clusterId === null ? {} : { clusterID: clusterId }),
-    ...(leader === null ? {} : { leader: leader.podName }),
-    ...(term === undefined ? {} : { term }),
+    clusterID: clusterId ?? undefined,
+    leader: leader?.podName,
+    term: leader?.term ?? before.term,
     replicas: observed.pods.length,
     readyReplicas: countReadyPods(v),
-    ...(voters === undefined ? {} : { voters }),
+    voters: leader === null ? before.voters : votersOf(v).length,
     desiredReplicas: v.desiredScale.replicas,
-    ...(v.readReplicas === 0 ? {} : { readReplicas: v.readReplicas }),
+    readReplicas: v.readReplicas || undefined,
     selector: replicaPodLabelSelector(v.clusterName),
     announcesPerSecond: roundOrKeepPreviousValue(
       before.announcesPerSecond,
@@ -366,32 +366,16 @@ export function computeClusterStatus(
       leader?.statusReport.torrentCount ?? before.torrents ?? 0,
     ),
     peers: roundOrKeepPreviousValue(before.peers, leader?.statusReport.peerCount ?? before.peers ?? 0),
-    ...(version === undefined ? {} : { version }),
-    ...(announceURLs.length === 0 ? {} : { announceURLs }),
-    ...(before.operator === undefined ? {} : { operator: before.operator }),
+    version,
+    announceURLs: announceURLs.length === 0 ? undefined : announceURLs,
+    operator: before.operator,
     members: memberStatusEntriesOf(v),
-    ...(v.desiredScale.autoscalingState === null ? {} : { autoscaling: v.desiredScale.autoscalingState }),
-    ...(rotating
-      ? {
-          networkKey: {
-            rotation: observed.networkKey.rotationId,
-            phase: observed.networkKey.phase,
-          },
-        }
-      : {}),
-    ...(recovery === undefined ? {} : { recovery }),
-    ...(needsSurgePod(v) ? { surge: true } : {}),
-    ...waitingStatusOf(v, decision, settled),
+    autoscaling: v.desiredScale.autoscalingState ?? undefined,
+    networkKey: rotating ? { rotation: key.rotationId, phase: key.phase } : undefined,
+    recovery: decision.quorumRecoveryStatus ?? before.recovery,
+    surge: needsSurgePod(v) || undefined,
+    waiting: sinceMs === null ? undefined : { reason: decision.reason, since: formatRfc3339(sinceMs) },
   }
-}
-
-function waitingStatusOf(
-  v: PlannerView,
-  decision: PlannerDecision,
-  settled: boolean,
-): Pick<TrackerClusterStatus, 'waiting'> {
-  const since = waitStartTimeMs(v, decision, settled)
-  return since === null ? {} : { waiting: { reason: decision.reason, since: formatRfc3339(since) } }
 }
 
 /**
@@ -405,10 +389,6 @@ function roundOrKeepPreviousValue(before: number | undefined, now: number): numb
 
 const VERSION_COLLATOR = new Intl.Collator('en', { numeric: true })
 
-function compareVersions(a: string, b: string): number {
-  return VERSION_COLLATOR.compare(a, b)
-}
-
 function memberStatusEntriesOf(v: PlannerView): MemberStatusEntry[] {
   const n = Math.max(v.observed.statefulSet?.replicas ?? 0, ...[...v.pods.keys()].map((i) => i + 1))
   return Array.from({ length: n }, (_, i) => memberStatusEntryOf(v, i))
@@ -419,8 +399,7 @@ function memberStatusEntryOf(v: PlannerView, ordinal: number): MemberStatusEntry
   const report = v.reports.get(ordinal)
   const member = memberOfPod(v, ordinal)
   const silent = v.unreachableSinceMs.get(ordinal)
-  const id = member?.id ?? (report?.memberID || undefined)
-  const version = report?.skepVersion
+
   const detail =
     whyPodCannotStart(v, ordinal) ??
     (report?.bootstrapPendingReason || report?.removalReason || report?.notReadyReason || '')
@@ -430,15 +409,15 @@ function memberStatusEntryOf(v: PlannerView, ordinal: number): MemberStatusEntry
       : roundLagToPowerOfTwo(member.lagEntries, member.isCaughtUp)
   return {
     name: podNameOf(v, ordinal),
-    ...(id === undefined ? {} : { id }),
+    id: member?.id ?? (report?.memberID || undefined),
     role: raftRoleOfReplica(v, ordinal),
     ready: pod?.isReady === true && !pod.isTerminating,
-    ...(lag === undefined ? {} : { lag }),
-    ...(version === undefined ? {} : { version }),
-    ...(pod?.nodeName ? { node: pod.nodeName } : {}),
-    ...(silent === undefined ? {} : { unreachableSince: formatRfc3339(silent) }),
-    ...(isUnavailableOptionalReplica(v, ordinal) ? { skipped: true } : {}),
-    ...(detail === '' ? {} : { detail }),
+    lag,
+    version: report?.skepVersion,
+    node: pod?.nodeName || undefined,
+    unreachableSince: silent === undefined ? undefined : formatRfc3339(silent),
+    skipped: isUnavailableOptionalReplica(v, ordinal) || undefined,
+    detail: detail || undefined,
   }
 }
 

@@ -40,59 +40,52 @@ import {
   whySilent,
 } from './view.ts'
 
-export type PlannerCheck = {
-  readonly name: string
-  readonly findDecision: (v: PlannerView) => PlannerDecision | null
-}
-
 /**
- * The planner's checks in priority order. Those after the check named "leader" can assume that there is a
+ * The planner's checks in priority order. Those after `waitForLeader` can assume that there is a
  * Raft leader with an authoritative member list.
  */
-const PLANNER_CHECKS_BY_PRIORITY: readonly PlannerCheck[] = [
-  { name: 'cache', findDecision: lifecycle.waitForFreshCache },
+const PLANNER_CHECKS_BY_PRIORITY: readonly ((v: PlannerView) => PlannerDecision | null)[] = [
+  lifecycle.waitForFreshCache,
   // This precedes `deletion`, so that volumes that the spec retains are never deleted.
-  { name: 'claim release', findDecision: lifecycle.planClaimRelease },
-  { name: 'shard lifecycle', findDecision: planShardLifecycle },
-  { name: 'deletion', findDecision: lifecycle.planClusterDeletion },
+  lifecycle.planClaimRelease,
+  planShardLifecycle,
+  lifecycle.planClusterDeletion,
   // A suspended cluster can be uninstalled together with its operator, so these two come first.
-  { name: 'claim adoption', findDecision: lifecycle.planClaimAdoption },
-  { name: 'finalizer', findDecision: lifecycle.planFinalizerChange },
-  { name: 'paused', findDecision: lifecycle.waitWhilePaused },
-  { name: 'specification', findDecision: lifecycle.waitIfSpecInvalid },
-  { name: 'version skew', findDecision: waitIfVersionSkewTooLarge },
-  { name: 'old volumes', findDecision: lifecycle.waitForOldVolumeDeletion },
-  { name: 'network key', findDecision: waitIfNetworkKeyMissing },
-  { name: 'service failover', findDecision: planServiceFailover },
-  { name: 'objects', findDecision: lifecycle.planApplyOfDriftedObjects },
-  { name: 'certificates', findDecision: waitForCertificate },
-  { name: 'leftover services', findDecision: planUnusedServiceDeletion },
-  { name: 'foreign cluster', findDecision: lifecycle.waitIfClusterIdMismatch },
-  { name: 'recovery', findDecision: continueQuorumRecovery },
-  { name: 'hibernation', findDecision: lifecycle.planHibernation },
-  { name: 'storage', findDecision: planStorageChange },
-  { name: 'cannot start', findDecision: planUnstartablePodRecreation },
-  { name: 'recovery requested', findDecision: startRecoveryIfAnnotated },
-  { name: 'bootstrap', findDecision: lifecycle.planBootstrap },
-  { name: 'leader', findDecision: membership.waitForLeader },
-  { name: 'membership change', findDecision: membership.waitForMembershipChange },
-  { name: 'removed members', findDecision: membership.planRemovedMemberReplacement },
-  { name: 'replacement', findDecision: membership.waitForReplacementToCatchUp },
-  { name: 'displaced voter', findDecision: planReturnOfNodeToVoter },
-  { name: 'lost members', findDecision: membership.planLostMemberReplacement },
-  { name: 'orphaned members', findDecision: membership.planRemovalOfMemberWithoutPod },
-  { name: 'voter count', findDecision: membership.planPromotionOrDemotion },
-  { name: 'scale up', findDecision: membership.planScaleUp },
-  { name: 'scale down', findDecision: membership.planScaleDown },
-  { name: 'canceled drain', findDecision: membership.planDrainCancellation },
-  { name: 'key rotation', findDecision: planNextKeyRotationStep },
-  { name: 'rollout', findDecision: planRollout },
-  {
-    name: 'volumes',
-    findDecision: (v) => lifecycle.planUnusedClaimDeletion(v) ?? lifecycle.planVolumeExpansion(v),
-  },
-  { name: 'progress', findDecision: (v) => waitForPodsOrKeyRotation(v) },
-  { name: 'shards', findDecision: planShards },
+  lifecycle.planClaimAdoption,
+  lifecycle.planFinalizerChange,
+  lifecycle.waitWhilePaused,
+  lifecycle.waitIfSpecInvalid,
+  waitIfVersionSkewTooLarge,
+  lifecycle.waitForOldVolumeDeletion,
+  waitIfNetworkKeyMissing,
+  planServiceFailover,
+  lifecycle.planApplyOfDriftedObjects,
+  waitForCertificate,
+  planUnusedServiceDeletion,
+  lifecycle.waitIfClusterIdMismatch,
+  continueQuorumRecovery,
+  lifecycle.planHibernation,
+  planStorageChange,
+  planUnstartablePodRecreation,
+  startRecoveryIfAnnotated,
+  lifecycle.planBootstrap,
+  membership.waitForLeader,
+  membership.waitForMembershipChange,
+  membership.planRemovedMemberReplacement,
+  membership.waitForReplacementToCatchUp,
+  planReturnOfNodeToVoter,
+  membership.planLostMemberReplacement,
+  membership.planRemovalOfMemberWithoutPod,
+  membership.planPromotionOrDemotion,
+  membership.planScaleUp,
+  membership.planScaleDown,
+  membership.planDrainCancellation,
+  planNextKeyRotationStep,
+  planRollout,
+  lifecycle.planUnusedClaimDeletion,
+  lifecycle.planVolumeExpansion,
+  waitForPodsOrKeyRotation,
+  planShards,
 ]
 
 /** Base delay before retrying a step that had no effect. It doubles with each repetition. */
@@ -110,15 +103,15 @@ export function planReconcile(observed: ObservedCluster, nowMs: number): Reconci
   const found = decisionOfFirstMatchingCheck(v)
   const settled = found === null
   const decision = found ?? waitDecision('Reconciled', 'the cluster matches its spec', REQUEUE_WHEN_IDLE_MS)
-  const backoff = repeatedStepBackoff(v, decision)
+  const { remainingDelayMs, lastStep } = repeatedStepBackoff(v, decision)
   const conditions = computeClusterConditions(
     v,
     decision,
     settled,
-    decision.step.kind === 'none' ? 0 : (backoff.lastStep?.count ?? 0),
+    decision.step.kind === 'none' ? 0 : (lastStep?.count ?? 0),
   )
   const ownStatus = computeClusterStatus(v, decision, settled, conditions)
-  const status = { ...ownStatus, ...shardsStatusOf(v, ownStatus) }
+
   const watched =
     v.objectDecisions.serviceTargets.length > 0 ? FAILOVER_POLL_INTERVAL_MS : Number.POSITIVE_INFINITY
   const due = Math.min(watched, Math.max(100, v.desiredScale.msUntilNextScalingDecision))
@@ -126,24 +119,20 @@ export function planReconcile(observed: ObservedCluster, nowMs: number): Reconci
     decision.requeueAfterMs ??
     (decision.step.kind === 'none' ? REQUEUE_WHILE_WAITING_MS : REQUEUE_AFTER_STEP_MS)
   return {
-    step: backoff.remainingDelayMs > 0 ? { kind: 'none' } : decision.step,
+    step: remainingDelayMs > 0 ? { kind: 'none' } : decision.step,
     reason: decision.reason,
     message: decision.message,
     conditions,
-    events: kubeEventsToRecord(
-      v,
-      decision,
-      backoff.remainingDelayMs > 0 || (backoff.lastStep?.count ?? 1) > 1,
-      conditions,
-    ),
-    requeueAfterMs: Math.min(backoff.remainingDelayMs > 0 ? backoff.remainingDelayMs : defaultDelayMs, due),
-    status: backoff.lastStep === null ? status : { ...status, lastStep: backoff.lastStep },
+    events: kubeEventsToRecord(v, decision, remainingDelayMs > 0 || (lastStep?.count ?? 1) > 1, conditions),
+    requeueAfterMs: Math.min(remainingDelayMs > 0 ? remainingDelayMs : defaultDelayMs, due),
+    // The round trip drops undefined fields, as the API server does.
+    status: JSON.parse(JSON.stringify({ ...ownStatus, shards: shardsStatusOf(v, ownStatus), lastStep })),
   }
 }
 
 function decisionOfFirstMatchingCheck(v: PlannerView): PlannerDecision | null {
   for (const check of PLANNER_CHECKS_BY_PRIORITY) {
-    const decision = check.findDecision(v)
+    const decision = check(v)
     if (decision !== null) return decision
   }
   return null
@@ -186,11 +175,11 @@ function waitForPodsOrKeyRotation(v: PlannerView): PlannerDecision | null {
   return key === null ? null : waitDecision('RotatingKey', key)
 }
 
-type StepBackoff = { readonly remainingDelayMs: number; readonly lastStep: LastOperatorStep | null }
+type StepBackoff = { readonly remainingDelayMs: number; readonly lastStep: LastOperatorStep | undefined }
 
 /** Applies exponential backoff if the same step is chosen again for the same observed state. */
 function repeatedStepBackoff(v: PlannerView, decision: PlannerDecision): StepBackoff {
-  const before = v.status.lastStep ?? null
+  const before = v.status.lastStep
   if (decision.step.kind === 'none') return { remainingDelayMs: 0, lastStep: before }
   const stepFingerprint = nonCryptoHashHex(JSON.stringify([decision.step, stateHashedToDetectRepeats(v)]))
   const { reason, message } = decision
@@ -203,7 +192,7 @@ function repeatedStepBackoff(v: PlannerView, decision: PlannerDecision): StepBac
     at: formatRfc3339(v.nowMs),
   }
   const agoMs = v.nowMs - parseTimestampMs(before?.at)
-  if (before === null || before.fingerprint !== stepFingerprint || agoMs > STEP_BACKOFF_RESET_AFTER_MS)
+  if (before?.fingerprint !== stepFingerprint || agoMs > STEP_BACKOFF_RESET_AFTER_MS)
     return { remainingDelayMs: 0, lastStep: fresh }
   const delay = Math.min(MAX_STEP_BACKOFF_MS, INITIAL_STEP_BACKOFF_MS * 2 ** Math.min(before.count, 20))
   const dueMs = delay - agoMs

@@ -68,56 +68,34 @@ export function computeDesiredScale(
   const low =
     known && before > a.min && load < (before - 1) * a.announcesPerSecondPerReplica * SCALE_DOWN_LOAD_FRACTION
   const { highSince, lowSince, lastChange } = status.autoscaling ?? {}
-  const since = (is: boolean, at: string | undefined): string | null =>
-    is ? (at ?? formatRfc3339(nowMs)) : null
+  const since = (is: boolean, at: string | undefined): string | undefined =>
+    is ? (at ?? formatRfc3339(nowMs)) : undefined
   const highFrom = since(high && before < a.max, highSince)
   const lowFrom = since(low, lowSince)
-  const due = (from: string | null, seconds: number): number =>
-    from === null ? Number.POSITIVE_INFINITY : parseTimestampMs(from) + seconds * 1000 - nowMs
+  const due = (from: string | undefined, seconds: number): number =>
+    from === undefined ? Number.POSITIVE_INFINITY : parseTimestampMs(from) + seconds * 1000 - nowMs
   const [up, down] = [due(highFrom, a.upAfterSeconds), due(lowFrom, a.downAfterSeconds)]
   const per = `${formatCount(a.announcesPerSecondPerReplica, 'announce')} per second per replica`
-  if (up <= 0)
-    return scaleWithNewReplicaCount(
-      before + 1,
-      tableFullWarning,
-      nowMs,
-      `more than ${per} for ${formatCount(a.upAfterSeconds, 'second')}`,
-    )
+  // A change restarts the timers for high and low load, so that its effect is observed before the next one.
+  const scaleTo = (replicas: number, autoscaleChangeReason: string): DesiredScale => ({
+    ...fixed,
+    replicas,
+    tableFullWarning,
+    autoscaleChangeReason,
+    autoscalingState: { lastChange: formatRfc3339(nowMs) },
+  })
+  if (up <= 0) return scaleTo(before + 1, `more than ${per} for ${formatCount(a.upAfterSeconds, 'second')}`)
   if (down <= 0)
-    return scaleWithNewReplicaCount(
-      before - 1,
-      tableFullWarning,
-      nowMs,
-      `the load of the last ${a.downAfterSeconds} seconds fits on one replica fewer`,
-    )
+    return scaleTo(before - 1, `the load of the last ${a.downAfterSeconds} seconds fits on one replica fewer`)
   return {
     replicas: before,
     autoscaleChangeReason: '',
     tableFullWarning,
     msUntilNextScalingDecision: Math.min(up, down),
     autoscalingState: {
-      ...(highFrom === null ? {} : { highSince: highFrom }),
-      ...(lowFrom === null ? {} : { lowSince: lowFrom }),
-      ...(lastChange === undefined ? {} : { lastChange }),
+      highSince: highFrom,
+      lowSince: lowFrom,
+      lastChange,
     },
-  }
-}
-
-/**
- * Returns a new replica count and restarts the timers for high and low load, so that the effect is observed
- * before the next change.
- */
-function scaleWithNewReplicaCount(
-  replicas: number,
-  tableFullWarning: string,
-  nowMs: number,
-  why: string,
-): DesiredScale {
-  return {
-    replicas,
-    tableFullWarning,
-    msUntilNextScalingDecision: Number.POSITIVE_INFINITY,
-    autoscalingState: { lastChange: formatRfc3339(nowMs) },
-    autoscaleChangeReason: why,
   }
 }

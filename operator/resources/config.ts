@@ -23,8 +23,8 @@ import { nonCryptoHashHex } from '../api/units.ts'
 export const CONFIG_MOUNT_PATH = '/etc/skep'
 export const NETWORK_KEY_MOUNT_PATH = '/etc/skep-key'
 export const DATA_MOUNT_PATH = '/data'
-export const DEFAULT_TRACKER_UDP_PORT = 6969
-export const DEFAULT_TRACKER_HTTP_PORT = 8168
+const DEFAULT_TRACKER_UDP_PORT = 6969
+const DEFAULT_TRACKER_HTTP_PORT = 8168
 const BOOTSTRAP_MODE_CONFIG_MAP_KEY = 'bootstrap'
 const CLUSTER_ID_CONFIG_MAP_KEY = 'cluster-id'
 
@@ -34,10 +34,7 @@ const CLUSTER_ID_CONFIG_MAP_KEY = 'cluster-id'
  */
 export function containerPorts(s: SpecWithDefaults): { udp: number; http: number } {
   return s.hostNetwork
-    ? {
-        udp: s.services.udp.port ?? DEFAULT_TRACKER_UDP_PORT,
-        http: s.services.http.port ?? DEFAULT_TRACKER_HTTP_PORT,
-      }
+    ? { udp: s.services.udp.port, http: s.services.http.port }
     : { udp: DEFAULT_TRACKER_UDP_PORT, http: DEFAULT_TRACKER_HTTP_PORT }
 }
 

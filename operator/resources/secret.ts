@@ -62,8 +62,6 @@ export function readNetworkKeys(secret: KubeObject, entry: string): StoredNetwor
 function decodeNetworkKeyLines(secret: KubeObject, entry: string): readonly string[] {
   const encoded = secret.data?.[entry]
   if (encoded === undefined) return []
-  const lines = new TextDecoder()
-    .decode(Uint8Array.from(atob(encoded), (c) => c.charCodeAt(0)))
-    .split(/\r?\n/)
+  const lines = new TextDecoder().decode(Uint8Array.fromBase64(encoded)).split(/\r?\n/)
   return [...new Set(lines.map((line) => line.trim()).filter((line) => line !== ''))]
 }

@@ -27,7 +27,6 @@ import {
   udpServiceName,
 } from '../api/names.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { DEFAULT_TRACKER_HTTP_PORT, DEFAULT_TRACKER_UDP_PORT } from './config.ts'
 
 /**
  * Returns the headless Service that gives the pods DNS names. It includes unready pods, because replicas must
@@ -52,13 +51,7 @@ export function buildHeadlessService(resource: TrackerCluster): KubeObject {
 }
 
 export function buildUdpService(resource: TrackerCluster, s: SpecWithDefaults): KubeObject {
-  return buildClientFacingService(
-    resource,
-    udpServiceName(resource.metadata.name),
-    'udp',
-    s.services.udp,
-    DEFAULT_TRACKER_UDP_PORT,
-  )
+  return buildClientFacingService(resource, udpServiceName(resource.metadata.name), 'udp', s.services.udp)
 }
 
 export function buildHttpService(resource: TrackerCluster, s: SpecWithDefaults): KubeObject {
@@ -67,7 +60,6 @@ export function buildHttpService(resource: TrackerCluster, s: SpecWithDefaults):
     httpServiceName(resource.metadata.name),
     'http',
     s.services.http,
-    DEFAULT_TRACKER_HTTP_PORT,
   )
   const labels = { ...base.metadata.labels, ...httpsLabelIfTlsRequired(s, 'http') }
   return { ...base, metadata: { ...base.metadata, labels } }
@@ -99,14 +91,8 @@ export function buildPerReplicaServices(
       ...shared,
       annotations: withOrdinalSubstituted(s.services.perReplica.annotations, ordinal),
     }
-    const defaultPort = part === 'udp' ? DEFAULT_TRACKER_UDP_PORT : DEFAULT_TRACKER_HTTP_PORT
-    const base = buildClientFacingService(
-      resource,
-      perReplicaServiceName(name, part, ordinal),
-      part,
-      service,
-      defaultPort,
-    )
+
+    const base = buildClientFacingService(resource, perReplicaServiceName(name, part, ordinal), part, service)
     const metadata = serviceMetadata(resource, base.metadata.name, `replica-${part}`, service)
     const selector = { ...selectorLabels(name, 'replica'), [POD_NAME_LABEL]: replicaPodName(name, target) }
     return {
@@ -138,7 +124,6 @@ function buildClientFacingService(
   name: string,
   part: 'udp' | 'http',
   service: ServiceSpecWithDefaults,
-  defaultPort: number,
 ): KubeObject {
   return {
     apiVersion: 'v1',
@@ -152,7 +137,7 @@ function buildClientFacingService(
         {
           name: part,
           protocol: part === 'udp' ? 'UDP' : 'TCP',
-          port: service.port ?? defaultPort,
+          port: service.port,
           targetPort: part,
           ...(service.nodePort === undefined || service.type === 'ClusterIP'
             ? {}

@@ -43,14 +43,11 @@ export function worstConditionOfShards(
 }
 
 /** Returns `status.shards`, which is absent with one shard. `own` is the rest of shard 0's new status. */
-export function shardsStatusOf(
-  v: PlannerView,
-  own: TrackerClusterStatus,
-): Pick<TrackerClusterStatus, 'shards'> {
+export function shardsStatusOf(v: PlannerView, own: TrackerClusterStatus): ShardStatus[] | undefined {
   const { sharding, trackerCluster } = v.observed
-  if (sharding === undefined) return {}
+  if (sharding === undefined) return undefined
   const clusters = [{ ...trackerCluster, status: own }, ...sharding.shards.map(({ cluster }) => cluster)]
-  const shards = clusters.map((cluster): ShardStatus => {
+  return clusters.map((cluster): ShardStatus => {
     const id = shardNumberOf(cluster)
     const { leader, readyReplicas = 0, desiredReplicas = 0, torrents = 0, peers = 0 } = cluster.status ?? {}
     // Keep the last known phase while the routing table cannot be read.
@@ -58,19 +55,18 @@ export function shardsStatusOf(
       sharding.list === null
         ? v.status.shards?.find((each) => each.id === id)
         : listedShardOf(sharding.list, { id, cluster })
-    const [phase, slots] = [known?.phase ?? 'Starting', known?.slots ?? 0] as const
+    const { phase = 'Starting', slots = 0 } = known ?? {}
     const name = cluster.metadata.name
     return {
       id,
       name,
       phase,
       slots,
-      ...(leader === undefined ? {} : { leader }),
+      leader,
       readyReplicas,
       desiredReplicas,
       torrents,
       peers,
     }
   })
-  return { shards }
 }

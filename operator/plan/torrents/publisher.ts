@@ -36,11 +36,10 @@ export type AgentView = {
 type Publisher = NonNullable<TorrentStatus['publisher']>
 
 /** The status fields that describe the published version and the running fetch. */
-export type Publication = {
-  readonly [K in 'infoHash' | 'commit' | 'unusedPatterns' | 'revision' | 'publisher' | 'unavailableSince']:
-    | TorrentStatus[K]
-    | undefined
-} & { readonly originBytes: number }
+export type Publication = Pick<
+  TorrentStatus,
+  'infoHash' | 'commit' | 'unusedPatterns' | 'revision' | 'publisher' | 'unavailableSince'
+> & { readonly originBytes: number }
 
 export function fetchIdOf({ metadata }: Torrent, { revision, attempt, startTime }: Publisher): string {
   return `${metadata.uid}/${revision}/${attempt}/${startTime}`
