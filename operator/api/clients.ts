@@ -5,7 +5,7 @@
 // biome-ignore lint/style/noRestrictedImports: only the types of the API's objects
 import type * as k8s from '@kubernetes/client-node'
 import type { ReplicaStatusReport, ShardList } from './observed.ts'
-import type { ShardChange } from './steps.ts'
+import type { ControlApiStep } from './steps.ts'
 import type { Torrent, TorrentPolicy, TrackerBackup, TrackerCluster } from './types.ts'
 
 /** Any Kubernetes object as JSON. */
@@ -197,15 +197,11 @@ export interface ReplicaControlApi {
   status(at: ControlApiAddress): Promise<ReplicaStatusReport>
   /** Returns why the pod's multicast sidecar is not listening, or '' if it is listening. Never rejects. */
   fetchSidecarError(at: ControlApiAddress): Promise<string>
-  promoteLearners(at: ControlApiAddress, members: readonly string[]): Promise<MembershipRequestOutcome>
-  demoteVoters(at: ControlApiAddress, members: readonly string[]): Promise<MembershipRequestOutcome>
-  removeMember(at: ControlApiAddress, member: string): Promise<MembershipRequestOutcome>
-  transferLeadership(at: ControlApiAddress, to: string): Promise<MembershipRequestOutcome>
-  /** Drains the replica: it fails its readiness probe but keeps serving. `undo` cancels the drain. */
-  setDraining(at: ControlApiAddress, undo: boolean): Promise<MembershipRequestOutcome>
+
   /** Returns the routing table. Rejects if the replica does not respond. */
   listShards(at: ControlApiAddress): Promise<ShardList>
-  changeShards(at: ControlApiAddress, change: ShardChange): Promise<MembershipRequestOutcome>
+  /** Asks the replica to perform a step. Never rejects. */
+  request(at: ControlApiAddress, step: ControlApiStep): Promise<MembershipRequestOutcome>
 }
 
 /** True for a write conflict, which is routine and resolved by the next reconcile. */

@@ -172,3 +172,6 @@ export type ShardChange = {
   readonly action: 'add' | 'remove' | 'discard'
   readonly shards: readonly number[]
 }
+
+/** A step that a replica performs through its control API. */
+export type ControlApiStep = Extract<ReconcileStep, { requestPodName: string }>

@@ -6,11 +6,9 @@ import { hkdfSync } from 'node:crypto'
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import {
   ApiError,
-  type ControlApiAddress,
   type DeleteOptions,
   HTTP_CONFLICT,
   type KubeObject,
-  type MembershipRequestOutcome,
   type WatchedKind,
 } from '../api/clients.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
@@ -22,7 +20,7 @@ import {
 } from '../api/labels.ts'
 import { configMapName, jobName, replicaClaimName } from '../api/names.ts'
 import type { ObservedCluster } from '../api/observed.ts'
-import type { OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
+import type { ControlApiStep, OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { backupClaimName } from '../resources/backup.ts'
 import { type BackupToRestore, buildReplicaVolumeJob } from '../resources/jobs.ts'
@@ -85,11 +83,11 @@ export async function executeStep(
     case 'remove-member':
     case 'transfer':
     case 'drain':
+    case 'change-shards':
       await sendControlApiRequest(writer, step)
       break
     case 'apply-shard':
     case 'stop-shard':
-    case 'change-shards':
       await executeShardStep(writer, step)
       break
     case 'rotate-key':
@@ -310,35 +308,28 @@ async function deleteLostMemberClaimAndPod(
 }
 
 async function sendControlApiRequest(
-  writer: Writer,
-  step: StepOfKind<'promote' | 'demote' | 'remove-member' | 'transfer' | 'drain'>,
+  { context, trackerCluster }: Writer,
+  step: ControlApiStep,
 ): Promise<void> {
-  const { replicaControl } = writer.context
-  const at = controlApiAddressOfPod(writer, step.requestPodName)
-  const response = await (step.kind === 'promote'
-    ? replicaControl.promoteLearners(at, step.memberIDs)
-    : step.kind === 'demote'
-      ? replicaControl.demoteVoters(at, step.memberIDs)
-      : step.kind === 'remove-member'
-        ? replicaControl.removeMember(at, step.memberID)
-        : step.kind === 'drain'
-          ? replicaControl.setDraining(at, step.cancelsDrain)
-          : replicaControl.transferLeadership(at, step.newLeaderID))
-  throwUnlessRequestSucceeded(step.requestPodName, response)
+  const pod = step.requestPodName
+  const object = context.api.getCached('Pod', trackerCluster.metadata.namespace, pod)
+  const address = object && controlApiAddressOf(trackerCluster, object)
+  if (address === null)
+    throw new StepFailedError(
+      `cannot call the control API of pod ${pod}: the pod is gone or has no IP address`,
+    )
+  const { kind, message } = await context.replicaControl.request(address, step)
+  if (kind === 'done') return
+  const how = { retry: 'temporarily unavailable', rejected: 'rejected', unknown: 'no response' }[kind]
+  throw new StepFailedError(`control API request to ${pod} failed (${how}): ${message}`)
 }
 
 async function executeShardStep(
   writer: Writer,
-  step: StepOfKind<'apply-shard' | 'stop-shard' | 'change-shards'>,
+  step: StepOfKind<'apply-shard' | 'stop-shard'>,
 ): Promise<void> {
   const { context, trackerCluster: root } = writer
-  if (step.kind === 'change-shards') {
-    const at = controlApiAddressOfPod(writer, step.requestPodName)
-    return throwUnlessRequestSucceeded(
-      step.requestPodName,
-      await context.replicaControl.changeShards(at, step),
-    )
-  }
+
   const desired = buildShardCluster(
     root,
     step.shard,
@@ -352,24 +343,6 @@ async function executeShardStep(
       `cannot create shard ${step.shard}: another TrackerCluster is already named ${name}`,
     )
   await writer.apply(desired)
-}
-
-function throwUnlessRequestSucceeded(pod: string, response: MembershipRequestOutcome): void {
-  if (response.kind === 'done') return
-  const how = { retry: 'temporarily unavailable', rejected: 'rejected', unknown: 'no response' }[
-    response.kind
-  ]
-  throw new StepFailedError(`control API request to ${pod} failed (${how}): ${response.message}`)
-}
-
-function controlApiAddressOfPod({ context, trackerCluster }: Writer, pod: string): ControlApiAddress {
-  const object = context.api.getCached('Pod', trackerCluster.metadata.namespace, pod)
-  const address = object === null ? null : controlApiAddressOf(trackerCluster, object)
-  if (address === null)
-    throw new StepFailedError(
-      `cannot call the control API of pod ${pod}: the pod is gone or has no IP address`,
-    )
-  return address
 }
 
 async function executeKeyRotationPhase(writer: Writer, step: StepOfKind<'rotate-key'>): Promise<void> {

@@ -70,13 +70,9 @@ export function createTestContext(): TestContext {
     replicaControl: {
       status: () => Promise.reject(new Error('connection refused')),
       fetchSidecarError: async () => '',
-      promoteLearners: succeed,
-      demoteVoters: succeed,
-      removeMember: succeed,
-      transferLeadership: succeed,
-      setDraining: succeed,
+
       listShards: () => Promise.reject(new Error('connection refused')),
-      changeShards: succeed,
+      request: succeed,
     },
     nowMs: () => context.currentTimeMs,
     generateNetworkKey: () => `key-${++keys}-`.padEnd(40, 'k'),

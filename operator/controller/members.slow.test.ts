@@ -117,19 +117,22 @@ test('the operator reads the status of a real replica and changes its access lis
   assert.equal((await members.status(at)).clusterID, report.clusterID)
   networkKeys = [NEW_NETWORK_KEY]
   await assert.rejects(members.status(at), /invalid token/)
-  assert.equal((await members.promoteLearners(at, ['1'])).kind, 'rejected')
+  const promote = { kind: 'promote', requestPodName: at.podName, memberIDs: ['1'] } as const
+  assert.equal((await members.request(at, promote)).kind, 'rejected')
   networkKeys = []
   await assert.rejects(members.status(at), /network key is not available/)
   networkKeys = [OLD_NETWORK_KEY]
 
-  const response = await members.removeMember(at, '12345')
+  const response = await members.request(at, {
+    kind: 'remove-member',
+    requestPodName: at.podName,
+    memberID: '12345',
+    memberName: '',
+  })
   assert.equal(response.kind, 'rejected')
   assert.match(response.message, /12345/)
   assert.equal(await members.status({ ...at, podUid: 'v', podIp: '127.83.75.70' }).catch(() => null), null)
-  assert.equal(
-    (await members.promoteLearners({ ...at, podUid: 'v', podIp: '127.83.75.70' }, ['1'])).kind,
-    'retry',
-  )
+  assert.equal((await members.request({ ...at, podUid: 'v', podIp: '127.83.75.70' }, promote)).kind, 'retry')
 
   const lists = createAccessListClient(clients)
   const [a, b] = ['a'.repeat(40), 'b'.repeat(40)]

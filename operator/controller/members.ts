@@ -19,6 +19,7 @@ import { healthOf } from '@skep/wire/tracker/health.ts'
 import type { ControlApiAddress, MembershipRequestOutcome, ReplicaControlApi } from '../api/clients.ts'
 import { CONTROL_API_PORT, SIDECAR_HEALTH_PORT } from '../api/names.ts'
 import type { RaftMember, ReplicaStatusReport } from '../api/observed.ts'
+import type { ControlApiStep } from '../api/steps.ts'
 
 /**
  * Timeout for a status request to a replica. It is short because a reconcile waits for the slowest replica.
@@ -98,18 +99,6 @@ function bearerTokenInterceptor(tokens: () => readonly string[]): Interceptor {
 }
 
 export function createReplicaControlApi(clients: ControlClientFactory): ReplicaControlApi {
-  const change = async (
-    at: ControlApiAddress,
-    call: (client: ControlClient) => Promise<{ readonly message: string }>,
-  ): Promise<MembershipRequestOutcome> => {
-    try {
-      const { message } = await call(clients(at))
-      return { kind: 'done', message }
-    } catch (error) {
-      return outcomeOfRequestError(error)
-    }
-  }
-  const timeoutMs = MEMBERSHIP_CHANGE_TIMEOUT_MS
   const rates = new Map<string, AnnounceRateSample>()
   return {
     async status(at) {
@@ -121,13 +110,7 @@ export function createReplicaControlApi(clients: ControlClientFactory): ReplicaC
       return { ...report, announcesPerSecond: rate.announcesPerSecond }
     },
     fetchSidecarError: fetchSidecarReadinessError,
-    promoteLearners: (at, members) =>
-      change(at, (c) => c.promoteMembers({ members: [...members] }, { timeoutMs })),
-    demoteVoters: (at, members) =>
-      change(at, (c) => c.demoteMembers({ members: [...members] }, { timeoutMs })),
-    removeMember: (at, member) => change(at, (c) => c.removeMember({ member }, { timeoutMs })),
-    transferLeadership: (at, member) => change(at, (c) => c.transferLeadership({ member }, { timeoutMs })),
-    setDraining: (at, undo) => change(at, (c) => c.drain({ forMs: 0, undo }, { timeoutMs })),
+
     async listShards(at) {
       const list = await clients(at).listShards({}, { timeoutMs: LIST_SHARDS_TIMEOUT_MS })
       const shards = list.shards.map(({ id, clusterId, phase, slots, lastError }) => ({
@@ -145,12 +128,31 @@ export function createReplicaControlApi(clients: ControlClientFactory): ReplicaC
         health: healthOf(list.shards),
       }
     },
-    changeShards: (at, { action, shards }) =>
-      change(at, async (c) => {
-        if (action === 'add') await c.addShards({ shards: [...shards] }, { timeoutMs })
-        else await c.removeShards({ shards: [...shards], force: action === 'discard' }, { timeoutMs })
-        return { message: '' }
-      }),
+    request: (at, step) =>
+      sendStep(clients(at), step).then(
+        ({ message = '' }) => ({ kind: 'done', message }),
+        outcomeOfRequestError,
+      ),
+  }
+}
+
+function sendStep(client: ControlClient, step: ControlApiStep): Promise<object & { message?: string }> {
+  const options = { timeoutMs: MEMBERSHIP_CHANGE_TIMEOUT_MS }
+  switch (step.kind) {
+    case 'promote':
+      return client.promoteMembers({ members: [...step.memberIDs] }, options)
+    case 'demote':
+      return client.demoteMembers({ members: [...step.memberIDs] }, options)
+    case 'remove-member':
+      return client.removeMember({ member: step.memberID }, options)
+    case 'transfer':
+      return client.transferLeadership({ member: step.newLeaderID }, options)
+    case 'drain':
+      return client.drain({ undo: step.cancelsDrain }, options)
+    case 'change-shards':
+      return step.action === 'add'
+        ? client.addShards({ shards: [...step.shards] }, options)
+        : client.removeShards({ shards: [...step.shards], force: step.action === 'discard' }, options)
   }
 }
 

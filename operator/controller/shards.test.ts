@@ -33,8 +33,9 @@ function createControlApi(root: string): ReplicaControlApi {
       pauseReason: '',
       health: healthOf([{ slots: 1024, replicas: [{ voter: true, reachable: true, serving: true }] }]),
     }),
-    async changeShards(_, { action }) {
-      phases[1] = action === 'add' ? 'Active' : 'Removed'
+    async request(_, step) {
+      assert(step.kind === 'change-shards')
+      phases[1] = step.action === 'add' ? 'Active' : 'Removed'
       return { kind: 'done', message: '' }
     },
   }

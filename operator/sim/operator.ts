@@ -214,12 +214,22 @@ function faultInjectingControlApi(s: SimEnvironment): ReplicaControlApi {
   return {
     status: async (at) => raftGroup.statusReportOf(reached(at), s.nowMs()),
     fetchSidecarError: () => Promise.resolve(''),
-    promoteLearners: change('promote'),
-    demoteVoters: change('demote'),
-    removeMember: change('remove'),
-    transferLeadership: change('transfer'),
-    setDraining: (at, undo) => change(undo ? 'undrain' : 'drain')(at, []),
+
     listShards: () => Promise.reject(new Error('the simulator has one shard')),
-    changeShards: async () => ({ kind: 'rejected', message: 'the simulator has one shard' }),
+    async request(at, step) {
+      switch (step.kind) {
+        case 'promote':
+        case 'demote':
+          return change(step.kind)(at, step.memberIDs)
+        case 'remove-member':
+          return change('remove')(at, step.memberID)
+        case 'transfer':
+          return change('transfer')(at, step.newLeaderID)
+        case 'drain':
+          return change(step.cancelsDrain ? 'undrain' : 'drain')(at, [])
+        case 'change-shards':
+          return { kind: 'rejected', message: 'the simulator has one shard' }
+      }
+    },
   }
 }
