@@ -22,11 +22,8 @@ export class SwarmFilter {
     const { lowercaseQuery, hashPrefix } = this
     if (this.routes?.servesInfoHash(row.infoHash, 0) === false) return false
     if (lowercaseQuery === '') return true
-    if (hashPrefix !== '' && hexOf(row.infoHash).startsWith(hashPrefix)) return true
+    if (hashPrefix !== '' && Buffer.from(row.infoHash.buffer, 0, 20).toString('hex').startsWith(hashPrefix))
+      return true
     return row.isPublished && decodeName(row.publishedMetadataWords).toLowerCase().includes(lowercaseQuery)
   }
-}
-
-function hexOf(hash: Int32Array<ArrayBuffer>): string {
-  return Buffer.from(hash.buffer, 0, 20).toString('hex')
 }

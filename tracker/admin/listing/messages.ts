@@ -4,7 +4,7 @@ import type { MessagePort } from 'node:worker_threads'
 import type { SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 
-type HeaderFields = readonly (readonly [string, string])[]
+type HeaderFields = [string, string][]
 
 /** The services through which a listing thread reads the swarms of other shards. */
 export const LIST_SERVICE = 'list-swarms'
@@ -24,7 +24,7 @@ export type ListingCommand =
       readonly httpVersion: string
       readonly method: string
       readonly path: string
-      readonly headerFields: HeaderFields
+      readonly headerFields: readonly (readonly [string, string])[]
       readonly body: Uint8Array<ArrayBuffer>
       /** The client that the call's stream is charged to. */
       readonly owner: SlotOwner

@@ -93,7 +93,13 @@ export class Paginator {
       cursor !== null && cached !== undefined
         ? cursor.cachedListId
         : `${this.listIdPrefix}-${++this.lastCachedListNumber}`
-    this.cacheList(cachedListId, torrentSlots)
+    cacheList(
+      this.sortedListsById,
+      cachedListId,
+      torrentSlots,
+      (list) => list.byteLength,
+      MAX_LIST_CACHE_BYTES,
+    )
     return {
       rows,
       nextPageToken: encodePageToken({ cachedListId, offsetInList, ...last }, queryHash),
@@ -114,23 +120,6 @@ export class Paginator {
     return lastSortKey.startsWith(cursor.lastSortKey)
       ? { ...cursor, lastSortKey, isSortKeyTruncated: false }
       : cursor
-  }
-
-  private cacheList(id: string, list: Uint32Array): void {
-    const { sortedListsById } = this
-    sortedListsById.delete(id)
-    sortedListsById.set(id, list)
-    let bytes = 0
-    for (const { byteLength } of sortedListsById.values()) bytes += byteLength
-    for (const [oldest, { byteLength }] of sortedListsById) {
-      if (
-        sortedListsById.size === 1 ||
-        (sortedListsById.size <= MAX_CACHED_LISTS && bytes <= MAX_LIST_CACHE_BYTES)
-      )
-        break
-      sortedListsById.delete(oldest)
-      bytes -= byteLength
-    }
   }
 }
 
@@ -178,12 +167,30 @@ function parseToken(token: string, queryHash: string): PageCursor {
   const text = Buffer.from(token, 'base64url').toString()
   const found = /^(\S{8}) (\S{1,40}) (\d{1,10}) (\d{1,10}) ([01])(.*)$/s.exec(text)
   if (found === null || found[1] !== queryHash) throw new InvalidPageTokenError()
-  const [, , list, at, number, isTruncated, key] = found as unknown as string[]
+  const [, , list, at, number, isTruncated, key] = found
   return {
     cachedListId: list!,
     offsetInList: Number(at),
     lastTorrentSlot: Number(number),
     lastSortKey: key!,
     isSortKeyTruncated: isTruncated === '1',
+  }
+}
+
+/** Stores `list` as the newest of `lists`, and evicts the oldest others while they exceed a limit. */
+export function cacheList<L>(
+  lists: Map<string, L>,
+  id: string,
+  list: L,
+  sizeOf: (list: L) => number,
+  maxSize: number,
+): void {
+  lists.delete(id)
+  lists.set(id, list)
+  let size = lists.values().reduce((sum, each) => sum + sizeOf(each), 0)
+  for (const [oldestId, oldest] of lists) {
+    if (lists.size === 1 || (lists.size <= MAX_CACHED_LISTS && size <= maxSize)) break
+    lists.delete(oldestId)
+    size -= sizeOf(oldest)
   }
 }

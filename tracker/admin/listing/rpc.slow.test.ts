@@ -20,16 +20,16 @@ import {
   WRITE_TOKEN_HEADERS,
 } from '../../frontend/rpc/service.case.ts'
 import { encodePublicationRecord } from '../../swarm/table/publications.ts'
-import { startListing } from './start.ts'
+import { ListingThread } from './start.ts'
 
 async function startService(t: TestContext, transport: string, local: LocalReplicaOptions = {}) {
   const errors: unknown[] = []
-  let listing: ReturnType<typeof startListing> | null = null
+  let listing: ListingThread | null = null
   const setup = await setUpService(t, transport, local, {
     serveSwarmListing: (request) =>
       listing!.call(request, { identity: '', network: String(request.client?.words), isAdmin: false }),
   })
-  listing = startListing(setup.replica.storeBuffers, (error) => errors.push(error))
+  listing = new ListingThread(setup.replica.storeBuffers, (error) => errors.push(error))
   t.after(async () => {
     await listing.stop()
     assert.deepEqual(errors, [])

@@ -20,10 +20,9 @@ import { SwarmFilter } from './filter.ts'
 import { DEFAULT_PAGE_SIZE, invalidPageTokenError, listedSwarmOf, listQueryOf } from './list.ts'
 import { LIST_SERVICE } from './messages.ts'
 import { forEachMatch, type ListQuery, listQuerySchema, sortKeyOf } from './order.ts'
-import { queryHashOf, truncateSortKey } from './pages.ts'
+import { cacheList, queryHashOf, truncateSortKey } from './pages.ts'
 
-/** Maximum number of cached orders, and of their rows together. A row takes about 60 bytes. */
-const MAX_CACHED_LISTS = 64
+/** Maximum number of rows of all cached orders. A row takes about 60 bytes. */
 const MAX_CACHED_ROWS = 2_000_000
 
 /** The sort key, the shard and the torrent number of a row. */
@@ -104,7 +103,7 @@ export class ShardedList {
         swarm: toJson(ListedSwarmSchema, create(ListedSwarmSchema, listedSwarmOf(row, store))),
       })
     }
-    this.cacheList(listId, list)
+    cacheList(this.listsById, listId, list, ({ positions }) => positions.length, MAX_CACHED_ROWS)
     return { slots: slots.filter((slot) => routes.serves(slot)), rows, totalCount: positions.length }
   }
 
@@ -120,18 +119,6 @@ export class ShardedList {
       positions.push([key, routes.localShard, torrentNumber])
     })
     return positions.sort(comparatorOf(query))
-  }
-
-  private cacheList(id: string, list: SortedList): void {
-    const { listsById } = this
-    listsById.delete(id)
-    listsById.set(id, list)
-    let rows = [...listsById.values()].reduce((sum, { positions }) => sum + positions.length, 0)
-    for (const [oldestId, { positions }] of listsById) {
-      if (listsById.size === 1 || (listsById.size <= MAX_CACHED_LISTS && rows <= MAX_CACHED_ROWS)) break
-      listsById.delete(oldestId)
-      rows -= positions.length
-    }
   }
 }
 

@@ -4,6 +4,7 @@
 
 import { create, toJson } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
+import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import { decodeJson, encodeJson } from '@skep/wire/json.ts'
 import {
   type WatchSwarmsRequest,
@@ -15,12 +16,13 @@ import * as v from 'valibot'
 import { servedSlotsOf } from '../../shard/forward/fan-out.ts'
 import type { Channel, ShardChannels } from '../../shard/transport/channels.ts'
 import { protobufJson } from '../../shard/transport/protobuf.ts'
+import { toWords } from '../../swarm/slots/commands.ts'
 import { ALL_SLOTS } from '../../swarm/slots/ring/ring.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { slotList } from '../../swarm/slots/ring/schemas.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { WATCH_SERVICE } from './messages.ts'
-import { periodMsOf, type ShardedWatcher, type SwarmWatchStreams, sleepUnlessAborted } from './watchers.ts'
+import { periodMsOf, type ShardedWatcher, type SwarmWatchStreams } from './watchers.ts'
 
 /** Maximum number of watches that this replica serves for the replicas of all shards together. */
 const MAX_PARTS = 512
@@ -61,8 +63,7 @@ export class ShardedWatch {
   private async *watchUntil(request: WatchSwarmsRequest, endMs: number, signal: AbortSignal) {
     const { routes } = this
     do {
-      const slotOf = (hash: Uint8Array): number =>
-        routes.slotOf(new Int32Array(Uint8Array.from(hash).buffer), 0)
+      const slotOf = (hash: Uint8Array): number => routes.slotOf(toWords(hash), 0)
       const slots = new Set(request.infoHashes.length === 0 ? ALL_SLOTS : request.infoHashes.map(slotOf))
       const shards = new Set([...slots].map((slot) => routes.ownerOf(slot)))
       const merger = new WatchMerger(this.channels, request, [...shards], signal)

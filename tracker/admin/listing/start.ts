@@ -29,26 +29,6 @@ const STREAM_SHUTDOWN_TIMEOUT_MS = 1000
 /** Heap limits of the listing thread, in MiB. Sorting a million torrent names takes about 200 MiB. */
 const WORKER_HEAP_LIMITS = { maxYoungGenerationSizeMb: 16, maxOldGenerationSizeMb: 1024 }
 
-export type ListingThreadHandle = {
-  /** Handles a ListSwarms or WatchSwarms call, which is charged to `owner`. Never rejects. */
-  call(request: RpcRequest, owner: SlotOwner): Promise<CallResponse>
-  /** Ends all streams gracefully, so that their clients reconnect to another replica. */
-  endWatchStreams(): Promise<void>
-  stop(): Promise<void>
-}
-
-/**
- * Creates the handle to the listing thread, which starts on first use. `onEnd` is called with the error if
- * the thread crashes. `channels` leads to the other shards.
- */
-export function startListing(
-  store: StoreBuffers,
-  onEnd: (error: unknown) => void,
-  channels = new ShardChannels((_, channel) => channel.close()),
-): ListingThreadHandle {
-  return new ListingThread(store, onEnd, channels)
-}
-
 type RunningWorker = {
   readonly worker: Worker
   readonly exited: Promise<void>
@@ -57,7 +37,11 @@ type RunningWorker = {
 type EventCallback = (event: ListingEvent | null) => void
 type ChunkEvent = Extract<ListingEvent, { kind: 'chunk' }>
 
-class ListingThread implements ListingThreadHandle {
+/**
+ * Handle to the listing thread, which starts on first use. `onEnd` is called with the error if the thread
+ * crashes. `channels` leads to the other shards.
+ */
+export class ListingThread {
   private readonly store: StoreBuffers
   private readonly channels: ShardChannels
   private readonly onThreadError: (error: unknown) => void
@@ -72,7 +56,11 @@ class ListingThread implements ListingThreadHandle {
   private isStopping = false
   private lastCallId = 0
 
-  constructor(store: StoreBuffers, onEnd: (error: unknown) => void, channels: ShardChannels) {
+  constructor(
+    store: StoreBuffers,
+    onEnd: (error: unknown) => void,
+    channels = new ShardChannels((_, channel) => channel.close()),
+  ) {
     this.store = store
     this.onThreadError = onEnd
     this.channels = channels
@@ -84,6 +72,7 @@ class ListingThread implements ListingThreadHandle {
       })
   }
 
+  /** Handles a ListSwarms or WatchSwarms call, which is charged to `owner`. Never rejects. */
   async call({ signal, client: _, ...request }: RpcRequest, owner: SlotOwner): Promise<CallResponse> {
     if (this.isStopping) return connectErrorResponse(503, 'unavailable', 'tracker is stopping')
     this.runningWorker ??= this.spawn()
@@ -107,8 +96,8 @@ class ListingThread implements ListingThreadHandle {
       end()
       return connectErrorResponse(503, 'unavailable', 'listing the swarms failed; try again')
     }
-    const trailer = event.trailer === null ? null : headersOf(event.trailer)
-    const response = { status: event.status, header: headersOf(event.header), trailer }
+    const trailer = event.trailer === null ? null : new Headers(event.trailer)
+    const response = { status: event.status, header: new Headers(event.header), trailer }
     if (event.body === null) return { ...response, body: this.streamChunks(worker, callId, trailer, end) }
     end()
     return { ...response, body: event.body }
@@ -167,6 +156,7 @@ class ListingThread implements ListingThreadHandle {
     return { worker, exited, multiplexer: Multiplexer.overPort(port1, this.channels.route) }
   }
 
+  /** Ends all streams gracefully, so that their clients reconnect to another replica. */
   async endWatchStreams(): Promise<void> {
     this.isStopping = true
     this.runningWorker?.worker.postMessage({ kind: 'finish' } satisfies ListingCommand)
@@ -182,8 +172,4 @@ class ListingThread implements ListingThreadHandle {
     this.runningWorker?.worker.postMessage({ kind: 'stop' } satisfies ListingCommand)
     await this.runningWorker?.exited
   }
-}
-
-function headersOf(fields: readonly (readonly [string, string])[]): Headers {
-  return new Headers(fields.map(([name, value]) => [name, value]))
 }

@@ -27,7 +27,7 @@ class Client {
     if (update === null) return
     this.messageCount++
     if (update.reset) this.rowsByInfoHash.clear()
-    for (const hash of update.removedInfoHashes)
+    for (const hash of update.gone)
       assert.ok(this.rowsByInfoHash.delete(hexOf(hash)), 'a removal names a swarm that the client knows')
     for (const row of update.swarms) this.rowsByInfoHash.set(row.slice(0, 40), row)
   }
@@ -185,7 +185,7 @@ test('peers are paginated, with a count of those not on the page', () => {
     ).nextUpdate()!.peers
     return {
       ports: swarm!.peers.map(({ endpointOrPeerId }) => Buffer.from(endpointOrPeerId).toString('hex')),
-      more: swarm!.more,
+      more: swarm!.moreCount,
     }
   }
   const pages = [page(0, 2), page(2, 2), page(4, 2), page(6, 2)]

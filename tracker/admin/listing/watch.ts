@@ -20,14 +20,14 @@ export type WatchUpdate<T> = {
   readonly reset: boolean
   /** True if the update did not fit into this message and continues in the next one. */
   readonly more: boolean
-  readonly swarms: readonly T[]
-  readonly removedInfoHashes: readonly InfoHash[]
+  readonly swarms: T[]
+  readonly gone: InfoHash[]
   readonly peers: readonly PeersUpdate[]
 }
 export type PeersUpdate = {
   readonly infoHash: InfoHash
   readonly peers: readonly SwarmPeer[]
-  readonly more: number
+  readonly moreCount: number
 }
 
 /** `nextUpdate` returns the next message, or null if nothing changed. */
@@ -72,18 +72,18 @@ export class AllSwarmsWatch<T> implements Watch<T> {
       this.lastSentScan = 0
       this.nextTorrentSlotToSend = 0
     }
-    const removedInfoHashes = reset ? [] : this.takeRemovals(removed)
+    const gone = reset ? [] : this.takeRemovals(removed)
     this.sentRemovalCount = changeScanner.totalRemovedTorrents
     if (this.nextTorrentSlotToSend === 0) this.scanNumberBeingSent = changeScanner.scanCount
     this.growBitmap()
-    const swarms = this.collectChangedSwarms(removedInfoHashes)
+    const swarms = this.collectChangedSwarms(gone)
     const more = this.nextTorrentSlotToSend < changeScanner.scannedSlotCount
     if (!more) {
       this.lastSentScan = this.scanNumberBeingSent
       this.nextTorrentSlotToSend = 0
     }
-    if (!reset && !continuing && !more && swarms.length + removedInfoHashes.length === 0) return null
-    return { reset, more, swarms, removedInfoHashes, peers: [] }
+    if (!reset && !continuing && !more && swarms.length + gone.length === 0) return null
+    return { reset, more, swarms, gone, peers: [] }
   }
 
   private growBitmap(): void {
@@ -167,7 +167,7 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
 
   nextUpdate(): WatchUpdate<T> | null {
     const { rowReader } = this
-    const update = { swarms: [] as T[], removedInfoHashes: [] as InfoHash[], peers: [] as PeersUpdate[] }
+    const update = { swarms: [] as T[], gone: [] as InfoHash[], peers: [] as PeersUpdate[] }
     this.watchedInfoHashes.forEach((infoHash, i) => {
       const words = new Int32Array(infoHash.slice().buffer)
       const k = rowReader.findTorrentOffset(words, 0)
@@ -176,7 +176,7 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
       if (rowReader.lastReadHitConcurrentWrite) return
       const before = this.sentStates[i]!
       if (!exists) {
-        if (before !== NOTHING_SENT) update.removedInfoHashes.push(infoHash)
+        if (before !== NOTHING_SENT) update.gone.push(infoHash)
         this.sentStates[i] = NOTHING_SENT
         return
       }
@@ -188,8 +188,7 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
     })
     const reset = !this.hasSentInitialState
     this.hasSentInitialState = true
-    if (!reset && update.swarms.length + update.removedInfoHashes.length + update.peers.length === 0)
-      return null
+    if (!reset && update.swarms.length + update.gone.length + update.peers.length === 0) return null
     return { reset, more: false, ...update }
   }
 }
@@ -200,7 +199,7 @@ function peersPageOf(
 ): Omit<PeersUpdate, 'infoHash'> {
   const all = row.peers()
   const peers = all.slice(firstPeerIndex, maxPeers === 0 ? undefined : firstPeerIndex + maxPeers)
-  return { peers, more: row.omittedPeerCount + all.length - peers.length }
+  return { peers, moreCount: row.omittedPeerCount + all.length - peers.length }
 }
 
 function copyInfoHash({ infoHash }: SwarmRowReader): InfoHash {

@@ -1,9 +1,9 @@
 // Handler for WatchSwarms. It limits the number of streams, paces their messages, and shares one table scan
 // between all watchers. Scanning is limited to a small fraction of the time, regardless of the table's size.
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
+import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import { FairSlots, type SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
 import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
 import type {
@@ -20,7 +20,7 @@ import { monotonicMs } from '../../threads/state.ts'
 import { SwarmChangeScanner } from './changes.ts'
 import { SwarmFilter } from './filter.ts'
 import { listedSwarmOf } from './list.ts'
-import { AllSwarmsWatch, SelectedSwarmsWatch, type Watch, type WatchUpdate } from './watch.ts'
+import { AllSwarmsWatch, SelectedSwarmsWatch, type Watch } from './watch.ts'
 
 const MAX_STREAMS = 64
 /** Time after which the server ends a WatchSwarms stream. The client then opens a new one. */
@@ -171,37 +171,15 @@ export class SwarmWatchStreams {
         lastSentMs = now
         // `yield` returns once the message is consumed, so a slow client gets fewer messages with the latest
         // state.
-        yield update === null ? {} : toWatchResponse(update)
+        yield {
+          ...update,
+          peers: update?.peers.map((page) => ({ ...page, peers: page.peers.map(toSwarmPeerMessage) })) ?? [],
+        }
       }
       if (update?.more === true) continue
       dueMs = Math.max(monotonicMs(), dueMs + periodMs)
-      if (!(await sleepUnlessAborted(dueMs - monotonicMs(), signal))) return
+      if (!(await sleepUnlessAborted(Math.max(0, dueMs - monotonicMs()), signal))) return
     }
-  }
-}
-
-/** Sleeps for `ms`. Resolves with false if it was aborted. */
-export function sleepUnlessAborted(ms: number, signal: AbortSignal): Promise<boolean> {
-  return sleep(Math.max(0, ms), true, { signal }).catch(() => false)
-}
-
-function toWatchResponse({
-  reset,
-  more,
-  swarms,
-  removedInfoHashes,
-  peers,
-}: WatchUpdate<ListedSwarmMessage>): WatchResponseMessage {
-  return {
-    reset,
-    more,
-    swarms: [...swarms],
-    gone: [...removedInfoHashes],
-    peers: peers.map(({ infoHash, peers: all, more: moreCount }) => ({
-      infoHash,
-      peers: all.map(toSwarmPeerMessage),
-      moreCount,
-    })),
   }
 }
 

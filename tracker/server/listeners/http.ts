@@ -6,7 +6,7 @@ import type { MessagePort } from 'node:worker_threads'
 import { connectAddressOf } from '@skep/runtime/addresses.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
-import { startListing } from '../../admin/listing/start.ts'
+import { ListingThread } from '../../admin/listing/start.ts'
 import { type HttpFrontEnd, type HttpOptions, startHttp } from '../../frontend/http/server.ts'
 import type { NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
@@ -85,7 +85,7 @@ export async function openHttp(
     listMembers,
     findConfigLeader,
   )
-  const listing = startListing(
+  const listing = new ListingThread(
     replica.swarmTableBuffers,
     (error) =>
       log.error({ err: error }, 'the swarm listing thread failed; the next listing request restarts it'),
