@@ -5,7 +5,7 @@
 import { type FSWatcher, watch } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
-import { setTimeout as wait } from 'node:timers/promises'
+import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import { SettledFile } from '@skep/runtime/files/settled-file.ts'
 import { fileChecks } from '@skep/runtime/files/watched-file.ts'
 import type { Logger } from '@skep/runtime/log.ts'
@@ -57,7 +57,7 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
   const file = new SettledFile(path, MAX_LIST_FILE_BYTES)
   let committed = await readCommittedDigest(options)
   let lastError = ''
-  let stopped = false
+
   const folders = watchFileDirectories(path, () => void checkNow())
   const stopping = new AbortController()
 
@@ -95,16 +95,13 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
   const checkNow = (): Promise<void> => {
     waiting ??= running.then(() => {
       waiting = null
-      running = stopped
+      running = stopping.signal.aborted
         ? Promise.resolve()
         : checkOnce().catch((error: unknown) => {
-            if (stopped) return
+            if (stopping.signal.aborted) return
             lastError = `${error instanceof Error ? error.message : String(error)}; retrying`
             log.warn({ file: path }, `${options.flagName} ${path}: ${lastError}`)
-            void wait(COMMIT_RETRY_DELAY_MS, undefined, { ref: false, signal: stopping.signal }).then(
-              checkNow,
-              () => {},
-            )
+            void sleepUnlessAborted(COMMIT_RETRY_DELAY_MS, stopping.signal).then(checkNow)
           })
       return running
     })
@@ -118,7 +115,6 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
     checkNow,
     loadError: () => (lastError === '' ? '' : `${options.flagName} ${path}: ${lastError}`),
     stop() {
-      stopped = true
       stopping.abort()
       clearInterval(timer)
       fileChecks.delete(checkNow)

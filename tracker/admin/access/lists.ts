@@ -3,6 +3,7 @@
 // invalid file fails startup. A list whose flag is not set is left alone, because `skep ctl access` may
 // manage it.
 
+import { once } from 'node:events'
 import { join } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
 import { ExitError, UsageError } from '@skep/runtime/command.ts'
@@ -85,7 +86,11 @@ export async function loadAccessListFiles(
       if (initialLists.length === 0) return
       const store = new Store(replica.swarmTableBuffers)
       const changes = createClusterStateEditor(store, replica.propose)
-      await Promise.race([replica.whenFirstServing, replica.whenFailed, whenAborted(until)])
+      await Promise.race([
+        replica.whenFirstServing,
+        replica.whenFailed,
+        until.aborted || once(until, 'abort'),
+      ])
       for (const initial of initialLists) {
         if (until.aborted) return
         // A newly bootstrapped cluster has empty lists, even if an earlier cluster committed this file. The
@@ -123,22 +128,15 @@ async function readStartupListFile(
       ? ['--deny-networks', NETWORK_ENTRY_TYPE]
       : [`--${listName}-list`, INFO_HASH_ENTRY_TYPE]
   const found = await new SettledFile(path, MAX_LIST_FILE_BYTES).readWhenSettled(signal)
-  if (found.kind === 'stopped' || found.kind === 'unchanged')
-    return {
-      path,
-      listName,
-      listId,
-      entryType,
-      flagName,
-      isEmptyFile: true,
-      parsedEntries: EMPTY_ACCESS_LIST,
-    }
+
   if (found.kind === 'error')
     throw new ExitError(
       `${flagName} ${path}: ${found.error}. ${UNREADABLE_LIST_HINT}`,
       found.isTransient ? TEMPORARY : USAGE,
     )
-  const read = await parseListFile(found.text, 0, entryType)
+  // If the replica is stopped during the read, the list is never applied.
+  const text = found.kind === 'text' ? found.text : ''
+  const read = await parseListFile(text, 0, entryType)
   if (!read.ok)
     throw new UsageError(`${flagName} ${path}, ${read.errors.join('; ')}. ${UNREADABLE_LIST_HINT}`)
   return {
@@ -147,24 +145,12 @@ async function readStartupListFile(
     listId,
     entryType,
     flagName,
-    isEmptyFile: found.text === '',
+    isEmptyFile: text === '',
     parsedEntries: read.entries,
   }
 }
 
-const EMPTY_ACCESS_LIST: AccessListEntries = {
-  packedEntries: new Uint8Array(0),
-  entryCount: 0,
-  sha256Hex: '',
-}
 const UNREADABLE_LIST_HINT = 'The replica cannot start with this list: fix the file or remove the option'
-
-function whenAborted(signal: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    if (signal.aborted) resolve()
-    signal.addEventListener('abort', () => resolve(), { once: true })
-  })
-}
 
 async function commitList(
   changes: ClusterStateEditor,

@@ -1,9 +1,10 @@
 // Reads the cluster's settings and access lists, and changes them through the Raft log, one change at a time.
 // Rejects out-of-range settings and list updates with a stale revision.
 
+import { type ConcurrencyLimit, limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { runInSteps } from '@skep/runtime/steps.ts'
 import { accessListChangeEntry, deniedNetworksChangeEntry, settingsEntry } from '../../swarm/entries/entry.ts'
-import { toWords } from '../../swarm/slots/commands.ts'
+import { toBytes, toWords } from '../../swarm/slots/commands.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import * as access from '../../swarm/table/access.ts'
 import { CTRL_ACCESS_LISTS_OFFSET, MAX_DENIED_NETWORKS } from '../../swarm/table/layout.ts'
@@ -38,14 +39,8 @@ export type ProposeEntry = (entry: Uint8Array) => Promise<'committed' | 'refused
 /** The swarm table, and the functions that run changes one at a time and commit them to the Raft log. */
 export type TableEditor = {
   readonly store: Store
-  readonly runExclusively: <T>(change: () => Promise<T>) => Promise<T>
+  readonly runExclusively: ConcurrencyLimit
   readonly commitEntry: (entry: Uint8Array) => Promise<AdminChangeResult>
-}
-
-type AccessListSummary = {
-  readonly active: boolean
-  readonly revision: number
-  readonly entries: number
 }
 
 export type ClusterStateEditor = ReturnType<typeof createClusterStateEditor>
@@ -67,13 +62,8 @@ export function createClusterStateEditor(
     const outcome = store.clusterId === '' ? 'refused' : await propose(entry)
     return toChangeResult(outcome, outcome === 'refused' ? await leaderHint() : '')
   }
-  let last: Promise<unknown> = Promise.resolve()
-  /** Serializes changes, so that a change's preconditions still hold when it is applied. */
-  const runExclusively = <T>(change: () => Promise<T>): Promise<T> => {
-    const result = last.then(change)
-    last = result.catch(() => {})
-    return result
-  }
+  // Serializes changes, so that a change's preconditions still hold when it is applied.
+  const runExclusively = limitConcurrency(1)
   return {
     credentials: new CredentialManager({ store, runExclusively, commitEntry }),
     restoreBackup: createRestoreFunction(store, propose, restoreLeaderHint),
@@ -174,10 +164,9 @@ async function changeInfoHashList(
     if (operation === 'off') steps.unshift(['deactivate', NO_HASHES])
   }
   for (const [i, [step, words]] of steps.entries()) {
-    const bytes = new Uint8Array(words.buffer, words.byteOffset, words.byteLength)
     const result: AdminChangeResult =
       access.accessListStatus(store, list).revision === revision + i
-        ? await commitEntry(accessListChangeEntry(list, step, revision + i + 1, bytes))
+        ? await commitEntry(accessListChangeEntry(list, step, revision + i + 1, toBytes(words)))
         : { kind: 'conflict', reason: 'the list was changed meanwhile' }
     if (result.kind === 'done') continue
     return i === 0
@@ -213,7 +202,7 @@ function checkAccessCapacity(store: Store, count: number): AdminChangeResult {
   }
 }
 
-function accessListSummaryOf(store: Store, list: AccessOrNetworkList): AccessListSummary {
+function accessListSummaryOf(store: Store, list: AccessOrNetworkList) {
   return list === DENIED_NETWORKS_LIST ? deniedNetworksStatus(store) : access.accessListStatus(store, list)
 }
 

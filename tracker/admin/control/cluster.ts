@@ -1,9 +1,9 @@
 // Implements the control API service, skep.cluster.v1.Cluster, on top of a replica. Transport and
 // authentication are handled in server.ts.
 
-import { setTimeout as wait } from 'node:timers/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from '@connectrpc/connect'
+import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import { Cluster, type StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { OverridableConfig } from '../../config/overrides.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
@@ -91,7 +91,7 @@ export function clusterServiceRoutes(replica: ControlledReplica) {
           )
         while (!signal.aborted) {
           yield { status: await replica.status() }
-          await wait(period, undefined, { signal, ref: false }).catch(() => {})
+          await sleepUnlessAborted(period, signal)
         }
       },
       getSettings: () => ({ settings: toSettingsMessage(requireMember().stateEditor.store.settings) }),

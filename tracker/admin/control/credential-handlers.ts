@@ -5,13 +5,13 @@ import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
 import {
   type Cluster,
-  type KeySchema,
   type PasskeySchema,
   TokenRole,
   type TokenSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { Credential } from '../../swarm/credentials/credentials.ts'
 import type { Role } from '../auth/roles.ts'
+import { ROLES_ASCENDING } from '../auth/roles.ts'
 import { type CredentialManager, notFoundFailure } from './credentials.ts'
 import { assertChangeSucceeded } from './errors.ts'
 
@@ -53,9 +53,14 @@ export function credentialHandlers(
       return { importedCount: progress.stagedRows }
     },
     async addPasskey({ name, infoHash, lifetimeSeconds, maxPeers }) {
-      const lifetime = { lifetimeSeconds: Number(lifetimeSeconds) }
       const hash = infoHash.length === 0 ? null : infoHash
-      const added = await cluster().add({ kind: 'passkey', name, infoHash: hash, maxPeers, ...lifetime })
+      const added = await cluster().add({
+        kind: 'passkey',
+        name,
+        infoHash: hash,
+        maxPeers,
+        lifetimeSeconds: Number(lifetimeSeconds),
+      })
       assertChangeSucceeded(added)
       return { passkey: toPasskeyProto(added.credential), text: added.secretText }
     },
@@ -66,23 +71,26 @@ export function credentialHandlers(
     },
     async listKeys(request) {
       const { found, nextPageToken } = readPage(cluster(), 'key', request)
-      return { keys: (await withTotals(found)).map(toClientKeyProto), nextPageToken }
+      return { keys: (await withTotals(found)).map(commonFields), nextPageToken }
     },
     async addKey({ name, lifetimeSeconds }) {
       const added = await cluster().add({ kind: 'key', name, lifetimeSeconds: Number(lifetimeSeconds) })
       assertChangeSucceeded(added)
-      return { key: toClientKeyProto(added.credential), text: added.secretText }
+      return { key: commonFields(added.credential), text: added.secretText }
     },
     revokeKey: ({ name }) => revoke('key', name),
     listTokens: () => ({ tokens: cluster().list('token').map(toTokenProto) }),
     async addToken({ name, role, lifetimeSeconds }) {
-      const named = Object.entries(PROTO_ROLE_BY_NAME).find(([, each]) => each === role)?.[0] as
-        | Role
-        | undefined
+      const named = roleOfProto(role)
       if (named === undefined)
         throw new ConnectError('role must be reader, operator or admin', Code.InvalidArgument)
-      const lifetime = { lifetimeSeconds: Number(lifetimeSeconds) }
-      const added = await cluster().add({ kind: 'token', name, role: named, ...lifetime })
+
+      const added = await cluster().add({
+        kind: 'token',
+        name,
+        role: named,
+        lifetimeSeconds: Number(lifetimeSeconds),
+      })
       assertChangeSucceeded(added)
       return { token: toTokenProto(added.credential), text: added.secretText }
     },
@@ -119,22 +127,19 @@ async function getPasskeyWithText(credentials: CredentialManager, name: string, 
   )
 }
 
-function commonFields({ name, expirySeconds, createdAtSeconds: createdSeconds }: Credential) {
+function commonFields({ name, expirySeconds, createdAtSeconds, seenSecondsAgo }: Credential) {
   return {
     name,
     expiresAt: BigInt(expirySeconds),
-    createdAt: BigInt(createdSeconds),
+    createdAt: BigInt(createdAtSeconds),
+    ...(seenSecondsAgo !== null && { seenSecondsAgo: BigInt(seenSecondsAgo) }),
   }
-}
-
-function lastSeenProtoField({ seenSecondsAgo }: Credential) {
-  return seenSecondsAgo === null ? {} : { seenSecondsAgo: BigInt(seenSecondsAgo) }
 }
 
 function toPasskeyProto(passkey: Credential): MessageInitShape<typeof PasskeySchema> {
   return {
     ...commonFields(passkey),
-    ...lastSeenProtoField(passkey),
+
     infoHash: new Uint8Array(passkey.infoHash ?? []),
     imported: passkey.isImported,
     maxPeers: passkey.maxPeers,
@@ -145,16 +150,13 @@ function toPasskeyProto(passkey: Credential): MessageInitShape<typeof PasskeySch
   }
 }
 
-function toClientKeyProto(key: Credential): MessageInitShape<typeof KeySchema> {
-  return {
-    ...commonFields(key),
-    ...lastSeenProtoField(key),
-  }
-}
-
 function toTokenProto(token: Credential): MessageInitShape<typeof TokenSchema> {
   return {
     ...commonFields(token),
     role: PROTO_ROLE_BY_NAME[token.role ?? 'reader'],
   }
+}
+
+export function roleOfProto(role: TokenRole): Role | undefined {
+  return ROLES_ASCENDING.find((each) => PROTO_ROLE_BY_NAME[each] === role)
 }

@@ -2,8 +2,8 @@
 // leader validates membership requests (membership/requests.ts), and its error messages are passed through
 // unchanged.
 
-import { setTimeout as wait } from 'node:timers/promises'
 import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
+import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import { type Cluster, Cut, OwnFault } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { notLeaderMessage } from '../../replica/membership/requests.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
@@ -46,21 +46,12 @@ export function membershipHandlers(
     async *events({ since, follow }, { signal }) {
       let seen = Number(since)
       do {
-        for (const {
-          number,
-          at,
-          kind,
-          term,
-          member,
-          name,
-          memberNumber,
-          detail,
-        } of await replica().clusterEventsAfter(seen)) {
+        for (const { number, term, member, name, ...event } of await replica().clusterEventsAfter(seen)) {
           seen = number
           const ids = { number: BigInt(number), term: BigInt(term), memberId: BigInt(member) }
-          yield { ...ids, at, kind, memberName: name, memberNumber, detail }
+          yield { ...event, ...ids, memberName: name }
         }
-        if (follow) await wait(EVENT_LOG_POLL_INTERVAL_MS, undefined, { signal, ref: false }).catch(() => {})
+        if (follow) await sleepUnlessAborted(EVENT_LOG_POLL_INTERVAL_MS, signal)
       } while (follow && !signal.aborted)
     },
     async injectFault({ member, cut, delayMs, loss, durationMs, own }) {

@@ -115,7 +115,7 @@ type Response = ServerResponse | Http2ServerResponse
 type NonRpcResponse = {
   readonly status: number
   /** A string is sent as is, and an object as JSON. */
-  readonly body: object | string
+  readonly body: object
   readonly headers?: Readonly<Record<string, string>>
   /** Delay before sending the response. */
   readonly responseDelayMs?: number
@@ -374,10 +374,11 @@ export class ControlServer {
     connection: Connection,
     { httpStatus, connectCode, message, isInvalidToken }: AuthRejection,
   ): NonRpcResponse {
-    if (!isInvalidToken) return { status: httpStatus, body: { code: connectCode, message } }
+    const rejection = { status: httpStatus, body: { code: connectCode, message } }
+    if (!isInvalidToken) return rejection
     this.counters.wrongTokens++
     const { retryAfterSeconds, responseDelayMs } = this.invalidTokenLimiter.recordFailure(connection.address)
-    if (retryAfterSeconds === 0) return { status: httpStatus, body: { code: connectCode, message } }
+    if (retryAfterSeconds === 0) return rejection
     this.counters.wrongTokensLimited++
     const more = `too many invalid tokens from ${connection.address}; send a valid token or wait ${retryAfterSeconds} s`
     return {
@@ -433,7 +434,7 @@ export class ControlServer {
     direct: NonRpcResponse,
   ): void {
     const { status } = direct
-    const body = typeof direct.body === 'string' ? direct.body : `${JSON.stringify(direct.body)}\n`
+    const body = `${JSON.stringify(direct.body)}\n`
     const headers = {
       'content-type': 'application/json',
       'cache-control': 'no-store',

@@ -36,31 +36,27 @@ export function toSettingsMessage({ allowPrivate, ...settings }: Settings) {
 }
 
 /** Returns the settings that a request changes. Throws `ConnectError` for an unknown enum value. */
-export function changedSettingsOf({
-  allowPrivateIps: allowPrivate,
-  publish,
-  passkeys,
-  ...request
-}: ChangeSettingsRequest): Partial<Settings> {
+export function changedSettingsOf(request: ChangeSettingsRequest): Partial<Settings> {
   const { intervalSeconds, intervalMaxSeconds, numwantDefault, numwantMax } = request
-  return {
-    ...(intervalSeconds !== undefined && { intervalSeconds }),
-    ...(intervalMaxSeconds !== undefined && { intervalMaxSeconds }),
-    ...(numwantDefault !== undefined && { numwantDefault }),
-    ...(numwantMax !== undefined && { numwantMax }),
-    ...(allowPrivate !== undefined && { allowPrivate: settingFromProtoEnum('allowPrivate', allowPrivate) }),
-    ...(publish !== undefined && { publish: settingFromProtoEnum('publish', publish) }),
-    ...(passkeys !== undefined && { passkeys: settingFromProtoEnum('passkeys', passkeys) }),
+  const change = {
+    intervalSeconds,
+    intervalMaxSeconds,
+    numwantDefault,
+    numwantMax,
+    allowPrivate: settingFromProtoEnum('allowPrivate', request.allowPrivateIps),
+    publish: settingFromProtoEnum('publish', request.publish),
+    passkeys: settingFromProtoEnum('passkeys', request.passkeys),
   }
+  return Object.fromEntries(Object.entries(change).filter(([, value]) => value !== undefined))
 }
 
 /** Returns the string for an enum value. Throws `ConnectError` if it is unknown. */
-function settingFromProtoEnum<K extends keyof typeof PROTO_ENUMS_BY_SETTING>(
-  key: K,
-  value: number,
-): Settings[K] {
+function settingFromProtoEnum(
+  key: keyof typeof PROTO_ENUMS_BY_SETTING,
+  value: number | undefined,
+): string | undefined {
   const named = Object.entries(PROTO_ENUMS_BY_SETTING[key]).find(([, each]) => each === value)?.[0]
-  if (named !== undefined) return named as Settings[K]
+  if (named !== undefined || value === undefined) return named
   const allowed = Object.keys(PROTO_ENUMS_BY_SETTING[key]).join(', ')
   throw new ConnectError(`${key} must be one of ${allowed}`, Code.InvalidArgument)
 }

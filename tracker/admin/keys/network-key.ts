@@ -53,7 +53,7 @@ export type OpenedKeyFile = KeyFile & { readonly wasGenerated: boolean }
 export async function readOrGenerateNetworkKey(
   dataDir: string,
   file: string | null,
-  signal: AbortSignal = NEVER_ABORTED_SIGNAL,
+  signal?: AbortSignal,
 ): Promise<OpenedKeyFile> {
   const path = networkKeyPath(dataDir, file)
   let wasGenerated = false
@@ -72,13 +72,8 @@ export async function readOrGenerateNetworkKey(
   return { ...(await readNetworkKeys(path, signal)), wasGenerated }
 }
 
-const NEVER_ABORTED_SIGNAL = new AbortController().signal
-
 /** Reads the keys in `path`, one per line and trimmed. Rejects with a NetworkKeyError. */
-export async function readNetworkKeys(
-  path: string,
-  signal: AbortSignal = NEVER_ABORTED_SIGNAL,
-): Promise<KeyFile> {
+export async function readNetworkKeys(path: string, signal?: AbortSignal): Promise<KeyFile> {
   const read = await new SettledFile(path, MAX_KEY_FILE_BYTES).readNow(signal)
   if (read.kind === 'error') throw new NetworkKeyError(`network key ${path}: ${read.error}`, read.isTransient)
   if (read.kind !== 'text')

@@ -8,7 +8,6 @@ import { SettledFile } from '@skep/runtime/files/settled-file.ts'
 const TOKEN_ENV_VARIABLE = 'SKEP_TOKEN'
 const TOKEN_PATTERN = /^[\w.~+/=-]{16,4096}$/
 const MAX_TOKEN_FILE_BYTES = 4200
-const NEVER_ABORTED_SIGNAL = new AbortController().signal
 
 /** The flag syntax and help text of `--token-file`, as arguments for commander's `option()`. */
 export const TOKEN_FILE_OPTION = [
@@ -33,8 +32,7 @@ export function tokenSourceOf(path: string | undefined, environment: NodeJS.Proc
 }
 
 async function readToken(path: string | null, variable: string, source: string): Promise<string> {
-  const read =
-    path === null ? null : await new SettledFile(path, MAX_TOKEN_FILE_BYTES).readNow(NEVER_ABORTED_SIGNAL)
+  const read = path === null ? null : await new SettledFile(path, MAX_TOKEN_FILE_BYTES).readNow()
   if (read?.kind === 'error') throw new UsageError(`--token-file ${path}: ${read.error}`)
   const token = (read?.kind === 'text' ? read.text : variable).trim()
   if (!TOKEN_PATTERN.test(token))

@@ -8,7 +8,7 @@ import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import type { Token, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { ROLES_ASCENDING, type Role } from '../../admin/auth/roles.ts'
-import { PROTO_ROLE_BY_NAME } from '../../admin/control/credential-handlers.ts'
+import { PROTO_ROLE_BY_NAME, roleOfProto } from '../../admin/control/credential-handlers.ts'
 import { deriveControlApiToken, deriveListingToken } from '../../admin/keys/network-key.ts'
 import { credentialsOf } from './connection.ts'
 import { EXPIRES_OPTION, formatExpiry, parseLifetimeSeconds, unixSecondsToIsoTime } from './lifetime.ts'
@@ -87,7 +87,7 @@ async function runToken(context: CtlContext, action = 'read', name?: string): Pr
 }
 
 function roleName(role: TokenRole): Role | '?' {
-  return ROLES_ASCENDING.find((each) => PROTO_ROLE_BY_NAME[each] === role) ?? '?'
+  return roleOfProto(role) ?? '?'
 }
 
 function tokenTableRow({ name, role, expiresAt, createdAt }: Token): string[] {

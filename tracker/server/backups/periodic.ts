@@ -8,6 +8,7 @@
 import { readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { withoutOtherBackupFormats } from '@skep/runtime/backup-signature.ts'
+import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { formatMilliseconds } from '@skep/runtime/options/values.ts'
 import type { TrackerConfig } from '../../config/options.ts'
@@ -49,8 +50,7 @@ export function startPeriodicBackups(
   log: Pick<Logger, 'info' | 'warn'>,
 ): PeriodicBackups {
   if (backupDir === null) return { stats: () => null, lastFailureMessage: () => '', stop: async () => {} }
-  const stopped = Promise.withResolvers<void>()
-  let running = true
+  const stopping = new AbortController()
   let last: BackupTimeAndSize | null = null
   let lastError = ''
   let failureCount = 0
@@ -58,7 +58,7 @@ export function startPeriodicBackups(
   /** Passes chunks through and throws once stopped, so that shutdown does not wait for a large file. */
   async function* untilStopped(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     for await (const chunk of chunks) {
-      if (!running) throw new Error('the replica is stopping')
+      if (stopping.signal.aborted) throw new Error('the replica is stopping')
       yield chunk
     }
   }
@@ -79,9 +79,7 @@ export function startPeriodicBackups(
     last = await findNewestBackup(backupDir, name)
     let waitMs =
       last === null ? 0 : Math.min(backupIntervalMs, last.writtenAtMs + backupIntervalMs - Date.now())
-    while (running) {
-      await Promise.race([sleepWithUnrefTimer(waitMs), stopped.promise])
-      if (!running) return
+    while (await sleepUnlessAborted(Math.max(0, waitMs), stopping.signal)) {
       waitMs = await backUp().catch((error: unknown) => {
         const message = `backup to ${backupDir} failed: ${describeDirError(error)}`
         if (message !== lastError) log.warn(message)
@@ -103,17 +101,10 @@ export function startPeriodicBackups(
         ? lastError
         : `${lastError}; the latest backup is ${formatMilliseconds(roundMsToWholeMinutes(Date.now() - last.writtenAtMs))} old`,
     stop: () => {
-      running = false
-      stopped.resolve()
+      stopping.abort()
       return ended
     },
   }
-}
-
-function sleepWithUnrefTimer(ms: number): Promise<void> {
-  return new Promise((resolve) => {
-    setTimeout(resolve, ms).unref()
-  })
 }
 
 function roundMsToWholeMinutes(ms: number): number {

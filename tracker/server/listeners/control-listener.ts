@@ -1,8 +1,8 @@
 // A replica's control API listener, which is open from the start of the process. Until the replica is a
 // cluster member, it serves only status, drain and stop. After that it delegates to the running member.
 
-import { setTimeout as wait } from 'node:timers/promises'
 import { create } from '@bufbuild/protobuf'
+import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { CertificateSchema, State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
@@ -244,7 +244,7 @@ export class ControlListener implements ControlledReplica {
       return 'this replica is not a cluster member yet, so there is no leadership to transfer'
     const result = await this.runningMember.replica.setDraining(!undo)
     if (undo) return result
-    await wait(forMs, undefined, { signal, ref: false }).catch(() => {})
+    await sleepUnlessAborted(forMs, signal)
     return `${result}; this replica fails readiness but keeps serving until it is stopped`
   }
 

@@ -225,7 +225,8 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       intervalSeconds: servingState.intervalSeconds,
       announces: BigInt(totalOf(requests.announces)),
       announcesPrivate: BigInt(requests.privateAnnounces),
-      ...commitStatsOf(status),
+      committedBatches: BigInt(status.committedBatchCount),
+      commitWaitSeconds: status.commitLatencySumMs / 1000,
     },
     ready: ready.ok,
     notReady: ready.ok ? '' : ready.reason,
@@ -235,13 +236,6 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       ...sources.proxies.warnings(),
       ...(sources.http?.warnings() ?? []),
     ],
-  }
-}
-
-function commitStatsOf({ committedBatchCount, commitLatencySumMs }: ReplicaStatus) {
-  return {
-    committedBatches: BigInt(committedBatchCount),
-    commitWaitSeconds: commitLatencySumMs / 1000,
   }
 }
 

@@ -34,13 +34,11 @@ export function createPeerTotalsScanner(store: Store): PeerTotalsScanner {
       const end = Math.min(top, at + TORRENTS_PER_SCAN_SLICE)
       for (; at < end; at++) {
         if (store.torrentRecords[at * TORRENT_RECORD_WORDS + TORRENT_IN_USE_OFFSET] !== 1) continue
-        seeders += store.seederCountOf(at * TORRENT_RECORD_WORDS)
-        leechers += store.leecherCountOf(at * TORRENT_RECORD_WORDS)
-        if (
-          store.seederCountOf(at * TORRENT_RECORD_WORDS) === 0 &&
-          store.leecherCountOf(at * TORRENT_RECORD_WORDS) > 0
-        )
-          unseeded++
+        const seederCount = store.seederCountOf(at * TORRENT_RECORD_WORDS)
+        const leecherCount = store.leecherCountOf(at * TORRENT_RECORD_WORDS)
+        seeders += seederCount
+        leechers += leecherCount
+        if (seederCount === 0 && leecherCount > 0) unseeded++
       }
       if (at < top) return
       totals.seeders = seeders
