@@ -14,8 +14,8 @@ import { FAILURE, OK, UNAVAILABLE, USAGE } from '@skep/runtime/exit-codes.ts'
 import { residentBytes } from '../stats/process-cost.ts'
 import { formatFixed, formatTable, formatWithSuffix } from '../stats/table.ts'
 import { Generator } from './generator.ts'
-import { type Measurement, measureWorkload, type Progress } from './measure.ts'
-import { buildModel, maxSwarmSize, type PopulationShape } from './model.ts'
+import { measureWorkload, type Progress } from './measure.ts'
+import { buildModel, maxSwarmSize, type PopulationShape, swarmSizeOf } from './model.ts'
 import type { Workload } from './sender.ts'
 import { defaultSources, isLocal, openSources, readTarget, TargetError } from './target.ts'
 import { FAULT_KINDS, WARNING_KINDS } from './verify.ts'
@@ -164,17 +164,7 @@ function command(): Command {
     .exitOverride()
 }
 
-export type Report = {
-  readonly target: string
-  readonly engine: 'mmsg' | 'dgram'
-  readonly shape: PopulationShape
-  readonly work: Workload
-  readonly preload?: { readonly missing: number; readonly seconds: number }
-  /** Resident bytes that the preload added per peer. Absent without `--pid` or with `--no-preload`. */
-  readonly bytesPerPeer?: number
-  readonly measured: Measurement
-  readonly errorTexts: Record<string, number>
-}
+export type Report = Awaited<ReturnType<typeof runLoad>>
 
 /** Runs the command and returns its exit code. */
 export async function benchUdp(args: string[]): Promise<number> {
@@ -184,15 +174,9 @@ export async function benchUdp(args: string[]): Promise<number> {
   const options = program.opts<Options>()
   try {
     const report = await runLoad(program.args[0]!, options)
-    if (options.json === undefined) process.stdout.write(`${formatReport(report)}\n`)
-    else {
-      const text = `${JSON.stringify(report, null, 2)}\n`
-      if (options.json === true) process.stdout.write(text)
-      else {
-        writeFileSync(options.json, text)
-        process.stdout.write(`${formatReport(report)}\n`)
-      }
-    }
+    const json = `${JSON.stringify(report, null, 2)}\n`
+    if (typeof options.json === 'string') writeFileSync(options.json, json)
+    process.stdout.write(options.json === true ? json : `${formatReport(report)}\n`)
     return report.measured.faults === 0 && (report.preload?.missing ?? 0) === 0 ? OK : FAILURE
   } catch (error) {
     if (!(error instanceof TargetError)) throw error
@@ -203,7 +187,7 @@ export async function benchUdp(args: string[]): Promise<number> {
 
 class NoResponseError extends TargetError {}
 
-async function runLoad(text: string, options: Options): Promise<Report> {
+async function runLoad(text: string, options: Options) {
   const target = await readTarget(text)
   if (!isLocal(target) && options.iOwnThisTracker !== true)
     throw new TargetError(
@@ -218,9 +202,7 @@ async function runLoad(text: string, options: Options): Promise<Report> {
     engine: options.engine,
     maxResponseBytes: 2048,
   })
-  const largest =
-    model.firstPeerIndexByTorrent[model.largestTorrentIndex + 1]! -
-    model.firstPeerIndexByTorrent[model.largestTorrentIndex]!
+  const largest = swarmSizeOf(model, model.largestTorrentIndex)
   if (largest > maxSwarmSize(sourceLayout))
     throw new TargetError(
       `the largest swarm has ${largest} peers, but these source addresses allow only ${maxSwarmSize(sourceLayout)}; raise --sources or lower --skew`,
@@ -242,7 +224,7 @@ async function runLoad(text: string, options: Options): Promise<Report> {
       throw new NoResponseError(
         `no response to connect requests at ${target.address} port ${target.port}; check that the tracker is running and listens on this UDP port`,
       )
-    let preload: Report['preload']
+    let preload: { missing: number; seconds: number } | undefined
     const before = residentBytes(options.pid)
     let bytesPerPeer: number | undefined
     if (options.preload) {
@@ -268,8 +250,9 @@ async function runLoad(text: string, options: Options): Promise<Report> {
       engine: sockets.engine,
       shape,
       work,
-      ...(preload === undefined ? {} : { preload }),
-      ...(bytesPerPeer === undefined ? {} : { bytesPerPeer }),
+      preload,
+      /** Resident bytes that the preload added per peer. Absent without `--pid` or with `--no-preload`. */
+      bytesPerPeer,
       measured,
       errorTexts: Object.fromEntries(generator.countByErrorMessage),
     }

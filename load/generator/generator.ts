@@ -4,7 +4,7 @@
 //
 // It busy-polls while running, because sleeping would add its own wake-up time to the measured latency.
 
-import { performance } from 'node:perf_hooks'
+import { setImmediate as yieldToEventLoop } from 'node:timers/promises'
 import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { LatencyHistogram } from '../stats/latency.ts'
 import {
@@ -15,29 +15,18 @@ import {
   KIND_PRELOAD,
   KIND_SCRAPE,
 } from './in-flight.ts'
-import type { PeerPopulation, SourceLayout } from './model.ts'
+import { type PeerPopulation, type SourceLayout, swarmSizeOf } from './model.ts'
 import { RequestSender, type Workload } from './sender.ts'
 import type { LoadSockets } from './sockets.ts'
 import { ExpectedSwarms, matchResponse, read32, Verifier } from './verify.ts'
 
-export type Counts = {
-  sent: number
-  lost: number
-  /** At a fixed rate, the number of requests that were not sent because too many were already in flight. */
-  throttled: number
-  announces: number
-  joins: number
-  scrapes: number
-  connects: number
-  errors: number
-  peers: number
-  bytes: number
-}
+export type Counts = ReturnType<typeof newCounts>
 
-function newCounts(): Counts {
+function newCounts() {
   return {
     sent: 0,
     lost: 0,
+    /** At a fixed rate, the number of requests that were not sent because too many were already in flight. */
     throttled: 0,
     announces: 0,
     joins: 0,
@@ -220,7 +209,7 @@ export class Generator {
     const t = this.model.largestTorrentIndex
     const seen = new Set<number>()
     let shown = 0
-    const first = this.model.firstPeerIndexByTorrent[t]!
+
     this.sender.numWant = numwant
     for (let i = 0; i < samples; i++) {
       const now = performance.now()
@@ -241,7 +230,7 @@ export class Generator {
       }
       this.inFlight.release(slot)
     }
-    const size = this.model.firstPeerIndexByTorrent[t + 1]! - first
+    const size = swarmSizeOf(this.model, t)
     const expected = size * (1 - Math.exp(-shown / size))
     return expected > 0 ? seen.size / expected : 0
   }
@@ -365,8 +354,4 @@ export class Generator {
     this.lastTimeoutScanAtMs = now
     this.counts.lost += this.inFlight.expire(now - timeoutMs, (slot) => this.sender.retryPreload(slot))
   }
-}
-
-function yieldToEventLoop(): Promise<void> {
-  return new Promise((done) => setImmediate(done))
 }

@@ -3,7 +3,7 @@
 import { cpuByThread, cpuMicroseconds, residentBytes } from '../stats/process-cost.ts'
 import type { Counts, Generator } from './generator.ts'
 import type { Workload } from './sender.ts'
-import { countFaults, newTally, type ViolationTally } from './verify.ts'
+import { countFaults, newTally } from './verify.ts'
 
 export type MeasurementWindow = {
   /** Warm-up time, during which requests are sent but not counted. */
@@ -23,42 +23,13 @@ export type Progress = {
   p99Ms: number
 }
 
-export type Measurement = {
-  readonly seconds: number
-  readonly responses: number
-  readonly responsesPerSecond: number
-  readonly joinsPerSecond: number
-  readonly counts: Counts
-  readonly tally: ViolationTally
-  readonly faults: number
-  /** Fraction of the sent requests that were lost. */
-  readonly loss: number
-  readonly peersPerAnnounce: number
-  readonly p50Ms: number
-  readonly p99Ms: number
-  readonly p999Ms: number
-  readonly longestMs: number
-  /** Server CPU microseconds per response, over all threads. It is 0 if unknown. */
-  readonly cpuUs: number
-  /** Server CPU microseconds per announce of a new peer. */
-  readonly cpuUsPerJoin: number
-  /** Server CPU use in cores. One saturated thread is 1. */
-  readonly serverCores: number
-  readonly generatorCores: number
-  readonly residentBytes: number
-  /** CPU microseconds per response, by server thread name. */
-  readonly threads: Record<string, number>
-}
+export type Measurement = Awaited<ReturnType<typeof measureWorkload>>
 
 export function responseCount(counts: Counts): number {
   return counts.announces + counts.scrapes + counts.connects + counts.errors
 }
 
-export async function measureWorkload(
-  generator: Generator,
-  work: Workload,
-  window: MeasurementWindow,
-): Promise<Measurement> {
+export async function measureWorkload(generator: Generator, work: Workload, window: MeasurementWindow) {
   const { pids } = window
   if (window.warmUpMs > 0) await generator.run(work, window.warmUpMs)
   generator.reset()
@@ -84,7 +55,7 @@ export async function measureWorkload(
   const { counts, latency } = generator
   const responses = responseCount(counts)
   const seconds = elapsed / 1000
-  const per = (microseconds: number, over: number): number => (over > 0 ? microseconds / over : 0)
+  const per = (total: number, count: number): number => (count > 0 ? total / count : 0)
   const byThread: Record<string, number> = {}
   for (const [name, all] of cpuByThread(pids)) {
     const us = per(all - (threads.get(name) ?? 0), responses)
@@ -99,17 +70,22 @@ export async function measureWorkload(
     counts: { ...counts },
     tally,
     faults: countFaults(tally),
-    loss: counts.sent > 0 ? counts.lost / counts.sent : 0,
+    /** Fraction of the sent requests that were lost. */
+    loss: per(counts.lost, counts.sent),
     peersPerAnnounce: per(counts.peers, counts.announces),
     p50Ms: latency.quantile(0.5),
     p99Ms: latency.quantile(0.99),
     p999Ms: latency.quantile(0.999),
     longestMs: latency.longest,
+    /** Server CPU microseconds per response, over all threads. It is 0 if unknown. */
     cpuUs: per(spent, responses),
+    /** Server CPU microseconds per announce of a new peer. */
     cpuUsPerJoin: per(spent, counts.joins),
+    /** Server CPU use in cores. One saturated thread is 1. */
     serverCores: spent / 1e6 / seconds,
     generatorCores: (ownSpent.user + ownSpent.system) / 1e6 / seconds,
     residentBytes: residentBytes(pids),
+    /** CPU microseconds per response, by server thread name. */
     threads: byThread,
   }
 }

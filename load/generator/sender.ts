@@ -18,6 +18,7 @@ import {
   pickTorrent,
   type SourceLayout,
   socketOf,
+  swarmSizeOf,
 } from './model.ts'
 import { type Random, seededRandom } from './random.ts'
 import { type Announce, writeAnnounce, writeConnect, writeScrape, writeScrapeHash } from './requests.ts'
@@ -148,9 +149,8 @@ export class RequestSender {
    * because trackers give seeders leechers first.
    */
   announceToLargestSwarm(now: number): number {
-    const { shape, largestTorrentIndex, firstPeerIndexByTorrent } = this.model
-    const size =
-      firstPeerIndexByTorrent[largestTorrentIndex + 1]! - firstPeerIndexByTorrent[largestTorrentIndex]!
+    const { shape, largestTorrentIndex } = this.model
+    const size = swarmSizeOf(this.model, largestTorrentIndex)
     let rank = 0
     while (rank < size - 1 && isSeeder(shape, largestTorrentIndex, rank)) rank++
     const k = socketOf(this.sourceLayout, largestTorrentIndex, rank)

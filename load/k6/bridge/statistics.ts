@@ -1,6 +1,6 @@
 // Statistics for all requests of a run: counters, latency histograms, and a time series for plots.
 
-import { countFaults, newTally, type ViolationTally } from '../../generator/verify.ts'
+import { countFaults, newTally } from '../../generator/verify.ts'
 import { LatencyHistogram } from '../../stats/latency.ts'
 
 export const ACTIONS = ['connect', 'announce', 'scrape'] as const
@@ -8,9 +8,6 @@ export const ACTIONS = ['connect', 'announce', 'scrape'] as const
 const MAX_TIME_SERIES_POINTS = 1200
 /** Maximum number of distinct error messages that are counted. */
 const MAX_ERROR_TEXTS = 8
-
-/** Latency statistics in milliseconds. */
-type LatencyStats = { count: number; p50: number; p90: number; p99: number; p999: number; longest: number }
 
 export type TimeSeriesPoint = {
   /** Seconds since the first request. */
@@ -24,35 +21,17 @@ export type TimeSeriesPoint = {
   readonly longest: number
 }
 
-export type Counts = {
-  sent: number
-  answered: number
-  lost: number
-  errors: number
-  /** Requests that were never sent, because the window or the rate limit held them back until the timeout. */
-  held: number
-  retransmitted: number
-  violations: number
-  peers: number
-}
+export type Counts = ReturnType<typeof newCounts>
 
-export type Report = {
-  readonly seconds: number
-  readonly counts: Counts
-  readonly waits: Record<(typeof ACTIONS)[number], LatencyStats>
-  readonly tally: ViolationTally
-  readonly errorTexts: Record<string, number>
-  /** Seconds covered by each point of `lines`. */
-  readonly lineSeconds: number
-  readonly lines: readonly TimeSeriesPoint[]
-}
+export type Report = ReturnType<LoadStats['report']>
 
-function newCounts(): Counts {
+function newCounts() {
   return {
     sent: 0,
     answered: 0,
     lost: 0,
     errors: 0,
+    /** Requests that were never sent, because the window or the rate limit held them back until the timeout. */
     held: 0,
     retransmitted: 0,
     violations: 0,
@@ -119,7 +98,7 @@ export class LoadStats {
     }
   }
 
-  report(nowMs: number): Report {
+  report(nowMs: number) {
     this.tick(nowMs)
     this.counts.violations = countFaults(this.tally)
     const waits = this.latencyByAction.map((one) => ({
@@ -133,9 +112,11 @@ export class LoadStats {
     return {
       seconds: this.startMs < 0 ? 0 : (nowMs - this.startMs) / 1000,
       counts: { ...this.counts },
+      /** Latency statistics in milliseconds. */
       waits: { connect: waits[0]!, announce: waits[1]!, scrape: waits[2]! },
       tally: this.tally,
       errorTexts: Object.fromEntries(this.errorTexts),
+      /** Seconds covered by each point of `lines`. */
       lineSeconds: this.intervalMs / 1000,
       lines: this.timeSeries,
     }

@@ -50,6 +50,7 @@ export class Tracker extends RequestBatcher {
   private readonly bridgeUrl: string
   private readonly batchUrl: string
   private readonly params: Params
+  private readonly batchParams: Params
   readonly headers: Record<string, string>
 
   /** `crowd` (0 to 15) selects a peer population. For a local tracker, each has its own source addresses. */
@@ -61,19 +62,14 @@ export class Tracker extends RequestBatcher {
     this.bridgeUrl = bridge
     this.headers = { authorization: `Bearer ${token}` }
     this.batchUrl = this.path('/batch')
-    this.params = {
-      headers: this.headers,
-      responseType: 'binary',
-      timeout: HTTP_TIMEOUT,
-      tags: BRIDGE_REQUEST_TAGS,
-    }
+    this.params = { headers: this.headers, timeout: '10s', tags: BRIDGE_REQUEST_TAGS }
+    this.batchParams = { ...this.params, responseType: 'binary', timeout: HTTP_TIMEOUT }
   }
 
   /** Aborts the test unless the bridge and the tracker respond. Call it from `setup`. */
   async check(): Promise<void> {
-    const params = { headers: this.headers, timeout: '10s', tags: BRIDGE_REQUEST_TAGS }
     // If the bridge and k6 were started together, the bridge may not be listening yet.
-    for (let i = 0; i < MAX_BRIDGE_ATTEMPTS && http.get(this.path('/report'), params).status === 0; i++)
+    for (let i = 0; i < MAX_BRIDGE_ATTEMPTS && http.get(this.path('/report'), this.params).status === 0; i++)
       sleep(1)
     const { status } = await this.connect()
     if (status === 'failed') execution.test.abort(`no bridge: ${BRIDGE_HINT}`)
@@ -95,18 +91,13 @@ export class Tracker extends RequestBatcher {
 
   /** Resets the bridge's statistics, so that `report` excludes the setup. Call it at the end of `setup`. */
   begin(): void {
-    const params = { headers: this.headers, timeout: '10s', tags: BRIDGE_REQUEST_TAGS }
-    if (http.post(this.path('/begin'), null, params).status !== 200) bridgeErrorCounter.add(1)
+    if (http.post(this.path('/begin'), null, this.params).status !== 200) bridgeErrorCounter.add(1)
   }
 
   /** Sets the exact metrics of the run, which the thresholds use. Call it once from `teardown`. */
   report(): void {
     if (exactMetrics === undefined) throw new Error('report() may only be called in teardown')
-    const { status, body } = http.get(this.path('/report'), {
-      headers: this.headers,
-      timeout: '10s',
-      tags: BRIDGE_REQUEST_TAGS,
-    })
+    const { status, body } = http.get(this.path('/report'), this.params)
     if (status !== 200) {
       bridgeErrorCounter.add(1)
       exactMetrics.loss.add(1)
@@ -123,7 +114,7 @@ export class Tracker extends RequestBatcher {
   }
 
   protected override send(message: ArrayBuffer): void {
-    const { status, body, error } = http.post(this.batchUrl, message, this.params)
+    const { status, body, error } = http.post(this.batchUrl, message, this.batchParams)
     if (status === 200) this.take(body as ArrayBuffer)
     else this.fail(status === 0 ? error : `status ${status}`)
   }
