@@ -6,11 +6,11 @@ import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Code, ConnectError } from '@connectrpc/connect'
-import { type ClusterClient, clusterClient } from '@skep/tracker/admin/client/client.ts'
-import { deriveControlApiToken, readNetworkKeys } from '@skep/tracker/admin/keys/network-key.ts'
+import type { ClusterClient } from '@skep/tracker/admin/client/client.ts'
 import { fetchAllClientKeys } from '@skep/tracker/commands/ctl/pagination.ts'
 import type { Settings } from '@skep/tracker/swarm/table/settings.ts'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { localClientOf } from './shards.ts'
 
 /** Just after an election, a follower may not know where to reach the leader. */
 const MAX_RETRIES = 10
@@ -92,8 +92,7 @@ async function ensureCredentialFile(
   const path = join(options.dataDir, kind.fileName)
   const own = agentCredentialNameOf(options)
   try {
-    const tokens = (await readNetworkKeys(options.networkKeyFile)).keys.map(deriveControlApiToken)
-    const client = clusterClient(`http://127.0.0.1:${options.controlPort}`, tokens)
+    const client = await localClientOf(options.controlPort, options.networkKeyFile)
     const exists = (await kind.list(client)).some(({ name }) => name === own)
     if (exists && existsSync(path)) return path
     if (exists) await kind.revoke(client, own)

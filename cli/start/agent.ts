@@ -21,7 +21,7 @@ import type { Settings } from '@skep/tracker/swarm/table/settings.ts'
 import { type AgentCredentialOptions, ensureAgentKeyFile, ensureAgentTokenFile } from './agent-key.ts'
 import { addressRejectionNote, openCommandLine } from './banner.ts'
 
-const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
+export const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 /** Time that the agent gets to send its `stopped` announces before it is killed. */
 export const AGENT_STOP_TIMEOUT_MS = 23_000
 /**
@@ -84,7 +84,7 @@ type AgentReadyMessage = {
   readonly invitation: string
 }
 
-function print(text: string): void {
+export function print(text: string): void {
   STANDARD_OUTPUT.write(`skep: ${text}\n`)
 }
 
@@ -204,13 +204,7 @@ function keyVariables({ passkeys }: AgentCredentialOptions, keyFile: string | nu
     : passkeys === 'off'
       ? { SKEP_AGENT_BESIDE_KEY_FILE: keyFile }
       : // A key file that the user configured takes precedence.
-        { SKEP_AGENT_CLIENT_KEY_FILE: keyFile, ...pickClientKeyFileVariable(process.env) }
-}
-
-function pickClientKeyFileVariable({
-  SKEP_AGENT_CLIENT_KEY_FILE: path,
-}: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
-  return path === undefined ? {} : { SKEP_AGENT_CLIENT_KEY_FILE: path }
+        { SKEP_AGENT_CLIENT_KEY_FILE: process.env.SKEP_AGENT_CLIENT_KEY_FILE ?? keyFile }
 }
 
 function agentBanner(

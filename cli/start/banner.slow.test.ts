@@ -51,6 +51,8 @@ test('with private IPs disallowed, the cluster banner marks private announce URL
   const banner = (hosts: string[], allowPrivate: 'off' | 'auto'): string => {
     const row = {
       shortId: 1,
+      shard: 0,
+      passkeys: 'off' as const,
       pid: 1,
       udpPort: 6969,
       httpPort: 8168,
@@ -79,6 +81,8 @@ test('the cluster banner shows the multicast sidecar command for each replica', 
   const row = (i: number, proxiedUdpPort = 5557 + 10 * i) => ({
     name: `r${i}`,
     shortId: i + 1,
+    shard: 0,
+    passkeys: 'off' as const,
     pid: 1,
     dataDir: 'd',
     hosts: ['127.0.0.1'],

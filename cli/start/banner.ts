@@ -4,7 +4,9 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { addressesForHost } from '@skep/runtime/addresses.ts'
 import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
+import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import { skepVersion } from '@skep/runtime/version.ts'
+import type { ServingReplica } from '@skep/tracker/commands/serve.ts'
 import type { TrackerConfig } from '@skep/tracker/config/options.ts'
 import { OPTIONS } from '@skep/tracker/config/options.ts'
 import { parseAddress } from '@skep/tracker/frontend/http/request/address.ts'
@@ -19,6 +21,7 @@ import {
 } from '@skep/tracker/swarm/table/address.ts'
 import type { Settings } from '@skep/tracker/swarm/table/settings.ts'
 import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
+import type { ReplicaLaunchPlan } from './cluster-plan.ts'
 
 /** Returns the banner for a single replica. */
 export function singleReplicaBanner(running: RunningReplica, id: number, config: TrackerConfig): string {
@@ -141,23 +144,8 @@ export function addressRejectionNote(host: string, allowPrivate: Settings['allow
 }
 
 /** A running replica of `skep start --replicas`. */
-export type ReplicaBannerRow = {
-  readonly name: string
-  readonly shard?: number
-  readonly shortId: number
-  readonly pid: number
-  readonly udpPort: number
-  readonly httpPort: number
-  readonly controlPort: number
-  readonly replicaPort: number
-  /**
-   * The UDP port for proxies and the multicast sidecar, or 0 if it is disabled or was chosen by the system.
-   */
-  readonly proxiedUdpPort: number
-  readonly dataDir: string
-  readonly hosts: readonly string[]
-  readonly allowPrivate: Settings['allowPrivate']
-}
+export type ReplicaBannerRow = Omit<ReplicaLaunchPlan, 'commandLineArgs'> &
+  ServingReplica & { readonly pid: number }
 
 const REPLICA_COLUMN_TITLES = ['replica', 'ID', 'process', 'UDP', 'HTTP', 'control', 'replicas', 'data']
 
@@ -170,24 +158,14 @@ export function clusterBanner(
   const cells = rows.map((r) =>
     [r.name, r.shortId, r.pid, r.udpPort, r.httpPort, r.controlPort, r.replicaPort, r.dataDir].map(String),
   )
-  const widths = REPLICA_COLUMN_TITLES.map(
-    (title, i) => Math.max(title.length, ...cells.map((row) => row[i]!.length)) + 2,
-  )
-  const line = (row: readonly string[]): string =>
-    `    ${row.map((cell, i) => cell.padEnd(widths[i]!)).join('')}`.trimEnd()
   const names = rows[0]!.hosts.flatMap(addressesForHost)
   const tlsSuffix = config.tls === 'required' ? 's' : ''
   const shardCount = new Set(rows.map(({ shard }) => shard)).size
   // Every replica serves every torrent, so the URLs of a sharded cluster are limited to those of shard 0.
   const listedRows = rows.slice(0, rows.length / shardCount)
-  const urls = (['udp', 'http'] as const).flatMap((kind) =>
+  const urls = ['udp', `http${tlsSuffix}`].flatMap((kind) =>
     listedRows.map((row) =>
-      announceUrlLine(
-        kind === 'http' ? `http${tlsSuffix}` : kind,
-        names[0]!,
-        kind === 'udp' ? row.udpPort : row.httpPort,
-        row.allowPrivate,
-      ),
+      announceUrlLine(kind, names[0]!, kind === 'udp' ? row.udpPort : row.httpPort, row.allowPrivate),
     ),
   )
   urls.push(...listedRows.map((row) => webSocketUrlLine(tlsSuffix, names[0]!, row.httpPort)))
@@ -198,7 +176,7 @@ export function clusterBanner(
   return `
   Skep ${skepVersion()} is running: a cluster of ${rows.length} replicas${shardCount === 1 ? '' : ` in ${shardCount} shards`}, one process each.
 
-${[REPLICA_COLUMN_TITLES, ...cells].map(line).join('\n')}
+${formatColumns([REPLICA_COLUMN_TITLES, ...cells]).replace(/^/gm, '    ')}
 
   Announce URLs, one per tier (paste them with a blank line between tiers):
 ${publicUrlLines(config, listedRows) ?? urls.join('\n')}

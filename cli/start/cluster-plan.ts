@@ -4,18 +4,25 @@
 import { join } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
 import { formatOptionValue } from '@skep/runtime/options/manual.ts'
+import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import type { ConfigKey, TrackerConfig } from '@skep/tracker/config/options.ts'
 import { OPTIONS } from '@skep/tracker/config/options.ts'
 import { OPTION_TABLE, type ResolvedTrackerConfig } from '@skep/tracker/config/table.ts'
+import { isLoopback } from '@skep/tracker/server/components.ts'
 
 /** Port offset between consecutive replicas. */
 const PORT_OFFSET_PER_REPLICA = 10
+
+const TCP_PORT_KEYS = ['httpPort', 'healthPort', 'controlPort', 'replicaPort'] as const
+const UDP_PORT_KEYS = ['udpPort', 'proxiedUdpPort'] as const
+const PORT_KEYS = [...UDP_PORT_KEYS, ...TCP_PORT_KEYS]
 
 export type ReplicaLaunchPlan = {
   readonly name: string
   readonly shard: number
   readonly dataDir: string
   readonly replicaPort: number
+  /** The UDP port for proxies and the multicast sidecar, or 0 if it is disabled or is chosen by the system. */
   readonly proxiedUdpPort: number
   /** The command-line arguments of `skep` that start this replica. */
   readonly commandLineArgs: readonly string[]
@@ -31,12 +38,7 @@ const PER_REPLICA_CONFIG_KEYS: readonly ConfigKey[] = [
   'join',
   'replicaAddress',
 
-  'udpPort',
-  'proxiedUdpPort',
-  'httpPort',
-  'healthPort',
-  'controlPort',
-  'replicaPort',
+  ...PORT_KEYS,
   'replicaHost',
   'udpWorkerCount',
   'logFormat',
@@ -68,12 +70,12 @@ export function replicaLaunchPlans(
   assertLocalOptions(configured, shards)
   const host = sources.get('replicaHost') === 'default' ? '127.0.0.1' : config.replicaHost
   const numbers = Array.from({ length: replicas * shards }, (_, i) => i)
-  assertNoPortCollisions(config, numbers)
+  assertPortsDistinct(config, numbers, TCP_PORT_KEYS)
+  assertPortsDistinct(config, numbers, UDP_PORT_KEYS)
   const shardOf = (i: number): number => Math.floor(i / replicas)
   const name = (i: number): string =>
     `${i < replicas ? '' : `s${shardOf(i)}-`}r${(config.id ?? 1) - 1 + (i % replicas)}`
-  const address = (i: number): string =>
-    `${host.includes(':') ? `[${host}]` : host}:${config.replicaPort + PORT_OFFSET_PER_REPLICA * i}`
+  const address = (i: number): string => formatEndpoint({ host, port: portOfReplica(config.replicaPort, i) })
   const membersOf = (shard: number): string =>
     numbers
       .filter((i) => shardOf(i) === shard)
@@ -97,7 +99,7 @@ export function replicaLaunchPlans(
       // With `--peers-file` the replicas join an existing cluster and never bootstrap one.
       initialMembers: config.peersFile === null ? membersOf(shard) : null,
       ...(shard === 0 ? {} : { shard, shardJoin: numbers.slice(0, replicas).map(address).join(',') }),
-      ...portsOfReplica(config, i),
+      ...Object.fromEntries(PORT_KEYS.map((key) => [key, portOfReplica(config[key], i)])),
       replicaHost: host,
       udpWorkerCount: workers,
       // A loopback-only cluster is for experiments, so allow fault injection by default.
@@ -132,21 +134,6 @@ function assertLocalOptions({ config, sources }: ResolvedTrackerConfig, shards: 
   if (config.replicaPort === 0) throw new UsageError(`${flag} needs a --replica-port that is not 0`)
 }
 
-function portsOfReplica(config: TrackerConfig, i: number) {
-  return {
-    udpPort: portOfReplica(config.udpPort, i),
-    proxiedUdpPort: portOfReplica(config.proxiedUdpPort, i),
-    httpPort: portOfReplica(config.httpPort, i),
-    healthPort: portOfReplica(config.healthPort, i),
-    controlPort: portOfReplica(config.controlPort, i),
-    replicaPort: portOfReplica(config.replicaPort, i),
-  }
-}
-
-function isLoopback(host: string): boolean {
-  return /^(localhost|::1|127\..*)$/.test(host)
-}
-
 /** Returns replica `i`'s port. Port 0 stays 0, so that the system picks one for each replica. */
 function portOfReplica(first: number, i: number): number {
   return first === 0 ? 0 : first + PORT_OFFSET_PER_REPLICA * i
@@ -158,16 +145,11 @@ function argsForOption(key: ConfigKey, value: unknown): string[] {
     : [`--${OPTIONS[key].flag}=${Array.isArray(value) ? value.join(',') : String(value)}`]
 }
 
-function assertNoPortCollisions(config: TrackerConfig, numbers: readonly number[]): void {
-  assertPortsDistinct(config, numbers, ['httpPort', 'healthPort', 'controlPort', 'replicaPort'])
-  assertPortsDistinct(config, numbers, ['udpPort', 'proxiedUdpPort'])
-}
-
 /** Throws if any of these ports collide. All `keys` must be of the same transport protocol. */
 function assertPortsDistinct(
   config: TrackerConfig,
   numbers: readonly number[],
-  keys: readonly ('httpPort' | 'healthPort' | 'controlPort' | 'replicaPort' | 'udpPort' | 'proxiedUdpPort')[],
+  keys: typeof TCP_PORT_KEYS | typeof UDP_PORT_KEYS,
 ): void {
   const usedPorts = new Map<number, string>()
   for (const key of keys)

@@ -21,7 +21,7 @@ import {
   LOCAL_FLAGS_WITH_JSON_LOGS,
   spawnSkep,
 } from '@skep/tracker/test/process.case.ts'
-import { addReplicasFlag, replicaCountOf, shardCountOf } from './cluster.ts'
+import { addReplicasFlag, countOf } from './cluster.ts'
 import { replicaLaunchPlans } from './cluster-plan.ts'
 
 const INFO_HASH = Buffer.from('0123456789abcdef0123456789abcdef01234567', 'hex')
@@ -184,9 +184,9 @@ test('--replicas builds a command line for each replica and rejects invalid comb
     command.parse(args, { from: 'user' })
     return replicaLaunchPlans(
       resolveTrackerConfig(command, {}),
-      replicaCountOf(command),
+      countOf(command, 'replicas'),
       'the.key',
-      shardCountOf(command),
+      countOf(command, 'shards'),
     )
   }
   const [, , third] = plans('--replicas', '3', '--interval', '20m', '--udp-workers', '2', '--deny-list', 'd')

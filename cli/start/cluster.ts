@@ -6,7 +6,6 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { fileURLToPath } from 'node:url'
 import { type Command, ExitError, Flag, UsageError } from '@skep/runtime/command.ts'
 import { printErrorLines } from '@skep/runtime/errors.ts'
 import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
@@ -19,12 +18,11 @@ import type { ServingReplica } from '@skep/tracker/commands/serve.ts'
 import type { ResolvedTrackerConfig } from '@skep/tracker/config/table.ts'
 import { prepareDataDir } from '@skep/tracker/replica-thread/data-dir.ts'
 import { forceExitIfFileReadHangs } from '@skep/tracker/threads/exit.ts'
-import { startAgent } from './agent.ts'
-import { clusterBanner, type ReplicaBannerRow } from './banner.ts'
+import { print, SKEP_SCRIPT_PATH, startAgent } from './agent.ts'
+import { clusterBanner } from './banner.ts'
 import { type ReplicaLaunchPlan, replicaLaunchPlans } from './cluster-plan.ts'
 import { addStartedShards, listRemovedShards } from './shards.ts'
 
-const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 /** The maximum of both `--replicas` and `--shards`. */
 const MAX_COUNT = 9
 
@@ -52,26 +50,13 @@ export function addReplicasFlag(command: Command): Command {
     )
 }
 
-/** Returns the value of `--replicas`. Throws `UsageError`. */
-export function replicaCountOf(command: Command): number {
-  return countOf(command, 'replicas')
-}
-
-/** Returns the value of `--shards`. Throws `UsageError`. */
-export function shardCountOf(command: Command): number {
-  return countOf(command, 'shards')
-}
-
-function countOf(command: Command, option: string): number {
+/** Returns the value of `--replicas` or `--shards`. Throws `UsageError`. */
+export function countOf(command: Command, option: 'replicas' | 'shards'): number {
   const raw = (command.getOptionValue(option) as string | undefined) ?? '1'
   const count = /^\d$/.test(raw) ? Number(raw) : 0
   if (count < 1 || count > MAX_COUNT)
     throw new UsageError(`--${option} is "${raw}": it must be a whole number from 1 to ${MAX_COUNT}`)
   return count
-}
-
-function print(text: string): void {
-  STANDARD_OUTPUT.write(`skep: ${text}\n`)
 }
 
 /**
@@ -107,7 +92,9 @@ export async function runCluster(
   )
   const children = await startReplicas(plans, keyFile, signals)
   if (typeof children === 'number') return children
-  const rows = await Promise.all(children.map(bannerRowOf))
+  const rows = await Promise.all(
+    children.map(async (child) => ({ ...child.plan, ...(await child.ready), pid: child.process.pid ?? 0 })),
+  )
   const { controlPort } = rows[0]!
   for (const note of await addStartedShards(shards, controlPort, keyFile, signals.startupSignal)) print(note)
   STANDARD_OUTPUT.write(clusterBanner(rows, config, keyFile))
@@ -213,14 +200,6 @@ function stopAllReplicas(children: readonly ReplicaProcess[], signals: Signals):
   })
   for (const child of children) requestStop(child.process)
   return Promise.all(children.map(({ exited }) => exited))
-}
-
-async function bannerRowOf({
-  plan,
-  process: { pid },
-  ready,
-}: ReplicaProcess): Promise<ReplicaBannerRow & ServingReplica> {
-  return { ...plan, ...(await ready), pid: pid ?? 0 }
 }
 
 function formatExit({ code, signal }: ExitStatus): string {

@@ -8,7 +8,7 @@ import { readConfig, serveReplica } from '@skep/tracker/commands/serve.ts'
 import { addConfigFlags } from '@skep/tracker/config/table.ts'
 import { AGENT_STOP_TIMEOUT_MS, type AgentSupervisor, addAgentFlags, agentArgs, startAgent } from './agent.ts'
 import { singleReplicaBanner, startingMessage } from './banner.ts'
-import { addReplicasFlag, replicaCountOf, runCluster, shardCountOf } from './cluster.ts'
+import { addReplicasFlag, countOf, runCluster } from './cluster.ts'
 
 /** Adds the flags that `skep start` has in addition to those of `skep tracker`. */
 export function addStartFlags(command: Command): Command {
@@ -22,8 +22,8 @@ export async function startCommand(args: string[]): Promise<number> {
   )
   const configured = readConfig(command, args)
   if (configured === null) return OK
-  const replicas = replicaCountOf(command)
-  const shards = shardCountOf(command)
+  const replicas = countOf(command, 'replicas')
+  const shards = countOf(command, 'shards')
   const agentArguments = agentArgs(command, configured, process.env)
   if (replicas * shards > 1) return await runCluster(configured, { replicas, shards }, agentArguments)
 

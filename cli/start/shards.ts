@@ -9,7 +9,7 @@ import { ShardPhase } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 const POLL_INTERVAL_MS = 200
 const REGISTRATION_TIMEOUT_MS = 60_000
 
-async function localClientOf(controlPort: number, keyFile: string): Promise<ClusterClient> {
+export async function localClientOf(controlPort: number, keyFile: string): Promise<ClusterClient> {
   return clusterClient(
     `http://127.0.0.1:${controlPort}`,
     (await readNetworkKeys(keyFile)).keys.map(deriveControlApiToken),
