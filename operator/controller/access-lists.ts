@@ -23,19 +23,7 @@ export type ObservedAccessList = {
   readonly hexEntries: readonly string[]
 }
 
-export type AccessListClient = {
-  readList(at: ControlApiAddress, list: AccessListName): Promise<ObservedAccessList>
-  /** Replaces the list and returns its new revision. Rejects if the current revision is not `revision`. */
-  replaceList(
-    at: ControlApiAddress,
-    list: AccessListName,
-    hashes: readonly string[],
-    revision: number,
-  ): Promise<number>
-  disableList(at: ControlApiAddress, list: AccessListName): Promise<void>
-  getSettings(at: ControlApiAddress): Promise<ManagedSettings>
-  setSettings(at: ControlApiAddress, desired: ManagedSettings): Promise<void>
-}
+export type AccessListClient = ReturnType<typeof createAccessListClient>
 
 /** Cluster-wide settings that are also fields of the spec. */
 export type ManagedSettings = {
@@ -59,9 +47,9 @@ const PASSKEY_MODE_ENUM_BY_NAME = {
 } as const
 const CALL_OPTIONS = { timeoutMs: 10_000 }
 
-export function createAccessListClient(clients: ControlClientFactory): AccessListClient {
+export function createAccessListClient(clients: ControlClientFactory) {
   return {
-    async readList(at, list) {
+    async readList(at: ControlApiAddress, list: AccessListName): Promise<ObservedAccessList> {
       const {
         active: isEnabled,
         revision,
@@ -69,7 +57,13 @@ export function createAccessListClient(clients: ControlClientFactory): AccessLis
       } = await clients(at).getAccess({ list: ACCESS_LIST_ENUM_BY_NAME[list] }, CALL_OPTIONS)
       return { isEnabled, revision, hexEntries: entries.map((h) => h.toHex()).sort() }
     },
-    async replaceList(at, list, hashes, expectedRevision) {
+    /** Replaces the list and returns its new revision. Rejects unless it has the expected revision. */
+    async replaceList(
+      at: ControlApiAddress,
+      list: AccessListName,
+      hashes: readonly string[],
+      expectedRevision: number,
+    ) {
       const done = await clients(at).changeAccess(
         {
           list: ACCESS_LIST_ENUM_BY_NAME[list],
@@ -81,20 +75,20 @@ export function createAccessListClient(clients: ControlClientFactory): AccessLis
       )
       return done.revision
     },
-    async disableList(at, list) {
+    async disableList(at: ControlApiAddress, list: AccessListName) {
       await clients(at).changeAccess(
         { list: ACCESS_LIST_ENUM_BY_NAME[list], operation: AccessOperation.OFF },
         CALL_OPTIONS,
       )
     },
-    async getSettings(at) {
+    async getSettings(at: ControlApiAddress): Promise<ManagedSettings> {
       const { settings } = await clients(at).getSettings({}, CALL_OPTIONS)
       return {
         allowPrivate: enumName(ALLOW_PRIVATE_ENUM_BY_NAME, settings?.allowPrivateIps),
         passkeys: enumName(PASSKEY_MODE_ENUM_BY_NAME, settings?.passkeys),
       }
     },
-    async setSettings(at, { allowPrivate, passkeys }) {
+    async setSettings(at: ControlApiAddress, { allowPrivate, passkeys }: ManagedSettings) {
       await clients(at).changeSettings(
         {
           allowPrivateIps: allowPrivate && ALLOW_PRIVATE_ENUM_BY_NAME[allowPrivate],

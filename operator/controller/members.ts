@@ -7,7 +7,7 @@ import { Agent } from 'node:http'
 import { isIPv6 } from 'node:net'
 import { type Client, Code, ConnectError, createClient, type Interceptor } from '@connectrpc/connect'
 import { createConnectTransport } from '@connectrpc/connect-node'
-import { createPinnedAgent } from '@skep/runtime/tls/pinned-agent.ts'
+import { PinnedAgent } from '@skep/runtime/tls/pinned-agent.ts'
 import { controlToken } from '@skep/wire/crypto/network-key.ts'
 import {
   Cluster,
@@ -59,7 +59,7 @@ export function createControlClientFactory(
     if (cached !== undefined) return cached
     const host = isIPv6(at.podIp) ? `[${at.podIp}]` : at.podIp
     const agent = at.usesTls
-      ? createPinnedAgent(() => credentialsOf(at).pinnedCertificates, HTTP_AGENT_OPTIONS)
+      ? new PinnedAgent(() => credentialsOf(at).pinnedCertificates, HTTP_AGENT_OPTIONS)
       : plain
     const transport = createConnectTransport({
       baseUrl: `${at.usesTls ? 'https' : 'http'}://${host}:${CONTROL_API_PORT}`,

@@ -10,13 +10,7 @@ import type { KubeObject, KubernetesApi, WatchedKind } from '../api/clients.ts'
  */
 const CACHE_CATCH_UP_TIMEOUT_MS = 30_000
 
-export type RecentWriteTracker = {
-  /** Records a write, given the object that the API server returned. */
-  recordWrite(object: KubeObject, nowMs: number): void
-  recordDelete(kind: WatchedKind, namespace: string, name: string, uid: string, nowMs: number): void
-  /** Returns `Kind name` of a write that the cache has not seen yet, or null if the caches are up to date. */
-  nameOfStaleCachedObject(api: Pick<KubernetesApi, 'getCached'>, nowMs: number): string | null
-}
+export type RecentWriteTracker = ReturnType<typeof createRecentWriteTracker>
 
 type WriteAwaitedInCache = {
   readonly kind: WatchedKind
@@ -28,21 +22,23 @@ type WriteAwaitedInCache = {
   readonly writtenAtMs: number
 }
 
-export function createRecentWriteTracker(): RecentWriteTracker {
+export function createRecentWriteTracker() {
   const notes = new Map<string, WriteAwaitedInCache>()
   const put = (note: WriteAwaitedInCache): void =>
     void notes.set(`${note.kind}/${note.namespace}/${note.name}`, note)
   return {
-    recordWrite(object, nowMs) {
+    /** Records a write, given the object that the API server returned. */
+    recordWrite(object: KubeObject, nowMs: number): void {
       const { name, namespace = '', resourceVersion, uid = '' } = object.metadata
       const version = parseResourceVersion(resourceVersion)
       const kind = object.kind as WatchedKind
       if (version !== null) put({ kind, namespace, name, resourceVersion: version, uid, writtenAtMs: nowMs })
     },
-    recordDelete(kind, namespace, name, uid, nowMs) {
+    recordDelete(kind: WatchedKind, namespace: string, name: string, uid: string, nowMs: number): void {
       put({ kind, namespace, name, resourceVersion: null, uid, writtenAtMs: nowMs })
     },
-    nameOfStaleCachedObject(api, nowMs) {
+    /** Returns `Kind name` of a write that the cache has not seen yet, or null if the caches are up to date. */
+    nameOfStaleCachedObject(api: Pick<KubernetesApi, 'getCached'>, nowMs: number): string | null {
       for (const [key, note] of notes) {
         if (
           nowMs - note.writtenAtMs > CACHE_CATCH_UP_TIMEOUT_MS ||

@@ -6,7 +6,7 @@ import { createServer, get } from 'node:https'
 import type { AddressInfo, Socket } from 'node:net'
 import { test } from 'node:test'
 import { createCertificateAuthority, type KeyPair } from './certificate-authority.ts'
-import { createPinnedAgent } from './pinned-agent.ts'
+import { PinnedAgent } from './pinned-agent.ts'
 
 test('accepts the pinned certificate despite wrong name and expiry, and sends nothing to another from the same CA', async (t) => {
   const authority = createCertificateAuthority('test', 2)
@@ -29,7 +29,7 @@ test('accepts the pinned certificate despite wrong name and expiry, and sends no
     t.after(() => server.close())
     return (server.address() as AddressInfo).port
   }
-  const agent = createPinnedAgent(() => [`${pinned.cert}${authority.pair.cert}`], {
+  const agent = new PinnedAgent(() => [`${pinned.cert}${authority.pair.cert}`], {
     keepAlive: true,
   })
   t.after(() => agent.destroy())

@@ -10,11 +10,7 @@ import { connect, type TLSSocket } from 'node:tls'
  * `pinnedCertificates` returns the pinned PEM certificates and is called for each connection. Only the first
  * certificate of a chain counts.
  */
-export function createPinnedAgent(pinnedCertificates: () => readonly string[], options: AgentOptions): Agent {
-  return new PinnedAgent(pinnedCertificates, options)
-}
-
-class PinnedAgent extends Agent {
+export class PinnedAgent extends Agent {
   private readonly pinnedCertificates: () => readonly string[]
 
   constructor(pinnedCertificates: () => readonly string[], options: AgentOptions) {

@@ -25,12 +25,7 @@ import {
   saveCommittedDigest,
   watchAccessFile,
 } from './file.ts'
-import {
-  type AccessListEntries,
-  INFO_HASH_ENTRY_TYPE,
-  type ListEntryType,
-  NETWORK_ENTRY_TYPE,
-} from './info-hash-list.ts'
+import { type AccessListEntries, INFO_HASH_ENTRY_TYPE, NETWORK_ENTRY_TYPE } from './info-hash-list.ts'
 
 /** Delay between attempts to commit a list at startup, in milliseconds. */
 const COMMIT_RETRY_DELAY_MS = 100
@@ -43,15 +38,7 @@ const LEADER_COMMIT_WAIT_MS = 10_000
 
 export type AccessListName = 'allow' | 'deny' | 'networks'
 
-type StartupListFile = {
-  readonly path: string
-  readonly listName: AccessListName
-  readonly listId: AccessOrNetworkList
-  readonly entryType: ListEntryType
-  readonly flagName: string
-  readonly isEmptyFile: boolean
-  readonly parsedEntries: AccessListEntries
-}
+type StartupListFile = Awaited<ReturnType<typeof readStartupListFile>>
 
 export type AccessFileWatchers = {
   /**
@@ -122,7 +109,7 @@ async function readStartupListFile(
   path: string,
   listId: AccessOrNetworkList,
   signal: AbortSignal,
-): Promise<StartupListFile> {
+) {
   const [flagName, entryType] =
     listName === 'networks'
       ? ['--deny-networks', NETWORK_ENTRY_TYPE]

@@ -7,7 +7,7 @@ import { Agent, type IncomingMessage, type OutgoingHttpHeaders, request as reque
 import { request as requestSecure } from 'node:https'
 import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
 import type { WatchedCertificate } from '@skep/runtime/tls/certificates.ts'
-import { createPinnedAgent } from '@skep/runtime/tls/pinned-agent.ts'
+import { PinnedAgent } from '@skep/runtime/tls/pinned-agent.ts'
 import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { type Caller, slotOwnerOf } from '../../admin/auth/roles.ts'
@@ -65,7 +65,7 @@ export class ControlRelay {
       pinnedCertificate === null
         ? null
         : poolByToken(
-            createPinnedAgent(() => [pinnedCertificate.pem.cert], {
+            new PinnedAgent(() => [pinnedCertificate.pem.cert], {
               keepAlive: true,
               timeout: IDLE_TIMEOUT_MS,
             }),
