@@ -2,6 +2,7 @@
 // balances the load, and commits the resulting topologies (plan.ts). The other shards learn the plan by
 // gossip and carry it out themselves. All progress is in the logs, so a new leader simply continues.
 
+import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { MAX_TOPOLOGY_BYTES } from '../../swarm/slots/applier.ts'
 import { configReportOf } from '../../swarm/slots/config.ts'
 import { HAND_OVER_DONE } from '../../swarm/slots/hand-over.ts'
@@ -31,7 +32,8 @@ const DROP_READ_REPLICA_AFTER_MS = 300_000
 
 export class Coordinator {
   private readonly node: ShardNode
-  private lastChange: Promise<unknown> = Promise.resolve()
+  /** Runs the changes of the topology one at a time. */
+  private readonly exclusively = limitConcurrency(1)
   /** The time since which each condition of the load review has held. */
   private conditionsSinceMs = new Map<string, number>()
 
@@ -228,13 +230,6 @@ export class Coordinator {
 
   private changeTopology(...change: Parameters<Coordinator['commitTopology']>): Promise<void> {
     return this.exclusively(() => this.commitTopology(...change))
-  }
-
-  /** Runs the changes of the topology one at a time. */
-  private exclusively(run: () => Promise<void>): Promise<void> {
-    const result = this.lastChange.then(run)
-    this.lastChange = result.catch(() => {})
-    return result
   }
 
   /**
