@@ -48,7 +48,7 @@ test('the output of `skep swarms register` says whether a torrent is new, alread
     formatPublishResult(
       sent,
       create(PublishResponseSchema, { publication: { ...sent, name }, known, externalAddress: '192.0.2.1' }),
-    ).summaryText
+    )[0]
   assert.match(
     text(sent.name, false),
     /^Registered: a gnp\.iso\n {2}5\.0 GiB in 2 files, pieces of 256\.0 KiB$/,

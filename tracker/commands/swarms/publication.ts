@@ -67,7 +67,7 @@ export function formatTorrentMetadata(
 export function formatPublishResult(
   request: PublishRequestFields,
   { publication, known, ...counts }: PublishResponse,
-): { readonly summaryText: string; readonly swarmCountsLine: string; readonly seederLine: string } {
+): [summary: string, seeder: string, counts: string] {
   const registered = publication!
   const { seeders, leechers, completed, externalAddress } = counts
   const file = `${sanitizeForTerminal(request.name)}, ${formatTorrentMetadata(request)}`
@@ -80,9 +80,9 @@ export function formatPublishResult(
         `Not changed: already registered as ${sanitizeForTerminal(registered.name)}, ${formatTorrentMetadata(registered)}`,
         `  This file has ${file}; to overwrite, use --replace with the cluster's network key`,
       ]
-  return {
-    summaryText: summary.join('\n'),
-    swarmCountsLine: `  info-hash ${request.infoHash.toHex()}: ${formatCount(seeders, 'seeder')}, ${formatCount(leechers, 'leecher')}, completed ${formatCount(completed, 'time')}`,
-    seederLine: `  Registered as a seeder at ${externalAddress} port ${request.port}`,
-  }
+  return [
+    summary.join('\n'),
+    `  Registered as a seeder at ${externalAddress} port ${request.port}`,
+    `  info-hash ${request.infoHash.toHex()}: ${formatCount(seeders, 'seeder')}, ${formatCount(leechers, 'leecher')}, completed ${formatCount(completed, 'time')}`,
+  ]
 }

@@ -122,19 +122,19 @@ async function createTorrentPublisher(
   connection: TrackerConnection,
   { replace }: PublishFlags,
 ): Promise<TorrentPublisher> {
-  const urls = await fetchAnnounceUrls(connection.baseUrls)
-  if (replace === true) {
-    const service = new FailoverClient(connection, await connection.loadTokens())
-    return { announceUrls: urls, publish: (request) => service.call((client) => client.publish(request)) }
-  }
-  const service = new FailoverClient(connection)
+  const announceUrls = await fetchAnnounceUrls(connection.baseUrls)
+  const service = new FailoverClient(connection, replace ? await connection.loadTokens() : undefined)
   return {
-    announceUrls: urls,
+    announceUrls,
     publish: (request) =>
       service
         .call((client) => client.publish(request))
         .catch((error: unknown) => {
-          if (!(error instanceof CallError) || !CODES_TO_RETRY_WITH_TOKEN.includes(error.connectCode))
+          if (
+            replace ||
+            !(error instanceof CallError) ||
+            !CODES_TO_RETRY_WITH_TOKEN.includes(error.connectCode)
+          )
             throw error
           if (connection.maySendControlToken) return retryPublishWithToken(connection, request, error)
           throw new ExitError(`${error.message}; ${REMOTE_TOKEN_HINT}`, error.exitCode)
@@ -192,9 +192,7 @@ async function publishFile(
         matchesRequest,
         magnet,
       })
-      const { summaryText, swarmCountsLine, seederLine } = formatPublishResult(request, response)
-      for (const line of [summaryText, seederLine, swarmCountsLine])
-        if (!lines.includes(line)) lines.push(line)
+      for (const line of formatPublishResult(request, response)) if (!lines.includes(line)) lines.push(line)
     }
     if (json !== true) process.stdout.write(`${lines.join('\n')}\n  ${magnet}\n`)
     if (metainfo.tiers.length === 0)
