@@ -23,8 +23,6 @@ export type Progress = {
   p99Ms: number
 }
 
-export type Measurement = Awaited<ReturnType<typeof measureWorkload>>
-
 export function responseCount(counts: Counts): number {
   return counts.announces + counts.scrapes + counts.connects + counts.errors
 }

@@ -3,7 +3,7 @@
 import { countFaults, newTally } from '../../generator/verify.ts'
 import { LatencyHistogram } from '../../stats/latency.ts'
 
-export const ACTIONS = ['connect', 'announce', 'scrape'] as const
+const ACTIONS = ['connect', 'announce', 'scrape'] as const
 /** Maximum number of points in the time series. When it is reached, adjacent points are merged. */
 const MAX_TIME_SERIES_POINTS = 1200
 /** Maximum number of distinct error messages that are counted. */
@@ -20,8 +20,6 @@ export type TimeSeriesPoint = {
   readonly p99: number
   readonly longest: number
 }
-
-export type Counts = ReturnType<typeof newCounts>
 
 export type Report = ReturnType<LoadStats['report']>
 
