@@ -22,7 +22,7 @@ export type ReplicaLaunchPlan = {
   readonly shard: number
   readonly dataDir: string
   readonly replicaPort: number
-  /** The UDP port for proxies and the multicast sidecar, or 0 if it is disabled or is chosen by the system. */
+  /** The UDP port for proxies and the multicast sidecar, or 0 if disabled or chosen by the system. */
   readonly proxiedUdpPort: number
   /** The command-line arguments of `skep` that start this replica. */
   readonly commandLineArgs: readonly string[]

@@ -37,7 +37,7 @@ export function createRecentWriteTracker() {
     recordDelete(kind: WatchedKind, namespace: string, name: string, uid: string, nowMs: number): void {
       put({ kind, namespace, name, resourceVersion: null, uid, writtenAtMs: nowMs })
     },
-    /** Returns `Kind name` of a write that the cache has not seen yet, or null if the caches are up to date. */
+    /** Returns `Kind name` of a write that the cache has not seen yet, or null if there is none. */
     nameOfStaleCachedObject(api: Pick<KubernetesApi, 'getCached'>, nowMs: number): string | null {
       for (const [key, note] of notes) {
         if (

@@ -29,7 +29,7 @@ function newCounts() {
     answered: 0,
     lost: 0,
     errors: 0,
-    /** Requests that were never sent, because the window or the rate limit held them back until the timeout. */
+    /** Requests never sent, because the window or the rate limit held them back until the timeout. */
     held: 0,
     retransmitted: 0,
     violations: 0,
