@@ -260,9 +260,11 @@ test('a failed leadership transfer reports the reason, and the leader continues'
   await c.runFor(20)
   const behind = leader.member.transferLeadership(11, leader.localNowMs)
   const waits = c.submitChange(13)
-  await c.runFor(1000)
+  await c.runFor(900)
   assert.equal(c.requestsBySubmittedValue.get(waits)!.outcome, null)
-  await c.runFor(1500)
+  // The pause ends before the followers count as unserved, which they do after 1.5 s.
+  await c.runFor(400)
+  assert.equal(c.leader!.member.isTransferringLeadership, false)
   assert.match(await behind, /behind and did not catch up|is not responding/)
   assert.equal(c.requestsBySubmittedValue.get(waits)!.outcome, 'applied', 'the cluster still commits changes')
   assert.equal(await c.nodesById.get(12)!.member.transferLeadership(0, 0), 'this member is not the leader')

@@ -510,6 +510,7 @@ export class Member<T> {
       oldestChangeAtMs: this.oldestChangeAtMs(nowMs),
       writeTimeMs: this.diskStallHandler.writeTimer.writeTimeMs(nowMs),
       isReceivingSnapshot,
+      echoedByLeaderMs: this.leaseTracker.timestampEchoes.echoedTimeMsByMember.get(leaderId) ?? -Infinity,
       isDraining: this.leaderPriorityOf(this.options.memberId) < 0,
     })
     if (hasChanged && isLeaderHeard && leaderWatch.verdict.leaderRequest === 'unserved')

@@ -84,9 +84,12 @@ export class LeadershipTransfers<T> {
   }
 
   private beginTransfer(target: number, nowMs: number, reason = ''): Promise<string> {
-    const { replica, events, candidacy } = this.member
+    const { replica, events, candidacy, leaderWatch, diskStallHandler } = this.member
     const { term } = replica.status
-    const transfer = new LeadershipTransfer(target, term, nowMs + candidacy.electionTimer.timeoutMs)
+    // Changes wait while the target catches up. Give up before the followers blame this leader for that.
+    const maxWaitMs = leaderWatch.maxWaitMs(diskStallHandler.writeTimer.writeTimeMs(nowMs))
+    const pauseMs = Math.min(candidacy.electionTimer.timeoutMs, (2 / 3) * maxWaitMs)
+    const transfer = new LeadershipTransfer(target, term, nowMs + pauseMs)
     this.member.batcher.isPausedForTransfer = true
     this.unconfirmedTargetId = target
     events.add(nowMs, 'transfer', term, target, reason)

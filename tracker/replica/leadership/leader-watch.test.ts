@@ -9,6 +9,23 @@ const [SELF, FOLLOWER, LEADER] = [1, 2, 3]
 const SERVED: LeaderVerdict = { leaderRequest: '', trustedIds: [SELF, FOLLOWER, LEADER] }
 const UNSERVED: LeaderVerdict = { leaderRequest: 'unserved', trustedIds: [SELF] }
 
+function inputAt(nowMs: number): LeaderWatchInput {
+  return {
+    nowMs,
+    term: 1,
+    leaderId: LEADER,
+    isLeaderHeard: true,
+    voterIds: [SELF, FOLLOWER, LEADER],
+    appliedIndex: 0,
+    leaseUntilMs: Number.NEGATIVE_INFINITY,
+    oldestChangeAtMs: nowMs,
+    writeTimeMs: 1,
+    isReceivingSnapshot: false,
+    echoedByLeaderMs: nowMs,
+    isDraining: false,
+  }
+}
+
 /** Runs a follower that has no lease until `endMs`, while the leader has applied 1,000 entries. */
 function runWithoutLease(
   other: LeaderVerdict | null,
@@ -20,20 +37,7 @@ function runWithoutLease(
   for (let nowMs = 0; nowMs <= endMs; nowMs += stepMs) {
     watch.recordReport(LEADER, 1, { ...SERVED, applied: 1000 }, nowMs)
     if (other !== null) watch.recordReport(FOLLOWER, 1, { ...other, applied: 0 }, nowMs)
-    watch.update({
-      nowMs,
-      term: 1,
-      leaderId: LEADER,
-      isLeaderHeard: true,
-      voterIds: [SELF, FOLLOWER, LEADER],
-      appliedIndex: 0,
-      leaseUntilMs: Number.NEGATIVE_INFINITY,
-      oldestChangeAtMs: nowMs,
-      writeTimeMs: 1,
-      isReceivingSnapshot: false,
-      isDraining: false,
-      ...changes(nowMs),
-    })
+    watch.update({ ...inputAt(nowMs), ...changes(nowMs) })
   }
   return watch
 }
@@ -63,6 +67,30 @@ for (const [reason, run] of Object.entries({
 }))
   test(`a follower that ${reason} does not blame the leader`, () =>
     assert.equal(run().verdict.leaderRequest, ''))
+
+test('a follower that receives a snapshot blames a leader whose round trip is too slow for a lease', () => {
+  const changes = (nowMs: number) => ({ isReceivingSnapshot: true, echoedByLeaderMs: nowMs - 2000 })
+  assert.equal(runWithoutLease(SERVED, changes).verdict.leaderRequest, 'unserved')
+})
+
+test('a follower keeps ignoring the leader when the others have moved on to a later term', () => {
+  const watch = runWithoutLease(UNSERVED)
+  watch.recordReport(FOLLOWER, 2, { ...SERVED, applied: 0 }, 5000)
+  watch.update(inputAt(5200))
+  assert.ok(watch.ignores(MSG_HEARTBEAT, LEADER, 1, 0, 5200))
+})
+
+test('a follower retries a leader that gave it no lease only after it has held leases again', () => {
+  // The first leader fails until 4 s. The second one commits nothing.
+  const trustedIds = (leaseUntilMs: number) =>
+    runWithoutLease(
+      SERVED,
+      (nowMs) => (nowMs < 4000 ? { leaderId: FOLLOWER } : { term: 2, leaseUntilMs, oldestChangeAtMs: 4000 }),
+      200,
+      9000,
+    ).verdict.trustedIds
+  assert.deepEqual([trustedIds(Infinity), trustedIds(5800)], [[FOLLOWER], []])
+})
 
 test('a served follower offers to lead for an unserved one, unless it is draining', () => {
   const request = (isDraining: boolean) =>

@@ -32,6 +32,8 @@ export type LeaderWatchInput = {
   readonly oldestChangeAtMs: number
   readonly writeTimeMs: number
   readonly isReceivingSnapshot: boolean
+  /** The latest local time that the leader has echoed. Its age is at least the round-trip time. */
+  readonly echoedByLeaderMs: number
   readonly isDraining: boolean
 }
 
@@ -73,6 +75,8 @@ export class LeaderWatch {
   /** The end of the last lease that had not already expired when it arrived. */
   private leaseUntilMs = 0
   private lastWaitedAtMs = 0
+  private lastLackedLeaseAtMs = 0
+  /** This member has been served since the failures up to this time. */
   private lastServedAtMs = 0
   private ignoringSinceMs = 0
   private askedSinceMs = Number.POSITIVE_INFINITY
@@ -118,9 +122,14 @@ export class LeaderWatch {
     if (input.leaseUntilMs > nowMs) this.leaseUntilMs = input.leaseUntilMs
     const waitingSinceMs = Math.min(this.leaseUntilMs, input.oldestChangeAtMs)
     if (waitingSinceMs < nowMs - intervalMs / 2) this.lastWaitedAtMs = nowMs
-    if (this.lastWaitedAtMs < nowMs - SERVED_AFTER * intervalMs) this.lastServedAtMs = nowMs
+    if (this.leaseUntilMs < nowMs - intervalMs / 2) this.lastLackedLeaseAtMs = nowMs
+    const servedSinceMs = nowMs - SERVED_AFTER * intervalMs
+    if (this.lastWaitedAtMs < servedSinceMs) this.lastServedAtMs = nowMs
+    // A fault that prevented leases has ended when they return, even if another one now prevents commits.
+    if (this.lastLackedLeaseAtMs < servedSinceMs)
+      this.lastServedAtMs = Math.max(this.lastServedAtMs, this.lastLackedLeaseAtMs)
     const waitedMs = nowMs - Math.max(waitingSinceMs, this.watchingSinceMs)
-    const isUnserved = waitedMs > UNSERVED_AFTER * intervalMs + WRITES_PER_COMMIT * input.writeTimeMs
+    const isUnserved = waitedMs > this.maxWaitMs(input.writeTimeMs)
     if (isUnserved && input.isLeaderHeard) this.recordFailure(leaderId, term, nowMs)
     const failed = voterIds.filter((id) => this.hasFailed(id, nowMs, isUnserved))
     // If a majority has failed as leader, the fault is this member's own or that of all members.
@@ -139,6 +148,11 @@ export class LeaderWatch {
     return hasChanged
   }
 
+  /** Returns how long a follower waits for a lease or a commit before it is unserved. */
+  maxWaitMs(writeTimeMs: number): number {
+    return UNSERVED_AFTER * this.intervalMs + WRITES_PER_COMMIT * writeTimeMs
+  }
+
   /** Returns false if the leader is new, or if this member has itself been unable to make progress. */
   private canJudgeLeader(input: LeaderWatchInput): boolean {
     const { nowMs, term, leaderId, appliedIndex } = input
@@ -148,7 +162,8 @@ export class LeaderWatch {
     return (
       input.voterIds.includes(memberId) &&
       nowMs - last.nowMs < MAX_UPDATE_GAP * this.intervalMs &&
-      !input.isReceivingSnapshot &&
+      // A snapshot does not explain a slow round trip.
+      !(input.isReceivingSnapshot && nowMs - input.echoedByLeaderMs < this.intervalMs) &&
       !(lag > CATCH_UP_LAG_ENTRIES && appliedIndex > last.appliedIndex)
     )
   }
@@ -183,15 +198,16 @@ export class LeaderWatch {
   private hasFailed(id: number, nowMs: number, isUnserved = false): boolean {
     const failure = this.failures.get(id)
     if (failure === undefined) return false
-    const first = failure.atMs < this.lastServedAtMs ? FIRST_AVOIDANCE : FIRST_AVOIDANCE_IF_NEVER_SERVED
+    const first = failure.atMs <= this.lastServedAtMs ? FIRST_AVOIDANCE : FIRST_AVOIDANCE_IF_NEVER_SERVED
     const backoff = isUnserved ? first * AVOIDANCE_GROWTH_FACTOR ** (failure.count - 1) : Infinity
     return nowMs - failure.atMs < Math.min(backoff, MAX_AVOIDANCE) * this.intervalMs
   }
 
-  /** Returns a member's request if it concerns the leader of `term`. */
+  /** Returns a member's request to the leader of `term`, which cannot serve a member in a later term. */
   private requestOf(id: number, term: number, nowMs: number): LeaderVerdict['leaderRequest'] {
     const report = this.reportOf(id, nowMs)
-    return report?.term === term ? report.leaderRequest : ''
+    if (report === null || report.term < term) return ''
+    return report.term === term ? report.leaderRequest : 'unserved'
   }
 
   private reportOf(id: number, nowMs: number) {

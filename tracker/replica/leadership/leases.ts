@@ -28,7 +28,7 @@ export class ReadLeaseTracker {
   private readonly sendKeepalive: (to: number) => void
   /** The members that this leader has already told about its read lease in this term. */
   private readonly membersToldOfLease = new Set<number>()
-  private readonly timestampEchoes = new TimestampEchoes()
+  readonly timestampEchoes = new TimestampEchoes()
   private leaderId = 0
   /** Inputs from which the leader's lease was last computed, or null if this member is not the leader. */
   private lastLeaderLeaseInput: LeaseInput | null = null
