@@ -262,7 +262,7 @@ for (const [args, exitCode, message] of [
   [['share', '--proxy=socks5://127.0.0.1:9', 'photos'], 64, /add --tracker or --public/],
   [['download', 'missing.torrent'], 66, /missing.torrent: no such file or directory/],
   [['download', 'magnet:?xt=1'], 64, /invalid magnet link/],
-  [['download', 'photos'], 64, /photos is not a .torrent file; to share it, use skep share/],
+  [['download', 'photos'], 64, /photos is not a .torrent file; to send it to others, use share/],
   [['download', link, '-o', 'empty', '--select', '*.png'], 64, /--select \*.png: no file matches/],
   [['download', link, '-o', '-'], 64, /-o - writes one file, not 2/],
   [['download', 'ab'.repeat(20), '-o', 'empty', '--timeout', '1s'], 69, /no peers for 1s/],

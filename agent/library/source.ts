@@ -34,6 +34,6 @@ export async function loadSource(
   }
   const stats = await stat(source)
   if (!stats.isFile() || stats.size > METAINFO_LIMITS.bytes)
-    throw new CommandError('malformed', `${source} is not a .torrent file; to share it, use skep share`)
+    throw new CommandError('malformed', `${source} is not a .torrent file; to send it to others, use share`)
   return readTorrent(await readFile(source))
 }

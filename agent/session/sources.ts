@@ -102,11 +102,12 @@ async function fetchTorrentFromUrl(
     return parseMagnetLink(
       stripForbiddenMagnetPeers(response.magnetRedirect.link, response.magnetRedirect.serverAddress),
     )
-  if (!response.ok)
-    throw new CommandError('impossible', `cannot download the .torrent file: ${response.reason}`)
-  if (response.status !== 200)
-    throw new CommandError('impossible', `cannot download the .torrent file: HTTP status ${response.status}`)
-  return readTorrent(response.bytes)
+  if (response.ok && response.status === 200) return readTorrent(response.bytes)
+  const reason = response.ok ? `HTTP status ${response.status}` : response.reason
+  throw new CommandError(
+    'impossible',
+    `cannot get the torrent from its URL: ${reason}. The link may be wrong, or the sender may have stopped`,
+  )
 }
 
 /**
