@@ -26,7 +26,7 @@ export function formatFinished(address: string): string {
   return `${address} has finished`
 }
 
-/** Returns an empty string if nobody is receiving. */
+/** Returns an empty string if no recipient is receiving. */
 export function formatReceiving(receiving: ShortLink['receiving']): string {
   return receiving
     .map(({ address, progress }) => `${address} is receiving: ${formatPercent(progress)}`)

@@ -80,7 +80,7 @@ ${next < files.length ? `<a class="button" href="${base}?from=${next}">More file
 <footer><p>The files come directly from the sender, without encryption. <code>skep download</code> takes the address
 of this page, and verifies and resumes the transfer.</p>
 <p>Other BitTorrent clients take the <a href="${escapeHtml(magnet)}">magnet link</a>. They may announce it to
-strangers, who can then download the files too.</p></footer></html>`
+other people, who can then download the files too.</p></footer></html>`
 }
 
 function escapeHtml(text: string): string {
