@@ -232,7 +232,8 @@ const bindInterfaceScenario: Scenario = {
     createTunnel(host, '10.88.0.3')
     await fixture.waitForDownload(agent, second!)
     await assertDialsOverIpv6(agent)
-    assert.ok(await acceptsConnections('10.88.0.3', PEER_PORT), 'the listener is not reopened')
+    // The new IPv6 address has just made the agent close its listener again.
+    await until('the listener is reopened', TIMEOUT_MS, () => acceptsConnections('10.88.0.3', PEER_PORT))
     await agent.client.request({ command: 'set-listen-port', port: PEER_PORT + 1 })
     assert.ok(await acceptsConnections('10.88.0.3', PEER_PORT + 1), 'the listener has not moved')
     assert.deepEqual(sentPackets(), [], 'packets left through eth0')
