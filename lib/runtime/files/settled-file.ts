@@ -86,7 +86,7 @@ export class SettledFile {
   }
 
   /** Returns the current contents without waiting for the file to settle. Never rejects. */
-  readNow(signal = new AbortController().signal): Promise<TextReadResult> {
+  readNow(signal: AbortSignal = new AbortController().signal): Promise<TextReadResult> {
     return this.catchErrors(signal, async () => {
       // Stat first, because merely opening a FIFO would unblock its writer.
       await this.readStamp(signal)
