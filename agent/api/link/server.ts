@@ -127,7 +127,7 @@ function sendPage({ torrent, response }: Visit, files: SharedFile[], sizeBytes: 
   const { accept, host } = response.req.headers
   // The trackers of a torrent from elsewhere can have a passkey in any form.
   const trackers = published ? tiers.flat().flatMap((url) => shareableUrl(url) ?? []) : []
-  // The address that has led here is right on each side of a NAT. The others could belong to other hosts there.
+  // The requested address is right on each side of a NAT. The others could belong to other hosts there.
   const { hostname: address = '', port } = URL.parse(`http://${host}`) ?? {}
   const { magnet } = withOwnAddresses(
     torrent,
