@@ -87,7 +87,7 @@ async function deliver(entry: OutboxEntry, isLoaded = false): Promise<Result> {
     const result = await client.request(command, (fraction) => {
       commandProgress.value = fraction
     })
-    // The screen that sent the command may be closed by now, or the page reloaded.
+    // The screen that sent the command may be closed by now, or the web UI reloaded.
     if (result !== null && 'keptCount' in result) showKeptFiles(result)
     return result
   } finally {

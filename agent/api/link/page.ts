@@ -1,4 +1,4 @@
-// The page of a short link. It has no scripts, and loads nothing but the share's own files.
+// The download page of a short link. It has no scripts, and loads only the share's own files.
 
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 import { mediaTypeOf } from '../control/media.ts'
@@ -46,7 +46,7 @@ li > a[download] { display: flex; justify-content: space-between; align-items: b
 li.image > a[download] { flex-direction: column } li > a[download]:hover bdi { text-decoration: underline }
 small { flex: none } footer { margin-top: 1.5rem }`
 
-/** Returns the page that lists the files from number `from` on. `base` is the path of the short link. */
+/** Returns HTML that lists the files from number `from` on. `base` is the path of the short link. */
 export function renderPage(
   base: string,
   name: string,

@@ -92,7 +92,7 @@ test('serves a page without scripts, files with ranges, and only pictures and vi
   assert.ok(FILES['a.jpg'].subarray(70_000).equals(await part.bytes()))
 })
 
-test("the page has the web UI's colors, and pages a long list", () => {
+test("the download page has the web UI's colors, and pages a long list", () => {
   const files = Array.from({ length: 201 }, (_, i) => ({ path: `file${i}`, size: 1, offset: i }))
   const [first, second] = [0, 200].map((from) => renderPage('/s', 'name', files, 201, '', from))
   const tokens = readFileSync(join(import.meta.dirname, '../../../pwa/styles/tokens.css'), 'utf8')

@@ -1,6 +1,6 @@
 // Serves short links over HTTP on the peer port, which is another origin than the control port:
 //
-//   /SECRET                  the page, or a redirect to the magnet link for a client that asks for a torrent
+//   /SECRET                  the download page, or for a torrent client a redirect to the magnet link
 //   /SECRET/zip              all files
 //   /SECRET/NUMBER/NAME      one file; with `?preview`, a picture or video is inline
 //
