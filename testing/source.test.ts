@@ -179,7 +179,7 @@ for (const [rule, violation] of [
 const READERS_OF_ERROR_TEXT = {
   'agent/discovery/trackers/udp-requests.ts': 'a UDP tracker (BEP 15)',
   'agent/network/socks.ts': 'the package socks',
-  'load/k6/scripts/client.ts': 'k6',
+  'load/k6/scripts/tracker.ts': 'k6',
   'operator/kube/api.ts': 'the Kubernetes API',
   'tracker/admin/client/leader.ts': 'a replica, which may run an earlier release',
   'tracker/commands/ctl/subcommand.ts': 'a replica, which may run an earlier release',

@@ -4,13 +4,15 @@
 // could not be sent in time counts as `held`.
 
 import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
+import * as v from 'valibot'
 import { InFlight } from '../../generator/in-flight.ts'
 import { type SourceLayout, socketOf } from '../../generator/model.ts'
 import { hashWordPair } from '../../generator/random.ts'
 import { writeAnnounceFields, writeConnect, writeScrape } from '../../generator/requests.ts'
 import type { LoadSockets } from '../../generator/sockets.ts'
 import { countFaults, matchResponse, read32 } from '../../generator/verify.ts'
-import { Job } from './job.ts'
+import { EVENTS } from '../scripts/messages.ts'
+import { Job, JobRequest } from './job.ts'
 import { type AnnouncedPeers, portOf, writeInfoHash } from './peers.ts'
 import type { LoadStats } from './statistics.ts'
 
@@ -50,25 +52,7 @@ const MAX_SENDS_PER_ITERATION = 512
 const BURST_ALLOWANCE_MS = 20
 /** Kinds of in-flight request: the bridge's own connect, and a job's request. */
 const [KIND_CONNECT, KIND_JOB] = [1, 2]
-const PLACEHOLDER_JOB = new Job(
-  {
-    action: 0,
-    event: 0,
-    numwant: 0,
-    id: 0,
-    firstTorrentNumber: 0,
-    firstPeerNumber: 0,
-    bytesLeft: 0,
-    torrentCount: 1,
-    requestCount: 1,
-    sendDurationMs: 0,
-    seeders: 0,
-    latencyReportMode: 0,
-    infoHashesPerScrape: 1,
-  },
-  0,
-  () => {},
-)
+const PLACEHOLDER_JOB = new Job(v.parse(JobRequest, { action: CONNECT }), 0, () => {})
 
 export class Exchange {
   private readonly sockets: LoadSockets
@@ -157,9 +141,9 @@ export class Exchange {
 
   close(): void {
     for (const job of this.jobs.splice(0)) {
-      job.lostRequestCount += job.inFlightRequestCount
-      job.unsentRequestCount += job.request.requestCount - job.startedRequestCount
-      job.onDone(job)
+      job.result.lost += job.inFlightRequestCount
+      job.result.held += job.request.count - job.startedRequestCount
+      job.finish()
     }
     this.sockets.close()
   }
@@ -187,18 +171,15 @@ export class Exchange {
     for (let j = 0; j < jobs.length && budget > 0; j++) {
       const job = jobs[j]!
       const { request } = job
-      const reserved = request.requestCount > 1 && request.sendDurationMs === 0 ? reserve : 0
+      const reserved = request.count > 1 && request.spreadMilliseconds === 0 ? reserve : 0
       while (
         budget > 0 &&
-        job.startedRequestCount < request.requestCount &&
+        job.startedRequestCount < request.count &&
         inFlight.freeSlotCount > reserved &&
         job.nextDueAtMs() <= now
       ) {
-        const peer = request.firstPeerNumber + job.startedRequestCount++
-        const torrent =
-          request.torrentCount === 1
-            ? request.firstTorrentNumber
-            : request.firstTorrentNumber + torrentOf(peer, request.torrentCount)
+        const peer = request.firstPeer + job.startedRequestCount++
+        const torrent = request.firstTorrent + torrentOf(peer, request.torrents)
         // A peer has the same address in every torrent.
         const k = socketOf(sourceLayout, 0, peer)
         const slot = inFlight.allocate(KIND_JOB, k, torrent, peer, now)
@@ -252,7 +233,6 @@ export class Exchange {
         }
         left = sockets.sendSlots(k, count, this.datagramLengths)
       }
-      this.stats.counts.sent += left
       // Datagrams that the kernel did not accept are retried in the next iteration.
       for (let i = from + left; i < from + count; i++) refused.push(slots[i]!)
       from += count
@@ -262,8 +242,7 @@ export class Exchange {
   }
 
   private isAnnounce(slot: number): boolean {
-    const { action } = this.jobBySlot[slot]!.request
-    return this.inFlight.requestKindBySlot[slot] === KIND_JOB && (action === ANNOUNCE || action === 3)
+    return this.jobBySlot[slot]!.request.action === ANNOUNCE
   }
 
   private writeRequest(out: Uint8Array, at: number, k: number, slot: number): number {
@@ -275,16 +254,16 @@ export class Exchange {
       return 98 + settings.bep41OptionBytes.length
     }
     const transaction = inFlight.transactionIdBySlot[slot]!
-    if (!job.isScrape) {
+    if (job.request.action === CONNECT) {
       writeConnect(out, at, transaction)
       return 16
     }
     writeScrape(out, at, transaction, this.connectionIdHigh[k]!, this.connectionIdLow[k]!)
-    const { firstTorrentNumber, torrentCount, infoHashesPerScrape } = job.request
-    const first = inFlight.torrentBySlot[slot]! - firstTorrentNumber
-    for (let i = 0; i < infoHashesPerScrape; i++)
-      writeInfoHash(out, at + 16 + 20 * i, settings.seed, firstTorrentNumber + ((first + i) % torrentCount))
-    return 16 + 20 * infoHashesPerScrape
+    const { firstTorrent, torrents, scrape } = job.request
+    const first = inFlight.torrentBySlot[slot]! - firstTorrent
+    for (let i = 0; i < scrape; i++)
+      writeInfoHash(out, at + 16 + 20 * i, settings.seed, firstTorrent + ((first + i) % torrents))
+    return 16 + 20 * scrape
   }
 
   private writeAnnounce(out: Uint8Array, at: number, k: number, slot: number): void {
@@ -296,11 +275,8 @@ export class Exchange {
     announce.transactionId = inFlight.transactionIdBySlot[slot]!
     const torrent = inFlight.torrentBySlot[slot]!
     announce.peerIndexInTorrent = peer
-    const left =
-      request.requestCount > 1 && (hashWordPair(peer, 0x5eed) & 0xff) < request.seeders
-        ? 0
-        : request.bytesLeft
-    announce.event = request.event
+    const left = (hashWordPair(peer, 0x5eed) & 0xff) < request.seeders * 256 ? 0 : request.left
+    announce.event = EVENTS.indexOf(request.event)
     announce.numWant = request.numwant
     this.announcedPeers.add(torrent, peer)
     writeInfoHash(out, at + 16, this.settings.seed, torrent)
@@ -317,7 +293,7 @@ export class Exchange {
     this.connectSentAt[k] = now
     this.datagramLengths[0] = 16
     writeConnect(this.sockets.slotSendBuffer, 0, this.inFlight.transactionIdBySlot[slot]!)
-    this.stats.counts.sent += this.sockets.sendSlots(k, 1, this.datagramLengths)
+    this.sockets.sendSlots(k, 1, this.datagramLengths)
   }
 
   private receive(): boolean {
@@ -343,6 +319,7 @@ export class Exchange {
     const slot = matchResponse(bytes, at, length, k, inFlight, tally)
     if (slot < 0) return
     const job = this.jobBySlot[slot]!
+    const { result } = job
     const action = read32(bytes, at)
     if (action === ERROR) {
       this.onErrorResponse(k, slot, at, length)
@@ -350,8 +327,8 @@ export class Exchange {
     }
     const waited = now - inFlight.sentAtMsBySlot[slot]!
     const before = countFaults(tally)
-    const wanted = job.isScrape ? SCRAPE : this.isAnnounce(slot) ? ANNOUNCE : CONNECT
-    stats.recordResponse(wanted, waited)
+    const wanted = job.request.action
+    stats.recordResponse(wanted === ANNOUNCE, waited)
     if (action !== wanted) tally.wrongAction++
     else if (wanted === CONNECT) {
       if (length < 16) tally.wrongLength++
@@ -371,33 +348,33 @@ export class Exchange {
         tally,
       )
       stats.counts.peers += peers
-      job.returnedPeerCount += peers
-      job.announceIntervalSeconds = read32(bytes, at + 8) >>> 0
-      job.leechers = read32(bytes, at + 12) >>> 0
-      job.seeders = read32(bytes, at + 16) >>> 0
+      result.peers += peers
+      result.interval = read32(bytes, at + 8) >>> 0
+      result.leechers = read32(bytes, at + 12) >>> 0
+      result.seeders = read32(bytes, at + 16) >>> 0
     }
-    job.protocolViolationCount += countFaults(tally) - before
+    result.violations += countFaults(tally) - before
     job.recordLatency(waited)
     this.releaseSlot(slot)
   }
 
-  private onScrapeResponse(job: Job, slot: number, at: number, length: number): void {
+  private onScrapeResponse({ request, result }: Job, slot: number, at: number, length: number): void {
     const { tally } = this.stats
     const bytes = this.sockets.receiveBuffer
-    const { infoHashesPerScrape, firstTorrentNumber, torrentCount } = job.request
-    if (length !== 8 + 12 * infoHashesPerScrape) {
+    const { scrape, firstTorrent, torrents } = request
+    if (length !== 8 + 12 * scrape) {
       tally.wrongLength++
       return
     }
-    const first = this.inFlight.torrentBySlot[slot]! - firstTorrentNumber
-    for (let i = 0, q = at + 8; i < infoHashesPerScrape; i++, q += 12) {
-      job.seeders = read32(bytes, q) >>> 0
-      job.completedDownloads = read32(bytes, q + 4) >>> 0
-      job.leechers = read32(bytes, q + 8) >>> 0
+    const first = this.inFlight.torrentBySlot[slot]! - firstTorrent
+    for (let i = 0, q = at + 8; i < scrape; i++, q += 12) {
+      result.seeders = read32(bytes, q) >>> 0
+      result.completed = read32(bytes, q + 4) >>> 0
+      result.leechers = read32(bytes, q + 8) >>> 0
       this.announcedPeers.checkCounts(
-        job.leechers,
-        job.seeders,
-        firstTorrentNumber + ((first + i) % torrentCount),
+        result.leechers,
+        result.seeders,
+        firstTorrent + ((first + i) % torrents),
         tally,
       )
     }
@@ -420,7 +397,7 @@ export class Exchange {
       return
     }
     this.stats.recordError(text)
-    job.errorResponseCount++
+    job.result.errors++
     this.releaseSlot(slot)
   }
 
@@ -428,7 +405,6 @@ export class Exchange {
   private handleTimeouts(now: number): void {
     const { inFlight, settings, stats } = this
     this.lastTimeoutScanAtMs = now
-    stats.tick(now)
     for (let slot = 0; slot < this.deadlineAt.length; slot++) {
       if (inFlight.requestKindBySlot[slot] === 0) continue
       if (now >= this.deadlineAt[slot]!) this.markLost(slot)
@@ -439,21 +415,20 @@ export class Exchange {
         this.retransmitCounts[slot]!++
         this.retransmitAt[slot] =
           now + settings.firstRetransmitDelayMs * 2 ** (this.retransmitCounts[slot]! & (ID_RENEWED_FLAG - 1))
-        this.jobBySlot[slot]!.retransmissionCount++
-        stats.counts.retransmitted++
+        this.jobBySlot[slot]!.result.retransmitted++
         this.unsentSlotsBySource[inFlight.socketIndexBySlot[slot]!]!.push(slot)
       }
     }
     const silent = now - this.lastReceivedAt > settings.timeoutMs
     for (let j = this.jobs.length - 1; j >= 0; j--) {
       const job = this.jobs[j]!
-      const left = job.request.requestCount - job.startedRequestCount
+      const left = job.request.count - job.startedRequestCount
       if (left === 0 || now - job.nextDueAtMs() < settings.timeoutMs) continue
       // If the tracker is silent, that is why the window is full, so count the requests as lost.
-      if (silent) job.lostRequestCount += left
-      else job.unsentRequestCount += left
-      stats.counts[silent ? 'lost' : 'held'] += left
-      job.startedRequestCount = job.request.requestCount
+      const outcome = silent ? 'lost' : 'held'
+      job.result[outcome] += left
+      stats.counts[outcome] += left
+      job.startedRequestCount = job.request.count
       this.finishIfComplete(job)
     }
   }
@@ -463,7 +438,7 @@ export class Exchange {
     const at = waiting.indexOf(slot)
     if (at >= 0) waiting.splice(at, 1)
     if (this.inFlight.requestKindBySlot[slot] === KIND_JOB) {
-      this.jobBySlot[slot]!.lostRequestCount++
+      this.jobBySlot[slot]!.result.lost++
       this.stats.counts.lost++
     }
     this.releaseSlot(slot)
@@ -480,11 +455,11 @@ export class Exchange {
   }
 
   private finishIfComplete(job: Job): void {
-    if (job.inFlightRequestCount > 0 || job.startedRequestCount < job.request.requestCount) return
+    if (job.inFlightRequestCount > 0 || job.startedRequestCount < job.request.count) return
     const at = this.jobs.indexOf(job)
     if (at < 0) return
     this.jobs.splice(at, 1)
-    job.onDone(job)
+    job.finish()
   }
 }
 

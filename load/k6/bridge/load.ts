@@ -3,12 +3,14 @@
 // user has declared them their own.
 
 import { ANNOUNCE, encodeUrlData } from '@skep/wire/tracker/udp-tracker.ts'
+import * as v from 'valibot'
 import type { LoadSockets } from '../../generator/sockets.ts'
 import { defaultSources, isLocal, openSources, readTarget, TargetError } from '../../generator/target.ts'
+import type { Result } from '../scripts/messages.ts'
 import { Exchange, type ExchangeSettings } from './exchange.ts'
-import { Job, type JobRequest } from './job.ts'
+import { Job, JobRequest } from './job.ts'
 import { AnnouncedPeers } from './peers.ts'
-import { LoadStats, type Report } from './statistics.ts'
+import { LoadStats } from './statistics.ts'
 
 export type LoadSettings = Omit<ExchangeSettings, 'bep41OptionBytes'> & {
   readonly sourceAddressCount: number
@@ -28,34 +30,19 @@ const PLAIN_PATHS = ['', '/', '/announce']
 /** The number of `stopped` announces that are sent at once. It fits a default socket buffer. */
 const STOPS_PER_BATCH = 192
 const MAX_STOP_ATTEMPTS = 3
-/** A single announce with the event `stopped` (3 in BEP 15). */
-const STOP_REQUEST = {
-  action: ANNOUNCE,
-  event: 3,
-  numwant: 0,
-  id: 0,
-  bytesLeft: 0,
-  torrentCount: 1,
-  requestCount: 1,
-  sendDurationMs: 0,
-  seeders: 0,
-  latencyReportMode: 0,
-  infoHashesPerScrape: 1,
-}
+const STOP_REQUEST = v.parse(JobRequest, { action: ANNOUNCE, event: 'stopped', numwant: 0, left: 0 })
 
 export class Load {
   readonly url: string
-  readonly engine: string
   private readonly sockets: LoadSockets
   private readonly exchange: Exchange
-  private readonly stats: LoadStats
+  readonly stats: LoadStats
   private isWaitingForSockets = false
   private isIterationScheduled = false
   private closed = false
 
   private constructor(url: string, io: LoadSockets, exchange: Exchange, stats: LoadStats) {
     this.url = url
-    this.engine = io.engine
     this.sockets = io
     this.exchange = exchange
     this.stats = stats
@@ -93,14 +80,17 @@ export class Load {
     )
   }
 
-  /** Starts a job for each request. Each job finishes within twice the timeout. */
-  submitRequests(requests: readonly JobRequest[], done: (job: Job) => void): void {
+  /** Sends the requests and resolves to their results, at most twice the timeout after the last is due. */
+  send(requests: readonly JobRequest[]): Promise<Result[]> {
     const now = performance.now()
-    for (const request of requests) this.exchange.add(new Job(request, now, done))
-    if (this.isIterationScheduled) return
     // Requests from one event loop iteration are sent together.
+    if (!this.isIterationScheduled) setImmediate(this.runScheduled)
     this.isIterationScheduled = true
-    setImmediate(this.runScheduled)
+    return Promise.all(
+      requests.map(
+        (request) => new Promise<Result>((done) => this.exchange.add(new Job(request, now, done))),
+      ),
+    )
   }
 
   /**
@@ -110,40 +100,19 @@ export class Load {
   async removePeers(): Promise<number> {
     const pending = this.exchange.announcedPeers
       .list()
-      .map(({ torrent, peer }) => ({ ...STOP_REQUEST, firstTorrentNumber: torrent, firstPeerNumber: peer }))
+      .map(({ torrent, peer }) => ({ ...STOP_REQUEST, firstTorrent: torrent, firstPeer: peer }))
     let unconfirmed = 0
     while (pending.length > 0 && !this.closed) {
       let batch: readonly JobRequest[] = pending.splice(-STOPS_PER_BATCH)
       const { length } = batch
-      for (let attempt = 0; attempt < MAX_STOP_ATTEMPTS && batch.length > 0; attempt++)
-        batch = await this.sendAndListFailed(batch)
+      for (let attempt = 0; attempt < MAX_STOP_ATTEMPTS && batch.length > 0; attempt++) {
+        const results = await this.send(batch)
+        batch = batch.filter((_, i) => results[i]!.answered === 0)
+      }
       unconfirmed += batch.length
       if (batch.length === length) break
     }
     return unconfirmed + pending.length
-  }
-
-  private sendAndListFailed(requests: readonly JobRequest[]): Promise<JobRequest[]> {
-    return new Promise((resolve) => {
-      const jobs: Job[] = []
-      this.submitRequests(requests, (job) => {
-        if (jobs.push(job) === requests.length)
-          resolve(
-            jobs
-              .filter(({ answeredRequestCount }) => answeredRequestCount === 0)
-              .map(({ request }) => request),
-          )
-      })
-    })
-  }
-
-  /** Resets the statistics. */
-  resetStatistics(): void {
-    this.stats.reset()
-  }
-
-  report(): Report {
-    return this.stats.report(performance.now())
   }
 
   close(): void {

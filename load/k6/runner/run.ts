@@ -1,9 +1,8 @@
 // Entry point of `npm run k6 -- SCENARIO`. Starts the bridge, runs a scenario from load/k6/scripts/scenarios
-// with the installed k6, and saves the results as JSON, text and HTML. A k6 that overruns its time is killed.
+// with the installed k6, and saves k6's JSON summary and HTML report. A k6 that overruns its time is killed.
 
 import { spawn } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import {
   type Command,
@@ -16,10 +15,10 @@ import { FAILURE, UNAVAILABLE, USAGE } from '@skep/runtime/exit-codes.ts'
 import { buildK6, fetchK6, findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
 import { bridgeAddress, newToken } from '../bridge/command.ts'
 import { openBridge, removeSimulatedPeers } from '../bridge/server.ts'
-import { DEFAULT_TARGETS, defaultRates, type ScenarioName } from '../scripts/defaults.ts'
-import { formatSummary, renderPage, type Summary } from './report.ts'
 
 const SCENARIOS_FOLDER = join(import.meta.dirname, '../scripts/scenarios')
+const UDP_CHARTS_FILE = join(import.meta.dirname, 'dashboard.json')
+const MAX_CHART_POINTS = 600
 /** Time allowed beyond the test duration for setup, teardown and pending requests. Then k6 gets SIGINT. */
 const GRACE_MS = 90_000
 /** Delay between SIGINT and SIGKILL. */
@@ -103,7 +102,7 @@ async function main(args: string[]): Promise<number> {
   if (scenario === undefined && get) return exitWith(`k6 is installed at ${k6}`, 0)
   if (scenario === undefined || !listScenarioNames().includes(scenario))
     return exitWith(`specify a scenario: ${listScenarioNames().join(', ')}`, USAGE)
-  return await runScenario(k6, scenario as ScenarioName, options)
+  return await runScenario(k6, scenario, options)
 }
 
 function exitWith(text: string, code: number): number {
@@ -111,10 +110,7 @@ function exitWith(text: string, code: number): number {
   return code
 }
 
-async function runScenario(k6: string, scenario: ScenarioName, options: Options): Promise<number> {
-  const target =
-    options.target ?? DEFAULT_TARGETS[scenario === 'http' || scenario === 'websocket' ? scenario : 'udp']
-  const { rate, unit } = defaultRates(options.duration)[scenario]
+async function runScenario(k6: string, scenario: string, options: Options): Promise<number> {
   const token = newToken()
   const bridge = await openBridge(0, token, {
     seed: options.seed || Math.floor(Math.random() * 2 ** 31),
@@ -126,69 +122,42 @@ async function runScenario(k6: string, scenario: ScenarioName, options: Options)
     engine: 'auto',
     allowRemoteTrackers: options.iOwnThisTracker === true,
   })
-  const folder = mkdtempSync(join(tmpdir(), 'skep-k6-'))
   try {
-    const exported = join(folder, 'summary.json')
-    const exitCode = await runK6(k6, [exported, join(SCENARIOS_FOLDER, `${scenario}.ts`)], options.duration, {
-      BRIDGE: bridgeAddress(bridge.port, token),
-      TARGET: target,
-      SECONDS: String(options.duration),
-      RATE: String(options.rate ?? rate),
-      ...(options.p99 === undefined ? {} : { P99: String(options.p99) }),
-    })
-    const udp = bridge.loads()[0]?.report()
-    const summary: Summary = {
-      scenario,
-      target,
-      ratePerSecond: options.rate ?? rate,
-      rateUnit: unit,
-      durationSeconds: options.duration,
-      exitCode,
-      at: new Date().toISOString(),
-      metrics: readMetrics(exported),
-      ...(udp === undefined ? {} : { udp }),
-    }
     mkdirSync(options.report, { recursive: true })
     const file = join(options.report, scenario)
-    writeFileSync(`${file}.json`, `${JSON.stringify(summary, null, 2)}\n`)
-    writeFileSync(`${file}.txt`, formatSummary(summary))
-    writeFileSync(`${file}.html`, renderPage(summary))
-    process.stdout.write(`\n${formatSummary(summary)}\nHTML report: ${file}.html\n`)
-    return exitCode
+    const exitCode = await runK6(k6, join(SCENARIOS_FOLDER, `${scenario}.ts`), options.duration, {
+      BRIDGE: bridgeAddress(bridge.port, token),
+      TARGET: options.target,
+      SECONDS: String(options.duration),
+      RATE: options.rate?.toString(),
+      P99: options.p99?.toString(),
+      K6_SUMMARY_EXPORT: `${file}.json`,
+      K6_SUMMARY_TREND_STATS: 'avg,min,med,max,p(90),p(99)',
+      K6_WEB_DASHBOARD: 'true',
+      K6_WEB_DASHBOARD_EXPORT: `${file}.html`,
+      K6_WEB_DASHBOARD_PERIOD: `${Math.ceil(options.duration / MAX_CHART_POINTS)}s`,
+      // The report is written without a server.
+      K6_WEB_DASHBOARD_PORT: '-1',
+      // k6's own charts suit the scenarios that do not use the bridge.
+      XK6_DASHBOARD_CONFIG: ['http', 'websocket'].includes(scenario) ? undefined : UDP_CHARTS_FILE,
+    })
+    const udp = bridge.loads()[0]?.stats.report()
+    if (udp !== undefined) writeFileSync(`${file}.udp.json`, `${JSON.stringify(udp, null, 2)}\n`)
+    return exitWith(`the reports are in ${options.report}`, exitCode)
   } finally {
     await removeSimulatedPeers(bridge, printErrorLines)
     await bridge.close()
-    rmSync(folder, { recursive: true, force: true })
-  }
-}
-
-/** Returns the metrics that k6 exported, or an empty object if it exported none. */
-function readMetrics(path: string): Summary['metrics'] {
-  try {
-    return JSON.parse(readFileSync(path, 'utf8')).metrics
-  } catch {
-    return {}
   }
 }
 
 /** Runs k6 and returns its exit code. 99 means that a threshold failed. */
 async function runK6(
   k6: string,
-  [exported, script]: readonly [string, string],
+  script: string,
   seconds: number,
-  settings: Record<string, string>,
+  settings: NodeJS.ProcessEnv,
 ): Promise<number> {
-  const args = [
-    'run',
-    '--quiet',
-    '--address',
-    '',
-    '--summary-export',
-    exported,
-    '--summary-trend-stats',
-    'avg,min,med,max,p(90),p(99)',
-    script,
-  ]
+  const args = ['run', '--quiet', '--address', '', script]
   const child = spawn(k6, args, { stdio: 'inherit', env: { ...process.env, ...settings } })
   const kill = (signal: NodeJS.Signals) => (): void => void child.kill(signal)
   const timeoutMs = seconds * 1000 + GRACE_MS

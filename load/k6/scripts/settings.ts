@@ -1,7 +1,6 @@
 // Settings that every scenario reads from k6's environment, and the shared thresholds.
 
 import type { Threshold } from 'k6/options'
-import { DEFAULT_TARGETS, defaultRates, type ScenarioName } from './defaults.ts'
 
 type Thresholds = Record<string, Threshold[]>
 
@@ -10,15 +9,15 @@ export function targetOr(fallback: string): string {
   return __ENV.TARGET ?? fallback
 }
 
-export const TARGET = targetOr(DEFAULT_TARGETS.udp)
+export const TARGET = targetOr('udp://127.0.0.1:6969/announce')
 /** Test duration in seconds. */
 export const SECONDS = Number(__ENV.SECONDS ?? 30)
 
 /**
  * Returns the per-second rate from `RATE`, or the scenario's default. Each scenario documents what it counts.
  */
-export function rateOf(scenario: ScenarioName): number {
-  return Number(__ENV.RATE ?? defaultRates(SECONDS)[scenario].rate)
+export function rateOr(fallback: number): number {
+  return Number(__ENV.RATE ?? fallback)
 }
 
 /** Threshold for the 99th percentile of announce latency, in milliseconds. */

@@ -11,8 +11,19 @@
 import { sleep } from 'k6'
 import execution from 'k6/execution'
 import http, { type Params } from 'k6/http'
-import { Gauge } from 'k6/metrics'
-import { bridgeErrorCounter, type Mix, RequestBatcher } from './client.ts'
+import { Counter, Gauge, Trend } from 'k6/metrics'
+import { emptyResult, type Mix, type Request, type Result } from './messages.ts'
+
+/** The actions of BEP 15. */
+const [CONNECT, ANNOUNCE, SCRAPE] = [0, 1, 2]
+const durationByAction = ['connect', 'announce', 'scrape'].map(
+  (action) => new Trend(`tracker_${action}_duration`, true),
+)
+const resultCounters = (['answered', 'lost', 'errors', 'held', 'retransmitted', 'violations'] as const).map(
+  (field) => [field, new Counter(`tracker_${field}`)] as const,
+)
+const sentCounter = new Counter('tracker_sent')
+const bridgeErrorCounter = new Counter('tracker_bridge_errors')
 
 /**
  * Exact metrics for the whole run, which `report` sets from the bridge's histograms. Each metric costs 2.5 KB
@@ -44,26 +55,44 @@ const BRIDGE_HINT =
   'start `npx skep bench bridge` and set BRIDGE to the address that it prints, or use `npm run k6`'
 
 /** A tracker client that sends the requests of one tick in one blocking POST. */
-export class Tracker extends RequestBatcher {
+export class Tracker {
   readonly url: string
   private readonly crowd: number
   private readonly bridgeUrl: string
-  private readonly batchUrl: string
   private readonly params: Params
-  private readonly batchParams: Params
-  readonly headers: Record<string, string>
+  private readonly queue: [Request, (result: Result) => void][] = []
+  private hasLoggedError = false
 
   /** `crowd` (0 to 15) selects a peer population. For a local tracker, each has its own source addresses. */
   constructor(url: string, crowd = 0) {
-    super()
     this.url = url
     this.crowd = crowd
     const [bridge = '', token = ''] = findBridge().split('#')
     this.bridgeUrl = bridge
-    this.headers = { authorization: `Bearer ${token}` }
-    this.batchUrl = this.path('/batch')
-    this.params = { headers: this.headers, timeout: '10s', tags: BRIDGE_REQUEST_TAGS }
-    this.batchParams = { ...this.params, responseType: 'binary', timeout: HTTP_TIMEOUT }
+    // Without a fixed name tag, k6 would create a tag value for every URL.
+    this.params = { headers: { authorization: `Bearer ${token}` }, timeout: '10s', tags: { name: 'bridge' } }
+  }
+
+  connect(): Promise<Result> {
+    return this.enqueue({ action: CONNECT })
+  }
+
+  /** Sends one announce. `left: 0` marks a seeder. */
+  announce({
+    torrent = 0,
+    peer = 0,
+    ...mix
+  }: { torrent?: number; peer?: number } & Pick<Mix, 'event' | 'left' | 'numwant'> = {}): Promise<Result> {
+    return this.many(1, { ...mix, firstTorrent: torrent, firstPeer: peer })
+  }
+
+  scrape(torrent = 0): Promise<Result> {
+    return this.many(1, { firstTorrent: torrent, scrape: 1 })
+  }
+
+  /** Sends `count` announces or scrapes for consecutive peers. */
+  many(count: number, mix: Mix = {}): Promise<Result> {
+    return this.enqueue({ ...mix, count, action: mix.scrape ? SCRAPE : ANNOUNCE })
   }
 
   /** Aborts the test unless the bridge and the tracker respond. Call it from `setup`. */
@@ -103,30 +132,57 @@ export class Tracker extends RequestBatcher {
       exactMetrics.loss.add(1)
       return
     }
-    const { counts, waits } = JSON.parse(body as string)
+    const { counts, announces } = JSON.parse(body as string)
     const all = counts.answered + counts.errors + counts.lost
     exactMetrics.loss.add(all === 0 ? 1 : counts.lost / all)
-    if (waits.announce.count === 0) return
-    exactMetrics.peersEach.add(counts.peers / waits.announce.count)
-    exactMetrics.p50.add(waits.announce.p50)
-    exactMetrics.p99.add(waits.announce.p99)
-    exactMetrics.longest.add(waits.announce.longest)
+    if (announces.count === 0) return
+    exactMetrics.peersEach.add(counts.peers / announces.count)
+    exactMetrics.p50.add(announces.p50)
+    exactMetrics.p99.add(announces.p99)
+    exactMetrics.longest.add(announces.longest)
   }
 
-  protected override send(message: ArrayBuffer): void {
-    const { status, body, error } = http.post(this.batchUrl, message, this.batchParams)
-    if (status === 200) this.take(body as ArrayBuffer)
-    else this.fail(status === 0 ? error : `status ${status}`)
+  private enqueue(request: Request): Promise<Result> {
+    if (this.queue.length === 0) Promise.resolve().then(() => this.flush())
+    return new Promise((fulfill) => this.queue.push([request, fulfill]))
+  }
+
+  /** Posts the queued requests, records their results in the metrics, and fulfills their promises. */
+  private flush(): void {
+    const batch = this.queue.splice(0)
+    const results = this.post(batch.map(([request]) => request))
+    for (const [i, [{ action }, fulfill]] of batch.entries()) {
+      const result = results[i] ?? emptyResult()
+      for (const milliseconds of result.latencies) durationByAction[action]!.add(milliseconds)
+      fulfill(result)
+    }
+    for (const [field, counter] of resultCounters) {
+      const sum = results.reduce((sum, result) => sum + result[field], 0)
+      if (sum > 0) counter.add(sum)
+    }
+    sentCounter.add(results.reduce((sum, { answered, lost, errors }) => sum + answered + lost + errors, 0))
+  }
+
+  /** Returns the result of each request, or no results if the bridge fails. */
+  private post(requests: Request[]): Result[] {
+    const params = { ...this.params, timeout: HTTP_TIMEOUT }
+    const { status, body, error } = http.post(this.path('/batch'), JSON.stringify(requests), params)
+    if (status === 200) return JSON.parse(body as string)
+    const reason = status === 0 ? error : String(body)
+    // k6 reports "context canceled" when the test ends, which is not an error.
+    if (!reason.includes('context canceled')) {
+      bridgeErrorCounter.add(requests.length)
+      if (!this.hasLoggedError) console.error(`a request to the bridge failed: ${reason}`)
+      this.hasLoggedError = true
+    }
+    return []
   }
 
   /** Returns the URL of a bridge endpoint for this tracker. */
-  path(name: string): string {
+  private path(name: string): string {
     return `${this.bridgeUrl}${name}?crowd=${this.crowd}&to=${encodeURIComponent(this.url)}`
   }
 }
-
-/** A fixed name tag. Otherwise k6 would create a tag value for every URL. */
-const BRIDGE_REQUEST_TAGS = { name: 'bridge' }
 
 function findBridge(): string {
   const named = __ENV.BRIDGE ?? ''

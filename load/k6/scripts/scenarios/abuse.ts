@@ -9,7 +9,7 @@ import {
   arrivals,
   BATCHES_PER_SECOND,
   P99,
-  rateOf,
+  rateOr,
   SPREAD_MILLISECONDS,
   TARGET,
   thresholds,
@@ -18,7 +18,7 @@ import { Tracker } from '../tracker.ts'
 
 const PEERS = 5000
 const MIX = { torrents: 100, seeders: 0.5, numwant: 50 }
-const batchSize = Math.max(1, Math.round(rateOf('abuse') / BATCHES_PER_SECOND / 10))
+const batchSize = Math.max(1, Math.round(rateOr(5000) / BATCHES_PER_SECOND / 10))
 const abuseMix = { firstTorrent: 1000, latencies: 'none', spreadMilliseconds: SPREAD_MILLISECONDS } as const
 
 export const options = {

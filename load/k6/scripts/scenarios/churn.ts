@@ -5,12 +5,12 @@
 
 import { check } from 'k6'
 import execution from 'k6/execution'
-import { arrivals, BATCHES_PER_SECOND, rateOf, SPREAD_MILLISECONDS, TARGET, thresholds } from '../settings.ts'
+import { arrivals, BATCHES_PER_SECOND, rateOr, SPREAD_MILLISECONDS, TARGET, thresholds } from '../settings.ts'
 import { Tracker } from '../tracker.ts'
 
 const PEERS = 10_000
 const MIX = { torrents: 100, seeders: 0.3, numwant: 50 }
-const batchSize = Math.max(1, Math.round(rateOf('churn') / BATCHES_PER_SECOND))
+const batchSize = Math.max(1, Math.round(rateOr(500) / BATCHES_PER_SECOND))
 
 export const options = {
   scenarios: { churn: arrivals(BATCHES_PER_SECOND) },

@@ -8,7 +8,7 @@ import execution from 'k6/execution'
 import {
   arrivals,
   BATCHES_PER_SECOND,
-  rateOf,
+  rateOr,
   SECONDS,
   SPREAD_MILLISECONDS,
   TARGET,
@@ -18,7 +18,7 @@ import { Tracker } from '../tracker.ts'
 
 /** Maximum number of distinct peers on one address, because each needs its own port. */
 const MAX_PEERS_PER_ADDRESS = 64_000
-const batchSize = Math.max(1, Math.round(rateOf('flash-crowd') / BATCHES_PER_SECOND))
+const batchSize = Math.max(1, Math.round(rateOr(100_000 / SECONDS) / BATCHES_PER_SECOND))
 
 export const options = {
   scenarios: { 'flash-crowd': arrivals(BATCHES_PER_SECOND) },

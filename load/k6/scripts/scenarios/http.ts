@@ -6,16 +6,16 @@
 import { check } from 'k6'
 import execution from 'k6/execution'
 import http from 'k6/http'
-import { DEFAULT_TARGETS } from '../defaults.ts'
-import { arrivals, IN_TIME, P99, rateOf, SECONDS, targetOr } from '../settings.ts'
+import { arrivals, IN_TIME, P99, rateOr, SECONDS, targetOr } from '../settings.ts'
 
-const URL = targetOr(DEFAULT_TARGETS.http)
+const RATE = rateOr(200)
+const URL = targetOr('http://127.0.0.1:8168/announce')
 const PEERS = 10_000
 const TORRENTS = 100
 const STOPS_PER_BATCH = 200
 
 export const options = {
-  scenarios: { http: arrivals(rateOf('http')) },
+  scenarios: { http: arrivals(RATE) },
   batch: 50,
   batchPerHost: 50,
   teardownTimeout: '80s',
@@ -51,7 +51,7 @@ export function run(): void {
 
 /** Removes the simulated peers from the tracker. */
 export function teardown(): void {
-  const peers = Math.min(PEERS, rateOf('http') * (SECONDS + 1))
+  const peers = Math.min(PEERS, RATE * (SECONDS + 1))
   const params = { tags: { name: 'cleanup' }, timeout: '10s' }
   for (let first = 0; first < peers; first += STOPS_PER_BATCH) {
     const urls = Array.from({ length: Math.min(STOPS_PER_BATCH, peers - first) }, (_, i) =>

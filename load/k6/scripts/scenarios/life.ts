@@ -5,7 +5,7 @@
 
 import { check } from 'k6'
 import execution from 'k6/execution'
-import { arrivals, rateOf, TARGET, thresholds } from '../settings.ts'
+import { arrivals, rateOr, TARGET, thresholds } from '../settings.ts'
 import { Tracker } from '../tracker.ts'
 
 /**
@@ -17,7 +17,7 @@ const TORRENTS = 9000
 const LEECHER_LEFT_BYTES = 1 << 30
 
 export const options = {
-  scenarios: { life: arrivals(rateOf('life')) },
+  scenarios: { life: arrivals(rateOr(20)) },
   thresholds: thresholds({ checks: ['rate==1'] }),
 }
 

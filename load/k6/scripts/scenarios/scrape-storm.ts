@@ -7,7 +7,7 @@ import {
   arrivals,
   BATCHES_PER_SECOND,
   P99,
-  rateOf,
+  rateOr,
   SPREAD_MILLISECONDS,
   TARGET,
   thresholds,
@@ -15,7 +15,7 @@ import {
 import { Tracker } from '../tracker.ts'
 
 const MIX = { torrents: 500, seeders: 0.5 }
-const batchSize = Math.max(1, Math.round(rateOf('scrape-storm') / BATCHES_PER_SECOND))
+const batchSize = Math.max(1, Math.round(rateOr(2000) / BATCHES_PER_SECOND))
 
 export const options = {
   scenarios: { 'scrape-storm': arrivals(BATCHES_PER_SECOND) },

@@ -1,13 +1,12 @@
 // Peer sessions made of individual announces. Each peer joins, re-announces every second and leaves. The 20
-// peers of a torrent share one WebSocket to the bridge.
+// peers of a torrent announce together.
 //
 // RATE: peers that join per second.
 
 import { check } from 'k6'
 import execution from 'k6/execution'
-import { arrivals, rateOf, TARGET, thresholds } from '../settings.ts'
+import { arrivals, rateOr, TARGET, thresholds } from '../settings.ts'
 import { Tracker } from '../tracker.ts'
-import { openWebSocketClient } from '../websocket-client.ts'
 
 const PEERS_PER_TORRENT = 20
 /**
@@ -21,7 +20,7 @@ const REANNOUNCES = 3
 const PAUSE_MILLISECONDS = 1000
 
 export const options = {
-  scenarios: { sessions: arrivals(Math.max(1, Math.round(rateOf('sessions') / PEERS_PER_TORRENT))) },
+  scenarios: { sessions: arrivals(Math.max(1, Math.round(rateOr(200) / PEERS_PER_TORRENT))) },
   thresholds: thresholds({ checks: ['rate==1'] }),
 }
 
@@ -32,24 +31,22 @@ export async function setup(): Promise<void> {
   tracker.begin()
 }
 
-export function run(): Promise<void> {
-  return openWebSocketClient(tracker, async (client) => {
-    const session = execution.scenario.iterationInTest
-    const torrent = FIRST_TORRENT + (session % TORRENTS)
-    const peers = Array.from({ length: PEERS_PER_TORRENT }, (_, i) => ({
-      torrent,
-      peer: session * PEERS_PER_TORRENT + i,
-    }))
-    await Promise.all(peers.map((peer) => client.announce({ ...peer, event: 'started' })))
-    for (let i = 0; i < REANNOUNCES; i++) {
-      await new Promise<void>((fulfill) => setTimeout(fulfill, PAUSE_MILLISECONDS))
-      const responses = await Promise.all(peers.map((peer) => client.announce(peer)))
-      check(responses, { 'each peer gets the others': (all) => all.every((response) => response.peers > 0) })
-    }
-    await Promise.all(peers.map((peer) => client.announce({ ...peer, event: 'stopped' })))
-    check(await client.scrape(torrent), {
-      'a stopped peer is removed': ({ seeders, leechers }) => seeders + leechers === 0,
-    })
+export async function run(): Promise<void> {
+  const session = execution.scenario.iterationInTest
+  const torrent = FIRST_TORRENT + (session % TORRENTS)
+  const peers = Array.from({ length: PEERS_PER_TORRENT }, (_, i) => ({
+    torrent,
+    peer: session * PEERS_PER_TORRENT + i,
+  }))
+  await Promise.all(peers.map((peer) => tracker.announce({ ...peer, event: 'started' })))
+  for (let i = 0; i < REANNOUNCES; i++) {
+    await new Promise<void>((fulfill) => setTimeout(fulfill, PAUSE_MILLISECONDS))
+    const responses = await Promise.all(peers.map((peer) => tracker.announce(peer)))
+    check(responses, { 'each peer gets the others': (all) => all.every((response) => response.peers > 0) })
+  }
+  await Promise.all(peers.map((peer) => tracker.announce({ ...peer, event: 'stopped' })))
+  check(await tracker.scrape(torrent), {
+    'a stopped peer is removed': ({ seeders, leechers }) => seeders + leechers === 0,
   })
 }
 

@@ -5,11 +5,10 @@
 
 import execution from 'k6/execution'
 import { Counter, Trend } from 'k6/metrics'
-import { DEFAULT_TARGETS } from '../defaults.ts'
-import { arrivals, IN_TIME, P99, rateOf, targetOr } from '../settings.ts'
+import { arrivals, IN_TIME, P99, rateOr, targetOr } from '../settings.ts'
 import { WebSocket } from '../websockets.ts'
 
-const URL = targetOr(DEFAULT_TARGETS.websocket)
+const URL = targetOr('ws://127.0.0.1:8168/announce')
 const TORRENTS = 100
 const TIMEOUT_MILLISECONDS = 10_000
 
@@ -18,7 +17,7 @@ const failedCounter = new Counter('webtorrent_failed')
 const durationTrend = new Trend('webtorrent_announce_duration', true)
 
 export const options = {
-  scenarios: { websocket: arrivals(rateOf('websocket')) },
+  scenarios: { websocket: arrivals(rateOr(50)) },
   thresholds: {
     ...IN_TIME,
     webtorrent_answered: ['count>0'],
