@@ -4,6 +4,7 @@
 import { Resolver } from 'node:dns/promises'
 import { isIP } from 'node:net'
 import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
+import { dropOldestBeyond } from '@skep/wire/objects.ts'
 import { readTrackerRecord, type TrackerPort } from '@skep/wire/tracker/tracker-records.ts'
 
 const CACHE_TTL_MS = 3_600_000
@@ -43,8 +44,7 @@ export class Bep34RecordCache {
       expiresAtMs: 0,
       pendingLookup: null,
     }))
-    if (this.cacheByHost.size > MAX_CACHED_HOSTS)
-      this.cacheByHost.delete(this.cacheByHost.keys().next().value!)
+    dropOldestBeyond(this.cacheByHost, MAX_CACHED_HOSTS)
     if (entry.pendingLookup === null && performance.now() < entry.expiresAtMs) return entry.trackerPorts
     entry.pendingLookup ??= this.queryTxtRecordIntoEntry(host, entry)
     await awaitOrTimeOut(MAX_LOOKUP_WAIT_MS, entry.pendingLookup)

@@ -7,6 +7,7 @@ import { decodeHashes, encodeHashes } from '@skep/wire/bittorrent/hash-messages.
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { type HashRequest, NODE_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { type Handshake, MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
+import { dropOldestBeyond } from '@skep/wire/objects.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
 import type { PeerNumber } from '../torrent/state/events.ts'
 import type { PieceRoots } from '../torrent/state/piece-layers.ts'
@@ -115,8 +116,7 @@ export class HashExchange {
     const request = this.pieceRoots.blockHashRequest(piece)
     if (request === null) return
     this.corruptPiecesByRequestKey.set(hashRequestKey(request), { piece, request })
-    if (this.corruptPiecesByRequestKey.size > MAX_TRACKED_CORRUPT_PIECES)
-      this.corruptPiecesByRequestKey.delete(this.corruptPiecesByRequestKey.keys().next().value!)
+    dropOldestBeyond(this.corruptPiecesByRequestKey, MAX_TRACKED_CORRUPT_PIECES)
     this.sendDueHashRequests(nowMs)
   }
 

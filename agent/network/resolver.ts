@@ -2,6 +2,7 @@
 // blocks a thread of the libuv pool that disk I/O also uses.
 
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
+import { dropOldestBeyond } from '@skep/wire/objects.ts'
 
 /**
  * Cache lifetime of a DNS result. The system resolver does not report TTLs, and real ones are rarely shorter.
@@ -71,7 +72,7 @@ export function createDnsCache({
       expiresAtMs: 0,
       pendingLookup: null,
     }))
-    if (names.size > MAX_CACHED_NAMES) names.delete(names.keys().next().value!)
+    dropOldestBeyond(names, MAX_CACHED_NAMES)
     if (entry.pendingLookup === null && now() < entry.expiresAtMs) return Promise.resolve(entry.addresses)
     return (entry.pendingLookup ??= refresh(host, entry))
   }

@@ -3,6 +3,7 @@
 // time, which opens both routers. This module decides which messages to send. It has no socket or clock.
 
 import { HOLE_PUNCH_ERROR, type HolePunchMessage } from '@skep/wire/bittorrent/hole-punch.ts'
+import { dropOldestBeyond } from '@skep/wire/objects.ts'
 import { maySourceAdvertisePeer } from '../network/address-policy.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 
@@ -32,8 +33,7 @@ export class HolePunchState {
   /** Records the endpoints that the peer reported by PEX. It can be the relay for those. */
   addPexEndpoints(endpoints: readonly Candidate[]): void {
     for (const { address, port } of endpoints)
-      if (this.pexEndpoints.add(`${address} ${port}`).size > MAX_PEX_ENDPOINTS)
-        this.pexEndpoints.delete(this.pexEndpoints.values().next().value!)
+      dropOldestBeyond(this.pexEndpoints.add(`${address} ${port}`), MAX_PEX_ENDPOINTS)
   }
 
   hasReported({ address, port }: Candidate): boolean {

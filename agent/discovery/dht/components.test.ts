@@ -180,7 +180,8 @@ test('saved DHT state restores the node ID and known nodes, and malformed state 
   assert.deepEqual(decodeSavedState(saved, 4), { id: node.id, nodes: [node] })
   assert.deepEqual(decodeSavedState(saved, 6).nodes, [ipv6Node])
   assert.deepEqual(decodeSavedState(saved.subarray(1), 4), { id: null, nodes: [] })
-  assert.deepEqual(decodeSavedState(encodeSavedState({ 4: null, 6: null }), 4), { id: null, nodes: [] })
+  const none = { id: null, nodes: [] }
+  assert.deepEqual(decodeSavedState(encodeSavedState({ 4: none, 6: none }), 4), none)
 })
 
 test('in fallback mode a torrent is looked up only while its trackers fail; in mode on, always', () => {

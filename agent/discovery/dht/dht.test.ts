@@ -8,11 +8,17 @@ import { DIRECT_NETWORK } from '../../network/network.ts'
 import { UdpPort } from '../../network/udp-port.ts'
 import type { Candidate } from '../../torrent/state/events.ts'
 import { Dht } from './dht.ts'
+import { decodeSavedState, encodeSavedState } from './persistence.ts'
 
-function openTestDht(t: TestContext, host: string, bootstrapHostPorts: readonly string[]): Dht {
+function openTestDht(
+  t: TestContext,
+  host: string,
+  bootstrapHostPorts: readonly string[],
+  savedState: Uint8Array | null = null,
+): Dht {
   const udpPort = new UdpPort(DIRECT_NETWORK, host, 0)
-  const none = { savedState: null, readOnly: false }
-  const dht = new Dht({ network: DIRECT_NETWORK, udpPort, bootstrapHostPorts, mode: 'on', ...none })
+  const options = { bootstrapHostPorts, savedState, readOnly: false }
+  const dht = new Dht({ network: DIRECT_NETWORK, udpPort, mode: 'on', ...options })
   t.after(() => {
     dht.close()
     udpPort.close()
@@ -48,3 +54,10 @@ for (const [host, bracketed] of [
     other.subscribe(infoHash, { listenPort: 7001, needsPeers: true, onDhtPeers }, false)
     assert.deepEqual(await found.promise, { address: host, port: 7000 })
   })
+
+test('keeps the saved nodes of an address family that is unavailable', (t) => {
+  const id = randomBytes(20)
+  const nodes = [{ id, address: '2001:db8::1', port: 6881 }]
+  const dht = openTestDht(t, '127.0.0.1', [], encodeSavedState({ 4: { id, nodes: [] }, 6: { id, nodes } }))
+  assert.equal(decodeSavedState(dht.encodeState(), 6).nodes.length, 1)
+})

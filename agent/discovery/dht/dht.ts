@@ -8,7 +8,7 @@ import { type Endpoint, encodeQuery, type Family } from '@skep/wire/bittorrent/d
 import type { Network } from '../../network/network.ts'
 import type { UdpPort } from '../../network/udp-port.ts'
 import { DhtProtocolNode } from './node.ts'
-import { decodeSavedState, encodeSavedState, MAX_SAVED_NODES } from './persistence.ts'
+import { decodeSavedState, encodeSavedState } from './persistence.ts'
 import {
   DhtLookupSchedule,
   type DhtMode,
@@ -27,9 +27,11 @@ export const DEFAULT_BOOTSTRAP_NODES: readonly string[] = [
 
 const BUSY_TICK_INTERVAL_MS = 200
 const IDLE_TICK_INTERVAL_MS = 1000
-/** Initial bootstrap retry interval while fewer than K (8) nodes are known. It doubles up to the maximum. */
+/** Initial bootstrap retry interval while fewer than K (8) nodes are known. It grows up to the maximum. */
 const INITIAL_BOOTSTRAP_RETRY_MS = 5000
 const MAX_BOOTSTRAP_RETRY_MS = 15 * 60_000
+/** The maximum while no address family is bootstrapped. It bounds the delay after an outage. */
+const MAX_OFFLINE_RETRY_MS = 60_000
 
 export type DhtOptions = {
   readonly network: Network
@@ -49,10 +51,9 @@ export class Dht {
   readonly nodes: readonly DhtProtocolNode[]
   private readonly lookupSchedule: DhtLookupSchedule
   private tickTimer: NodeJS.Timeout | undefined
-  private nextBootstrapAtMs = 0
-  /** The saved state whose nodes have not been pinged yet, because the DHT has been off since the start. */
-  private unusedSavedState: Uint8Array | null
-  private bootstrapRetryMs = INITIAL_BOOTSTRAP_RETRY_MS
+  private lastBootstrapAtMs = -1
+  private bootstrapRetryMs = 0
+  private wasOnline = false
   private isClosed = false
   private readonly stopWatchingNetwork: () => void
   /** The transaction IDs of the unanswered pings that were sent to bootstrap nodes by host name. */
@@ -66,12 +67,14 @@ export class Dht {
       if (this.lookupSchedule.mode !== 'off') udpPort.send(bytes, to.port, to.address)
     }
     this.nodes = udpPort.families.map((family) => {
-      const id = decodeSavedState(options.savedState, family).id ?? randomBytes(20)
-      return new DhtProtocolNode({ family, id, readOnly, randomBytes, sendDatagram }, performance.now())
+      const saved = decodeSavedState(options.savedState, family)
+      const id = saved.id ?? randomBytes(20)
+      const node = new DhtProtocolNode({ family, id, readOnly, randomBytes, sendDatagram }, performance.now())
+      node.savedNodes = saved.nodes
+      return node
     })
     if (this.nodes.length === 2)
       for (const [i, node] of this.nodes.entries()) node.otherFamilyNode = this.nodes[1 - i]!
-    this.unusedSavedState = options.savedState
     udpPort.onMessage((bytes, address, port) => {
       // Decoded messages refer to the datagram, whose memory the port reuses.
       if (this.isEnabled) this.receive(Buffer.from(bytes), { address, port })
@@ -83,8 +86,7 @@ export class Dht {
 
   /** Ends the backoff of the bootstrap and of the given torrents, by default all. */
   private retryNow(torrents?: ScheduledTorrent[]): void {
-    this.nextBootstrapAtMs = 0
-    this.bootstrapRetryMs = INITIAL_BOOTSTRAP_RETRY_MS
+    this.bootstrapRetryMs = 0
     this.lookupSchedule.markDue(torrents)
     this.scheduleImmediateTick()
   }
@@ -101,16 +103,6 @@ export class Dht {
   setMode(mode: DhtMode): void {
     this.lookupSchedule.mode = mode
     this.scheduleImmediateTick()
-  }
-
-  private pingSavedNodes(savedState: Uint8Array, now: number): void {
-    this.unusedSavedState = null
-    for (const node of this.nodes) {
-      const { nodes } = decodeSavedState(savedState, node.family)
-      node.pingSavedNodes(nodes, now)
-      // Give saved nodes time to respond first, to avoid load on the public bootstrap nodes.
-      if (nodes.length > 0) this.nextBootstrapAtMs = now + INITIAL_BOOTSTRAP_RETRY_MS
-    }
   }
 
   get port(): number {
@@ -136,9 +128,13 @@ export class Dht {
     // Pause while the bound interface is down, so that the known nodes are not marked as unresponsive.
     if (!this.options.network.isUp || !this.isEnabled) return
     const now = performance.now()
-    if (this.unusedSavedState !== null) this.pingSavedNodes(this.unusedSavedState, now)
     for (const node of this.nodes) node.tick(now)
-    if (now >= this.nextBootstrapAtMs) void this.bootstrapIfNeeded(now)
+    const isOnline = this.nodes.some((node) => node.isBootstrapped)
+    // Announces during an outage reached at most the LAN, and the external address may have changed since.
+    if (isOnline && !this.wasOnline) this.lookupSchedule.markDue()
+    this.wasOnline = isOnline
+    const retryMs = Math.min(this.bootstrapRetryMs, isOnline ? MAX_BOOTSTRAP_RETRY_MS : MAX_OFFLINE_RETRY_MS)
+    if (now >= this.lastBootstrapAtMs + retryMs) void this.bootstrapIfNeeded(now)
     // Start no lookups while the routing tables are empty: they would fail at once and increase the backoff.
     const { hasNoNodes } = this
     while (!hasNoNodes) {
@@ -154,15 +150,17 @@ export class Dht {
       this.tickTimer = setTimeout(() => this.tick(), busy ? BUSY_TICK_INTERVAL_MS : IDLE_TICK_INTERVAL_MS)
   }
 
-  /** Queries the bootstrap nodes for each address family that knows too few nodes. */
+  /** Queries the saved nodes and the bootstrap nodes for each address family that knows too few nodes. */
   private async bootstrapIfNeeded(now: number): Promise<void> {
     const toBootstrap = this.nodes.filter((node) => node.needsBootstrap)
-    this.nextBootstrapAtMs = now + this.bootstrapRetryMs
-    this.bootstrapRetryMs =
-      toBootstrap.length === 0
-        ? INITIAL_BOOTSTRAP_RETRY_MS
-        : Math.min(this.bootstrapRetryMs * 2, MAX_BOOTSTRAP_RETRY_MS)
-    if (toBootstrap.length === 0) return
+    // At the start, give saved nodes time to respond first, to avoid load on the public bootstrap nodes.
+    const shouldWait =
+      toBootstrap.length === 0 ||
+      (this.lastBootstrapAtMs < 0 && toBootstrap.some((node) => node.savedNodes.length > 0))
+    this.lastBootstrapAtMs = now
+    this.bootstrapRetryMs = INITIAL_BOOTSTRAP_RETRY_MS + (shouldWait ? 0 : 2 * this.bootstrapRetryMs)
+    for (const node of toBootstrap) node.pingSavedNodes(now)
+    if (shouldWait) return
     this.pingsByHostName = []
     const found = await Promise.all(this.options.bootstrapHostPorts.map((text) => this.resolveHostPort(text)))
     if (this.isClosed) return
@@ -268,13 +266,11 @@ export class Dht {
   }
 
   encodeState(): Uint8Array {
-    if (this.unusedSavedState !== null) return this.unusedSavedState
-    const now = performance.now()
     const viewOf = (family: Family) => {
       const node = this.nodes.find((node) => node.family === family)
       return node === undefined
-        ? null
-        : { id: node.id, nodes: node.closestNodes(node.id, MAX_SAVED_NODES, now) }
+        ? decodeSavedState(this.options.savedState, family)
+        : { id: node.id, nodes: node.updateSavedNodes() }
     }
     return encodeSavedState({ 4: viewOf(4), 6: viewOf(6) })
   }

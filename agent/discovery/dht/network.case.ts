@@ -157,10 +157,12 @@ export class SimulatedNetwork {
           this.send(sybil, from, encodeDhtResponse(this.random.bytes(4), { ...response, id: other.id }, from))
         },
       })
-    // The Sybil nodes ping all honest nodes to enter their routing tables.
+    // The Sybil nodes query all honest nodes to enter their routing tables.
     for (const sybil of sybils)
-      for (const to of known)
-        this.send(sybil, to, encodeQuery(this.random.bytes(4), sybil.id, { method: 'ping' }, false))
+      for (const to of known) {
+        const query = { method: 'find_node', target: sybil.id, want: null } as const
+        this.send(sybil, to, encodeQuery(this.random.bytes(4), sybil.id, query, false))
+      }
     return sybils
   }
 }

@@ -25,11 +25,13 @@ import {
   deriveBep42NodeId,
   hostKeyOf,
   ID_BITS,
+  isLocalAddress,
   isUnicast,
   isValidNodeId,
   mayShareAddressWith,
   subnetOf,
 } from './node-id.ts'
+import { MAX_SAVED_NODES } from './persistence.ts'
 import { INCOMING_QUERY_LIMITS, OUTGOING_QUERY_LIMITS, QueryRateLimiter } from './rate-limit.ts'
 import { PeerStore } from './store.ts'
 import { endpointKey, K, RoutingTable } from './table.ts'
@@ -46,10 +48,10 @@ const MAX_RUNNING_LOOKUPS = 256
 /** Interval at which the node pings its least recently seen contact and refreshes a non-full bucket. */
 const TABLE_MAINTENANCE_INTERVAL_MS = 3000
 /**
- * Maximum number of concurrent pings to nodes that queried us. Such a node must respond before it is added to
- * the table.
+ * A node that queries us must respond to a ping before it is added to the table. It gets none while this many
+ * hosts are being pinged.
  */
-const MAX_PINGS_TO_UNKNOWN_NODES = 32
+const MAX_PINGED_HOSTS = 32
 const PEER_EXPIRY_INTERVAL_MS = 60_000
 /** Maximum number of peers accepted from one response. */
 const MAX_PEERS_TAKEN_PER_RESPONSE = 150
@@ -97,6 +99,7 @@ type RunningLookup = {
   /** Null if the lookup only maintains the routing table. */
   readonly peerSearch: PeerSearch | null
   readonly reportedPeerKeys: Set<string>
+  readonly startedAtMs: number
 }
 
 const INITIAL_COUNTERS = {
@@ -133,12 +136,14 @@ export class DhtProtocolNode {
   private readonly pendingPingsByHost = new Map<string, number>()
   private readonly runningLookups = new Set<RunningLookup>()
   private bootstrapNodes: readonly Endpoint[] = []
-  /** True once a bootstrap node or a saved node has responded. */
-  private isBootstrapped = false
+  /** Nodes that were good in this or an earlier run, newest first. An outage does not remove any. */
+  savedNodes: readonly NodeInfo[] = []
+  /** True from the response of a bootstrap node or a public saved node, until a lookup gets no response. */
+  isBootstrapped = false
   private lastResponseAtMs = -1
+  private lastPublicResponseAtMs = -1
   private lastMaintenancePingAtMs: number
-  private pendingPingsToUnknownNodes = 0
-  private lastPeerExpiryAtMs: number
+  private lastPeerExpiryAtMs = 0
 
   constructor(options: DhtNodeOptions, now: number) {
     this.options = options
@@ -149,7 +154,6 @@ export class DhtProtocolNode {
     this.rateLimiter = new QueryRateLimiter(INCOMING_QUERY_LIMITS, seed)
     this.pacer = new QueryRateLimiter(OUTGOING_QUERY_LIMITS, seed)
     this.lastMaintenancePingAtMs = now
-    this.lastPeerExpiryAtMs = now
   }
 
   get id(): Uint8Array {
@@ -161,8 +165,8 @@ export class DhtProtocolNode {
   }
 
   /**
-   * True if the node should bootstrap with `bootstrap`: it knows fewer than K nodes, or no bootstrap or saved
-   * node has responded yet. In the latter case its contacts may form an isolated group, such as the hosts of
+   * True if the node should bootstrap with `bootstrap`: it knows fewer than K nodes, or is not bootstrapped.
+   * In the latter case its contacts may form an isolated group, such as the hosts of
    * a LAN that was offline when they started.
    */
   get needsBootstrap(): boolean {
@@ -185,10 +189,28 @@ export class DhtProtocolNode {
     this.startLookup(this.id, null, now)
   }
 
-  /** Pings the nodes saved by an earlier run. A response counts as a successful bootstrap. */
-  pingSavedNodes(nodes: readonly Endpoint[], now: number): void {
-    for (const node of nodes)
-      this.sendQuery({ method: 'ping' }, node, (response) => (this.isBootstrapped ||= response !== null), now)
+  /** Pings the saved nodes, unless the node is bootstrapped. */
+  pingSavedNodes(now: number): void {
+    if (this.isBootstrapped) return
+    for (const node of this.savedNodes)
+      this.sendQuery(
+        { method: 'ping' },
+        node,
+        (response) => (this.isBootstrapped ||= response !== null && !isLocalAddress(node.address)),
+        now,
+      )
+  }
+
+  /** Adds the nodes that were good when the uplink last worked to `savedNodes`, and returns that list. */
+  updateSavedNodes(): readonly NodeInfo[] {
+    const nodes = [
+      ...this.closestNodes(this.id, MAX_SAVED_NODES, this.lastPublicResponseAtMs),
+      ...this.savedNodes,
+    ]
+    this.savedNodes = [...Map.groupBy(nodes, endpointKey).values()]
+      .map(([newest]) => newest!)
+      .slice(0, MAX_SAVED_NODES)
+    return this.savedNodes
   }
 
   /** Pings a node, for example one from a `port` message (BEP 5). It is added to the table if it responds. */
@@ -223,7 +245,7 @@ export class DhtProtocolNode {
       seeds,
       seeds.length < K || !this.isBootstrapped ? this.bootstrapNodes : [],
     )
-    const running = { lookup, peerSearch: search, reportedPeerKeys: new Set<string>() }
+    const running = { lookup, peerSearch: search, reportedPeerKeys: new Set<string>(), startedAtMs: now }
     this.runningLookups.add(running)
     this.advanceLookup(running, now)
   }
@@ -239,8 +261,9 @@ export class DhtProtocolNode {
       if (now - sinceMs < (unsentDatagram === null ? QUERY_TIMEOUT_MS : MAX_PACING_DELAY_MS)) continue
       this.pendingQueries.delete(transaction)
       // If no node has responded since this query was sent, our own network may be down, so do not penalize
-      // this node.
-      if (unsentDatagram === null && this.lastResponseAtMs >= sinceMs) this.routingTable.recordTimeout(to)
+      // this node. Local nodes say nothing about the uplink.
+      const onlineAtMs = isLocalAddress(to.address) ? this.lastResponseAtMs : this.lastPublicResponseAtMs
+      if (unsentDatagram === null && onlineAtMs >= sinceMs) this.routingTable.recordTimeout(to)
       onResponse(null, now)
     }
     for (const running of this.runningLookups) this.advanceLookup(running, now)
@@ -300,6 +323,8 @@ export class DhtProtocolNode {
     }
     if (!this.runningLookups.has(running) || !lookup.isDone(now)) return
     this.runningLookups.delete(running)
+    // An outage has begun, or the known nodes have left. Responses to other queries show that it is neither.
+    this.isBootstrapped &&= this.lastResponseAtMs >= running.startedAtMs
     if (search !== null) this.sendAnnouncePeerQueries(search, lookup.announceTargets(), now)
   }
 
@@ -432,6 +457,7 @@ export class DhtProtocolNode {
     }
     this.pendingQueries.delete(transaction)
     this.lastResponseAtMs = now
+    if (!isLocalAddress(from.address)) this.lastPublicResponseAtMs = now
     if (message.kind === 'error') {
       pending.onResponse(null, now)
       return
@@ -470,14 +496,10 @@ export class DhtProtocolNode {
       response === null ? encodeDhtError(transaction, 203) : encodeDhtResponse(transaction, response, from),
       from,
     )
-    if (
-      readOnly ||
-      !this.routingTable.recordQueryAndCheckRoom({ id, ...from }, now) ||
-      this.pendingPingsToUnknownNodes >= MAX_PINGS_TO_UNKNOWN_NODES
-    )
-      return
-    this.pendingPingsToUnknownNodes++
-    this.sendQuery({ method: 'ping' }, from, () => this.pendingPingsToUnknownNodes--, now)
+    if (readOnly || !this.routingTable.recordQueryAndCheckRoom({ id, ...from }, now)) return
+    // A ping never causes a ping. Two nodes that cannot add each other would ping each other forever.
+    if (query.method !== 'ping' && this.pendingPingsByHost.size < MAX_PINGED_HOSTS)
+      this.pingToAddNode(from, now)
   }
 
   private buildQueryResponse(query: DhtQuery, from: Endpoint, now: number): DhtResponse | null {

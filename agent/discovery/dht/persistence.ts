@@ -31,11 +31,11 @@ export function decodeSavedState(bytes: Uint8Array | null, family: Family): Save
   }
 }
 
-/** Bencodes the node IDs and routing table nodes, omitting an address family whose entry is null. */
-export function encodeSavedState(saved: { readonly [family in Family]: SavedNodeState | null }): Uint8Array {
+/** Bencodes the node IDs and routing table nodes, omitting an address family without an ID. */
+export function encodeSavedState(saved: { readonly [family in Family]: SavedNodeState }): Uint8Array {
   const members = ([4, 6] as const).flatMap((family) => {
     const familyState = saved[family]
-    if (familyState === null || familyState.id === null) return []
+    if (familyState.id === null) return []
     const [id, nodes] = STATE_KEYS_BY_FAMILY[family]
     return [
       [id, familyState.id],

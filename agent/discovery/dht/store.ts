@@ -3,6 +3,7 @@
 
 import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import type { Endpoint } from '@skep/wire/bittorrent/dht.ts'
+import { dropOldestBeyond } from '@skep/wire/objects.ts'
 import { isLocalAddress } from './node-id.ts'
 import { endpointKey } from './table.ts'
 
@@ -37,17 +38,14 @@ export class PeerStore {
     peers.delete(endpointKey(peer))
     if (!isLocalAddress(peer.address)) {
       const same = [...peers].filter(([, stored]) => stored.peer.address === peer.address)
-      if (same.length >= MAX_PORTS_PER_ADDRESS) this.evictEntry(peers, same[0]![0])
+      if (same.length >= MAX_PORTS_PER_ADDRESS) {
+        peers.delete(same[0]![0])
+        this.onEvicted()
+      }
     }
     peers.set(endpointKey(peer), { peer, announcedAtMs: now })
-    if (peers.size > MAX_PEERS_PER_TORRENT) this.evictEntry(peers, peers.keys().next().value!)
-    if (this.peersByInfoHash.size > MAX_STORED_TORRENTS)
-      this.evictEntry(this.peersByInfoHash, this.peersByInfoHash.keys().next().value!)
-  }
-
-  private evictEntry(from: Map<string, unknown>, key: string): void {
-    from.delete(key)
-    this.onEvicted()
+    if (dropOldestBeyond(peers, MAX_PEERS_PER_TORRENT)) this.onEvicted()
+    if (dropOldestBeyond(this.peersByInfoHash, MAX_STORED_TORRENTS)) this.onEvicted()
   }
 
   /**

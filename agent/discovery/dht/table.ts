@@ -126,45 +126,38 @@ export class RoutingTable {
    * Returns the good nodes closest to `target`. Nodes with an invalid BEP 42 ID only fill remaining slots.
    */
   closestGoodNodes(target: Uint8Array, max: number, now: number): TableNode[] {
-    const valid = this.closestNodesMatching(
-      target,
-      max,
-      (node) => node.hasValidBep42Id && isGoodNode(node, now),
-    )
-    if (valid.length === max) return valid
-    const invalid = this.closestNodesMatching(
-      target,
-      max - valid.length,
-      (node) => !node.hasValidBep42Id && isGoodNode(node, now),
-    )
-    return [...valid, ...invalid]
+    return this.closestByIdValidity(target, max, (node) => isGoodNode(node, now)).slice(0, max)
   }
 
   /**
    * Returns the starting nodes for a lookup: up to K with a valid BEP 42 ID and K without, so that Sybil
-   * nodes cannot displace the valid ones.
+   * nodes cannot displace the valid ones. The K most recently seen nodes follow, in case all of those have
+   * left during an outage.
    */
   lookupStartingNodes(target: Uint8Array): TableNode[] {
-    return [true, false].flatMap((hasValidId) =>
-      this.closestNodesMatching(target, K, (node) => node.hasValidBep42Id === hasValidId && !isBadNode(node)),
-    )
+    const closest = this.closestByIdValidity(target, K, (node) => !isBadNode(node))
+    const byRecency = [...this.nodesByEndpoint.values()].sort((a, b) => b.lastSeenAtMs - a.lastSeenAtMs)
+    return [...new Set([...closest, ...byRecency.slice(0, K)])]
   }
 
-  private closestNodesMatching(
+  /** Returns up to `max` closest nodes with a valid BEP 42 ID, followed by up to `max` without one. */
+  private closestByIdValidity(
     target: Uint8Array,
     max: number,
     accept: (node: TableNode) => boolean,
   ): TableNode[] {
-    const found: TableNode[] = []
+    const valid: TableNode[] = []
+    const invalid: TableNode[] = []
     for (const node of this.nodesByEndpoint.values()) {
       if (!accept(node)) continue
+      const found = node.hasValidBep42Id ? valid : invalid
       let at = found.length
       while (at > 0 && compareDistance(target, node.id, found[at - 1]!.id) < 0) at--
       if (at === max) continue
       found.splice(at, 0, node)
       if (found.length > max) found.pop()
     }
-    return found
+    return [...valid, ...invalid]
   }
 
   /** Returns the least recently contacted node that is due for a ping, or null, and marks it as tried. */

@@ -6,6 +6,7 @@
 // and shared by all requests. Malformed datagrams and responses from unexpected sources are ignored.
 
 import { scopeOf } from '@skep/wire/net/scope.ts'
+import { dropOldestBeyond } from '@skep/wire/objects.ts'
 import type { Request, UdpAnnounceResponse, UdpScrapeResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { decodeUdpResponse, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import type { TrackerHosts } from './hosts.ts'
@@ -219,8 +220,7 @@ export class UdpRequestStateMachine {
       attemptsAwaitingConnect: new Set(),
     }))
     // Evict the oldest endpoint at the limit. Pending requests to it keep their own reference and still work.
-    if (this.serversByEndpoint.size > MAX_REMEMBERED_ENDPOINTS)
-      this.serversByEndpoint.delete(this.serversByEndpoint.keys().next().value!)
+    dropOldestBeyond(this.serversByEndpoint, MAX_REMEMBERED_ENDPOINTS)
     return server
   }
 

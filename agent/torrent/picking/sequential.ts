@@ -1,6 +1,7 @@
 // In-order piece selection for streaming readers and sequential mode. Nothing is reserved: a peer that has
 // none of these pieces falls back to rarest-first.
 
+import { dropOldestBeyond } from '@skep/wire/objects.ts'
 import { hasBit } from '../state/bitfield.ts'
 import type { Peer } from '../state/peer.ts'
 import type { StreamingPieceRange, Torrent } from '../state/torrent.ts'
@@ -14,12 +15,11 @@ const MAX_STREAMING_READERS = 16
 export function setReaderRange(t: Torrent, reader: number, first: number, last: number): void {
   t.streamingReaders.delete(reader)
   if (last < first) return
-  if (t.streamingReaders.size >= MAX_STREAMING_READERS)
-    t.streamingReaders.delete(t.streamingReaders.keys().next().value!)
   t.streamingReaders.set(reader, {
     first: Math.max(0, first),
     last: Math.min(last, t.contents.piecesCount - 1),
   })
+  dropOldestBeyond(t.streamingReaders, MAX_STREAMING_READERS)
 }
 
 /** Returns the next in-order piece to start with this peer, or -1. */

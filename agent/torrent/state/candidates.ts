@@ -2,6 +2,7 @@
 // bounded, and entries from a less trusted source (PEX) never evict those from a more trusted one (trackers).
 // Addresses have already passed the SSRF policy in agent/network/address-policy.ts.
 
+import { dropOldestBeyond } from '@skep/wire/objects.ts'
 import type { Candidate, PeerDiscoverySource, PeerNumber } from './events.ts'
 import { isSourceAllowed } from './private-sources.ts'
 
@@ -314,9 +315,7 @@ export class CandidatePeerList {
   }
 
   ban(address: string): void {
-    if (this.bannedAddresses.size >= MAX_BANNED_ADDRESSES)
-      this.bannedAddresses.delete(this.bannedAddresses.values().next().value!)
-    this.bannedAddresses.add(address)
+    dropOldestBeyond(this.bannedAddresses.add(address), MAX_BANNED_ADDRESSES)
     for (const entry of this.entriesByEndpoint.values())
       if (entry.address === address) {
         this.clearDialingState(entry)
