@@ -259,23 +259,18 @@ export class PieceRoots {
     )
     const above = uncleHashCount(request) - uncleHashCount(inside)
     if (above === 0) return found
-    // The proof extends above the piece. Append the sibling piece's root, then the uncle hashes above both
-    // pieces.
-    const indexInFile = Math.floor(request.index / width)
-    const pair = {
+    // The proof extends above the piece, where it continues as the proof of the piece's root.
+    const proof = this.hashesFor({
       ...request,
       baseLayer: this.pieceLayerHeight,
-      index: indexInFile - (indexInFile & 1),
-      length: 2,
+      index: Math.floor(request.index / width),
+      length: 1,
       proofLayers: above - 1,
-    }
-    const proof = this.hashesFor(pair)
+    })
     if (proof === null) return null
-    const siblingOffset = ((indexInFile & 1) ^ 1) * NODE_BYTES
     const all = new Uint8Array(found.length + above * NODE_BYTES)
     all.set(found)
-    all.set(proof.subarray(siblingOffset, siblingOffset + NODE_BYTES), found.length)
-    all.set(proof.subarray(2 * NODE_BYTES), found.length + NODE_BYTES)
+    all.set(proof.subarray(NODE_BYTES), found.length)
     return all
   }
 

@@ -51,7 +51,7 @@ test('roots and responses to all valid hash requests match the naive tree', () =
     assert(root.equals(merkleRoot(nodes, treeWidthFor(count), hash)))
     const height = treeHeightFor(treeWidthFor(count))
     for (let baseLayer = 0; baseLayer < height; baseLayer++)
-      for (let length = 2; length <= 2 ** (height - baseLayer); length *= 2)
+      for (let length = 1; length <= 2 ** (height - baseLayer); length *= 2)
         for (let index = 0; index < 2 ** (height - baseLayer); index += length)
           for (let proofLayers = 0; proofLayers < height - baseLayer; proofLayers++) {
             const request: HashRequest = { piecesRoot: root, baseLayer, index, length, proofLayers }
@@ -98,7 +98,6 @@ test('rejects invalid hash requests', () => {
     { index: 8 },
     { index: 2 ** 32 - 4 },
     { length: 0 },
-    { length: 1 },
     { length: 3 },
     { length: 16 },
     { length: 2 ** 31 },

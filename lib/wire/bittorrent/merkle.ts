@@ -18,7 +18,7 @@ export type HashRequest = {
   readonly baseLayer: number
   /** Index of the first hash in that layer. It is a multiple of `length`. */
   readonly index: number
-  /** Number of hashes, a power of two. */
+  /** Number of hashes, a power of two. BEP 52 requires at least 2, but libtorrent also requests 1. */
   readonly length: number
   /**
    * Number of ancestor layers in the proof. Hashes that can be computed from the requested ones are omitted.
@@ -86,7 +86,7 @@ export function isValidHashRequest(request: HashRequest, fileBytes: number): boo
   const layerWidth = 2 ** (height - baseLayer)
   return (
     baseLayer < height &&
-    length >= 2 &&
+    length >= 1 &&
     length <= MAX_HASHES_PER_MESSAGE &&
     (length & (length - 1)) === 0 &&
     index % length === 0 &&

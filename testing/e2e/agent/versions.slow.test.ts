@@ -28,12 +28,17 @@ type Fixture = {
   readonly made: CreatedTorrent
 }
 
-async function createFixture(t: TestContext, version: 'v2' | 'hybrid'): Promise<Fixture> {
+async function createFixture(
+  t: TestContext,
+  version: 'v2' | 'hybrid',
+  sizes = FILE_SIZES,
+  pieceLengthBytes = 65_536,
+): Promise<Fixture> {
   const folder = mkdtempSync(join(tmpdir(), 'skep-versions-'))
   const [source, target] = [join(folder, 'source'), join(folder, 'target')]
   mkdirSync(join(source, 'files/c'), { recursive: true })
   mkdirSync(target)
-  for (const [name, size] of Object.entries(FILE_SIZES))
+  for (const [name, size] of Object.entries(sizes))
     writeFileSync(join(source, 'files', name), randomBytes(size))
   const disk = new SharedDiskResources({ bufferMemoryBytes: 8 * 1024 * 1024 })
   const peers = await openPeerManager({ disk, listenHost: '127.0.0.1', listenPort: 0 })
@@ -43,7 +48,7 @@ async function createFixture(t: TestContext, version: 'v2' | 'hybrid'): Promise<
     rmSync(folder, { recursive: true, force: true })
   })
   const path = join(source, 'files')
-  const made = await createTorrent({ path, version, hashPool: peers.disk.hashPool, pieceLengthBytes: 65_536 })
+  const made = await createTorrent({ path, version, hashPool: peers.disk.hashPool, pieceLengthBytes })
   assert(made.ok)
   writeFileSync(join(folder, 'it.torrent'), made.torrentFileBytes)
   return { source, target, peers, made }
@@ -126,3 +131,28 @@ for (const version of ['v2', 'hybrid'] as const)
         assertSameFiles(fixture)
       })
   }
+
+test('serves the single last hash of 513 pieces to libtorrent', {
+  timeout: 60_000,
+}, async (t) => {
+  const fixture = await createFixture(t, 'v2', { ...FILE_SIZES, a: 513 * 32_768 }, 32_768)
+  const { metainfo } = fixture.made
+  const run = await fixture.peers.openTorrent({
+    infoHashes: swarmHashes(metainfo),
+    contents: metainfo,
+    pieceLayers: metainfo.pieceLayers,
+    folder: fixture.source,
+    published: true,
+    events: { onComplete: () => {} },
+  })
+  const { mock } = t.mock.method(run.roots!, 'hashesFor')
+  await startLibtorrent(t, {
+    folder: fixture.target,
+    sources: [magnetLink({ infoHashV1: null, infoHashV2: metainfo.infoHashV2 })],
+    peer: fixture.peers.listenPort,
+  })
+  assertSameFiles(fixture)
+  const responses = mock.calls.filter(({ arguments: [{ index, length }] }) => index === 512 && length === 1)
+  assert.ok(responses.length > 0 && responses.every(({ result }) => result !== null))
+  assert.equal(run.lastPeerNumber, 1, 'libtorrent disconnects after a wrong proof')
+})
