@@ -162,6 +162,8 @@ test('reconnects after a timeout and requests one part at a time, in case the pe
   handleEvent({ kind: 'disconnected', peer: 1 })
   connect(honestPeer, 0)
   assert.deepEqual(requests, [[1, 0]])
+  connect(honestPeer, 1)
+  assert.equal(requests.filter(([peer]) => peer === 2).length, 6, 'other peers are not slowed down')
 })
 
 test('keeps rTorrent 0.9.8 as a peer when it sends an empty last part', () => {

@@ -7,6 +7,7 @@
 
 import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import { MAX_METADATA_BYTES, type MetadataMessage } from '@skep/wire/bittorrent/extensions.ts'
+import { dropOldestBeyond } from '@skep/wire/objects.ts'
 import { bitfieldByteLength, setBit } from './state/bitfield.ts'
 import { CandidatePeerList } from './state/candidates.ts'
 import type { PeerInfo, PeerNumber, TorrentEffects, TorrentEvent } from './state/events.ts'
@@ -78,8 +79,8 @@ export class MetadataDownloadState {
   readonly candidates = new CandidatePeerList(false)
   readonly peers = new Map<PeerNumber, MetadataPeer>()
   hasMetadata = false
-  /** True once a download has timed out. All peers then get one request at a time, as from Transmission. */
-  hasTimedOut = false
+  /** The addresses at which a download has timed out. They get one request at a time, like rTorrent. */
+  readonly timedOutAddresses = new Set<string>()
   nowMs = 0
 
   constructor(options: MetadataOptions) {
@@ -223,10 +224,11 @@ function startMetadataDownloads(state: MetadataDownloadState, effects: MetadataE
     best.receivedPartCount = 0
     best.nextPartToRequest = 0
     best.lastProgressAtMs = state.nowMs
-    const isRtorrent = latin1(best.handshakeInfo.peerId).startsWith(RTORRENT_PEER_ID_PREFIX)
-    const outstanding = isRtorrent || state.hasTimedOut ? 1 : MAX_OUTSTANDING_PARTS
+    const { peer, peerId, address } = best.handshakeInfo
+    const isRtorrent = latin1(peerId).startsWith(RTORRENT_PEER_ID_PREFIX)
+    const outstanding = isRtorrent || state.timedOutAddresses.has(address) ? 1 : MAX_OUTSTANDING_PARTS
     while (best.nextPartToRequest < Math.min(outstanding, best.receivedParts.length))
-      effects.requestMetadataPart(best.handshakeInfo.peer, best.nextPartToRequest++)
+      effects.requestMetadataPart(peer, best.nextPartToRequest++)
   }
 }
 
@@ -323,7 +325,7 @@ function disconnectIfTimedOut(
 ): void {
   if (peer.receivedParts === null || state.nowMs - peer.lastProgressAtMs < NO_PROGRESS_TIMEOUT_MS) return
   const { address, incoming, peer: number } = peer.handshakeInfo
-  state.hasTimedOut = true
+  dropOldestBeyond(state.timedOutAddresses.add(address), MAX_CONNECTIONS)
   abandonDownloadFromPeer(state, peer)
   if (incoming) state.candidates.add({ address, port: peer.extendedHandshake!.listenPort }, 'incoming')
   effects.disconnect(number, 'the metadata request timed out')
