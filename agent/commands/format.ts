@@ -234,6 +234,7 @@ const LOG_LABEL_BY_EVENT_KIND: Readonly<Record<LogRow['kind'], string>> = {
   'disk-ready': 'disk available again',
   'hash-failed': 'a piece failed the hash check and will be downloaded again',
   banned: 'peer banned:',
+  'peer-left': 'the only connection ended with unanswered requests:',
   'tracker-working': 'tracker working:',
   'tracker-error': 'tracker error:',
   'source-error': 'cannot get the .torrent file of the magnet link:',

@@ -47,11 +47,14 @@ async function startAgent(t: TestContext, info: object, { isSeeder = true } = {}
     await rm(folder, { recursive: true })
   })
   const infoHashes = swarmHashes(contents)
-  const run = await peers.openTorrent({ infoHashes, contents, folder, events: { onComplete() {} } })
-  const connectPeer = async () => {
+  const log: string[] = []
+  const events = { onComplete() {}, logEvent: (...entry: unknown[]) => log.push(entry.join(' ')) }
+  const run = await peers.openTorrent({ infoHashes, contents, folder, events })
+  const connectPeer = async (client = '-XX0000-') => {
     const received: { id: number; body: Buffer }[] = []
     const target = { infoHash: Buffer.from(infoHashes[0]!) } as TargetTorrent
-    const line = new wire.PeerConnection(connect(peers.listenPort, '127.0.0.1'), target, randomBytes(20), {
+    const peerId = Buffer.concat([Buffer.from(client), randomBytes(12)])
+    const line = new wire.PeerConnection(connect(peers.listenPort, '127.0.0.1'), target, peerId, {
       fast: true,
       onHandshake() {},
       message: (_, id, body) => received.push({ id, body: Buffer.from(body) }),
@@ -71,7 +74,7 @@ async function startAgent(t: TestContext, info: object, { isSeeder = true } = {}
     const handshake = (await next(MESSAGE.extended)).toString('latin1')
     return { line, next, sendExtended, handshake }
   }
-  return { run, peers, contents, connectPeer }
+  return { run, peers, contents, log, connectPeer }
 }
 
 test('pads the last block of a v2 file with zeros, which libtorrent 2.0 requests at full size', async (t) => {
@@ -175,25 +178,82 @@ test('dials its own address only once, which the PEX messages of libtorrent 2.1 
   assert.equal(candidates.takeNextToDial(Number.MAX_VALUE, false), null)
 })
 
-test('requests no padding, for which anacrolix 1.59 disconnects, but serves it as zeros', async (t) => {
-  const piece = Buffer.concat([DATA], 4 * BLOCK_BYTES)
-  const files = [
+const PADDED_PIECE = Buffer.concat([DATA], 4 * BLOCK_BYTES)
+const PADDED_INFO = {
+  files: [
     { path: ['a'], length: DATA.length },
-    { path: ['.pad', '1'], length: piece.length - DATA.length, attr: 'p' },
+    { path: ['.pad', '1'], length: PADDED_PIECE.length - DATA.length, attr: 'p' },
     { path: ['b'], length: 1 },
-  ]
-  const pieces = Buffer.concat([hash('sha1', piece), new Uint8Array(20)])
-  const { run, connectPeer } = await startAgent(t, { files, pieces }, { isSeeder: false })
-  const seeder = await connectPeer()
-  seeder.line.sendNumbers(MESSAGE.have, 0)
-  seeder.line.send(MESSAGE.unchoke)
-  assert.deepEqual(await seeder.next(MESSAGE.request), wire.encodeUint32s(0, 0, DATA.length))
-  seeder.line.send(MESSAGE.piece, wire.encodeUint32s(0, 0), DATA)
-  await until('the piece is verified', TIMEOUT_MS, () => run.torrent.verifiedPieceCount === 1)
+  ],
+  pieces: Buffer.concat([hash('sha1', PADDED_PIECE), new Uint8Array(20)]),
+}
+
+/** Starts a download. `expectRequest` connects a seeder of the padded piece, and checks the request. */
+async function startPaddedDownload(t: TestContext) {
+  const agent = await startAgent(t, PADDED_INFO, { isSeeder: false })
+  const { torrent } = agent.run
+  const expectRequest = async (client: string, length: number) => {
+    const { line, next } = await agent.connectPeer(client)
+    line.sendNumbers(MESSAGE.have, 0)
+    line.send(MESSAGE.unchoke)
+    assert.deepEqual(await next(MESSAGE.request), wire.encodeUint32s(0, 0, length))
+    const serve = (block: Buffer) => {
+      line.send(MESSAGE.piece, wire.encodeUint32s(0, 0), block)
+      return until('the piece is verified', TIMEOUT_MS, () => torrent.verifiedPieceCount === 1)
+    }
+    const close = () => {
+      line.socket.destroy()
+      return until('the connection closes', TIMEOUT_MS, () => torrent.peers.size === 0, 5)
+    }
+    return { line, next, serve, close }
+  }
+  return { ...agent, expectRequest }
+}
+
+test('requests a whole block with its padding, as rqbit 9.1 requires, and serves padding as zeros', async (t) => {
+  const { expectRequest, connectPeer } = await startPaddedDownload(t)
+  const seeder = await expectRequest('-rQ9100-', BLOCK_BYTES)
+  // The agent must not store what a peer sends as padding.
+  await seeder.serve(Buffer.alloc(BLOCK_BYTES, 0xff).fill(DATA, 0, DATA.length))
   const { line, next } = await connectPeer()
   line.send(MESSAGE.interested)
   for (const begin of [0, 3 * BLOCK_BYTES]) {
     line.sendNumbers(MESSAGE.request, 0, begin, BLOCK_BYTES)
-    assert.ok((await next(MESSAGE.piece)).subarray(8).equals(piece.subarray(begin, begin + BLOCK_BYTES)))
+    const block = (await next(MESSAGE.piece)).subarray(8)
+    assert.ok(block.equals(PADDED_PIECE.subarray(begin, begin + BLOCK_BYTES)))
   }
+})
+
+test('omits the padding only for a peer that disconnected on it, as anacrolix 1.59 does', async (t) => {
+  const { expectRequest, log } = await startPaddedDownload(t)
+  await (await expectRequest('-GT0003-', BLOCK_BYTES)).close()
+  assert.deepEqual(log, ['peer-left 127.0.0.1'])
+  // This rqbit has the same address. It disconnects first for another reason, and then on the short request.
+  for (const length of [BLOCK_BYTES, DATA.length, BLOCK_BYTES])
+    await (await expectRequest('-rQ9100-', length)).close()
+  await (await expectRequest('-GT0003-', DATA.length)).serve(DATA)
+})
+
+test('does not blame a peer when the torrent stops with unanswered requests', async (t) => {
+  const { expectRequest, run, log } = await startPaddedDownload(t)
+  await expectRequest('-XX0000-', BLOCK_BYTES)
+  await run.stop()
+  assert.deepEqual(log, [])
+})
+
+test('omits the padding after a peer has rejected it', async (t) => {
+  const { expectRequest, run } = await startPaddedDownload(t)
+  const { line, next, serve } = await expectRequest('-XX0000-', BLOCK_BYTES)
+  line.sendNumbers(MESSAGE.reject, 0, 0, BLOCK_BYTES)
+  // A choke ends the backoff.
+  line.send(MESSAGE.choke)
+  line.send(MESSAGE.unchoke)
+  await until(
+    'the reject arrives',
+    TIMEOUT_MS,
+    () => run.torrent.peers.get(1)!.rejectsMinusBlocksThisTick > 0,
+  )
+  run.tick()
+  assert.deepEqual(await next(MESSAGE.request), wire.encodeUint32s(0, 0, DATA.length))
+  await serve(DATA)
 })

@@ -318,6 +318,13 @@ export class TorrentRun extends Swarm implements PeerOwner {
     const { address } = connection.transport
     const buckets = this.peerBuckets.get(address)
     const others = [...this.connections.values()].filter((other) => other !== connection)
+    // Explain a stall. While other peers remain, a disconnect is routine.
+    if (
+      this.needsPieces &&
+      others.length === 0 &&
+      this.torrent.peers.get(connection.peerNumber)?.outstandingRequests
+    )
+      this.events.logEvent?.('peer-left', address)
     const shared = others.some(({ transport }) => transport.address === address)
     if (!shared && buckets !== undefined && !buckets.down.hasLimit && !buckets.up.hasLimit)
       this.peerBuckets.delete(address)

@@ -1,6 +1,7 @@
 // Connection policy of a torrent: which peers to dial, accept and disconnect. It drops connections to itself,
 // duplicate connections and connections between two seeders.
 
+import { dropOldestBeyond } from '@skep/wire/objects.ts'
 import { fillUploadSlots, runChokeRoundIfDue } from './choker.ts'
 import { removePeerFromAvailability, updateInterest } from './picking/interest.ts'
 import { releaseOutstandingRequests } from './picking/requests.ts'
@@ -20,11 +21,13 @@ const IDLE_PEER_REPLACE_INTERVAL_MS = 10_000
 const REPLACE_SILENT_DUPLICATE_MS = 30_000
 /** Time that the remote side has to close one of two duplicate connections. */
 const DUPLICATE_CLOSE_GRACE_MS = 5000
+const MAX_CLIENTS_REFUSING_PADDING = 200
 
 /** Handles a completed handshake by accepting or rejecting the peer. */
 export function onPeerConnected(t: Torrent, info: PeerInfo, effects: TorrentEffects): void {
   const peer = new Peer(info, t.contents.piecesCount, t.nowMs)
   peer.userPriority = t.rankByAddress.get(peer.address) ?? 'normal'
+  peer.acceptsPadding = !t.clientsRefusingPadding.has(peer.clientKey)
   const reason = rejectionReason(t, peer, effects)
   if (reason !== null) {
     if (peer.peerId === t.peerId) t.candidates.markAsSelf(peer.address, peer.port)
@@ -135,6 +138,20 @@ export function dropPeer(t: Torrent, peer: Peer, reason: string, effects: Torren
   if (t.peers.get(peer.peerNumber) !== peer) return
   onPeerDisconnected(t, peer, effects)
   effects.disconnect(peer.peerNumber, reason)
+}
+
+/**
+ * If the peer has disconnected on a request for a block that ends in padding, uses the other length next
+ * time. If the peer had another reason, it corrects the choice by disconnecting again.
+ */
+export function adaptPaddingAfterDisconnect(t: Torrent, peer: Peer): void {
+  for (const partial of t.inFlightPieces) {
+    const block = partial.blockCount - 1
+    if (!partial.endsInPadding(block) || !partial.isRequestedFrom(peer.peerNumber, block)) continue
+    if (peer.acceptsPadding)
+      dropOldestBeyond(t.clientsRefusingPadding.add(peer.clientKey), MAX_CLIENTS_REFUSING_PADDING)
+    else t.clientsRefusingPadding.delete(peer.clientKey)
+  }
 }
 
 /** Cleans up after a connection has ended. */

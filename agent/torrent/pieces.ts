@@ -1,14 +1,9 @@
 // Handles whole pieces: verification results, pieces lost on disk, partial pieces from resume data, and
 // completion of the torrent.
 
-import { unpaddedPieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { dropIfNeitherSideInterested } from './admission.ts'
-import {
-  adjustUnstartedPieceCounts,
-  adjustWantedPieceCounts,
-  returnPieceToPicker,
-  updateInterest,
-} from './picking/interest.ts'
+import { adjustWantedPieceCounts, returnPieceToPicker, updateInterest } from './picking/interest.ts'
+import { beginPiece } from './picking/requests.ts'
 import { onHashFailure, onHashSuccess } from './smart-ban.ts'
 import { clearBit, countSetBits, hasBit, setBit } from './state/bitfield.ts'
 import type { TorrentEffects } from './state/events.ts'
@@ -104,9 +99,7 @@ export function restorePartialPiece(
     effects.discardPiece(piece)
     return
   }
-  t.picker.markStarted(piece)
-  adjustUnstartedPieceCounts(t, piece, -1)
-  const partial = t.inFlightPieces.beginPiece(piece, unpaddedPieceBytes(t.contents, piece), t.nowMs)
+  const partial = beginPiece(t, piece)
   partial.markResumedBlocksReceived((block) => (blocks[block >> 3] ?? 0) !== 0 && hasBit(blocks, block))
   t.inFlightPieces.updateRequestableList(partial)
   if (partial.receivedBlockCount === partial.blockCount) effects.verifyPiece(piece, false)

@@ -2,6 +2,7 @@
 // has no clock or randomness of its own.
 
 import {
+  adaptPaddingAfterDisconnect,
   applyPeerRank,
   closeDuplicateConnections,
   dialCandidates,
@@ -207,7 +208,7 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: TorrentE
       effects.cancelUpload(peer.peerNumber, event.piece, event.begin, event.length)
       break
     case 'reject':
-      if (onReject(t, peer, event.piece, event.begin)) t.needsPipelineRefill = true
+      if (onReject(t, peer, event.piece, event.begin, event.length)) t.needsPipelineRefill = true
       else if (peer.canceledBlocksInTransit > 0) peer.canceledBlocksInTransit--
       else addFloodPenalty(t, peer, 1, effects)
       break
@@ -218,6 +219,7 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: TorrentE
       onPex(t, peer, event.added, effects)
       break
     case 'disconnected':
+      adaptPaddingAfterDisconnect(t, peer)
       onPeerDisconnected(t, peer, effects)
       break
     case 'unrequested-block':

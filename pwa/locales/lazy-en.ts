@@ -200,6 +200,7 @@ export const lazyEn = {
     'disk-ready': 'Disk available again',
     'hash-failed': 'A piece failed the hash check and will be downloaded again',
     banned: 'Peer banned:',
+    'peer-left': 'The only connection ended with unanswered requests:',
     'tracker-working': 'Tracker working:',
     'tracker-error': 'Tracker error:',
   },

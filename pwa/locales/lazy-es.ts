@@ -205,6 +205,7 @@ export const lazyEs: LazyMessages = {
     'disk-ready': 'Disco disponible de nuevo',
     'hash-failed': 'Una pieza no superó la verificación y se descargará de nuevo',
     banned: 'Par bloqueado:',
+    'peer-left': 'La única conexión terminó con solicitudes sin respuesta:',
     'tracker-working': 'Tracker operativo:',
     'tracker-error': 'Error del tracker:',
   },

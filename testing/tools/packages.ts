@@ -57,15 +57,23 @@ export async function buildAnacrolix(): Promise<string> {
   return join(folder, 'torrent')
 }
 
-/** Builds rqbit without its web UI and returns its path. Rejects with the build's last error line. */
-export async function buildRqbit(): Promise<string> {
-  const folder = await getOrCreateCachedFolder(`rqbit-${RQBIT_VERSION}`, async (folder) => {
+/**
+ * Builds rqbit without its web UI and returns its path. An `unoptimized` build is too slow for benchmarks,
+ * but takes less time. Rejects with the build's last error line.
+ */
+export async function buildRqbit(profile: 'optimized' | 'unoptimized' = 'optimized'): Promise<string> {
+  const folder = await getOrCreateCachedFolder(`rqbit-${RQBIT_VERSION}-${profile}`, async (folder) => {
     process.stderr.write(
-      `building rqbit ${RQBIT_VERSION} with Cargo for the tool cache; this takes about ten minutes\n`,
+      `building rqbit ${RQBIT_VERSION} with Cargo for the tool cache; this takes up to ten minutes\n`,
     )
     const features = ['--no-default-features', '--features', 'default-tls']
     const args = ['install', `rqbit@${RQBIT_VERSION}`, '--locked', '--root', folder, ...features]
-    runBuildTool('cargo', args, {})
+    const unoptimized = {
+      CARGO_PROFILE_RELEASE_OPT_LEVEL: '0',
+      CARGO_PROFILE_RELEASE_LTO: 'off',
+      CARGO_PROFILE_RELEASE_DEBUG: '0',
+    }
+    runBuildTool('cargo', args, profile === 'optimized' ? {} : unoptimized)
   })
   return join(folder, 'bin', 'rqbit')
 }

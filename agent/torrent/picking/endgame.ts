@@ -72,7 +72,12 @@ function sendDuplicateRequests(
     partial.recordDuplicateRequest(block, peer.peerNumber)
     peer.outstandingRequests++
     count++
-    effects.sendRequest(peer.peerNumber, partial.piece, block * BLOCK_BYTES, partial.blockLengthOf(block))
+    effects.sendRequest(
+      peer.peerNumber,
+      partial.piece,
+      block * BLOCK_BYTES,
+      partial.blockLengthOf(block, peer.acceptsPadding),
+    )
   }
   t.anomalyCounts.duplicated += count
   return count
@@ -113,5 +118,10 @@ export function cancelRequest(
   // itself.
   if (peer.outstandingRequests === 0)
     peer.msPerBlock = Math.max(peer.msPerBlock, t.nowMs - peer.lastProgressAtMs)
-  effects.sendCancel(number, partial.piece, block * BLOCK_BYTES, partial.blockLengthOf(block))
+  effects.sendCancel(
+    number,
+    partial.piece,
+    block * BLOCK_BYTES,
+    partial.blockLengthOf(block, peer.acceptsPadding),
+  )
 }

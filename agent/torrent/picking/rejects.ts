@@ -17,10 +17,12 @@ const MIN_BACKOFF_MS = 1000
 const MAX_BACKOFF_MS = 64_000
 
 /** Handles a reject. Returns false if there was no such outstanding request. */
-export function onReject(t: Torrent, peer: Peer, piece: number, begin: number): boolean {
+export function onReject(t: Torrent, peer: Peer, piece: number, begin: number, length: number): boolean {
   const partial = t.inFlightPieces.get(piece)
   const block = begin / BLOCK_BYTES
   if (partial === null || !partial.isRequestedFrom(peer.peerNumber, block)) return false
+  // The peer may object to this length of the block, so try the other one.
+  if (partial.endsInPadding(block)) peer.acceptsPadding = length === partial.blockLengthOf(block)
   peer.outstandingRequests--
   peer.rejectsMinusBlocksThisTick++
   peer.hadNothingToRequest = true

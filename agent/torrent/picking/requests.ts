@@ -1,7 +1,6 @@
 // Block request scheduling. A peer's pipeline is refilled in batches: first from partial pieces, then from
 // new pieces chosen by the picker, and last from blocks that other peers are slow to deliver (endgame.ts).
 
-import { unpaddedPieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import type { TorrentEffects } from '../state/events.ts'
 import { BLOCK_BYTES, type PartialPiece } from '../state/partial-piece.ts'
 import type { Peer } from '../state/peer.ts'
@@ -205,10 +204,15 @@ function requestAllowedFast(t: Torrent, peer: Peer, effects: TorrentEffects): vo
   }
 }
 
-function startPiece(t: Torrent, peer: Peer, piece: number): PartialPiece {
+/** Moves a piece from the picker to the pieces in flight. */
+export function beginPiece(t: Torrent, piece: number): PartialPiece {
   t.picker.markStarted(piece)
   adjustUnstartedPieceCounts(t, piece, -1)
-  const partial = t.inFlightPieces.beginPiece(piece, unpaddedPieceBytes(t.contents, piece), t.nowMs)
+  return t.inFlightPieces.beginPiece(piece, t.nowMs)
+}
+
+function startPiece(t: Torrent, peer: Peer, piece: number): PartialPiece {
+  const partial = beginPiece(t, piece)
   partial.firstRequestedPeer = peer.peerNumber
   peer.lastStartedPiece = piece
   if (peer.isSuspectedOfCorruption || t.hasHashFailure(piece)) partial.reservedForPeer = peer.peerNumber
@@ -227,7 +231,12 @@ function requestBlocks(
   if (peer.isWebSeed) partial.sortUnrequestedBlocks()
   for (let i = 0; i < count; i++) {
     const block = partial.assignNextBlockToPeer(peer.peerNumber)
-    effects.sendRequest(peer.peerNumber, partial.piece, block * BLOCK_BYTES, partial.blockLengthOf(block))
+    effects.sendRequest(
+      peer.peerNumber,
+      partial.piece,
+      block * BLOCK_BYTES,
+      partial.blockLengthOf(block, peer.acceptsPadding),
+    )
   }
   peer.outstandingRequests += count
   t.inFlightPieces.updateRequestableList(partial)
@@ -289,7 +298,12 @@ export function releaseOutstandingRequests(t: Torrent, peer: Peer, effects: Torr
       if (!partial.isRequestedFrom(peer.peerNumber, block)) continue
       partial.releaseRequest(peer.peerNumber, block)
       peer.canceledBlocksInTransit++
-      effects?.sendCancel(peer.peerNumber, partial.piece, block * BLOCK_BYTES, partial.blockLengthOf(block))
+      effects?.sendCancel(
+        peer.peerNumber,
+        partial.piece,
+        block * BLOCK_BYTES,
+        partial.blockLengthOf(block, peer.acceptsPadding),
+      )
     }
     // Release the piece if it was reserved for this peer.
     if (partial.reservedForPeer === peer.peerNumber) partial.reservedForPeer = 0

@@ -1,6 +1,7 @@
 // The set of pieces being downloaded or verified. Its size is limited by the number of disk buffers, which
 // bounds the memory use of a download.
 
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { PeerNumber } from './events.ts'
 import { BLOCK_BYTES, PartialPiece } from './partial-piece.ts'
 
@@ -17,7 +18,7 @@ export class InFlightPieces {
   private poolSlotByPiece: Uint16Array | null = null
   private partialPiecePool: PartialPiece[] = []
   private freePoolSlots: number[] = []
-  private readonly piecesCount: number
+  private readonly contents: Contents
   /** Blocks per piece. The last piece may have fewer. */
   readonly blocksPerPiece: number
   /** Partial pieces that have unrequested blocks. */
@@ -25,9 +26,9 @@ export class InFlightPieces {
   /** Number of pieces being downloaded or verified. */
   count = 0
 
-  constructor(piecesCount: number, pieceLengthBytes: number) {
-    this.piecesCount = piecesCount
-    this.blocksPerPiece = Math.ceil(pieceLengthBytes / BLOCK_BYTES)
+  constructor(contents: Contents) {
+    this.contents = contents
+    this.blocksPerPiece = Math.ceil(contents.pieceLengthBytes / BLOCK_BYTES)
   }
 
   /** Sets the number of buffers. Pieces already in flight beyond that number are still finished. */
@@ -49,14 +50,14 @@ export class InFlightPieces {
     return slot === 0 ? null : this.partialPiecePool[slot - 1]!
   }
 
-  beginPiece(piece: number, lengthBytes: number, nowMs: number): PartialPiece {
+  beginPiece(piece: number, nowMs: number): PartialPiece {
     const slot =
       this.freePoolSlots.pop() ?? this.partialPiecePool.push(new PartialPiece(this.blocksPerPiece)) - 1
     const partial = this.partialPiecePool[slot]!
-    this.poolSlotByPiece ??= new Uint16Array(this.piecesCount)
+    this.poolSlotByPiece ??= new Uint16Array(this.contents.piecesCount)
     this.poolSlotByPiece[piece] = slot + 1
     this.count++
-    partial.resetForPiece(piece, lengthBytes, nowMs)
+    partial.resetForPiece(this.contents, piece, nowMs)
     this.updateRequestableList(partial)
     return partial
   }

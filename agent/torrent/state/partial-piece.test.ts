@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { makeFakeTorrentContents } from '../../sim/world.ts'
 import { BLOCK_BYTES, PartialPiece } from './partial-piece.ts'
 
 test('a block requested from two peers can be requested again once both requests are released, in either order', () => {
@@ -10,7 +11,7 @@ test('a block requested from two peers can be requested again once both requests
     [2, 1],
   ]) {
     const partial = new PartialPiece(4)
-    partial.resetForPiece(0, 4 * BLOCK_BYTES, 0)
+    partial.resetForPiece(makeFakeTorrentContents(2, 4 * BLOCK_BYTES), 0, 0)
     const block = partial.assignNextBlockToPeer(1)
     partial.recordDuplicateRequest(block, 2)
     assert.equal(partial.releaseRequest(order[0]!, block), false)

@@ -1,6 +1,7 @@
 // Block state of a partial piece: which peers each block was requested from, and which peer sent it. There is
 // one object per piece buffer, reused for the next piece to avoid allocations.
 
+import { type Contents, pieceBytes, unpaddedPieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import type { PeerNumber } from './events.ts'
 
 /** Request size. Most clients reject larger requests. */
@@ -10,7 +11,9 @@ const SENDER_ID_OF_RESUMED_BLOCK = 0xffff_ffff
 
 export class PartialPiece {
   piece = -1
+  /** The length without the final padding (BEP 47). Blocks of only padding are not requested. */
   lengthBytes = 0
+  paddedBytes = 0
   blockCount = 0
   /** Number of blocks received. */
   receivedBlockCount = 0
@@ -39,10 +42,11 @@ export class PartialPiece {
     this.senderByBlock = new Uint32Array(blocks)
   }
 
-  resetForPiece(piece: number, lengthBytes: number, nowMs: number): void {
+  resetForPiece(contents: Contents, piece: number, nowMs: number): void {
     this.piece = piece
-    this.lengthBytes = lengthBytes
-    this.blockCount = Math.ceil(lengthBytes / BLOCK_BYTES)
+    this.lengthBytes = unpaddedPieceBytes(contents, piece)
+    this.paddedBytes = pieceBytes(contents, piece)
+    this.blockCount = Math.ceil(this.lengthBytes / BLOCK_BYTES)
     this.receivedBlockCount = 0
     this.firstRequestedPeer = 0
     this.reservedForPeer = 0
@@ -65,8 +69,13 @@ export class PartialPiece {
       } else this.unrequestedBlocks[this.unrequestedCount++] = block
   }
 
-  blockLengthOf(block: number): number {
-    return Math.min(BLOCK_BYTES, this.lengthBytes - block * BLOCK_BYTES)
+  blockLengthOf(block: number, withPadding = false): number {
+    return Math.min(BLOCK_BYTES, (withPadding ? this.paddedBytes : this.lengthBytes) - block * BLOCK_BYTES)
+  }
+
+  /** True if the block has both data and padding. Clients disagree on the length of a request for it. */
+  endsInPadding(block: number): boolean {
+    return this.blockLengthOf(block, true) > this.blockLengthOf(block)
   }
 
   /** Sorts the unrequested blocks, so that they are requested in ascending order. */
@@ -87,8 +96,8 @@ export class PartialPiece {
    */
   receiveModeFor(peer: PeerNumber, begin: number, length: number): 0 | 1 | 2 {
     const block = begin / BLOCK_BYTES
-    if (block >= this.blockCount || this.senderByBlock[block] !== 0 || length !== this.blockLengthOf(block))
-      return 0
+    if (block >= this.blockCount || this.senderByBlock[block] !== 0) return 0
+    if (length !== this.blockLengthOf(block, true) && length !== this.blockLengthOf(block)) return 0
     return this.requestedPeerByBlock[block] === peer ? 1 : this.duplicatePeerByBlock[block] === peer ? 2 : 0
   }
 

@@ -65,6 +65,11 @@ export class Peer {
   msPerBlock = 0
   /** Number of cancelled blocks that may still arrive because they were in transit. */
   canceledBlocksInTransit = 0
+  /**
+   * True if a request for the last block of a file includes the padding (BEP 47), as in libtorrent. rqbit
+   * disconnects if it does not, and anacrolix if it does.
+   */
+  acceptsPadding = true
   /** True if the peer's requests timed out. It then gets one request at a time. */
   isSnubbed = false
 
@@ -129,5 +134,10 @@ export class Peer {
     this.connectedAtMs = nowMs
     this.lastProgressAtMs = nowMs
     this.bitfield = new Uint8Array(bitfieldByteLength(piecesCount))
+  }
+
+  /** The address and client version. The port and the rest of the peer ID can change with each connection. */
+  get clientKey(): string {
+    return `${this.address} ${this.peerId.slice(0, 8)}`
   }
 }

@@ -46,6 +46,8 @@ export class Torrent {
   readonly candidates: CandidatePeerList
   /** User-assigned ranks by address. Other addresses are `normal`. */
   readonly rankByAddress = new Map<string, PeerRank>()
+  /** The `clientKey` of each peer whose requests must omit padding, also on its next connection. */
+  readonly clientsRefusingPadding = new Set<string>()
   /** Hash failures whose corrupt sender has not been identified yet. */
   hashFailures: HashFailure[] = []
   /** True if blocks or buffers became free in this step. Waiting peers then get requests at its end. */
@@ -105,7 +107,7 @@ export class Torrent {
     this.verifiedPieceCount = countSetBits(this.have)
     this.picker = new PiecePicker(contents.piecesCount, this.have, random)
     this.candidates = new CandidatePeerList(contents.private)
-    this.inFlightPieces = new InFlightPieces(contents.piecesCount, contents.pieceLengthBytes)
+    this.inFlightPieces = new InFlightPieces(contents)
     this.rebuildPicker()
     this.hasAllWantedPieces = this.picker.missingWantedCount === 0
   }

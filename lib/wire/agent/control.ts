@@ -741,6 +741,7 @@ export type PieceMap = {
  * - `hash-failed`: a piece failed its hash check.
  * - `banned`: a peer was banned.
  * - `tracker-working`, `tracker-error`: a tracker works or fails.
+ * - `peer-left`: the only connection ended while blocks were requested.
  * - `source-error`: the download of a magnet link's .torrent file (`xs`) failed.
  */
 export type LogRow = {
@@ -761,6 +762,7 @@ export type LogRow = {
     | 'disk-ready'
     | 'hash-failed'
     | 'banned'
+    | 'peer-left'
     | 'tracker-working'
     | 'tracker-error'
     | 'source-error'

@@ -27,13 +27,14 @@ const CLIENT_HOST_INDEX = 1
 
 type Format = 'v1' | 'v2' | 'hybrid'
 
-/** The formats of the clients that support more than v1. Transmission 4 uses the v1 half of a hybrid. */
+/** The formats of the clients that support more than v1. The last two use the v1 half of a hybrid. */
 const FORMATS: Readonly<Record<string, readonly Format[]>> = {
   libtorrent: ['v1', 'v2', 'hybrid'],
   'libtorrent-2.0': ['v1', 'v2', 'hybrid'],
   qbittorrent: ['v1', 'v2', 'hybrid'],
   anacrolix: ['v1', 'v2', 'hybrid'],
   'transmission-4': ['v1', 'hybrid'],
+  rqbit: ['v1', 'hybrid'],
 }
 
 /** The clients that close the connection once they have the metadata. */

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import {
   buildAnacrolix,
+  buildRqbit,
   installLibtorrent,
   LIBTORRENT_2_0_VERSION,
   unpackTransmission4,
@@ -61,6 +62,22 @@ export const MORE_CLIENTS = [
     '--max-alloc-peer-request-data-per-conn=64MB',
     torrent,
   ]),
+  cachedClient(
+    'rqbit',
+    () => buildRqbit('unoptimized'),
+    ({ content, port, torrent }, program) => [
+      program,
+      '--disable-dht',
+      '--disable-lsd',
+      '--disable-upnp-port-forward',
+      `--listen-port=${port}`,
+      'download',
+      '--disable-http-api',
+      '--overwrite',
+      `--output-folder=${content}`,
+      torrent,
+    ],
+  ),
   cachedClient('webtorrent', webTorrentPackages, ({ content, port, seeding, torrent }, packages) => [
     'env',
     `WEBTORRENT=${packages}`,
