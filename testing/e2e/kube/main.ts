@@ -39,6 +39,7 @@ import {
   waitUntilHealthy,
 } from './scenarios/context.ts'
 import { backupScenario, deletionScenario, invalidSpecScenario, quorumScenario } from './scenarios/data.ts'
+import { datasetFleetScenario } from './scenarios/dataset-fleet.ts'
 import { datasetFaultsScenario, datasetScenario } from './scenarios/datasets.ts'
 import {
   crashScenario,
@@ -74,6 +75,7 @@ const SCENARIOS: readonly Scenario[] = [
   optionalReplicasScenario,
   datasetScenario,
   datasetFaultsScenario,
+  datasetFleetScenario,
   createScenario,
   webUiScenario,
   pairingScenario,

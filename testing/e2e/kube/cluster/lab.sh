@@ -13,6 +13,7 @@
 #   lab.sh crash NODE ID      kill a container's main process
 #   lab.sh kill NODE          power a node off, keeping its disk
 #   lab.sh start NODE         power a node on
+#   lab.sh fill NODE PERCENT  fill a node's disk until this much of it is free; 100 frees the space again
 #   lab.sh cut NODE|heal NODE disconnect or reconnect a node's network
 set -euo pipefail
 HERE=$(cd "$(dirname "$0")" && pwd)
@@ -74,7 +75,7 @@ K
 
 nodeconf() { # I
   local i=$1 D=$S/node$1
-  mkdir -p $D/cni $D/log $D/kubelet $D/disk
+  mkdir -p $D/cni $D/log $D/disk $D/containerd
   cat >$D/containerd.toml <<K
 version = 2
 root = "$D/containerd"
@@ -111,7 +112,9 @@ clusterDomain: cluster.local
 clusterDNS: [$DNSIP]
 resolvConf: $D/resolv.conf
 failSwapOn: false
-evictionHard: {memory.available: 100Mi, nodefs.available: 1%, imagefs.available: 1%}
+# The eviction thresholds are the defaults. Scenarios that need a NoSchedule taint add it, because most need all three nodes.
+evictionPressureTransitionPeriod: 5s
+registerWithTaints: [{key: example.com/spot, effect: PreferNoSchedule}]
 imageGCHighThresholdPercent: 100
 nodeStatusUpdateFrequency: 2s
 syncFrequency: 5s
@@ -137,7 +140,7 @@ node() { # I: first process of a node
   first
   mount -t tmpfs -o mode=755 run /run
   # Nodes share all other directories. A DaemonSet needs host paths that are the same on each node, with different contents.
-  mkdir -p /var/lib/kubelet /run/disk; mount --bind --make-shared $D/kubelet /var/lib/kubelet; mount --bind $D/disk /run/disk
+  mkdir -p /var/lib/kubelet /run/disk; mount --bind --make-shared $D/disk/kubelet /var/lib/kubelet; mount --bind $D/disk/host /run/disk
   for c in $CONTROLLERS; do
     mkdir -p /sys/fs/cgroup/$c/$CG/node$i
     [ $c != cpuset ] || for d in $CG $CG/node$i; do for f in cpus mems; do cat /sys/fs/cgroup/cpuset/cpuset.$f >/sys/fs/cgroup/cpuset/$d/cpuset.$f; done; done
@@ -170,6 +173,11 @@ init() { # first process of the cluster
   mount --make-rprivate /; mount --make-rshared /
   mount -t tmpfs -o mode=755 run /run; mkdir -p /run/netns /run/lock
   mount -t tmpfs -o size=2g etcd $S/etcd
+  # Each node has a small disk. Its images have another, because the kubelet would delete them and cannot pull them again.
+  for i in $(seq $NODES); do
+    mount -t tmpfs -o size=512m,nr_inodes=32k,mode=755 disk $S/node$i/disk; mkdir $S/node$i/disk/{kubelet,host}
+    mount -t tmpfs -o size=4g,mode=755 images $S/node$i/containerd
+  done
   ip link set lo up
   ip link add kube0 type bridge; ip addr add $NET.1/24 dev kube0; ip link set kube0 up
   ip route add $SVC dev kube0 # else a packet to a cluster IP finds no route before the firewall can rewrite it
@@ -254,6 +262,11 @@ crash) exec ctr -a $S/$2/containerd.sock -n k8s.io tasks kill --signal SIGKILL "
 kill) inside kill -KILL $(cat $S/$2/pid) ;;
 start) inside "$HERE/lab.sh" startnode ${2#node} ;;
 startnode) startnode $2 ;;
+fill)
+  disk=/proc/$(cat $S/init.pid)/root$S/$2/disk; rm -f $disk/filler
+  bytes=$(($(stat -f -c "(%a - %b * $3 / 100) * %S" $disk)))
+  [ $bytes -le 0 ] || fallocate -l $bytes $disk/filler
+  ;;
 cut) inside ip link set port-$2 down ;;
 heal) inside ip link set port-$2 up ;;
 down)
@@ -267,5 +280,5 @@ down)
   done
   rm -rf "$S"
   ;;
-*) sed -n '2,22s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+*) sed -n '2,16s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
 esac

@@ -11,31 +11,32 @@ import { type Scenario, type ScenarioContext, scaledTimeout, waitFor } from './c
 import { deleteNamespaces, Release, waitFlags } from './helm.ts'
 import { CHART_PATH } from './lifecycle.ts'
 
-const NAMESPACE = 'skep-datasets'
+export const NAMESPACE = 'skep-datasets'
 /** Each node of the test cluster has its own /run/disk. */
 const HOST_PATH = '/run/disk/skep'
-const ORIGIN_HOST = `origin.${NAMESPACE}.svc:8080`
-const TEAM_NAMESPACE = 'skep-e2e-team'
+export const ORIGIN_HOST = `origin.${NAMESPACE}.svc:8080`
+export const TEAM_NAMESPACE = 'skep-e2e-team'
 const PLUGIN_NAMESPACE = 'kube-system'
 const PLUGIN_LABEL = 'app.kubernetes.io/name=skep-csi'
 const [MODEL_BYTES, CONFIG_BYTES] = [8 << 20, 1000]
 
 /**
  * Serves pseudorandom bytes that depend on the path, and logs each response. `/private/` needs a token, and
- * its first response stalls.
+ * its first response stalls. `/changing/` has other bytes each time, and `/large` has 80 MiB.
  */
 const ORIGIN_SCRIPT = `
 let hasStalled = false
 process.on('SIGTERM', () => process.exit())
 http.createServer(({ url, headers }, response) => {
-  const outputLength = url.endsWith('.json') ? ${CONFIG_BYTES} : ${MODEL_BYTES}
-  const etag = JSON.stringify(url)
+  const outputLength = url.endsWith('.json') ? ${CONFIG_BYTES} : url === '/large' ? 80 << 20 : ${MODEL_BYTES}
+  const seed = url.startsWith('/changing/') ? crypto.randomUUID() : url
+  const etag = JSON.stringify(seed)
   if (url.startsWith('/private/') && headers.authorization !== 'Bearer sesame') return response.writeHead(401).end()
   if (headers.range === 'bytes=0-0') return response.writeHead(206, { etag, 'content-range': 'bytes 0-0/' + outputLength }).end('x')
   console.log(url)
   response.writeHead(200, { etag, 'content-length': outputLength })
   if (url.startsWith('/private/') && !hasStalled) return void (hasStalled = response.write('x') || true)
-  response.end(crypto.createHash('shake256', { outputLength }).update(url).digest())
+  response.end(crypto.createHash('shake256', { outputLength }).update(seed).digest())
 }).listen(8080)`
 
 /** Returns the SHA-256 digest of what the origin serves at a path. */
@@ -49,11 +50,11 @@ function releaseOf(context: ScenarioContext): Release {
   return new Release(context, 4, NAMESPACE)
 }
 
-async function kubectl(context: ScenarioContext, command: string, input = ''): Promise<string> {
+export async function kubectl(context: ScenarioContext, command: string, input = ''): Promise<string> {
   return (await releaseOf(context).kubectl(command.split(' '), input)).trim()
 }
 
-function kubectlInTeam(context: ScenarioContext, command: string, input = ''): Promise<string> {
+export function kubectlInTeam(context: ScenarioContext, command: string, input = ''): Promise<string> {
   return kubectl(context, `-n ${TEAM_NAMESPACE} ${command}`, input)
 }
 
@@ -62,7 +63,7 @@ function imageOf({ target: { images } }: ScenarioContext): string {
 }
 
 /** Returns the documented manifest of a kind, adapted to the test cluster. */
-function documentedManifest(context: ScenarioContext, kind: string): string {
+export function documentedManifest(context: ScenarioContext, kind: string): string {
   const page = readFileSync(join(CHART_PATH, '../../docs/kubernetes/datasets.md'), 'utf8')
   return [...page.matchAll(/```yaml\n(.*?)```/gs)]
     .find(([, text]) => text!.includes(`kind: ${kind}\n`))![1]!
@@ -91,14 +92,14 @@ async function startOrigin(context: ScenarioContext): Promise<void> {
   await kubectl(context, 'apply -f -', JSON.stringify({ apiVersion: 'v1', kind: 'List', items }))
 }
 
-function waitUntilReady(context: ScenarioContext, object: string, namespace = NAMESPACE): Promise<string> {
+export function waitUntilReady(context: ScenarioContext, object: string, namespace = NAMESPACE): Promise<string> {
   return kubectl(
     context,
     `-n ${namespace} wait --for=condition=Ready ${object} --timeout=${scaledTimeout(90)}s`,
   )
 }
 
-async function statusOf(
+export async function statusOf(
   context: ScenarioContext,
   name: string,
   namespace = NAMESPACE,
@@ -106,7 +107,7 @@ async function statusOf(
   return ((await context.target.api.get('torrents', namespace, name))?.status ?? {}) as object
 }
 
-function waitForStatus(
+export function waitForStatus(
   context: ScenarioContext,
   name: string,
   namespace: string,
@@ -144,7 +145,7 @@ async function assertReaderSees(context: ScenarioContext, name: string, configPa
   context.print(`  the pod ${name} reads the model and ${configPath}`)
 }
 
-function waitForMountEvent(
+export function waitForMountEvent(
   context: ScenarioContext,
   namespace: string,
   pod: string,
@@ -176,7 +177,7 @@ async function evaluateInPods(
 }
 
 /** Waits until the names that match a glob pattern below the host path are `names` on all three nodes. */
-function waitForNames(context: ScenarioContext, pattern: string, names: readonly unknown[]): Promise<void> {
+export function waitForNames(context: ScenarioContext, pattern: string, names: readonly unknown[]): Promise<void> {
   return waitFor(`the nodes have [${names}] in ${pattern}`, 60, async () => {
     const list = `fs.globSync('/data/${pattern}').map((file)=>path.basename(file)).sort().join()`
     const found = await evaluateInPods(context, list, PLUGIN_NAMESPACE, PLUGIN_LABEL)
@@ -184,7 +185,7 @@ function waitForNames(context: ScenarioContext, pattern: string, names: readonly
   })
 }
 
-async function printTorrents(context: ScenarioContext): Promise<void> {
+export async function printTorrents(context: ScenarioContext): Promise<void> {
   return context.print((await kubectl(context, 'get torrents -A')).replaceAll(/^/gm, '  '))
 }
 
@@ -213,12 +214,10 @@ function pluginReleaseOf(context: ScenarioContext): Release {
   return new Release(context, 4, PLUGIN_NAMESPACE)
 }
 
-async function installAgentsAndPlugin(context: ScenarioContext): Promise<void> {
+export async function installAgentsAndPlugin(context: ScenarioContext): Promise<void> {
   const release = releaseOf(context)
   await release.install({
     'agents.hostPath': HOST_PATH,
-    // The nodes share this machine's disk, which may be almost full.
-    'agents.reservedDiskPercent': '0',
     'agents.internalOrigins[0]': ORIGIN_HOST,
   })
   await kubectl(context, `label namespace ${NAMESPACE} pod-security.kubernetes.io/enforce=privileged`)
@@ -236,6 +235,12 @@ async function installAgentsAndPlugin(context: ScenarioContext): Promise<void> {
     ...waitFlags(),
   )
   await waitUntilReady(context, 'pod/origin')
+}
+
+export async function uninstallAgentsAndPlugin(context: ScenarioContext): Promise<void> {
+  await kubectl(context, 'label nodes --all pool-')
+  await cleanUp(context)
+  await pluginReleaseOf(context).helm('uninstall', 'skep-csi', '--ignore-not-found')
 }
 
 /** Applies the documented Torrent with another path of config.json, and waits until it is ready. */
@@ -332,11 +337,7 @@ export const datasetScenario: Scenario = {
     await kubectl(context, 'apply -f -', documentedManifest(context, 'Torrent'))
     await waitForStatus(context, 'model', NAMESPACE, ({ conditions }) => conditions !== undefined)
   },
-  async end(context) {
-    await kubectl(context, 'label nodes --all pool-')
-    await cleanUp(context)
-    await pluginReleaseOf(context).helm('uninstall', 'skep-csi', '--ignore-not-found')
-  },
+  end: uninstallAgentsAndPlugin,
 }
 
 /** Installs two agents in a StatefulSet, and a tracker whose Allow list names only an unrelated torrent. */
