@@ -28,7 +28,7 @@ import { createCachingKubernetesApi } from './kube/api.ts'
 import { createKubeClient, type KubeClient } from './kube/client.ts'
 import { REAL_CLOCK } from './kube/clock.ts'
 import { runLeaderElection } from './kube/leader-elector.ts'
-import { createNodeLabelLister } from './kube/node-labels.ts'
+import { createOptionalWatch } from './kube/optional-watch.ts'
 import { createWorkQueue } from './kube/queue.ts'
 import { CACHE_STALE_AFTER_MS } from './kube/watch.ts'
 import { createOperatorMetrics } from './metrics.ts'
@@ -152,8 +152,13 @@ function createOperator(config: OperatorConfig, kube: KubeClient, log: Logger) {
         pinnedCertificates: [],
       },
   )
+  const stop = new AbortController()
   const context: ReconcileContext & TorrentsContext = {
-    api: { ...api, listNodeLabels: createNodeLabelLister(kube, REAL_CLOCK) },
+    api: {
+      ...api,
+      listNodes: createOptionalWatch(kube, 'Node', REAL_CLOCK, stop.signal),
+      listDaemonSets: createOptionalWatch(kube, 'DaemonSet', REAL_CLOCK, stop.signal),
+    },
     replicaControl: createReplicaControlApi(clients),
     nowMs: Date.now,
     generateNetworkKey: () => randomBytes(32).toString('hex'),
@@ -174,7 +179,6 @@ function createOperator(config: OperatorConfig, kube: KubeClient, log: Logger) {
       ),
   }
   const lists = createAccessListClient(clients)
-  const stop = new AbortController()
   return { config, kube, log, stop, queue, api, metrics, leaseNamespace, guard, context, lists }
 }
 

@@ -6,6 +6,7 @@ import type { ReconcilePlan } from './api/steps.ts'
 import { createDemoCluster, createTestContext } from './controller/context.case.ts'
 import { reconcileCluster } from './controller/reconcile.ts'
 import { createWorkQueue } from './kube/queue.ts'
+import type { WatchCache } from './kube/watch.ts'
 import { createOperatorMetrics } from './metrics.ts'
 
 test('the CertificatesReady condition is exported as a gauge, which is removed when the cluster is deleted', async () => {
@@ -34,4 +35,27 @@ test('a step that fails is counted with the result "failed"', async () => {
     /unavailable/,
   )
   assert.match(await metrics.registry.metrics(), /^skep_operator_steps_total\{.*result="failed"\} 1$/m)
+})
+
+test("a Torrent's gauges follow its status, and end with it", async () => {
+  const conditions = [{ status: 'False', reason: 'DiskFull' }]
+  const torrents = [
+    { metadata: { namespace: 'ml', name: 'a' }, status: { conditions, desiredNodes: 3, readyNodes: 2 } },
+    { metadata: { namespace: 'ml', name: 'new' } },
+  ]
+  const cache = {
+    target: { kind: 'Torrent' },
+    allObjects: () => torrents,
+    counts: { errors: 0 },
+    msSinceLastContact: () => 0,
+  }
+  const { registry } = createOperatorMetrics([cache as unknown as WatchCache], createWorkQueue())
+  assert.deepEqual((await registry.metrics()).match(/^skep_torrent_.*ml\/a.*/gm), [
+    'skep_torrent_ready{torrent="ml/a",reason="DiskFull"} 0',
+    'skep_torrent_nodes{torrent="ml/a",state="desired"} 3',
+    'skep_torrent_nodes{torrent="ml/a",state="ready"} 2',
+    'skep_torrent_nodes{torrent="ml/a",state="failed"} 0',
+  ])
+  torrents.length = 0
+  assert.doesNotMatch(await registry.metrics(), /^skep_torrent_/m)
 })

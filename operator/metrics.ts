@@ -2,9 +2,10 @@
 
 import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from '@prometheus-io/client'
 import type { ReconcilePlan } from './api/steps.ts'
-import { CONDITION_TYPES, type Condition } from './api/types.ts'
+import { CONDITION_TYPES, type Condition, type Torrent } from './api/types.ts'
 import type { WorkQueue } from './kube/queue.ts'
 import type { WatchCache } from './kube/watch.ts'
+import { datasetNameOf } from './plan/torrents/plan.ts'
 
 /** Creates the metrics. `caches` and `queue` are read on each scrape. */
 export function createOperatorMetrics(caches: readonly WatchCache[], queue: WorkQueue) {
@@ -52,6 +53,7 @@ export function createOperatorMetrics(caches: readonly WatchCache[], queue: Work
     registers,
   })
   registerQueueAndWatchMetrics(registers, caches, queue)
+  registerTorrentMetrics(registers, caches)
   return {
     registry,
     reconcileDuration,
@@ -95,6 +97,35 @@ function setConditionGauges(
     if (status === undefined) gauge.remove({ cluster, type })
     else gauge.set({ cluster, type }, status === 'True' ? 1 : status === 'False' ? 0 : -1)
   }
+}
+
+function registerTorrentMetrics(registers: Registry[], caches: readonly WatchCache[]): void {
+  const torrents = () =>
+    caches.flatMap((cache) => (cache.target.kind === 'Torrent' ? [...cache.allObjects()] : [])) as Torrent[]
+  new Gauge({
+    name: 'skep_torrent_ready',
+    help: '1 if a Torrent is Ready, and otherwise 0, with the reason of the condition.',
+    labelNames: ['torrent', 'reason'],
+    registers,
+    collect() {
+      this.reset()
+      for (const torrent of torrents())
+        for (const { reason, status } of torrent.status?.conditions ?? [])
+          this.set({ torrent: datasetNameOf(torrent), reason }, Number(status === 'True'))
+    },
+  })
+  new Gauge({
+    name: 'skep_torrent_nodes',
+    help: 'Node counts of a Torrent: desired, ready and failed.',
+    labelNames: ['torrent', 'state'],
+    registers,
+    collect() {
+      this.reset()
+      for (const torrent of torrents())
+        for (const state of ['desired', 'ready', 'failed'] as const)
+          this.set({ torrent: datasetNameOf(torrent), state }, torrent.status?.[`${state}Nodes`] ?? 0)
+    },
+  })
 }
 
 function registerQueueAndWatchMetrics(

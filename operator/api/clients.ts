@@ -48,10 +48,14 @@ export type WatchedKind =
   | 'PersistentVolumeClaim'
   | 'Job'
   | 'CronJob'
+  | 'Node'
+  | 'DaemonSet'
 
 type SkepResource = TrackerCluster | TorrentPolicy | TrackerBackup | Torrent
 
 type BuiltInResources = {
+  Node: k8s.V1Node
+  DaemonSet: k8s.V1DaemonSet
   Pod: k8s.V1Pod
   Service: k8s.V1Service
   StatefulSet: k8s.V1StatefulSet

@@ -249,7 +249,7 @@ const TORRENT_SPEC_SCHEMA = v.object({
   ),
   version: optionalField(
     v.pipe(STRING_SCHEMA, v.maxLength(253)),
-    'Any text. Change it to fetch the source again, after the content of a repository, behind a URL or in torrentSecret has changed.',
+    'Any text. Change it to fetch the source again, after the content of a repository, behind a URL or in torrentSecret has changed. A pod can name it in its volume.',
   ),
   nodeSelector: optionalField(
     STRING_MAP_SCHEMA,
@@ -299,34 +299,58 @@ const TORRENT_PUBLISHER_SCHEMA = v.object({
   retryTime: optionalField(STRING_SCHEMA, 'Time of the next attempt (RFC 3339). Set if this one has failed.'),
 })
 
-const TORRENT_STATUS_SCHEMA = v.object({
-  observedGeneration: OBSERVED_GENERATION_FIELD,
+const PUBLISHED_FIELDS = {
   infoHash: optionalField(
     STRING_SCHEMA,
-    'The v1 info-hash of the last published version, which names its directory.',
+    'The v1 info-hash of the published version, which names its directory.',
   ),
   revision: optionalField(STRING_SCHEMA, 'Digest of the source that infoHash was published from.'),
   commit: optionalField(STRING_SCHEMA, 'The commit of the Hub repository that infoHash was published from.'),
+}
+
+const TORRENT_VERSION_SCHEMA = v.object({
+  version: optionalField(STRING_SCHEMA, 'The spec.version that infoHash was published for.'),
+  ...PUBLISHED_FIELDS,
+})
+
+const TORRENT_STATUS_SCHEMA = v.object({
+  observedGeneration: OBSERVED_GENERATION_FIELD,
+  ...PUBLISHED_FIELDS,
   unusedPatterns: optionalField(
     v.array(STRING_SCHEMA),
     'The first 10 include and exclude patterns that matched no file of the repository for that version.',
   ),
+  versions: optionalField(
+    v.array(TORRENT_VERSION_SCHEMA),
+    `The last ${MAX_KEPT_VERSIONS} published versions, the current one first. A node need not have them all.`,
+  ),
+  updateTime: optionalField(STRING_SCHEMA, 'Time at which the operator first saw this spec (RFC 3339).'),
   sizeBytes: optionalField(INT64_SCHEMA, 'Size of the files.'),
-  desiredNodes: optionalField(INT64_SCHEMA, 'Number of agents on selected nodes.'),
+  desiredNodes: optionalField(
+    INT64_SCHEMA,
+    'Number of selected nodes that are Ready and may run an agent. With a StatefulSet, or if the operator may not read nodes, the number of selected agents.',
+  ),
   readyNodes: optionalField(
     INT64_SCHEMA,
-    'Number of those agents that have the version that the spec describes.',
+    'Number of those nodes that have the version that the spec describes.',
   ),
-  failedNodes: optionalField(INT64_SCHEMA, 'Number of those agents that report an error or do not respond.'),
+  failedNodes: optionalField(
+    INT64_SCHEMA,
+    'Number of those nodes whose agent reports an error, does not respond or is missing.',
+  ),
   progress: optionalField(
     STRING_SCHEMA,
-    'Progress of the fetch from the origin, and then the mean progress of those agents, such as "42%".',
+    'Progress of the fetch from the origin, and then the mean progress of those nodes, such as "42%".',
   ),
   originBytes: optionalField(
     INT64_SCHEMA,
     'Bytes that the origin has sent for this version, in all attempts.',
   ),
   failures: optionalField(v.array(NODE_FAILURE_SCHEMA), 'The errors of the first 10 failed nodes.'),
+  skippedNodes: optionalField(
+    v.array(STRING_SCHEMA),
+    'The first 10 selected nodes that are Ready, but that the Ready condition does not wait for, each with the reason.',
+  ),
   publisher: optionalField(
     TORRENT_PUBLISHER_SCHEMA,
     'The agent that fetches from the origin. Absent once it has finished.',

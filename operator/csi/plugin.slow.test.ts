@@ -48,7 +48,7 @@ describe('the CSI plugin', { skip: !canCreateNamespaces() && 'root: needed to mo
   const apiServer = createServer(({ url }, response) => {
     requestCount++
     const isFound = status !== undefined && url!.endsWith('/namespaces/ml/torrents/model')
-    response.writeHead(isFound ? 200 : 404).end(JSON.stringify({ status }))
+    response.writeHead(isFound ? 200 : 404).end(JSON.stringify({ spec: {}, status }))
   })
   let node: WatchedProcess
   let plugin: Program
@@ -92,9 +92,9 @@ describe('the CSI plugin', { skip: !canCreateNamespaces() && 'root: needed to mo
   const versionDir = (infoHash: string): string => join(folder, 'data/datasets/ml/model', infoHash)
   const unpublish = (pod: string) => client.nodeUnpublishVolume({ targetPath: targetOf(pod) })
 
-  function publish(pod: string, namespace = 'ml') {
+  function publish(pod: string, namespace = 'ml', attributes = {}) {
     mkdirSync(join(targetOf(pod), '..'), { recursive: true })
-    const volumeContext = { torrent: 'model', 'csi.storage.k8s.io/pod.namespace': namespace }
+    const volumeContext = { torrent: 'model', 'csi.storage.k8s.io/pod.namespace': namespace, ...attributes }
     return client.nodePublishVolume({ targetPath: targetOf(pod), readonly: true, volumeContext })
   }
 
@@ -162,6 +162,27 @@ describe('the CSI plugin', { skip: !canCreateNamespaces() && 'root: needed to mo
 
   test("does not mount another namespace's Torrent", async () => {
     await assert.rejects(publish('b', 'other'), /the Torrent other\/model does not exist/)
+    await unpublish('b')
+  })
+
+  test('mounts the version that a pod names, and no path outside the Torrent', async () => {
+    status = { infoHash: SECOND, versions: [{ version: 'old', infoHash: FIRST }] }
+    for (const version of ['old', FIRST]) {
+      await publish('b', 'ml', { version })
+      assert.equal(read('b'), FIRST)
+      await unpublish('b')
+    }
+    await assert.rejects(publish('b', 'ml', { version: '..' }), /has no version "\.\." on node1/)
+    await unpublish('b')
+  })
+
+  test('no error has a percent sign, which the kubelet would take for a format', async () => {
+    await assert.rejects(
+      publish('b', 'ml', { '%s%d': '' }),
+      /\[invalid_argument\] volumeAttributes\.％s％d is/,
+    )
+    status = { progress: '39%' }
+    await assert.rejects(publish('b'), /\[unavailable\] .*39％\)/)
     await unpublish('b')
   })
 

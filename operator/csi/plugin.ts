@@ -23,7 +23,13 @@ import { getObjectOrNull } from '../kube/api.ts'
 import { createKubeClient } from '../kube/client.ts'
 import { apiPathOf } from '../kube/kinds.ts'
 import type { Problem } from '../plan/torrents/plan.ts'
-import { explainWait, type TorrentName, torrentNameOf, volumeNameOf } from '../plan/torrents/volume.ts'
+import {
+  explainWait,
+  type TorrentName,
+  torrentNameOf,
+  volumeNameOf,
+  wantedInfoHashOf,
+} from '../plan/torrents/volume.ts'
 import { createVolume, deleteOrphanedVolumes, deleteVolume, enterVolumesDir, mountVolume } from './volumes.ts'
 
 /**
@@ -82,21 +88,29 @@ export async function csiPluginCommand(args: string[]): Promise<number> {
 /**
  * Passes the message of each error to the kubelet, which puts it in an event of the pod. After `Unavailable`,
  * the kubelet assumes that the volume may exist, so it unpublishes the volume when the pod ends.
+ * Some kubelets use the message as a format string and others do not, so only a full-width percent sign is
+ * correct for all.
  */
 const reportErrors: Interceptor = (next) => (request) =>
-  next(request).catch((error) => Promise.reject(ConnectError.from(error, Code.Unavailable)))
+  next(request).catch((error) => {
+    const { rawMessage, code } = ConnectError.from(error, Code.Unavailable)
+    throw new ConnectError(rawMessage.replaceAll('%', '％'), code)
+  })
 
 function createNodeService(node: string, datasetsDir: string, log: Logger): ServiceImpl<typeof Node> {
   const kube = createKubeClient()
   /** The reason that the kubelet last got, for each volume that waits. */
   const reasonsByVolume = new Map<string, string>()
 
-  /** Creates a volume from the published version, unless it exists. Returns why it cannot yet, or null. */
-  async function tryCreate(volume: string, { namespace, name }: TorrentName): Promise<Problem | null> {
+  /** Creates a volume from the wanted version, unless it exists. Returns why it cannot yet, or null. */
+  async function tryCreate(
+    volume: string,
+    { namespace, name, version }: TorrentName,
+  ): Promise<Problem | null> {
     const torrent = await getObjectOrNull<Torrent>(kube, apiPathOf('Torrent', namespace, name))
-    const [datasetDir, infoHash] = [join(datasetsDir, namespace, name), torrent?.status?.infoHash]
+    const [datasetDir, infoHash] = [join(datasetsDir, namespace, name), wantedInfoHashOf(torrent, version)]
     if (!v.is(infoHashSchema, infoHash) || !existsSync(join(datasetDir, infoHash)))
-      return explainWait(torrent, node, existsSync(datasetDir))
+      return explainWait(torrent, node, existsSync(datasetDir), version)
     if (!existsSync(volume)) createVolume(volume, join(datasetDir, infoHash))
     log.info({ volume, namespace, torrent: name, infoHash }, 'created a volume')
     return null

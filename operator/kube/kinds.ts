@@ -8,7 +8,7 @@ export type Kind = WatchedKind | ClusterScopedKind | 'Lease' | 'Event'
 /** All other kinds belong to the core group, `v1`. */
 const KINDS_BY_API_VERSION: Readonly<Record<string, readonly Kind[]>> = {
   [`${API_GROUP}/${API_VERSION}`]: ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup', 'Torrent'],
-  'apps/v1': ['StatefulSet'],
+  'apps/v1': ['StatefulSet', 'DaemonSet'],
   'batch/v1': ['Job', 'CronJob'],
   'coordination.k8s.io/v1': ['Lease'],
   'discovery.k8s.io/v1': ['EndpointSlice'],

@@ -23,6 +23,8 @@ export type WatchTarget = {
   readonly namespace: string | null
   /** Label selector. Empty matches all objects. */
   readonly labelSelector: string
+  /** Returns the part of an object to keep in memory. */
+  readonly trim?: (object: KubeObject) => KubeObject
 }
 
 export type CacheChange = { readonly type: 'put' | 'gone'; readonly object: KubeObject }
@@ -124,7 +126,7 @@ export class WatchCache {
 
   private async relistAllObjects(): Promise<void> {
     this.counts.lists++
-    const { kind } = this.target
+    const { kind, trim = (object) => object } = this.target
     const current = new Map<string, KubeObject>()
     let page: ListPage | undefined
     do {
@@ -135,7 +137,7 @@ export class WatchCache {
       page = (await this.kube.request({ method: 'GET', path })) as ListPage
       // Add `kind` and `apiVersion` to each object, because the API server omits them from list items.
       for (const item of page.items)
-        current.set(namespacedNameOf(item), { ...item, kind, apiVersion: apiVersionOf(kind) })
+        current.set(namespacedNameOf(item), trim({ ...item, kind, apiVersion: apiVersionOf(kind) }))
     } while (page.metadata.continue)
     for (const [key, object] of this.objects) if (!current.has(key)) this.removeObjectAndNotify(object)
     for (const [key, object] of current)
@@ -192,7 +194,7 @@ export class WatchCache {
     if (type === 'ERROR') throw new ApiError(object.code ?? 0, object.message ?? 'the watch failed')
     this.resourceVersion = object.metadata.resourceVersion ?? this.resourceVersion
     if (type === 'DELETED') this.removeObjectAndNotify(object)
-    else if (type !== 'BOOKMARK') this.storeObjectAndNotify(object)
+    else if (type !== 'BOOKMARK') this.storeObjectAndNotify(this.target.trim?.(object) ?? object)
   }
 
   private storeObjectAndNotify(object: KubeObject): void {

@@ -10,6 +10,7 @@ import {
   runSimulation,
   Simulation,
 } from './simulation.ts'
+import { simulateTorrent } from './torrents.ts'
 
 const SEED_COUNT = 2
 /**
@@ -26,6 +27,11 @@ test(`${SEED_COUNT} random simulations violate no invariant, reach the spec and 
     const { invariantViolation } = await runSimulation({ seed })
     assert.equal(invariantViolation, null, `seed ${seed}: ${invariantViolation}\n${reproCommand(seed)}`)
   }
+})
+
+test('a Torrent keeps its content and becomes Ready while nodes die, join and fill up', async () => {
+  for (let seed = 1; seed <= SEED_COUNT; seed++)
+    assert.equal(await simulateTorrent(seed), null, `${reproCommand(seed)} --torrents`)
 })
 
 test('scaling, upgrade, key rotation and hibernation survive an operator crash before or after sampled writes', async () => {

@@ -8,6 +8,7 @@ import {
   runSimulation,
   type SimulationOutcome,
 } from './simulation.ts'
+import { simulateTorrent } from './torrents.ts'
 
 const USAGE_TEXT = `npm run sim -- operator [--seeds 1000] [--from 1] [--fault-seconds 180] [--trace]
 
@@ -16,6 +17,7 @@ const USAGE_TEXT = `npm run sim -- operator [--seeds 1000] [--from 1] [--fault-s
 --fault-seconds S    length of the fault phase, in simulated seconds
 --trace              print every action (use with --seeds 1)
 --crashes            run a scripted lifecycle repeatedly, crashing the operator at each write in turn
+--torrents           simulate a Torrent on nodes that die, join and fill up, instead of a TrackerCluster
 `
 
 async function main(): Promise<number> {
@@ -26,6 +28,7 @@ async function main(): Promise<number> {
       'fault-seconds': { type: 'string', default: '180' },
       trace: { type: 'boolean', default: false },
       crashes: { type: 'boolean', default: false },
+      torrents: { type: 'boolean', default: false },
       help: { type: 'boolean', default: false },
     },
   })
@@ -39,6 +42,7 @@ async function main(): Promise<number> {
   const print = (text: string): void => void process.stdout.write(`${text}\n`)
   const startMs = performance.now()
   if (values.crashes) return simulateEveryCrashPoint(print)
+  if (values.torrents) return simulateTorrents(from, seeds, values.trace, print)
   const all: SimulationOutcome[] = []
   for (let seed = from; seed < from + seeds; seed++) {
     const outcome = await runSimulation({
@@ -57,6 +61,25 @@ async function main(): Promise<number> {
   print(
     `operator sim: ${all.length - failed} passed, ${failed} failed (${((performance.now() - startMs) / 1000).toFixed(1)} s)`,
   )
+  return failed === 0 ? 0 : 1
+}
+
+async function simulateTorrents(
+  from: number,
+  seeds: number,
+  isTraced: boolean,
+  print: (text: string) => void,
+): Promise<number> {
+  let failed = 0
+  for (let seed = from; seed < from + seeds; seed++) {
+    const violation = await simulateTorrent(seed, isTraced ? print : undefined)
+    if (violation === null) continue
+    failed++
+    print(
+      `FAILED  seed ${seed}: ${violation}\n        npm run sim -- operator --torrents --seeds 1 --from ${seed} --trace`,
+    )
+  }
+  print(`operator sim of Torrents: ${seeds - failed} passed, ${failed} failed`)
   return failed === 0 ? 0 : 1
 }
 

@@ -37,6 +37,8 @@ const replySchema = v.pipe(
 export class AgentClient {
   /** The error of the last command about a dataset, by the dataset's name. */
   readonly commandErrors = new Map<string, string>()
+  /** The time of the last successful poll, by the reconciler's clock. */
+  respondedAtMs = -Infinity
   private socket: WebSocket | null = null
   private readonly client = new ControlClient(
     (command) => this.socket!.send(JSON.stringify(command)),

@@ -72,3 +72,16 @@ test('the operator adds no finalizer to a Torrent', async () => {
   await cluster.reconcile()
   assert.equal(cluster.getTorrent('model')!.metadata.finalizers, undefined)
 })
+
+test('an operator that may not read nodes counts the agents', async () => {
+  const cluster = new InMemoryCluster()
+  cluster.putDaemonSet({})
+  cluster.putAgent('a', '127.0.0.1', 1)
+  for (const name of ['b', 'c']) cluster.putNode(name, {})
+  cluster.putTorrent('model', { source: { urls: ['https://origin.example/model'] } })
+  for (const mayReadNodes of [true, false]) {
+    cluster.mayReadNodes = mayReadNodes
+    await cluster.reconcile()
+    assert.equal(cluster.getTorrent('model')!.status!.desiredNodes, mayReadNodes ? 3 : 1)
+  }
+})

@@ -8,18 +8,20 @@ import type { KubernetesApi, ObjectOfKind } from '../api/clients.ts'
 import { CLUSTER_NAME_LABEL, COMPONENT_LABEL, OPERATOR_ANNOTATION } from '../api/labels.ts'
 import { agentsTokenSecretName } from '../api/names.ts'
 import { readAgentsToken } from '../controller/context.ts'
-import type { LabelsByNode } from '../kube/node-labels.ts'
 import { AgentClient } from './agent-client.ts'
 
 /** A pod that is younger than this does not count as failed if it does not respond. */
 const POD_STARTUP_GRACE_MS = 60_000
+/** Kubernetes notices a dead node within this time. Until then, the node and its pods stay Ready. */
+const DEAD_NODE_DETECTION_MS = 120_000
 
 export type TorrentsApi = Pick<
   KubernetesApi,
   'listCached' | 'getCached' | 'getFromServer' | 'serverSideApply' | 'putStatus' | 'recordEvent'
 > & {
-  /** Returns the labels of all nodes by name, or null if the operator may not list nodes. */
-  listNodeLabels(): Promise<LabelsByNode | null>
+  /** These return null if the operator may not read the kind. */
+  listNodes(): Promise<ObjectOfKind<'Node'>[] | null>
+  listDaemonSets(): Promise<ObjectOfKind<'DaemonSet'>[] | null>
 }
 
 export type Agent = {
@@ -27,6 +29,7 @@ export type Agent = {
   readonly name: string
   readonly nodeName: string
   readonly isStarting: boolean
+  readonly mayBeOnDeadNode: boolean
   readonly client: AgentClient
   /** Why the agent did not respond, or null if it did. */
   readonly unavailableReason: string | null
@@ -88,13 +91,13 @@ export async function observeAgents(
         const client = clientsByPodUid.get(pod.metadata.uid!) ?? new AgentClient()
         clientsByPodUid.set(pod.metadata.uid!, client)
         const isStarting = nowMs - createdAtMsOf(pod) < POD_STARTUP_GRACE_MS
-        return {
-          name,
-          nodeName: nodeNameOf(pod),
-          isStarting,
-          client,
-          ...(await pollPod(pod, client, token, peers)),
-        }
+        const polled = await pollPod(pod, client, token, peers)
+        if (polled.unavailableReason === null) client.respondedAtMs = nowMs
+        const mayBeOnDeadNode =
+          polled.unavailableReason !== null &&
+          nowMs - client.respondedAtMs < DEAD_NODE_DETECTION_MS &&
+          isReady(pod)
+        return { name, nodeName: nodeNameOf(pod), isStarting, mayBeOnDeadNode, client, ...polled }
       })
       return {
         namespace,
@@ -126,6 +129,10 @@ async function pollPod(
   } catch (error) {
     return { unavailableReason: (error as Error).message, datasets: [] }
   }
+}
+
+function isReady({ status }: AgentPod): boolean {
+  return status?.conditions?.find(({ type }) => type === 'Ready')?.status === 'True'
 }
 
 function createdAtMsOf({ metadata }: AgentPod): number {

@@ -9,9 +9,15 @@ import { reconcileTorrents, type TorrentsContext } from './reconcile.ts'
 export const AGENTS_TOKEN = 'the-token-that-all-agents-of-the-test-share'
 const NAMESPACE = 'ml'
 
+function readyCondition(isReady: boolean) {
+  return { type: 'Ready', status: isReady ? 'True' : 'False' }
+}
+
 export class InMemoryCluster {
   readonly events: KubeEventToRecord[] = []
-  readonly labelsByNode = new Map<string, Record<string, string>>()
+  readonly clientsByPodUid: TorrentsContext['clientsByPodUid'] = new Map()
+  mayReadNodes = true
+  nowMs = Date.now
   /** Added to the operator's clock, so that tests need not wait for its delays. */
   clockOffsetMs = 0
   onError: TorrentsContext['onError'] = (_, error) => {
@@ -23,25 +29,27 @@ export class InMemoryCluster {
 
   constructor() {
     const get = (kind: string, _: string, name: string) => this.objects.get(`${kind}/${name}`) ?? null
+    const list = (kind: string) => [...this.objects.values()].filter((one) => one.kind === kind) as never
     const api: TorrentsApi = {
-      listCached: (kind) => [...this.objects.values()].filter((object) => object.kind === kind) as never,
+      listCached: list,
       getCached: (...key) => get(...key) as never,
       getFromServer: async (...key) => get(...key) as never,
       serverSideApply: async (object) => this.put(object),
       putStatus: async ({ kind, metadata }, status) =>
         this.put({ ...get(kind, '', metadata.name)!, status: { ...status } }),
       recordEvent: async (event) => void this.events.push(event),
-      listNodeLabels: async () => this.labelsByNode,
+      listNodes: async () => (this.mayReadNodes ? list('Node') : null),
+      listDaemonSets: async () => list('DaemonSet'),
     }
     this.context = {
       api,
       identity: 'skep/skep-operator',
       sharedAgentsNamespace: '',
       watchedNamespaces: [],
-      clientsByPodUid: new Map(),
+      clientsByPodUid: this.clientsByPodUid,
       runningGroupKeys: new Set(),
       tokenErrorsBySecret: new Map(),
-      nowMs: () => Date.now() + this.clockOffsetMs,
+      nowMs: () => this.nowMs() + this.clockOffsetMs,
       onError: (resource, error) => this.onError(resource, error),
     }
     this.putSecret('skep-agents-token', { token: AGENTS_TOKEN })
@@ -53,7 +61,7 @@ export class InMemoryCluster {
   }
 
   close(): void {
-    for (const client of this.context.clientsByPodUid.values()) client.close()
+    for (const client of this.clientsByPodUid.values()) client.close()
   }
 
   putSecret(name: string, entries: Readonly<Record<string, string | Buffer>>): void {
@@ -63,6 +71,32 @@ export class InMemoryCluster {
     this.put({ apiVersion: 'v1', kind: 'Secret', metadata: { name, namespace: NAMESPACE }, data })
   }
 
+  putNode(
+    name: string,
+    labels: Record<string, string>,
+    { isReady = true, sinceMs = 0, taints = [] as object[] } = {},
+  ): void {
+    const conditions = [{ ...readyCondition(isReady), lastTransitionTime: new Date(sinceMs).toISOString() }]
+    this.put({
+      apiVersion: 'v1',
+      kind: 'Node',
+      metadata: { name, labels },
+      spec: { taints },
+      status: { conditions },
+    })
+  }
+
+  /** Adds the agents' DaemonSet with this pod spec. Without it, only agents count. */
+  putDaemonSet(spec: object): void {
+    const labels = { 'skep.dev/cluster': 'skep', 'skep.dev/part': 'agent' }
+    this.put({
+      apiVersion: 'apps/v1',
+      kind: 'DaemonSet',
+      metadata: { name: 'skep-agents', namespace: NAMESPACE },
+      spec: { template: { metadata: { labels }, spec } },
+    })
+  }
+
   /** Adds a node with the pod of a DaemonSet, whose agent listens at this address. */
   putAgent(
     node: string,
@@ -70,20 +104,21 @@ export class InMemoryCluster {
     controlPort: number,
     labels: Record<string, string> = {},
     cluster = 'skep',
+    { uid = String(++this.lastUid), isReady = true } = {},
   ): void {
-    this.labelsByNode.set(node, labels)
+    this.putNode(node, labels)
     this.put({
       apiVersion: 'v1',
       kind: 'Pod',
       metadata: {
         name: node,
         namespace: NAMESPACE,
-        uid: String(++this.lastUid),
+        uid,
         labels: { 'skep.dev/cluster': cluster, 'skep.dev/part': 'agent' },
         ownerReferences: [{ kind: 'DaemonSet' }],
       },
       spec: { nodeName: node, containers: [{ ports: [{ name: 'control', containerPort: controlPort }] }] },
-      status: { phase: 'Running', podIPs: [{ ip }] },
+      status: { phase: 'Running', podIPs: [{ ip }], conditions: [readyCondition(isReady)] },
     })
   }
 

@@ -177,7 +177,7 @@ test('a Torrent reaches the selected nodes, reuses data in new versions and foll
   assertFiles(['a', 'b'], `model/${first.infoHash}`, files)
   assert.equal(existsSync(pathOn('c', 'model')), false)
 
-  cluster.labelsByNode.set('c', { pool: 'gpu' })
+  cluster.putNode('c', { pool: 'gpu' })
   await reconcileUntil(
     'the new node has the files',
     () => cluster.getTorrent('model')!.status!.readyNodes === 3,
@@ -377,6 +377,12 @@ test('Torrents stop writing before they use the reserve of a disk, and continue 
     await deleteTorrent(name)
   }
 
+  execFileSync('mount', ['-o', 'remount,nr_inodes=100', disk])
+  const urls = Array.from({ length: 70 }, (_, i) => origin.serve(`/small${i}`, randomBytes(10)))
+  cluster.putTorrent('many', { source: { urls }, nodeSelector })
+  assert.match((await waitForReason('many', 'DiskFull')).failures![0]!.message, /50% of its inodes/)
+  await deleteTorrent('many')
+
   // Either of these fits. The first is slow, so the second must count what the first has yet to write.
   const [first, second] = [randomBytes(6 << 20), randomBytes(6 << 20)]
   await client.request({ command: 'limit', down: 20_000 })
@@ -447,6 +453,39 @@ test('the stalled download of a Torrent does not take the space that its takeove
   })
   assertFiles(['heir'], 'half/current', files)
   await deleteTorrent('half')
+})
+
+test('a changed origin does not change a version whose copies are lost', async () => {
+  const moveTo = async (node: string, from: string): Promise<void> => {
+    cluster.remove('Pod', from)
+    cluster.putAgent(node, '127.0.0.1', agents.get(node)!.controlPort, nodeSelector)
+    await cluster.reconcile()
+    cluster.clockOffsetMs += TAKEOVER_DELAY_MS
+  }
+  const [nodeSelector, fixed] = [{ case: 'lost' }, Buffer.alloc(3 << 20, 1)]
+  const spec = { source: { urls: [origin.serve('/fixed', fixed)] }, nodeSelector }
+  cluster.putNode('a', nodeSelector)
+  const { infoHash } = await distribute('lost', spec)
+  // If a release made another torrent of the same files, it could not fetch the versions of earlier ones again.
+  assert.equal(infoHash, 'c6a1c439f5778bd888def53f06ae50d9b6ca5eb3')
+  await moveTo('b', 'a')
+  await reconcileUntil('b has fetched the same version', () => existsSync(pathOn('b', 'lost/current')))
+
+  origin.serve('/fixed', Buffer.from('other'))
+  await moveTo('c', 'b')
+  assert.equal((await waitForReason('lost', 'ContentChanged')).infoHash, infoHash)
+  const isDiscarded = () => globSync(pathOn('c', '../.store/ml.lost/*/')).length === 0
+  await reconcileUntil('c has deleted the other files', isDiscarded)
+  assert.deepEqual(readdirSync(pathOn('c', 'lost')), [])
+  for (const node of ['a', 'b'])
+    cluster.putAgent(node, '127.0.0.1', agents.get(node)!.controlPort, nodeSelector)
+  await waitForReason('lost', 'Distributed')
+  assertFiles(agents.keys(), 'lost/current', { fixed })
+
+  await distribute('lost', { ...spec, version: '2' })
+  assertFiles(agents.keys(), 'lost/current', { fixed: Buffer.from('other') })
+  assert.equal((await distribute('lost', spec)).infoHash, infoHash)
+  await deleteTorrent('lost')
 })
 
 test('a Hub repository shows its commit and unused patterns, and a failed attempt keeps its files', async (t) => {

@@ -3,10 +3,11 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatasetSource } from '@skep/wire/agent/datasets.ts'
-import { CLUSTER_NAME_LABEL } from '../api/labels.ts'
+import { CLUSTER_NAME_LABEL, COMPONENT_LABEL } from '../api/labels.ts'
 import { agentsTokenSecretName } from '../api/names.ts'
 import type { Torrent } from '../api/types.ts'
 import { writeStatusIfChanged } from '../controller/status.ts'
+import { matchesSelector } from '../plan/torrents/nodes.ts'
 import { type AgentCommand, datasetNameOf, type Problem, planTorrent } from '../plan/torrents/plan.ts'
 import type { AgentView } from '../plan/torrents/publisher.ts'
 import { httpSourceOf } from '../plan/torrents/source.ts'
@@ -99,16 +100,25 @@ async function reconcileTorrent(
   const group = findAgentGroup(context, torrent, groups)
   if ('agents' in group && group.isForeign) return false
   const agents = 'agents' in group ? group.agents : []
-  const selector = Object.entries(torrent.spec.nodeSelector ?? {})
-  const labels = selector.length === 0 ? new Map() : await api.listNodeLabels()
-  const isSelected = ({ nodeName }: Agent): boolean =>
-    selector.every(([key, value]) => labels?.get(nodeName)?.[key] === value)
-  // An agent on a node that is not listed yet is left alone, because its labels are unknown.
-  const known = agents.filter(({ nodeName }) => selector.length === 0 || labels?.has(nodeName))
+  const { nodeSelector = {} } = torrent.spec
+  const hasSelector = Object.keys(nodeSelector).length > 0
+  const agentPod = 'agents' in group ? await findAgentPodTemplate(api, group) : undefined
+  const nodes = hasSelector || agentPod ? await api.listNodes() : null
+  const isMatchByNode = new Map(
+    nodes?.map((node) => [node.metadata.name, matchesSelector(node, nodeSelector)]),
+  )
   const view = {
     torrent,
-    agents: known.map((agent) => viewOf(agent, torrent, isSelected(agent))),
-    blocker: 'reason' in group ? group : labels === null ? NODES_FORBIDDEN : null,
+    agents: agents.flatMap((agent) => {
+      const isSelected = !hasSelector || isMatchByNode.get(agent.nodeName)
+      // An agent on a node that is not listed yet is left alone, because its labels are unknown.
+      return isSelected === undefined ? [] : viewOf(agent, torrent, isSelected)
+    }),
+    fleet:
+      nodes && agentPod
+        ? { nodes: nodes.filter(({ metadata }) => isMatchByNode.get(metadata.name)), agentPod }
+        : undefined,
+    blocker: 'reason' in group ? group : hasSelector && nodes === null ? NODES_FORBIDDEN : null,
     nowMs: context.nowMs(),
   }
   let plan = planTorrent(view)
@@ -126,6 +136,14 @@ async function reconcileTorrent(
   )
   for (const event of plan.events) await api.recordEvent({ regarding: torrent, ...event })
   return plan.isBusy
+}
+
+/** Returns undefined for agents in a StatefulSet, and if the operator may not read DaemonSets. */
+async function findAgentPodTemplate(api: TorrentsApi, { namespace, cluster }: AgentGroup) {
+  const labels = { [CLUSTER_NAME_LABEL]: cluster, [COMPONENT_LABEL]: 'agent' }
+  return (await api.listDaemonSets())?.find(
+    ({ metadata, spec }) => metadata.namespace === namespace && matchesSelector(spec!.template, labels),
+  )?.spec?.template.spec
 }
 
 const NODES_FORBIDDEN: Problem = {
@@ -171,21 +189,10 @@ function findAgentGroup(
   }
 }
 
-function viewOf(
-  { client, datasets, name, unavailableReason, isStarting }: Agent,
-  torrent: Torrent,
-  isSelected: boolean,
-): AgentView {
+function viewOf({ client, datasets, ...agent }: Agent, torrent: Torrent, isSelected: boolean): AgentView {
   const dataset = datasetNameOf(torrent)
-  const row = datasets.find((other) => other.name === dataset) ?? null
-  return {
-    name,
-    isSelected,
-    unavailableReason,
-    isStarting,
-    row,
-    commandError: client.commandErrors.get(dataset) ?? null,
-  }
+  const row = datasets.find(({ name }) => name === dataset) ?? null
+  return { ...agent, isSelected, row, commandError: client.commandErrors.get(dataset) ?? null }
 }
 
 /** Returns the source for the publisher, with the contents of the Secret that it names. */

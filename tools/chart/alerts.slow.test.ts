@@ -146,6 +146,17 @@ test("reports a node's connection tracking table before it is full, if there are
   await assertFires(node(200_000), '')
 })
 
+test('reports a Torrent that fails for 15 minutes or transfers for 6 hours', async () => {
+  const alertsAt = (minute: number, reason: string, values: string) =>
+    firingAlerts({ [`skep_torrent_ready{torrent="ml/a",reason="${reason}"}`]: values }, minute)
+  assert.deepEqual(await alertsAt(20, 'ContentChanged', '0+0x20'), ['SkepTorrentNotReady'])
+  assert.deepEqual(await alertsAt(10, 'DiskFull', '0+0x20'), [])
+  assert.deepEqual(await alertsAt(300, 'Downloading', '0+0x400'), [])
+  assert.deepEqual(await alertsAt(380, 'Downloading', '0+0x400'), ['SkepTorrentNotReady'])
+  assert.deepEqual(await alertsAt(380, 'Downloading', '0+0x300 stale'), [])
+  assert.deepEqual(await alertsAt(380, 'Distributed', '1+0x400'), [])
+})
+
 test('the runbook of each alert is a section that exists', () => {
   const { groups } = parse(readFileSync(ALERT_RULES_PATH, 'utf8')) as {
     groups: { rules: { alert: string; annotations: { runbook: string } }[] }[]

@@ -71,8 +71,8 @@ export type ClaimSpace = (writer: string, neededBytes: number) => Promise<void>
 
 /**
  * Returns a function that gives each dataset its `ClaimSpace`. Together they keep `reservePercent` of the
- * size of the file system of `directory` free. The writers of one dataset do not count each other's claims,
- * because a fetch replaces a stalled download.
+ * size and of the inodes of the file system of `directory` free. The writers of one dataset do not count each
+ * other's claims, because a fetch replaces a stalled download.
  */
 export function createSpaceClaims(
   directory: string,
@@ -81,9 +81,14 @@ export function createSpaceClaims(
   const claims = new Map<string, { readonly dataset: string; readonly bytes: number }>()
   return (dataset) => async (writer, neededBytes) => {
     if (neededBytes === 0) return void claims.delete(writer)
-    const { bavail, bsize, blocks } = await statfs(directory)
+    const { bavail, bsize, blocks, ffree, files } = await statfs(directory)
     // Nothing is awaited from here on, so two writers cannot get the same space.
     claims.delete(writer)
+    if (100 * ffree < files * reservePercent)
+      throw errnoError(
+        'ENOSPC',
+        `the disk is full: less than ${reservePercent}% of its inodes are free (--dataset-reserve); delete some files or a Torrent`,
+      )
     const reservedBytes = Math.ceil((blocks * bsize * reservePercent) / 100)
     const others = claims.values().filter((claim) => claim.dataset !== dataset)
     const claimedBytes = others.reduce((sum, { bytes }) => sum + bytes, 0)

@@ -179,7 +179,7 @@ spec:
                       message: spec.source.credentialsSecretName applies only to a repository or to urls
                 version:
                   description: Any text. Change it to fetch the source again, after the content of a repository, behind a URL or
-                    in torrentSecret has changed.
+                    in torrentSecret has changed. A pod can name it in its volume.
                   type: string
                   maxLength: 253
                 nodeSelector:
@@ -225,7 +225,7 @@ spec:
                   type: integer
                   format: int64
                 infoHash:
-                  description: The v1 info-hash of the last published version, which names its directory.
+                  description: The v1 info-hash of the published version, which names its directory.
                   type: string
                 revision:
                   description: Digest of the source that infoHash was published from.
@@ -240,24 +240,47 @@ spec:
                   items:
                     type: string
                   x-kubernetes-list-type: atomic
+                versions:
+                  description: The last 10 published versions, the current one first. A node need not have them all.
+                  type: array
+                  items:
+                    type: object
+                    properties:
+                      version:
+                        description: The spec.version that infoHash was published for.
+                        type: string
+                      infoHash:
+                        description: The v1 info-hash of the published version, which names its directory.
+                        type: string
+                      revision:
+                        description: Digest of the source that infoHash was published from.
+                        type: string
+                      commit:
+                        description: The commit of the Hub repository that infoHash was published from.
+                        type: string
+                  x-kubernetes-list-type: atomic
+                updateTime:
+                  description: Time at which the operator first saw this spec (RFC 3339).
+                  type: string
                 sizeBytes:
                   description: Size of the files.
                   type: integer
                   format: int64
                 desiredNodes:
-                  description: Number of agents on selected nodes.
+                  description: Number of selected nodes that are Ready and may run an agent. With a StatefulSet, or if the
+                    operator may not read nodes, the number of selected agents.
                   type: integer
                   format: int64
                 readyNodes:
-                  description: Number of those agents that have the version that the spec describes.
+                  description: Number of those nodes that have the version that the spec describes.
                   type: integer
                   format: int64
                 failedNodes:
-                  description: Number of those agents that report an error or do not respond.
+                  description: Number of those nodes whose agent reports an error, does not respond or is missing.
                   type: integer
                   format: int64
                 progress:
-                  description: Progress of the fetch from the origin, and then the mean progress of those agents, such as "42%".
+                  description: Progress of the fetch from the origin, and then the mean progress of those nodes, such as "42%".
                   type: string
                 originBytes:
                   description: Bytes that the origin has sent for this version, in all attempts.
@@ -282,6 +305,13 @@ spec:
                       message:
                         description: Human-readable details.
                         type: string
+                  x-kubernetes-list-type: atomic
+                skippedNodes:
+                  description: The first 10 selected nodes that are Ready, but that the Ready condition does not wait for, each
+                    with the reason.
+                  type: array
+                  items:
+                    type: string
                   x-kubernetes-list-type: atomic
                 publisher:
                   description: The agent that fetches from the origin. Absent once it has finished.

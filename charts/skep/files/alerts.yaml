@@ -251,6 +251,19 @@ groups:
           summary: TrackerCluster {{ $labels.cluster }} is not responding to multicast requests
           description: See the message of the MulticastReady condition. Clients that use an announce URL are not affected.
           runbook: docs/kubernetes/runbooks.md#skepmulticastnotready
+      - alert: SkepTorrentNotReady
+        # A large transfer takes hours, so it gets more time than a failure.
+        expr: >-
+          max by (torrent) (skep_torrent_ready{reason!~"Fetching|Downloading"}) == 0
+          or max by (torrent) (max_over_time(skep_torrent_ready[6h])) == 0
+          and on (torrent) skep_torrent_ready offset 6h and on (torrent) skep_torrent_ready
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Torrent {{ $labels.torrent }} is not Ready
+          description: See the message of the Ready condition. Running pods keep their files, but new pods may wait or get the previous version.
+          runbook: docs/kubernetes/runbooks.md#skeptorrentnotready
       - alert: SkepNoOperator
         # An operator is expected only if one ran in the last week, or if a tracker runs in a pod.
         expr: absent(skep_operator_leader == 1) and on () (count(last_over_time(skep_operator_leader[1w])) or count(skep_serving{pod!=""}))

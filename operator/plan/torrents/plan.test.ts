@@ -32,6 +32,7 @@ function agent(
     isSelected: true,
     unavailableReason: null,
     isStarting: false,
+    mayBeOnDeadNode: false,
     commandError: null,
     row: row && {
       name: 'ml/model',
@@ -137,6 +138,40 @@ test('the origin is asked again only if no complete copy is available and the sw
   assert.deepEqual(fetchersOf(run.plan(0, unavailable('a'), agent('b', {}))), [])
   assert.deepEqual(fetchersOf(run.plan(TAKEOVER_DELAY_MS, unavailable('a'), agent('b', {}))), ['b'])
   assert.equal(run.plan(1000, agent('a', READY), run.publisher({})).status.publisher, undefined)
+})
+
+test('a second fetch that gives other content stops, until a copy returns or spec.version changes', () => {
+  const other = 'b'.repeat(40)
+  const loseContent = (): Reconciles => {
+    const run = new Reconciles(PUBLISHED)
+    for (const afterMs of [0, TAKEOVER_DELAY_MS]) run.plan(afterMs, unavailable('a'), agent('b', {}))
+    assert.partialDeepStrictEqual(run.plan(0, unavailable('a'), run.publisher({ infoHash: other })), {
+      status: { infoHash: INFO_HASH, conditions: [{ reason: 'ContentChanged' }] },
+      commands: [{ agent: 'b', spec: { infoHash: INFO_HASH, fetchId: null } }],
+    })
+    assert.deepEqual(fetchersOf(run.plan(600_000, agent('b', {}))), [])
+    return run
+  }
+  assert.equal(loseContent().plan(0, agent('a', READY)).status.conditions![0]!.reason, 'Distributed')
+  const run = loseContent()
+  run.torrent = { ...run.torrent, spec: { ...SPEC, version: '2' } }
+  assert.deepEqual(fetchersOf(run.plan(0, agent('b', {}))), ['b'])
+  assert.equal(run.plan(0, run.publisher({ infoHash: other })).status.infoHash, other)
+})
+
+test('the status lists the last ten versions, and a spec that returns gets its version without a fetch', () => {
+  const run = new Reconciles(NEW_TORRENT)
+  const planVersion = (version: string): TorrentPlan => {
+    run.torrent = { ...run.torrent, spec: { ...SPEC, version } }
+    return run.plan(0, agent('a', READY))
+  }
+  for (const version of '0123456789bc') {
+    planVersion(version)
+    run.plan(0, run.publisher({ infoHash: version.repeat(40), commit: version }))
+  }
+  const plan = planVersion('5')
+  assert.deepEqual([fetchersOf(plan), plan.status.infoHash, plan.status.commit], [[], '5'.repeat(40), '5'])
+  assert.equal(plan.status.versions!.map(({ version }) => version).join(''), '5cb9876432')
 })
 
 test('a failed fetch is retried on the next agent with backoff, and is one event per attempt', () => {

@@ -1,13 +1,15 @@
 // The plan for a Torrent: a pure function from the resource and the agents' reports to the next status, the
 // commands for the agents, and the events. The status must be stored before the commands are sent.
 
-import type { DatasetSpec } from '@skep/wire/agent/datasets.ts'
+import { type DatasetSpec, MAX_KEPT_VERSIONS } from '@skep/wire/agent/datasets.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import { conditionState, nextCondition, type Torrent, type TorrentStatus } from '../../api/types.ts'
+import { formatRfc3339 } from '../../api/units.ts'
+import { countNodes, type Fleet } from './nodes.ts'
 import { type AgentView, fetchIdOf, fetchOf, type Publication, planPublication } from './publisher.ts'
 import { findSourceError, revisionOf } from './source.ts'
 
-const MAX_LISTED_FAILURES = 10
+const MAX_LISTED_NODES = 10
 const MAX_MESSAGE_LENGTH = 500
 
 export type Problem = { readonly reason: string; readonly message: string }
@@ -16,6 +18,8 @@ type NodeFailure = Problem & { readonly node: string }
 export type TorrentView = {
   readonly torrent: Torrent
   readonly agents: readonly AgentView[]
+  /** Absent unless the agents are a DaemonSet and the operator may read nodes. Then only agents count. */
+  readonly fleet?: Fleet | undefined
   /** Why nothing can be fetched at the moment, such as a missing Secret, or null. */
   readonly blocker: Problem | null
   readonly nowMs: number
@@ -50,9 +54,13 @@ export function planTorrent(view: TorrentView): TorrentPlan {
   const sourceError = findSourceError(spec.source)
   const blocker = sourceError === null ? view.blocker : { reason: 'InvalidSpec', message: sourceError }
   const publication = planPublication(torrent, agents, nowMs, blocker === null)
-  const { infoHash, publisher } = publication
-  const isPublished = publication.revision === revisionOf(spec)
-  const selected = agents.filter(({ isSelected }) => isSelected)
+  const { infoHash, revision, commit, publisher } = publication
+  const others = before.versions?.filter((other) => other.revision !== revision) ?? []
+  const isPublished = revision === revisionOf(spec)
+  const updateTime =
+    (before.observedGeneration === metadata.generation && before.updateTime) || formatRfc3339(nowMs)
+  const { counted: selected, skipped } = countNodes(agents, view.fleet, Date.parse(updateTime), nowMs)
+  const awaited = selected.filter(({ name }) => !skipped.has(name))
   const rows = selected.flatMap(({ row }) =>
     isPublished && row !== null && row.infoHash === infoHash ? [row] : [],
   )
@@ -60,20 +68,27 @@ export function planTorrent(view: TorrentView): TorrentPlan {
   const fetch = publisher && fetchOf(torrent, publisher, agents)
   const progress =
     fetch?.progress ?? rows.reduce((sum, row) => sum + row.progress, 0) / Math.max(1, selected.length)
-  const failures = selected.flatMap((agent) => failureOf(agent, publication) ?? [])
-  const listed = failures.slice(0, MAX_LISTED_FAILURES).map(shorten)
-  const isReady = blocker === null && selected.length > 0 && readyNodes === selected.length
+  const failures = awaited.flatMap((agent) => failureOf(agent, publication) ?? [])
+  const listed = failures.slice(0, MAX_LISTED_NODES).map(shorten)
+  const skippedNodes = [...skipped].slice(0, MAX_LISTED_NODES).map(([name, why]) => `${name} (${why})`)
+  // No skipped node is ready.
+  const isReady = blocker === null && readyNodes > 0 && readyNodes === awaited.length
   const counts = `${readyNodes} of ${formatCount(selected.length, 'node')}`
+  const note = skipped.size === 0 ? '' : `; not waiting for ${skipped.size}: ${skippedNodes.join(', ')}`
   const state = shorten(
     blocker ??
       (isReady
-        ? { reason: 'Distributed', message: `version ${infoHash} is complete on ${counts}` }
+        ? { reason: 'Distributed', message: `version ${infoHash} is complete on ${counts}${note}` }
         : explainNotReady(publication, isPublished, selected.length, failures, counts, fetch?.waitingAfter)),
   )
   const ready = conditionState(isReady ? 'True' : 'False', state.reason, state.message)
   const status = {
     ...publication,
     observedGeneration: metadata.generation,
+    updateTime,
+    versions: isPublished
+      ? [{ version: spec.version, revision, infoHash, commit }, ...others].slice(0, MAX_KEPT_VERSIONS)
+      : before.versions,
     agentsNamespace: before.agentsNamespace,
     sizeBytes: rows.find(({ sizeBytes }) => sizeBytes > 0)?.sizeBytes,
     desiredNodes: selected.length,
@@ -81,6 +96,7 @@ export function planTorrent(view: TorrentView): TorrentPlan {
     failedNodes: failures.length,
     progress: `${Math.floor(100 * progress)}%`,
     failures: listed.length === 0 ? undefined : listed,
+    skippedNodes: skipped.size === 0 ? undefined : skippedNodes,
     conditions: [nextCondition(torrent, 'Ready', ready, nowMs)],
   }
   const commands = agents.flatMap(
@@ -125,7 +141,7 @@ function explainNotReady(
   waitingAfter: string | null | undefined,
 ): Problem {
   if (desiredNodes === 0)
-    return { reason: 'NoNodes', message: 'no agent runs on a node that matches spec.nodeSelector' }
+    return { reason: 'NoNodes', message: 'no agent can run on a Ready node that matches spec.nodeSelector' }
   if (waitingAfter && publisher?.retryTime === undefined)
     return {
       reason: 'OriginUnreachable',

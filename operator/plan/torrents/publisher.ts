@@ -15,8 +15,15 @@ export const TAKEOVER_DELAY_MS = 20_000
 const MAX_TAKEOVER_DELAY_MS = 120_000
 const FIRST_RETRY_DELAY_MS = 5000
 const MAX_RETRY_DELAY_MS = 300_000
-/** A wrong digest rarely corrects itself, and each attempt costs a whole download. */
-const DIGEST_RETRY_DELAY_MS = 3_600_000
+/** Wrong content rarely corrects itself, and each attempt costs a whole download. */
+const CONTENT_RETRY_DELAY_MS = 3_600_000
+
+const CONTENT_CHANGED = {
+  reason: 'ContentChanged',
+  message:
+    'the source no longer gives the version in status.infoHash, and no available node has a copy; ' +
+    'bring back such a node or the old files, or change spec.version to accept the new files',
+}
 
 /** One agent, as it concerns one Torrent. */
 export type AgentView = {
@@ -28,6 +35,8 @@ export type AgentView = {
   readonly unavailableReason: string | null
   /** True if the pod is so new that it is not expected to respond yet. */
   readonly isStarting: boolean
+  /** True if the agent has just stopped responding, although Kubernetes still reports its pod as ready. */
+  readonly mayBeOnDeadNode: boolean
   /** The error of the last command about this Torrent, or null. */
   readonly commandError: string | null
   readonly row: DatasetRow | null
@@ -63,14 +72,17 @@ export function planPublication(
   nowMs: number,
   mayStartFetch: boolean,
 ): Publication {
-  const { infoHash, revision, publisher, originBytes = 0, unavailableSince, ...status } = torrent.status ?? {}
+  const { status = {} } = torrent
+  const { publisher, originBytes = 0, unavailableSince } = status
   const desiredRevision = revisionOf(torrent.spec)
+  // A spec that returns to an earlier revision gets the same content as then.
+  const earlier = status.versions?.slice(1).find(({ revision }) => revision === desiredRevision)
+  const { infoHash, revision, commit, unusedPatterns }: TorrentStatus = earlier ?? status
   const candidates = agents.filter(
     ({ isSelected, unavailableReason, row }) =>
       isSelected && unavailableReason === null && row?.state !== 'removing',
   )
-  const published = { infoHash, revision, commit: status.commit, unusedPatterns: status.unusedPatterns }
-  const idle = { ...published, originBytes, publisher: undefined, unavailableSince: undefined }
+  const idle = { infoHash, revision, commit, unusedPatterns, originBytes }
   const isPublished = revision === desiredRevision
   if (isPublished && agents.some((agent) => hasCompleteCopy(agent, infoHash))) return idle
   let next: Publication = idle
@@ -129,21 +141,24 @@ function followFetch(
     infoHash = null,
     commit,
     unusedPatterns: unused = [],
-    failure = null,
+    failure: fetchFailure = null,
   } = fetchOf(torrent, publisher, agents) ?? {}
   const next = {
     ...before,
     unavailableSince: undefined,
     originBytes: before.originBytes + Math.max(0, originBytes - publisher.originBytes),
   }
-  if (infoHash !== null) {
+  const isChanged =
+    infoHash !== null && before.revision === publisher.revision && before.infoHash !== infoHash
+  const failure = isChanged ? CONTENT_CHANGED : fetchFailure
+  if (infoHash !== null && !isChanged) {
     const unusedPatterns = unused.length > 0 ? [...unused] : undefined
     return { ...next, infoHash, commit, unusedPatterns, revision: publisher.revision, publisher: undefined }
   }
   if (failure === null) return { ...next, publisher: { ...publisher, originBytes } }
   const delayMs =
-    failure.reason === 'DigestMismatch'
-      ? DIGEST_RETRY_DELAY_MS
+    isChanged || failure.reason === 'DigestMismatch'
+      ? CONTENT_RETRY_DELAY_MS
       : Math.min(MAX_RETRY_DELAY_MS, FIRST_RETRY_DELAY_MS * 2 ** (publisher.attempt - 1))
   const lastFailure = { node: agent.name, ...failure }
   return {

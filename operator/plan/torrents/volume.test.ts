@@ -4,13 +4,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import type { Torrent, TorrentStatus } from '../../api/types.ts'
-import { explainWait, torrentNameOf, volumeNameOf } from './volume.ts'
+import { explainWait, torrentNameOf, volumeNameOf, wantedInfoHashOf } from './volume.ts'
 
 const POD_INFO = { 'csi.storage.k8s.io/pod.namespace': 'ml', 'csi.storage.k8s.io/pod.name': 'reader' }
 
 test("a volume must be read-only and name one Torrent of the pod's namespace", () => {
-  const attributes = { ...POD_INFO, torrent: 'model.v2' }
-  assert.deepEqual(torrentNameOf(attributes, true), { namespace: 'ml', name: 'model.v2' })
+  const attributes = { ...POD_INFO, torrent: 'model.v2', version: '1' }
+  assert.deepEqual(torrentNameOf(attributes, true), { namespace: 'ml', name: 'model.v2', version: '1' })
   assert.match(String(torrentNameOf(attributes, false)), /readOnly: true/)
   assert.match(String(torrentNameOf({ ...attributes, namespace: 'other' }, true)), /namespace is unknown/)
   for (const invalid of [POD_INFO, { torrent: 'model' }, { ...POD_INFO, torrent: 'other/model' }])
@@ -48,4 +48,18 @@ test("a waiting pod learns its own node's failure, or else the state of the Torr
   assert.match(explain({ ...status, infoHash: 'x' }, false), /is not assigned to a/)
   const unavailable = { node: 'a', reason: 'AgentUnavailable', message: 'the pod is Pending' }
   assert.match(explain({ ...status, infoHash: 'x', failures: [unavailable] }, false), /AgentUnavailable/)
+})
+
+test('a volume names a version by spec.version or info-hash, and its pod learns why it has to wait', () => {
+  const versions = [
+    { version: 'v2', infoHash: 'b' },
+    { version: 'v1', infoHash: 'a' },
+  ]
+  const torrent = { spec: { version: 'v3' }, status: { infoHash: 'b', versions } } as unknown as Torrent
+  const infoHashes = [undefined, 'v1', 'a', 'v3'].map((version) => wantedInfoHashOf(torrent, version))
+  assert.deepEqual(infoHashes, ['b', 'a', 'a', 'v3'])
+  assert.equal(wantedInfoHashOf(null, 'a'), undefined)
+  const reasonFor = (version: string): string => explainWait(torrent, 'node', true, version).reason
+  for (const coming of ['v2', 'b', 'v3']) assert.equal(reasonFor(coming), 'Pending')
+  for (const gone of ['v1', 'a', 'typo']) assert.equal(reasonFor(gone), 'VersionNotFound')
 })

@@ -89,10 +89,14 @@ metadata:
   {{- $metadata | nindent 2 }}
 rules:
   {{- $rules | nindent 2 }}
-  # Check that there is one node per replica, which multicast requires, and match the node selectors of Torrents.
+  # Check that there is one node per replica, which multicast requires, and count the nodes of Torrents.
   - apiGroups: [""]
     resources: [nodes]
-    verbs: [list]
+    verbs: [list, watch]
+  # Tell a node that lacks its agent from one that the agents' DaemonSet excludes.
+  - apiGroups: [apps]
+    resources: [daemonsets]
+    verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

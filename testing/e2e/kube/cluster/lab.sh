@@ -263,9 +263,9 @@ kill) inside kill -KILL $(cat $S/$2/pid) ;;
 start) inside "$HERE/lab.sh" startnode ${2#node} ;;
 startnode) startnode $2 ;;
 fill)
-  disk=/proc/$(cat $S/init.pid)/root$S/$2/disk; rm -f $disk/filler
-  bytes=$(($(stat -f -c "(%a - %b * $3 / 100) * %S" $disk)))
-  [ $bytes -le 0 ] || fallocate -l $bytes $disk/filler
+  disk=/proc/$(cat $S/init.pid)/root$S/$2/disk; touch $disk/filler
+  bytes=$(($(stat -c %s $disk/filler) + $(stat -f -c "(%a - %b * $3 / 100) * %S" $disk)))
+  if [ $bytes -gt 0 ]; then fallocate -l $bytes $disk/filler; else rm $disk/filler; fi
   ;;
 cut) inside ip link set port-$2 down ;;
 heal) inside ip link set port-$2 up ;;
