@@ -127,7 +127,13 @@ async function undoRollout(context: ScenarioContext): Promise<void> {
   context.print('  after rollout undo, the pod reads the first version')
 
   await distribute(context, 'model', '/third.json', { version: 'third' })
-  await apply(context, 'v1', 'Pod', 'old', podSpecOf(context, 'node1', { torrent: 'model', version: infoHash }))
+  await apply(
+    context,
+    'v1',
+    'Pod',
+    'old',
+    podSpecOf(context, 'node1', { torrent: 'model', version: infoHash }),
+  )
   await waitForMountEvent(context, TEAM_NAMESPACE, 'old', /has no version "\w+" on node1/)
   await kubectlInTeam(context, 'delete pod/old deployment/server --wait=false')
 }

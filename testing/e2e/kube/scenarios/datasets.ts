@@ -92,7 +92,11 @@ async function startOrigin(context: ScenarioContext): Promise<void> {
   await kubectl(context, 'apply -f -', JSON.stringify({ apiVersion: 'v1', kind: 'List', items }))
 }
 
-export function waitUntilReady(context: ScenarioContext, object: string, namespace = NAMESPACE): Promise<string> {
+export function waitUntilReady(
+  context: ScenarioContext,
+  object: string,
+  namespace = NAMESPACE,
+): Promise<string> {
   return kubectl(
     context,
     `-n ${namespace} wait --for=condition=Ready ${object} --timeout=${scaledTimeout(90)}s`,
@@ -177,7 +181,11 @@ async function evaluateInPods(
 }
 
 /** Waits until the names that match a glob pattern below the host path are `names` on all three nodes. */
-export function waitForNames(context: ScenarioContext, pattern: string, names: readonly unknown[]): Promise<void> {
+export function waitForNames(
+  context: ScenarioContext,
+  pattern: string,
+  names: readonly unknown[],
+): Promise<void> {
   return waitFor(`the nodes have [${names}] in ${pattern}`, 60, async () => {
     const list = `fs.globSync('/data/${pattern}').map((file)=>path.basename(file)).sort().join()`
     const found = await evaluateInPods(context, list, PLUGIN_NAMESPACE, PLUGIN_LABEL)
