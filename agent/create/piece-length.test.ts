@@ -1,5 +1,5 @@
-// Pins the default piece length. It is part of the info-hash, and a Torrent resource whose copies are lost can
-// be fetched again only if a later release gives the same files the same info-hash.
+// Pins the default piece length. It is part of the info-hash, and a Torrent resource whose copies are lost
+// can be fetched again only if a later release gives the same files the same info-hash.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

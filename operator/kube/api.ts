@@ -219,7 +219,7 @@ function listCachedObjects(
 }
 
 /** Returns the result of a request, or null if the API server responds with `code`. */
-export function nullOnStatus<T>(code: number, request: Promise<T>): Promise<T | null> {
+function nullOnStatus<T>(code: number, request: Promise<T>): Promise<T | null> {
   return request.catch((error) =>
     error instanceof ApiError && error.code === code ? null : Promise.reject(error),
   )

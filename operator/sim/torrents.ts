@@ -1,6 +1,6 @@
-// Simulates one Torrent on a fleet, with the real reconciler and models of the agents and of Kubernetes. First,
-// nodes die, return, join and fill up, the origin and the spec change, and the operator restarts. Then a new
-// version must become Ready, and stay so, while nodes keep dying and joining.
+// Simulates one Torrent on a fleet, with the real reconciler and models of the agents and of Kubernetes.
+// First, nodes die, return, join and fill up, the origin and the spec change, and the operator restarts. Then
+// a new version must become Ready, and stay so, while nodes keep dying and joining.
 
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'

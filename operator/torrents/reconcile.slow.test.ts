@@ -466,7 +466,7 @@ test('a changed origin does not change a version whose copies are lost', async (
   const spec = { source: { urls: [origin.serve('/fixed', fixed)] }, nodeSelector }
   cluster.putNode('a', nodeSelector)
   const { infoHash } = await distribute('lost', spec)
-  // If a release made another torrent of the same files, it could not fetch the versions of earlier ones again.
+  // Every release must give these files this info-hash, or it cannot fetch an earlier one's versions again.
   assert.equal(infoHash, 'c6a1c439f5778bd888def53f06ae50d9b6ca5eb3')
   await moveTo('b', 'a')
   await reconcileUntil('b has fetched the same version', () => existsSync(pathOn('b', 'lost/current')))
