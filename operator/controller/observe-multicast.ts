@@ -7,6 +7,7 @@ import { type SpecWithDefaults, withSpecDefaults } from '../api/defaults.ts'
 import { CLUSTER_NAME_LABEL, COMPONENT_LABEL } from '../api/labels.ts'
 import type { ObservedMulticast, ObservedPod, ObservedStatefulSet } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
+import { canRunOn } from '../plan/scheduling.ts'
 import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
 import { type ClusterReconcileState, clusterState, type ReconcileContext } from './context.ts'
 
@@ -119,46 +120,20 @@ function findOlderClusterUsingGroup(
   return older === undefined ? '' : `${older.metadata.namespace}/${older.metadata.name}`
 }
 
-type Taint = { readonly key: string; readonly value?: string; readonly effect: string }
-type Toleration = Partial<Taint> & { readonly operator?: string }
-type NodeSpec = { readonly unschedulable?: boolean; readonly taints?: readonly Taint[] }
-
-/** Transient taints that Kubernetes sets while a node is unreachable or under pressure. */
-const TRANSIENT_TAINT_PATTERN = /^node\.kubernetes\.io\/(not-ready|unreachable|\w+-pressure)$/
-
 /**
  * Returns the nodes that can run a replica. A node that already runs one of this cluster's replicas counts
  * regardless of cordons and taints.
  */
 function nodesThatCanRunReplica(
   nodes: readonly KubeObject[],
-  { pod }: Pick<SpecWithDefaults, 'pod'>,
+  { pod: { nodeSelector, tolerations } }: Pick<SpecWithDefaults, 'pod'>,
   own: readonly { readonly observed: Pick<ObservedPod, 'nodeName'> }[],
   others: readonly HostNetworkReplica[],
 ): KubeObject[] {
-  return nodes.filter(({ metadata, spec = {} }) => {
+  return nodes.filter((node) => {
+    const { metadata } = node
     if (others.some((o) => o.node === metadata.name)) return false
     if (own.some(({ observed }) => observed.nodeName === metadata.name)) return true
-    const { unschedulable = false, taints = [] } = spec as NodeSpec
-    const selected = Object.entries(pod.nodeSelector).every(([k, v]) => metadata.labels?.[k] === v)
-    const excluded = taints.filter(
-      (t) => t.effect !== 'PreferNoSchedule' && !TRANSIENT_TAINT_PATTERN.test(t.key),
-    )
-    return (
-      !unschedulable &&
-      selected &&
-      excluded.every((t) => pod.tolerations.some((one) => toleratesTaint(one, t)))
-    )
+    return !node.spec?.unschedulable && canRunOn(node as ObjectOfKind<'Node'>, { nodeSelector, tolerations })
   })
-}
-
-function toleratesTaint(
-  { key, operator = 'Equal', value = '', effect = '' }: Toleration,
-  taint: Taint,
-): boolean {
-  return (
-    (effect === '' || effect === taint.effect) &&
-    (key === undefined || key === '' ? operator === 'Exists' : key === taint.key) &&
-    (operator === 'Exists' || value === (taint.value ?? ''))
-  )
 }

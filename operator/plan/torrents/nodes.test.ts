@@ -56,7 +56,7 @@ test("a node without an agent counts unless the agents' selector, affinity or to
 })
 
 test('a node that joins after a change of the spec is awaited only if it fails or stalls', () => {
-  const fleet = { nodes: [nodeOf('a', { sinceMs: 1000 })], agentPod: { containers: [] } }
+  const fleet = { nodes: [nodeOf('a', { sinceMs: 1000 })], agentPod: {} }
   const isAwaited = (row: Partial<DatasetRow>, updatedAtMs: number, nowMs: number): boolean =>
     countNodes([agentOf(row)], fleet, updatedAtMs, nowMs).skipped.size === 0
   assert.equal(isAwaited({}, 0, 2000), false)
@@ -73,7 +73,7 @@ test('the status and the events are bounded with 10,000 nodes that are dead, exc
     metadata: { generation: 1 },
     spec: { source: { urls: ['http://o/a'] } },
   } as unknown as Torrent
-  const fleet = { nodes, agentPod: { containers: [] } }
+  const fleet = { nodes, agentPod: {} }
   const { status, events } = planTorrent({ torrent, agents: [], fleet, blocker: null, nowMs: 0 })
   assert.partialDeepStrictEqual(status, { desiredNodes: 5000, failedNodes: 5000 })
   assert.deepEqual([status.failures!.length, status.skippedNodes!.length, events.length], [10, 10, 10])

@@ -2,17 +2,14 @@
 // some node is always dying or joining, so Ready cannot wait for all of them.
 
 import type { ObjectOfKind } from '../../api/clients.ts'
+import { canRunOn, type Placement } from '../scheduling.ts'
 import type { AgentView } from './publisher.ts'
 
 /** A new node has this long to start its agent and to receive data. */
 export const JOIN_GRACE_MS = 300_000
 
-type Node = ObjectOfKind<'Node'>
-type PodTemplate = NonNullable<ObjectOfKind<'DaemonSet'>['spec']>['template']
-type PodSpec = NonNullable<PodTemplate['spec']>
-
 /** The nodes that match a Torrent's node selector, and the pod template of the agents' DaemonSet. */
-export type Fleet = { readonly nodes: readonly Node[]; readonly agentPod: PodSpec }
+export type Fleet = { readonly nodes: readonly ObjectOfKind<'Node'>[]; readonly agentPod: Placement }
 
 const MISSING_AGENT = {
   isSelected: true,
@@ -53,36 +50,4 @@ export function countNodes(
     return agent
   })
   return { counted, skipped }
-}
-
-export function matchesSelector({ metadata }: PodTemplate | Node, selector: object = {}): boolean {
-  return Object.entries(selector).every(([key, value]) => metadata?.labels?.[key] === value)
-}
-
-/**
- * True if a DaemonSet with this pod template creates a pod on a node that is Ready. An affinity's `Gt`, `Lt`
- * and `matchFields` are not evaluated.
- */
-function canRunOn(node: Node, { nodeSelector, tolerations = [], affinity }: PodSpec): boolean {
-  const terms = affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms
-  const matchesAffinity = terms?.some(({ matchExpressions = [] }) =>
-    matchExpressions.every(({ key, operator, values }) => {
-      const value = node.metadata.labels?.[key]
-      const isMatch = values?.includes(value!) ?? value !== undefined
-      return isMatch === (operator === 'In' || operator === 'Exists')
-    }),
-  )
-  const isTolerated = (node.spec?.taints ?? []).every(
-    ({ key, value, effect }) =>
-      effect === 'PreferNoSchedule' ||
-      // A DaemonSet tolerates these by itself, and a Ready node soon loses the last two.
-      /^node\.kubernetes\.io\/(unschedulable|\w+-pressure|not-ready|unreachable)$/.test(key) ||
-      tolerations.some(
-        (one) =>
-          (one.key ?? key) === key &&
-          (one.effect ?? effect) === effect &&
-          (one.operator === 'Exists' || one.value === value),
-      ),
-  )
-  return matchesSelector(node, nodeSelector) && matchesAffinity !== false && isTolerated
 }
