@@ -6,10 +6,10 @@ import { currentPairedAgent } from '../state/paired-agent.ts'
 import { route } from '../state/store.ts'
 import { read, write } from '../storage/indexed-db.ts'
 
-/** Updates the route. Any route outside the cluster screens falls back to the replica list. */
+/** Updates the route. Any route outside the cluster screens falls back to the overview. */
 function updateRoute(): void {
   const at = parseRoute(location.hash)
-  route.value = at.screen === 'cluster' ? at : { screen: 'cluster', part: 'replicas', selected: '' }
+  route.value = at.screen === 'cluster' ? at : parseRoute('#/cluster')
 }
 
 export async function openCluster(): Promise<void> {

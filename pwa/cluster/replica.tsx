@@ -1,5 +1,6 @@
 // One replica's configuration and actions, including fault injection.
 
+import type { ComponentChild } from 'preact'
 import { useRef, useState } from 'preact/hooks'
 import { ConfirmButton } from '../components/confirm-button.tsx'
 import { Icon } from '../components/icon.tsx'
@@ -104,26 +105,33 @@ function Configuration({ name }: { name: string }) {
   const instance = instances.value.find((instance) => instance.name === name)
   const status = instance?.status
   if (!instance || !status) return null
-  const locale = language.value
-  const rows: readonly (readonly [string, string])[] = [
-    [t.id, String(instance.number)],
-    [t.addresses, (status.hosts ?? []).join(', ')],
-    [t.udpPort, String(status.udpPort ?? '–')],
-    [t.httpPort, String(status.httpPort ?? '–')],
-    [t.uptime, formatDuration(Number(status.uptimeSeconds ?? 0))],
-    [messages.value.version, instance.version],
-    [t.torrents, formatNumber(Number(status.table?.torrents ?? 0))],
-    [t.peers, formatNumber(Number(status.table?.peers ?? 0))],
-    [t.freeSpace, formatBytes(Number(status.disk?.freeBytes ?? 0), locale)],
-    [t.memberId, instance.id],
-    [t.clusterId, status.raft?.clusterId ?? ''],
-  ]
   return (
-    <dl class="configuration">
-      {rows.map(([title, value]) => (
+    <Facts
+      rows={{
+        [t.id]: instance.number,
+        [t.addresses]: status.hosts?.join(', '),
+        [t.udpPort]: status.udpPort,
+        [t.httpPort]: status.httpPort,
+        [t.uptime]: formatDuration(Number(status.uptimeSeconds ?? 0)),
+        [messages.value.version]: instance.version,
+        [t.torrents]: formatNumber(Number(status.table?.torrents ?? 0)),
+        [t.peers]: formatNumber(Number(status.table?.peers ?? 0)),
+        [t.freeSpace]: formatBytes(Number(status.disk?.freeBytes ?? 0), language.value),
+        [t.memberId]: instance.id,
+        [t.clusterId]: status.raft?.clusterId,
+      }}
+    />
+  )
+}
+
+/** A list of labels and values. A value that is not known shows as a dash. */
+export function Facts({ rows }: { rows: Record<string, ComponentChild> }) {
+  return (
+    <dl class="replica-facts">
+      {Object.entries(rows).map(([title, value]) => (
         <div key={title}>
           <dt>{title}</dt>
-          <dd>{value}</dd>
+          <dd>{value || '–'}</dd>
         </div>
       ))}
     </dl>

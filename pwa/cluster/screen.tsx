@@ -1,4 +1,4 @@
-// The live cluster screen: replicas, the leader and recent events. It loads lazily.
+// The live cluster screen: its health, its tabs and the replica cards. It loads lazily.
 
 import type { ShardJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { useEffect } from 'preact/hooks'
@@ -12,8 +12,8 @@ import { language, messages } from '../state/preferences.ts'
 import { route } from '../state/store.ts'
 import { Elections } from './elections.tsx'
 import { HealthSummary } from './health.tsx'
-import { Invariants } from './invariants.tsx'
-import { Replica } from './replica.tsx'
+import { Overview } from './overview.tsx'
+import { Facts, Replica } from './replica.tsx'
 import { clusterMessages, formatNumber } from './state/language.ts'
 import { instances, shardList, shownShard, startPollingCluster } from './state/watch.ts'
 import { Swarm } from './swarm.tsx'
@@ -21,12 +21,15 @@ import { Swarms } from './swarms.tsx'
 import '../styles/screens.css'
 import './cluster.css'
 
+const TABS = { overview: Overview, replicas: Replicas, swarms: Swarms, configuration: Configuration }
+
 export function Cluster() {
   useEffect(startPollingCluster, [])
   const t = clusterMessages.value
   const at = route.value
   if (at.screen !== 'cluster') return null
   if (at.part === 'swarms' && at.selected !== '') return <Swarm infoHash={at.selected} />
+  const Tab = TABS[at.part]
   return (
     <section class="cluster" aria-labelledby="title">
       <h1 id="title">{messages.value.cluster}</h1>
@@ -42,13 +45,7 @@ export function Cluster() {
           </a>
         ))}
       </nav>
-      {at.part === 'swarms' ? (
-        <Swarms />
-      ) : at.part === 'replicas' ? (
-        <Replicas />
-      ) : (
-        <Configuration selected={at.selected} />
-      )}
+      <Tab selected={at.selected} />
     </section>
   )
 }
@@ -82,10 +79,6 @@ function loadPasskeys() {
   return import('./passkeys.tsx').then(({ Passkeys }) => Passkeys)
 }
 
-function loadPlots() {
-  return import('./plots.tsx').then(({ Plots }) => Plots)
-}
-
 function Replicas() {
   // Render everything together, because replicas that appear later would shift the layout.
   if (instances.value.length === 0 || shardList.value === undefined) return <div aria-busy="true" />
@@ -107,9 +100,7 @@ function Replicas() {
         <OtherShard key={shard.id} {...shard} />
       ))}
       {others.length > 0 && <Lazy load={loadRing} />}
-      <Invariants />
       <Elections />
-      <Lazy load={loadPlots} />
     </>
   )
 }
@@ -139,7 +130,7 @@ function OtherShard({ id = 0, replicas = [], leader }: ShardJson) {
 
 function ReplicaCard({ one }: { one: Instance }) {
   const t = clusterMessages.value
-  const { name, role, status, lastContactSeconds, lag, term, diskBytes, version } = one
+  const { name, role, status, lastContactSeconds, lag, commitMs, term, diskBytes, version } = one
   return (
     <>
       <h2>
@@ -149,29 +140,17 @@ function ReplicaCard({ one }: { one: Instance }) {
         </a>
         <span class="role">{t.roles[role]}</span>
       </h2>
-      <dl>
-        <Stat
-          name={t.responses}
-          value={status && t.perSecond(formatNumber(Number(status.load?.responsesPerSecond ?? 0)))}
-        />
-        <Stat
-          name={t.lastHeartbeat}
-          value={lastContactSeconds === null ? null : t.ago(`${formatNumber(lastContactSeconds, 1)} s`)}
-        />
-        <Stat name={t.lag} value={lag === null ? null : t.entries(formatNumber(lag))} />
-        <Stat name={t.term} value={term === null ? null : String(term)} />
-        <Stat name={t.disk} value={diskBytes === null ? null : formatBytes(diskBytes, language.value)} />
-        <Stat name={messages.value.version} value={version} />
-      </dl>
+      <Facts
+        rows={{
+          [t.responses]: status && t.perSecond(formatNumber(Number(status.load?.responsesPerSecond ?? 0))),
+          [t.commitTime]: status && commitMs !== null && `${formatNumber(commitMs, 1)} ms`,
+          [t.lag]: lag !== null && t.entries(formatNumber(lag)),
+          [t.lastHeartbeat]: lastContactSeconds !== null && t.ago(`${formatNumber(lastContactSeconds, 1)} s`),
+          [t.term]: term,
+          [t.disk]: diskBytes !== null && formatBytes(diskBytes, language.value),
+          [messages.value.version]: version,
+        }}
+      />
     </>
-  )
-}
-
-function Stat({ name, value }: { name: string; value: string | null }) {
-  return (
-    <div>
-      <dt>{name}</dt>
-      <dd>{value || '–'}</dd>
-    </div>
   )
 }

@@ -11,6 +11,7 @@ import { isWideScreen } from '../state/wide-screen.ts'
 import { DataTable } from './data-table.tsx'
 import { type SwarmPeer, watchSwarm } from './state/api.ts'
 import { clusterMessages } from './state/language.ts'
+import { pollWhileVisible } from './state/watch.ts'
 import { Pager, SwarmFacts } from './swarms.tsx'
 
 const PAGE_SIZE = 50
@@ -130,9 +131,7 @@ function useSwarm(infoHash: string, from: number) {
   const [seen, setSeen] = useState<SwarmPage | null>(null)
   const [problem, setProblem] = useState('')
   useEffect(() => {
-    const end = new AbortController()
-    let timer = 0
-    const watch = async (): Promise<void> => {
+    const watch = async (signal: AbortSignal): Promise<void> => {
       const request = {
         infoHashes: [hexToBase64(infoHash)],
         peers: true,
@@ -141,7 +140,7 @@ function useSwarm(infoHash: string, from: number) {
       }
       let now: SwarmPage = { swarm: null, peers: [], total: 0 }
       try {
-        for await (const { swarms = [], gone = [], peers: [page] = [] } of watchSwarm(request, end.signal)) {
+        for await (const { swarms = [], gone = [], peers: [page] = [] } of watchSwarm(request, signal)) {
           const swarm = swarms[0] ?? (gone.length > 0 ? null : now.swarm)
           now = swarm === null ? { swarm, peers: [], total: 0 } : { ...now, swarm }
           if (page) now = { ...now, peers: page.peers, total: page.peers.length + page.moreCount }
@@ -149,15 +148,10 @@ function useSwarm(infoHash: string, from: number) {
           setProblem('')
         }
       } catch (error) {
-        if (!end.signal.aborted) setProblem((error as Error).message)
+        if (!signal.aborted) setProblem((error as Error).message)
       }
-      if (!end.signal.aborted) timer = window.setTimeout(watch, RECONNECT_DELAY_MS)
     }
-    void watch()
-    return () => {
-      end.abort()
-      clearTimeout(timer)
-    }
+    return pollWhileVisible(RECONNECT_DELAY_MS, watch)
   }, [infoHash, from])
   return { seen, problem }
 }

@@ -13,6 +13,7 @@ import { isWideScreen } from '../state/wide-screen.ts'
 import { DataTable } from './data-table.tsx'
 import { findSwarms, type ListedSwarms, listSwarms } from './state/api.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
+import { pollWhileVisible } from './state/watch.ts'
 
 const PAGE_SIZE = 50
 /** The limit of one WatchSwarms call. */
@@ -102,22 +103,16 @@ export function Pager({
 function useSwarmPage(order: Order, filter: string, pageToken: string) {
   const [found, setFound] = useState<SwarmPage | null>(null)
   const [problem, setProblem] = useState('')
-  useEffect(() => {
-    let timer = 0
-    let ended = false
-    const poll = async (): Promise<void> => {
-      const result = await fetchSwarmPage(order, filter, pageToken).catch((error: Error) => error)
-      if (ended) return
-      setProblem(result instanceof Error ? result.message : '')
-      if (!(result instanceof Error)) setFound(result)
-      timer = window.setTimeout(poll, REFRESH_INTERVAL_MS)
-    }
-    void poll()
-    return () => {
-      ended = true
-      clearTimeout(timer)
-    }
-  }, [order, filter, pageToken])
+  useEffect(
+    () =>
+      pollWhileVisible(REFRESH_INTERVAL_MS, async (signal) => {
+        const result = await fetchSwarmPage(order, filter, pageToken).catch((error: Error) => error)
+        if (signal.aborted) return
+        setProblem(result instanceof Error ? result.message : '')
+        if (!(result instanceof Error)) setFound(result)
+      }),
+    [order, filter, pageToken],
+  )
   return { found, problem }
 }
 

@@ -9,6 +9,7 @@ import { parseArgs } from 'node:util'
 import { chromium, type Page } from '@playwright/test'
 import { waitForScreen } from './support/accessibility.ts'
 import { type Agent, startCluster } from './support/agent.ts'
+import { inventHistory } from './support/history.ts'
 import { addSeries, connectTo } from './support/library.ts'
 import { DESKTOP, launchOptions, PHONE, Testbed } from './support/testbed.ts'
 
@@ -17,8 +18,6 @@ const MAX_TOTAL_BYTES = 4 << 20
 const IMAGE_QUALITY = 82
 /** Playwright timeout in milliseconds. */
 const TIMEOUT_MS = 60_000
-/** Time to collect data for the charts and the consistency checks, in milliseconds. */
-const PLOT_WARM_UP_MS = 15_000
 const MB = 1_000_000
 
 const { out, only: onlyPattern } = parseArgs({
@@ -130,7 +129,7 @@ const SCREENS = {
   app: '#/settings/app',
   devices: '#/settings/devices',
   cluster: '#/cluster',
-  plots: '#/cluster/',
+  replicas: '#/cluster/replicas',
   replica: '#/cluster/configuration',
   swarms: '#/cluster/swarms',
   swarm: '#/cluster/swarms/',
@@ -152,8 +151,10 @@ async function openScreen(page: Page, screen: Screen): Promise<void> {
     for (const nth of [1, 2, 4]) await page.getByRole('checkbox').nth(nth).click()
     await page.evaluate("document.querySelector('.scroll-area').scrollTop = 0")
   }
-  if (screen === 'plots') await page.evaluate("document.querySelector('#elections').scrollIntoView()")
-  if (screen === 'cluster') await sleep(PLOT_WARM_UP_MS)
+  if (screen === 'cluster') {
+    await click(page, 'Last day')
+    await waitForScreen(page)
+  }
   if (screen === 'transfers') await page.evaluate('document.activeElement.blur()')
   // Wait for the next patches, which bring rates and details.
   await page.waitForTimeout(700)
@@ -270,6 +271,7 @@ try {
         deviceScaleFactor: kind === 'phone' ? 2 : 1,
       })
       page.setDefaultTimeout(TIMEOUT_MS)
+      await inventHistory(page)
       const torrent = page.getByRole('link', { name: /Photographs/ })
       await torrent.waitFor()
       const [swarm] = rows

@@ -1,6 +1,6 @@
 // Spanish messages of the cluster screens.
 
-import type { ClusterMessages } from './cluster-en.ts'
+import { type ClusterMessages, clusterEn } from './cluster-en.ts'
 
 export const clusterEs: ClusterMessages = {
   leaderSummary: (leader, n) =>
@@ -19,7 +19,7 @@ export const clusterEs: ClusterMessages = {
   term: 'Mandato',
   lastHeartbeat: 'Último latido',
   ago: (time) => `hace ${time}`,
-  lag: 'Retraso de replicación',
+  lag: 'Retraso',
   entries: (n) => (n === '1' ? '1 entrada' : `${n} entradas`),
   responses: 'Respuestas',
   perSecond: (n) => `${n}/s`,
@@ -67,19 +67,23 @@ export const clusterEs: ClusterMessages = {
     flag: 'Línea de comandos',
     page: 'Definido en la interfaz web',
   },
-  invariants: 'Comprobaciones de consistencia',
-  invariantNames: {
-    oneLeader: 'Como máximo un líder por mandato',
-    monotonicCommit: 'Las entradas confirmadas nunca se pierden',
-    sameTable: 'Todas las réplicas tienen la misma tabla de enjambres',
+  overview: 'Resumen',
+  periods: { hour: 'Última hora', day: 'Último día' },
+  announces: 'Anuncios por segundo',
+  failures: 'Solicitudes fallidas',
+  series: {
+    announces: clusterEn.series.announces,
+    peers: clusterEn.series.peers,
+    torrents: { seeded: 'Con semillas', unseeded: 'Sin semillas' },
+    failures: { rejected: 'Rechazadas', overloaded: 'Sobrecarga', unserved: 'Sin servicio' },
   },
-  verdicts: { passed: 'correcto', failed: 'fallido', unknown: 'sin comprobar' },
-  plots: 'Actividad reciente',
-  plotTitles: {
-    announces: 'Anuncios por segundo',
-    responseMs: 'Tiempo de respuesta a pares nuevos (ms)',
-    lag: 'Retraso de replicación (entradas)',
-  },
+  clients: 'Clientes, por anuncios',
+  otherClients: 'Otros',
+  now: 'ahora',
+  noData: 'Sin datos',
+  partialHistory:
+    'En las columnas pálidas faltan los datos de una réplica inaccesible, reiniciada después o de una versión anterior.',
+  commitTime: 'Confirmación',
   noSwarm: 'Este enjambre no tiene pares',
   browser: 'Navegador (WebTorrent)',
   seeding: 'compartiendo',

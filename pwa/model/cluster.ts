@@ -21,6 +21,8 @@ export type Instance = {
   readonly lastContactSeconds: number | null
   /** Number of log entries that it is behind, or null if no leader reports it. */
   readonly lag: number | null
+  /** Mean time in which the latest changes were committed, or null if none was observed. */
+  readonly commitMs: number | null
   readonly version: string
   readonly diskBytes: number | null
 }
@@ -46,6 +48,10 @@ export function instancesFromStatuses(
   return [...members]
     .map(([name, member]) => {
       const status = statuses.get(name) ?? null
+      const before = earlier.find((known) => known.name === name)
+      const increaseOf = (field: 'committedBatches' | 'commitWaitSeconds'): number =>
+        Number(status?.load?.[field] ?? 0) - Number(before?.status?.load?.[field] ?? 0)
+      const batches = increaseOf('committedBatches')
       const lastContacts = views
         .flatMap(({ raft }) => raft?.members ?? [])
         .filter((other) => other.name === name && !other.self && other.lastContactMsAgo !== undefined)
@@ -53,7 +59,7 @@ export function instancesFromStatuses(
       return {
         name,
         id: member.id!,
-        number: member.number ?? earlier.find((known) => known.name === name)?.number ?? 0,
+        number: member.number ?? before?.number ?? 0,
         status,
         role:
           // A replica whose Raft thread is frozen still responds, but without a role.
@@ -69,6 +75,8 @@ export function instancesFromStatuses(
         term: status?.raft?.term === undefined ? null : Number(status.raft.term),
         lastContactSeconds: lastContacts.length === 0 ? null : Math.min(...lastContacts),
         lag: member.lag === undefined ? null : Number(member.lag),
+        commitMs:
+          batches > 0 ? (1000 * increaseOf('commitWaitSeconds')) / batches : (before?.commitMs ?? null),
         version: status?.version ?? member.version ?? '',
         diskBytes: parseOptionalNumber(status?.disk?.logBytes ?? member.diskBytes),
       } satisfies Instance

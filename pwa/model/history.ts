@@ -1,68 +1,82 @@
-// Time series of replica metrics, with rates computed from cumulative counters. A series has a gap where a
-// replica was unreachable or restarted between two polls.
+// Merges the histories of all replicas into that of the tracker. Each replica counts only its own requests, but
+// knows all peers and torrents of its shard.
 
-import type { Instance } from './cluster.ts'
-import type { ClusterEvent, LeaderTerm } from './elections.ts'
+import type {
+  HistoryResponseJson,
+  HistorySampleJson,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { HISTORY_PERIODS, type HistoryPeriod, stepStartOf } from '@skep/wire/tracker/history.ts'
 
-/** One replica's values at one poll. */
-export type PlotPoint = {
-  /** Announces per second. */
-  readonly announces: number | null
-  /** Mean response latency for new peers in milliseconds, or null if there were none. */
-  readonly responseMs: number | null
-  /** Number of log entries that it is behind. */
-  readonly lag: number | null
+export type Counts = Readonly<Record<string, number>>
+export type Metric = 'announces' | 'peers' | 'torrents' | 'failures'
+
+/** A metric in one step. */
+export type Point = {
+  /** Null if no replica knows them. */
+  readonly parts: Counts | null
+  /** True if a replica or a shard that existed at the time is missing from `parts`. */
+  readonly isPartial: boolean
 }
-/** The points of one poll, by replica name. */
-export type Sample = { readonly atMs: number; readonly points: ReadonlyMap<string, PlotPoint> }
-type Poll = { readonly atMs: number; readonly instances: readonly Instance[] }
 
-/** Number of samples kept, at one per second. */
-const MAX_SAMPLES = 600
+/** `start` is in Unix seconds, `announces` are per second, and `failures` are fractions of all requests. */
+export type Step = Record<Metric, Point> & { readonly start: number }
 
-export function appendSample(samples: readonly Sample[], before: Poll | null, now: Poll): Sample[] {
-  const points = now.instances.map((instance) => {
-    const was = before?.instances.find(({ name }) => name === instance.name)
-    return [instance.name, computePlotPoint(was, instance, (now.atMs - (before?.atMs ?? 0)) / 1000)] as const
+/** A new step appears after this delay, when it has enough requests and every replica's clock has reached it. */
+const NEW_STEP_DELAY_SECONDS = 10
+
+/** Returns all steps of a period, oldest first. `nowSeconds` is used only if there is no history. */
+export function mergeHistories(
+  histories: readonly HistoryResponseJson[],
+  period: HistoryPeriod,
+  nowSeconds: number,
+): Step[] {
+  const { stepSeconds, steps } = HISTORY_PERIODS[period]
+  const last = stepStartOf(period, Number(histories[0]?.time ?? nowSeconds) - NEW_STEP_DELAY_SECONDS)
+  return Array.from({ length: steps }, (_, i) => {
+    const start = last - (steps - 1 - i) * stepSeconds
+    const found = histories.flatMap(({ shard, samples = [] }) =>
+      samples.filter((sample) => sample.start === start).map((sample) => ({ ...sample, shard })),
+    )
+    return { start, ...mergeSamples([...Map.groupBy(found, ({ shard }) => shard).values()]) }
   })
-  return [...samples.slice(1 - MAX_SAMPLES), { atMs: now.atMs, points: new Map(points) }]
 }
 
-function computePlotPoint(
-  was: Instance | undefined,
-  { status, role, lag }: Instance,
-  seconds: number,
-): PlotPoint {
-  const behind = role === 'leader' ? 0 : status === null || role === 'stopped' ? null : lag
-  const [now, before] = [status?.load, was?.status?.load]
-  const notRestarted =
-    Number(status?.uptimeSeconds ?? 0) >= Number(was?.status?.uptimeSeconds ?? Number.POSITIVE_INFINITY)
-  if (now === undefined || before === undefined || !notRestarted)
-    return { announces: null, responseMs: null, lag: behind }
-  const announces = Number(now.announces ?? 0) - Number(before.announces ?? 0)
-  const batches = Number(now.committedBatches ?? 0) - Number(before.committedBatches ?? 0)
-  const commitWaitSeconds = Number(now.commitWaitSeconds ?? 0) - Number(before.commitWaitSeconds ?? 0)
+function mergeSamples(shards: readonly HistorySampleJson[][]): Record<Metric, Point> {
+  const all = shards.flat()
+  const shardCount = Math.max(...all.map(({ shardCount = 1 }) => shardCount))
+  const lacksReplica =
+    shards.length < shardCount ||
+    shards.some((samples) => samples.some(({ replicaCount = 1 }) => samples.length < replicaCount))
+  const ofReplicas = (field: 'announces' | 'requests', divisor: number): Point => ({
+    parts: all.length === 0 ? null : sumCounts(all, field, divisor || 1),
+    isPartial: lacksReplica,
+  })
+  const serving = shards.flatMap((samples) => samples.find(({ peers }) => peers) ?? [])
+  const ofShards = (field: 'peers' | 'torrents'): Point => ({
+    parts: serving.length === 0 ? null : sumCounts(serving, field),
+    isPartial: serving.length < shardCount,
+  })
   return {
-    announces: announces < 0 ? null : announces / seconds,
-    responseMs: batches > 0 && commitWaitSeconds >= 0 ? (commitWaitSeconds / batches) * 1000 : null,
-    lag: behind,
+    // A replica that started during the step took requests from the others, so all share one duration.
+    announces: ofReplicas('announces', Math.max(...all.map(({ seconds = 0 }) => Number(seconds)))),
+    failures: ofReplicas('requests', sumOf(Object.values(sumCounts(all, 'requests')))),
+    peers: ofShards('peers'),
+    torrents: ofShards('torrents'),
   }
 }
 
-/** A period of failure, or the instant at which a fault was injected. */
-export type MarkedPeriod = { readonly fromMs: number; readonly toMs: number }
+/** Adds up the counts in one field of all messages, name by name, and divides them by `divisor`. */
+export function sumCounts<Field extends string>(
+  messages: readonly { readonly [name in Field]?: object }[],
+  field: Field,
+  divisor = 1,
+): Counts {
+  const sums: Record<string, number> = {}
+  for (const [name, count] of messages.flatMap((message) => Object.entries(message[field] ?? {})))
+    sums[name] = (sums[name] ?? 0) + count / divisor
+  return sums
+}
 
-/** Returns marks for leaderless periods and for `InjectFault` and `Stop` calls. */
-export function markedPeriodsOf(
-  terms: readonly LeaderTerm[],
-  events: readonly ClusterEvent[],
-): MarkedPeriod[] {
-  return [
-    ...terms
-      .filter(({ gapMs }) => gapMs !== null)
-      .map(({ from, gapMs }) => ({ fromMs: from - gapMs!, toMs: from })),
-    ...events
-      .filter(({ kind, detail = '' }) => kind === 'audit' && /: (InjectFault|Stop)\b/.test(detail))
-      .map(({ at = '' }) => ({ fromMs: Date.parse(at), toMs: Date.parse(at) })),
-  ]
+export function sumOf(values: readonly number[]): number {
+  return values.reduce((sum, value) => sum + value, 0)
 }

@@ -4,7 +4,7 @@
 export const TABS = ['files', 'peers', 'trackers', 'info', 'log', 'options'] as const
 export type Tab = (typeof TABS)[number]
 
-export const CLUSTER_TABS = ['configuration', 'replicas', 'swarms'] as const
+export const CLUSTER_TABS = ['overview', 'replicas', 'swarms', 'configuration'] as const
 
 export type Route =
   | { readonly screen: 'transfers' | 'speed' | 'publish' | 'agents' }
@@ -21,7 +21,7 @@ export function parseRoute(fragment: string): Route {
   if (screen === 'cluster')
     return {
       screen,
-      part: CLUSTER_TABS.find((tab) => tab === param) ?? 'replicas',
+      part: CLUSTER_TABS.find((tab) => tab === param) ?? 'overview',
       selected: decodeUriComponentSafely(part),
     }
   if (screen === 'settings') return { screen, section: param }

@@ -1,6 +1,7 @@
 // Counts of one front end's requests by protocol and outcome, in shared memory. A front end counts a request
 // when it encodes the response or decides to send none. Each count has one writer.
 
+import { CLIENT_NAMES_BY_CODE } from '@skep/wire/bittorrent/peer-id.ts'
 import { OUTCOME_NAMES, type OutcomeName } from './outcomes.ts'
 
 const PROTOCOL_NAMES = ['udp', 'multicast', 'http', 'rpc', 'websocket'] as const
@@ -17,17 +18,30 @@ const OUTCOME_COUNT = OUTCOME_NAMES.length
 const COUNTS_PER_KIND = PROTOCOL_NAMES.length * OUTCOME_COUNT
 const PRIVATE_ANNOUNCES = 2 * COUNTS_PER_KIND
 const DROPPED_REFRESHES = PRIVATE_ANNOUNCES + 1
+const FIRST_CLIENT = DROPPED_REFRESHES + 1
+
+/** All unknown clients share the first count, so that made-up peer IDs take no memory. */
+const CLIENT_NAMES = ['', ...Object.values(CLIENT_NAMES_BY_CODE)]
+/** Indexes into CLIENT_NAMES, by the second and third byte of a peer ID as a little-endian number. */
+const CLIENT_INDEXES = new Uint8Array(0x10000)
+for (const [i, code] of Object.keys(CLIENT_NAMES_BY_CODE).entries())
+  CLIENT_INDEXES[code.charCodeAt(0) | (code.charCodeAt(1) << 8)] = i + 1
 
 export class RequestCounts {
   readonly values: Float64Array<SharedArrayBuffer>
 
-  constructor(buffer = new SharedArrayBuffer((DROPPED_REFRESHES + 1) * 8)) {
+  constructor(buffer = new SharedArrayBuffer((FIRST_CLIENT + CLIENT_NAMES.length) * 8)) {
     this.values = new Float64Array(buffer)
   }
 
   /** `kind` is ANNOUNCE_REQUEST or SCRAPE_REQUEST. */
   add(kind: number, protocol: number, outcome: number): void {
     this.values[kind * COUNTS_PER_KIND + protocol * OUTCOME_COUNT + outcome]!++
+  }
+
+  /** Counts an announce for its client. `peerIdWord` is the first word of the peer ID. */
+  addClient(peerIdWord: number): void {
+    this.values[FIRST_CLIENT + CLIENT_INDEXES[(peerIdWord >>> 8) & 0xffff]!]!++
   }
 
   addPrivateAnnounce(): void {
@@ -58,7 +72,18 @@ export function sumRequestCounts(all: readonly RequestCounts[]) {
   }
 }
 
+/** Returns the announces of several front ends by client name. The empty name counts unknown clients. */
+export function sumClientCounts(all: readonly RequestCounts[]): Record<string, number> {
+  const sums: Record<string, number> = {}
+  for (const { values } of all)
+    for (const [i, name] of CLIENT_NAMES.entries()) sums[name] = (sums[name] ?? 0) + values[FIRST_CLIENT + i]!
+  return sums
+}
+
 /** Returns the number of requests over all protocols that had one of `outcomes`. */
-export function totalOf(counts: CountsByProtocol, outcomes = OUTCOME_NAMES): number {
+export function totalOf(
+  counts: Record<string, Record<OutcomeName, number>>,
+  outcomes = OUTCOME_NAMES,
+): number {
   return Object.values(counts).reduce((sum, each) => outcomes.reduce((n, name) => n + each[name], sum), 0)
 }

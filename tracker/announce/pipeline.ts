@@ -32,7 +32,8 @@ import type { AnnounceRequest } from './request.ts'
 
 const { ANNOUNCE_DENIED, ANNOUNCE_NO_UPDATE, ANNOUNCE_READ_CONFLICT, ANNOUNCE_RENEWS_TIMESTAMP } = announces
 const { BOGON_ADDRESS, PUBLIC_ADDRESS, classifyIpv4Address, classifyIpv6Address } = addresses
-const { CHANGE_INFO_HASH_OFFSET, HAS_PASSKEY_FLAG, HAS_PEER_DETAILS_FLAG, isWebPeer } = change
+const { CHANGE_INFO_HASH_OFFSET, CHANGE_PEER_DETAILS_OFFSET } = change
+const { HAS_PASSKEY_FLAG, HAS_PEER_DETAILS_FLAG, isWebPeer } = change
 const { ADMITTED, FORWARD, RETRY_READ, SERVED, SHED } = outcomes
 
 /** Maximum announce interval, in seconds, for a client whose join was shed. */
@@ -188,6 +189,7 @@ export class AnnouncePipeline {
     const admitted = this.admit(request, words, hashAt, 1)
     if (admitted !== ADMITTED) return admitted
     if (request.credential !== null) {
+      this.requestCounts.addClient(words[at + CHANGE_PEER_DETAILS_OFFSET]!)
       // A browser is listed without its address.
       if (!isWebPeer(words[at]!) && !this.admitsAddress(request)) return this.deny(outcomes.DENIED_ADDRESS)
       this.completeRecord(words, at)

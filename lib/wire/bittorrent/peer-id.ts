@@ -37,6 +37,9 @@ const CLIENT_NAMES: Readonly<Record<string, string>> = {
   XL: 'Xunlei',
 }
 
+/** The names of the known clients by the second and third character of their peer IDs. */
+export const CLIENT_NAMES_BY_CODE = { ...CLIENT_NAMES, '2-': 'aria2' }
+
 /**
  * Returns the client name and version in a peer ID: `-qB5140-` becomes `qBittorrent 5.1.4`. An unknown format
  * yields its printable prefix. `peerId` has one character per byte.

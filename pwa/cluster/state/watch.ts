@@ -4,9 +4,7 @@
 import { batch, signal } from '@preact/signals'
 import type { ListShardsResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { asUnreachable, type Instance, instancesFromStatuses, type Status } from '../../model/cluster.ts'
-import { type ClusterEvent, leaderTermsOf } from '../../model/elections.ts'
-import { appendSample, type Sample } from '../../model/history.ts'
-import { checkInvariants, INITIAL_INVARIANT_STATE } from '../../model/invariants.ts'
+import type { ClusterEvent } from '../../model/elections.ts'
 import { CALL_TIMEOUT_MS, CallError, callClusterApi, fetchEventsSince } from './api.ts'
 
 /** Polling interval in milliseconds. */
@@ -20,10 +18,8 @@ export const shownShard = signal(0)
 export const shardList = signal<ListShardsResponseJson | null | undefined>()
 /** Each responding replica's event log, by name. */
 export const events = signal<ReadonlyMap<string, readonly ClusterEvent[]>>(new Map())
-/** Metric samples, one per poll. */
-export const samples = signal<readonly Sample[]>([])
-export const invariants = signal(INITIAL_INVARIANT_STATE)
-let lastPoll: { readonly atMs: number; readonly instances: readonly Instance[] } | null = null
+/** The replicas of the last successful poll. */
+let lastPolled: readonly Instance[] = []
 /** True if the cluster rejected the token. */
 export const tokenRejected = signal(false)
 /** The error of the last poll, or empty. */
@@ -31,19 +27,34 @@ export const pollError = signal('')
 
 /** Starts polling. Returns a function that stops it. */
 export function startPollingCluster(): () => void {
-  let ended = false
-  // Each poll has its own loop, so that slow replicas do not delay the health.
-  const repeat = async (poll: () => Promise<void>): Promise<void> => {
-    if (ended) return
-    if (document.visibilityState === 'visible') await poll()
-    else shardList.value = undefined
-    window.setTimeout(() => void repeat(poll), POLL_INTERVAL_MS)
-  }
   shardList.value = undefined
-  for (const poll of [pollShards, pollReplicas]) void repeat(poll)
+  // Each poll has its own loop, so that slow replicas do not delay the health.
+  const stops = [
+    pollWhileVisible(POLL_INTERVAL_MS, pollShards, () => (shardList.value = undefined)),
+    pollWhileVisible(POLL_INTERVAL_MS, pollReplicas),
+  ]
   return () => {
-    ended = true
+    for (const stop of stops) stop()
   }
+}
+
+/**
+ * Calls `poll` now and `intervalMs` after each call has ended, or `onHidden` while the page is hidden. Returns a
+ * function that stops this and aborts `signal`.
+ */
+export function pollWhileVisible(
+  intervalMs: number,
+  poll: (signal: AbortSignal) => Promise<void>,
+  onHidden?: () => void,
+): () => void {
+  const end = new AbortController()
+  const repeat = async (): Promise<void> => {
+    if (end.signal.aborted) return
+    await (document.hidden ? onHidden?.() : poll(end.signal))
+    setTimeout(repeat, intervalMs)
+  }
+  void repeat()
+  return () => end.abort()
 }
 
 async function pollShards(): Promise<void> {
@@ -59,7 +70,7 @@ async function pollShards(): Promise<void> {
  */
 async function fetchStatusOfShownShard(): Promise<Status> {
   const ask = (): Promise<Status> => callClusterApi('Status')
-  const shown = lastPoll?.instances.filter((one) => one.status !== null) ?? []
+  const shown = lastPolled.filter((one) => one.status !== null)
   // After a frozen replica, the agent sends the next call to another one.
   const status = await (shown.length > 1 ? ask().catch(ask) : ask())
   if (shown.every((one) => (one.status?.shard?.id ?? 0) === (status.shard?.id ?? 0))) return status
@@ -92,7 +103,7 @@ async function pollReplicas(): Promise<void> {
       }),
     )
     const all = new Map([[ownName, first] as const, ...statuses])
-    const now = { atMs: Date.now(), instances: instancesFromStatuses(all, instances.value) }
+    const polled = instancesFromStatuses(all, instances.value)
     const seen = await Promise.all(
       [...all]
         .filter(([, status]) => status !== null)
@@ -101,16 +112,9 @@ async function pollReplicas(): Promise<void> {
     batch(() => {
       pollError.value = ''
       tokenRejected.value = false
-      samples.value = appendSample(samples.value, lastPoll, now)
-      instances.value = now.instances
+      instances.value = lastPolled = polled
       events.value = new Map(seen)
-      invariants.value = checkInvariants(
-        invariants.value,
-        now.instances,
-        seen.map(([, replicaEvents]) => leaderTermsOf(replicaEvents)),
-      )
       shownShard.value = first.raft ? (first.shard?.id ?? 0) : shownShard.value
-      lastPoll = now
     })
   } catch (error) {
     instances.value = instances.value.map(asUnreachable)

@@ -46,6 +46,7 @@ export const METHOD_ACCESS_RULES: { readonly [K in keyof (typeof Cluster)['metho
   status: unauditedRule('reader'),
   watch: unauditedRule('reader'),
   events: unauditedRule('reader'),
+  history: unauditedRule('reader'),
   getSettings: unauditedRule('reader'),
   getConfiguration: unauditedRule('reader'),
   getAccess: unauditedRule('reader'),

@@ -99,6 +99,7 @@ async function startControlApi(t: TestContext) {
   const member = {
     ...shards,
     topTalkers,
+    history: () => ({}),
     stateEditor,
     replica: { ...members, takeSnapshot: async () => 42, startBackup },
   }

@@ -4,7 +4,11 @@
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from '@connectrpc/connect'
 import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
-import { Cluster, type StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import {
+  Cluster,
+  type HistoryResponseSchema,
+  type StatusResponseSchema,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { OverridableConfig } from '../../config/overrides.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { ShardAccounting } from '../../shard/api/accounting.ts'
@@ -31,6 +35,7 @@ export type JoinedReplicaOperations = {
   readonly shardAccounting: ShardAccounting
   /** Returns the client networks and torrents that currently have the most requests. */
   topTalkers(): TopTalkersReport
+  history(isDay: boolean): MessageInitShape<typeof HistoryResponseSchema>
 }
 
 /** Operations available on any replica. */
@@ -102,6 +107,7 @@ export function clusterServiceRoutes(replica: ControlledReplica) {
       },
       ...accessHandlers(() => requireMember().stateEditor),
       top: () => toTopResponse(requireMember().topTalkers()),
+      history: ({ day }) => requireMember().history(day),
       ...accountingHandlers(
         () => requireMember().stateEditor,
         () => requireMember().shardAccounting,

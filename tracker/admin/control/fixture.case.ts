@@ -69,6 +69,7 @@ export async function startControlApiFixture(
   const member = {
     ...createShardOperations(store, new ShardChannels(() => {}), async () => status),
     topTalkers,
+    history: () => ({}),
     stateEditor,
     replica: { takeSnapshot: async () => 1 } as never,
   }

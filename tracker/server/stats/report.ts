@@ -9,7 +9,7 @@ import { createMetrics } from './metrics.ts'
 import { localStatsOf, replicaStatsOf, type StatsSources, statsJsonOf, statusMessageOf } from './stats.ts'
 import { startTicker } from './tick.ts'
 
-/** Starts the tick and the metrics. Returns the handlers of /stats, /metrics, the probes and Status. */
+/** Starts the tick and the metrics. Returns the handlers of /stats, /metrics, the probes, Status and History. */
 export function startStatusReporter(sources: StatsSources, readHealth: () => Promise<Health>) {
   const { config, udp, controlListener } = sources
   const ticker = startTicker(sources)
@@ -22,6 +22,7 @@ export function startStatusReporter(sources: StatsSources, readHealth: () => Pro
   return {
     stats: () => statsJsonOf(sources, ticker, readHealth()),
     metricsText: metrics.text,
+    history: ticker.history,
     ready: ticker.checkReadiness,
     live: ticker.checkLiveness,
     status: async (): Promise<StatusMessage> => ({

@@ -71,22 +71,35 @@ export class ResultMeter {
   }
 }
 
-/** Returns totals since the start. The requests that a client got wrong are in none of them. */
-function sampleOf(
-  { announces, scrapes, udp, http, webSocket }: ResultCounters,
-  store: Store,
-  status: ReplicaStatus,
-) {
-  const count = (...outcomes: OutcomeName[]) => totalOf(announces, outcomes) + totalOf(scrapes, outcomes)
+/** Returns totals since the start. */
+function sampleOf(counters: ResultCounters, store: Store, status: ReplicaStatus) {
+  const { announces, http, webSocket } = counters
   return {
-    served: count('served', 'committed'),
-    committed: count('committed'),
+    ...requestResultsOf(counters),
+    committed: totalOf(announces, ['committed']),
     unstored: UNSTORED_PARTS.reduce((sum, part) => sum + store.readCounter(`${part}_refused_full`), 0),
     // This grows only while the average sync is slow.
     syncExcess: status.totalLogSyncSeconds - status.logSyncCount * SLOW_SYNC_SECONDS,
     webFull: webSocket?.refusedFull ?? 0,
     uncredited: store.readCounter('accounts_refused_full'),
     portFull: http?.connectionsRefused ?? 0,
+  }
+}
+
+/** Returns the announces and scrapes since the start by their result. `rejected` ones are the client's fault. */
+export function requestResultsOf({ announces, scrapes, udp }: ResultCounters) {
+  const count = (...outcomes: OutcomeName[]) => totalOf(announces, outcomes) + totalOf(scrapes, outcomes)
+  return {
+    served: count('served', 'committed'),
+    rejected: count(
+      'invalid',
+      'denied_network',
+      'denied_address',
+      'denied_torrent',
+      'unauthorized',
+      'rate_limited',
+      'peer_limit',
+    ),
     overloaded: count('shed', 'busy') + udp.socketDrops + udp.backlogDropped,
     unserved:
       udp.connectsDropped +

@@ -14,7 +14,7 @@ import { describeHealth, type Health } from '@skep/wire/tracker/health.ts'
 import type { AccessFileWatchers } from '../../admin/access/lists.ts'
 import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { toSettingsMessage } from '../../admin/control/settings.ts'
-import { sumRequestCounts, totalOf } from '../../announce/counts.ts'
+import { sumClientCounts, sumRequestCounts, totalOf } from '../../announce/counts.ts'
 import type { TrackerConfig } from '../../config/options.ts'
 import type { UdpWorkers } from '../../frontend/udp/start.ts'
 import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
@@ -32,7 +32,9 @@ import { monotonicMs, SERVING, type SharedReplicaState, STARTING, STOPPING } fro
 import type { PeriodicBackups } from '../backups/periodic.ts'
 import type { ControlListener } from '../listeners/control-listener.ts'
 import type { HttpPort } from '../listeners/http.ts'
+import type { Reading } from './history.ts'
 import { rejectedConnectionWarnings } from './rejected-connections.ts'
+import { requestResultsOf } from './results.ts'
 import type { PeerTotalsScanner } from './table-scan.ts'
 import type { Ticker } from './tick.ts'
 
@@ -62,8 +64,12 @@ export type StatsSources = {
 }
 
 /** Returns the outcomes of announces and scrapes, summed over all front ends. */
-export function requestCountsOf({ udp, http }: StatsSources) {
-  return sumRequestCounts([...udp.requestCounts, ...(http?.requestCounts ?? [])])
+export function requestCountsOf(sources: StatsSources) {
+  return sumRequestCounts(frontEndCountsOf(sources))
+}
+
+function frontEndCountsOf({ udp, http }: StatsSources) {
+  return [...udp.requestCounts, ...(http?.requestCounts ?? [])]
 }
 
 /** Returns the counters from which the results of requests are measured. */
@@ -73,6 +79,27 @@ export function countersOf(sources: StatsSources) {
     udp: sources.udp.counters(),
     http: sources.http?.counters(),
     webSocket: sources.http?.webSocketCounters(),
+  }
+}
+
+/** Returns what the history records. The table of a replica that is not serving may be far behind. */
+export function readingOf(sources: StatsSources, isServing: boolean, replicaCount: number): Reading {
+  const counters = countersOf(sources)
+  const table = tableStatsOf(sources)
+  // The scan is older than the count.
+  const unseeded = Math.min(table.unseededTorrents, table.torrentCount)
+  return {
+    announces: Object.fromEntries(
+      Object.entries(counters.announces).map(([protocol, counts]) => [protocol, totalOf({ counts })]),
+    ),
+    requests: requestResultsOf(counters),
+    clients: sumClientCounts(frontEndCountsOf(sources)),
+    peers: isServing
+      ? { ipv4: table.ipv4PeerCount, ipv6: table.ipv6PeerCount, webrtc: table.webTorrentPeerCount }
+      : {},
+    torrents: isServing ? { seeded: table.torrentCount - unseeded, unseeded } : {},
+    replicaCount,
+    shardCount: new ShardRoutes(sources.store).shards().length,
   }
 }
 

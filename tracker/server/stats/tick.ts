@@ -1,6 +1,6 @@
 // The main thread's once-per-second tick, and the readiness and liveness state. It adapts the announce
-// interval, advances the peer count scan, measures what clients get and checks that the replica thread
-// responds. On the leader it also rotates the connection ID key and raises the cluster version.
+// interval, advances the peer count scan, measures what clients get, records the history and checks that the
+// replica thread responds. On the leader it also rotates the connection ID key and raises the cluster version.
 
 import { randomBytes } from 'node:crypto'
 import { statfs } from 'node:fs/promises'
@@ -17,11 +17,13 @@ import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { withReadDeadline } from './deadline.ts'
+import { History } from './history.ts'
 import { initialIntervalState, nextIntervalState, TARGET_RESPONSE_RATE } from './interval.ts'
 import { createRejectedReplicaWarner } from './rejected-connections.ts'
 import { ResultMeter } from './results.ts'
 import {
   countersOf,
+  readingOf,
   requestCountsOf,
   responseCountOf,
   type StatsSources,
@@ -110,6 +112,12 @@ export function startTicker(sources: StatsSources) {
   const warnOfRejectedPeers = createRejectedReplicaWarner(log)
   let ticks = 0
   const warnOfRejections = createRiseWarner()
+  let memberCount = 0
+  const read = () => readingOf(sources, monotonicMs() - lastServingAtMs < readyGraceMs, memberCount)
+  const histories = [new History('hour', read), new History('day', read)]
+  const advanceHistories = (): void => {
+    for (const history of histories) history.advance(Date.now() / SECOND_MS)
+  }
 
   const tick = (): void => {
     const now = monotonicMs()
@@ -125,6 +133,7 @@ export function startTicker(sources: StatsSources) {
     }
     refillShortIntervalBudget(sources)
     sources.peerTotals.scanNextSlice()
+    advanceHistories()
     // The rejected clients have no way to tell the operator.
     warnOfRejections(totalOf(requestCountsOf(sources).announces, ['denied_address']), (refused) =>
       log.warn(
@@ -151,6 +160,7 @@ export function startTicker(sources: StatsSources) {
 
   const onStatus = (status: ReplicaStatus): void => {
     const { fault } = results
+    memberCount = status.members.length
     // Replaying the log repeats the table's old events.
     if (lastServingAtMs !== Number.NEGATIVE_INFINITY) results.update(countersOf(sources), store, status)
     // A blocked Raft loop sends no status reports by itself.
@@ -185,10 +195,15 @@ export function startTicker(sources: StatsSources) {
 
   const timer = setInterval(tick, SECOND_MS)
   refillShortIntervalBudget(sources)
+  advanceHistories()
   const shardRoutes = new ShardRoutes(sources.store)
   return {
     results,
     readStatus,
+    history: (isDay: boolean) => ({
+      ...histories[Number(isDay)]!.report(Date.now() / SECOND_MS),
+      shard: shardRoutes.localShard,
+    }),
     readDisk: withReadDeadline(() => statfs(sources.config.dataDir).catch(() => null), null),
     /** Returns responses per second, smoothed over a few seconds for display. */
     responsesPerSecond: () => rate,

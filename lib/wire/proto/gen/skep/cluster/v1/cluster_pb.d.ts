@@ -2054,6 +2054,228 @@ export declare type ChangeAccessResponseJson = {
 export declare const ChangeAccessResponseSchema: GenMessage<ChangeAccessResponse, {jsonType: ChangeAccessResponseJson}>;
 
 /**
+ * @generated from message skep.cluster.v1.HistoryRequest
+ */
+export declare type HistoryRequest = Message<"skep.cluster.v1.HistoryRequest"> & {
+  /**
+   * Selects the last day in steps of 15 minutes, instead of the last hour in steps of a minute.
+   *
+   * @generated from field: bool day = 1;
+   */
+  day: boolean;
+};
+
+/**
+ * @generated from message skep.cluster.v1.HistoryRequest
+ */
+export declare type HistoryRequestJson = {
+  /**
+   * Selects the last day in steps of 15 minutes, instead of the last hour in steps of a minute.
+   *
+   * @generated from field: bool day = 1;
+   */
+  day?: boolean;
+};
+
+/**
+ * Describes the message skep.cluster.v1.HistoryRequest.
+ * Use `create(HistoryRequestSchema)` to create a new message.
+ */
+export declare const HistoryRequestSchema: GenMessage<HistoryRequest, {jsonType: HistoryRequestJson}>;
+
+/**
+ * @generated from message skep.cluster.v1.HistoryResponse
+ */
+export declare type HistoryResponse = Message<"skep.cluster.v1.HistoryResponse"> & {
+  /**
+   * This replica's clock, in Unix seconds.
+   *
+   * @generated from field: double time = 1;
+   */
+  time: number;
+
+  /**
+   * @generated from field: uint32 shard = 2;
+   */
+  shard: number;
+
+  /**
+   * Oldest first. The last step is not over yet. A step in which the replica did not run has no sample.
+   *
+   * @generated from field: repeated skep.cluster.v1.HistorySample samples = 3;
+   */
+  samples: HistorySample[];
+
+  /**
+   * Announces in all samples by the client that their peer ID names. The empty name counts unknown clients.
+   *
+   * @generated from field: map<string, double> clients = 4;
+   */
+  clients: { [key: string]: number };
+};
+
+/**
+ * @generated from message skep.cluster.v1.HistoryResponse
+ */
+export declare type HistoryResponseJson = {
+  /**
+   * This replica's clock, in Unix seconds.
+   *
+   * @generated from field: double time = 1;
+   */
+  time?: number | "NaN" | "Infinity" | "-Infinity";
+
+  /**
+   * @generated from field: uint32 shard = 2;
+   */
+  shard?: number;
+
+  /**
+   * Oldest first. The last step is not over yet. A step in which the replica did not run has no sample.
+   *
+   * @generated from field: repeated skep.cluster.v1.HistorySample samples = 3;
+   */
+  samples?: HistorySampleJson[];
+
+  /**
+   * Announces in all samples by the client that their peer ID names. The empty name counts unknown clients.
+   *
+   * @generated from field: map<string, double> clients = 4;
+   */
+  clients?: { [key: string]: number | "NaN" | "Infinity" | "-Infinity" };
+};
+
+/**
+ * Describes the message skep.cluster.v1.HistoryResponse.
+ * Use `create(HistoryResponseSchema)` to create a new message.
+ */
+export declare const HistoryResponseSchema: GenMessage<HistoryResponse, {jsonType: HistoryResponseJson}>;
+
+/**
+ * @generated from message skep.cluster.v1.HistorySample
+ */
+export declare type HistorySample = Message<"skep.cluster.v1.HistorySample"> & {
+  /**
+   * The start of the step, in Unix seconds.
+   *
+   * @generated from field: double start = 1;
+   */
+  start: number;
+
+  /**
+   * The length of the part of the step that the counts cover.
+   *
+   * @generated from field: double seconds = 2;
+   */
+  seconds: number;
+
+  /**
+   * Announces to this replica by protocol: udp, multicast, http, rpc and websocket.
+   *
+   * @generated from field: map<string, double> announces = 3;
+   */
+  announces: { [key: string]: number };
+
+  /**
+   * Announces and scrapes by result: served, rejected (the client's fault), overloaded (with dropped datagrams)
+   * and unserved.
+   *
+   * @generated from field: map<string, double> requests = 4;
+   */
+  requests: { [key: string]: number };
+
+  /**
+   * The shard's peers (ipv4, ipv6, webrtc) and torrents (seeded, unseeded) at the end of the step. They are
+   * empty if the replica was not serving.
+   *
+   * @generated from field: map<string, double> peers = 5;
+   */
+  peers: { [key: string]: number };
+
+  /**
+   * @generated from field: map<string, double> torrents = 6;
+   */
+  torrents: { [key: string]: number };
+
+  /**
+   * The numbers of replicas in the shard and of shards, at the end of the step.
+   *
+   * @generated from field: uint32 replica_count = 7;
+   */
+  replicaCount: number;
+
+  /**
+   * @generated from field: uint32 shard_count = 8;
+   */
+  shardCount: number;
+};
+
+/**
+ * @generated from message skep.cluster.v1.HistorySample
+ */
+export declare type HistorySampleJson = {
+  /**
+   * The start of the step, in Unix seconds.
+   *
+   * @generated from field: double start = 1;
+   */
+  start?: number | "NaN" | "Infinity" | "-Infinity";
+
+  /**
+   * The length of the part of the step that the counts cover.
+   *
+   * @generated from field: double seconds = 2;
+   */
+  seconds?: number | "NaN" | "Infinity" | "-Infinity";
+
+  /**
+   * Announces to this replica by protocol: udp, multicast, http, rpc and websocket.
+   *
+   * @generated from field: map<string, double> announces = 3;
+   */
+  announces?: { [key: string]: number | "NaN" | "Infinity" | "-Infinity" };
+
+  /**
+   * Announces and scrapes by result: served, rejected (the client's fault), overloaded (with dropped datagrams)
+   * and unserved.
+   *
+   * @generated from field: map<string, double> requests = 4;
+   */
+  requests?: { [key: string]: number | "NaN" | "Infinity" | "-Infinity" };
+
+  /**
+   * The shard's peers (ipv4, ipv6, webrtc) and torrents (seeded, unseeded) at the end of the step. They are
+   * empty if the replica was not serving.
+   *
+   * @generated from field: map<string, double> peers = 5;
+   */
+  peers?: { [key: string]: number | "NaN" | "Infinity" | "-Infinity" };
+
+  /**
+   * @generated from field: map<string, double> torrents = 6;
+   */
+  torrents?: { [key: string]: number | "NaN" | "Infinity" | "-Infinity" };
+
+  /**
+   * The numbers of replicas in the shard and of shards, at the end of the step.
+   *
+   * @generated from field: uint32 replica_count = 7;
+   */
+  replicaCount?: number;
+
+  /**
+   * @generated from field: uint32 shard_count = 8;
+   */
+  shardCount?: number;
+};
+
+/**
+ * Describes the message skep.cluster.v1.HistorySample.
+ * Use `create(HistorySampleSchema)` to create a new message.
+ */
+export declare const HistorySampleSchema: GenMessage<HistorySample, {jsonType: HistorySampleJson}>;
+
+/**
  * @generated from message skep.cluster.v1.TopRequest
  */
 export declare type TopRequest = Message<"skep.cluster.v1.TopRequest"> & {
@@ -6743,6 +6965,16 @@ export declare const Cluster: GenService<{
     methodKind: "unary";
     input: typeof TopRequestSchema;
     output: typeof TopResponseSchema;
+  },
+  /**
+   * Returns this replica's activity in the last hour or day. A restart erases it.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.History
+   */
+  history: {
+    methodKind: "unary";
+    input: typeof HistoryRequestSchema;
+    output: typeof HistoryResponseSchema;
   },
   /**
    * Takes a snapshot and compacts the log. Responds after the snapshot is on disk.

@@ -1,0 +1,95 @@
+// One metric of the overview as stacked columns. An invisible slider lies over them, so that the pointer, the
+// keyboard and screen readers can all read every step.
+
+import { type Metric, type Step, sumOf } from '../model/history.ts'
+import { language } from '../state/preferences.ts'
+import { clusterMessages, formatMeasure } from './state/language.ts'
+
+/** The smallest top of the vertical axis of shares, so that a few failures do not fill the chart. */
+const MIN_TOP_SHARE = 0.01
+/** The positions of the axis labels, as fractions of the axis. */
+const TICKS = [0, 0.5, 1]
+
+type Props = {
+  readonly metric: Metric
+  readonly steps: readonly Step[]
+  readonly cursor: number | null
+  readonly onCursor: (index: number | null) => void
+}
+
+export function Chart({ metric, steps, cursor, onCursor }: Props) {
+  const t = clusterMessages.value
+  const isShare = metric === 'failures'
+  const format = (value: number, notation?: 'compact'): string =>
+    formatMeasure(value, { notation, style: isShare ? 'percent' : 'decimal' })
+  const labels = Object.entries(t.series[metric])
+  const columns = steps.map((step) => labels.map(([name]) => step[metric].parts?.[name] ?? 0))
+  const top = roundUp(Math.max(...columns.map(sumOf), isShare ? MIN_TOP_SHARE : 1))
+  const last = steps.length - 1
+  const at = Math.min(cursor ?? last, last)
+  const { parts, isPartial } = steps[at]![metric]
+  const total = parts ? `${isPartial ? (isShare ? '≈ ' : '≥ ') : ''}${format(sumOf(columns[at]!))}` : t.noData
+  const timeOf = (index: number): string =>
+    new Date(steps[index]!.start * 1000).toLocaleTimeString(language.value, { timeStyle: 'short' })
+  return (
+    <section class={`panel chart ${metric}`}>
+      <h2>{t[metric]}</h2>
+      <p>
+        <strong>{total}</strong> {cursor === null ? t.now : timeOf(at)}
+      </p>
+      <ul>
+        {labels.map(
+          ([name, label], i) =>
+            columns.some((column) => column[i]) && (
+              <li key={name} class={`series${i}`}>
+                {label} <b>{parts ? format(columns[at]![i]!) : '–'}</b>
+              </li>
+            ),
+        )}
+      </ul>
+      <div class="columns">
+        {steps.map(({ start, [metric]: point }, index) => (
+          <div
+            key={start}
+            data-gap={!point.parts}
+            data-partial={point.isPartial}
+            data-cursor={index === cursor}
+          >
+            {columns[index]!.map((value, i) => (
+              <i key={labels[i]![0]} class={`series${i}`} style={{ height: `${(100 * value) / top}%` }} />
+            ))}
+          </div>
+        ))}
+        <input
+          type="range"
+          max={last}
+          value={at}
+          aria-label={t[metric]}
+          aria-valuetext={`${timeOf(at)}: ${total}`}
+          onInput={({ currentTarget }) => onCursor(currentTarget.valueAsNumber)}
+          onPointerMove={({ offsetX, currentTarget }) =>
+            onCursor(Math.max(0, Math.floor((offsetX / currentTarget.clientWidth) * steps.length)))
+          }
+          onMouseLeave={() => onCursor(null)}
+          onBlur={() => onCursor(null)}
+        />
+      </div>
+      <div class="axis vertical" aria-hidden="true">
+        {TICKS.map((tick) => (
+          <span key={tick}>{format(tick * top, 'compact')}</span>
+        ))}
+      </div>
+      <div class="axis" aria-hidden="true">
+        {TICKS.map((tick) => (
+          <span key={tick}>{timeOf(Math.round(tick * last))}</span>
+        ))}
+      </div>
+    </section>
+  )
+}
+
+/** Returns a round number that is at least `value`, and whose half has at most two significant digits. */
+function roundUp(value: number): number {
+  const unit = 2 * 10 ** Math.floor(Math.log10(value / 2))
+  return Math.ceil(value / unit) * unit
+}

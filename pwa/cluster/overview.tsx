@@ -1,0 +1,93 @@
+// The tracker's activity in the last hour or day: announces, clients, peers, torrents and failures.
+
+import type { HistoryResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { HistoryPeriod } from '@skep/wire/tracker/history.ts'
+import { useEffect, useState } from 'preact/hooks'
+import { type Counts, type Metric, mergeHistories, sumCounts, sumOf } from '../model/history.ts'
+import { Chart } from './chart.tsx'
+import { callClusterApi } from './state/api.ts'
+import { clusterMessages, formatMeasure } from './state/language.ts'
+import { pollWhileVisible, shardList } from './state/watch.ts'
+
+const POLL_INTERVAL_MS = 5000
+const MAX_LISTED_CLIENTS = 6
+
+export function Overview() {
+  const t = clusterMessages.value
+  const [period, setPeriod] = useState<HistoryPeriod>('hour')
+  const [loaded, setLoaded] = useState<{ period: HistoryPeriod; histories: HistoryResponseJson[] }>()
+  /** The index of the step that all charts describe, or null for the latest. */
+  const [cursor, setCursor] = useState<number | null>(null)
+  const hasShardList = shardList.value !== undefined
+  useEffect(() => {
+    if (hasShardList)
+      return pollWhileVisible(POLL_INTERVAL_MS, async (signal) => {
+        const histories = await fetchHistories(period)
+        if (!signal.aborted) setLoaded({ period, histories })
+      })
+  }, [period, hasShardList])
+  if (loaded === undefined) return <div aria-busy="true" />
+  const steps = mergeHistories(loaded.histories, loaded.period, Date.now() / 1000)
+  const chart = (metric: Metric) => (
+    <Chart metric={metric} steps={steps} cursor={cursor} onCursor={setCursor} />
+  )
+  return (
+    <div class="overview" aria-busy={loaded.period !== period}>
+      <div class="chips">
+        {(['hour', 'day'] as const).map((each) => (
+          <button key={each} type="button" aria-pressed={each === period} onClick={() => setPeriod(each)}>
+            {t.periods[each]}
+          </button>
+        ))}
+      </div>
+      {chart('announces')}
+      {chart('peers')}
+      {chart('torrents')}
+      {chart('failures')}
+      <Clients counts={sumCounts(loaded.histories, 'clients')} />
+      {steps.some(({ announces }) => announces.isPartial) && <p class="hint">{t.partialHistory}</p>}
+    </div>
+  )
+}
+
+/** Returns the histories of the replicas that respond. A replica of release 0.6.0 has none. */
+async function fetchHistories(period: HistoryPeriod): Promise<HistoryResponseJson[]> {
+  const histories: HistoryResponseJson[] = []
+  // One shard at a time, because a replica relays only a few calls at once.
+  for (const { id, replicas = [] } of shardList.value?.shards ?? []) {
+    const calls = replicas.map(
+      ({ name }) => name && callClusterApi('History', { day: period === 'day' }, name).catch(() => null),
+    )
+    // Another shard may have a replica of the same name.
+    for (const history of await Promise.all(calls))
+      if (history && history.shard === id) histories.push(history)
+  }
+  return histories
+}
+
+function Clients({ counts }: { counts: Counts }) {
+  const t = clusterMessages.value
+  const total = sumOf(Object.values(counts))
+  const named = Object.entries(counts)
+    .filter(([name, count]) => name !== '' && count > 0)
+    .sort((a, b) => b[1] - a[1])
+    .slice(0, MAX_LISTED_CLIENTS)
+  const rest = total - sumOf(named.map(([, count]) => count))
+  return (
+    <section class="panel clients">
+      <h2>{t.clients}</h2>
+      {total === 0 && <p class="placeholder">{t.noData}</p>}
+      <ol>
+        {[...named, [t.otherClients, rest] as const].map(
+          ([name, count]) =>
+            count > 0 && (
+              <li key={name}>
+                {name} <b>{formatMeasure(count / total, { style: 'percent' })}</b>
+                <progress value={count} max={total} aria-hidden="true" />
+              </li>
+            ),
+        )}
+      </ol>
+    </section>
+  )
+}
