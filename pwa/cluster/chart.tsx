@@ -20,6 +20,7 @@ type Props = {
 export function Chart({ metric, steps, cursor, onCursor }: Props) {
   const t = clusterMessages.value
   const isShare = metric === 'failures'
+  const isRate = isShare || metric === 'announces'
   const format = (value: number, notation?: 'compact'): string =>
     formatMeasure(value, { notation, style: isShare ? 'percent' : 'decimal' })
   const labels = Object.entries(t.series[metric])
@@ -30,12 +31,15 @@ export function Chart({ metric, steps, cursor, onCursor }: Props) {
   const { parts, isPartial } = steps[at]![metric]
   const total = parts ? `${isPartial ? (isShare ? '≈ ' : '≥ ') : ''}${format(sumOf(columns[at]!))}` : t.noData
   const timeOf = (index: number): string =>
-    new Date(steps[index]!.start * 1000).toLocaleTimeString(language.value, { timeStyle: 'short' })
+    new Date(steps[index]!.start * 1000).toLocaleTimeString(language.value, {
+      timeStyle: 'short',
+      hourCycle: 'h23',
+    })
   return (
     <section class={`panel chart ${metric}`}>
       <h2>{t[metric]}</h2>
       <p>
-        <strong>{total}</strong> {cursor === null ? t.now : timeOf(at)}
+        <strong>{total}</strong> {at < last ? timeOf(at) : isRate ? t.since(timeOf(at)) : t.now}
       </p>
       <ul>
         {labels.map(
@@ -88,8 +92,8 @@ export function Chart({ metric, steps, cursor, onCursor }: Props) {
   )
 }
 
-/** Returns a round number that is at least `value`, and whose half has at most two significant digits. */
+/** Returns a round number that is at least `value`, and has one significant digit. */
 function roundUp(value: number): number {
-  const unit = 2 * 10 ** Math.floor(Math.log10(value / 2))
+  const unit = 10 ** Math.floor(Math.log10(value))
   return Math.ceil(value / unit) * unit
 }

@@ -39,13 +39,13 @@ export function Overview() {
             {t.periods[each]}
           </button>
         ))}
+        {steps.some(({ announces }) => announces.isPartial) && <p class="hint">{t.partialHistory}</p>}
       </div>
       {chart('announces')}
       {chart('peers')}
       {chart('torrents')}
       {chart('failures')}
       <Clients counts={sumCounts(loaded.histories, 'clients')} />
-      {steps.some(({ announces }) => announces.isPartial) && <p class="hint">{t.partialHistory}</p>}
     </div>
   )
 }

@@ -22,6 +22,7 @@ export function ClusterSignIn() {
     <form class="add" aria-labelledby="title" onSubmit={submit}>
       <h1 id="title">{messages.value.cluster}</h1>
       <p>{t.tokenText}</p>
+      <code class="note">skep ctl token add NAME --role reader</code>
       <label>
         {t.token}
         <TextInput value={token} required aria-describedby="problem" onText={setToken} />

@@ -140,6 +140,7 @@ function SwarmListPage({ found, order, filtered }: { found: SwarmPage; order: Or
   if (found.totalCount === 0 && !found.isIncomplete)
     return <p class="placeholder">{filtered ? messages.value.noResults : t.noSwarms}</p>
   const swarms = nameSwarms(found.swarms, allTorrents()).sort(COMPARATORS[order])
+  const hasDetails = swarms.some((swarm) => swarm.name !== '' || swarm.hybridVersion > 0)
   const { name, size } = messages.value.columns
   return (
     <>
@@ -152,11 +153,11 @@ function SwarmListPage({ found, order, filtered }: { found: SwarmPage; order: Or
           keyOf={({ hex }) => hex}
           columns={{
             'swarm-name': [name, 'text', linkTo],
-            'swarm-size': [size, 'numeric', sizeOf],
+            ...(hasDetails && { 'swarm-size': [size, 'numeric', sizeOf] }),
             'swarm-seeders': [t.columns.seeders, 'numeric', ({ seeders }) => formatNumber(seeders)],
             'swarm-leechers': [t.columns.leechers, 'numeric', ({ leechers }) => formatNumber(leechers)],
             'swarm-completed': [t.columns.completed, 'numeric', ({ completed }) => formatNumber(completed)],
-            'swarm-hash': [t.columns.infoHash, 'text', hashOf],
+            ...(hasDetails && { 'swarm-hash': [t.columns.infoHash, 'text', hashOf] }),
           }}
         />
       ) : (
@@ -200,10 +201,11 @@ function sizeOf({ sizeBytes }: NamedSwarm) {
   return sizeBytes !== null && formatBytes(sizeBytes, language.value)
 }
 
-function hashOf({ hex, hybridVersion }: NamedSwarm) {
+/** A swarm without a name already has its hash as the title. */
+function hashOf({ hex, name, hybridVersion }: NamedSwarm) {
   return (
     <span class="swarm-hash">
-      <code>{hex}</code> {hybridVersion > 0 && <b>{clusterMessages.value.hybrid(hybridVersion)}</b>}
+      {name && <code>{hex}</code>} {hybridVersion > 0 && <b>{clusterMessages.value.hybrid(hybridVersion)}</b>}
     </span>
   )
 }

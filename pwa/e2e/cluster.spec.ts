@@ -23,10 +23,10 @@ async function fetchHttpStatus(http: number, path: string): Promise<number> {
   return (await fetch(`http://127.0.0.1:${http}${path}`)).status
 }
 
-function announce(http: number, port: number, infoHash = INFO_HASH): Promise<unknown> {
+function announce(http: number, port: number, infoHash = INFO_HASH, client = '-qB5140-'): Promise<unknown> {
   return fetch(
     `http://127.0.0.1:${http}/announce?info_hash=${infoHash.replace(/../g, '%$&')}&event=started&left=5000000` +
-      `&peer_id=-qB5140-${String(port).padStart(12, '0')}&port=${port}&downloaded=1000000&compact=1`,
+      `&peer_id=${client}${String(port).padStart(12, '0')}&port=${port}&downloaded=1000000&compact=1`,
   ).then((response) => response.text())
 }
 
@@ -61,26 +61,41 @@ test('shows the failover after the leader is killed, and warns before the quorum
   testbed,
 }) => {
   test.slow()
-  const { agent, pids, watchHealth } = await startCluster(testbed)
+  const { agent, pids, httpPorts, watchHealth } = await startCluster(testbed)
   watchHealth()
   const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('link', { name: 'Cluster' }).click()
   const status = page.getByRole('status').filter({ hasText: /leads 3 replicas/ })
   await expect(status).toBeVisible()
+  // Each replica gets one announce, and the overview adds them up.
+  for (const [i, port] of [...httpPorts.values()].entries())
+    await announce(port, 7001 + i, INFO_HASH, i === 0 ? '-TR4060-' : '-qB5140-')
+  await expect(page.locator('.clients li')).toHaveText(['qBittorrent 67%', 'Transmission 33%'])
+  const peers = page.getByRole('slider', { name: 'Peers' })
+  await expect(peers).toHaveAttribute('aria-valuetext', /: 3$/)
+  await peers.press('Home')
+  await expect(peers).toHaveAttribute('aria-valuetext', /: No data$/)
+  await page.getByRole('link', { name: 'Replicas' }).click()
   await expect(page.getByRole('list', { name: 'Replicas' }).getByRole('listitem').nth(2)).toBeVisible()
   const oldLeader = /r\d/.exec((await status.textContent()) ?? '')![0]
   process.kill(pids.get(oldLeader)!, 'SIGKILL')
   await expect(page.getByText(degradedWithout(oldLeader))).toBeVisible()
   await expect(page.getByText('Unreachable')).toBeVisible()
   await expect(page.getByText(/after .* without a leader/).first()).toBeVisible()
+  await page.getByRole('link', { name: 'Overview' }).click()
+  await page.getByRole('button', { name: 'Last day' }).click()
+  await expect(page.locator('.announces strong')).toHaveText(/^≥ /)
+  await expect(peers).toHaveAttribute('aria-valuetext', /: 3$/)
+  await page.getByRole('link', { name: 'Replicas' }).click()
   await checkAccessibility(
     testbed,
     agent.url,
     async (fresh) => {
       await fresh.getByRole('link', { name: 'Cluster' }).click()
+      await fresh.getByRole('link', { name: 'Replicas' }).click()
       const names = fresh.getByRole('list', { name: 'Replicas' }).getByRole('link')
       const another = await names.filter({ hasNotText: oldLeader }).first().getAttribute('href')
-      return ['#/cluster', '#/cluster/swarms', another!]
+      return ['#/cluster', '#/cluster/replicas', '#/cluster/swarms', another!]
     },
     true,
   )
@@ -123,6 +138,7 @@ test('a tracker without an agent shows its cluster only with a valid token, and 
   await enter(token)
   await expect(page.getByText(/is the only replica/)).toBeVisible()
   // The reader role may only view, so the tracker rejects the action.
+  await page.getByRole('link', { name: 'Replicas' }).click()
   await page.getByRole('list', { name: 'Replicas' }).getByRole('link').click()
   await page.getByRole('button', { name: 'Stop' }).click()
   await page.getByRole('dialog').getByRole('button', { name: 'Stop' }).click()
@@ -147,6 +163,7 @@ test('stops, reconfigures, restarts and freezes a replica, and shows its swarms 
   const { agent, httpPorts } = await startCluster(testbed)
   const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('link', { name: 'Cluster' }).click()
+  await page.getByRole('link', { name: 'Replicas' }).click()
   const list = page.getByRole('list', { name: 'Replicas' })
   const follower = list.getByRole('listitem').filter({ hasText: 'Follower' }).getByRole('link').first()
   const name = (await follower.textContent())!
@@ -167,6 +184,7 @@ test('stops, reconfigures, restarts and freezes a replica, and shows its swarms 
   await expect(page.getByText('Saved')).toBeVisible()
   await checkAccessibility(testbed, agent.url, async (fresh) => {
     await fresh.getByRole('link', { name: 'Cluster' }).click()
+    await fresh.getByRole('link', { name: 'Replicas' }).click()
     await expect(fresh.getByRole('link', { name })).toBeVisible()
     return [`#/cluster/configuration/${name}`]
   })

@@ -99,6 +99,7 @@ for (const shardCount of [1, 3])
     await expect.poll(() => metricsOf(observer)).toContain('skep_health{state="healthy"} 1')
     await page.goto(`http://127.0.0.1:${observer.httpPort}/app#token=${token}`)
     await check('none', 'healthy', /healthy/i, /^$/)
+    await page.getByRole('link', { name: 'Replicas' }).click()
     await expect(page.locator('.replica-cards li')).toHaveCount(3 * shardCount)
 
     if (isMounted) {

@@ -1,4 +1,4 @@
-// Tests the ring of shards on the cluster screen.
+// Tests the cluster screens with two shards: the ring and the overview.
 
 import { join } from 'node:path'
 import { expect, type Page } from '@playwright/test'
@@ -21,6 +21,7 @@ test('shows the slots and the leader of each shard', async ({ testbed }) => {
   const signIn = async (page: Page): Promise<void> => {
     await page.getByLabel('Token').fill(token)
     await page.getByRole('button', { name: 'Connect' }).click()
+    await page.getByRole('link', { name: 'Replicas' }).click()
     await expect(page.getByRole('img', { name: /ring of slots/ })).toBeVisible()
   }
   const page = await testbed.openPage(address, DESKTOP)
@@ -29,5 +30,19 @@ test('shows the slots and the leader of each shard', async ({ testbed }) => {
   await cluster.addShards([1])
   await expect(page.getByRole('row', { name: /^1 active s1-r0 512 / })).toBeVisible()
   await expect(page.getByText('No slots are moving.')).toBeVisible()
-  await checkAccessibility(testbed, address, (fresh) => signIn(fresh).then(() => ['#/cluster']), true)
+  // One replica gets all announces and forwards some. The overview counts each once, and the peers of both shards.
+  for (let i = 0; i < 16; i++)
+    await fetch(
+      `http://127.0.0.1:${cluster.replicas[1]!.httpPort}/announce?info_hash=${String(i).padStart(20, '0')}` +
+        `&peer_id=${i < 4 ? '-DE2110-' : '-??0000-'}000000000000&port=7001&left=0`,
+    )
+  await page.getByRole('link', { name: 'Overview' }).click()
+  await expect(page.locator('.peers strong')).toHaveText('16')
+  await expect(page.locator('.clients li')).toHaveText(['Deluge 25%', 'Others 75%'])
+  await checkAccessibility(
+    testbed,
+    address,
+    (fresh) => signIn(fresh).then(() => ['#/cluster/replicas']),
+    true,
+  )
 })

@@ -31,8 +31,7 @@ export const clusterEn = {
   electedAfter: (leader: string, time: string) => `${leader} elected after ${time} without a leader`,
   becameLeader: (leader: string) => `${leader} became leader`,
   token: 'Token',
-  tokenText:
-    'Enter an API token. An administrator can create one with: skep ctl token add NAME --role reader',
+  tokenText: 'Enter an API token. An administrator can create one with:',
   invalidToken: 'Invalid token.',
   notResponding: 'The cluster is not responding',
   swarms: 'Swarms',
@@ -82,6 +81,7 @@ export const clusterEn = {
   clients: 'Clients, by announces',
   otherClients: 'Others',
   now: 'now',
+  since: (time: string) => `since ${time}`,
   noData: 'No data',
   partialHistory:
     'Pale columns lack the counts of a replica that is unreachable, has restarted since, or runs an older release.',

@@ -31,8 +31,7 @@ export const clusterEs: ClusterMessages = {
   electedAfter: (leader, time) => `${leader} elegida tras ${time} sin líder`,
   becameLeader: (leader) => `${leader} pasó a ser líder`,
   token: 'Token',
-  tokenText:
-    'Escribe un token de API. Un administrador puede crearlo con: skep ctl token add NOMBRE --role reader',
+  tokenText: 'Escribe un token de API. Un administrador puede crearlo con:',
   invalidToken: 'Token no válido.',
   notResponding: 'El clúster no responde',
   swarms: 'Enjambres',
@@ -80,6 +79,7 @@ export const clusterEs: ClusterMessages = {
   clients: 'Clientes, por anuncios',
   otherClients: 'Otros',
   now: 'ahora',
+  since: (time) => `desde ${time}`,
   noData: 'Sin datos',
   partialHistory:
     'En las columnas pálidas faltan los datos de una réplica inaccesible, reiniciada después o de una versión anterior.',

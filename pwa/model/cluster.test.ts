@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { instancesFromStatuses, memberNameAtEndpoint, type Status } from './cluster.ts'
+import { type Instance, instancesFromStatuses, memberNameAtEndpoint, type Status } from './cluster.ts'
 import { type ClusterEvent, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from './elections.ts'
 
 function makeMember(i: number, more: object = {}) {
@@ -137,4 +137,22 @@ test('remembers the number of a stopped replica, which does not report it', () =
   const running: Status = { raft: { members: [makeMember(0, { self: true })] } }
   const earlier = instancesFromStatuses(new Map([['r0', running]]))
   assert.equal(instancesFromStatuses(new Map([['r0', { state: 'STATE_STOPPED' }]]), earlier)[0]!.number, 1)
+})
+
+test('shows a stopped replica as stopped, even if it is the only one', () => {
+  const running: Status = { raft: { role: 'ROLE_LEADER', members: [makeMember(0), makeMember(1)] } }
+  const rolesOf = (statuses: Record<string, Status>) =>
+    instancesFromStatuses(new Map(Object.entries(statuses))).map(({ role }) => role)
+  assert.deepEqual(rolesOf({ r0: running, r1: { state: 'STATE_STOPPED' } }), ['leader', 'stopped'])
+  assert.deepEqual(rolesOf({ r0: { state: 'STATE_STOPPED' } }), ['stopped'])
+})
+
+test('computes the commit time from the latest changes, and keeps it while there are none', () => {
+  let instances: Instance[] = []
+  const poll = (batches: number, commitWaitSeconds: number) => {
+    const status = { load: { committedBatches: String(batches), commitWaitSeconds } }
+    instances = instancesFromStatuses(new Map([['r0', status]]), instances)
+    return instances[0]!.commitMs
+  }
+  assert.deepEqual([poll(0, 0), poll(4, 1), poll(104, 1.5), poll(104, 1.5)], [null, 250, 5, 5])
 })

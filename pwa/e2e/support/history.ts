@@ -15,7 +15,7 @@ const CLIENTS = {
   '': 63,
 }
 /** How long ago the tracker was overloaded, in seconds. */
-const INCIDENT_AGES = [20 * 60, 7 * 3600]
+const INCIDENT_AGES = [40 * 60, 7 * 3600]
 
 /** Replaces the samples in each response to History with those of a busy tracker of three replicas. */
 export async function inventHistory(page: Page): Promise<void> {
@@ -25,7 +25,7 @@ export async function inventHistory(page: Page): Promise<void> {
     const time = Date.now() / 1000
     const samples = Array.from({ length: steps + 1 }, (_, i) => {
       const start = stepStartOf(period, time) - (steps - i) * stepSeconds
-      const hasIncident = INCIDENT_AGES.some((age) => Math.abs(time - age - start) < stepSeconds)
+      const hasIncident = INCIDENT_AGES.some((age) => Math.abs(time - age - start) < stepSeconds / 2 + 60)
       return sampleAt(start, time - start, stepSeconds, hasIncident)
     })
     await route.fulfill({ json: { time, samples, clients: CLIENTS } satisfies HistoryResponseJson })

@@ -18,6 +18,8 @@ const stats = {
   warnings: ['the disk is <full> & "done"'],
   log: { bytes: 5_242_880, applied: 9 },
   udp: { pendingNow: 1, bad_magic: 2 },
+  announces: { udp: { served: 1200, no_leader: 3, busy: 0 } },
+  healthProblems: [],
   health: 'healthy',
   healthSummary: 'healthy',
 }
@@ -65,8 +67,11 @@ test('/stats returns HTML to browsers and JSON to other clients', async () => {
     '5.0 MiB',
     'pending now',
     'bad magic',
+    '1,200 served',
+    '3 no leader',
   ])
     assert(text.includes(part), part)
+  assert.doesNotMatch(text, /\[object|busy|health problems/)
   for (const accept of ['*/*', 'application/json', 'application/json, text/html;q=0', 'text/htmlx', '']) {
     const program = await page('/stats', accept)
     assert.equal(program.type, 'application/json', accept)

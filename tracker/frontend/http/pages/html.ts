@@ -11,7 +11,8 @@ const STYLE = `
 :root { color-scheme: light dark; --soft: color-mix(in srgb, currentcolor 9%, transparent);
   --line: color-mix(in srgb, currentcolor 18%, transparent) }
 * { box-sizing: border-box }
-body { font: 1rem/1.5 system-ui, sans-serif; max-width: 46rem; margin: 0 auto; padding: 1.5rem 1rem 3rem }
+body { font: 1rem/1.5 system-ui, sans-serif; max-width: 46rem; margin: 0 auto; padding: 1.5rem 1rem 3rem;
+  color: light-dark(#211c14, #f2ede3); background: light-dark(#faf8f3, #15130f) }
 h1 { margin: 0 0 .25rem; font-size: 1.75rem } h2 { font-size: 1.05rem; margin: 1.75rem 0 .5rem }
 p { margin: .5rem 0 } a { color: inherit }
 code { display: block; padding: .6rem .8rem; margin: .5rem 0; border-radius: .4rem; overflow-wrap: anywhere;
@@ -20,9 +21,11 @@ code { display: block; padding: .6rem .8rem; margin: .5rem 0; border-radius: .4r
   background: var(--soft); border-left: .35rem solid #2a8f4f } .state.bad { border-color: #c4511d }
 .state b { white-space: nowrap }
 dl { display: grid; grid-template-columns: repeat(auto-fill, minmax(9rem, 1fr)); gap: .6rem; margin: 0 }
-dl div { padding: .5rem .7rem; border: 1px solid var(--line); border-radius: .4rem; min-width: 0 }
+dl div { display: grid; align-content: space-between; padding: .5rem .7rem; border: 1px solid var(--line);
+  border-radius: .4rem; min-width: 0; background: light-dark(#fff, #201d17) }
+:is(h2, dt)::first-letter { text-transform: uppercase }
 dt { font-size: .8rem; opacity: .75 } dd { margin: 0; font-variant-numeric: tabular-nums; overflow-wrap: anywhere }
-dd small { opacity: .75 } li { overflow-wrap: anywhere } nav { margin-top: 1.75rem } nav a { margin-right: 1rem }
+dd small { display: block; opacity: .75 } li { overflow-wrap: anywhere } nav { margin-top: 1.75rem } nav a { margin-right: 1rem }
 `
 const STYLE_HASH = createHash('sha256').update(STYLE).digest('base64')
 
@@ -87,16 +90,16 @@ export function startPage(
   stats: Stats,
 ): string {
   const statKeys = [
+    'responsesPerSecond',
+    'peers',
+    'seeders',
+    'leechers',
+    'torrents',
     'name',
     'id',
     'role',
     'leader',
     'members',
-    'torrents',
-    'peers',
-    'seeders',
-    'leechers',
-    'responsesPerSecond',
   ]
   const rows = [...statKeys, 'intervalSeconds', 'uptimeSeconds'].filter((key) => key in stats)
   return page(
@@ -127,7 +130,7 @@ export function statsPage(version: string, ready: ProbeResult, stats: Stats): st
   for (const [key, value] of Object.entries(stats)) {
     if (key === 'warnings' || key === 'healthSummary') continue
     if (typeof value !== 'object' || value === null) plain.push([key, value])
-    else
+    else if (Object.keys(value).length > 0)
       groups.push(
         `<h2>${escapeHtml(STATS_GROUP_TITLES[key] ?? humanizeKey(key))}</h2>\n${statisticsListHtml(Object.entries(value))}`,
       )
@@ -167,6 +170,13 @@ function statLabel(key: string): string {
 
 function formatValue(key: string, value: unknown): string {
   if (typeof value === 'boolean') return value ? 'yes' : 'no'
+  if (typeof value === 'object' && value !== null)
+    return (
+      Object.entries(value)
+        .filter(([, part]) => part !== 0)
+        .map(([name, part]) => `<small>${formatValue(name, part)} ${escapeHtml(humanizeKey(name))}</small>`)
+        .join('') || '0'
+    )
   if (typeof value !== 'number') return escapeHtml(String(value))
   if (/Seconds$/.test(key)) return formatDuration(value)
   if (/bytes/i.test(key) && value >= 1024) return `${formatBinarySize(value)}`
