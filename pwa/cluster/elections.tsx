@@ -25,7 +25,7 @@ export function Elections() {
   const to = Math.max(Date.now(), terms.at(-1)!.from)
   const from = Math.max(to - TIMELINE_SPAN_MS, terms[0]!.from)
   const at = to - (cursorOffset / SLIDER_STEPS) * (to - from)
-  const clock = (ms: number): string => new Date(ms).toLocaleTimeString(language.value)
+  const clock = (ms: number): string => new Date(ms).toLocaleTimeString(language.value, { hourCycle: 'h23' })
   const termAtCursor = leaderTermAt(terms, at)
   const description =
     termAtCursor === null

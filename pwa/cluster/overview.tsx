@@ -7,7 +7,7 @@ import { type Counts, type Metric, mergeHistories, sumCounts, sumOf } from '../m
 import { Chart } from './chart.tsx'
 import { callClusterApi } from './state/api.ts'
 import { clusterMessages, formatMeasure } from './state/language.ts'
-import { pollWhileVisible, shardList } from './state/watch.ts'
+import { instances, pollWhileVisible, shardList, shownShard } from './state/watch.ts'
 
 const POLL_INTERVAL_MS = 5000
 const MAX_LISTED_CLIENTS = 6
@@ -53,14 +53,15 @@ export function Overview() {
 /** Returns the histories of the replicas that respond. A replica of release 0.6.0 has none. */
 async function fetchHistories(period: HistoryPeriod): Promise<HistoryResponseJson[]> {
   const histories: HistoryResponseJson[] = []
+  const shards = shardList.value?.shards ?? [{ id: shownShard.value, replicas: instances.value }]
   // One shard at a time, because a replica relays only a few calls at once.
-  for (const { id, replicas = [] } of shardList.value?.shards ?? []) {
+  for (const { id = 0, replicas = [] } of shards) {
     const calls = replicas.map(
       ({ name }) => name && callClusterApi('History', { day: period === 'day' }, name).catch(() => null),
     )
     // Another shard may have a replica of the same name.
     for (const history of await Promise.all(calls))
-      if (history && history.shard === id) histories.push(history)
+      if (history && (history.shard ?? 0) === id) histories.push(history)
   }
   return histories
 }

@@ -30,7 +30,8 @@ test('shows the slots and the leader of each shard', async ({ testbed }) => {
   await cluster.addShards([1])
   await expect(page.getByRole('row', { name: /^1 active s1-r0 512 / })).toBeVisible()
   await expect(page.getByText('No slots are moving.')).toBeVisible()
-  // One replica gets all announces and forwards some. The overview counts each once, and the peers of both shards.
+  // One replica gets all announces and forwards some. The overview counts each once, and the peers of both
+  // shards.
   for (let i = 0; i < 16; i++)
     await fetch(
       `http://127.0.0.1:${cluster.replicas[1]!.httpPort}/announce?info_hash=${String(i).padStart(20, '0')}` +

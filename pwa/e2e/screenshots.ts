@@ -18,6 +18,7 @@ const MAX_TOTAL_BYTES = 4 << 20
 const IMAGE_QUALITY = 82
 /** Playwright timeout in milliseconds. */
 const TIMEOUT_MS = 60_000
+const PEER_ID_PREFIXES = ['-qB5140-', '-TR4100-', '-qB5020-', '-DE2200-', '-lt0F00-']
 const MB = 1_000_000
 
 const { out, only: onlyPattern } = parseArgs({
@@ -97,7 +98,7 @@ function generateAnnounces(ports: readonly number[], infoHashes: readonly string
       const hash = infoHashes[(i * i) % infoHashes.length]!
       await fetch(
         `http://127.0.0.1:${ports[i % ports.length]}/announce?info_hash=${hash.replace(/../g, '%$&')}` +
-          `&peer_id=-TR4100-${String(port).padStart(12, '0')}&port=${port}&left=${left}&compact=1`,
+          `&peer_id=${PEER_ID_PREFIXES[port % PEER_ID_PREFIXES.length]}${String(port).padStart(12, '0')}&port=${port}&left=${left}&compact=1`,
       ).catch(() => {})
       await sleep(40 + 25 * Math.sin(i / 60))
     }

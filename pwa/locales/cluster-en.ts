@@ -84,7 +84,7 @@ export const clusterEn = {
   since: (time: string) => `since ${time}`,
   noData: 'No data',
   partialHistory:
-    'Pale columns lack the counts of a replica that is unreachable, has restarted since, or runs an older release.',
+    'Striped columns lack the counts of a replica that is unreachable, has restarted since, or runs an older release.',
   commitTime: 'Commit time',
   noSwarm: 'This swarm has no peers',
   browser: 'Browser (WebTorrent)',

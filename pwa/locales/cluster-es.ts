@@ -82,7 +82,7 @@ export const clusterEs: ClusterMessages = {
   since: (time) => `desde ${time}`,
   noData: 'Sin datos',
   partialHistory:
-    'En las columnas pálidas faltan los datos de una réplica inaccesible, reiniciada después o de una versión anterior.',
+    'En las columnas rayadas faltan los datos de una réplica inaccesible, reiniciada después o de una versión anterior.',
   commitTime: 'Confirmación',
   noSwarm: 'Este enjambre no tiene pares',
   browser: 'Navegador (WebTorrent)',

@@ -1,5 +1,5 @@
-// Merges the histories of all replicas into that of the tracker. Each replica counts only its own requests, but
-// knows all peers and torrents of its shard.
+// Merges the histories of all replicas into that of the tracker. Each replica counts only its own requests,
+// but knows all peers and torrents of its shard.
 
 import type {
   HistoryResponseJson,
@@ -21,7 +21,9 @@ export type Point = {
 /** `start` is in Unix seconds, `announces` are per second, and `failures` are fractions of all requests. */
 export type Step = Record<Metric, Point> & { readonly start: number }
 
-/** A new step appears after this delay, when it has enough requests and every replica's clock has reached it. */
+/**
+ * A new step appears after this delay, when it has enough requests and every replica's clock has reached it.
+ */
 const NEW_STEP_DELAY_SECONDS = 10
 
 /** Returns all steps of a period, oldest first. `nowSeconds` is used only if there is no history. */

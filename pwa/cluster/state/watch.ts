@@ -39,8 +39,8 @@ export function startPollingCluster(): () => void {
 }
 
 /**
- * Calls `poll` now and `intervalMs` after each call has ended, or `onHidden` while the page is hidden. Returns a
- * function that stops this and aborts `signal`.
+ * Calls `poll` now and `intervalMs` after each call has ended, or `onHidden` while the page is hidden.
+ * Returns a function that stops this and aborts `signal`.
  */
 export function pollWhileVisible(
   intervalMs: number,

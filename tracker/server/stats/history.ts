@@ -1,11 +1,13 @@
-// A replica's activity in the last hour and day, for the web UI. It keeps one reading of the counters for each
-// step of a period, in memory only, and subtracts them when it is asked.
+// A replica's activity in the last hour and day, for the web UI. It keeps one reading of the counters for
+// each step of a period, in memory only, and subtracts them when it is asked.
 
 import { HISTORY_PERIODS, type HistoryPeriod, stepStartOf } from '@skep/wire/tracker/history.ts'
 
 type Counts = Readonly<Record<string, number>>
 
-/** The fields are those of `HistorySample`, but `announces`, `requests` and `clients` count from the start. */
+/**
+ * The fields are those of `HistorySample`, but `announces`, `requests` and `clients` count from the start.
+ */
 export type Reading = Record<'announces' | 'requests' | 'clients' | 'peers' | 'torrents', Counts> &
   Record<'replicaCount' | 'shardCount', number>
 

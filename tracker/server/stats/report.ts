@@ -9,7 +9,9 @@ import { createMetrics } from './metrics.ts'
 import { localStatsOf, replicaStatsOf, type StatsSources, statsJsonOf, statusMessageOf } from './stats.ts'
 import { startTicker } from './tick.ts'
 
-/** Starts the tick and the metrics. Returns the handlers of /stats, /metrics, the probes, Status and History. */
+/**
+ * Starts the tick and the metrics. Returns the handlers of /stats, /metrics, the probes, Status and History.
+ */
 export function startStatusReporter(sources: StatsSources, readHealth: () => Promise<Health>) {
   const { config, udp, controlListener } = sources
   const ticker = startTicker(sources)

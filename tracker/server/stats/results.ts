@@ -86,7 +86,9 @@ function sampleOf(counters: ResultCounters, store: Store, status: ReplicaStatus)
   }
 }
 
-/** Returns the announces and scrapes since the start by their result. `rejected` ones are the client's fault. */
+/**
+ * Returns the announces and scrapes since the start by their result. `rejected` ones are the client's fault.
+ */
 export function requestResultsOf({ announces, scrapes, udp }: ResultCounters) {
   const count = (...outcomes: OutcomeName[]) => totalOf(announces, outcomes) + totalOf(scrapes, outcomes)
   return {

@@ -1,6 +1,7 @@
 // The main thread's once-per-second tick, and the readiness and liveness state. It adapts the announce
 // interval, advances the peer count scan, measures what clients get, records the history and checks that the
-// replica thread responds. On the leader it also rotates the connection ID key and raises the cluster version.
+// replica thread responds. On the leader it also rotates the connection ID key and raises the cluster
+// version.
 
 import { randomBytes } from 'node:crypto'
 import { statfs } from 'node:fs/promises'

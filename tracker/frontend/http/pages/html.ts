@@ -23,7 +23,7 @@ code { display: block; padding: .6rem .8rem; margin: .5rem 0; border-radius: .4r
 dl { display: grid; grid-template-columns: repeat(auto-fill, minmax(9rem, 1fr)); gap: .6rem; margin: 0 }
 dl div { display: grid; align-content: space-between; padding: .5rem .7rem; border: 1px solid var(--line);
   border-radius: .4rem; min-width: 0; background: light-dark(#fff, #201d17) }
-:is(h2, dt)::first-letter { text-transform: uppercase }
+h2::first-letter { text-transform: uppercase }
 dt { font-size: .8rem; opacity: .75 } dd { margin: 0; font-variant-numeric: tabular-nums; overflow-wrap: anywhere }
 dd small { display: block; opacity: .75 } li { overflow-wrap: anywhere } nav { margin-top: 1.75rem } nav a { margin-right: 1rem }
 `

@@ -2198,7 +2198,7 @@ export declare type HistorySample = Message<"skep.cluster.v1.HistorySample"> & {
   torrents: { [key: string]: number };
 
   /**
-   * The numbers of replicas in the shard and of shards, at the end of the step.
+   * The numbers of replicas in the shard and of shards (0 without sharding), at the end of the step.
    *
    * @generated from field: uint32 replica_count = 7;
    */
@@ -2257,7 +2257,7 @@ export declare type HistorySampleJson = {
   torrents?: { [key: string]: number | "NaN" | "Infinity" | "-Infinity" };
 
   /**
-   * The numbers of replicas in the shard and of shards, at the end of the step.
+   * The numbers of replicas in the shard and of shards (0 without sharding), at the end of the step.
    *
    * @generated from field: uint32 replica_count = 7;
    */
