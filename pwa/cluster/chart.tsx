@@ -59,9 +59,12 @@ export function Chart({ metric, steps, cursor, onCursor }: Props) {
             data-partial={point.isPartial}
             data-cursor={index === cursor}
           >
-            {columns[index]!.map((value, i) => (
-              <i key={labels[i]![0]} class={`series${i}`} style={{ height: `${(100 * value) / top}%` }} />
-            ))}
+            {columns[index]!.map(
+              (value, i) =>
+                value > 0 && (
+                  <i key={labels[i]![0]} class={`series${i}`} style={{ height: `${(100 * value) / top}%` }} />
+                ),
+            )}
           </div>
         ))}
         <input

@@ -1,5 +1,6 @@
 // The tracker's activity in the last hour or day: announces, clients, peers, torrents and failures.
 
+import { computed } from '@preact/signals'
 import type { HistoryResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { HistoryPeriod } from '@skep/wire/tracker/history.ts'
 import { useEffect, useState } from 'preact/hooks'
@@ -11,6 +12,8 @@ import { instances, pollWhileVisible, shardList, shownShard } from './state/watc
 
 const POLL_INTERVAL_MS = 5000
 const MAX_LISTED_CLIENTS = 6
+/** Keeps the charts from rendering again with every list of shards. */
+const hasShardList = computed(() => shardList.value !== undefined)
 
 export function Overview() {
   const t = clusterMessages.value
@@ -18,14 +21,13 @@ export function Overview() {
   const [loaded, setLoaded] = useState<{ period: HistoryPeriod; histories: HistoryResponseJson[] }>()
   /** The index of the step that all charts describe, or null for the latest. */
   const [cursor, setCursor] = useState<number | null>(null)
-  const hasShardList = shardList.value !== undefined
   useEffect(() => {
-    if (hasShardList)
+    if (hasShardList.value)
       return pollWhileVisible(POLL_INTERVAL_MS, async (signal) => {
         const histories = await fetchHistories(period)
         if (!signal.aborted) setLoaded({ period, histories })
       })
-  }, [period, hasShardList])
+  }, [period, hasShardList.value])
   if (loaded === undefined) return <div aria-busy="true" />
   const steps = mergeHistories(loaded.histories, loaded.period, Date.now() / 1000)
   const chart = (metric: Metric) => (
