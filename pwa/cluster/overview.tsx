@@ -79,7 +79,7 @@ function Clients({ counts }: { counts: Counts }) {
   return (
     <section class="panel clients">
       <h2>{t.clients}</h2>
-      {total === 0 && <p class="placeholder">{t.noData}</p>}
+      {total === 0 && <p>{t.noData}</p>}
       <ol>
         {[...named, [t.otherClients, rest] as const].map(
           ([name, count]) =>
