@@ -13,6 +13,7 @@ import { isWideScreen } from '../state/wide-screen.ts'
 import { DataTable } from './data-table.tsx'
 import { findSwarms, type ListedSwarms, listSwarms } from './state/api.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
+import { pollWhileVisible } from './state/watch.ts'
 
 const PAGE_SIZE = 50
 /** The limit of one WatchSwarms call. */
@@ -102,22 +103,16 @@ export function Pager({
 function useSwarmPage(order: Order, filter: string, pageToken: string) {
   const [found, setFound] = useState<SwarmPage | null>(null)
   const [problem, setProblem] = useState('')
-  useEffect(() => {
-    let timer = 0
-    let ended = false
-    const poll = async (): Promise<void> => {
-      const result = await fetchSwarmPage(order, filter, pageToken).catch((error: Error) => error)
-      if (ended) return
-      setProblem(result instanceof Error ? result.message : '')
-      if (!(result instanceof Error)) setFound(result)
-      timer = window.setTimeout(poll, REFRESH_INTERVAL_MS)
-    }
-    void poll()
-    return () => {
-      ended = true
-      clearTimeout(timer)
-    }
-  }, [order, filter, pageToken])
+  useEffect(
+    () =>
+      pollWhileVisible(REFRESH_INTERVAL_MS, async (signal) => {
+        const result = await fetchSwarmPage(order, filter, pageToken).catch((error: Error) => error)
+        if (signal.aborted) return
+        setProblem(result instanceof Error ? result.message : '')
+        if (!(result instanceof Error)) setFound(result)
+      }),
+    [order, filter, pageToken],
+  )
   return { found, problem }
 }
 
@@ -145,6 +140,7 @@ function SwarmListPage({ found, order, filtered }: { found: SwarmPage; order: Or
   if (found.totalCount === 0 && !found.isIncomplete)
     return <p class="placeholder">{filtered ? messages.value.noResults : t.noSwarms}</p>
   const swarms = nameSwarms(found.swarms, allTorrents()).sort(COMPARATORS[order])
+  const hasDetails = swarms.some((swarm) => swarm.name !== '' || swarm.hybridVersion > 0)
   const { name, size } = messages.value.columns
   return (
     <>
@@ -157,11 +153,11 @@ function SwarmListPage({ found, order, filtered }: { found: SwarmPage; order: Or
           keyOf={({ hex }) => hex}
           columns={{
             'swarm-name': [name, 'text', linkTo],
-            'swarm-size': [size, 'numeric', sizeOf],
+            ...(hasDetails && { 'swarm-size': [size, 'numeric', sizeOf] }),
             'swarm-seeders': [t.columns.seeders, 'numeric', ({ seeders }) => formatNumber(seeders)],
             'swarm-leechers': [t.columns.leechers, 'numeric', ({ leechers }) => formatNumber(leechers)],
             'swarm-completed': [t.columns.completed, 'numeric', ({ completed }) => formatNumber(completed)],
-            'swarm-hash': [t.columns.infoHash, 'text', hashOf],
+            ...(hasDetails && { 'swarm-hash': [t.columns.infoHash, 'text', hashOf] }),
           }}
         />
       ) : (
@@ -205,10 +201,11 @@ function sizeOf({ sizeBytes }: NamedSwarm) {
   return sizeBytes !== null && formatBytes(sizeBytes, language.value)
 }
 
-function hashOf({ hex, hybridVersion }: NamedSwarm) {
+/** A swarm without a name already has its hash as the title. */
+function hashOf({ hex, name, hybridVersion }: NamedSwarm) {
   return (
     <span class="swarm-hash">
-      <code>{hex}</code> {hybridVersion > 0 && <b>{clusterMessages.value.hybrid(hybridVersion)}</b>}
+      {name && <code>{hex}</code>} {hybridVersion > 0 && <b>{clusterMessages.value.hybrid(hybridVersion)}</b>}
     </span>
   )
 }
