@@ -179,12 +179,13 @@ function formatSeedingLines(torrent: TorrentRow): string[] {
 }
 
 /** Formats the fields that a seeding goal has, such as `ratio 2, idle time none, then stop`. */
-export function formatGoal({ ratio, seedingSeconds, idleSeconds, action, up }: GoalOverrides): string {
+export function formatGoal({ ratio, seedingSeconds, idleSeconds, mode, action, up }: GoalOverrides): string {
   const time = (seconds: number | null): string => (seconds === null ? 'none' : formatRoughDuration(seconds))
   return [
     ratio !== undefined && `ratio ${ratio ?? 'none'}`,
     seedingSeconds !== undefined && `seeding time ${time(seedingSeconds)}`,
     idleSeconds !== undefined && `idle time ${time(idleSeconds)}`,
+    mode === 'all' && 'all limits',
     action !== undefined && `then ${action}`,
     up !== undefined && (action ?? 'slow') === 'slow' && `slow rate ${formatRate(up)}`,
   ]

@@ -106,12 +106,12 @@ async function createAdapter(
       `${clientName} seems to be running (port ${peerPort} is open), so unfinished downloads are imported paused. Stop it before you resume them`,
     )
   // The imported counters may already be past the goal, which would then remove torrents at once.
-  const { action } = (await client.request({ command: 'settings' })).seedingGoal
-  const removesAtGoal = action === 'remove' || action === 'remove-data'
+  const { seedingGoal, trackerGoals } = await client.request({ command: 'settings' })
+  const removesAtGoal = [seedingGoal, ...Object.values(trackerGoals)].some(({ action }) =>
+    action?.startsWith('remove'),
+  )
   if (removesAtGoal)
-    printToStderr(
-      `the global seeding goal has the action ${action}; imported torrents get the action stop instead`,
-    )
+    printToStderr('a seeding goal removes torrents; imported torrents get the action stop instead')
   return (torrent) => {
     const labels = torrent.labels
       .filter((label) => v.is(labelListSchema, [label]))

@@ -6,7 +6,7 @@ import { createInvocation } from '@skep/runtime/subcommand.ts'
 import { Fixture, singleFileTorrent } from '../test/ownership.case.ts'
 import { SUBCOMMANDS } from './commands.ts'
 
-test('queue, goal, category, trackers and passkey change one value and keep the others', async (t) => {
+test('queue, goal, skip, category, trackers and passkey change one value and keep the others', async (t) => {
   const f = await Fixture.startWithFiles(t)
   const run = async (line: string, options: Record<string, unknown> = {}): Promise<string> => {
     const [[name, ...args], lines] = [line.split(' '), [] as string[]]
@@ -34,6 +34,21 @@ test('queue, goal, category, trackers and passkey change one value and keep the 
     await run('goal a', { ratio: 'global' }),
     'a: ratio 2, seeding time 14d, idle time 1h30m, then stop',
   )
+
+  await run('trackers b', { add: ['udp://127.0.0.1:9'] })
+  assert.match(
+    await run('goal', { tracker: '127.0.0.1', seedingTime: '7d', mode: 'all' }),
+    /14d.*then stop\n127.0.0.1: ratio 2, seeding time 7d, idle time none, all limits, then stop$/,
+  )
+  assert.match(await run('goal b', { ratio: '1' }), /^b: ratio 1, seeding time 7d.*all limits/)
+  await assert.rejects(run('goal', { tracker: 'https://example.org', ratio: '1' }), /must be a host name/)
+  assert.doesNotMatch(
+    await run('goal', { tracker: '127.0.0.1', seedingTime: 'global', mode: 'global' }),
+    /127/,
+  )
+
+  await run('skip *.lnk sample')
+  assert.deepEqual([await run('skip'), await run('skip none')], ['*.lnk\nsample', 'none'])
 
   await run('category tv', { folder: f.downloadPath('tv') })
   await run('category tv a b')

@@ -1,5 +1,5 @@
-// The `skep agent` commands for managing a library: `queue`, `goal`, `category`, `trackers`, `reannounce`,
-// `passkey` and `settings`. Without arguments that change something, each prints the current values.
+// The `skep agent` commands for managing a library: `queue`, `goal`, `skip`, `category`, `trackers`,
+// `reannounce`, `passkey` and `settings`. Without arguments that change something, each prints the values.
 
 import { ExitError, UsageError } from '@skep/runtime/command.ts'
 import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
@@ -62,12 +62,14 @@ export const MANAGE_COMMANDS: readonly AgentSubcommand[] = [
   },
   {
     name: 'goal',
-    summary: 'Set or show when seeding ends, for the agent or for torrents.',
+    summary: 'Set or show when seeding ends, for the agent, a tracker or torrents.',
     args: [['[torrent...]', `${TORRENTS_ARGUMENT[1]}; omit for the global goal`]],
     options: [
+      ['--tracker <host>', 'Host name of a tracker, such as example.org. The goal applies to its torrents.'],
       ['--ratio <ratio>', 'Share ratio, such as 2, or none.'],
       ['--seeding-time <time>', 'Total seeding time, such as 14d, or none.'],
       ['--idle-time <time>', 'Seeding time without an upload, such as 12h, or none.'],
+      ['--mode <mode>', 'any (default): the first limit ends seeding. all: every limit must be reached.'],
       [
         '--action <action>',
         'stop (default), slow, remove, or remove-data, which also deletes downloaded files.',
@@ -75,8 +77,14 @@ export const MANAGE_COMMANDS: readonly AgentSubcommand[] = [
       ['--up <rate>', 'Upload limit of the action slow. Default: 50KiB.'],
     ],
     extraHelpText:
-      'The first limit that is reached ends seeding. For torrents, the value global follows the global goal again.',
+      "A torrent's own values come first, then those of its tracker, then the global ones.\nThe value global clears a value of a torrent or a tracker.",
     run: runGoalCommand,
+  },
+  {
+    name: 'skip',
+    summary: 'Set or show the patterns of the files that new torrents skip.',
+    args: [['[pattern...]', "a file or directory name with * and ?, such as '*.lnk'; none skips nothing"]],
+    run: runSkipCommand,
   },
   {
     name: 'category',
@@ -189,6 +197,7 @@ function parseGoalOptions({
   ratio,
   seedingTime,
   idleTime,
+  mode,
   action,
   up,
 }: CommandContext['options']): GoalOverrides {
@@ -200,6 +209,7 @@ function parseGoalOptions({
       parseArgumentOrNone('--seeding-time', seedingTime, SECONDS),
     ),
     ...field('idleSeconds', idleTime, () => parseArgumentOrNone('--idle-time', idleTime, SECONDS)),
+    ...field('mode', mode, () => parseChoice('--mode', mode, ['any', 'all'])),
     ...field('action', action, () =>
       parseChoice('--action', action, ['stop', 'slow', 'remove', 'remove-data']),
     ),
@@ -208,27 +218,52 @@ function parseGoalOptions({
 }
 
 async function runGoalCommand(context: CommandContext, ...args: string[]): Promise<void> {
-  const changed = parseGoalOptions(context.options)
+  const { client, options } = context
+  const changed = parseGoalOptions(options)
   const hasChanges = Object.keys(changed).length > 0
-  const { seedingGoal: global } = await context.client.request({ command: 'settings' })
+  let { seedingGoal, trackerGoals } = await client.request({ command: 'settings' })
   if (args.length === 0) {
-    if (Object.values(changed).includes(undefined)) throw new UsageError('the value global needs a torrent')
-    const seedingGoal = effectiveGoal(global, changed)
-    if (hasChanges) await context.client.request({ command: 'settings', seedingGoal })
-    return printSanitized(context, seedingGoal, [formatGoal(seedingGoal)])
+    const host = options.tracker?.toLowerCase()
+    if (host !== undefined) {
+      trackerGoals[host] = { ...trackerGoals[host], ...changed }
+      if (Object.values(trackerGoals[host]).every((value) => value === undefined)) delete trackerGoals[host]
+    } else if (Object.values(changed).includes(undefined))
+      throw new UsageError('the value global needs a torrent or --tracker')
+    else seedingGoal = effectiveGoal(seedingGoal, changed)
+    if (hasChanges) await client.request({ command: 'settings', seedingGoal, trackerGoals })
+    return printSanitized(context, { ...seedingGoal, trackerGoals }, [
+      formatGoal(seedingGoal),
+      ...Object.entries(trackerGoals).map(
+        ([name, goal]) => `${name}: ${formatGoal(effectiveGoal(seedingGoal, goal))}`,
+      ),
+    ])
   }
-  const goals = (await findTorrents(context, args)).map(({ infoHash, name, goal }) => ({
+  if (options.tracker !== undefined) throw new UsageError('name either --tracker or torrents')
+  const goals = (await findTorrents(context, args)).map(({ infoHash, name, trackerGoal, goal }) => ({
     infoHash,
     name,
+    trackerGoal,
     goal: { ...goal, ...changed },
   }))
   for (const { infoHash, goal } of hasChanges ? goals : [])
-    await context.client.request({ command: 'set-goal', torrents: [infoHash], goal })
+    await client.request({ command: 'set-goal', torrents: [infoHash], goal })
   printSanitized(
     context,
     goals,
-    goals.map(({ name, goal }) => `${name}: ${formatGoal(effectiveGoal(global, goal))}`),
+    goals.map(
+      ({ name, trackerGoal, goal }) =>
+        `${name}: ${formatGoal(effectiveGoal(seedingGoal, trackerGoal, goal))}`,
+    ),
   )
+}
+
+async function runSkipCommand(context: CommandContext, ...patterns: string[]): Promise<void> {
+  const changed = patterns.join() === 'none' ? { patterns: [], on: false } : { patterns, on: true }
+  const { skipFiles } = await context.client.request({
+    command: 'settings',
+    skipFiles: patterns.length > 0 ? changed : undefined,
+  })
+  printSanitized(context, skipFiles, skipFiles.on ? skipFiles.patterns : ['none'])
 }
 
 async function runCategoryCommand(context: CommandContext, name?: string, ...args: string[]): Promise<void> {

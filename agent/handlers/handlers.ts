@@ -105,24 +105,22 @@ export class CommandHandler implements ControlledAgent {
     return this.session.findTorrent(infoHash)?.toStatusRow()
   }
 
-  /** Returns the row with its paths as the user spelled them. Tools compare paths as text. */
-  withGivenPaths(row: TorrentRow): TorrentRow {
-    const { allowedPaths } = this.session
-    const dirs = this.session.torrents.get(row.infoHash)?.record.givenFolders ?? []
+  /**
+   * Returns what tools need beyond a torrent's row. The paths are as the user spelled them, because tools
+   * compare them as text. The comment and the URLs of its own trackers can contain a passkey.
+   */
+  describeTorrent({ infoHash, folder, finalFolder, path }: TorrentRow) {
+    const { allowedPaths, context } = this.session
+    const { record, fileManager } = this.session.requireTorrent(infoHash)
+    const asGiven = (resolved: string | null) =>
+      resolved ? allowedPaths.asGiven(resolved, record.givenFolders) : ''
     return {
-      ...row,
-      folder: allowedPaths.asGiven(row.folder, dirs),
-      finalFolder: row.finalFolder && allowedPaths.asGiven(row.finalFolder, dirs),
-      path: row.path && allowedPaths.asGiven(row.path, dirs),
+      savePath: asGiven(finalFolder ?? folder),
+      downloadPath: asGiven(finalFolder && folder),
+      contentPath: asGiven(path),
+      comment: fileManager?.outline.comment ?? '',
+      announceUrls: [...tiersByAnnounceUrl(record, context.extraTrackerUrls).keys()],
     }
-  }
-
-  /** Returns the whole announce URLs of a torrent's own trackers. They can contain a passkey. */
-  listAnnounceUrls(infoHash: string): string[] {
-    const record = this.session.torrents.get(infoHash)?.record
-    return record === undefined
-      ? []
-      : [...tiersByAnnounceUrl(record, this.session.context.extraTrackerUrls).keys()]
   }
 
   getSettings(): Settings {
@@ -131,6 +129,10 @@ export class CommandHandler implements ControlledAgent {
 
   getTransferTotals(): TransferTotals {
     return this.session.context.peerManager.transferTotals()
+  }
+
+  countAllTimeBytes() {
+    return this.session.countAllTimeBytes()
   }
 
   getTorrentDetails(infoHash: string, parts: readonly DetailsPart[]): Details | null {

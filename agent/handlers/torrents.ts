@@ -48,6 +48,8 @@ export function torrentHandlersOf(session: Session) {
       return summarizeKeptFiles(kept)
     },
     rename: (fields) => session.requireTorrent(fields.torrent).rename(fields).then(summarizeKeptFiles),
+    'set-name': ({ torrent, name }) =>
+      session.requireTorrent(torrent).updateRecord({ name, isRenamed: true }),
     queue: ({ torrents, to }) => session.scheduler.moveInQueue(session.requireTorrents(torrents), to),
     async 'set-goal'({ torrents, goal }) {
       await Promise.all(session.requireTorrents(torrents).map((entry) => entry.updateRecord({ goal })))

@@ -7,7 +7,7 @@ import type { FileRow, ShortLink, TorrentRow, TrackerRow } from '@skep/wire/agen
 import { torrentHandlersOf } from '../handlers/torrents.ts'
 import { recipientsOf } from '../session/recipients.ts'
 import type { Session } from '../session/session.ts'
-import { filePrioritiesFromMagnet, peersInMagnetLink } from '../session/sources.ts'
+import { initialFilePriorities, peersInMagnetLink } from '../session/sources.ts'
 import { errorOfProblem } from '../session/state/errors.ts'
 import { nonPadFileIndexes } from '../session/state/priorities.ts'
 import { detailsOf } from '../session/status.ts'
@@ -219,7 +219,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
           await this.#until(() => handle.contents !== null)
         }
         const { select } = this.#choices
-        const inLink = filePrioritiesFromMagnet(this.#link, handle.contents!)
+        const inLink = initialFilePriorities({ link: this.#link }, handle.contents!)
         const indexes = nonPadFileIndexes(handle.contents!)
         const files = detailsOf(handle, ['files']).files!.map((row, _, all) => {
           const isSelected = select ? select(row, all) : inLink[indexes[row.file]!] !== 'skip'

@@ -1,7 +1,7 @@
 // Gives a torrent from a magnet link its metadata, which peers, a URL or a second `add` can supply.
 
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
-import { filePrioritiesFromMagnet, type TorrentSource } from './sources.ts'
+import { initialFilePriorities, type TorrentSource } from './sources.ts'
 import { mergeTorrentFileUrls, type TorrentRecord } from './state/record.ts'
 import type { KnownMetadata } from './torrent-files.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
@@ -23,14 +23,14 @@ export function setMetadata(
   return metadataQueues.run(torrent, async () => {
     if (isNeeded()) await context.recordStore.saveTorrentFile(torrent.record.infoHash, bytes)
     if (!isNeeded()) return false
-    const { link, paused, untilMetadata } = torrent.record
+    const { paused, untilMetadata, isRenamed } = torrent.record
     torrent.fileManager = new torrent.shared.Files(torrent, contents, context)
     context.log.info({ torrent: contents.name }, 'metadata received')
     torrent.eventLog.add('metadata')
     const saved = torrent.updateRecord({
-      name: contents.name,
+      ...(!isRenamed && { name: contents.name }),
       paused: paused || untilMetadata,
-      files: filePrioritiesFromMagnet(link, contents),
+      files: initialFilePriorities(torrent.record, contents, torrent.shared.settingsStore.settings),
       infoHashV2: contents.infoHashV2?.toHex() ?? null,
       ...accepted?.(),
     })

@@ -73,7 +73,11 @@ export class TorrentScheduler {
 
   private applySeedingRules(entry: TorrentHandle, isDiscoverable: boolean, nowMs: number): void {
     const { record, swarm, activity, slowSeedingLimit } = entry
-    const goal = effectiveGoal(this.session.settingsStore.settings.seedingGoal, record.goal)
+    const goal = effectiveGoal(
+      this.session.settingsStore.settings.seedingGoal,
+      entry.trackerGoal,
+      record.goal,
+    )
     const hasGoal = !record.forced && (goal.ratio ?? goal.seedingSeconds ?? goal.idleSeconds) !== null
     const progress = hasGoal && entry.state === 'seeding' && progressOf(entry)
     const isReached =

@@ -16,7 +16,7 @@ import type { SessionContext } from './context.ts'
 import { diskOf, scanFiles } from './file-scan.ts'
 import { applyTorrentFile } from './metadata.ts'
 import { TorrentScheduler } from './scheduler.ts'
-import { isUnlistedLink, readStoredMetadata, type TorrentSource } from './sources.ts'
+import { initialFilePriorities, isUnlistedLink, readStoredMetadata, type TorrentSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
 import { CommandError, UnknownTorrentError } from './state/command-error.ts'
 import { agentStoppingError } from './state/errors.ts'
@@ -84,6 +84,7 @@ export class Session {
       awake: new Set(),
       hybrids: new Map(),
       claims: new FileClaims(this.torrents),
+      settingsStore,
       Files,
       isStopped: false,
       onMetadata: (entry) =>
@@ -143,7 +144,13 @@ export class Session {
     }
   }
 
+  /** Returns the bytes that the agent has ever transferred, also for torrents that it no longer has. */
+  countAllTimeBytes() {
+    return this.context.recordStore.updateAllTimeBytes(this.context.peerManager.transferTotals())
+  }
+
   private async saveTransferCounters(): Promise<void> {
+    this.countAllTimeBytes()
     await Promise.all(Array.from(this.indexes.awake, ({ swarm }) => swarm.saveTransferCounters()))
   }
 
@@ -174,6 +181,7 @@ export class Session {
       webSeeds,
       addedAt: this.context.now(),
       queueOrder: this.scheduler.nextQueueOrder(),
+      files: file ? initialFilePriorities(fields, file.contents, this.settingsStore.settings) : {},
       ...fields,
       folder,
       finalFolder: folder === fields.folder ? null : fields.folder,
@@ -392,6 +400,7 @@ export class Session {
     if (changed.dht !== undefined) dht?.setMode(changed.dht)
     peerManager.dht = dht?.isEnabled ? dht : null
     peerManager.connectionManager.encryption = this.settingsStore.settings.encryption
+    if (changed.trackerGoals) for (const entry of this.torrents.values()) entry.onChange()
     if (changed.queue !== undefined) this.scheduler.applyQueue()
     this.tick()
     await saved
@@ -439,6 +448,7 @@ export class Session {
     ])
     await Promise.all(stopAll(this.torrents.values()))
     await Promise.all(this.pendingRemovals.values())
+    this.countAllTimeBytes()
   }
 }
 

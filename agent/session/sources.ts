@@ -4,6 +4,7 @@
 import { isIP } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
 import type { Fields } from '@skep/wire/agent/control.ts'
+import type { Settings } from '@skep/wire/agent/settings.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { type Magnet, magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
@@ -13,6 +14,7 @@ import { fetchWithLimits } from '../network/fetch.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 import type { SessionContext } from './context.ts'
+import { nameMatcherOf } from './policy/skip-patterns.ts'
 import { CommandError } from './state/command-error.ts'
 import type { TorrentRecord } from './state/record.ts'
 
@@ -193,15 +195,28 @@ export function isUnlistedLink(link: string | null): boolean {
   return validMagnetOf(link)?.unlisted === true
 }
 
-/** Returns file priorities that skip all files outside the link's `so` selection (BEP 53). */
-export function filePrioritiesFromMagnet(link: string | null, { files }: Contents): TorrentRecord['files'] {
+/**
+ * Returns file priorities that skip all files outside the link's `so` selection (BEP 53), or without one, the
+ * files that match `Settings.skipFiles`. A published torrent and a dataset ignore that setting.
+ */
+export function initialFilePriorities(
+  { link = null, published, datasetRole }: Partial<TorrentRecord>,
+  { files }: Contents,
+  settings?: Settings,
+): TorrentRecord['files'] {
   const runs = validMagnetOf(link)?.files
-  if (!runs) return {}
-  const skipped = files.flatMap(({ padding }, file) =>
-    padding || runs.some(([first, last]) => file >= first && file <= last) ? [] : [[file, 'skip'] as const],
-  )
+  const matchers =
+    settings?.skipFiles.on && !published && !datasetRole ? settings.skipFiles.patterns.map(nameMatcherOf) : []
+  const skipped = files.flatMap(({ padding, path }, file) => {
+    const isWanted = runs
+      ? runs.some(([first, last]) => file >= first && file <= last)
+      : !matchers.some((matches) => path.some(matches))
+    return padding || isWanted ? [] : [[file, 'skip'] as const]
+  })
   // If the selection matches no file, download all files.
-  return skipped.length === files.filter(({ padding }) => !padding).length ? {} : Object.fromEntries(skipped)
+  return runs && skipped.length === files.filter(({ padding }) => !padding).length
+    ? {}
+    : Object.fromEntries(skipped)
 }
 
 /** Builds a .torrent file from metadata that peers sent. The info dictionary is copied byte for byte. */

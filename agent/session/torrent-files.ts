@@ -3,7 +3,7 @@
 
 import { join, sep } from 'node:path'
 import { crc32 } from 'node:zlib'
-import type { Fields, KeptFile } from '@skep/wire/agent/control.ts'
+import type { KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { readVerifiedBytes } from '../storage/closed-read.ts'
@@ -25,10 +25,11 @@ import { hash } from '../storage/io/hashing/hash.ts'
 import { encodeResumeData } from '../storage/io/resume.ts'
 import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
 import {
+  type FileRename,
   moveFiles,
   removeNameSuffixes,
-  renameTorrentFile,
-  validatedPathForNewName,
+  renameTorrentFiles,
+  validatedNewPaths,
 } from '../storage/ownership/move.ts'
 import { hasTopLevelName, preferredFilePaths } from '../storage/ownership/place.ts'
 import { deleteFiles, type FileDeletionResult } from '../storage/ownership/remove.ts'
@@ -51,8 +52,6 @@ export type KnownMetadata = Contents &
 
 /** The torrent that the files belong to. */
 type OwningTorrent = { readonly record: TorrentRecord; readonly swarm: { readonly isDormant: boolean } }
-
-export type FileRename = Omit<Fields<'rename'>, 'torrent'>
 
 export type FileOperationControls = Pick<TorrentFilesOptions, 'signal' | 'progress'>
 
@@ -206,7 +205,13 @@ export class TorrentFiles {
     )
       return null
     const outlines = contents.files.map(({ lengthBytes, padding }) => ({ lengthBytes, padding }))
-    return { private: contents.private, lengthBytes: contents.lengthBytes, files: outlines, fingerprint }
+    return {
+      private: contents.private,
+      lengthBytes: contents.lengthBytes,
+      files: outlines,
+      fingerprint,
+      comment: contents.comment,
+    }
   }
 
   /**
@@ -292,18 +297,17 @@ export class TorrentFiles {
     )
   }
 
-  /** Renames a file. For a torrent that has no files yet, it calls `onPlanned` with the path to use later. */
+  /** Renames files. For a torrent that has no files yet, it calls `onPlanned` with the paths to use later. */
   async rename(
-    { file, name, directory }: FileRename,
+    rename: FileRename,
     operation: FileOperationControls,
-    onPlanned: (path: string) => Promise<void>,
+    onPlanned: (paths: Map<number, string>) => Promise<void>,
   ): Promise<KeptFile[]> {
     if (this.ledger.hasFinalPaths)
-      return await renameTorrentFile(await this.loadTorrentData(operation), file, name, directory)
-    const { folder } = this.owner.record
-    await onPlanned(
-      await validatedPathForNewName(folder, await this.preferredPathsIn(folder), file, name, directory),
-    )
+      return await renameTorrentFiles(await this.loadTorrentData(operation), rename)
+    const { folder, overwrite } = this.owner.record
+    // The permission to overwrite must not spread to other files.
+    await onPlanned(await validatedNewPaths(folder, await this.preferredPathsIn(folder), rename, overwrite))
     return []
   }
 

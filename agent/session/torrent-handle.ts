@@ -3,9 +3,12 @@
 // drives periodic work.
 
 import type { Fields, KeptFile, Problem, TorrentRow, TorrentState } from '@skep/wire/agent/control.ts'
+import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
+import type { Settings } from '@skep/wire/agent/settings.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import type { ConflictChoice } from '../storage/ownership/inspect.ts'
+import type { FileRename } from '../storage/ownership/move.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 import type { FileClaims } from './claims.ts'
@@ -26,7 +29,7 @@ import {
 } from './state/priorities.ts'
 import type { DormantOutline, PeerSettings, TorrentRecord } from './state/record.ts'
 import { currentRowOf, transferTotalsOf } from './status.ts'
-import type { FileOperationControls, FileRename, KnownMetadata, TorrentFiles } from './torrent-files.ts'
+import type { FileOperationControls, KnownMetadata, TorrentFiles } from './torrent-files.ts'
 import { TorrentSwarm } from './torrent-swarm.ts'
 
 type PriorityChanges = Omit<Fields<'prioritize'>, 'torrent'>
@@ -38,6 +41,7 @@ export type SharedTorrentState = {
   /** Hybrid torrents by each of their info-hashes, truncated to 40 hex digits. */
   readonly hybrids: Map<string, TorrentHandle>
   readonly claims: FileClaims
+  readonly settingsStore: { readonly settings: Settings }
   readonly Files: typeof TorrentFiles
   /** True once the agent shuts down. */
   isStopped: boolean
@@ -122,6 +126,16 @@ export class TorrentHandle {
     return layout.contents.files.every(
       (_, file) => record.files[file] === 'skip' || layout.hasAllPiecesOfFile(file, have),
     )
+  }
+
+  /** The seeding goal of the first of the torrent's trackers that has one. The longest host name wins. */
+  get trackerGoal(): GoalOverrides | null {
+    const { trackerGoals } = this.shared.settingsStore.settings
+    if (Object.keys(trackerGoals).length > 0)
+      for (const url of [...this.record.tiers.flat(), ...this.record.trackers])
+        for (let host = URL.parse(url)?.hostname.toLowerCase(); host; host = host.replace(/^[^.]*\.?/, ''))
+          if (Object.hasOwn(trackerGoals, host)) return trackerGoals[host]!
+    return null
   }
 
   get state(): TorrentState {
@@ -334,8 +348,8 @@ export class TorrentHandle {
   }
 
   /**
-   * Renames one file. The result lists the file if it also remains under its old name, for example for
-   * another torrent. Rejects if the rename is not allowed or fails.
+   * Renames a file or a directory. The result lists the files that also remain under their old names, for
+   * example for another torrent. Rejects if the rename is not allowed or fails.
    */
   async rename({ file, ...target }: FileRename): Promise<KeptFile[]> {
     this.throwIfInPublishDir('rename a file of')
@@ -343,8 +357,8 @@ export class TorrentHandle {
     if (this.contents === null) throw metadataUnknownError()
     const at = nonPadFileIndexes(this.contents)[file]
     if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
-    const onPlanned = (path: string): Promise<void> =>
-      this.updateRecord({ customPaths: { ...this.record.customPaths, [at]: path } })
+    const onPlanned = (paths: Map<number, string>): Promise<void> =>
+      this.updateRecord({ customPaths: { ...this.record.customPaths, ...Object.fromEntries(paths) } })
     return await this.relocate((controls) =>
       this.fileManager!.rename({ ...target, file: at }, controls, onPlanned),
     )

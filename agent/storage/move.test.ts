@@ -21,7 +21,7 @@ import { basename, join } from 'node:path'
 import { test } from 'node:test'
 import { recoverInterruptedTransfers } from './guard/transfer.ts'
 import { SharedDiskResources } from './io/disk.ts'
-import { moveFiles, renameTorrentFile } from './ownership/move.ts'
+import { moveFiles, renameTorrentFiles } from './ownership/move.ts'
 import { deleteFiles } from './ownership/remove.ts'
 import {
   closeTestStore,
@@ -161,7 +161,7 @@ test('a renamed file is not hashed again, and an interrupted rename is finished'
   const paths = newStoragePaths()
   await downloadAllPiecesAndClose(paths)
   const rename = (name: string): Promise<unknown> =>
-    withClosedTorrentFiles(paths, (data) => renameTorrentFile(data, 0, name))
+    withClosedTorrentFiles(paths, (data) => renameTorrentFiles(data, { file: 0, name }))
   await assert.rejects(rename('1'), /the name is taken/)
   for (const name of ['../x', 'a/b', '', '..']) await assert.rejects(rename(name), /would work/)
   await rename('new')

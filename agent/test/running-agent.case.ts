@@ -64,7 +64,7 @@ export async function startTestAgent(baseDir: string, configOverrides: Partial<A
   agentStopCallbacks.push(opened.stop)
   const token = (await readFile(join(options.config.dataDir, 'control-token'), 'utf8')).trim()
   const client = await AgentClient.open(opened.control, token)
-  return { ...opened, client, peer: `127.0.0.1:${opened.listenPort}` }
+  return { ...opened, client, token, peer: `127.0.0.1:${opened.listenPort}` }
 }
 
 /** Resolves with the first torrent that satisfies the predicate. */

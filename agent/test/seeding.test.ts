@@ -113,7 +113,7 @@ test('ignores a stored slowSeeding rule, and never turns its ratio into a seedin
     const allowedPaths = { resolveGivenDirs: async () => {} } as unknown as AllowedPaths
     const load = () => SettingsStore.load(options, database, allowedPaths, {} as Logger)
     await (await load()).update({})
-    assert.deepEqual((await load()).settings.seedingGoal, expected)
+    assert.deepEqual((await load()).settings.seedingGoal, { ...expected, mode: 'any' })
     await database.close()
   }
 })

@@ -249,7 +249,9 @@ test('a `completed` that no tracker acknowledged is sent after a restart, once',
       [expected, 'stopped'],
     )
     // The peer ID encodes the version of the test agent, which is 1.
-    assert.match(url, /peer_id=-SK1000-/)
+    assert.match(url, /peer_id=-KP1000-/)
+    // A tracker would count the bytes of an earlier peer ID again.
+    assert.match(url, /uploaded=0&downloaded=0&/)
   }
 })
 

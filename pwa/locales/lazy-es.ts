@@ -293,10 +293,15 @@ export const lazyEs: LazyMessages = {
   queueText: 'Los torrents estancados o forzados no cuentan para estos límites.',
   seedingGoal: 'Objetivo al compartir',
   ownGoal: 'Usar un objetivo propio',
-  goalText:
-    'El objetivo se cumple con el primero de estos límites. La acción espera mientras seas la única semilla.',
+  goalText: 'La acción espera mientras seas la única semilla.',
   goalRatio: 'Ratio',
   idleTime: 'Tiempo sin actividad',
+  goalMode: 'Compartir hasta',
+  goalModes: { any: 'Alcanzar un límite', all: 'Alcanzar todos los límites' },
+  trackerGoals: 'Objetivos por tracker',
+  trackerHost: 'Nombre de host de un tracker',
+  removeGoalText: 'Los torrents de este tracker seguirán el objetivo general.',
+  skipFiles: 'Omitir archivos, como *.lnk, *.exe',
   goalAction: 'Después',
   goalActions: {
     stop: 'Pausar',

@@ -9,6 +9,7 @@ import {
   Queue,
   ReplacePasskey,
   type SettingsProps,
+  TrackerGoals,
 } from '../components/forms/agent-settings.tsx'
 import { LimitFields } from '../components/forms/fields.tsx'
 import { GoalForm } from '../components/forms/goal.tsx'
@@ -137,6 +138,7 @@ function Groups({ section, props }: { section: Section; props: SettingsProps | n
               onSave={(seedingGoal) => props.set({ seedingGoal })}
             />
           </fieldset>
+          <TrackerGoals {...props} />
           <ReplacePasskey />
         </>
       )

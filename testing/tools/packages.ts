@@ -153,10 +153,21 @@ export function bootstrapDebian(): Promise<string> {
  * Returns the command that starts `transmission-cli`.
  */
 export async function unpackTransmission4(): Promise<string[]> {
-  const download = ['install', '-y', '--download-only', '--no-install-recommends', 'transmission-cli']
-  const root = await unpackFromDebian13('transmission-debian-13', download)
+  return await unpackProgram('transmission-debian-13', 'transmission-cli')
+}
+
+/** Returns the command that starts qBittorrent 5.1 from Debian 13, or the newest release from `sid`. */
+export function unpackQbittorrent5(suite: 'trixie' | 'sid' = 'trixie'): Promise<string[]> {
+  return unpackProgram(`qbittorrent-debian-${suite}`, 'qbittorrent-nox', suite)
+}
+
+async function unpackProgram(name: string, program: string, suite?: string): Promise<string[]> {
+  const download = ['install', '-y', '--download-only', '--no-install-recommends', program]
+  const root = await unpackFromDebian13(name, download, suite)
   const [loader] = globSync(join(root, 'usr/lib/*-linux-gnu/ld-linux*'))
-  return [loader!, '--library-path', dirname(loader!), join(root, 'usr/bin/transmission-cli')]
+  // Libraries such as libproxy keep their own dependencies in subdirectories.
+  const libraries = globSync(join(dirname(loader!), '{.,libproxy}')).join(':')
+  return [loader!, '--library-path', libraries, join(root, 'usr/bin', program)]
 }
 
 /** Unpacks Wine 10 and the libraries that it needs for console programs, and returns their root. */
@@ -166,11 +177,11 @@ export function unpackWine10(): Promise<string> {
 }
 
 /** Unpacks what `apt-get` downloads with the arguments `download` into the cache entry `name`. */
-function unpackFromDebian13(name: string, download: readonly string[]): Promise<string> {
+function unpackFromDebian13(name: string, download: readonly string[], suite = 'trixie'): Promise<string> {
   return getOrCreateCachedFolder(name, async (folder) => {
     const apt = join(folder, 'apt')
     for (const name of ['lists', 'archives']) mkdirSync(join(apt, name, 'partial'), { recursive: true })
-    writeFileSync(join(apt, 'sources.list'), `deb ${findDebianMirror()} trixie main\n`)
+    writeFileSync(join(apt, 'sources.list'), `deb ${findDebianMirror()} ${suite} main\n`)
     // With an empty list of installed packages, APT downloads every dependency.
     writeFileSync(join(apt, 'status'), '')
     const options = [

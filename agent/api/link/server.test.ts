@@ -30,7 +30,6 @@ import {
   startTestSession,
   waitForTorrent,
 } from '../../test/running-agent.case.ts'
-import { torrentFields } from '../qbittorrent/views.ts'
 import { renderPage } from './page.ts'
 
 const FILES = {
@@ -263,15 +262,15 @@ test('neither agent tells its default tracker, until the share is published', as
   await once(tracker.listen(0, '127.0.0.1'), 'listening')
   const config = { trackers: [`http://127.0.0.1:${(tracker.address() as AddressInfo).port}/announce`] }
   const { url, path, client, link } = await share(t, config)
-  const recipient = await startTestAgent(await makeTempDir(t), config)
+  const recipient = await startTestAgent(await makeTempDir(t), { ...config, qbittorrentApi: true })
   const { infoHash } = await recipient.client.request({ command: 'add', source: { kind: 'url', url } })
   await waitForTorrent(recipient.client, isSeeding)
   await until('the recipient has finished', 30_000, async () => (await link()).finished[0])
-  const [row] = (await recipient.client.request({ command: 'list' })).torrents
-  assert.match(
-    torrentFields(row!, (await client.request({ command: 'settings' })).seedingGoal, []).magnet_uri,
-    /&x\.unlisted=1$/,
-  )
+  const headers = { authorization: `Bearer ${recipient.token}` }
+  const [row] = (await (
+    await fetch(`http://${recipient.control}/api/v2/torrents/info`, { headers })
+  ).json()) as [{ magnet_uri: string }]
+  assert.match(row.magnet_uri, /&x\.unlisted=1$/)
   await recipient.client.request({ command: 'pause', torrents: [infoHash] })
   await recipient.stop()
   assert.equal(requests.join(), '')

@@ -2,7 +2,7 @@
 // must fail instead of reporting success. testing/e2e/agent/qbittorrent/ compares it with qBittorrent.
 
 import assert from 'node:assert/strict'
-import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { parseQbittorrentTorrent } from '../../commands/import/qbittorrent.ts'
@@ -10,7 +10,7 @@ import type { Change } from '../../storage/database/table.ts'
 import { DatabaseThread } from '../../storage/database/thread-client.ts'
 import { singleFileTorrent, twoFileTorrent } from '../../test/ownership.case.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../../test/running-agent.case.ts'
-import { testTorrent } from '../../test/seeder.case.ts'
+import { PIECE_BYTES, Seeder, testTorrent } from '../../test/seeder.case.ts'
 import { LOCAL_USER_PRINCIPAL } from '../auth/access.ts'
 import { Form } from './form.ts'
 import { LoginSessions } from './sessions.ts'
@@ -18,8 +18,7 @@ import { LoginSessions } from './sessions.ts'
 async function startApi(t: TestContext, qbittorrentApi = true, baseDir?: string) {
   const folder = baseDir ?? (await makeTempDir(t))
   const agent = await startTestAgent(folder, { qbittorrentApi })
-  const token = readFileSync(join(folder, 'data/control-token'), 'utf8').trim()
-  const bearer: Record<string, string> = { authorization: `Bearer ${token}` }
+  const bearer: Record<string, string> = { authorization: `Bearer ${agent.token}` }
   const send = (path: string, fields?: Record<string, string>, headers = bearer) =>
     fetch(`http://${agent.control}/api/v2/${path}`, {
       headers,
@@ -27,7 +26,7 @@ async function startApi(t: TestContext, qbittorrentApi = true, baseDir?: string)
     })
   const status = async (...args: Parameters<typeof send>) => (await send(...args)).status
   const json = async (path: string) => JSON.parse(await (await send(path)).text())
-  return { ...agent, token, bearer, send, status, json }
+  return { ...agent, bearer, send, status, json }
 }
 
 function magnet(digit: string): string {
@@ -127,6 +126,106 @@ test('a stopped torrent lists the paths of its layout, and renameFile stays belo
     assert.equal(await rename(path), 409, path)
   assert.equal(await rename('cd1/one.flac'), 200)
   assert.deepEqual(await names(), ['cd1/one.flac', 'cd2/two.flac'])
+})
+
+test('renameFolder stays below the directory, and rename survives the metadata', async (t) => {
+  const { status, json, client } = await startApi(t)
+  const { infoHash: hash, torrentFileBytes } = twoFileTorrent()
+  const rename = (oldPath: string, newPath: string) =>
+    status('torrents/renameFolder', { hash, oldPath, newPath })
+  await status('torrents/add', { urls: hash, stopped: 'true' })
+  await status('torrents/rename', { hash, name: 'my\0name' })
+  await client.request({ command: 'add', source: { kind: 'torrent', torrent: torrentFileBytes.toBase64() } })
+  for (const path of ['..', 'a/../../x', '/x', '', '.', 'a\0b', '.skep-parts', 'album/one.flac'])
+    assert.equal(await rename('album/cd2', path), 409, path)
+  for (const path of ['', 'alb', 'album/one.flac']) assert.equal(await rename(path, 'x'), 409, path)
+  assert.equal(await rename('album/cd2', 'album'), 200)
+  assert.equal((await json(`torrents/files?hash=${hash}`))[1].name, 'album/two.flac')
+  assert.equal((await json('torrents/info'))[0].name, 'my name')
+})
+
+test("a stopped torrent reports its tracker's limits only when Sonarr may remove it", async (t) => {
+  const { send, json, client, downloadDir } = await startApi(t)
+  const { infoHash, torrentFileBytes, data } = singleFileTorrent()
+  const setGoal = (seedingSeconds: number) =>
+    client.request({
+      command: 'settings',
+      trackerGoals: { localhost: { ratio: 0, seedingSeconds, mode: 'all' } },
+    })
+  const limitsWhen = async (state: string) => {
+    await waitForTorrent(client, (row) => row.state === state)
+    const [row] = await json('torrents/info')
+    return [row.ratio_limit, row.seeding_time_limit, row.max_ratio]
+  }
+  writeFileSync(join(downloadDir, 'film.mkv'), data)
+  const source = { kind: 'torrent', torrent: torrentFileBytes.toBase64() } as const
+  await client.request({
+    command: 'add',
+    source,
+    trackers: ['http://127.0.0.1:9/a', 'http://a.localhost:9/a'],
+  })
+  assert.deepEqual(await limitsWhen('seeding'), [-2, -2, -1])
+  await setGoal(3600)
+  assert.deepEqual(await limitsWhen('seeding'), [0, 60, 0])
+  await send('torrents/stop', { hashes: infoHash })
+  assert.deepEqual(await limitsWhen('paused'), [-1, -1, -1])
+  await send('torrents/start', { hashes: infoHash })
+  await setGoal(1)
+  assert.deepEqual(await limitsWhen('paused'), [0, 0, 0])
+  await setGoal(3600)
+  assert.deepEqual(await limitsWhen('paused'), [-1, -1, -1])
+})
+
+test('excluded file names apply to new torrents and magnet links, unless files are selected', async (t) => {
+  const { send, json, client, downloadDir } = await startApi(t)
+  const set = (preferences: object) => send('app/setPreferences', { json: JSON.stringify(preferences) })
+  const prioritiesOf = async (hash: string) =>
+    (await json(`torrents/files?hash=${hash}`)).map(({ priority }: { priority: number }) => priority).join('')
+  const add = async (name: string, linkParameters?: string) => {
+    const data = Buffer.from(name)
+    const { infoHash, torrentFileBytes } = testTorrent(name, {
+      'a.mkv': data,
+      'a.LNK': data,
+      'Sample/a.mkv': data,
+    })
+    if (linkParameters)
+      await send('torrents/add', { urls: `magnet:?xt=urn:btih:${infoHash}&${linkParameters}` })
+    const source = { kind: 'torrent', torrent: torrentFileBytes.toBase64() } as const
+    await client.request({ command: 'add', source, start: 'paused' })
+    return await prioritiesOf(infoHash)
+  }
+  await set({ excluded_file_names: '*.lnk\r\n\nsample' })
+  assert.equal(await add('off'), '111')
+  await set({ excluded_file_names_enabled: true })
+  assert.equal((await json('app/preferences')).excluded_file_names, '*.lnk\nsample')
+  assert.deepEqual(
+    [await add('file'), await add('link', 'dn=a'), await add('chosen', 'so=0-1')],
+    ['100', '100', '110'],
+  )
+  writeFileSync(join(downloadDir, 'own.lnk'), 'a')
+  const { infoHash } = await client.request({ command: 'publish', path: join(downloadDir, 'own.lnk') })
+  assert.equal(await prioritiesOf(infoHash), '1')
+})
+
+test('reports pieces and availability, and totals that outlive the torrent and the agent', async (t) => {
+  const [base, seeder, torrent] = [await makeTempDir(t), await Seeder.open(), singleFileTorrent()]
+  t.after(() => seeder.close())
+  const { json, client, stop } = await startApi(t, true, base)
+  const { infoHash } = torrent
+  seeder.offerPieces(torrent, 1)
+  await client.request({
+    command: 'add',
+    source: { kind: 'torrent', torrent: torrent.torrentFileBytes.toBase64() },
+  })
+  await client.request({ command: 'add-peers', torrent: infoHash, peers: [seeder.address] })
+  await waitForTorrent(client, ({ state, progress }) => state === 'downloading' && progress > 0)
+  assert.deepEqual(await json(`torrents/pieceStates?hash=${infoHash}`), [2, 0, 0])
+  assert.equal((await json('torrents/info'))[0].availability, 1 / 3)
+  await client.request({ command: 'remove', torrents: [infoHash] })
+  await stop()
+  const { alltime_dl, global_ratio } = (await (await startApi(t, true, base)).json('sync/maindata'))
+    .server_state
+  assert.deepEqual([alltime_dl, global_ratio], [PIECE_BYTES, '0.00'])
 })
 
 test('an empty hash matches no torrent', async (t) => {

@@ -40,10 +40,9 @@ export class Backend {
     return [...new Set(rows)]
   }
 
-  /** Returns the torrents of the parameter `hashes`. */
-  rowsOf(form: Form): TorrentRow[] {
-    form.required('hashes')
-    return this.findRows(form.list('hashes', '|'))
+  /** Returns the torrents whose hashes a parameter lists. */
+  rowsOf(form: Form, name = 'hashes'): TorrentRow[] {
+    return this.findRows(form.required(name).split('|'))
   }
 
   hashesOf(form: Form): string[] {

@@ -13,9 +13,10 @@ import { TorrentListing } from './listing.ts'
 import { parsePreferences, preferencesOf, toRateLimit } from './preferences.ts'
 import {
   categoryMap,
-  fileFields,
+  fileList,
   GLOBAL_LIMIT,
   peerFields,
+  piecesOf,
   serverState,
   torrentProperties,
   trackerList,
@@ -111,8 +112,11 @@ function queries(
     'torrents/properties': (form) => json(torrentProperties(agent, backend.rowOf(form), Date.now())),
     'torrents/files'(form) {
       const indexes = new Set(form.list('indexes', '|').map(Number))
-      return json(filesOf(backend, form).filter(({ index }) => indexes.size === 0 || indexes.has(index)))
+      return json(
+        fileList(agent, backend.rowOf(form)).filter(({ index }) => indexes.size === 0 || indexes.has(index)),
+      )
     },
+    'torrents/pieceStates': (form) => json(piecesOf(agent, backend.rowOf(form)).states),
     'torrents/trackers': async (form) => json(await listTrackers(backend.rowOf(form))),
     'torrents/categories': () => json(categoryMap(agent.getAgentRow().categories)),
     'torrents/tags': () => json(backend.listTags()),
@@ -125,14 +129,6 @@ function queries(
       return { type: 'application/x-bittorrent', body: Uint8Array.fromBase64(torrent) }
     },
   }
-}
-
-function filesOf(backend: Backend, form: Form) {
-  const { files = [], info } = backend.agent.getTorrentDetails(backend.rowOf(form).infoHash, [
-    'files',
-    'info',
-  ])!
-  return files.map((file) => fileFields(file, info!.pathPrefix))
 }
 
 /** The commands that start, stop, move and remove torrents. */
@@ -148,6 +144,22 @@ function stateCommands(backend: Backend): Endpoints {
   }
   const withMetadata = (form: Form): string[] =>
     backend.rowsOf(form).flatMap(({ infoHash, totalBytes }) => (totalBytes === null ? [] : infoHash))
+  const move = async (rows: readonly TorrentRow[], path: string) => {
+    const folder = resolveFolder(backend, path)
+    if (folder === null) throw new ApiError(400, 'the directory must not be empty')
+    for (const { infoHash } of rows) await backend.run({ command: 'move', torrent: infoHash, folder })
+  }
+  const rename = (form: Form, isFolder: boolean) => {
+    const [oldPath, directory] = [form.required('oldPath'), form.required('newPath').split('/')]
+    const row = backend.rowOf(form)
+    const file = fileList(backend.agent, row).findIndex(({ name }) =>
+      isFolder ? name.startsWith(`${oldPath}/`) : name === oldPath,
+    )
+    if (file < 0) throw new ApiError(409, 'oldPath is not in the torrent')
+    if (directory.includes('')) throw new ApiError(409, 'newPath must be a relative path')
+    const [name, depth] = [directory.pop()!, oldPath.split('/').length]
+    return backend.run({ command: 'rename', torrent: row.infoHash, file, name, directory, depth })
+  }
   return {
     'torrents/stop': stop,
     'torrents/pause': stop,
@@ -168,18 +180,21 @@ function stateCommands(backend: Backend): Endpoints {
     'torrents/increasePrio': moveInQueue('up'),
     'torrents/decreasePrio': moveInQueue('down'),
     'torrents/bottomPrio': moveInQueue('bottom'),
-    async 'torrents/setLocation'(form) {
-      const folder = resolveFolder(backend, form.required('location'))
-      if (folder === null) throw new ApiError(400, 'location must not be empty')
-      for (const torrent of backend.hashesOf(form)) await backend.run({ command: 'move', torrent, folder })
-    },
-    'torrents/renameFile'(form) {
-      const [oldPath, directory] = [form.required('oldPath'), form.required('newPath').split('/')]
-      const file = filesOf(backend, form).find(({ name }) => name === oldPath)?.index
-      if (file === undefined) throw new ApiError(409, 'oldPath is not a file of the torrent')
-      if (directory.includes('')) throw new ApiError(409, 'newPath must be the relative path of a file')
-      const name = directory.pop()!
-      return backend.run({ command: 'rename', torrent: backend.rowOf(form).infoHash, file, name, directory })
+    'torrents/setLocation': (form) => move(backend.rowsOf(form), form.required('location')),
+    'torrents/setSavePath': (form) =>
+      move(
+        backend.rowsOf(form, 'id').filter(({ autoManaged }) => !autoManaged),
+        form.required('path'),
+      ),
+    'torrents/renameFile': (form) => rename(form, false),
+    'torrents/renameFolder': (form) => rename(form, true),
+    'torrents/rename'(form) {
+      const name = form
+        .required('name')
+        .replace(/\p{Cc}+/gu, ' ')
+        .trim()
+      if (name === '') throw new ApiError(409, 'name must not be empty')
+      return backend.run({ command: 'set-name', torrent: backend.rowOf(form).infoHash, name })
     },
   }
 }
@@ -308,6 +323,10 @@ function groupCommands(backend: Backend): Endpoints {
 
 /** The commands that change the agent's settings. */
 function agentCommands(backend: Backend): Endpoints {
+  const setAlternative = (on?: boolean) => {
+    const { alternative } = backend.agent.getSettings()
+    return backend.run({ command: 'settings', alternative: { ...alternative, on: on ?? !alternative.on } })
+  }
   return {
     'app/setPreferences'(form) {
       const { changed, ignored } = parsePreferences(form.required('json'), backend.agent.getSettings())
@@ -318,16 +337,13 @@ function agentCommands(backend: Backend): Endpoints {
     },
     'transfer/setDownloadLimit': (form) => backend.run({ command: 'limit', down: requiredRateLimit(form) }),
     'transfer/setUploadLimit': (form) => backend.run({ command: 'limit', up: requiredRateLimit(form) }),
-    'transfer/toggleSpeedLimitsMode'() {
-      const { alternative } = backend.agent.getSettings()
-      return backend.run({ command: 'settings', alternative: { ...alternative, on: !alternative.on } })
-    },
+    'transfer/toggleSpeedLimitsMode': () => setAlternative(),
+    'transfer/setSpeedLimitsMode': (form) => setAlternative(form.requiredNumber('mode') !== 0),
   }
 }
 
 function requiredRateLimit(form: Form): number | null {
-  form.required('limit')
-  return toRateLimit(form.number('limit') ?? 0)
+  return toRateLimit(form.requiredNumber('limit'))
 }
 
 /**

@@ -59,6 +59,12 @@ export class Form {
     return Number(text)
   }
 
+  /** Returns 0 if the field is empty. */
+  requiredNumber(name: string): number {
+    this.required(name)
+    return this.number(name) ?? 0
+  }
+
   /** Returns the trimmed, non-empty items of a list field. A missing field has none. */
   list(name: string, separator: string): string[] {
     return (this.text(name) ?? '').split(separator).flatMap((item) => item.trim() || [])

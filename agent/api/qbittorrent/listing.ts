@@ -76,12 +76,7 @@ export class TorrentListing {
   private lookUp(row: TorrentRow): CachedTorrent {
     const cached = this.cache.get(row.infoHash)
     if (cached?.row === row) return cached
-    const { agent } = this.backend
-    const fields = torrentFields(
-      agent.withGivenPaths(row),
-      this.cachedGoal!,
-      agent.listAnnounceUrls(row.infoHash),
-    )
+    const fields = torrentFields(this.backend.agent, row)
     const json = JSON.stringify(fields).slice(0, -1)
     const updated = { row, fields, json, changedAt: this.rid + 1 }
     this.cache.set(row.infoHash, updated)

@@ -40,7 +40,7 @@ export function preferencesOf(settings: Settings): object {
 }
 
 function writablePreferencesOf(settings: Settings) {
-  const { queue, seedingGoal: goal, alternative } = settings
+  const { queue, seedingGoal: goal, alternative, skipFiles } = settings
   return {
     listen_port: settings.listenPort,
     save_path: settings.downloadDir,
@@ -62,6 +62,8 @@ function writablePreferencesOf(settings: Settings) {
     max_inactive_seeding_time_enabled: goal.idleSeconds !== null,
     max_inactive_seeding_time: toShareLimit(goal.idleSeconds, 60),
     max_ratio_act: GOAL_ACTIONS.indexOf(goal.action),
+    excluded_file_names_enabled: skipFiles.on,
+    excluded_file_names: skipFiles.patterns.join('\n'),
   }
 }
 
@@ -103,7 +105,7 @@ export function parsePreferences(
   const maxDownloads =
     limit(p.queueing_enabled, p.max_active_downloads, now.queue.maxDownloads) ??
     (p.queueing_enabled ? UNREACHABLE_QUEUE_LIMIT : null)
-  const { seedingGoal: goal, alternative } = now
+  const { seedingGoal: goal, alternative, skipFiles } = now
   const usesTempPath = p.temp_path_enabled ?? now.incompleteDir !== null
   const incompleteDir = usesTempPath ? p.temp_path || now.incompleteDir : null
   if (p.temp_path_enabled && incompleteDir === null)
@@ -122,6 +124,10 @@ export function parsePreferences(
       ...alternative,
       down: rate(p.alt_dl_limit, alternative.down),
       up: rate(p.alt_up_limit, alternative.up),
+    },
+    skipFiles: {
+      patterns: p.excluded_file_names?.split('\n').flatMap((line) => line.trim() || []) ?? skipFiles.patterns,
+      on: p.excluded_file_names_enabled ?? skipFiles.on,
     },
     queue: { ...now.queue, maxDownloads, maxSeeds },
     seedingGoal: {

@@ -1,12 +1,18 @@
 // Converts the agent's status to the JSON objects of qBittorrent's Web API 2.11.4. Times are Unix seconds,
 // and the time limits of seeding are minutes. Fields that Skep does not track are left out.
 
-import type { Category, FileRow, PeerRow, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
-import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
-import { effectiveGoal, hasAllWantedData, seedingSecondsOf, shareRatioOf } from '@skep/wire/agent/seeding.ts'
+import type { Category, PeerRow, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
+import type { GoalOverrides, SeedingGoal } from '@skep/wire/agent/control-fields.ts'
+import {
+  effectiveGoal,
+  hasAllWantedData,
+  isGoalReached,
+  seedingSecondsOf,
+  shareRatioOf,
+} from '@skep/wire/agent/seeding.ts'
 import type { CommandHandler } from '../../handlers/handlers.ts'
 import { parsePeerAddress } from '../../session/state/priorities.ts'
-import { countSetBits } from '../../torrent/state/bitfield.ts'
+import { countSetBits, hasBit } from '../../torrent/state/bitfield.ts'
 
 const UNKNOWN_ETA_SECONDS = 8_640_000
 /** The values of a share limit that mean "use the global limit" and "no limit". */
@@ -46,10 +52,48 @@ function stateOf(row: TorrentRow): string {
   return row.downBytesPerSecond > 0 ? 'downloading' : 'stalledDL'
 }
 
-/** Returns the fields of a torrent in `torrents/info` that change only when its status row does. */
-export function torrentFields(row: TorrentRow, globalGoal: SeedingGoal, announceUrls: readonly string[]) {
-  const { infoHash, infoHashV2, name, folder, finalFolder, totalBytes, goal: own } = row
+/**
+ * Returns the share limits to report as the torrent's own. Sonarr removes a stopped torrent that has reached
+ * any one of them, so a torrent that was stopped before it has reached all limits of its goal reports none.
+ */
+function reportedLimitsOf(row: TorrentRow, globalGoal: SeedingGoal): GoalOverrides {
+  const own = effectiveGoal(row.trackerGoal ?? {}, row.goal)
   const goal = effectiveGoal(globalGoal, own)
+  const mustSeedOn =
+    row.state === 'paused' &&
+    goal.mode === 'all' &&
+    !isGoalReached(goal, row, row.goalReached ? Infinity : 0, 0)
+  return mustSeedOn ? { ratio: null, seedingSeconds: null, idleSeconds: null } : own
+}
+
+/** Returns the state of each piece, as in `torrents/pieceStates`, and how many copies are in reach. */
+export function piecesOf(agent: CommandHandler, { infoHash }: TorrentRow) {
+  const { info, pieces } = agent.getTorrentDetails(infoHash, ['info', 'pieces'])!
+  const [have, peers] = [
+    Uint8Array.fromBase64(pieces?.have ?? ''),
+    Uint8Array.fromBase64(pieces?.peers ?? ''),
+  ]
+  const states = Array.from({ length: info?.piecesCount ?? 0 }, (_, piece): number =>
+    hasBit(have, piece) ? 2 : 0,
+  )
+  const copies = states.map((state, piece) => state / 2 + (peers[piece] ?? 0))
+  for (const piece of pieces?.partial ?? []) states[piece] ||= 1
+  return { states, copies }
+}
+
+/** Returns the number of complete copies, plus the share of the pieces that have one more. */
+function availabilityOf(copies: readonly number[]): number {
+  const least = copies.reduce((a, b) => Math.min(a, b), copies[0] ?? 0)
+  return least + copies.filter((count) => count > least).length / (copies.length || 1)
+}
+
+/** Returns the fields of a torrent in `torrents/info` that change only when its status row does. */
+export function torrentFields(agent: CommandHandler, row: TorrentRow) {
+  const { infoHash, infoHashV2, name, totalBytes } = row
+  const { seedingGoal } = agent.getSettings()
+  const own = reportedLimitsOf(row, seedingGoal)
+  const goal = effectiveGoal(seedingGoal, own)
+  const { savePath, downloadPath, contentPath, comment, announceUrls } = agent.describeTorrent(row)
   const infoHashV1 = infoHashV2?.startsWith(infoHash) ? '' : infoHash
   const topic = infoHashV1 === '' ? `btmh:1220${infoHashV2}` : `btih:${infoHashV1}`
   const trackers = announceUrls.map((url) => `&tr=${encodeURIComponent(url.toWellFormed())}`).join('')
@@ -80,9 +124,16 @@ export function torrentFields(row: TorrentRow, globalGoal: SeedingGoal, announce
     num_incomplete: row.leechers ?? 0,
     category: row.category ?? '',
     tags: row.labels.toSorted().join(', '),
-    save_path: finalFolder ?? folder,
-    download_path: finalFolder === null ? '' : folder,
-    content_path: row.path ?? '',
+    save_path: savePath,
+    download_path: downloadPath,
+    content_path: contentPath,
+    comment,
+    // As in qBittorrent, a seed does not count the pieces of its peers.
+    availability: hasAllWantedData(row)
+      ? -1
+      : row.peers > 0
+        ? availabilityOf(piecesOf(agent, row).copies)
+        : row.progress,
     tracker: row.trackerError ? '' : (announceUrls[0] ?? ''),
     trackers_count: announceUrls.length,
     priority: hasAllWantedData(row) ? 0 : (row.queuePosition ?? 0),
@@ -107,7 +158,8 @@ export type TorrentFields = ReturnType<typeof torrentFields>
 /** Returns the fields of a torrent that change with the time. */
 export function timeFields(row: TorrentRow, globalGoal: SeedingGoal, nowMs: number) {
   const seconds = seedingSecondsOf(row, nowMs)
-  const limit = row.state === 'seeding' ? effectiveGoal(globalGoal, row.goal).seedingSeconds : null
+  const limit =
+    row.state === 'seeding' ? effectiveGoal(globalGoal, row.trackerGoal, row.goal).seedingSeconds : null
   const eta = limit === null ? (row.secondsLeft ?? UNKNOWN_ETA_SECONDS) : Math.max(0, limit - seconds)
   // Skep does not count the time spent downloading. The time until the last transfer is an upper bound.
   const downloadSeconds = toSeconds((row.completedAt ?? row.lastActiveAt ?? row.addedAt) - row.addedAt)
@@ -126,7 +178,7 @@ export function torrentProperties(agent: CommandHandler, row: TorrentRow, nowMs:
     trackers = [],
   } = agent.getTorrentDetails(row.infoHash, ['info', 'pieces', 'trackers'])!
   const { seedingGoal } = agent.getSettings()
-  const fields = torrentFields(agent.withGivenPaths(row), seedingGoal, [])
+  const fields = torrentFields(agent, row)
   const { hash, name, infohash_v1, infohash_v2, save_path, download_path, total_size, has_metadata } = fields
   const { seeding_time, time_active, eta } = timeFields(row, seedingGoal, nowMs)
   const nextAnnounceAt = trackers.find(({ nextAt }) => nextAt !== null)?.nextAt ?? nowMs
@@ -170,15 +222,24 @@ export function torrentProperties(agent: CommandHandler, row: TorrentRow, nowMs:
 
 const FILE_PRIORITY_NUMBERS = { skip: 0, low: 1, normal: 1, high: 6 } as const
 
-/** Returns a row of `torrents/files`. `prefix` is the torrent's directory with a slash, or empty. */
-export function fileFields({ file, path, savedAs, sizeBytes, progress, priority }: FileRow, prefix: string) {
-  return {
-    index: file,
-    name: savedAs ?? prefix + path,
-    size: sizeBytes,
-    progress,
-    priority: FILE_PRIORITY_NUMBERS[priority],
-  }
+/** Returns the rows of `torrents/files`. */
+export function fileList(agent: CommandHandler, row: TorrentRow) {
+  const { files = [], info } = agent.getTorrentDetails(row.infoHash, ['files', 'info'])!
+  const { copies } = piecesOf(agent, row)
+  return files.map(({ file, path, savedAs, sizeBytes, offsetBytes, progress, priority }) => {
+    const first = Math.floor(offsetBytes! / info!.pieceLengthBytes)
+    const last = Math.floor((offsetBytes! + sizeBytes - 1) / info!.pieceLengthBytes)
+    const own = copies.slice(first, last + 1)
+    return {
+      index: file,
+      name: savedAs ?? info!.pathPrefix + path,
+      size: sizeBytes,
+      progress,
+      priority: FILE_PRIORITY_NUMBERS[priority],
+      piece_range: [first, last],
+      availability: own.length === 0 ? 1 : Math.min(1, availabilityOf(own)),
+    }
+  })
 }
 
 const TRACKER_STATUS_NUMBERS = { waiting: 1, working: 2, announcing: 3, failing: 4 } as const
@@ -235,12 +296,9 @@ export function categoryMap(categories: readonly Category[] = []): object {
 /** Returns the response of `transfer/info`, which is also the `server_state` of `sync/maindata`. */
 export function serverState(agent: CommandHandler): object {
   const [row, totals, { queue }] = [agent.getAgentRow(), agent.getTransferTotals(), agent.getSettings()]
-  let [downloaded, uploaded, peers] = [0, 0, 0]
-  for (const torrent of agent.listTorrentRows()) {
-    downloaded += torrent.downloadedBytes
-    uploaded += torrent.uploadedBytes
-    peers += torrent.peers
-  }
+  const { downloadedBytes: downloaded, uploadedBytes: uploaded } = agent.countAllTimeBytes()
+  let peers = 0
+  for (const torrent of agent.listTorrentRows()) peers += torrent.peers
   return {
     connection_status: row.reachability.state === 'reachable' ? 'connected' : 'firewalled',
     dht_nodes: row.dhtNodes ?? 0,
@@ -252,6 +310,7 @@ export function serverState(agent: CommandHandler): object {
     up_rate_limit: row.upLimit ?? 0,
     alltime_dl: downloaded,
     alltime_ul: uploaded,
+    global_ratio: (downloaded && uploaded / downloaded).toFixed(2),
     total_peer_connections: peers,
     free_space_on_disk: row.freeBytes ?? -1,
     queueing: queue.maxDownloads !== null || queue.maxSeeds !== null,

@@ -1,4 +1,4 @@
-// Tests that an import from qBittorrent 5.3 never turns "all limits" into "any limit".
+// Tests that an import from qBittorrent 5.3 keeps "all limits", and never shortens seeding by a guess.
 
 import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
@@ -9,36 +9,61 @@ import { createInvocation } from '@skep/runtime/subcommand.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { makeTempDir, startTestAgent } from '../../test/running-agent.case.ts'
 import { runImportCommand } from '../import.ts'
+import { toCamelCase } from './qbittorrent-goals.ts'
 
 const ID = 'ab'.repeat(20)
 const WEEK_MINUTES = 7 * 24 * 60
 const OWN_LIMITS = { ratio: 1, seedingSeconds: WEEK_MINUTES * 60 }
+const ALL_LIMITS = { ...OWN_LIMITS, idleSeconds: null, mode: 'all' }
+const ANY_LIMIT = { ...OWN_LIMITS, mode: 'any' }
 /** An omitted limit would come from the agent's global goal. */
 const NO_LIMITS = { ratio: null, seedingSeconds: null, idleSeconds: null }
 
-/** The modes of a torrent in the category `tv/hd`. With `global: null`, qBittorrent.conf is missing. */
-type Modes = { torrent?: string; category?: string; parent?: string; global?: string | null }
+type Settings = Record<string, string | number>
+/** A mode, or settings by their names in the database, in categories.json or in qBittorrent.conf. */
+type Level = string | Settings
+/** The levels of a torrent in the category `tv/hd`. With `global: null`, qBittorrent.conf is missing. */
+type Levels = { torrent?: Level; category?: Level; parent?: Level; global?: Level | null }
 
-const CASES: readonly (readonly [Modes, keepsLimits: boolean])[] = [
-  [{ torrent: 'MatchAll' }, false],
-  [{ torrent: 'MatchTwo' }, false],
-  [{ torrent: 'Default', category: 'MatchAll', parent: 'MatchAny' }, false],
-  [{ torrent: 'Default', category: 'Default', parent: 'MatchAll' }, false],
-  [{ torrent: 'Default', category: 'Default', parent: 'Default', global: 'MatchAll' }, false],
-  [{ torrent: 'Default', global: null }, false],
-  [{ global: 'MatchAll' }, false],
-  [{ torrent: 'MatchAny', category: 'MatchAll', global: 'MatchAll' }, true],
-  [{ torrent: 'Default', category: 'MatchAny', parent: 'MatchAll' }, true],
-  [{ torrent: 'Default' }, true],
-  [{ global: null }, true],
+const NO_OWN_TIME = { share_limits_mode: 'MatchAll', seeding_time_limit: -2 }
+const CASES: readonly (readonly [Levels, goal: object])[] = [
+  [{ torrent: 'MatchAll' }, ALL_LIMITS],
+  [{ torrent: 'Default', category: 'MatchAll', parent: 'MatchAny' }, ALL_LIMITS],
+  [{ torrent: 'Default', category: 'Default', parent: 'MatchAll' }, ALL_LIMITS],
+  [{ torrent: 'Default', category: 'Default', parent: 'Default', global: 'MatchAll' }, ALL_LIMITS],
+  [{ global: 'MatchAll' }, ALL_LIMITS],
+  [{ torrent: NO_OWN_TIME, global: { GlobalMaxSeedingMinutes: WEEK_MINUTES } }, ALL_LIMITS],
+  [
+    {
+      torrent: NO_OWN_TIME,
+      category: { seeding_time_limit: -2 },
+      parent: { seeding_time_limit: WEEK_MINUTES },
+    },
+    ALL_LIMITS,
+  ],
+  [{ torrent: 'MatchAny', category: 'MatchAll', global: 'MatchAll' }, ANY_LIMIT],
+  [{ torrent: 'Default', category: 'MatchAny', parent: 'MatchAll' }, ANY_LIMIT],
+  [{ torrent: 'Default', global: { GlobalMaxInactiveSeedingMinutes: 5 } }, OWN_LIMITS],
+  [
+    { torrent: { ratio_limit: -2000 }, category: { ratio_limit: 1.5 } },
+    { ...OWN_LIMITS, ratio: 1.5 },
+  ],
+  [{ global: null }, OWN_LIMITS],
+  [{ torrent: 'MatchTwo' }, NO_LIMITS],
+  [{ torrent: 'Default', global: null }, NO_LIMITS],
+  [{ torrent: NO_OWN_TIME, global: null }, NO_LIMITS],
+  [{ torrent: NO_OWN_TIME, global: { GlobalMaxSeedingMinutes: '@Variant(x)' } }, NO_LIMITS],
+  [{ torrent: { min_seeding_time: 60 } }, NO_LIMITS],
+  [{ parent: { min_seeding_time: 60 } }, NO_LIMITS],
+  [{ global: { ShareLimitAction: 'EnableSuperSeeding' } }, NO_LIMITS],
 ]
 
 for (const storage of ['BT_backup', 'torrents.db'])
-  for (const [modes, keepsLimits] of CASES)
-    test(`${keepsLimits ? 'keeps the' : 'sets no'} limits with ${JSON.stringify(modes)} in ${storage}`, async (t) => {
+  for (const [levels, goal] of CASES)
+    test(`${goal === NO_LIMITS ? 'sets no' : 'keeps the'} limits with ${JSON.stringify(levels)} in ${storage}`, async (t) => {
       const base = await makeTempDir(t)
       const { client } = await startTestAgent(base)
-      writeProfile(base, storage, modes)
+      writeProfile(base, storage, levels)
       const runImport = async (): Promise<string> => {
         let warnings = ''
         const writeStderr = (text: string): void => {
@@ -50,35 +75,46 @@ for (const storage of ['BT_backup', 'torrents.db'])
       }
       const warnings = await runImport()
       const { torrents } = await client.request({ command: 'list' })
-      assert.deepEqual(torrents[0]!.goal, keepsLimits ? OWN_LIMITS : NO_LIMITS)
-      assert.match(warnings, keepsLimits ? /^$/ : /^skep: episode: it seeds without limits/)
+      assert.deepEqual(torrents[0]!.goal, goal)
+      assert.match(warnings, goal === NO_LIMITS ? /^skep: episode: it seeds without limits/ : /^$/)
       assert.equal(await runImport(), '', 'a second import changes nothing, so it has nothing to report')
     })
 
 /** Writes a profile with one magnet link that has a ratio limit of 1 and a time limit of one week. */
-function writeProfile(dir: string, storage: string, { torrent, category, parent, global }: Modes): void {
-  if (global !== null)
-    writeFileSync(
-      join(dir, 'qBittorrent.conf'),
-      `[BitTorrent]\n${global ? `Session\\ShareLimitsMode=${global}\n` : ''}`,
+function writeProfile(dir: string, storage: string, { torrent, category, parent, global }: Levels): void {
+  const settingsOf = (level: Level = {}, key = 'share_limits_mode') =>
+    typeof level === 'string' ? { [key]: level } : level
+  if (global !== null) {
+    const lines = Object.entries(settingsOf(global, 'ShareLimitsMode')).map(
+      (pair) => `Session\\${pair.join('=')}`,
     )
-  const categories = { tv: { share_limits_mode: parent }, 'tv/hd': { share_limits_mode: category } }
-  writeFileSync(join(dir, 'categories.json'), JSON.stringify(categories))
+    writeFileSync(join(dir, 'qBittorrent.conf'), ['[BitTorrent]', ...lines].join('\n'))
+  }
+  writeFileSync(
+    join(dir, 'categories.json'),
+    JSON.stringify({ tv: settingsOf(parent), 'tv/hd': settingsOf(category) }),
+  )
   const resume = { 'info-hash': Uint8Array.fromHex(ID), name: 'episode', save_path: join(dir, 'files') }
+  const own: Settings = {
+    category: 'tv/hd',
+    ratio_limit: 1000,
+    seeding_time_limit: WEEK_MINUTES,
+    ...settingsOf(torrent),
+  }
   if (storage === 'BT_backup') {
-    const limits = { 'qBt-ratioLimit': 1000, 'qBt-seedingTimeLimit': WEEK_MINUTES }
+    const fields = Object.entries(own).map(([column, value]) => [`qBt-${toCamelCase(column)}`, value])
     mkdirSync(join(dir, storage))
     writeFileSync(
       join(dir, storage, `${ID}.fastresume`),
-      encode({ ...resume, ...limits, 'qBt-category': 'tv/hd', 'qBt-shareLimitsMode': torrent }),
+      encode({ ...resume, ...Object.fromEntries(fields) }),
     )
     return
   }
   using database = new DatabaseSync(join(dir, storage))
+  const columns = Object.keys(own).map((column) => `? ${column}`)
   database
     .prepare(
-      `CREATE TABLE torrents AS SELECT ? torrent_id, 0 queue_position, ? libtorrent_resume_data,
-       'tv/hd' category, 1000 ratio_limit, ? seeding_time_limit, ? share_limits_mode`,
+      `CREATE TABLE torrents AS SELECT ? torrent_id, 0 queue_position, ? libtorrent_resume_data, ${columns}`,
     )
-    .run(ID, encode(resume), WEEK_MINUTES, torrent ?? null)
+    .run(ID, encode(resume), ...Object.values(own))
 }

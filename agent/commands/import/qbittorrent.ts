@@ -6,7 +6,6 @@ import { copyFileSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSyn
 import { tmpdir } from 'node:os'
 import { basename, dirname, isAbsolute, join } from 'node:path'
 import type { FilePriority } from '@skep/wire/agent/control.ts'
-import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
 import type { Bencode } from '@skep/wire/bittorrent/bencode.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Dictionary } from '@skep/wire/bittorrent/file-names.ts'
@@ -16,6 +15,7 @@ import { parseMagnetLink, readTorrent, type TorrentSource } from '../../session/
 import { POSIX_RULES, pathsAsInTorrent, sanitizedFilePaths } from '../../storage/fs/names.ts'
 import { bitfieldByteLength, hasBit } from '../../torrent/state/bitfield.ts'
 import { libtorrentPath } from './libtorrent-names.ts'
+import { goalOf, type QbittorrentSettings, toCamelCase } from './qbittorrent-goals.ts'
 import {
   asBytes,
   asCount,
@@ -51,8 +51,9 @@ const PROFILE_LAYOUTS = [
 type Folders = {
   readonly defaultFolder: string | null
   readonly folderByCategory: Profile['folderByCategory']
-  /** Returns the share limits modes of a category ('' for none), of its parents and of the profile. */
-  readonly limitModesOf?: (category: string) => unknown[]
+  /** Returns the settings of a category ('' for none) and of its parents. */
+  readonly categorySettingsOf?: (category: string) => QbittorrentSettings[]
+  readonly globalSettings?: QbittorrentSettings
 }
 
 /** Returns the profile at `path`, or null if there is none. */
@@ -72,14 +73,26 @@ export function readQbittorrentProfile(path: string): Profile | null {
   const categoriesText = readTextIfExists(join(config, 'categories.json')) || '{}'
   const folderByCategory = parseCategories(categoriesText, defaultFolder, isVersion5)
   const categories = JSON.parse(categoriesText)
-  // Without qBittorrent.conf, the global mode is not known.
-  const globalMode = settings && (setting('ShareLimitsMode') ?? 'MatchAny')
-  const limitModesOf = (category: string): unknown[] =>
+  const categorySettingsOf = (category: string): QbittorrentSettings[] =>
     category === ''
-      ? [globalMode]
-      : [categories[category]?.share_limits_mode, ...limitModesOf(category.replace(/\/?[^/]*$/, ''))]
+      ? []
+      : [
+          Object.fromEntries(
+            Object.entries(categories[category] ?? {}).map(([key, value]) => [toCamelCase(key), value]),
+          ),
+          ...categorySettingsOf(category.replace(/\/?[^/]*$/, '')),
+        ]
+  const globalSettings = settings
+    ? {
+        shareLimitsMode: setting('ShareLimitsMode') ?? 'MatchAny',
+        shareLimitAction: setting('(?:ShareLimit|MaxRatio)Action'),
+        ratioLimit: setting('GlobalMaxRatio') ?? -1,
+        seedingTimeLimit: setting('GlobalMaxSeedingMinutes') ?? -1,
+        inactiveSeedingTimeLimit: setting('GlobalMaxInactiveSeedingMinutes') ?? -1,
+      }
+    : {}
   const usesDatabase = setting('ResumeDataStorageType') === 'SQLite' || !existsSync(join(data, 'BT_backup'))
-  const folders = { defaultFolder, folderByCategory, limitModesOf }
+  const folders = { defaultFolder, folderByCategory, categorySettingsOf, globalSettings }
   return {
     clientName: 'qBittorrent',
     peerPort: Number(setting('Port')) || null,
@@ -144,18 +157,6 @@ function listDirectory(directory: string, folders: Folders): Profile['torrents']
   }))
 }
 
-/** The columns of torrents.db that hold what a resume file has in these fields. */
-const COLUMN_BY_RESUME_FIELD = {
-  'qBt-name': 'name',
-  'qBt-category': 'category',
-  'qBt-savePath': 'target_save_path',
-  'qBt-ratioLimit': 'ratio_limit',
-  'qBt-seedingTimeLimit': 'seeding_time_limit',
-  'qBt-inactiveSeedingTimeLimit': 'inactive_seeding_time_limit',
-  'qBt-shareLimitsMode': 'share_limits_mode',
-  paused: 'stopped',
-}
-
 function listDatabase(path: string, folders: Folders): Profile['torrents'] {
   // SQLite creates files next to a database even to read it, so open a copy.
   const copy = mkdtempSync(join(tmpdir(), 'skep-import-'))
@@ -173,8 +174,10 @@ function listDatabase(path: string, folders: Folders): Profile['torrents'] {
         id: String(row.torrent_id),
         read() {
           const resume = new Map(decodeResumeFile(asBytes(toBencode(row.libtorrent_resume_data))))
-          for (const [field, column] of Object.entries(COLUMN_BY_RESUME_FIELD))
-            resume.set(field, toBencode(row[column]))
+          // The columns hold what a resume file has in qBittorrent's own fields.
+          for (const column in row) resume.set(`qBt-${toCamelCase(column)}`, toBencode(row[column]))
+          resume.set('qBt-savePath', toBencode(row.target_save_path))
+          resume.set('paused', toBencode(row.stopped))
           resume.set(
             'qBt-tags',
             String(row.tags ?? '')
@@ -196,7 +199,7 @@ export function parseQbittorrentTorrent(
   resume: Dictionary,
   torrentFile: Uint8Array | null,
   savedAtMs: number,
-  { defaultFolder, folderByCategory, limitModesOf }: Folders,
+  { defaultFolder, folderByCategory, categorySettingsOf, globalSettings = {} }: Folders,
 ): SavedTorrent {
   const source = torrentFile === null ? magnetSourceOf(resume) : readTorrent(torrentFile)
   const { files, pieces, isComplete, isTrusted } = readProgress(resume, source.file?.contents ?? null)
@@ -228,7 +231,7 @@ export function parseQbittorrentTorrent(
     category,
     autoManaged: manualFolder === '',
     labels: asTexts(resume.get('qBt-tags')),
-    ...readGoal(resume, limitModesOf?.(category ?? '')),
+    ...goalOf([ownSettingsOf(resume), ...(categorySettingsOf?.(category ?? '') ?? [])], globalSettings),
     paused: isManual && asCount(resume.get('paused')) > 0,
     forced: isManual && asCount(resume.get('paused')) === 0,
     sequential: asCount(resume.get('sequential_download')) > 0,
@@ -286,33 +289,12 @@ function toFilePriority(value: Bencode | undefined): FilePriority {
   return value === 0 ? 'skip' : asCount(value) > 4 ? 'high' : 'normal'
 }
 
-/**
- * Returns a torrent's goal. Since qBittorrent 5.3, a mode says whether any limit (`MatchAny`) or all limits
- * (`MatchAll`) must be met, and `Default` inherits the mode. A goal can express only `MatchAny`.
- */
-function readGoal(
-  resume: Dictionary,
-  inheritedModes: unknown[] = [],
-): Pick<SavedTorrent, 'goal' | 'warning'> {
-  const ownMode = asText(resume.get('qBt-shareLimitsMode'))
-  const mode = [ownMode, ...inheritedModes].find((value) => value && value !== 'Default') ?? ownMode
-  if (mode && mode !== 'MatchAny')
-    return {
-      // An omitted limit would come from the agent's global goal.
-      goal: { ratio: null, seedingSeconds: null, idleSeconds: null },
-      warning: `it seeds without limits, because its share limits mode in qBittorrent (${mode}) may require all limits to be met; set a limit with skep agent goal`,
-    }
-  const goal: GoalOverrides = {}
-  // Ratios are in thousandths and times in minutes. -1 means no limit, and -2 means the global limit.
-  for (const [name, field, divisor, factor] of [
-    ['ratio', 'qBt-ratioLimit', 1000, 1],
-    ['seedingSeconds', 'qBt-seedingTimeLimit', 1, 60],
-    ['idleSeconds', 'qBt-inactiveSeedingTimeLimit', 1, 60],
-  ] as const) {
-    const value = resume.get(field)
-    if (typeof value !== 'number') continue
-    if (value >= 0) goal[name] = (value * factor) / divisor
-    else if (value / divisor === -1) goal[name] = null
-  }
-  return { goal }
+/** Returns qBittorrent's own fields of the resume data. A ratio is stored in thousandths. */
+function ownSettingsOf(resume: Dictionary): QbittorrentSettings {
+  const settings: Record<string, unknown> = {}
+  for (const [key, value] of resume)
+    if (key.startsWith('qBt-'))
+      settings[key.slice(4)] =
+        typeof value === 'number' ? value / (key === 'qBt-ratioLimit' ? 1000 : 1) : asText(value)
+  return settings
 }

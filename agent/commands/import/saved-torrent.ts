@@ -14,6 +14,15 @@ export class ProfileError extends Error {}
 /** A torrent to import. `warning` tells the user about a setting that is not kept. */
 export type SavedTorrent = ImportedTorrent & { readonly warning?: string }
 
+/** Returns the goal of a torrent with a setting that may require it to seed for longer than its limits say. */
+export function endlessSeeding(setting: string): Pick<SavedTorrent, 'goal' | 'warning'> {
+  return {
+    // An omitted limit would come from the agent's own goals.
+    goal: { ratio: null, seedingSeconds: null, idleSeconds: null },
+    warning: `it seeds without limits, because Skep cannot apply its setting ${setting}; set a limit with skep agent goal`,
+  }
+}
+
 /** The profile of another client. Reading it changes nothing in it. */
 export type Profile = {
   readonly clientName: string

@@ -22,6 +22,7 @@ import {
   asTime,
   commandSourceOf,
   decodeResumeFile,
+  endlessSeeding,
   lastKnownWriteAt,
   NO_PROGRESS,
   type PieceTest,
@@ -29,11 +30,12 @@ import {
   ProfileError,
   type Progress,
   progressOf,
+  type SavedTorrent,
 } from './saved-torrent.ts'
 
 const BLOCK_BYTES = 16 * 1024
 /** The values of `ratio-mode` and `idle-mode`. With 0, the global limit applies. */
-const [OWN_LIMIT, NO_LIMIT] = [1, 2]
+const [GLOBAL_LIMIT, NO_LIMIT] = [0, 2]
 /** The configuration directories below a directory that the user may name. */
 const CONFIG_DIRECTORIES = ['.', '.config/transmission-daemon', '.config/transmission']
 
@@ -96,7 +98,7 @@ export function parseTransmissionTorrent(
     autoManaged: false,
     category: null,
     labels: asTexts(resume.get('labels')),
-    goal: readGoal(asFields(resume.get('ratio-limit')), asFields(resume.get('idle-limit'))),
+    ...readGoal(asFields(resume.get('ratio-limit')), asFields(resume.get('idle-limit'))),
     paused: asCount(resume.get('paused')) > 0,
     forced: false,
     sequential: asCount(resume.get('sequential-download')) > 0,
@@ -156,14 +158,14 @@ function readPieces(resume: Dictionary, contents: Contents): PieceTest {
   }
 }
 
-function readGoal(ratio: Dictionary, idle: Dictionary): GoalOverrides {
-  return {
-    ...(ratio.get('ratio-mode') === NO_LIMIT && { ratio: null }),
-    // Bencode has no fractions, so the ratio is a decimal string.
-    ...(ratio.get('ratio-mode') === OWN_LIMIT && {
-      ratio: Number.parseFloat(asText(ratio.get('ratio-limit'))),
-    }),
-    ...(idle.get('idle-mode') === NO_LIMIT && { idleSeconds: null }),
-    ...(idle.get('idle-mode') === OWN_LIMIT && { idleSeconds: asCount(idle.get('idle-limit')) * 60 }),
-  }
+function readGoal(ratio: Dictionary, idle: Dictionary): Pick<SavedTorrent, 'goal' | 'warning'> {
+  const [ratioMode, idleMode] = [asCount(ratio.get('ratio-mode')), asCount(idle.get('idle-mode'))]
+  if (Math.max(ratioMode, idleMode) > NO_LIMIT) return endlessSeeding('ratio-mode or idle-mode')
+  const goal: GoalOverrides = {}
+  // Bencode has no fractions, so the ratio is a decimal string.
+  if (ratioMode !== GLOBAL_LIMIT)
+    goal.ratio = ratioMode === NO_LIMIT ? null : Number.parseFloat(asText(ratio.get('ratio-limit')))
+  if (idleMode !== GLOBAL_LIMIT)
+    goal.idleSeconds = idleMode === NO_LIMIT ? null : asCount(idle.get('idle-limit')) * 60
+  return { goal }
 }

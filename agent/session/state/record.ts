@@ -54,6 +54,8 @@ const TorrentRecord = v.object({
   /** The v2 info-hash as 64 hex digits. Null for a v1 torrent, or if it is not known yet. */
   infoHashV2: orNull(v.string()),
   name: v.string(),
+  /** True if the user has chosen `name`. The metadata of a magnet link then does not replace it. */
+  isRenamed: flag,
   /** The magnet link that the torrent was added with, or null if it came from a file. */
   link: orNull(v.string()),
   /** The torrent's own announce URLs, by tier. */
@@ -209,4 +211,7 @@ export function mergeNewWebSeeds({ webSeeds }: TorrentRecord, urls: readonly str
 }
 
 /** The metadata of a dormant torrent. `fingerprint` is a checksum of what `stat` says about its files. */
-export type DormantOutline = ContentsOutline & { readonly fingerprint: number }
+export type DormantOutline = ContentsOutline & {
+  readonly fingerprint: number
+  readonly comment?: string | undefined
+}

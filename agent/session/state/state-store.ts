@@ -14,12 +14,16 @@ import { type DormantOutline, parseRecord, type TorrentRecord } from './record.t
 /** How long the files of a removed, unfinished download are remembered: 90 days. */
 const LEFTOVER_MAX_AGE_MS = 90 * 86_400_000
 
+type ByteCounts = { readonly downloadedBytes: number; readonly uploadedBytes: number }
 type LoadedTorrent = { readonly record: TorrentRecord; readonly outline: DormantOutline | undefined }
 
 /** Its writes reject with an `impossible` error. */
 export class TorrentRecordStore {
   readonly database: StateDatabase
   private readonly dataDir: string
+  /** The bytes that the agent has transferred before this run. */
+  private earlierBytes = { downloadedBytes: 0, uploadedBytes: 0 }
+  private savedBytes = JSON.stringify(this.earlierBytes)
 
   constructor(database: StateDatabase, dataDir: string) {
     this.database = database
@@ -42,7 +46,24 @@ export class TorrentRecordStore {
         onError(stored.infoHash, (error as Error).message)
       }
     }
+    // The state of 0.6.0 has only the counters of its torrents.
+    this.earlierBytes =
+      JSON.parse(String(this.database.readSync('totals'))) ??
+      found.reduce((sum, { record }) => addBytes(sum, record), this.earlierBytes)
     return found.sort((a, b) => a.record.addedAt - b.record.addedAt)
+  }
+
+  /**
+   * Returns the bytes of all runs of the agent, given those of this run. It saves them, because monitoring
+   * tools would take a lower total after a crash for a reset.
+   */
+  updateAllTimeBytes(current: ByteCounts): ByteCounts {
+    const totals = addBytes(this.earlierBytes, current)
+    const text = JSON.stringify(totals)
+    if (text !== this.savedBytes)
+      this.database.write([['totals', text]], { isDurable: false }).catch(() => {})
+    this.savedBytes = text
+    return totals
   }
 
   /** Saves a new torrent, with its .torrent file and resume data if it has them. */
@@ -96,6 +117,13 @@ export class TorrentRecordStore {
 
   private exportPathOf(infoHash: string): string {
     return join(this.dataDir, 'torrents', `${infoHash}.torrent`)
+  }
+}
+
+function addBytes(a: ByteCounts, b: ByteCounts): ByteCounts {
+  return {
+    downloadedBytes: a.downloadedBytes + b.downloadedBytes,
+    uploadedBytes: a.uploadedBytes + b.uploadedBytes,
   }
 }
 

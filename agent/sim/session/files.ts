@@ -4,7 +4,7 @@
 import type { KeptFile } from '@skep/wire/agent/control.ts'
 import { readStoredMetadata } from '../../session/sources.ts'
 import type { DormantOutline } from '../../session/state/record.ts'
-import type { FileOperationControls, FileRename, KnownMetadata } from '../../session/torrent-files.ts'
+import type { FileOperationControls, KnownMetadata } from '../../session/torrent-files.ts'
 import type { TorrentHandle } from '../../session/torrent-handle.ts'
 import { errnoError } from '../../storage/fs/file-state.ts'
 import { DataUnavailableError } from '../../storage/guard/errors.ts'

@@ -2,7 +2,7 @@
 // The storage, the database, the trackers and the hooks are models that check what they are asked to do.
 
 import { openLogger } from '@skep/runtime/log.ts'
-import type { Settings } from '@skep/wire/agent/settings.ts'
+import { DEFAULT_SETTINGS, type Settings } from '@skep/wire/agent/settings.ts'
 import type { TorrentAnnounceOptions } from '../../discovery/trackers/trackers.ts'
 import type { MetadataDownloadOptions } from '../../engine/metadata-loop.ts'
 import { TorrentRun, type TorrentRunOptions } from '../../engine/torrent-loop.ts'
@@ -43,13 +43,7 @@ export class SimulatedProcess {
   constructor(world: World, queue: Settings['queue']) {
     const process = this
     this.world = world
-    const settings = {
-      queue,
-      down: null,
-      up: null,
-      alternative: { on: false, schedule: null },
-      seedingGoal: { ratio: null, seedingSeconds: null, idleSeconds: null, action: 'stop' },
-    }
+    const settings = { ...DEFAULT_SETTINGS, queue }
     const context = {
       log,
       now: () => Math.floor(world.clock.now()),
@@ -66,6 +60,7 @@ export class SimulatedProcess {
       peerManager: {
         ...RESOURCES,
         setGlobalRateLimits: nothing,
+        transferTotals: nothing,
         startMetadataDownload: this.startMetadataDownload,
         stopMetadataDownload: (download: { stop(): void }) => download.stop(),
         openTorrent: this.openTorrent,
@@ -102,6 +97,7 @@ export class SimulatedProcess {
       return committed
     }
     return {
+      updateAllTimeBytes: nothing,
       database: { write: () => write(nothing, true) },
       loadKeptFiles: () => [],
       loadAll: () => [...database.values()].map(({ record, outline }) => ({ record, outline })),

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { SharedDiskResources } from '../io/disk.ts'
-import { renameTorrentFile } from '../ownership/move.ts'
+import { renameTorrentFiles } from '../ownership/move.ts'
 import { openTestDatabase } from '../sim/state.ts'
 import {
   BLOCK_BYTES,
@@ -94,6 +94,9 @@ for (const action of ['writes', 'is opened'])
       claim = action === 'writes' ? download(second, 1) : second.store.close().then(second.open)
       await Promise.race([claim, sleep(300)])
     })
-    await renameTorrentFile(await loadTorrentFilesContext(contents, disk, first.options), 0, 'renamed')
+    await renameTorrentFiles(await loadTorrentFilesContext(contents, disk, first.options), {
+      file: 0,
+      name: 'renamed',
+    })
     assert.equal((await claim).have.some(Boolean), existsSync(second.ledger.pathOf(0)))
   })

@@ -1,10 +1,10 @@
-// Moves a torrent's files to another directory, and renames single files. The whole move is planned before
+// Moves a torrent's files to another directory, and renames files. The whole move is planned before
 // any file is touched. No file is ever replaced, and a source is only deleted after the agent itself has
 // created and synced its copy.
 
 import { constants } from 'node:fs'
 import { dirname, join, sep } from 'node:path'
-import type { KeptFile } from '@skep/wire/agent/control.ts'
+import type { Fields, KeptFile } from '@skep/wire/agent/control.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { fsyncDirectory } from '../fs/atomic-write.ts'
 import { access, stat, unlink } from '../fs/calls.ts'
@@ -149,57 +149,51 @@ async function withoutNumbers(
   return restored
 }
 
+export type FileRename = Omit<Fields<'rename'>, 'torrent'>
+
 /**
- * Returns the path that a file gets under a new `name`, optionally in another `directory` below `root`.
- * Throws EINVAL or EEXIST if it cannot have that name.
+ * Returns the new paths below `root` of the files that a rename applies to. A new path may be that of an
+ * existing file, unless it `mustBeFree`. Throws EINVAL or EEXIST if a file cannot have its new path.
  */
-export async function validatedPathForNewName(
+export async function validatedNewPaths(
   root: string,
   paths: readonly string[],
-  file: number,
-  name: string,
-  directory?: readonly string[],
-): Promise<string> {
-  const components = [...(directory ?? paths[file]!.split(sep).slice(0, -1)), name]
-  const path = components.join(sep)
-  const others = paths.filter((_, other) => other !== file)
-  const rules = await detectFileNameRules(root, [...others.map((other) => other.split(sep)), components])
+  { file, name, directory, depth }: FileRename,
+  mustBeFree = false,
+): Promise<Map<number, string>> {
+  const old = paths[file]!.split(sep).slice(0, depth)
+  const components = [...(directory ?? old.slice(0, -1)), name]
+  const rules = await detectFileNameRules(root, [...paths.map((path) => path.split(sep)), components])
   for (const part of directory === undefined ? [name] : components)
     if (sanitizeFileName(part, rules) !== part)
       throw errnoError(
         'EINVAL',
         `cannot use ${JSON.stringify(part)} as a file name here; ${JSON.stringify(sanitizeFileName(part, rules))} would work`,
       )
-  if (path === paths[file]) return path
-  const taken = new Set(
-    others.flatMap((other) => [other, ...parentDirectoriesOf(other)]).map(rules.toComparisonKey),
-  )
-  const isBelowFile = others.some((other) => path.startsWith(other + sep))
-  if (isBelowFile || taken.has(rules.toComparisonKey(path)) || (await exists(join(root, path))))
-    throw errnoError('EEXIST', `cannot rename to ${join(root, path)}: the name is taken; choose another one`)
-  return path
+  const [from, to] = [old.join(sep), components.join(sep)]
+  const taken = new ReservedPaths()
+  for (const path of paths) taken.add(rules.toComparisonKey(path))
+  const targets = new Map<number, string>()
+  for (const [index, oldPath] of paths.entries()) {
+    if (from === to || !(oldPath + sep).startsWith(from + sep)) continue
+    const path = to + oldPath.slice(from.length)
+    const target = join(root, path)
+    if (
+      taken.collidesWithNewFile(rules.toComparisonKey(path)) ||
+      ((await exists(target)) && (mustBeFree || !(await statRegularFile(target))))
+    )
+      throw errnoError('EEXIST', `cannot rename to ${target}: the name is taken; choose another one`)
+    targets.set(index, path)
+  }
+  return targets
 }
 
-/**
- * Renames one file of a closed torrent. The result lists the file if it also remains
- * under its old name.
- */
-export async function renameTorrentFile(
-  data: TorrentFilesContext,
-  file: number,
-  name: string,
-  directory?: readonly string[],
-): Promise<KeptFile[]> {
+/** Renames files of a closed torrent, and returns those that also remain under their old names. */
+export async function renameTorrentFiles(data: TorrentFilesContext, rename: FileRename): Promise<KeptFile[]> {
   const { ledger } = data
   await recoverInterruptedTransfers(ledger)
-  const path = await validatedPathForNewName(
-    ledger.root,
-    ledger.files.map((record) => record.path),
-    file,
-    name,
-    directory,
-  )
-  return await relocateFiles(data, ledger.root, new Map([[file, path]]))
+  const paths = ledger.files.map(({ path }) => path)
+  return await relocateFiles(data, ledger.root, await validatedNewPaths(ledger.root, paths, rename))
 }
 
 /**
@@ -369,7 +363,7 @@ async function planFileMoves(
     if (await exists(to))
       throw errnoError(
         'EEXIST',
-        `cannot move to ${to}: another file has that name. Move it away or choose another directory`,
+        `cannot move to ${to}: another file has that name. Move it away or choose another path`,
       )
     const blocked = await paths.firstUnusableDirectory(target)
     if (blocked !== null)
@@ -427,6 +421,8 @@ async function canDeleteDuplicateSource(
   step: FileMoveStep,
 ): Promise<boolean> {
   const { file, target } = step
+  // A rename only adopts its target, which can be the user's hard link.
+  if (target.root === data.ledger.files[file]!.root) return false
   if (inspection.verdicts[file] !== 'created' || (await reasonToKeepSource(data, paths, step)) !== null)
     return false
   const existing = await statRegularFile(fullPath(target))
@@ -496,6 +492,11 @@ async function switchToTarget(
       if (ledger.directories.has(join(record.root, parent)))
         ledger.recordCreatedDirectory(join(target.root, parent))
     ledger.updateFileRecord(file, target)
+    // After a rename, another file at the target is the user's, even if it has the lost download's data.
+    const found =
+      target.root === record.root && record.role !== 'published' && (await statRegularFile(fullPath(target)))
+    if (found && !matchesStoredFileId(found, record.id))
+      ledger.updateFileRecord(file, { role: 'adopted', id: found.fileId, wasDownloaded: undefined })
   } else if (action === 'reuse') {
     ledger.updateFileRecord(file, {
       ...target,

@@ -117,19 +117,21 @@ export const torrentSourceSchema = v.variant('kind', [
   v.strictObject({ kind: v.literal('url'), url: v.pipe(v.string(), v.maxLength(MAX_TEXT_LENGTH), v.url()) }),
 ])
 
-/** When seeding ends. The goal is reached as soon as one of its limits is. Null turns a limit off. */
+/** When seeding ends. Null turns a limit off. */
 export const seedingGoalSchema = v.strictObject({
   ratio: v.nullable(v.pipe(v.number(), v.minValue(0), v.maxValue(10_000))),
   seedingSeconds: v.nullable(nonNegativeIntegerSchema),
   /** Seeding time since the last upload. */
   idleSeconds: v.nullable(nonNegativeIntegerSchema),
+  /** Whether one limit or all limits must be reached. */
+  mode: v.optional(v.picklist(['any', 'all']), 'any'),
   /** `remove` keeps the files. `remove-data` deletes the files that the agent created. */
   action: v.picklist(['stop', 'slow', 'remove', 'remove-data']),
   /** The upload limit of the action `slow`, in bytes per second. */
   up: rateLimitSchema.wrapped,
 })
 export type SeedingGoal = v.InferOutput<typeof seedingGoalSchema>
-/** A torrent's own seeding goal. Each omitted field is taken from the global goal. */
+/** The seeding goal of a torrent or a tracker. An omitted field comes from the next more general goal. */
 export const goalOverridesSchema = v.partial(seedingGoalSchema)
 export type GoalOverrides = v.InferOutput<typeof goalOverridesSchema>
 

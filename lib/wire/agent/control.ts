@@ -6,6 +6,7 @@
 // that no part of a request is silently dropped. Errors name the invalid field.
 
 import * as v from 'valibot'
+import { integer } from '../json.ts'
 import {
   base64Schema,
   categoryNameSchema,
@@ -169,7 +170,7 @@ const SESSION_COMMANDS = {
     torrents: infoHashListSchema,
     to: v.picklist(['top', 'up', 'down', 'bottom']),
   }),
-  /** Replaces the torrents' own seeding goal. With `{}`, the global goal applies again. */
+  /** Replaces the torrents' own seeding goal. With `{}`, that of the tracker or the global one applies again. */
   'set-goal': command({
     torrents: infoHashListSchema,
     goal: goalOverridesSchema,
@@ -337,7 +338,9 @@ const SESSION_COMMANDS = {
   ),
   /**
    * Renames one file, even if it is not downloaded yet. `name` is not a path. The file stays in its
-   * directory, unless `directory` has the components of another one below the torrent's folder.
+   * directory, unless `directory` has the components of another one below the torrent's folder. With
+   * `depth`, it renames the directory that is the first `depth` components of the file's path. If the torrent
+   * has no data of its own for a file, the file at the new path is checked like any existing file.
    */
   rename: command(
     {
@@ -345,9 +348,12 @@ const SESSION_COMMANDS = {
       file: nonNegativeIntegerSchema,
       name: textSchema,
       directory: v.optional(listSchema(textSchema, 100)),
+      depth: v.optional(integer(1, 100)),
     },
     returns<KeptFiles>(),
   ),
+  /** Changes the name that is shown for a torrent. Its files keep theirs. */
+  'set-name': command({ torrent: infoHashSchema, name: textSchema }),
   'add-peers': command({
     torrent: infoHashSchema,
     peers: v.pipe(v.array(peerEndpointSchema), v.minLength(1), v.maxLength(100)),
@@ -557,6 +563,8 @@ export type TorrentRow = {
   /** True if it ignores the queue and its seeding goal. */
   readonly forced: boolean
   readonly goal: GoalOverrides
+  /** The entry of `Settings.trackerGoals` for the first of its trackers that has one, or null. */
+  readonly trackerGoal?: GoalOverrides | null
   /** True if it was stopped or slowed down because it has reached its seeding goal. */
   readonly goalReached: boolean
   /** Seeding time before `seedingSince`. `seedingSecondsOf` in seeding.ts returns the total. */
@@ -606,6 +614,8 @@ export type FileRow = {
   /** Path below the torrent's folder, with `/` as the separator. */
   readonly path: string
   readonly sizeBytes: number
+  /** Where the file starts in the torrent's data. Release 0.6.0 omits it. */
+  readonly offsetBytes?: number
   /** 0 to 1. */
   readonly progress: number
   readonly priority: FilePriority

@@ -36,27 +36,26 @@ export function seedingSecondsOf(
   return seedingSeconds + (seedingSince === null ? 0 : Math.max(0, Math.floor((nowMs - seedingSince) / 1000)))
 }
 
-/** Returns the goal that applies to a torrent: the global one with the torrent's own fields. */
-export function effectiveGoal(global: SeedingGoal, own: GoalOverrides): SeedingGoal {
-  return {
-    ratio: own.ratio === undefined ? global.ratio : own.ratio,
-    seedingSeconds: own.seedingSeconds === undefined ? global.seedingSeconds : own.seedingSeconds,
-    idleSeconds: own.idleSeconds === undefined ? global.idleSeconds : own.idleSeconds,
-    action: own.action ?? global.action,
-    up: own.up ?? global.up,
-  }
+/** Returns the goal that applies: each field comes from the last goal that has it. */
+export function effectiveGoal<Goal extends GoalOverrides>(
+  general: Goal,
+  ...specific: (GoalOverrides | null | undefined)[]
+): Goal {
+  const fields = specific.flatMap((goal) => Object.entries(goal ?? {}))
+  return { ...general, ...Object.fromEntries(fields.filter(([, value]) => value !== undefined)) }
 }
 
-/** True if a torrent has reached one of the goal's limits. */
+/** True if a torrent has reached one of the goal's limits, or in the mode `all`, each of them. */
 export function isGoalReached(
   goal: SeedingGoal,
   row: RatioFields & Pick<TorrentRow, 'seedingSeconds' | 'seedingSince'>,
   idleSeconds: number,
   nowMs: number,
 ): boolean {
-  return (
-    (goal.ratio !== null && shareRatioOf(row) >= goal.ratio) ||
-    (goal.seedingSeconds !== null && seedingSecondsOf(row, nowMs) >= goal.seedingSeconds) ||
-    (goal.idleSeconds !== null && idleSeconds >= goal.idleSeconds)
-  )
+  const reached = [
+    goal.ratio === null ? null : shareRatioOf(row) >= goal.ratio,
+    goal.seedingSeconds === null ? null : seedingSecondsOf(row, nowMs) >= goal.seedingSeconds,
+    goal.idleSeconds === null ? null : idleSeconds >= goal.idleSeconds,
+  ]
+  return reached.includes(true) && !(goal.mode === 'all' && reached.includes(false))
 }

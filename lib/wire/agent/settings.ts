@@ -5,6 +5,8 @@ import * as v from 'valibot'
 import { integer } from '../json.ts'
 import { mapValues } from '../objects.ts'
 import {
+  goalOverridesSchema,
+  listSchema,
   nonNegativeIntegerSchema,
   portSchema,
   rateLimitSchema,
@@ -63,7 +65,7 @@ export const PEER_SETTINGS = {
  */
 export const OPTION_SETTINGS = { ...DIRECTORY_SETTINGS, ...PEER_SETTINGS }
 
-/** The other settings have the commands `skep agent limit`, `goal` and `queue`. */
+/** The other settings have the commands `skep agent limit`, `goal`, `queue` and `skip`. */
 const SETTINGS = {
   down: { schema: rateLimitSchema, default: null },
   up: { schema: rateLimitSchema, default: null },
@@ -79,7 +81,33 @@ const SETTINGS = {
   },
   seedingGoal: {
     schema: seedingGoalSchema,
-    default: { ratio: null, seedingSeconds: null, idleSeconds: null, action: 'stop', up: 50 * 1024 },
+    default: {
+      ratio: null,
+      seedingSeconds: null,
+      idleSeconds: null,
+      mode: 'any',
+      action: 'stop',
+      up: 50 * 1024,
+    },
+  },
+  /** Seeding goals by the host name of a tracker. A name also stands for its subdomains. */
+  trackerGoals: {
+    schema: v.record(
+      v.pipe(
+        v.string(),
+        v.regex(
+          /^([a-z\d_-]{1,63}(\.[a-z\d_-]{1,63}){0,9}|\[[\da-f:]{2,39}\])$/,
+          'a tracker must be a host name in lowercase, without a port, such as example.org',
+        ),
+      ),
+      goalOverridesSchema,
+    ),
+    default: {},
+  },
+  /** While `on`, new torrents skip the files whose name or directory matches a pattern, such as `*.lnk`. */
+  skipFiles: {
+    schema: v.strictObject({ patterns: listSchema(textSchema, 2000), on: v.boolean() }),
+    default: { patterns: [] as string[], on: false },
   },
   /** The maximum numbers of active downloads and seeds. Null means no limit. */
   queue: {

@@ -6,11 +6,11 @@ import { clientNameOf, formatPeerId, peerIdPrefix } from './peer-id.ts'
 
 test('the peer ID prefix has 8 bytes for every version', () => {
   assert.deepEqual(['0.4.0', '1.12.3', '2.0.1-rc.1', '0.99.0', ''].map(peerIdPrefix), [
-    '-SK0400-',
-    '-SK1C30-',
-    '-SK2010-',
-    '-SK0Z00-',
-    '-SK0000-',
+    '-KP0400-',
+    '-KP1C30-',
+    '-KP2010-',
+    '-KP0Z00-',
+    '-KP0000-',
   ])
 })
 
@@ -27,6 +27,10 @@ test('names clients by their peer IDs', () => {
       'unknown',
     ],
   )
+})
+
+test("knows Skep's prefix, and that of 0.6.0", () => {
+  assert.deepEqual([peerIdPrefix('0.7.0'), '-SK0600-'].map(clientNameOf), ['Skep 0.7.0', 'Skep 0.6.0'])
 })
 
 test('shows the binary part of a peer ID in hex', () => {

@@ -1,14 +1,14 @@
 // Peer IDs (BEP 20): the client prefix of Skep's own, and the client names in those of others.
 
 /**
- * Returns the first 8 bytes of a peer ID in Azureus style (BEP 20): `-SK0400-` for version 0.4.0. Major,
+ * Returns the first 8 bytes of a peer ID in Azureus style (BEP 20): `-KP0400-` for version 0.4.0. Major,
  * minor and patch take one character each: 0 to 9, then A to Z for 10 to 35. Larger numbers become Z.
  */
 export function peerIdPrefix(version: string): string {
   const numbers = version.split('.')
   const digit = (position: number): string =>
     Math.min(35, Number.parseInt(numbers[position] ?? '', 10) || 0).toString(36)
-  return `-SK${digit(0)}${digit(1)}${digit(2)}0-`.toUpperCase()
+  return `-KP${digit(0)}${digit(1)}${digit(2)}0-`.toUpperCase()
 }
 
 /** Client names by the two letters of an Azureus-style peer ID. */
@@ -21,12 +21,14 @@ const CLIENT_NAMES: Readonly<Record<string, string>> = {
   FD: 'Free Download Manager',
   FW: 'FrostWire',
   GT: 'anacrolix/torrent',
+  KP: 'Skep',
   KT: 'KTorrent',
   LT: 'libtorrent',
   lt: 'rTorrent (libTorrent)',
   PI: 'PicoTorrent',
   qB: 'qBittorrent',
   rQ: 'rqbit',
+  // Up to 0.6.0. libtorrent's table has this code as "spark".
   SK: 'Skep',
   TR: 'Transmission',
   UM: 'µTorrent Mac',

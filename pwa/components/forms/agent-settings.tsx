@@ -1,5 +1,7 @@
 // Sections of the settings screen: queue, folders, categories, passkey replacement and network.
 
+import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
+import { effectiveGoal } from '@skep/wire/agent/seeding.ts'
 import type { Settings } from '@skep/wire/agent/settings.ts'
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
@@ -8,6 +10,7 @@ import { send, showCommandError } from '../../state/outbox.ts'
 import { categories, groupCounts } from '../../state/store.ts'
 import { ConfirmButton } from '../confirm-button.tsx'
 import { AddField, ChoiceField, useFolderPicker, ValueField } from './fields.tsx'
+import { GoalForm } from './goal.tsx'
 import { TextInput } from './text-input.tsx'
 
 /** `set` rejects with the agent's error. */
@@ -91,6 +94,15 @@ export function Folders({ settings, set }: SettingsProps) {
         value={settings.incompleteDir}
         onChange={(incompleteDir) => set({ incompleteDir })}
       />
+      <ValueField
+        kind="text"
+        name={t.skipFiles}
+        placeholder={t.none}
+        value={settings.skipFiles.on ? settings.skipFiles.patterns.join(', ') : null}
+        onChange={(text) =>
+          set({ skipFiles: { patterns: text?.match(/[^,\s]([^,]*[^,\s])?/g) ?? [], on: text !== null } })
+        }
+      />
     </fieldset>
   )
 }
@@ -117,6 +129,34 @@ export function Categories() {
         </FolderField>
       ))}
       <AddField name={t.newCategory} onAdd={(name) => save(name, folderOf(name))} />
+    </fieldset>
+  )
+}
+
+export function TrackerGoals({ settings: { seedingGoal, trackerGoals }, set }: SettingsProps) {
+  const t = lazyMessages.value
+  /** JSON leaves out a goal that is undefined. */
+  const save = (host: string, goal?: GoalOverrides) =>
+    set({ trackerGoals: { ...trackerGoals, [host]: goal! } })
+  return (
+    <fieldset>
+      <legend>{t.trackerGoals}</legend>
+      {Object.entries(trackerGoals).map(([host, goal]) => (
+        <section key={host} aria-label={host}>
+          <div class="field">
+            <h2>{host}</h2>
+            <ConfirmButton
+              icon="remove"
+              name={t.remove}
+              question={`${t.remove}: ${host}`}
+              text={t.removeGoalText}
+              onConfirm={() => void save(host).catch(showCommandError)}
+            />
+          </div>
+          <GoalForm goal={effectiveGoal(seedingGoal, goal)} onSave={(edited) => save(host, edited)} />
+        </section>
+      ))}
+      <AddField name={t.trackerHost} onAdd={(host) => save(host, trackerGoals[host] ?? {})} />
     </fieldset>
   )
 }

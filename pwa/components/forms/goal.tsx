@@ -37,6 +37,12 @@ export function GoalForm({ goal, onSave }: Props) {
         onChange={(idleSeconds) => edit({ idleSeconds })}
       />
       <ChoiceField
+        name={t.goalMode}
+        value={draft.mode}
+        choices={t.goalModes}
+        onChange={(mode) => edit({ mode })}
+      />
+      <ChoiceField
         name={t.goalAction}
         value={draft.action}
         choices={t.goalActions}

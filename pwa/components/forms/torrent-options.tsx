@@ -46,7 +46,9 @@ function OwnGoal({ rows }: Props) {
   return (
     <>
       <Switch name={lazyMessages.value.ownGoal} on={isOn} onChange={toggle} />
-      {isOn && globalGoal && <GoalForm goal={effectiveGoal(globalGoal, own ?? {})} onSave={save} />}
+      {isOn && globalGoal && (
+        <GoalForm goal={effectiveGoal(globalGoal, rows[0]!.trackerGoal, own ?? {})} onSave={save} />
+      )}
     </>
   )
 }

@@ -166,7 +166,7 @@ async function openEndpoint(url: string, opened: UdpAnnouncer[]): Promise<Endpoi
 function newPeerAnnounce(infoHash: Uint8Array): Announce {
   return {
     infoHash,
-    peerId: Buffer.concat([Buffer.from('-SK0100-'), randomBytes(12)]),
+    peerId: Buffer.concat([Buffer.from('-KP0100-'), randomBytes(12)]),
     port: randomInt(1024, 65_535),
     key: randomInt(2 ** 32),
     event: 'started',

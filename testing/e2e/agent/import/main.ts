@@ -13,6 +13,7 @@ import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type OtherClient, openQbittorrent, openTransmission, waitForFileList } from './clients.ts'
+import { importGoals } from './goals.ts'
 import {
   FILE_BYTES,
   importAsJson,
@@ -264,6 +265,9 @@ const SCENARIOS: Record<string, (scene: Scene) => Promise<unknown>> = {
     importChangedNames(scene, await openTransmission(join(scene.home, 'client'))),
   sqlite: (scene) => importSeedingLibrary(scene, 3, 'Session\\ResumeDataStorageType=SQLite'),
   large: (scene) => importSeedingLibrary(scene, LARGE_LIBRARY_TORRENTS),
+  // Debian's unstable suite changes daily, so these two run only if `--only` names them.
+  newest: ({ home, files, announce }) => importGoals(home, files, announce, 'Legacy'),
+  'newest-sqlite': ({ home, files, announce }) => importGoals(home, files, announce, 'SQLite'),
 }
 const NAMES = Object.keys(SCENARIOS)
 
@@ -275,7 +279,10 @@ await runSuite<{ full?: true; only?: string[] }>(command, {
   async prepare() {
     if (!PROGRAMS.every(hasProgram)) installPackages(PROGRAMS, print)
   },
-  async run(suite, { full, only = NAMES.filter((name) => full || name !== 'large') }) {
+  async run(
+    suite,
+    { full, only = NAMES.filter((name) => !name.startsWith('newest') && (full || name !== 'large')) },
+  ) {
     if (!PROGRAMS.every(hasProgram)) {
       reportMissingPrerequisite(
         PROGRAMS.find((program) => !hasProgram(program))!,

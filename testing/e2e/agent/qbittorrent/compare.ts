@@ -15,6 +15,10 @@ export function pick(object: Json, keys: readonly string[]): Json {
 
 export type ComparisonOptions = {
   readonly skepFlags?: Flags
+  /** The command that starts qBittorrent, if it is not the installed one. */
+  readonly qbittorrent?: readonly string[]
+  /** Throws if the observations differ too much, and otherwise returns a summary. */
+  readonly compare?: (skep: Json, qbittorrent: Json) => string
   /** Fills a qBittorrent on each side first. Skep imports its profile, and both servers then restart. */
   readonly beforeImport?: (server: ApiServer) => Promise<void>
 }
@@ -23,7 +27,7 @@ export type ComparisonOptions = {
 export async function compareWithQbittorrent(
   folder: string,
   scenario: (server: ApiServer, observe: Observe, home: string) => Promise<void>,
-  { skepFlags = {}, beforeImport }: ComparisonOptions = {},
+  { skepFlags = {}, qbittorrent, compare = assertEqual, beforeImport }: ComparisonOptions = {},
 ): Promise<string> {
   const [expected, actual] = await Promise.all(
     [startQbittorrent, startSkep].map(async (start) => {
@@ -36,7 +40,9 @@ export async function compareWithQbittorrent(
         await beforeImport(previous).finally(() => previous.program.stop())
         if (start === startSkep) await importProfile(serverHome, skepFlags)
       }
-      const server = await (start === startSkep ? startSkep(serverHome, skepFlags) : start(serverHome))
+      const server = await (start === startSkep
+        ? startSkep(serverHome, skepFlags)
+        : startQbittorrent(serverHome, '', qbittorrent))
       const observations: Json = {}
       const observe: Observe = (step, observation) => {
         // qBittorrent 5 renamed the state `pausedUP`.
@@ -53,8 +59,12 @@ export async function compareWithQbittorrent(
       return observations
     }),
   )
+  return compare(actual!, expected!)
+}
+
+function assertEqual(actual: Json, expected: Json): string {
   assert.deepEqual(actual, expected)
-  return `${Object.keys(expected!).length} observations are equal`
+  return `${Object.keys(expected).length} observations are equal`
 }
 
 /** Imports qBittorrent's profile, and stops the agent. At its next start, the torrents are dormant. */

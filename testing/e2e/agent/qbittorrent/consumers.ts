@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
+import { startAgent } from '@skep/testing/harness/agent.ts'
 import { freePort } from '@skep/testing/harness/ports.ts'
 import { startProgram } from '@skep/testing/harness/processes.ts'
 import {
@@ -37,6 +38,12 @@ export const CONSUMERS: Readonly<Record<string, (context: ConsumerContext) => Pr
     const python = await installPython(PYPI_PACKAGES.flexget)
     await runOrThrow([python, join(import.meta.dirname, 'consumer.py'), ...scriptArguments(context)])
   },
+  async 'home-assistant'(context) {
+    await context.server.add([readFileSync(context.torrentPath)])
+    const python = await installPython(PYPI_PACKAGES.monitoring)
+    await runOrThrow([python, join(import.meta.dirname, 'monitoring.py'), ...scriptArguments(context)])
+  },
+  prometheus: runExporter,
   flexget: runFlexGet,
   '@ctrl/qbittorrent': runCtrlLibrary,
   flood: runFlood,
@@ -46,6 +53,48 @@ export const CONSUMERS: Readonly<Record<string, (context: ConsumerContext) => Pr
       ...scriptArguments(context),
     ])
   },
+}
+
+/** The exporter's counter of all uploads must not fall when a torrent is deleted. */
+async function runExporter({ server, home, torrentPath, hash }: ConsumerContext): Promise<void> {
+  const [python, port] = [await installPython(PYPI_PACKAGES.monitoring), await freePort()]
+  const env = {
+    ...process.env,
+    QBITTORRENT_HOST: '127.0.0.1',
+    QBITTORRENT_PORT: new URL(server.url).port,
+    QBITTORRENT_USER: USER_NAME,
+    QBITTORRENT_PASS: server.password,
+    EXPORTER_ADDRESS: '127.0.0.1',
+    EXPORTER_PORT: String(port),
+  }
+  const command = [python, '-c', 'from qbittorrent_exporter.exporter import main; main()']
+  const exporter = startProgram(command, { log: join(home, 'log'), env })
+  const scrape = async (): Promise<string> => await (await fetch(`http://127.0.0.1:${port}/metrics`)).text()
+  const leecher = await startAgent({ home: join(home, 'leecher') })
+  try {
+    await server.add([readFileSync(torrentPath)], { category: 'exported' })
+    await server.waitForRow(hash, 'the torrent seeds', isSeeding)
+    const source = { kind: 'torrent', torrent: readFileSync(torrentPath, 'base64') } as const
+    await leecher.client.request({ command: 'add', source })
+    await leecher.client.request({
+      command: 'add-peers',
+      torrent: hash,
+      peers: [`127.0.0.1:${server.peerPort}`],
+    })
+    await server.waitForRow(hash, 'it has uploaded', ({ ratio }) => Number(ratio) >= 1)
+    const before = await exporter.until('the exporter responds', TIMEOUT_MS, () =>
+      scrape().catch(() => undefined),
+    )
+    assert.match(before, /^qbittorrent_up\{.*version="v5\.1\.4".*\} 1/m)
+    assert.match(before, /^qbittorrent_torrents_count\{category="exported".*\} 1/m)
+    await server.send('torrents/delete', { hashes: hash, deleteFiles: false })
+    const [first, second] = [before, await scrape()].map(
+      (text) => /^qbittorrent_alltime_ul\S* (.*)/m.exec(text)![1],
+    )
+    assert.ok(Number(first) > 0 && second === first, `${first} bytes before the deletion, ${second} after it`)
+  } finally {
+    await Promise.all([exporter.stop(), leecher.program.stop()])
+  }
 }
 
 async function runFlexGet({ server, home, torrentPath, hash }: ConsumerContext): Promise<void> {

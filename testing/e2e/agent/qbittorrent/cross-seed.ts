@@ -1,12 +1,16 @@
 // Sends cross-seed's calls to qBittorrent and to Skep: it adds a second torrent over hard links to a
-// download. Deleting both with their files must then free the space. cross-seed itself is not run.
+// download. Deleting both with their files must then free the space. cross-seed itself is not run, and
+// neither is qui, which renames the files of the second torrent instead.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { linkSync, mkdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { PIECE_BYTES, type TestTorrent, testTorrent } from '@skep/agent/test/seeder.case.ts'
+import { unpackQbittorrent5 } from '@skep/testing/tools/packages.ts'
+import { pick } from './compare.ts'
 import { compareLibraries, type Library } from './library.ts'
+import { type Json, TIMEOUT_MS } from './servers.ts'
 
 const EPISODES = { 'e1.mkv': randomBytes(20 * PIECE_BYTES + 100), 'e2.mkv': randomBytes(20 * PIECE_BYTES) }
 const ORIGINAL = testTorrent('Show.S01', EPISODES)
@@ -49,4 +53,37 @@ export function compareCrossSeeding(folder: string): Promise<string> {
     }
     assert.deepEqual(library.listFiles(), [])
   })
+}
+
+/** qui adds a torrent stopped, renames its files and then its directory to those of a download, and rechecks. */
+export async function compareAlignment(folder: string): Promise<string> {
+  const other = testTorrent('Show S01', { 'one.mkv': EPISODES['e1.mkv'], 'two.mkv': EPISODES['e2.mkv'] })
+  const [hash, hashes] = [other.infoHash, other.infoHash]
+  const align = async (library: Library): Promise<void> => {
+    const { server } = library
+    await library.add(ORIGINAL, {})
+    await library.download(ORIGINAL)
+    await library.observePaths('original', ORIGINAL)
+    await library.add(other, { stopped: true, skip_checking: true, contentLayout: 'Original' })
+    await server.waitForRow(hash, 'it is added', ({ state }) => /^stopped|^missing/.test(String(state)))
+    await library.send('name', 'torrents/rename', { hash, name: ORIGINAL.name })
+    for (const [path, oldPath, newPath] of [
+      ['renameFile', 'Show S01/one.mkv', 'Show S01/e1.mkv'],
+      ['renameFile', 'Show S01/two.mkv', 'Show S01/e2.mkv'],
+      ['renameFolder', 'Show S01', 'Show.S01'],
+    ] as const) {
+      await library.send(oldPath, `torrents/${path}`, { hash, oldPath, newPath })
+      await server.program.until(newPath, TIMEOUT_MS, async () =>
+        (await server.getJson<Json[]>(`torrents/files?hash=${hash}`)).every(
+          ({ name }) => !String(name).startsWith(oldPath),
+        ),
+      )
+    }
+    await library.send('recheck', 'torrents/recheck', { hashes })
+    const row = await server.waitForRow(hash, 'it is complete', ({ state }) => state === 'stoppedUP')
+    library.observe('checked', pick(row, ['name', 'progress', 'downloaded']))
+    await library.send('start', 'torrents/start', { hashes })
+    await library.observePaths('aligned', other, 'Show.S01/e2.mkv')
+  }
+  return await compareLibraries(folder, align, { qbittorrent: await unpackQbittorrent5() })
 }

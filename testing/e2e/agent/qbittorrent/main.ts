@@ -10,17 +10,20 @@ import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
 import { CONSUMERS } from './consumers.ts'
 import { compareCpu } from './cpu.ts'
-import { compareCrossSeeding } from './cross-seed.ts'
+import { compareAlignment, compareCrossSeeding } from './cross-seed.ts'
 import { compareSonarrSequence } from './differential.ts'
 import { compareImported } from './imported.ts'
 import { compareOrganizing } from './organizing.ts'
 import { compareQbitManage } from './qbit-manage.ts'
 import { startSkep } from './servers.ts'
+import { compareSurface } from './surface.ts'
 
 const COMPARISONS = {
   sonarr: compareSonarrSequence,
   organizing: compareOrganizing,
+  surface: compareSurface,
   'cross-seed': compareCrossSeeding,
+  qui: compareAlignment,
   'qbit-manage': compareQbitManage,
   imported: compareImported,
   cpu: compareCpu,
@@ -46,7 +49,10 @@ async function runConsumers(suite: Suite, names: readonly string[]): Promise<voi
 }
 
 const command = suiteCommand('qbittorrent', "Tests the agent's qBittorrent Web API.")
-  .option('--full', 'Also run the real tools and the CPU comparison. They need Python and micromamba.')
+  .option(
+    '--full',
+    'Also run qBittorrent 5.1, the real tools and the CPU comparison. They need Python and micromamba.',
+  )
   .option('--only <names>', `Scenarios to run: ${SCENARIO_NAMES.join(', ')}.`, nameListParser(SCENARIO_NAMES))
 
 await runSuite<{ full?: true; only?: string[] }>(command, {

@@ -82,7 +82,11 @@ export async function startSkep(home: string, moreFlags: Flags = {}): Promise<Ap
 }
 
 /** `moreSettings` are lines for the section `[BitTorrent]` of qBittorrent.conf. */
-export async function startQbittorrent(home: string, moreSettings = ''): Promise<ApiServer> {
+export async function startQbittorrent(
+  home: string,
+  moreSettings = '',
+  command: readonly string[] = ['qbittorrent-nox'],
+): Promise<ApiServer> {
   const [apiPort, peerPort] = [await freePort(), await freePort()]
   const [config, downloads] = [join(home, 'qBittorrent/config'), join(home, 'downloads')]
   for (const path of [config, downloads]) mkdirSync(path, { recursive: true })
@@ -110,7 +114,7 @@ WebUI\UseUPnP=false
 WebUI\Password_PBKDF2="@ByteArray(${salt.toBase64()}:${passwordHash.toBase64()})"
 `
   writeFileSync(join(config, 'qBittorrent.conf'), settings)
-  const program = startProgram(['qbittorrent-nox', `--profile=${home}`, `--webui-port=${apiPort}`], {
+  const program = startProgram([...command, `--profile=${home}`, `--webui-port=${apiPort}`], {
     log: join(home, 'log'),
   })
   const server = new ApiServer(program, apiPort, peerPort, password, downloads)
