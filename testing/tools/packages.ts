@@ -157,8 +157,9 @@ export async function unpackTransmission4(): Promise<string[]> {
 }
 
 /** Returns the command that starts qBittorrent 5.1 from Debian 13, or the newest release from `sid`. */
-export function unpackQbittorrent5(suite: 'trixie' | 'sid' = 'trixie'): Promise<string[]> {
-  return unpackProgram(`qbittorrent-debian-${suite}`, 'qbittorrent-nox', suite)
+export async function unpackQbittorrent5(suite: 'trixie' | 'sid' = 'trixie'): Promise<string[]> {
+  const command = await unpackProgram(`qbittorrent-debian-${suite}`, 'qbittorrent-nox', suite)
+  return ['env', `QT_PLUGIN_PATH=${dirname(command[0]!)}/qt6/plugins`, ...command]
 }
 
 async function unpackProgram(name: string, program: string, suite?: string): Promise<string[]> {

@@ -35,7 +35,7 @@ const FIXED_PREFERENCES: Record<string, unknown> = {
   torrent_content_layout: 'Original',
 }
 
-export function preferencesOf(settings: Settings): object {
+export function preferencesOf(settings: Settings): Record<string, unknown> {
   return { ...writablePreferencesOf(settings), ...FIXED_PREFERENCES }
 }
 
@@ -147,7 +147,7 @@ export function parsePreferences(
     JSON.stringify(value) !== JSON.stringify(now[key as keyof Settings])
   const isStored = (key: string): boolean =>
     key === 'temp_path' ? usesTempPath : Object.hasOwn(WritablePreferences.entries, key)
-  const fixed: Record<string, unknown> = { ...preferencesOf(now) }
+  const fixed = preferencesOf(now)
   return {
     changed: Object.fromEntries(Object.entries(next).filter(differs)),
     ignored: Object.keys(p).filter((key) => !isStored(key) && p[key] !== fixed[key]),

@@ -129,11 +129,7 @@ export function torrentFields(agent: CommandHandler, row: TorrentRow) {
     content_path: contentPath,
     comment,
     // As in qBittorrent, a seed does not count the pieces of its peers.
-    availability: hasAllWantedData(row)
-      ? -1
-      : row.peers > 0
-        ? availabilityOf(piecesOf(agent, row).copies)
-        : row.progress,
+    availability: hasAllWantedData(row) ? -1 : availabilityOf(piecesOf(agent, row).copies),
     tracker: row.trackerError ? '' : (announceUrls[0] ?? ''),
     trackers_count: announceUrls.length,
     priority: hasAllWantedData(row) ? 0 : (row.queuePosition ?? 0),
@@ -149,7 +145,7 @@ export function torrentFields(agent: CommandHandler, row: TorrentRow) {
     max_seeding_time: toShareLimit(goal.seedingSeconds, 60),
     max_inactive_seeding_time: toShareLimit(goal.idleSeconds, 60),
     added_on: toSeconds(row.addedAt),
-    completion_on: toSeconds(row.completedAt ?? 0),
+    completion_on: toSeconds(row.completedAt ?? -1),
     last_activity: toSeconds(row.lastActiveAt ?? row.addedAt),
   }
 }
@@ -200,9 +196,9 @@ export function torrentProperties(agent: CommandHandler, row: TorrentRow, nowMs:
     created_by: info?.createdBy ?? '',
     creation_date: info?.createdAt ? toSeconds(info.createdAt) : -1,
     addition_date: fields.added_on,
-    completion_date: fields.completion_on || -1,
-    piece_size: info?.pieceLengthBytes ?? 0,
-    pieces_num: info?.piecesCount ?? 0,
+    completion_date: fields.completion_on,
+    piece_size: info?.pieceLengthBytes ?? -1,
+    pieces_num: info?.piecesCount ?? -1,
     pieces_have: countSetBits(Uint8Array.fromBase64(pieces?.have ?? '')),
     share_ratio: fields.ratio,
     total_downloaded: row.downloadedBytes,
@@ -229,7 +225,6 @@ export function fileList(agent: CommandHandler, row: TorrentRow) {
   return files.map(({ file, path, savedAs, sizeBytes, offsetBytes, progress, priority }) => {
     const first = Math.floor(offsetBytes! / info!.pieceLengthBytes)
     const last = Math.floor((offsetBytes! + sizeBytes - 1) / info!.pieceLengthBytes)
-    const own = copies.slice(first, last + 1)
     return {
       index: file,
       name: savedAs ?? info!.pathPrefix + path,
@@ -237,7 +232,7 @@ export function fileList(agent: CommandHandler, row: TorrentRow) {
       progress,
       priority: FILE_PRIORITY_NUMBERS[priority],
       piece_range: [first, last],
-      availability: own.length === 0 ? 1 : Math.min(1, availabilityOf(own)),
+      availability: hasAllWantedData(row) ? -1 : Math.min(1, availabilityOf(copies.slice(first, last + 1))),
     }
   })
 }

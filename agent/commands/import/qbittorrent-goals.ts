@@ -2,7 +2,7 @@
 // category, the parents of that category, and the profile.
 
 import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
-import { endlessSeeding, type SavedTorrent } from './saved-torrent.ts'
+import { endlessSeeding, type SavedGoal } from './saved-torrent.ts'
 
 /** The settings of a torrent, a category or the profile, by their names in camel case. */
 export type QbittorrentSettings = Readonly<Record<string, unknown>>
@@ -19,10 +19,7 @@ export function toCamelCase(name: string): string {
  * Returns the goal for the settings of a torrent and its categories, from the most specific on. `global` is
  * empty if qBittorrent.conf is missing.
  */
-export function goalOf(
-  specific: readonly QbittorrentSettings[],
-  global: QbittorrentSettings,
-): Pick<SavedTorrent, 'goal' | 'warning'> {
+export function goalOf(specific: QbittorrentSettings[], global: QbittorrentSettings): SavedGoal {
   const all = [...specific, global]
   const find = (name: string, levels = all) =>
     levels.map((settings) => String(settings[name] ?? '')).find((text) => !/^(Default|-2|)$/.test(text))
@@ -35,7 +32,7 @@ export function goalOf(
   const action = find('shareLimitAction') ?? 'Stop'
   if (!/^(Stop|Remove(WithContent)?|[013])$/.test(action)) return endlessSeeding(`shareLimitAction=${action}`)
   // The agent's own goals replace the global settings, unless the torrent needs each of those limits.
-  const levels = mode === 'MatchAll' ? all : [...specific]
+  const levels = mode === 'MatchAll' ? all : specific
   const goal: GoalOverrides = find('shareLimitsMode', levels)
     ? { mode: mode === 'MatchAll' ? 'all' : 'any' }
     : {}

@@ -14,8 +14,10 @@ export class ProfileError extends Error {}
 /** A torrent to import. `warning` tells the user about a setting that is not kept. */
 export type SavedTorrent = ImportedTorrent & { readonly warning?: string }
 
+export type SavedGoal = Pick<SavedTorrent, 'goal' | 'warning'>
+
 /** Returns the goal of a torrent with a setting that may require it to seed for longer than its limits say. */
-export function endlessSeeding(setting: string): Pick<SavedTorrent, 'goal' | 'warning'> {
+export function endlessSeeding(setting: string): SavedGoal {
   return {
     // An omitted limit would come from the agent's own goals.
     goal: { ratio: null, seedingSeconds: null, idleSeconds: null },

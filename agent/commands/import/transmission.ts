@@ -30,7 +30,7 @@ import {
   ProfileError,
   type Progress,
   progressOf,
-  type SavedTorrent,
+  type SavedGoal,
 } from './saved-torrent.ts'
 
 const BLOCK_BYTES = 16 * 1024
@@ -158,7 +158,7 @@ function readPieces(resume: Dictionary, contents: Contents): PieceTest {
   }
 }
 
-function readGoal(ratio: Dictionary, idle: Dictionary): Pick<SavedTorrent, 'goal' | 'warning'> {
+function readGoal(ratio: Dictionary, idle: Dictionary): SavedGoal {
   const [ratioMode, idleMode] = [asCount(ratio.get('ratio-mode')), asCount(idle.get('idle-mode'))]
   if (Math.max(ratioMode, idleMode) > NO_LIMIT) return endlessSeeding('ratio-mode or idle-mode')
   const goal: GoalOverrides = {}

@@ -8,6 +8,7 @@ import type { FileOperationControls, KnownMetadata } from '../../session/torrent
 import type { TorrentHandle } from '../../session/torrent-handle.ts'
 import { errnoError } from '../../storage/fs/file-state.ts'
 import { DataUnavailableError } from '../../storage/guard/errors.ts'
+import type { FileRename } from '../../storage/ownership/move.ts'
 import type { FileDeletionResult } from '../../storage/ownership/remove.ts'
 import type { SimulatedProcess } from './process.ts'
 import { contentOf, dataOf, PIECE_BYTES } from './torrents.ts'
@@ -203,11 +204,11 @@ export class SimulatedFiles {
   async rename(
     { name }: FileRename,
     controls: FileOperationControls,
-    onPlanned: (path: string) => Promise<void>,
+    onPlanned: (paths: Map<number, string>) => Promise<void>,
   ): Promise<KeptFile[]> {
     if (this.entry)
       await this.relocate({ root: this.entry.root, path: name }, controls, async () => {}, false)
-    else await onPlanned(name)
+    else await onPlanned(new Map([[0, name]]))
     return []
   }
 

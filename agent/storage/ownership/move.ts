@@ -164,7 +164,7 @@ export async function validatedNewPaths(
   const old = paths[file]!.split(sep).slice(0, depth)
   const components = [...(directory ?? old.slice(0, -1)), name]
   const rules = await detectFileNameRules(root, [...paths.map((path) => path.split(sep)), components])
-  for (const part of directory === undefined ? [name] : components)
+  for (const part of directory ? components : [name])
     if (sanitizeFileName(part, rules) !== part)
       throw errnoError(
         'EINVAL',

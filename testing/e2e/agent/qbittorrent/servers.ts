@@ -66,10 +66,15 @@ export class ApiServer {
   }
 
   /** Waits until the torrent's row in `torrents/info` meets the condition, and returns it. */
-  waitForRow(hash: string, what: string, isReached: (row: Json) => boolean): Promise<Json> {
-    return this.program.until(what, TIMEOUT_MS, async () =>
-      (await this.getJson<Json[]>(`torrents/info?hashes=${hash}`)).find(isReached),
-    )
+  async waitForRow(hash: string, what: string, isReached: (row: Json) => boolean): Promise<Json> {
+    let rows: Json[] = []
+    try {
+      return await this.program.until(what, TIMEOUT_MS, async () =>
+        (rows = await this.getJson<Json[]>(`torrents/info?hashes=${hash}`)).find(isReached),
+      )
+    } catch (cause) {
+      throw new Error(`${(cause as Error).message}; the last row was ${JSON.stringify(rows)}`, { cause })
+    }
   }
 }
 

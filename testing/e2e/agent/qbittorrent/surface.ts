@@ -10,13 +10,13 @@ import { PIECE_BYTES, type TestTorrent, testTorrent } from '@skep/agent/test/see
 import { unpackQbittorrent5 } from '@skep/testing/tools/packages.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { compareLibraries, type Library } from './library.ts'
-import { type Fields, type Json, TIMEOUT_MS } from './servers.ts'
+import type { Fields, Json } from './servers.ts'
 
 const PAGE = join(import.meta.dirname, '../../../../docs/agent/qbittorrent-api.md')
 const GROUPS = 'app auth log rss search sync torrentcreator torrents transfer'.split(' ')
 /** These depend on the time, the machine or the build, so only their types are compared. */
 const VARYING_FIELDS = new Set(
-  `added_on addition_date completion_on completion_date last_activity seeding_time time_active time_elapsed eta
+  `seeding_time time_active time_elapsed eta
   reannounce rid listen_port free_space_on_disk dlspeed dl_speed dl_info_speed up_info_speed port`.split(
     /\s+/,
   ),
@@ -24,24 +24,27 @@ const VARYING_FIELDS = new Set(
 const MAGNET_HASH = 'ab'.repeat(20)
 const OTHER_TRACKER = 'http://127.0.0.1:9/announce'
 
-type Torrents = { readonly complete: TestTorrent; readonly partial: TestTorrent }
+type Torrents = { readonly complete: TestTorrent; readonly partial: TestTorrent; readonly announce: string }
 
 export async function compareSurface(folder: string): Promise<string> {
   const qbittorrent = await unpackQbittorrent5()
   const actions = readFileSync(qbittorrent.at(-1)!, 'latin1').match(/(?<=\0)[A-Za-z]+(?=Action\0)/g)!
   const paths = GROUPS.flatMap((group) => [...new Set(actions)].map((action) => `${group}/${action}`))
-  const tracker = await startFakeTracker()
-  const torrents = { complete: makeTorrent('complete', tracker.httpUrl), partial: makeTorrent('partial') }
-  return await compareLibraries(folder, (library) => callEverything(library, paths, torrents), {
-    qbittorrent,
-    compare: assertOnlyDocumentedDifferences,
-  }).finally(() => tracker.close())
+  const torrents = { complete: makeTorrent('complete'), partial: makeTorrent('partial') }
+  const scenario = async (library: Library): Promise<void> => {
+    // Each server has its own tracker, so that they do not find each other.
+    const tracker = await startFakeTracker()
+    await callEverything(library, paths, { ...torrents, announce: tracker.httpUrl }).finally(() =>
+      tracker.close(),
+    )
+  }
+  return await compareLibraries(folder, scenario, { qbittorrent, compare: assertOnlyDocumentedDifferences })
 }
 
-function makeTorrent(name: string, announce?: string): TestTorrent {
+function makeTorrent(name: string): TestTorrent {
   const files = { a: randomBytes(3 * PIECE_BYTES + 9), 'sub/b': randomBytes(4 * PIECE_BYTES) }
   const torrent = testTorrent(name, files)
-  const fields = encode({ announce, comment: 'a comment', 'created by': 'a program', 'creation date': 1e9 })
+  const fields = encode({ comment: 'a comment', 'created by': 'a program', 'creation date': 1e9 })
   return {
     ...torrent,
     torrentFileBytes: Buffer.concat([fields.subarray(0, -1), torrent.torrentFileBytes.subarray(1)]),
@@ -49,25 +52,29 @@ function makeTorrent(name: string, announce?: string): TestTorrent {
 }
 
 /** Observes `PATH: FIELD: CASE`, where the field `endpoint` is the status and the field `body` is any text. */
-async function callEverything(library: Library, paths: readonly string[], { complete, partial }: Torrents) {
+async function callEverything(
+  library: Library,
+  paths: readonly string[],
+  { complete, partial, announce }: Torrents,
+) {
   const { server, seeder, observe } = library
   const called = new Set(['auth/login'])
   let step = 0
   const observeValue = (path: string, field: string, place: string, value: unknown): void => {
-    if (![value].flat().some(isObject))
-      observe(`${path}: ${field}: ${place}`, VARYING_FIELDS.has(field) ? typeof value : value)
+    if (![value].flat().some(isObject)) observe(`${path}: ${field}: ${place}`, stableFormOf(field, value))
+    // Lists, and maps by hash or address, have no field names.
     else
-      // Lists, and maps by hash or address, have no field names.
       for (const [key, item] of Object.entries(value as object))
         if (/^\d+$|^\w{40}$/.test(key)) observeValue(path, field, `${place}/${key}`, item)
-        else if (key.startsWith('127.')) observeValue(path, field, `${place}/peer`, item)
+        else if (/^127\.|^TRACKER/.test(key)) observeValue(path, field, `${place}/address`, item)
         else observeValue(sharedResponseOf(path, field), key, `${place}/${field}`, item)
   }
   const call = async (url: string, fields?: Fields): Promise<void> => {
     const [[status, text], path] = [await server.send(url, fields), url.split('?')[0]!]
     called.add(path)
     observe(`${path}: endpoint: ${++step}`, status)
-    if (status === 200) observeValue(path, 'body', `${step}`, /^[[{]/.test(text) ? JSON.parse(text) : text)
+    const body = text.replaceAll(announce, 'TRACKER').replaceAll(encodeURIComponent(announce), 'TRACKER')
+    if (status === 200) observeValue(path, 'body', `${step}`, /^[[{]/.test(body) ? JSON.parse(body) : body)
   }
   const readEverything = async (): Promise<void> => {
     for (const path of `app/version app/webapiVersion app/buildInfo app/defaultSavePath app/preferences
@@ -79,34 +86,31 @@ async function callEverything(library: Library, paths: readonly string[], { comp
         await call(`torrents/${path}?hash=${hash}`)
   }
 
-  const served: string[] = []
-  for (const path of paths) {
-    const [status] = await server.send(path)
-    if (status === 404) continue
-    served.push(path)
-    observe(`${path}: endpoint: GET without parameters`, status)
-  }
-
+  await call('app/setPreferences', { json: '{"alt_dl_limit":1048576,"alt_up_limit":1048576,"encryption":0}' })
   await library.add(complete, { category: 'tv', tags: 'a' })
   await library.download(complete)
-  await library.add(partial, {})
+  await call('torrents/addTrackers', { hash: complete.infoHash, urls: announce })
   seeder.offerPieces(partial, 2)
+  await server.add([partial.torrentFileBytes])
   await library.download(partial)
   await call('torrents/add', { urls: `magnet:?xt=urn:btih:${MAGNET_HASH}&dn=magnet`, stopped: true })
   await server.waitForRow(
     complete.infoHash,
     'it seeds',
-    (row) =>
-      row.state === 'stalledUP' &&
-      !!row.tracker &&
-      row.num_seeds === 0 &&
-      row.downloaded === complete.data.length,
+    (row) => row.state === 'stalledUP' && !!row.tracker && row.downloaded === complete.data.length,
   )
   await server.waitForRow(
     partial.infoHash,
     'it stalls',
-    (row) => row.state === 'stalledDL' && row.downloaded === 2 * PIECE_BYTES,
+    (row) => row.downloaded === 2 * PIECE_BYTES && row.completed === row.downloaded,
   )
+  const served: string[] = []
+  for (const path of paths) {
+    const [status] = await server.send(`${path}?hash=${complete.infoHash}`)
+    if (status === 404) continue
+    served.push(path)
+    observe(`${path}: endpoint: GET`, status)
+  }
   await readEverything()
   await call(`sync/torrentPeers?hash=${partial.infoHash}`)
   await call(`torrents/export?hash=${MAGNET_HASH}`)
@@ -118,11 +122,6 @@ async function callEverything(library: Library, paths: readonly string[], { comp
     partial.infoHash,
     'it stops',
     (row) => row.state === 'stoppedDL' && row.num_leechs === 0,
-  )
-  await server.program.until('the added tracker fails', TIMEOUT_MS, async () =>
-    (await server.getJson<Json[]>(`torrents/trackers?hash=${complete.infoHash}`)).every(
-      ({ status }) => status !== 3,
-    ),
   )
   await readEverything()
   await call('torrents/recheck', { hashes: partial.infoHash })
@@ -141,8 +140,6 @@ function commandsFor(complete: string, partial: string, { server }: Library): [s
     excluded_file_names_enabled: true,
     max_ratio_enabled: true,
     max_ratio: 9,
-    alt_dl_limit: 1 << 20,
-    alt_up_limit: 1 << 20,
   }
   const torrentCommands: [string, Fields][] = [
     ['createCategory', { category: 'films', savePath: '' }],
@@ -197,6 +194,15 @@ function commandsFor(complete: string, partial: string, { server }: Library): [s
   ]
 }
 
+/** Returns as much of a value as does not depend on timing. */
+function stableFormOf(field: string, value: unknown): unknown {
+  if (/^(added_on|addition_date|completion_|last_activity)/.test(field)) return Math.min(1, value as number)
+  if (field === 'progress') return (value as number).toFixed(9)
+  if (field === 'tags' && Array.isArray(value)) return value.toSorted()
+  // The average rate takes a minute to reach 0.
+  return VARYING_FIELDS.has(field) ? typeof value : value === 'downloading' ? 'stalledDL' : value
+}
+
 function isObject(value: unknown): boolean {
   return typeof value === 'object' && value !== null
 }
@@ -206,13 +212,14 @@ function sharedResponseOf(path: string, parent: string): string {
   return path === 'sync/maindata' && parent === 'torrents' ? 'torrents/info' : path
 }
 
-/** Returns `PATH: FIELD` for each name in the tables of omissions. The name `*` stands for all missing ones. */
+/** Returns `missing PATH: FIELD` or `differs PATH: FIELD` for each name in the table of omissions. */
 function readOmissions(): Set<string> {
   const section = /^## Omissions$(.*?)^## /ms.exec(readFileSync(PAGE, 'utf8'))![1]!
   const omissions = new Set<string>()
-  for (const [, path, names] of section.matchAll(/^\| `([\w/]+)` \|([^|]*)\|/gm))
-    for (const [, name] of names!.matchAll(/`([\w*]+)`/g))
-      omissions.add(path!.endsWith('/') ? `${path}${name}: endpoint` : `${path}: ${name}`)
+  for (const [, path, ...cells] of section.matchAll(/^\| `([\w/]+)` \|([^|]*)\|([^|]*)\|/gm))
+    for (const [i, kind] of ['missing', 'differs'].entries())
+      for (const [, name] of cells[i]!.matchAll(/`([\w*]+)`/g))
+        omissions.add(path!.endsWith('/') ? `${kind} ${path}${name}: endpoint` : `${kind} ${path}: ${name}`)
   return omissions
 }
 
@@ -225,13 +232,14 @@ function assertOnlyDocumentedDifferences(skep: Json, qbittorrent: Json): string 
     const [ours, theirs] = [JSON.stringify(actual[key]), JSON.stringify(expected[key])]
     if (ours === theirs) continue
     const [path, field] = key.split(': ') as [string, string]
-    const wildcards = ours === undefined ? [`${path}: *`, `${path.split('/')[0]}/*: ${field}`] : []
-    const entry = [`${path}: ${field}`, ...wildcards].find((name) => omissions.has(name))
+    const names = [`${path}: ${field}`, `${path}: *`, `${path.split('/')[0]}/*: ${field}`]
+    const candidates = ours === undefined ? names.map((name) => `missing ${name}`) : [`differs ${names[0]}`]
+    const entry = candidates.find((name) => omissions.has(name))
     if (entry) used.add(entry)
     else unlisted.push(`${key}: Skep ${ours}, qBittorrent ${theirs}`)
   }
   assert.ok(unlisted.length === 0, `differences that are not documented:\n${unlisted.join('\n')}`)
   assert.deepEqual([...omissions.difference(used)], [], 'the page lists omissions that do not exist')
-  const count = (side: Json): number => Object.keys(side).filter((key) => key.endsWith('parameters')).length
+  const count = (side: Json): number => Object.keys(side).filter((key) => key.endsWith(': GET')).length
   return `${count(actual)} of ${count(expected)} endpoints are served; ${Object.keys(expected).length} values are compared, and ${used.size} documented omissions explain all differences`
 }
