@@ -26,7 +26,6 @@ test("sets skip patterns, and adds and removes a tracker's goal", async ({ testb
     seedingGoal: { mode: 'any' },
     trackerGoals: { 'example.org': { mode: 'all' } },
   })
-  await page.screenshot({ path: '/tmp/qbt-w/shot.png', fullPage: true })
   await goal.getByRole('button', { name: 'Remove' }).click()
   await page.getByRole('dialog').getByRole('button', { name: 'Remove' }).click()
   await expect.poll(async () => (await settings()).trackerGoals).toEqual({})
