@@ -16,7 +16,9 @@ export type SavedTorrent = ImportedTorrent & { readonly warning?: string }
 
 export type SavedGoal = Pick<SavedTorrent, 'goal' | 'warning'>
 
-/** Returns the goal of a torrent with a setting that may require it to seed for longer than its limits say. */
+/**
+ * Returns the goal of a torrent with a setting that may require it to seed for longer than its limits say.
+ */
 export function endlessSeeding(setting: string): SavedGoal {
   return {
     // An omitted limit would come from the agent's own goals.

@@ -57,3 +57,22 @@ test('loads a record as it was saved, and reports an invalid one', async (t) => 
   assert.deepEqual(errors, ['the field paused is invalid'])
   await store.database.close()
 })
+
+test('the all-time bytes start at those of the torrents, and a reported total survives a crash', async (t) => {
+  const dir = await makeTempDir(t)
+  const database = await openTestDatabase(join(dir, 'state'))
+  const uploadedAfterStart = async (uploadedBytes: number): Promise<number> => {
+    const store = new TorrentRecordStore(database, dir)
+    store.loadAll(assert.fail)
+    const totals = store.updateAllTimeBytes({ downloadedBytes: 0, uploadedBytes })
+    await store.delete('a'.repeat(40), null)
+    return totals.uploadedBytes
+  }
+  await new TorrentRecordStore(database, dir).save({
+    ...RECORD_DEFAULTS,
+    infoHash: 'a'.repeat(40),
+    uploadedBytes: 5,
+  })
+  assert.deepEqual([await uploadedAfterStart(2), await uploadedAfterStart(1)], [7, 8])
+  await database.close()
+})

@@ -170,7 +170,9 @@ const SESSION_COMMANDS = {
     torrents: infoHashListSchema,
     to: v.picklist(['top', 'up', 'down', 'bottom']),
   }),
-  /** Replaces the torrents' own seeding goal. With `{}`, that of the tracker or the global one applies again. */
+  /**
+   * Replaces the torrents' own seeding goal. With `{}`, that of the tracker or the global one applies again.
+   */
   'set-goal': command({
     torrents: infoHashListSchema,
     goal: goalOverridesSchema,

@@ -16,7 +16,9 @@ const DEFAULTS = {
   shareLimitsMode: 'Default',
 }
 const ALL = { mode: 'all', ratio: 0, idleSeconds: null }
-/** Each torrent has reached a ratio limit of 0, except the last one. The global settings require a week too. */
+/**
+ * Each torrent has reached a ratio limit of 0, except the last one. The global settings require a week too.
+ */
 const CASES: Record<string, [limits: Fields, goal: object]> = {
   own: [
     { ratioLimit: 0, seedingTimeLimit: 60, shareLimitsMode: 'MatchAll' },

@@ -55,7 +55,9 @@ export function compareCrossSeeding(folder: string): Promise<string> {
   })
 }
 
-/** qui adds a torrent stopped, renames its files and then its directory to those of a download, and rechecks. */
+/**
+ * qui adds a torrent stopped, renames its files and then its directory to those of a download, and rechecks.
+ */
 export async function compareAlignment(folder: string): Promise<string> {
   const other = testTorrent('Show S01', { 'one.mkv': EPISODES['e1.mkv'], 'two.mkv': EPISODES['e2.mkv'] })
   const [hash, hashes] = [other.infoHash, other.infoHash]

@@ -51,7 +51,9 @@ function makeTorrent(name: string): TestTorrent {
   }
 }
 
-/** Observes `PATH: FIELD: CASE`, where the field `endpoint` is the status and the field `body` is any text. */
+/**
+ * Observes `PATH: FIELD: CASE`, where the field `endpoint` is the status and the field `body` is any text.
+ */
 async function callEverything(
   library: Library,
   paths: readonly string[],
