@@ -12,6 +12,7 @@ import {
   PORT,
   SWITCH,
 } from '@skep/runtime/options/values.ts'
+import { skepVersion } from '@skep/runtime/version.ts'
 import * as v from 'valibot'
 
 export type OperatorConfig = ConfigOf<typeof OPTIONS>
@@ -50,6 +51,22 @@ const RECONCILE_OPTIONS = optionGroup('Reconciliation', {
     default: '',
     defaultText: 'none',
     description: "Image repository for TrackerClusters that do not set one. Usually the operator's own.",
+  },
+  imageTag: {
+    type: nameOptionType('a tag, or TAG@sha256:DIGEST', Boolean),
+    default: skepVersion(),
+    defaultText: "the operator's version",
+    description: 'Default tag of the images from --image-repository.',
+  },
+  imagePullPolicy: {
+    type: choiceOption('Always', 'IfNotPresent', 'Never'),
+    default: 'IfNotPresent',
+    description: 'Default pull policy of the images from --image-repository.',
+  },
+  imagePullSecrets: {
+    type: listOption('name,...', 'Secret names', 0, Boolean),
+    default: [],
+    description: "Default pull Secrets of the images from --image-repository, in each cluster's namespace.",
   },
   workers: {
     type: countOption('number', 1, 64),

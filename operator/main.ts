@@ -158,7 +158,12 @@ function createOperator(config: OperatorConfig, kube: KubeClient, log: Logger) {
     nowMs: Date.now,
     generateNetworkKey: () => randomBytes(32).toString('hex'),
     issueCertificate,
-    defaultImageRepository: config.imageRepository,
+    defaultImage: {
+      repository: config.imageRepository,
+      tag: config.imageTag,
+      pullPolicy: config.imagePullPolicy,
+      pullSecrets: config.imagePullSecrets,
+    },
     operatorVersion: skepVersion(),
     clusterStates: new Map(),
     identity,

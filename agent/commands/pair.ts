@@ -23,7 +23,12 @@ export const PAIRING_COMMANDS: readonly AgentSubcommand[] = [
   {
     name: 'pair',
     summary: 'Print a one-time link that pairs a phone or browser.',
-    options: [['--url <url>', 'External URL of the web UI, if it is behind a proxy or load balancer.']],
+    options: [
+      [
+        '--url <url>',
+        'External URL of the web UI, if it is behind a proxy or tunnel. Defaults to SKEP_AGENT_PAIR_URL.',
+      ],
+    ],
     run: runPairCommand,
   },
   {
@@ -39,9 +44,10 @@ export const PAIRING_COMMANDS: readonly AgentSubcommand[] = [
 
 async function runPairCommand(context: CommandContext): Promise<void> {
   const { client, options, printResult } = context
-  const url = options.url === undefined ? null : parseOrigin(options.url)
+  const text = options.url ?? process.env.SKEP_AGENT_PAIR_URL
+  const url = text && parseOrigin(text)
   const offered = await client.request({ command: 'pair' })
-  const offer = url === null ? offered : { ...offered, origins: [url], local: false }
+  const offer = url ? { ...offered, origins: [url], local: false } : offered
   const address = pairingUrl(offer.origins[0]!, offer.code)
   const display = { hasColors: process.stdout.isTTY, newCodeHint: 'run this command again' }
   printResult({ ...offer, address }, formatPairingInstructions(offer, display))
@@ -67,14 +73,17 @@ export function formatPairingInstructions(
 ): string {
   const [origin = ''] = origins
   const address = pairingUrl(origin, code)
-  const qrCodeLines = local
+  const isLoopback = /\/\/(localhost|127\.[\d.]+|\[::1\])(:|$)/.test(origin)
+  const qrCodeLines = isLoopback
     ? []
     : ['', ...renderQrCodeLines(address, display.hasColors).map((line) => `    ${line}`), '']
   const more = local
     ? `Only this machine can open it. To get a QR code for a phone, restart with ${controlHostFlag} 0.0.0.0, preferably with TLS`
-    : origin.startsWith('https:')
-      ? null
-      : 'Without TLS, others on this network can read the traffic'
+    : isLoopback
+      ? 'Forward this port to the agent first, for example with kubectl port-forward'
+      : origin.startsWith('https:')
+        ? null
+        : 'Without TLS, others on this network can read the traffic'
   return [
     `  Web UI       ${address}`,
     `               Or open ${origin} and enter ${formatPairingCode(code)}. The code works once, for two minutes. For a new one: ${display.newCodeHint}`,

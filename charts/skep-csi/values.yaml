@@ -3,7 +3,7 @@
 image:
   # -- Image repository. Required, because no public image exists.
   repository: ""
-  # -- Image tag. Defaults to the chart's appVersion.
+  # -- Image tag, or TAG@sha256:DIGEST. Defaults to the chart's appVersion.
   tag: ""
   # -- Image pull policy: Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent

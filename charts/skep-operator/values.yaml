@@ -11,7 +11,7 @@ commonLabels: {}
 image:
   # -- Image repository for the operator and the replicas. Required, because no public image exists.
   repository: ""
-  # -- Image tag. Defaults to the chart's appVersion, and must not be an older minor version. Changing it starts a rolling update: followers first, the leader last.
+  # -- Image tag, or TAG@sha256:DIGEST. Defaults to the chart's appVersion, and must not be an older minor version. Changing it starts a rolling update: followers first, the leader last.
   tag: ""
   # -- Image pull policy: Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent

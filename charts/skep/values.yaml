@@ -10,7 +10,7 @@ commonLabels: {}
 image:
   # -- Image repository for the operator and the replicas. Required, because no public image exists.
   repository: ""
-  # -- Image tag. Defaults to the chart's appVersion, and must not be an older minor version. Changing it starts a rolling update: followers first, the leader last.
+  # -- Image tag, or TAG@sha256:DIGEST. Defaults to the chart's appVersion, and must not be an older minor version. Changing it starts a rolling update: followers first, the leader last.
   tag: ""
   # -- Image pull policy: Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent
@@ -100,6 +100,8 @@ cluster:
   replicas: 3
   # -- Number of shards, each with cluster.replicas pods and a share of the torrents. If unset, there is one.
   shards: null
+  # -- With two or more shards: announces per second for one torrent at which its shard gets a read replica. If unset, 20000.
+  hotTorrentRate: null
   # -- How to treat peers with private IP addresses: auto (return them only to clients with private addresses), on (allow) or off (reject).
   allowPrivate: auto
   services:

@@ -378,6 +378,7 @@ spec:
             - --lease=skep-operator
             - --metrics-port=8080
             - --image-repository=registry.example/skep
+            - --image-pull-policy=IfNotPresent
             - --log-level=info
           ports:
             - name: metrics

@@ -113,6 +113,13 @@ spec:
                   minimum: 1
                   maximum: 64
                   format: int32
+                hotTorrentRate:
+                  description: "With two or more shards: announces per second for one torrent at which its shard gets a read
+                    replica. Defaults to 20000."
+                  type: integer
+                  minimum: 1
+                  maximum: 10000000
+                  format: int32
                 maxVoters:
                   description: "Maximum number of Raft voters: 1, 3, 5 or 7. More voters tolerate more failures but increase
                     write latency. Defaults to 5."
@@ -139,26 +146,26 @@ spec:
                       description: Image repository. Defaults to the operator's repository.
                       type: string
                     tag:
-                      description: Image tag, which determines the version. Defaults to the operator's version.
+                      description: Image tag, or TAG@sha256:DIGEST. Defaults to the operator's tag, or to its version in another
+                        repository.
                       type: string
                     pullPolicy:
-                      description: Image pull policy. Defaults to IfNotPresent.
+                      description: Image pull policy. Defaults to the operator's, or to IfNotPresent in another repository.
                       type: string
                       enum:
                         - Always
                         - IfNotPresent
                         - Never
-                      default: IfNotPresent
                     pullSecrets:
-                      description: Names of image pull Secrets in the same namespace.
+                      description: Names of image pull Secrets in the same namespace. Defaults to the operator's, unless the spec
+                        names another repository or a ServiceAccount.
                       type: array
                       items:
                         type: string
                         pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                         maxLength: 253
                       x-kubernetes-list-type: atomic
-                  default:
-                    pullPolicy: IfNotPresent
+                  default: {}
                 storage:
                   description: Persistent volume of each replica.
                   type: object
@@ -566,8 +573,8 @@ spec:
                       message: spec.options keys must be option names from skep tracker --help-all, without the leading dashes
                     - rule: "!self.exists(name, name in ['name', 'id', 'host', 'udp-port', 'http-port', 'health-port',
                         'control-host', 'control-port', 'initial-members', 'join', 'peers-file', 'shard',
-                        'shard-join', 'replica-port', 'replica-host', 'replica-address', 'learner',
-                        'max-voters', 'prefer-highest', 'keepalive', 'consistency', 'data-dir',
+                        'shard-join', 'hot-torrent-rate', 'replica-port', 'replica-host', 'replica-address',
+                        'learner', 'max-voters', 'prefer-highest', 'keepalive', 'consistency', 'data-dir',
                         'network-key-file', 'memory', 'allow-private-ips', 'passkeys', 'deny-networks', 'tls',
                         'tls-cert', 'tls-key', 'hsts', 'allow-list', 'deny-list', 'trusted-proxies',
                         'trusted-proxies-file', 'config'])"
@@ -826,8 +833,7 @@ spec:
               default:
                 replicas: 3
                 maxVoters: 5
-                image:
-                  pullPolicy: IfNotPresent
+                image: {}
                 storage:
                   size: 2Gi
                   retention: Retain

@@ -1,4 +1,5 @@
-# Load-tests a tracker on Kubernetes with k6-operator: kubectl apply -f testrun.yaml
+# Load-tests a tracker on Kubernetes with k6-operator. Apply it in the namespace of the cluster `skep`, with your image:
+#   sed 's#registry.example#YOUR-REGISTRY#' manifests/k6/testrun.yaml | kubectl -n skep apply -f -
 # Skep containers provide the scripts and a bridge that sends their UDP requests. To change the scenario, target, duration or
 # rate, edit localFile, TARGET, SECONDS and RATE. See docs/performance/k6.md.
 apiVersion: k6.io/v1alpha1
@@ -15,7 +16,8 @@ spec:
       - name: BRIDGE
         value: /k6/bridge
       - name: TARGET
-        value: udp://skep-udp.skep-system:6969/announce
+        # The Service CLUSTER-udp. For the cluster in manifests/samples, it is tracker-udp.
+        value: udp://skep-udp:6969/announce
       - name: SECONDS
         value: "60"
       - name: RATE

@@ -82,17 +82,18 @@ const IMAGE_SCHEMA = v.object({
   ),
   tag: optionalField(
     STRING_SCHEMA,
-    "Image tag, which determines the version. Defaults to the operator's version.",
+    "Image tag, or TAG@sha256:DIGEST. Defaults to the operator's tag, or to its version in another repository.",
   ),
-  pullPolicy: fieldWithCrdDefault(
+  pullPolicy: fieldWithOperatorDefault(
     v.picklist(['Always', 'IfNotPresent', 'Never']),
     'IfNotPresent',
-    'Image pull policy.',
+    "Image pull policy. Defaults to the operator's, or to IfNotPresent in another repository.",
   ),
   pullSecrets: fieldWithOperatorDefault(
     v.array(objectNameSchema('Secret')),
     [],
-    'Names of image pull Secrets in the same namespace.',
+    'Names of image pull Secrets in the same namespace. ' +
+      "Defaults to the operator's, unless the spec names another repository or a ServiceAccount.",
   ),
 })
 
@@ -496,6 +497,10 @@ const SPEC_FIELDS_SCHEMA = v.object({
     integerInRange(1, 64),
     'Number of shards, from 1 to 64. Defaults to 1. Each shard stores a share of the torrents and has the ' +
       'given number of replicas. A surplus shard is drained, and then stopped.',
+  ),
+  hotTorrentRate: optionalField(
+    integerInRange(1, 10_000_000),
+    'With two or more shards: announces per second for one torrent at which its shard gets a read replica. Defaults to 20000.',
   ),
   maxVoters: fieldWithCrdDefault(
     VOTER_COUNT_SCHEMA,

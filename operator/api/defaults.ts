@@ -15,14 +15,19 @@ export type SpecWithDefaults = DefaultedValueOf<typeof CLUSTER_SPEC_SCHEMA> & {
 
 export type ServiceSpecWithDefaults = SpecWithDefaults['services']['udp']
 
-/** Returns the resource with `repository`, the operator's own, as its image repository if it sets none. */
-export function withDefaultImageRepository<R extends Pick<TrackerCluster, 'spec'>>(
-  resource: R,
-  repository: string,
-): R {
-  return repository === '' || (resource.spec.image?.repository ?? '') !== ''
-    ? resource
-    : { ...resource, spec: { ...resource.spec, image: { ...resource.spec.image, repository } } }
+export type ImageSpec = NonNullable<TrackerClusterSpec['image']>
+
+/**
+ * Returns the resource with the unset fields of `spec.image` taken from `own`, the operator's image. A
+ * resource that names another repository is unchanged, because the tag and the Secrets may not fit there.
+ */
+export function withDefaultImage<R extends Pick<TrackerCluster, 'spec'>>(resource: R, own: ImageSpec): R {
+  const { spec } = resource
+  const { repository } = own
+  if ((spec.image?.repository || repository) !== repository) return resource
+  // Kubernetes ignores the pull Secrets of a ServiceAccount if the pod lists any.
+  const defaults = spec.pod?.serviceAccountName ? { ...own, pullSecrets: [] } : own
+  return { ...resource, spec: { ...spec, image: { ...defaults, ...spec.image, repository } } }
 }
 
 /**

@@ -17,6 +17,7 @@ export const SPEC_FIELD_BY_RESERVED_OPTION: Readonly<Record<string, string>> = {
   'peers-file': '',
   shard: 'spec.shards',
   'shard-join': 'spec.shards',
+  'hot-torrent-rate': 'spec.hotTorrentRate',
   'replica-port': '',
   'replica-host': '',
   'replica-address': '',

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
-import { withDefaultImageRepository, withSpecDefaults } from './defaults.ts'
+import { withDefaultImage, withSpecDefaults } from './defaults.ts'
 import type { TrackerCluster, TrackerClusterSpec } from './types.ts'
 import { parseByteQuantity, parseDurationToMs } from './units.ts'
 import { validateCluster } from './validate.ts'
@@ -18,7 +18,7 @@ function clusterWithoutDefaults(spec: TrackerClusterSpec, name = 'public'): Trac
 }
 
 function clusterWithImageRepository(spec: TrackerClusterSpec, name?: string): TrackerCluster {
-  return withDefaultImageRepository(clusterWithoutDefaults(spec, name), 'registry.example/skep')
+  return withDefaultImage(clusterWithoutDefaults(spec, name), { repository: 'registry.example/skep' })
 }
 
 test('the image repository defaults to that of the operator, and validation fails if there is neither', () => {
@@ -54,6 +54,18 @@ test('applying spec defaults gives unset fields their default and keeps fields t
   assert.equal(s.pod.drainSeconds, 1)
   assert.equal(s.pod.terminationGracePeriodSeconds, 60)
   assert.equal(s.autoscaling, undefined)
+})
+
+test("a cluster takes the unset image fields from the operator's image, unless it names another repository", () => {
+  const own = { repository: 'own', tag: 'mine@sha256:01', pullPolicy: 'Never', pullSecrets: ['a'] } as const
+  const imageOf = (spec: TrackerClusterSpec) =>
+    withSpecDefaults(withDefaultImage({ spec }, own).spec, '1').image
+  for (const image of [{}, { repository: '' }, { repository: 'own' }])
+    assert.deepEqual(imageOf({ image }), own)
+  const given = { tag: '2', pullPolicy: 'IfNotPresent', pullSecrets: [] } as const
+  assert.deepEqual(imageOf({ image: given }), { ...given, repository: 'own' })
+  assert.deepEqual(imageOf({ image: { repository: 'other' } }), { ...given, repository: 'other', tag: '1' })
+  assert.deepEqual(imageOf({ pod: { serviceAccountName: 'puller' } }), { ...own, pullSecrets: [] })
 })
 
 test('parses durations and quantities, and rejects malformed ones', () => {

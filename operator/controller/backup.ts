@@ -3,7 +3,7 @@
 
 import * as v from 'valibot'
 import type { KubeObject, KubernetesApi, ObjectOfKind } from '../api/clients.ts'
-import { withDefaultImageRepository, withSpecDefaults } from '../api/defaults.ts'
+import { withDefaultImage, withSpecDefaults } from '../api/defaults.ts'
 import { BACKUP_NAME_LABEL } from '../api/labels.ts'
 import {
   type Condition,
@@ -38,11 +38,7 @@ export async function reconcileBackup(
   if (backup === null || backup.metadata.deletionTimestamp !== undefined) return null
   const cluster = context.api.getCached('TrackerCluster', namespace, backup.spec.clusterName)
   if (cluster !== null)
-    await applyBackupClaimAndJob(
-      context,
-      backup,
-      withDefaultImageRepository(cluster, context.defaultImageRepository),
-    )
+    await applyBackupClaimAndJob(context, backup, withDefaultImage(cluster, context.defaultImage))
   const runs = backupRunsOf(context, backup)
   const claim = context.api.getCached('PersistentVolumeClaim', namespace, backupClaimName(backup))
   const blocked =

@@ -83,7 +83,7 @@ export function createTestContext(): TestContext {
       key: 'key',
       renewAtMs: context.currentTimeMs + 86_400_000,
     }),
-    defaultImageRepository: 'registry.example/skep',
+    defaultImage: { repository: 'registry.example/skep' },
     operatorVersion: '1.2.0',
     clusterStates: new Map(),
     apiServer,

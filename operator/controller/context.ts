@@ -2,6 +2,7 @@
 // only a cache, so losing it in a restart is harmless.
 
 import type { KubeObject, KubernetesApi, ReplicaControlApi } from '../api/clients.ts'
+import type { ImageSpec } from '../api/defaults.ts'
 import { selectorLabels } from '../api/labels.ts'
 import { agentsTokenSecretName } from '../api/names.ts'
 import type { ReplicaStatusReport } from '../api/observed.ts'
@@ -17,9 +18,9 @@ export type ReconcileContext = {
   /** Generates a random network key of at least 32 characters. */
   generateNetworkKey(): string
   readonly issueCertificate: IssueCertificate
-  /** Repository of the operator's own image, or '' if it is not configured. */
-  readonly defaultImageRepository: string
-  /** The operator's version, which is the default image tag. */
+  /** The operator's own image. Its repository is '' if it is not configured. */
+  readonly defaultImage: ImageSpec
+  /** The operator's version, which is the default tag of other repositories. */
   readonly operatorVersion: string
   /** Per-cluster state by `namespace/name`. */
   readonly clusterStates: Map<string, ClusterReconcileState>

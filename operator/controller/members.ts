@@ -259,6 +259,7 @@ function toStatusReport(s: StatusResponse): ReplicaStatusReport {
     announcesPerSecond: 0,
     announceCount: bigintToNumber(load?.announces),
     privateIpAnnounceCount: bigintToNumber(load?.announcesPrivate),
+    sharedIpAnnounceCount: bigintToNumber(load?.announcesShared),
     torrentCount: bigintToNumber(table?.torrents),
     peerCount: bigintToNumber(table?.peers),
     swarmTableUsedFraction: swarmTableUtilizationOf(table),

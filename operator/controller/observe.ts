@@ -4,7 +4,7 @@
 import { hkdfSync } from 'node:crypto'
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import type { ControlApiAddress, KubeObject, KubernetesApi, ObjectOfKind } from '../api/clients.ts'
-import { withDefaultImageRepository, withSpecDefaults } from '../api/defaults.ts'
+import { withDefaultImage, withSpecDefaults } from '../api/defaults.ts'
 import { CLUSTER_NAME_LABEL, selectorLabels } from '../api/labels.ts'
 import { certificateSecretName, configMapName, networkKeySecretName, udpServiceName } from '../api/names.ts'
 import type {
@@ -47,8 +47,8 @@ export async function observeCluster(
   context: ReconcileContext,
   cluster: TrackerCluster,
 ): Promise<ObservedCluster> {
-  const { api, operatorVersion, defaultImageRepository } = context
-  const requested = withDefaultImageRepository(cluster, defaultImageRepository)
+  const { api, operatorVersion, defaultImage } = context
+  const requested = withDefaultImage(cluster, defaultImage)
   const shards = observeShardClusters(api, requested)
   const trackerCluster = withDrainingShards(requested, shards)
   const { name, namespace } = trackerCluster.metadata

@@ -39,6 +39,8 @@ const STALLED_AFTER_REPEATED_STEPS = 5
 const STALLED_AFTER_FAILED_STEPS = 3
 /** Minimum number of announces needed to judge whether client IPs are preserved. */
 const MIN_ANNOUNCES_FOR_NAT_CHECK = 200
+/** Fraction of the announces from shared private addresses at which client IPs count as replaced. */
+const MIN_SHARED_FRACTION = 0.1
 /**
  * Reasons of the Ready condition that imply that all replicas of the cluster were ready at some earlier time.
  */
@@ -300,31 +302,36 @@ function clientIPPreservedCondition(v: PlannerView): ConditionState {
   const hidden = v.observed.services.find(
     (s) => s.externalTrafficPolicy === 'Cluster' && (s.type === 'NodePort' || s.type === 'LoadBalancer'),
   )
-  const field = hidden === undefined ? '' : `spec.services.${hidden.protocol}.externalTrafficPolicy`
   if (hidden !== undefined)
     return conditionState(
       'False',
       'TrafficPolicyCluster',
-      `${field} is Cluster, so nodes replace client IP addresses with their own. Set it to Local`,
+      `spec.services.${hidden.protocol}.externalTrafficPolicy is Cluster, so nodes replace client IP addresses with their own. Set it to Local`,
     )
-  const reports = [...v.reports.values()]
-  const announces = reports.reduce((sum, r) => sum + r.announceCount, 0)
-  const privateAnnounces = reports.reduce((sum, r) => sum + r.privateIpAnnounceCount, 0)
+  const announces = sumOfReports(v, 'announceCount')
   if (announces < MIN_ANNOUNCES_FOR_NAT_CHECK)
     return conditionState('Unknown', 'NoTraffic', 'too few announces so far to check client IP addresses')
-  if (privateAnnounces * 2 < announces)
+  if (sumOfReports(v, 'privateIpAnnounceCount') * 2 < announces)
     return conditionState('True', 'PublicClients', 'announces come from public addresses')
-  if (v.spec.allowPrivate === 'on')
+  // Pods have private addresses too, but each has its own.
+  if (
+    v.spec.allowPrivate === 'on' ||
+    sumOfReports(v, 'sharedIpAnnounceCount') < announces * MIN_SHARED_FRACTION
+  )
     return conditionState(
       'Unknown',
       'PrivateNetwork',
-      'most announces come from private addresses, which spec.allowPrivate allows',
+      'most announces come from private addresses, such as those of pods',
     )
   return conditionState(
     'False',
     'ClientIPsMasked',
-    'most announces come from private addresses: a node, proxy or gateway is probably replacing client IP addresses',
+    'many clients share a private address: a node, proxy or gateway is probably replacing client IP addresses',
   )
+}
+
+function sumOfReports(v: PlannerView, field: keyof ReplicaStatusReport): number {
+  return v.reports.values().reduce((sum, report) => sum + Number(report[field]), 0)
 }
 
 /** Returns the TrackerCluster's new status, except for `lastStep`, which plan.ts adds. */
@@ -336,11 +343,10 @@ export function computeClusterStatus(
 ): TrackerClusterStatus {
   const before = v.status
   const { leader, observed } = v
-  const reports = [...v.reports.values()]
 
   const clusterId = decision.step.kind === 'record-bootstrap' ? decision.step.clusterID : v.clusterID
-  const sum = (of: (r: ReplicaStatusReport) => number): number => reports.reduce((n, r) => n + of(r), 0)
-  const version = reports.map((r) => r.skepVersion).sort(VERSION_COLLATOR.compare)[0] ?? before.version
+  const version =
+    Array.from(v.reports.values(), (r) => r.skepVersion).sort(VERSION_COLLATOR.compare)[0] ?? before.version
   const sinceMs = waitStartTimeMs(v, decision, settled)
   const announceURLs = externalAnnounceUrls(v)
   const key = observed.networkKey
@@ -359,7 +365,7 @@ export function computeClusterStatus(
     selector: replicaPodLabelSelector(v.clusterName),
     announcesPerSecond: roundOrKeepPreviousValue(
       before.announcesPerSecond,
-      sum((r) => r.announcesPerSecond),
+      sumOfReports(v, 'announcesPerSecond'),
     ),
     torrents: roundOrKeepPreviousValue(
       before.torrents,

@@ -101,6 +101,8 @@ function sharedTrackerOptions(s: SpecWithDefaults): Record<string, unknown> {
     'prefer-highest': s.preferHighest ? 'on' : 'off',
     keepalive: s.keepalive,
     consistency: s.consistency,
+    // JSON omits an unset value, which a replica of release 0.6 would reject.
+    'hot-torrent-rate': s.hotTorrentRate,
     'data-dir': DATA_MOUNT_PATH,
     'network-key-file': `${NETWORK_KEY_MOUNT_PATH}/network.key`,
     memory: s.memory,

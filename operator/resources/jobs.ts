@@ -107,13 +107,10 @@ export function buildJobPodSpec(
         },
         securityContext: containerSecurityContextOf(s),
         terminationMessagePolicy: 'FallbackToLogsOnError',
-        volumeMounts: [...volumes.map(({ mount }) => mount), { name: 'tmp', mountPath: '/tmp' }],
+        volumeMounts: volumes.map(({ mount }) => mount),
       },
     ],
-    volumes: [
-      ...volumes.map(({ volume }) => volume),
-      { name: 'tmp', emptyDir: { medium: 'Memory', sizeLimit: '16Mi' } },
-    ],
+    volumes: volumes.map(({ volume }) => volume),
   }
 }
 

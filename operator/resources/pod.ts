@@ -107,6 +107,7 @@ export function buildPodTemplate(
       },
       terminationGracePeriodSeconds: s.pod.terminationGracePeriodSeconds,
       containers: [buildTrackerContainer(s), ...sidecars],
+      // With an emptyDir volume, `kubectl drain` would refuse to evict the pod.
       volumes: [
         { name: 'config', configMap: { name: configMapName(name) } },
         networkKeyVolume(name, s),
@@ -114,7 +115,6 @@ export function buildPodTemplate(
         ...(s.services.http.trustedProxiesConfigMap
           ? [{ name: 'proxies', configMap: { name: s.services.http.trustedProxiesConfigMap } }]
           : []),
-        { name: 'tmp', emptyDir: { medium: 'Memory', sizeLimit: '16Mi' } },
       ],
     },
   }
@@ -207,7 +207,6 @@ function buildTrackerContainer(s: SpecWithDefaults): object {
       NETWORK_KEY_MOUNT,
       ...certificateMounts(s),
       ...(hasProxiesFile ? [{ name: 'proxies', mountPath: PROXIES_MOUNT_PATH, readOnly: true }] : []),
-      { name: 'tmp', mountPath: '/tmp' },
     ],
   }
 }

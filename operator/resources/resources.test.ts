@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Case, runCases } from '@skep/testing/datadriven.ts'
 import type { KubeObject } from '../api/clients.ts'
-import { withDefaultImageRepository, withSpecDefaults } from '../api/defaults.ts'
+import { withDefaultImage, withSpecDefaults } from '../api/defaults.ts'
 import { DESIRED_STATE_HASH_ANNOTATION } from '../api/labels.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerBackup, TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
@@ -107,7 +107,10 @@ function formatFieldsUnderPath(object: KubeObject, under: string): string {
 
 test('each spec in testdata/objects.txt produces its expected Kubernetes objects', async () => {
   await runCases(new URL('./testdata/objects.txt', import.meta.url), (c) => {
-    const { spec: given } = withDefaultImageRepository({ spec: specFromTestCase(c) }, 'registry.example/skep')
+    const { spec: given } = withDefaultImage(
+      { spec: specFromTestCase(c) },
+      { repository: 'registry.example/skep' },
+    )
     const resource = fakeTrackerCluster(
       given,
       c.options.has('restart') ? { 'skep.dev/restart': c.options.get('restart')! } : {},

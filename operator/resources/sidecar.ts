@@ -72,6 +72,6 @@ export function buildMulticastSidecar(s: SpecWithDefaults): object {
     // another node before the sidecar leaves the multicast group.
     lifecycle: { preStop: { sleep: { seconds: s.pod.drainSeconds + 1 } } },
     terminationMessagePolicy: 'FallbackToLogsOnError',
-    volumeMounts: [NETWORK_KEY_MOUNT, { name: 'tmp', mountPath: '/tmp' }],
+    volumeMounts: [NETWORK_KEY_MOUNT],
   }
 }

@@ -70,7 +70,7 @@ export class SimulatedOperator {
         key: 'key',
         renewAtMs: s.nowMs() + 86_400_000,
       }),
-      defaultImageRepository: 'registry.example/skep',
+      defaultImage: { repository: 'registry.example/skep' },
       operatorVersion: '1.2.0',
       clusterStates: new Map(),
     }

@@ -16,6 +16,8 @@ test('the TestRun uses current images, an existing script and the same bridge si
   const [scripts, bridge] = runner.initContainers as [Container, Container]
   for (const { image } of [scripts, bridge]) assert.match(image, new RegExp(`:${version}$`))
   assert.equal(bridge.restartPolicy, 'Always')
+  const target = runner.env.find(({ name }: { name: string }) => name === 'TARGET')
+  assert.equal(new URL(target.value).hostname, 'skep-udp', "the Service is in the TestRun's own namespace")
   assert.ok(existsSync(join(ROOT, script.localFile.replace(/^\/k6/, 'load/k6/scripts'))), script.localFile)
   const { image } = parse(readFileSync(join(CHART_DIR, 'values.yaml'), 'utf8')).tests.k6
   assert.equal(runner.image, image)

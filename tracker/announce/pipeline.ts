@@ -297,7 +297,12 @@ export class AnnouncePipeline {
   private admitsAddress(request: AnnounceRequest): boolean {
     const addressClass = addressClassOf(request)
     if (addressClass === PUBLIC_ADDRESS) return true
-    this.requestCounts.addPrivateAnnounce()
+    const { address, addressAt, isIpv6, words, at, arrivedMs } = request
+    this.requestCounts.addPrivateAnnounce(
+      address[addressAt + (isIpv6 ? 3 : 0)]!,
+      words[at]! >>> 16,
+      arrivedMs,
+    )
     return addressClass !== BOGON_ADDRESS && !rejectsPrivateIps(this.controlWords)
   }
 

@@ -53,6 +53,12 @@ export const REPLICA_OPTIONS = optionGroup('Replication (not needed for a single
     default: [],
     description: 'With --shard: replicas of shard 0, which must have the same network key.',
   },
+  hotTorrentRate: {
+    type: countOption('requests', 1, 10_000_000),
+    default: 20_000,
+    description:
+      'With several shards: announces per second for one torrent at which its shard should get a read replica. Only shard 0 uses it.',
+  },
   replicaPort: {
     type: PORT,
     default: 5560,

@@ -54,7 +54,7 @@ export type ClusterOptions = Pick<
   | 'preferHighest'
   | 'allowFaults'
 > &
-  Partial<Pick<TrackerConfig, 'shard' | 'shardJoin'>> & {
+  Partial<Pick<TrackerConfig, 'shard' | 'shardJoin' | 'hotTorrentRate'>> & {
     /** The advertised `host:port` at which other replicas reach this one. */
     readonly address: string
     /** `--join`: addresses of members of a running cluster, or null to bootstrap a new one. */

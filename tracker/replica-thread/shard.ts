@@ -11,9 +11,6 @@ import type { ReplicaComponents } from './components.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
 import { memberStatusesOf } from './status.ts'
 
-/** Announces per second for one torrent at which its shard should get a read replica. */
-const HOT_TORRENT_RATE = 20_000
-
 /** Returns the controller, which already serves calls, or null for a standalone replica. */
 export function createShardController(
   components: ReplicaComponents,
@@ -28,7 +25,7 @@ export function createShardController(
     controlAddress: options.controlAddress ?? '',
     joinAddresses: options.cluster?.shardJoin ?? [],
     servingState: components.servingState,
-    hotTorrentRate: HOT_TORRENT_RATE,
+    hotTorrentRate: options.cluster?.hotTorrentRate ?? Infinity,
     leaderTerm: () => (member.replica.isLeader && !shutdown.isShuttingDown ? member.term : 0),
     leaderAddress: () => members().find(({ id }) => id === member.replica.status.leader)?.address ?? '',
     memberAddresses: () => members().map(({ address }) => address),

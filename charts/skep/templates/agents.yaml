@@ -199,6 +199,9 @@ spec:
               value: /data/watch
             - name: SKEP_AGENT_PUBLISH_DIR
               value: /data/publish
+            # Browsers cannot reach a pod's address, so `agent pair` prints that of `kubectl port-forward`.
+            - name: SKEP_AGENT_PAIR_URL
+              value: http://127.0.0.1:5550
             {{- with .extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

@@ -79,6 +79,7 @@ async function runScenario(
   scenario: string,
   rate: number,
   meanwhile: (bridge: Bridge, closeTracker: () => Promise<void>) => Promise<void>,
+  host = '127.0.0.1',
 ): Promise<[number | null, string]> {
   const tracker = await openTracker('none', '127.0.0.1')
   t.after(() => tracker.close())
@@ -98,7 +99,7 @@ async function runScenario(
     env: {
       ...process.env,
       BRIDGE: bridgeAddress(bridge.port, 'token'),
-      TARGET: `udp://127.0.0.1:${tracker.port}`,
+      TARGET: `udp://${host}:${tracker.port}`,
       SECONDS: '5',
       RATE: String(rate),
       P99: '60000',
@@ -122,6 +123,13 @@ async function runScenario(
 function failedThresholds(output: string): string {
   return /thresholds on metrics '([^']*)'/.exec(output)?.[1] ?? output
 }
+
+test('a target that cannot be resolved is reported as such, not as a missing bridge', { skip }, async (t) => {
+  // The label is too long for DNS, so the lookup fails without a query.
+  const [, output] = await runScenario(t, 'steady', 5, async () => {}, `${'x'.repeat(64)}.invalid`)
+  assert.match(output, /cannot test udp:.*cannot resolve x+\.invalid/)
+  assert.doesNotMatch(output, /no bridge/)
+})
 
 test('the run fails with tracker_loss when the tracker dies', { skip }, async (t) => {
   const [code, output] = await runScenario(t, 'life', 5, (_, close) => close())

@@ -71,9 +71,10 @@ export class Tracker extends RequestBatcher {
     // If the bridge and k6 were started together, the bridge may not be listening yet.
     for (let i = 0; i < MAX_BRIDGE_ATTEMPTS && http.get(this.path('/report'), this.params).status === 0; i++)
       sleep(1)
-    const { status } = await this.connect()
-    if (status === 'failed') execution.test.abort(`no bridge: ${BRIDGE_HINT}`)
-    if (status !== 'answered') execution.test.abort(`${this.url} does not respond`)
+    const { status, body } = http.get(this.path('/report'), this.params)
+    if (status === 0) execution.test.abort(`no bridge: ${BRIDGE_HINT}`)
+    if (status !== 200) execution.test.abort(`cannot test ${this.url}: ${body}`)
+    if ((await this.connect()).status !== 'answered') execution.test.abort(`${this.url} does not respond`)
   }
 
   /** Announces the initial peers, then calls `begin`. */

@@ -50,6 +50,7 @@ import {
   twoCrashesScenario,
   volumeLossScenario,
 } from './scenarios/faults.ts'
+import { guidesScenario, readReplicasScenario, samplesScenario } from './scenarios/guides.ts'
 import { helm3Scenario, helm4Scenario } from './scenarios/helm.ts'
 import { autoscaleScenario, createScenario, scaleScenario } from './scenarios/lifecycle.ts'
 import { multicastScenario } from './scenarios/multicast.ts'
@@ -72,6 +73,9 @@ const SCENARIOS: readonly Scenario[] = [
   storageScenario,
   outagesScenario,
   optionalReplicasScenario,
+  guidesScenario,
+  samplesScenario,
+  readReplicasScenario,
   datasetScenario,
   datasetFaultsScenario,
   createScenario,

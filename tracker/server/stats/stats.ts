@@ -225,6 +225,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       intervalSeconds: servingState.intervalSeconds,
       announces: BigInt(totalOf(requests.announces)),
       announcesPrivate: BigInt(requests.privateAnnounces),
+      announcesShared: BigInt(requests.sharedAnnounces),
       committedBatches: BigInt(status.committedBatchCount),
       commitWaitSeconds: status.commitLatencySumMs / 1000,
     },

@@ -51,6 +51,13 @@ spec:
             - --lease={{ .Values.operator.leaseName }}
             - --metrics-port={{ .Values.operator.metricsPort }}
             - --image-repository={{ include "skep.repository" . }}
+            {{- with .Values.image.tag }}
+            - --image-tag={{ . }}
+            {{- end }}
+            - --image-pull-policy={{ .Values.image.pullPolicy }}
+            {{- with .Values.image.pullSecrets }}
+            - --image-pull-secrets={{ join "," . }}
+            {{- end }}
             - --log-level={{ .Values.operator.logLevel }}
             {{- range .Values.operator.extraArgs }}
             - {{ . | quote }}

@@ -58,7 +58,8 @@ spec:
               value: {{ int $k6.seconds | quote }}
             - name: RATE
               value: {{ int $k6.rate | quote }}
-          {{- $container | nindent 10 }}
+          {{- /* image.pullPolicy is for Skep's image. With Never, the node could not pull k6. */}}
+          {{- omit ($container | fromYaml) "imagePullPolicy" | toYaml | nindent 10 }}
           volumeMounts:
             - name: k6
               mountPath: /k6

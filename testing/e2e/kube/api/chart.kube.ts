@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
 import { requireKubeTools } from '@skep/testing/tools/kube.ts'
+import { parseOperatorOptions } from '../../../../operator/config.ts'
 import {
   CHART_DIR,
   CSI_CHART_DIR,
@@ -129,6 +130,22 @@ describe('Helm chart', () => {
       },
       storage: { retention: 'Retain', size: '2Gi' },
     })
+  })
+
+  test("both charts make their image values the operator's defaults", async () => {
+    const image = { repository: 'own', tag: 'mine@sha256:01', pullPolicy: 'Never', pullSecrets: ['a', 'b'] }
+    for (const chart of [CHART_DIR, OPERATOR_CHART_DIR]) {
+      const text = await renderChart(helm4, chart, ['--set-json', `image=${JSON.stringify(image)}`])
+      const operator = findOnlyManifest(parseYamlDocuments(text), 'Deployment')
+      const { containers } = valueAtPath(operator, 'spec.template.spec') as {
+        containers: { args: string[] }[]
+      }
+      const { config } = parseOperatorOptions(containers[0]!.args.slice(1), {})
+      assert.deepEqual(
+        [config.imageRepository, config.imageTag, config.imagePullPolicy, config.imagePullSecrets],
+        Object.values(image),
+      )
+    }
   })
 
   test('values map to the TrackerCluster fields of the same name', async () => {

@@ -84,7 +84,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       nowMs: () => Date.now(),
       generateNetworkKey: () => 'k'.repeat(64),
       issueCertificate,
-      defaultImageRepository: 'localhost/skep',
+      defaultImage: { repository: 'localhost/skep' },
       operatorVersion: '0.4.0',
       clusterStates: new Map(),
     }

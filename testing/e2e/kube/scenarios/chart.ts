@@ -20,7 +20,7 @@ import {
 import { CHART_PATH, chartValueFlags } from './lifecycle.ts'
 import { runHelm } from './upgrade.ts'
 
-async function runOrThrow(
+export async function runOrThrow(
   what: string,
   pending: Promise<{ code: number; out: string; err: string }>,
 ): Promise<string> {
@@ -71,7 +71,18 @@ export const helmTestScenario: Scenario = {
   },
 }
 
-const K6_IMAGE = 'localhost/k6:1'
+export const K6_IMAGE = 'localhost/k6:1'
+
+export async function loadK6Image(context: ScenarioContext): Promise<void> {
+  const missing = findK6() === undefined ? fetchK6() : undefined
+  if (missing !== undefined) throw new Error(missing)
+  const { lab } = context.target
+  const program = await runOrThrow('k6', runProgram(['sh', '-c', `command -v ${findK6()}`]))
+  const archive = join(lab!.state, 'k6.tar')
+  await packProgram(archive, K6_IMAGE, program.trim())
+  await lab!.changeNodeState('load', archive)
+  rmSync(archive)
+}
 
 export const k6Scenario: Scenario = {
   name: 'k6',
@@ -80,14 +91,7 @@ export const k6Scenario: Scenario = {
   needsTestCluster: true,
   minutes: 5,
   async run(context) {
-    const missing = findK6() === undefined ? fetchK6() : undefined
-    if (missing !== undefined) throw new Error(missing)
-    const { lab } = context.target
-    const program = await runOrThrow('k6', runProgram(['sh', '-c', `command -v ${findK6()}`]))
-    const archive = join(lab!.state, 'k6.tar')
-    await packProgram(archive, K6_IMAGE, program.trim())
-    await lab!.changeNodeState('load', archive)
-    rmSync(archive)
+    await loadK6Image(context)
     const job = { enabled: 'true', image: K6_IMAGE, seconds: '20', rate: '1000' }
     const more = Object.entries(job).map(([name, value]) => [`tests.k6.${name}`, value])
     const all = chartValueFlags(context, { 'cluster.tls.mode': 'optional', ...Object.fromEntries(more) })

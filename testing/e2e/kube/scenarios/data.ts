@@ -286,7 +286,7 @@ export const quorumScenario: Scenario = {
   },
 }
 
-/** Writes `token` to /tmp/token in the pod, runs `skep ctl` there, and returns its output. */
+/** Writes `token` to /dev/shm/token in the pod, runs `skep ctl` there, and returns its output. */
 async function runCtlInPod(
   { target }: ScenarioContext,
   pod: string,
@@ -294,7 +294,7 @@ async function runCtlInPod(
   token = '',
 ): Promise<string> {
   const node = ['-n', NAMESPACE, 'exec', pod, '--', 'node']
-  await target.kubectl([...node, '-e', 'fs.writeFileSync("/tmp/token", process.argv[1])', '--', token])
+  await target.kubectl([...node, '-e', 'fs.writeFileSync("/dev/shm/token", process.argv[1])', '--', token])
   const { code, out, err } = await target.kubectl([...node, 'skep.ts', 'ctl', ...args])
   if (code !== 0) throw new Error(`skep ctl ${args[0]}: ${err.trim()}`)
   return out
@@ -361,7 +361,7 @@ export const backupScenario: Scenario = {
           if (status.peers === peers && status.torrents === torrents) return undefined
           return `${status.peers} peers in ${status.torrents} torrents instead of ${peers} in ${torrents}`
         })
-        await runCtlInPod(context, 'restored-0', ['status', '--token-file', '/tmp/token'], token)
+        await runCtlInPod(context, 'restored-0', ['status', '--token-file', '/dev/shm/token'], token)
         context.print(`  ${peers} peers in ${torrents} torrents restored, and a token is still valid`)
       })
     } finally {

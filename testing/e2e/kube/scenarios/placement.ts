@@ -154,13 +154,7 @@ export const outagesScenario = scenarioWithRelease(
 async function drainOneNodeButNotTwo(release: Release): Promise<void> {
   const { nodes } = release.context.target.lab!
   const drain = (node: string, seconds: number) =>
-    release.kubectl([
-      'drain',
-      node,
-      `--pod-selector=${REPLICA_LABEL}`,
-      '--delete-emptydir-data',
-      `--timeout=${seconds}s`,
-    ])
+    release.kubectl(['drain', node, `--pod-selector=${REPLICA_LABEL}`, `--timeout=${seconds}s`])
   try {
     await drain(nodes[0]!, scaledTimeout(30))
     await assert.rejects(drain(nodes[1]!, 3), /disruption budget/)

@@ -1415,6 +1415,14 @@ export declare type Load = Message<"skep.cluster.v1.Load"> & {
    * @generated from field: double commit_wait_seconds = 7;
    */
   commitWaitSeconds: number;
+
+  /**
+   * Those of announces_private whose address last announced another port, so that several clients share it.
+   * 0 if there was none in the last two minutes.
+   *
+   * @generated from field: uint64 announces_shared = 8;
+   */
+  announcesShared: bigint;
 };
 
 /**
@@ -1463,6 +1471,14 @@ export declare type LoadJson = {
    * @generated from field: double commit_wait_seconds = 7;
    */
   commitWaitSeconds?: number | "NaN" | "Infinity" | "-Infinity";
+
+  /**
+   * Those of announces_private whose address last announced another port, so that several clients share it.
+   * 0 if there was none in the last two minutes.
+   *
+   * @generated from field: uint64 announces_shared = 8;
+   */
+  announcesShared?: string;
 };
 
 /**

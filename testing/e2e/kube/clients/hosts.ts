@@ -1,0 +1,14 @@
+// Announces as one client per local address, each with its own port, and exits.
+// Usage: node hosts.ts TRACKER-ADDRESS TRACKER-PORT LOCAL-ADDRESS...
+
+import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
+
+const ROUNDS = 40
+
+const [host, port, ...addresses] = process.argv.slice(2)
+const clients = await Promise.all(addresses.map((from) => UdpClient.open(host!, Number(port), from)))
+for (const client of clients) await client.connect()
+for (let round = 0; round < ROUNDS; round++)
+  for (const [i, client] of clients.entries())
+    await client.announce({ infoHash: hashFromNumber(1), peerId: hashFromNumber(i), port: 7000 + i })
+process.exit(0)
