@@ -25,7 +25,7 @@ export async function runOrThrow(
   pending: Promise<{ code: number; out: string; err: string }>,
 ): Promise<string> {
   const done = await pending
-  if (done.code !== 0) throw new Error(`${what}: ${done.err.trim() || done.out.trim().slice(-600)}`)
+  if (done.code !== 0) throw new Error(`${what}: ${done.err.trim()}\n${done.out.trim().slice(-2000)}`)
   return done.out
 }
 
