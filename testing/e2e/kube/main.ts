@@ -51,6 +51,7 @@ import {
   twoCrashesScenario,
   volumeLossScenario,
 } from './scenarios/faults.ts'
+import { guidesScenario, readReplicasScenario, samplesScenario } from './scenarios/guides.ts'
 import { helm3Scenario, helm4Scenario } from './scenarios/helm.ts'
 import { autoscaleScenario, createScenario, scaleScenario } from './scenarios/lifecycle.ts'
 import { multicastScenario } from './scenarios/multicast.ts'
@@ -73,6 +74,9 @@ const SCENARIOS: readonly Scenario[] = [
   storageScenario,
   outagesScenario,
   optionalReplicasScenario,
+  guidesScenario,
+  samplesScenario,
+  readReplicasScenario,
   datasetScenario,
   datasetFaultsScenario,
   datasetFleetScenario,
