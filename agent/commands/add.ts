@@ -68,7 +68,7 @@ export const ADD_PUBLISH_EXPORT_COMMANDS: readonly AgentSubcommand[] = [
       [
         '<path|url>',
         "file or directory on the agent's machine, in --download-dir or a --share-dir; an HTTP(S) URL; " +
-          'hf://OWNER/REPO[@REVISION]; or s3://BUCKET/PREFIX',
+          'hf://OWNER/REPO[@REVISION]; or s3://BUCKET/KEY, an object or a folder',
       ],
     ],
     options: [
@@ -80,7 +80,7 @@ export const ADD_PUBLISH_EXPORT_COMMANDS: readonly AgentSubcommand[] = [
       ['--piece-length <size>', 'Piece size, such as 1MiB. Default: automatic.'],
       ['--include <pattern...>', 'Take only these files of a repository. * matches any text, including /.'],
       ['--exclude <pattern...>', 'Leave out these files of a repository.'],
-      ['--sha256 <digest>', 'Expected SHA-256 digest of the URL.'],
+      ['--sha256 <digest>', 'Expected SHA-256 digest of the URL or S3 object.'],
       [
         '--authorization-file <file>',
         'File with the Authorization header for the URL, such as "Bearer TOKEN".',

@@ -25,13 +25,19 @@ const FIRST_RETRY_DELAY_MS = 500
 const MAX_RETRY_DELAY_MS = 30_000
 const MAX_RETRY_AFTER_MS = 3_600_000
 const MAX_LISTING_BYTES = 16 << 20
+const MAX_ERROR_CHUNKS = 16
+/** S3 rejects a signature if the clocks differ by more. */
+const MAX_CLOCK_SKEW_MS = 900_000
 
 /** A failure of the origin or of its data. The message contains no part of a URL except the host. */
 export class OriginError extends Error {
   readonly reason: DatasetFailure['reason']
-  constructor(reason: DatasetFailure['reason'], message: string) {
+  /** The HTTP status, if the origin has refused the request. */
+  readonly status
+  constructor(reason: DatasetFailure['reason'], message: string, status?: number) {
     super(message)
     this.reason = reason
+    this.status = status
   }
 }
 
@@ -57,11 +63,14 @@ export type Exchange<T> = {
 export class OriginClient {
   /** Returns the URL to request instead of `url`. A source sets this if it must sign each request. */
   sign = async (url: string): Promise<string> => url
+  /** What to do about status 401 or 403. */
+  deniedHint = 'check the name and the credentials'
+  /** The pages of the current listing. */
+  readonly pageUrls = new Set<string>()
   private readonly options: ClientOptions
   private readonly httpAgents: Readonly<Record<string, Agent>>
   private readonly httpsProxy: HttpsProxy
   private readonly respondingHosts = new Set<string>()
-  private readonly pageUrls = new Set<string>()
   /** All requests wait until this time, from `Retry-After`. */
   private pausedUntilMs = 0
 
@@ -100,7 +109,8 @@ export class OriginClient {
         if (status >= 300 && status !== 412 && status !== 416)
           throw new OriginError(
             'OriginUnreachable',
-            `cannot download from ${host}: ${describeStatus(response)}`,
+            `cannot download from ${host}: HTTP status ${status}${await this.explainRefusal(response)}`,
+            status,
           )
         onWaiting?.(null)
         return await read(response, (isProgress) => {
@@ -172,7 +182,32 @@ export class OriginClient {
   private pauseAsRequested(response: IncomingMessage): Error {
     const untilMs = Date.now() + (parseRetryAfterSeconds(response) ?? 0) * 1000
     if (untilMs > this.pausedUntilMs) this.pausedUntilMs = Math.min(untilMs, Date.now() + MAX_RETRY_AFTER_MS)
-    return new Error(describeStatus(response))
+    return new Error(`HTTP status ${response.statusCode}`)
+  }
+
+  /** Returns S3's error code and a hint. The rest of the body is not shown, because it can repeat credentials. */
+  private async explainRefusal(response: IncomingMessage): Promise<string> {
+    const { statusCode, headers } = response
+    const body = Buffer.concat(
+      await response
+        .take(MAX_ERROR_CHUNKS)
+        .toArray()
+        .catch(() => []),
+    ).toString()
+    const code = /<Code>([A-Za-z]{1,63})</.exec(body)?.[1] ?? ''
+    const region = /<Region>([\w-]{1,63})</.exec(body)?.[1] ?? headers['x-amz-bucket-region']?.slice(0, 63)
+    // Servers have no common code for a wrong clock, and some name their region in every error.
+    const hint =
+      statusCode === 404
+        ? '; check the name'
+        : code && Math.abs(Date.parse(headers.date!) - Date.now()) > MAX_CLOCK_SKEW_MS
+          ? "; this machine's clock differs from the server's by more than 15 minutes"
+          : statusCode === 401 || statusCode === 403
+            ? `; ${this.deniedHint}`
+            : region && /^(Authorization|IllegalLocation|PermanentRedirect|$)/.test(code)
+              ? `; the bucket is in the region ${region}, so set AWS_REGION to that`
+              : ''
+    return (code && ` (${code})`) + hint
   }
 }
 
@@ -202,17 +237,4 @@ export async function* readChunks(response: IncomingMessage): AsyncGenerator<Buf
 /** Socket errors name the calls `connect`, `read` and `write` too, so `Download` marks its own. */
 function isFileSystemError(error: object): boolean {
   return 'isFromDisk' in error
-}
-
-function describeStatus({ statusCode, headers }: IncomingMessage): string {
-  const region = String(headers['x-amz-bucket-region'] ?? '').slice(0, 63)
-  const hint =
-    statusCode === 401 || statusCode === 403
-      ? '; check the name and the credentials'
-      : statusCode === 404
-        ? '; check the name'
-        : region !== '' && statusCode! <= 400
-          ? `; the bucket is in the region ${region}`
-          : ''
-  return `HTTP status ${statusCode}${hint}`
 }

@@ -17,6 +17,8 @@ export type OriginFile = {
   readonly path: string
   readonly sizeBytes?: number | undefined
   readonly etag?: string | undefined
+  /** True for an S3 object. A response with another entity tag is then an error, not a newer file. */
+  readonly isPinned?: boolean
   /** In lowercase hex: the SHA-256 digest of the bytes, and their object ID as a Git blob. */
   readonly sha256?: string | undefined
   readonly gitSha1?: string | undefined
@@ -160,6 +162,12 @@ export class Download {
   /** Returns the range of a response. Throws unless it starts the file again or continues it. */
   private acceptResponse({ statusCode = 0, headers }: IncomingMessage) {
     if (statusCode === 412 || statusCode === 416) throw this.startOver(`HTTP status ${statusCode}`)
+    const { isPinned, etag: listed } = this.announced
+    if (isPinned && listed && (strongEtagOf(headers.etag) ?? listed) !== listed)
+      throw new OriginError(
+        'InvalidSource',
+        'the object has changed during the fetch; try again when the upload has ended',
+      )
     assertBodyIsTheFile(headers, this.file)
     const range = rangeOf(statusCode, headers)
     if (range === null) throw this.startOver('the response has an invalid Content-Range')
@@ -220,11 +228,15 @@ function rangeOf(statusCode: number, headers: IncomingHttpHeaders): ByteRange | 
 }
 
 /** Throws if a response's body may not be the file that the user expects, unless a digest will tell. */
-function assertBodyIsTheFile(headers: IncomingHttpHeaders, { url, sha256, gitSha1 }: OriginFile): void {
+function assertBodyIsTheFile(
+  headers: IncomingHttpHeaders,
+  { url, sha256, gitSha1, isPinned }: OriginFile,
+): void {
   const encoding = headers['content-encoding'] || 'identity'
   const hasEnd = 'content-length' in headers || headers['transfer-encoding']?.toLowerCase() === 'chunked'
-  // Some S3 servers repeat `aws-chunked` from the upload, although they send plain bytes.
-  const isPlain = /^(identity|aws-chunked)$/i.test(encoding)
+  // Some S3 servers repeat `aws-chunked` from the upload, although they send plain bytes. An object that
+  // is stored with an encoding has a strong entity tag, which a proxy that compresses must weaken.
+  const isPlain = /^(identity|aws-chunked)$/i.test(encoding) || (isPinned && strongEtagOf(headers.etag))
   if ((isPlain && hasEnd) || (sha256 ?? gitSha1) !== undefined) return
   const doubt = isPlain
     ? 'the response has no length, so a broken connection would go unnoticed'

@@ -23,9 +23,9 @@ const SIGNATURE_PARAMETER =
 export type KnownFile = { readonly storedAt: string; readonly fingerprints: readonly string[] }
 
 export type FetchOptions = Omit<ClientOptions, 'authorization' | 'ca'> & {
-  /** The torrent that will be created. Unless it is a directory, the source must have one file. */
+  /** The torrent that will be created. Without `isDirectory`, a URL or an S3 object becomes a single file. */
   readonly torrent: Pick<CreateTorrentOptions, 'version' | 'pieceLengthBytes'> & {
-    readonly isDirectory: boolean
+    readonly isDirectory?: true
   }
   readonly knownFiles?: readonly KnownFile[]
   /** Receives the remaining bytes at the start and before each write. A rejection ends the run. */
@@ -35,6 +35,8 @@ export type FetchOptions = Omit<ClientOptions, 'authorization' | 'ca'> & {
 }
 
 export type Fetched = {
+  /** The directory or the single file of the torrent. */
+  readonly storedAt: string
   /** The commit of a Git repository. */
   readonly commit: string | undefined
   /** The patterns that match no file of a repository. */
@@ -100,9 +102,9 @@ export class OriginFetch {
     const aborter = new AbortController()
     const signal = AbortSignal.any([options.signal, aborter.signal])
     using client = new OriginClient({ ...options, ...source, signal })
-    const { commit, files, unusedPatterns } =
+    const { commit, files, unusedPatterns, isFile, assertUnchanged } =
       source.kind === 'urls'
-        ? { commit: undefined, files: [...source.files] as OriginFile[], unusedPatterns: [] }
+        ? { files: [...source.files] as OriginFile[], unusedPatterns: [], isFile: true }
         : await listRepository(client, source.repository, source)
     const knownByFingerprint = new Map(
       knownFiles.flatMap((known, index) => known.fingerprints.map((one) => [one, { ...known, index }])),
@@ -129,7 +131,8 @@ export class OriginFetch {
     for (const folder of new Set(files.map(({ path }) => dirname(path))))
       await makeFolder(join(this.directory, folder))
 
-    const streamedHashes = new StreamedHashes(files, options.torrent)
+    const { isDirectory = !isFile } = options.torrent
+    const streamedHashes = new StreamedHashes(files, { ...options.torrent, isDirectory })
     const fingerprints: (readonly string[])[] = []
     const reusedFiles = new Map<number, number>()
     await forEachFile(files, aborter, async (file, index) => {
@@ -154,7 +157,9 @@ export class OriginFetch {
       const facts = [download.file, { ...download.file, sha256: file.sha256 ? undefined : download.sha256! }]
       fingerprints[index] = [...new Set(facts.map(fingerprintOf))].filter(Boolean)
     })
-    return { commit, unusedPatterns, fingerprints, reusedFiles, streamedHashes }
+    await assertUnchanged?.()
+    const storedAt = join(this.directory, isDirectory ? '' : files[0]!.path)
+    return { storedAt, commit, unusedPatterns, fingerprints, reusedFiles, streamedHashes }
   }
 
   /** Deletes what earlier runs have stored, unless it is a download of one of `files`. */

@@ -24,7 +24,7 @@ export async function listHubRepository(
   if (!/^[0-9a-f]{40}$/.test(commit))
     throw new OriginError('InvalidSource', 'the Hub did not name the commit of the revision')
   const repo = { type: datasets ? 'dataset' : 'model', name: name! } as const
-  async function* files(): Listing['files'] {
+  async function* files() {
     for await (const file of listFiles({ ...hub, repo, revision: commit, recursive: true }))
       if (file.type === 'file')
         yield {

@@ -1,13 +1,22 @@
 // Selects the files to fetch from the listing of a repository by pattern, and checks their paths.
 
+import { isDeepStrictEqual } from 'node:util'
 import { isValidDatasetPath } from '@skep/wire/agent/datasets.ts'
 import { MAX_FILES_PER_SOURCE, type OriginOptions } from '@skep/wire/agent/origin.ts'
 import { formatNumber } from '@skep/wire/format.ts'
 import { type OriginClient, OriginError } from './client.ts'
 import type { OriginFile } from './download.ts'
 
-/** `commit` is set for a Git repository. */
-export type Listing = { readonly commit?: string; readonly files: AsyncIterable<OriginFile> }
+export type Listing = {
+  /** Set for a Git repository. */
+  readonly commit?: string
+  /** True if the source names one file instead of a folder. */
+  readonly isFile?: boolean
+  readonly files: AsyncIterable<OriginFile> | OriginFile[]
+}
+
+/** `sha256` is the expected digest of a source that names one file. */
+export type ListingOptions = OriginOptions & Pick<OriginFile, 'sha256'>
 
 /** The limit on files that are listed, including those that the patterns leave out. */
 const MAX_LISTED_FILES = 100 * MAX_FILES_PER_SOURCE
@@ -31,22 +40,22 @@ export function matchesPattern(path: string, pattern: string): boolean {
 }
 
 /**
- * Returns the selected files of a repository, and the patterns that match none of its files. Rejects with an
- * `OriginError`.
+ * Returns the selected files of a repository, and the patterns that match none of its files. `assertUnchanged`
+ * lists a repository without commits again. Both reject with an `OriginError`.
  */
-export async function listRepository(client: OriginClient, repository: string, options: OriginOptions) {
+export async function listRepository(client: OriginClient, repository: string, options: ListingOptions) {
   const { include = [], exclude = [] } = options
   const invalid = (problem: string) =>
     new OriginError('InvalidSource', `cannot fetch ${repository}: ${problem}`)
   const files = new Map<string, OriginFile>()
   const unusedPatterns = new Set([...include, ...exclude])
-  let commit: string | undefined
+  let listing: Listing
   let listedCount = 0
+  client.pageUrls.clear()
   try {
-    const listing = repository.startsWith('hf:')
+    listing = repository.startsWith('hf:')
       ? await (await import('./hub.ts')).listHubRepository(client, repository, options)
-      : (await import('./s3.ts')).listBucket(client, repository, options)
-    commit = listing.commit
+      : await (await import('./s3.ts')).listBucket(client, repository, options)
     for await (const file of listing.files) {
       const matches = (pattern: string): boolean => matchesPattern(file.path, pattern)
       for (const pattern of unusedPatterns) if (matches(pattern)) unusedPatterns.delete(pattern)
@@ -65,9 +74,11 @@ export async function listRepository(client: OriginClient, repository: string, o
   if (files.size === 0)
     throw invalid(
       listedCount === 0
-        ? `it has no files${commit ? '' : '; the prefix must be a folder, in which a pattern can select a file'}`
+        ? 'it has no files that can be read; check the name'
         : `the patterns select none of its ${formatNumber(listedCount)} files`,
     )
+  if (options.sha256 && !listing.isFile)
+    throw invalid('it is a folder, but a digest applies only to one file')
   for (const path of files.keys()) {
     const folders = [...path.matchAll(/\//g)].map(({ index }) => path.slice(0, index))
     // Some tools mark a folder with an empty object of its name.
@@ -75,5 +86,11 @@ export async function listRepository(client: OriginClient, repository: string, o
     if (folders.some((folder) => files.has(folder)) || !isValidDatasetPath(path))
       throw invalid(`${JSON.stringify(path.slice(0, 200))} cannot be the path of a file; exclude it`)
   }
-  return { commit, files: [...files.values()], unusedPatterns: [...unusedPatterns] }
+  // An upload can also add objects, change those that are already fetched, or pass between two pages.
+  const assertUnchanged = async (): Promise<void> => {
+    if (listing.commit) return
+    if (!isDeepStrictEqual((await listRepository(client, repository, options)).files, [...files.values()]))
+      throw invalid('its objects have changed during the fetch; try again when the upload has ended')
+  }
+  return { ...listing, files: [...files.values()], unusedPatterns: [...unusedPatterns], assertUnchanged }
 }

@@ -36,10 +36,10 @@ function sourceOf(command: PublishCommand): { source: HttpSource; name: string; 
     }
   }
   const checked = v.safeParse(repositorySchema, path)
-  if (!checked.success || sha256 !== undefined)
+  if (!checked.success)
     throw new CommandError(
       'malformed',
-      `cannot publish the URL: ${/^http/i.test(path) ? 'it is not valid' : (checked.issues?.[0].message ?? 'a digest applies only to one file')}`,
+      `cannot publish the URL: ${/^http/i.test(path) ? 'it is not valid' : checked.issues[0].message}`,
     )
   const name =
     command.name ??
@@ -51,9 +51,9 @@ function sourceOf(command: PublishCommand): { source: HttpSource; name: string; 
 }
 
 /**
- * Downloads a URL to a new file in `folder`, or a repository to a new directory. It appears only when it is
- * complete. Returns the fields for creating its torrent. A URL becomes a web seed (BEP 19) unless it needs or
- * can hold credentials.
+ * Downloads a URL or an S3 object to a new file in `folder`, or a repository to a new directory. It appears
+ * only when it is complete. Returns the fields for creating its torrent. A URL becomes a web seed (BEP 19)
+ * unless it needs or can hold credentials.
  */
 export async function downloadForPublishing(
   command: PublishCommand,
@@ -75,22 +75,22 @@ export async function downloadForPublishing(
   using cleanup = new DisposableStack()
   cleanup.defer(() => pathsInUse.delete(path))
   await assertPathIsFree()
-  const isDirectory = source.kind === 'repository'
   const temporary = await mkdtemp(join(folder, '.skep-download-'))
-  const storedAt = join(temporary, name)
   try {
-    const fetched = await new OriginFetch(isDirectory ? storedAt : temporary).run(source, {
+    const { storedAt, commit, unusedPatterns, streamedHashes } = await new OriginFetch(
+      join(temporary, name),
+    ).run(source, {
       ...options,
       addressPolicy: newAddressPolicy([namedUrl], network),
       userAgent,
-      torrent: { ...command, isDirectory },
+      torrent: command,
       onWaiting: (reason) => reason && log.warn({ path, reason }, 'waiting for the origin'),
     })
     // Unlike a rename, a link fails if another program has created the file meanwhile. Directories have
     // no hard links, and neither do some file systems, such as exFAT.
     await link(storedAt, path).catch(() => assertPathIsFree().then(() => rename(storedAt, path)))
-    const isPublic = !isDirectory && command.authorization === undefined && !/\?|\/\/[^/]*@/.test(namedUrl)
-    const { commit, unusedPatterns, streamedHashes } = fetched
+    const isPublic =
+      source.kind === 'urls' && command.authorization === undefined && !/\?|\/\/[^/]*@/.test(namedUrl)
     return {
       path,
       commit,

@@ -109,25 +109,6 @@ test('the next page comes from a mirror even if its link names another Hub, and 
   await assert.rejects(fetch.run(source), /the pages repeat/)
 })
 
-test('an empty S3 object above others marks a folder, and a prefix that names an object gets a hint', async (t) => {
-  const origin = await startOrigin(t)
-  const objects = { 'set/a': '', 'set/a/b': 'data', 'set/empty': '' }
-  const entries = Object.entries(objects).map(([key, text]) => {
-    origin.serve(`/bucket/${key}`, Buffer.from(text))
-    return `<Contents><Key>${key}</Key><Size>${text.length}</Size></Contents>`
-  })
-  const listing = Buffer.from(`<ListBucketResult>${entries.join('')}</ListBucketResult>`)
-  const endpoint = new URL(origin.serve('/bucket/', listing)).origin
-  const fetch = await newFetch(t, endpoint)
-  const run = (repository: string) => fetch.run({ kind: 'repository', repository, endpoint })
-  await assert.rejects(run('s3://bucket/set/a/b'), /no files; .* must be a folder/)
-  await assert.rejects(run('s3://bucket/other/../set'), /the prefix has/)
-  await run('s3://bucket/set')
-  assert.deepEqual(await fetch.files(), { 'a/b': Buffer.from('data'), empty: Buffer.alloc(0) })
-  origin.serve('/bucket/', Buffer.from(String(listing).replace('>', '><IsTruncated>true</IsTruncated>')))
-  await assert.rejects(run('s3://bucket/set'), /does not say how to continue/)
-})
-
 test('an HTTPS_PROXY that cannot be used is not bypassed, and its password is not shown', async (t) => {
   const before = process.env
   t.after(() => (process.env = before))

@@ -92,7 +92,7 @@ spec:
                   properties:
                     repository:
                       description: hf://OWNER/REPO[@REVISION] or hf://datasets/OWNER/REPO[@REVISION] on a Hugging Face Hub, or
-                        s3://BUCKET/PREFIX.
+                        s3://BUCKET/KEY, an object or a folder.
                       type: string
                       minLength: 1
                       maxLength: 4096

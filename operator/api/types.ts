@@ -184,7 +184,7 @@ const TORRENT_SOURCE_SCHEMA = withCelRules(
   v.object({
     repository: optionalField(
       repositorySchema,
-      'hf://OWNER/REPO[@REVISION] or hf://datasets/OWNER/REPO[@REVISION] on a Hugging Face Hub, or s3://BUCKET/PREFIX.',
+      'hf://OWNER/REPO[@REVISION] or hf://datasets/OWNER/REPO[@REVISION] on a Hugging Face Hub, or s3://BUCKET/KEY, an object or a folder.',
     ),
     include: optionalField(
       PATTERNS_SCHEMA,

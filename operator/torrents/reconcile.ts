@@ -225,7 +225,7 @@ async function loadSource(api: TorrentsApi, resource: Torrent): Promise<DatasetS
   return (found.authorization ?? found.accessKey ?? found.ca)
     ? found
     : invalid(
-        'needs token, username and password, HF_TOKEN, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or ca.crt',
+        "needs token, username and password, HF_TOKEN, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or ca.crt; a service account's role is not used",
       )
 }
 

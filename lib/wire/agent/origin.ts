@@ -1,5 +1,5 @@
-// Describes where the files to publish come from: URLs, a repository on a Hugging Face Hub, or a prefix in an
-// S3 bucket. `skep agent publish` and the operator both send this to an agent.
+// Describes where the files to publish come from: URLs, a repository on a Hugging Face Hub, or an object or
+// a folder in an S3 bucket. `skep agent publish` and the operator both send this to an agent.
 
 import * as v from 'valibot'
 import { authorizationSchema, listSchema, textSchema } from './control-fields.ts'
@@ -8,12 +8,12 @@ export const MAX_FILES_PER_SOURCE = 100_000
 export const MAX_PATTERNS = 100
 export const PUBLIC_HUB = 'https://huggingface.co'
 
-/** `hf://[datasets/]OWNER/REPO[@REVISION]` or `s3://BUCKET[/PREFIX]`. The Kubernetes API checks it too. */
+/** `hf://[datasets/]OWNER/REPO[@REVISION]` or `s3://BUCKET[/KEY]`. The Kubernetes API checks it too. */
 const REPOSITORY_PATTERN =
   /^(hf:\/\/(datasets\/)?\w[\w.-]*\/\w[\w.-]*(@\S+)?|s3:\/\/[a-z0-9][a-z0-9._-]+(\/.*)?)$/
 export const repositorySchema = v.pipe(
   textSchema,
-  v.regex(REPOSITORY_PATTERN, 'a repository must be hf://OWNER/REPO[@REVISION] or s3://BUCKET/PREFIX'),
+  v.regex(REPOSITORY_PATTERN, 'a repository must be hf://OWNER/REPO[@REVISION] or s3://BUCKET/KEY'),
 )
 
 /** True if the argument of `publish` names an origin instead of a path. */

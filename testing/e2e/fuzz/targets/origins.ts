@@ -41,10 +41,13 @@ class PageClient extends OriginClient {
   pages: Page[] = []
   requestsCount = 0
   foreignUrl = ''
+  isBucket = false
 
   override async get<T>(url: string, { read }: Exchange<T>): Promise<T> {
     if (!url.startsWith(`${ENDPOINT}/`)) this.foreignUrl = url
     assert.ok(this.requestsCount < MAX_REQUESTS)
+    if (this.isBucket && !url.includes('?'))
+      throw new OriginError('OriginUnreachable', 'the key names no object', 404)
     const { body, link = '' } = this.pages[this.requestsCount++] ?? this.pages.at(-1)!
     const response = Object.assign(Readable.from([Buffer.from(body)]), { headers: { link } })
     return await read(response as unknown as IncomingMessage, () => {})
@@ -57,6 +60,7 @@ function listingTarget(name: string, base: string, pagesFor: (random: Random, pr
     const repository = random.below(4) === 0 ? sometimesMutate(random, base + randomPath(random)) : `${base}a`
     if (!v.is(repositorySchema, repository)) return
     using client = new PageClient(CLIENT_OPTIONS)
+    client.isBucket = base.startsWith('s3:')
     client.pages = pagesFor(random, repository.slice(base.length))
     keep(JSON.stringify([repository, client.pages]))
     const { files } = await listRepository(client, repository, { endpoint: ENDPOINT }).catch((error) => {
@@ -84,7 +88,8 @@ function bucketPages(random: Random, prefix: string): Page[] {
         '<ETag>&quot;1&#34;</ETag></Contents>',
     )
     const next = `<IsTruncated>${random.below(3) === 0}</IsTruncated><NextContinuationToken>${random.below(3)}`
-    const body = `<ListBucketResult>${objects.join('')}${next}</NextContinuationToken></ListBucketResult>`
+    const encoding = random.pick(['', '<EncodingType>url</EncodingType>'])
+    const body = `<ListBucketResult>${encoding}${objects.join('')}${next}</NextContinuationToken></ListBucketResult>`
     return { body: sometimesMutate(random, `<?xml version="1.0"?>${body}`) }
   })
 }
