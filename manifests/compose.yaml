@@ -17,6 +17,11 @@ x-skep: &skep
 
 x-tracker: &tracker
   <<: *skep
+  environment:
+    # `skep ctl` in the container reads this too.
+    SKEP_NETWORK_KEY_FILE: /key/network.key
+    # Printed announce URLs must have the name that the agents can resolve.
+    SKEP_PUBLIC_URL: tracker
   restart: unless-stopped
   depends_on:
     key: { condition: service_completed_successfully }
@@ -48,17 +53,17 @@ services:
 
   tracker-0:
     <<: *tracker
-    command: [tracker, --name=r0, --replica-host=replica-0, "--initial-members=r0=replica-0:5560,r1=replica-1:5560,r2=replica-2:5560", --network-key-file=/key/network.key]
+    command: [tracker, --name=r0, --replica-host=replica-0, "--initial-members=r0=replica-0:5560,r1=replica-1:5560,r2=replica-2:5560"]
     networks: { replicas: { aliases: [replica-0] }, peers: { aliases: [tracker] } }
     volumes: ["tracker-0:/data", "key:/key:ro"]
   tracker-1:
     <<: *tracker
-    command: [tracker, --name=r1, --replica-host=replica-1, "--initial-members=r0=replica-0:5560,r1=replica-1:5560,r2=replica-2:5560", --network-key-file=/key/network.key]
+    command: [tracker, --name=r1, --replica-host=replica-1, "--initial-members=r0=replica-0:5560,r1=replica-1:5560,r2=replica-2:5560"]
     networks: { replicas: { aliases: [replica-1] }, peers: { aliases: [tracker] } }
     volumes: ["tracker-1:/data", "key:/key:ro"]
   tracker-2:
     <<: *tracker
-    command: [tracker, --name=r2, --replica-host=replica-2, "--initial-members=r0=replica-0:5560,r1=replica-1:5560,r2=replica-2:5560", --network-key-file=/key/network.key]
+    command: [tracker, --name=r2, --replica-host=replica-2, "--initial-members=r0=replica-0:5560,r1=replica-1:5560,r2=replica-2:5560"]
     networks: { replicas: { aliases: [replica-2] }, peers: { aliases: [tracker] } }
     volumes: ["tracker-2:/data", "key:/key:ro"]
 

@@ -21,6 +21,11 @@ x-deploy: &deploy
 
 x-tracker: &tracker
   <<: *skep
+  environment:
+    # `skep ctl` in the container reads this too.
+    SKEP_NETWORK_KEY_FILE: /run/secrets/network.key
+    # Printed announce URLs must have the name that the agents can resolve.
+    SKEP_PUBLIC_URL: tracker
   secrets:
     - { source: network-key, target: network.key, uid: "10001", gid: "10001", mode: 0400 }
 
@@ -37,19 +42,19 @@ x-agent: &agent
 services:
   tracker-0:
     <<: *tracker
-    command: [tracker, --name=r0, --replica-host=replica-0, "--initial-members=r0=replica-0:5560,r1=replica-1:5560,r2=replica-2:5560", --network-key-file=/run/secrets/network.key]
+    command: [tracker, --name=r0, --replica-host=replica-0, "--initial-members=r0=replica-0:5560,r1=replica-1:5560,r2=replica-2:5560"]
     networks: { replicas: { aliases: [replica-0] }, peers: { aliases: [tracker] } }
     volumes: ["tracker-0:/data", *tmp]
     deploy: { <<: *deploy, placement: { constraints: [node.labels.skep.tracker-0 == true] } }
   tracker-1:
     <<: *tracker
-    command: [tracker, --name=r1, --replica-host=replica-1, "--initial-members=r0=replica-0:5560,r1=replica-1:5560,r2=replica-2:5560", --network-key-file=/run/secrets/network.key]
+    command: [tracker, --name=r1, --replica-host=replica-1, "--initial-members=r0=replica-0:5560,r1=replica-1:5560,r2=replica-2:5560"]
     networks: { replicas: { aliases: [replica-1] }, peers: { aliases: [tracker] } }
     volumes: ["tracker-1:/data", *tmp]
     deploy: { <<: *deploy, placement: { constraints: [node.labels.skep.tracker-1 == true] } }
   tracker-2:
     <<: *tracker
-    command: [tracker, --name=r2, --replica-host=replica-2, "--initial-members=r0=replica-0:5560,r1=replica-1:5560,r2=replica-2:5560", --network-key-file=/run/secrets/network.key]
+    command: [tracker, --name=r2, --replica-host=replica-2, "--initial-members=r0=replica-0:5560,r1=replica-1:5560,r2=replica-2:5560"]
     networks: { replicas: { aliases: [replica-2] }, peers: { aliases: [tracker] } }
     volumes: ["tracker-2:/data", *tmp]
     deploy: { <<: *deploy, placement: { constraints: [node.labels.skep.tracker-2 == true] } }

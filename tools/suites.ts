@@ -13,6 +13,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     agent: ['The agent against other BitTorrent clients', 'testing/e2e/agent/main.ts'],
     clients: ['Third-party BitTorrent clients against the tracker', 'testing/e2e/clients/main.ts'],
     cluster: ['Real clusters under load and injected faults', 'testing/e2e/cluster/main.ts'],
+    compose: ['The commands of the Docker guide on a Docker daemon', 'testing/e2e/compose/main.ts'],
     crash: [
       'Tracker recovery after kill -9, full disks and damaged files',
       'testing/e2e/tracker/crash/main.ts',

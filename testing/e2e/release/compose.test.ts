@@ -62,11 +62,13 @@ for (const file of FILES)
       const { hostname, port } = new URL(config.trackers[0]!)
       for (const tracker of trackers) {
         assert.ok(tracker.aliases[peerNetwork]!.includes(hostname), `${tracker.name} is ${hostname}`)
+        assert.deepEqual(tracker.config.publicUrls, [hostname])
         assert.equal(Number(port), tracker.config.udpPort)
       }
     }
     const members = trackers.map(({ config }) => `${config.name}=${config.replicaHost}:${config.replicaPort}`)
     for (const { name, config, aliases } of trackers) {
+      assert.ok(services[name]!.environment?.SKEP_NETWORK_KEY_FILE, `skep ctl in ${name} needs a flag`)
       // Each replica listens on, and is dialed by, a name that resolves only on the internal network.
       assert.deepEqual(aliases[internalNetwork], [config.replicaHost], name)
       assert.ok(

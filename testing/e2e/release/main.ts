@@ -19,16 +19,16 @@ import { hasProgram, runProgram } from '@skep/testing/harness/processes.ts'
 import { print, runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { requireKubeTools } from '@skep/testing/tools/kube.ts'
-import { bootstrapDebian, installPackages, unpackNpmPackage } from '@skep/testing/tools/packages.ts'
+import { installPackages, unpackNpmPackage } from '@skep/testing/tools/packages.ts'
 import { renderChart } from '../../../tools/chart/manifests.ts'
 import type { ImageConfig } from '../../../tools/release/archive.ts'
 import { buildRelease, FILE_NAMES } from '../../../tools/release/main.ts'
 import { OLDEST_NODE_VERSIONS } from '../../../tools/release/runtimes.ts'
 import { ROOT, VERSION } from '../../../tools/release/version.ts'
+import { SYSTEM_PATH, writeBaseImage } from './base-image.ts'
 
 const NOBODY = 65534
 const AS_NOBODY = ['setpriv', `--reuid=${NOBODY}`, `--regid=${NOBODY}`, '--clear-groups']
-const SYSTEM_PATH = '/usr/sbin:/usr/bin:/sbin:/bin'
 const TIMEOUT_MS = 300_000
 const OLD_NODE = 'data:text/javascript,Object.defineProperty(process.versions,"node",{value:"20.0.0"})'
 
@@ -203,7 +203,7 @@ async function testImage(all: Installations, archive = join(all.dist, FILE_NAMES
   return size
 }
 
-/** Builds the Dockerfile without a registry. Debian with this Node.js and npm replaces `node:26-slim`. */
+/** Builds the Dockerfile without a registry. */
 async function testDockerfile(all: Installations): Promise<string> {
   installPackages(
     ['buildah', 'debootstrap'].filter((name) => !hasProgram(name)),
@@ -212,23 +212,7 @@ async function testDockerfile(all: Installations): Promise<string> {
   const storage = ['--storage-driver=vfs', `--root=${all.folder}/images`, `--runroot=${all.folder}/run`]
   const buildah = async (...args: string[]) => (await run(['buildah', ...storage, ...args], ROOT)).trim()
   const base = await buildah('from', 'scratch')
-  const root = await buildah('mount', base)
-  await run(['cp', '-a', `${await bootstrapDebian()}/.`, root], ROOT)
-  chmodSync(root, 0o755)
-  cpSync(process.execPath, join(root, 'usr/local/bin/node'))
-  cpSync(join(process.env.npm_execpath!, '../..'), join(root, 'usr/local/lib/npm'), {
-    recursive: true,
-    dereference: true,
-  })
-  symlinkSync('../lib/npm/bin/npm-cli.js', join(root, 'usr/local/bin/npm'))
-  const { NODE_EXTRA_CA_CERTS: certificates } = process.env
-  if (certificates) cpSync(certificates, join(root, 'etc/extra-ca.pem'), { dereference: true })
-  const registry = (await run(['npm', 'config', 'get', 'registry'], ROOT)).trim()
-  const env = [
-    `PATH=/usr/local/bin:${SYSTEM_PATH}`,
-    `npm_config_registry=${registry}`,
-    ...(certificates ? ['NODE_EXTRA_CA_CERTS=/etc/extra-ca.pem'] : []),
-  ]
+  const env = await writeBaseImage(await buildah('mount', base))
   await buildah('config', ...env.map((line) => `--env=${line}`), base)
   await buildah('commit', base, 'localhost/node')
   const archive = join(all.folder, 'dockerfile.tar')

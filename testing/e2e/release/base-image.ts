@@ -1,0 +1,28 @@
+// A substitute for the Dockerfile's base image `node:26-slim`, so that a build needs no image registry.
+
+import { execFileSync } from 'node:child_process'
+import { chmodSync, cpSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { bootstrapDebian } from '@skep/testing/tools/packages.ts'
+
+export const SYSTEM_PATH = '/usr/sbin:/usr/bin:/sbin:/bin'
+
+/** Fills `root` with Debian and this Node.js and npm. Returns the image's environment as NAME=VALUE. */
+export async function writeBaseImage(root: string): Promise<string[]> {
+  execFileSync('cp', ['-a', `${await bootstrapDebian()}/.`, root])
+  chmodSync(root, 0o755)
+  cpSync(process.execPath, join(root, 'usr/local/bin/node'))
+  cpSync(join(process.env.npm_execpath!, '../..'), join(root, 'usr/local/lib/npm'), {
+    recursive: true,
+    dereference: true,
+  })
+  symlinkSync('../lib/npm/bin/npm-cli.js', join(root, 'usr/local/bin/npm'))
+  const { NODE_EXTRA_CA_CERTS: certificates } = process.env
+  if (certificates) cpSync(certificates, join(root, 'etc/extra-ca.pem'), { dereference: true })
+  const registry = execFileSync('npm', ['config', 'get', 'registry'], { encoding: 'utf8' }).trim()
+  return [
+    `PATH=/usr/local/bin:${SYSTEM_PATH}`,
+    `npm_config_registry=${registry}`,
+    ...(certificates ? ['NODE_EXTRA_CA_CERTS=/etc/extra-ca.pem'] : []),
+  ]
+}
