@@ -7,6 +7,9 @@
 # Volumes are local to a node, so each service is pinned to the one node with its label. `endpoint_mode: dnsrr` bypasses Swarm's
 # load balancer, which would replace every peer's address with its own. No ports are published.
 
+# `docker stack deploy` of Docker 20.10 (Debian 12) requires a version.
+version: "3.9"
+
 x-skep: &skep
   image: ${SKEP_IMAGE:?set SKEP_IMAGE to an image that every node can pull}
   read_only: true

@@ -185,7 +185,7 @@ export class OriginClient {
     return new Error(`HTTP status ${response.statusCode}`)
   }
 
-  /** Returns S3's error code and a hint. The rest of the body is not shown, because it can repeat credentials. */
+  /** Returns S3's error code and a hint. The rest of the body can repeat credentials. */
   private async explainRefusal(response: IncomingMessage): Promise<string> {
     const { statusCode, headers } = response
     const body = Buffer.concat(

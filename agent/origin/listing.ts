@@ -40,8 +40,8 @@ export function matchesPattern(path: string, pattern: string): boolean {
 }
 
 /**
- * Returns the selected files of a repository, and the patterns that match none of its files. `assertUnchanged`
- * lists a repository without commits again. Both reject with an `OriginError`.
+ * Returns the selected files of a repository, and the patterns that match none of its files.
+ * `assertUnchanged` lists a repository without commits again. Both reject with an `OriginError`.
  */
 export async function listRepository(client: OriginClient, repository: string, options: ListingOptions) {
   const { include = [], exclude = [] } = options

@@ -1,5 +1,5 @@
-// Fetches from real S3 servers through a relay that can break a connection. `S3_SERVERS` selects them, and the
-// full tier of CI adds MinIO and Garage.
+// Fetches from real S3 servers through a relay that can break a connection. `S3_SERVERS` selects them, and
+// the full tier of CI adds MinIO and Garage.
 
 import assert from 'node:assert/strict'
 import { hash, randomBytes } from 'node:crypto'

@@ -16,8 +16,8 @@ function textOf(element: XmlElement, name: string): string {
 }
 
 /**
- * `repository` is `s3://BUCKET[/KEY]`. The key names a folder if it ends with `/`, or if no object with data can
- * be read under it.
+ * `repository` is `s3://BUCKET[/KEY]`. The key names a folder if it ends with `/`, or if no object with data
+ * can be read under it.
  */
 export async function listBucket(
   client: OriginClient,
@@ -48,7 +48,7 @@ export async function listBucket(
         service: 's3',
         signQuery: true,
       })
-      // Garage checks the signature against the path as it is sent, so characters such as `(` must be encoded.
+      // Garage checks the signature against the path as it is sent, so `(` and the like must be encoded.
       signer.url.pathname = signer.encodedPath
       // S3 servers disagree on whether `+` in a query is a space.
       return (await signer.sign()).url.href.replaceAll('+', '%20')
@@ -71,7 +71,7 @@ export async function listBucket(
       if (page?.name !== 'ListBucketResult') throw new Error('it is no ListBucketResult')
       for (const object of childrenOf(page, 'Contents')) {
         let key = textOf(object, 'Key')
-        // XML cannot hold every key. Some servers ignore the request to encode them, and some write a space as `+`.
+        // XML cannot hold every key. Some servers do not encode them, and some write a space as `+`.
         if (textOf(page, 'EncodingType') === 'url') key = decodeURIComponent(key.replaceAll('+', ' '))
         const sizeBytes = Number(textOf(object, 'Size') || Number.NaN)
         // An empty object whose key ends with `/` only marks a folder.

@@ -1,4 +1,4 @@
-// Runs a Docker daemon without a network, in the namespaces of a suite. It does not touch a daemon of the machine.
+// Runs a Docker daemon without a network, in the namespaces of a suite. It leaves other daemons alone.
 
 import { execFileSync } from 'node:child_process'
 import { cpSync, globSync, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'

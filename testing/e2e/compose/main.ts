@@ -37,8 +37,8 @@ async function waitForOutput(line: string, expected: RegExp): Promise<RegExpExec
 }
 
 /**
- * Publishes a new file on agent-0, and waits until agent-1 has it. Only a tracker can tell agent-1 of its peer.
- * `adapt` changes each documented command.
+ * Publishes a new file on agent-0, and waits until agent-1 has it. Only a tracker can tell agent-1 of its
+ * peer. `adapt` changes each documented command.
  */
 async function transfer(suite: Suite, name: string, adapt = (line: string) => line): Promise<void> {
   const bytes = randomBytes(3_000_000)

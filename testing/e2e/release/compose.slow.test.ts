@@ -12,5 +12,7 @@ for (const file of ['compose.yaml', 'swarm.yaml'])
     const path = join(import.meta.dirname, '../../../manifests', file)
     const env = { ...process.env, SKEP_IMAGE: 'registry.example/skep:dev' }
     const { code, err } = await runProgram([compose, '--file', path, 'config', '--quiet'], { env })
-    assert.deepEqual({ code, err }, { code: 0, err: '' })
+    // The stack needs its `version` for older releases of Docker.
+    const warnings = err.replace(/.*swarm\.yaml: the attribute `version` is obsolete.*\n/, '')
+    assert.deepEqual({ code, warnings }, { code: 0, warnings: '' })
   })
