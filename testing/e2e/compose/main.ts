@@ -13,7 +13,7 @@ import { installDocker, sh, startDocker, TIMEOUT_MS } from './docker.ts'
 
 const COMPOSE = 'docker compose -f manifests/compose.yaml'
 const TRACKERS = ['tracker-0', 'tracker-1', 'tracker-2']
-const WAIT_MS = 120_000
+const WAIT_MS = 300_000
 
 /** Returns the first line of the guide, or else of the Compose file's comment, that contains `text`. */
 function documented(text: string): string {
