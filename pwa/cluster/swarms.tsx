@@ -1,6 +1,7 @@
 // A paginated list of the cluster's swarms, sorted and filtered by the server. The search also finds the
 // names that only the paired agent knows.
 
+import { nameMatcher } from '@skep/wire/search.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { Search } from '../components/search-field.tsx'
 import { Select } from '../components/select.tsx'
@@ -123,9 +124,9 @@ function useSwarmPage(order: Order, filter: string, pageToken: string) {
 
 /** The first page also has the swarms that match only by the agent's names. */
 async function fetchSwarmPage(order: Order, filter: string, pageToken: string): Promise<SwarmPage> {
-  const text = filter.toLowerCase()
+  const text = filter.trim().toLowerCase()
   const hashes = allTorrents()
-    .filter(({ name }) => text !== '' && name.toLowerCase().includes(text))
+    .filter(({ name }) => text !== '' && nameMatcher(text)(name))
     .flatMap(swarmHashesOf)
   const [page, known] = await Promise.all([
     listSwarms({ pageSize: PAGE_SIZE, order: SORT_ORDERS[order], filter, pageToken }),

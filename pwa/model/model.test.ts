@@ -108,6 +108,15 @@ test('filters, searches and sorts rows, with a stable order for ties', () => {
   })
 })
 
+test('finds names by their words in any order, and info-hashes by their start', () => {
+  const rows = [makeTorrentRow('a1', { name: 'Ubuntu.Ocean.S01' }), makeTorrentRow('b2', { name: 'Ocean' })]
+  const find = (search: string) => filterAndSortTorrents(rows, { filter: 'all', order: 'added', search })
+  for (const search of ['ubuntu ocean', ' s01\u3000OCEAN  ubu ', 'ubuntu.ocean', ' A1 '])
+    assert.deepEqual(find(search), ['a1'], search)
+  assert.deepEqual(find('ocean debian'), [])
+  assert.deepEqual(find(' '), ['a1', 'b2'])
+})
+
 test('re-sorts the list only if a change can affect the order', () => {
   const before = makeTorrentRow('a', { progress: 0.5, downBytesPerSecond: 1, upBytesPerSecond: 0 })
   const faster = { ...before, downBytesPerSecond: 9 }

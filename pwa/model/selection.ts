@@ -3,6 +3,7 @@
 
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { hasAllWantedData, shareRatioOf } from '@skep/wire/agent/seeding.ts'
+import { nameMatcher } from '@skep/wire/search.ts'
 
 export const FILTERS = [
   'all',
@@ -118,14 +119,15 @@ export function affectsOrder(before: TorrentRow, after: TorrentRow, order: Order
 
 /** Returns the infohashes of the visible torrents, in order. */
 export function filterAndSortTorrents(torrents: Iterable<TorrentRow>, selection: Selection): string[] {
-  const query = selection.search.trim().toLocaleLowerCase()
+  const query = selection.search.trim().toLowerCase()
+  const matchesName = nameMatcher(query)
   const groupings = GROUPINGS.filter((grouping) => typeof selection[grouping] === 'string')
   const found: { infoHash: string; key: number | string }[] = []
   for (const row of torrents)
     if (
       matchesFilter(row, selection.filter) &&
       groupings.every((grouping) => groupsOf(row, grouping).includes(selection[grouping]!)) &&
-      (query === '' || matchesQuery(row, query))
+      (row.infoHash.startsWith(query) || matchesName(row.name))
     )
       found.push({ infoHash: row.infoHash, key: SORT_KEYS[selection.order](row) })
   const direction = selection.isReversed ? -1 : 1
@@ -136,10 +138,6 @@ export function filterAndSortTorrents(torrents: Iterable<TorrentRow>, selection:
 
 function compareKeys(a: number | string, b: number | string): number {
   return typeof a === 'string' ? nameCollator.compare(a, b as string) : a - (b as number)
-}
-
-function matchesQuery(row: TorrentRow, query: string): boolean {
-  return row.name.toLocaleLowerCase().includes(query) || row.infoHash.startsWith(query)
 }
 
 /** Returns the number of torrents that pass each filter. */

@@ -3,6 +3,7 @@
 
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import type { ListedSwarmJson } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { nameMatcher } from '@skep/wire/search.ts'
 
 /** A response of the Tracker service. It has all fields, except those that the .proto file makes optional. */
 export type WithZeroValues<T> = T extends (infer Item)[]
@@ -53,7 +54,7 @@ export function nameSwarms(swarms: readonly ListedSwarm[], torrents: readonly Kn
 
 /** True if the tracker's own search finds the swarm. `text` is in lower case. */
 export function matchesOnTracker({ infoHash, publication }: ListedSwarm, text: string): boolean {
-  return base64ToHex(infoHash).startsWith(text) || (publication?.name ?? '').toLowerCase().includes(text)
+  return base64ToHex(infoHash).startsWith(text) || nameMatcher(text)(publication?.name ?? '')
 }
 
 function base64ToHex(base64: string): string {

@@ -33,7 +33,11 @@ function expectedRowsWithKeys(
 ): { sortKey: number | string; rowText: string }[] {
   const text = filter.toLowerCase()
   return [...swarms]
-    .filter(([n, { name }]) => hexOf(testInfoHash(n)).startsWith(text) || name?.toLowerCase().includes(text))
+    .filter(
+      ([n, { name }]) =>
+        hexOf(testInfoHash(n)).startsWith(text) ||
+        text.split(' ').every((word) => name?.toLowerCase().includes(word)),
+    )
     .map(([n, swarm]) => ({
       sortKey: SORT_KEYS[order](swarm),
       rowText: `${hexOf(testInfoHash(n))} ${swarm.seeders.size} ${swarm.leechers.size} ${swarm.name}`,
@@ -43,7 +47,7 @@ function expectedRowsWithKeys(
 const query = fc.record({
   order: fc.constantFrom<SortOrder>('size', 'seeders', 'leechers', 'name', 'age'),
   reverse: fc.boolean(),
-  filter: fc.constantFrom('', 'UBU', 'ä', '0', '00', '0101', 'x', 'no match'),
+  filter: fc.constantFrom('', 'UBU', 'ntu UBU', 'ä', '0', '00', '0101', 'x', 'no match'),
 })
 
 test('the concatenated pages match the reference model in content and order', () => {

@@ -824,7 +824,7 @@ export declare type ListSwarmsRequest = Message<"skep.tracker.v1.ListSwarmsReque
   pageToken: string;
 
   /**
-   * A case-insensitive substring of the name, or a prefix of the info-hash in hex. Empty matches all swarms.
+   * Words of the name in any order and case, or a prefix of the info-hash in hex. Empty matches all swarms.
    *
    * @generated from field: string filter = 3;
    */
@@ -862,7 +862,7 @@ export declare type ListSwarmsRequestJson = {
   pageToken?: string;
 
   /**
-   * A case-insensitive substring of the name, or a prefix of the info-hash in hex. Empty matches all swarms.
+   * Words of the name in any order and case, or a prefix of the info-hash in hex. Empty matches all swarms.
    *
    * @generated from field: string filter = 3;
    */

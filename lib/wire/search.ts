@@ -1,0 +1,7 @@
+// The rule by which the tracker and the web UI search the names of torrents.
+
+/** Returns a test for names that contain every word of `query`, in any order and any case. */
+export function nameMatcher(query: string): (name: string) => boolean {
+  const words = query.toLowerCase().split(/\s+/)
+  return (name) => words.every((word) => name.toLowerCase().includes(word))
+}
