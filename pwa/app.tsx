@@ -1,5 +1,5 @@
 // The app shell: a header with transfer rates and connection state, the current screen, and navigation. Wide
-// windows show the torrents as a table, with a sidebar of filters and one torrent's details beside it.
+// windows show the torrents as a table, with a sidebar of filters and one torrent's details below it.
 
 import { signal } from '@preact/signals'
 import type { Settings } from '@skep/wire/agent/settings.ts'
@@ -11,7 +11,7 @@ import type { Route } from './model/route.ts'
 import { query, send } from './state/outbox.ts'
 import { currentPairedAgent } from './state/paired-agent.ts'
 import { language, messages } from './state/preferences.ts'
-import { openedDialog, selectedTorrents } from './state/selected.ts'
+import { openedDialog } from './state/selected.ts'
 import {
   agent,
   agentDisplayName,
@@ -23,9 +23,9 @@ import {
 } from './state/store.ts'
 import { keptFiles } from './state/toast.ts'
 import { isWideScreen } from './state/wide-screen.ts'
-import { Transfers } from './views/transfers.tsx'
+import { loadList, Transfers } from './views/transfers.tsx'
 
-const NAV_ITEMS = ['transfers', 'speed', 'cluster', 'settings'] as const
+const NAV_ITEMS = ['transfers', 'speed', 'add', 'share', 'cluster', 'settings'] as const
 
 async function loadTorrentView() {
   return (await import('./views/torrent.tsx')).Torrent
@@ -94,14 +94,16 @@ function closeLimitsDialog(): void {
   unsetLimits.value = null
 }
 
-/** Loads the table if the window is wide, so that the first render is complete. */
-export async function loadFirstScreen(): Promise<void> {
-  if (isWideScreen.value) await Promise.all([fetchScreen(loadTable), fetchScreen(loadSidebar)])
+/** Loads the table or the list, so that the first render is complete. */
+export function loadFirstScreen(): Promise<unknown> {
+  return isWideScreen.value
+    ? Promise.all([fetchScreen(loadTable), fetchScreen(loadSidebar)])
+    : fetchScreen(loadList)
 }
 
 /** Preloads what users most often open next. */
 export function preloadNextScreen(): Promise<unknown> {
-  return Promise.all([fetchScreen(loadTorrentView), fetchScreen(loadDialogs)])
+  return Promise.all([fetchScreen(loadTorrentView), fetchScreen(loadDialogs), fetchScreen(loadList)])
 }
 
 export function App() {
@@ -118,11 +120,7 @@ export function App() {
             <KeptFiles />
             <Warning />
           </Lazy>
-          {current.screen === 'torrent' && (
-            <div class="scroll-area" key={current.infoHash}>
-              <Screen route={current} />
-            </div>
-          )}
+          {current.screen === 'torrent' && <Screen key={current.infoHash} route={current} />}
         </main>
       ) : (
         <main
@@ -139,25 +137,19 @@ export function App() {
       <ToastBar />
       {keptFiles.value && <Lazy load={loadKeptFiles} {...keptFiles.value} />}
       {openedDialog.value && <Lazy load={loadDialogs} {...openedDialog.value} />}
-      <nav class="main-nav">
-        {!isPaired ? null : (
-          <div
-            class="floating-actions"
-            data-visible={current.screen === 'transfers' && selectedTorrents.value === null}
-          >
-            <a href="#/add/">
-              <Icon name="add" /> {messages.value.add}
+      <nav class="main-nav" hidden={!isPaired}>
+        {NAV_ITEMS.filter((item) => item !== 'cluster' || agent.value?.cluster).map((item) => {
+          const screen = item === 'share' ? 'publish' : item
+          return (
+            <a
+              key={item}
+              href={`#/${screen}`}
+              aria-current={(isList ? 'transfers' : current.screen) === screen ? 'page' : undefined}
+            >
+              <Icon name={item} /> {messages.value[item]}
             </a>
-            <a href="#/publish">
-              <Icon name="share" /> {messages.value.share}
-            </a>
-          </div>
-        )}
-        {NAV_ITEMS.filter((item) => item !== 'cluster' || agent.value?.cluster).map((item) => (
-          <a key={item} href={`#/${item}`} aria-current={current.screen === item ? 'page' : undefined}>
-            <Icon name={item} /> {messages.value[item]}
-          </a>
-        ))}
+          )
+        })}
         {isSplitView && <Lazy load={loadSidebar} />}
       </nav>
     </>
@@ -247,14 +239,9 @@ function Header() {
         <Lazy load={loadAlternativeLimitsDialog} alternative={unsetLimits.value} close={closeLimitsDialog} />
       )}
       <p class="connection-state" role="status">
-        {linkState.value === 'closed' || staleSince.value !== null ? (
-          <>
-            {linkState.value === 'closed' ? t.offline : t.connecting}{' '}
-            {staleSince.value === null
-              ? null
-              : t.lastUpdated(new Date(staleSince.value).toLocaleTimeString(locale, { timeStyle: 'short' }))}
-          </>
-        ) : null}
+        {linkState.value === 'closed' ? t.offline : staleSince.value && t.connecting}
+        {staleSince.value &&
+          ` ${t.lastUpdated(new Date(staleSince.value).toLocaleTimeString(locale, { timeStyle: 'short' }))}`}
       </p>
     </header>
   )

@@ -34,6 +34,8 @@ function isSharedModule(path: string): boolean {
 function viteConfig(outDir: string): InlineConfig {
   return {
     root: import.meta.dirname,
+    // Relative URLs work below any path prefix.
+    base: './',
     configFile: false,
     logLevel: 'warn',
     oxc: { jsx: { runtime: 'automatic', importSource: 'preact' } },
@@ -76,6 +78,8 @@ function viteConfig(outDir: string): InlineConfig {
         filename: 'sw.ts',
         injectRegister: false,
         manifest,
+        // A proxy may ask for a password.
+        useCredentials: true,
         injectManifest: {
           buildPlugins: {
             vite: [

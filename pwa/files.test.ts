@@ -14,7 +14,7 @@ function responseText(files: WebUiFiles, path: string): string {
 }
 
 function mainScriptUrl(files: WebUiFiles): string {
-  return /src="(\S+index\.js)"/.exec(responseText(files, '/'))![1]!
+  return /src="\.(\S+index\.js)"/.exec(responseText(files, '/'))![1]!
 }
 
 test("asset URLs differ between versions, so an open tab never loads another version's assets", (t) => {
@@ -45,4 +45,10 @@ test('explains how to build the web UI when it is missing', () => {
 test('the web UI that a tracker serves links no manifest, because it serves none', () => {
   assert.match(responseText(new WebUiFiles(), '/'), /rel="manifest"/)
   assert.doesNotMatch(responseText(new WebUiFiles(), '/tracker.html'), /manifest/)
+})
+
+test('no page or manifest has a URL that would leave a path prefix', () => {
+  const files = new WebUiFiles()
+  for (const path of ['/', '/tracker.html', '/manifest.webmanifest'])
+    assert.doesNotMatch(responseText(files, path), /[=:]"\//, path)
 })

@@ -2,7 +2,7 @@
 // Security Policy. Asset URLs include a version hash, so a tab that stays open during an upgrade never loads
 // assets of the new version.
 
-import { createHash } from 'node:crypto'
+import { createHash, hash } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { extname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
@@ -17,13 +17,17 @@ const CONTENT_TYPES: { readonly [extension: string]: string } = {
 }
 
 /**
- * Allows only same-origin code, no inline scripts, and one service worker (state/offline.ts). `dataSources`
- * are the sources of connections and media.
+ * Allows only same-origin code, the page's own inline script, and one service worker (state/offline.ts).
+ * Subtitles are blobs.
  */
-function contentSecurityPolicy(dataSources: string): string {
+function contentSecurityPolicy(name: string, page: string): string {
+  const inlineScript = /<script>(.*)<\/script>/.exec(page)?.[1] ?? ''
+  // Only the browser knows which other agents its user has paired.
+  const dataSources = name === 'index.html' ? 'http: https: ws: wss:' : "'self'"
   return [
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; font-src 'self'",
-    `connect-src ${dataSources}; media-src ${dataSources}`,
+    `default-src 'none'; script-src 'self' 'sha256-${hash('sha256', inlineScript, 'base64')}'`,
+    "style-src 'self'; img-src 'self' blob:; font-src 'self'",
+    `connect-src ${dataSources}; media-src ${dataSources} blob:`,
     "manifest-src 'self'; worker-src 'self'; base-uri 'none'; form-action 'self'",
     "frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types sw",
   ].join('; ')
@@ -98,14 +102,14 @@ function readBuiltFiles(folder: string): Map<string, Buffer> {
 }
 
 function responseHeadersFor(name: string, content: Buffer): Record<string, string> {
-  // Only the browser knows which other agents its user has paired.
-  const dataSources = name === 'index.html' ? 'http: https: ws: wss:' : "'self'"
   return {
     'content-type': CONTENT_TYPES[extname(name)]!,
-    etag: `"${createHash('sha256').update(content).digest('base64url').slice(0, 22)}"`,
+    etag: `"${hash('sha256', content, 'base64url').slice(0, 22)}"`,
     'cache-control': name.startsWith(ASSETS_DIR) ? 'max-age=31536000, immutable' : 'no-cache',
     vary: 'accept-encoding',
     'referrer-policy': 'no-referrer',
-    ...(name.endsWith('.html') ? { 'content-security-policy': contentSecurityPolicy(dataSources) } : {}),
+    ...(name.endsWith('.html')
+      ? { 'content-security-policy': contentSecurityPolicy(name, String(content)) }
+      : {}),
   }
 }

@@ -16,7 +16,7 @@ await openCluster()
 render(
   <>
     <header>
-      <a class="brand" href="/">
+      <a class="brand" href="./">
         Skep
       </a>
     </header>

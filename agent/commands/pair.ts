@@ -8,7 +8,7 @@ import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
 import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import type { DeviceRow, PairingOffer } from '@skep/wire/agent/control.ts'
-import { formatPairingCode, pairingUrl } from '@skep/wire/agent/pairing.ts'
+import { baseUrlOf, formatPairingCode, pairingUrl } from '@skep/wire/agent/pairing.ts'
 import { encode } from 'uqr'
 import type { AgentSubcommand, CommandContext } from './subcommand.ts'
 
@@ -39,7 +39,7 @@ export const PAIRING_COMMANDS: readonly AgentSubcommand[] = [
 
 async function runPairCommand(context: CommandContext): Promise<void> {
   const { client, options, printResult } = context
-  const url = options.url === undefined ? null : parseOrigin(options.url)
+  const url = options.url === undefined ? null : parseBaseUrl(options.url)
   const offered = await client.request({ command: 'pair' })
   const offer = url === null ? offered : { ...offered, origins: [url], local: false }
   const address = pairingUrl(offer.origins[0]!, offer.code)
@@ -47,10 +47,10 @@ async function runPairCommand(context: CommandContext): Promise<void> {
   printResult({ ...offer, address }, formatPairingInstructions(offer, display))
 }
 
-function parseOrigin(text: string): string {
+function parseBaseUrl(text: string): string {
   const url = URL.parse(text)
-  if (url !== null && /^https?:$/.test(url.protocol) && url.pathname === '/') return url.origin
-  throw new UsageError(`--url ${text}: expected https://HOST or https://HOST:PORT, without a path`)
+  if (url !== null && /^https?:$/.test(url.protocol)) return baseUrlOf(url)
+  throw new UsageError(`--url ${text}: expected https://HOST[:PORT][/PATH]`)
 }
 
 export type PairingInstructionOptions = {

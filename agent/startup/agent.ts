@@ -2,6 +2,7 @@
 // directory at a time.
 
 import { realpath } from 'node:fs/promises'
+import { hostname } from 'node:os'
 import { dirname, resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
 import type { Logger } from '@skep/runtime/log.ts'
@@ -185,7 +186,7 @@ async function openCommandHandler(
     datasets,
     freeSpaceMonitor,
     signal: stopping.signal,
-    name: config.name ?? 'agent',
+    name: config.name ?? hostname(),
     trackerApiUrls: context.trackerApiUrls ?? [],
     cluster: Boolean(context.colocatedCluster),
   })

@@ -4,20 +4,21 @@
 import type { ComponentChildren } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { viewState } from '../storage/view-state.ts'
+import './list.css'
 
+/** Must match the height of the rows in list.css. */
+const ROW_HEIGHT_REM = 5.75
 /** Number of extra rows rendered beyond each edge. */
 const OVERSCAN_ROWS = 4
 
 type Props = {
   readonly keys: readonly string[]
-  /** Row height in rem. It must match `--row-height` in the styles. */
-  readonly rem: number
   readonly label: string
   readonly row: (key: string) => ComponentChildren
 }
 
-export function VirtualList({ keys, rem, label, row }: Props) {
-  const height = rem * Number.parseFloat(getComputedStyle(document.documentElement).fontSize)
+export function VirtualList({ keys, label, row }: Props) {
+  const height = ROW_HEIGHT_REM * Number.parseFloat(getComputedStyle(document.documentElement).fontSize)
   const list = useRef<HTMLUListElement>(null)
   const [range, setRange] = useState({ from: 0, to: 20 })
   useLayoutEffect(() => {

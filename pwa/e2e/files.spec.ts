@@ -219,3 +219,56 @@ test('plays and saves a file through a URL that the service worker does not inte
   await page.getByRole('button', { name: 'Pause' }).click()
   await expect(page.getByRole('button', { name: 'Play: song.wav' })).toHaveCount(0)
 })
+
+/** Returns a minute of silence as a WAV file. Chromium detects the format, whatever the file's extension. */
+function silence(): Buffer {
+  const format = '10000000 0100 0100 401f0000 401f0000 0100 0800'.replaceAll(' ', '')
+  const header = Buffer.from(
+    `5249464624530700 57415645666d7420 ${format} 6461746100530700`.replaceAll(' ', ''),
+    'hex',
+  )
+  return Buffer.concat([header, Buffer.alloc(480_000, 128)])
+}
+
+test('the player fills the screen, shows subtitles, and goes on to the next file', async ({ testbed }) => {
+  const agent = await testbed.startAgent()
+  const folder = join(agent.downloads, 'Show')
+  mkdirSync(folder)
+  for (const [name, content] of Object.entries({
+    'E9.mkv': silence(),
+    'E9.en.srt': '1\r\n00:00:00,000 --> 00:00:59,500\r\n{\\an8}Bees, at last\r\n',
+    'E9.es.srt': Buffer.from('1\n00:00:00,000 --> 00:00:59,500\n¿Abejas?\n', 'latin1'),
+    'E10.mkv': silence(),
+    'E10.en.vtt': 'WEBVTT\n\n00:00.000 --> 00:59.000\nHoney\n',
+    'E10.es.vtt': 'WEBVTT\n\n00:00.000 --> 00:59.000\nMiel\n',
+  }))
+    writeFileSync(join(folder, name), content)
+  await agent.publish(folder)
+  const page = await testbed.openPage(agent.url, PHONE)
+  await page.evaluate(`{
+    const { mediaSession } = navigator
+    const set = mediaSession.setActionHandler.bind(mediaSession)
+    mediaSession.setActionHandler = (action, handler) => set(action, (window[action] = handler))
+    undefined
+  }`)
+  await page.getByRole('link', { name: /^Show/ }).click()
+  await page.getByRole('button', { name: 'Play: E9.mkv' }).click()
+  const player = page.getByRole('dialog')
+  expect(await player.boundingBox()).toEqual({ x: 0, y: 0, ...PHONE.viewport })
+  const expectPlaying = async (title: string, cue: string): Promise<void> => {
+    await expect(player.getByRole('heading')).toHaveText(title)
+    const state = `[navigator.mediaSession.metadata?.title, ...[...document.querySelector('video').textTracks]
+      .flatMap((track) => [...(track.activeCues ?? [])].map(({ text }) => text))]`
+    await expect.poll(() => page.evaluate(state)).toEqual([title, cue])
+  }
+  await expectPlaying('E9.mkv', 'Bees, at last')
+  await player.getByLabel('Subtitles').selectOption('es.srt')
+  await expectPlaying('E9.mkv', '¿Abejas?')
+  await checkCurrentScreen(page, 'the player')
+  await page.evaluate("document.querySelector('video').currentTime = 60")
+  await expectPlaying('E10.mkv', 'Miel')
+  await expect(player.getByRole('button', { name: 'Next' })).toHaveCount(0)
+  // This is the lock screen's button.
+  await page.evaluate('previoustrack()')
+  await expectPlaying('E9.mkv', '¿Abejas?')
+})

@@ -49,7 +49,7 @@ test('shows the last state while offline, and runs queued commands after reconne
   // Reload while offline: the service worker serves the app, and the outbox restores the command.
   await page.reload()
   await expect(page.getByText('song.bin')).toBeVisible()
-  await expect(page.getByText(/Last updated/)).toBeVisible()
+  await expect(page.getByText(/agent\. Last updated/)).toBeVisible()
   await agent.start()
   await expect(page.getByRole('button', { name: 'Resume: song.bin' })).toBeVisible()
   expect(await firstTorrentState(agent)).toBe('paused')

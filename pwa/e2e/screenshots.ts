@@ -40,13 +40,13 @@ const SEEDED_SAMPLES = [
   ['Hive temperatures 2025.csv', 18, 'datasets'],
   ['Elephants Dream.mp4', 164, 'films'],
   ['raspios-lite-arm64.img.xz', 431, 'linux'],
-  ['Big Buck Bunny.mp4', 276, 'films'],
+  ['Blender.Open.Movies.S01E01.Big.Buck.Bunny.1080p.WEB-DL.x264.mp4', 276, 'films'],
   ['debian-13.2.0-netinst.iso', 784, 'linux'],
 ] as const
 const DOWNLOADING_SAMPLES = [
-  ['Lectures on beekeeping.mp4', 374, 'films'],
+  ['Lectures.on.Beekeeping.S02E07.Swarming.1080p.WEB-DL.x264.mp4', 374, 'films'],
   ['Map of the Pyrenees.pbf', 496, 'datasets'],
-  ['Sintel, 4K.mkv', 920, 'films'],
+  ['Lectures.on.Beekeeping.S02E08.Wintering.1080p.WEB-DL.x264.mp4', 420, 'films'],
 ] as const
 
 /** Creates a sparse file. */

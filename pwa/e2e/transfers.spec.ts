@@ -31,8 +31,10 @@ test('downloads a magnet link from another agent on a phone', async ({ testbed }
   const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('link', { name: 'Add' }).click()
   await page.getByLabel(/Magnet link/).fill(magnet)
+  await page.getByLabel('Select files before downloading').check()
   await page.getByRole('button', { name: 'Download' }).click()
   await expect(page.getByRole('heading', { name: 'film.bin' })).toBeVisible()
+  await page.getByRole('button', { name: 'Start (4.0 MiB)' }).click()
   await expect(page.getByText('Seeding')).toBeVisible()
   expect(await page.evaluate('location.href')).not.toContain('token')
   // The agent has recorded the rates while the speed screen was closed.
@@ -59,7 +61,7 @@ test('adds several pasted links, and shows the errors of an invalid link and of 
     `${'1'.repeat(40)}\nmagnet:?dn=broken\nmagnet:?xt=urn:btih:${infoHash}&ws=${seeder.origin}/gone.bin`,
   )
   await page.getByRole('button', { name: 'Download' }).click()
-  await expect(page.getByText(/Added 2 of 3.*magnet:\?dn=broken/s)).toBeVisible()
+  await expect(page.getByText(/Added 2 of 3.*\sbroken: /s)).toBeVisible()
   await expect(field).toHaveValue('magnet:?dn=broken')
   await page.evaluate(`location.hash = '#/torrent/${infoHash}/trackers'`)
   await expect(page.getByText('1 file failed')).toBeVisible()

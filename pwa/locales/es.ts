@@ -61,9 +61,9 @@ export const es: Messages = {
   emptyText:
     'Añade un enlace magnet o un archivo .torrent. También puedes compartir enlaces con Skep desde otras aplicaciones.',
   noResults: 'Sin resultados',
-  offline: 'Sin conexión con el agente',
-  lastUpdated: (time) => `Última actualización: ${time}`,
-  connecting: 'Conectando',
+  offline: 'Sin conexión con el agente.',
+  lastUpdated: (time) => `Última actualización: ${time}.`,
+  connecting: 'Conectando…',
   connect: 'Conectar',
   allAgents: 'Todos los agentes',
   version: 'Versión',

@@ -1,10 +1,11 @@
-// Tests the file tree and the parsing of form fields.
+// Tests the file tree, subtitles and the parsing of form fields.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { FilePriority } from '@skep/wire/agent/control.ts'
 import { FIELD_TYPES } from './field-values.ts'
 import { buildFileTree, priorityChanges, summarizeFiles, visibleNodes } from './file-tree.ts'
+import { subtitlesOf, toWebVtt } from './media.ts'
 
 function filesOf(priorities: Record<string, FilePriority>) {
   return Object.entries(priorities).map(([path, priority], file) => ({
@@ -49,4 +50,30 @@ test('parses rates and durations, and rejects ambiguous ones', () => {
     assert.equal(rate.parse(text), undefined, text)
   assert.deepEqual(['90 min', '1 d 12 h', '0.5h'].map(duration.parse), [5400, 129_600, 1800])
   for (const text of ['14', '2 weeks', '-1 d', 'd']) assert.equal(duration.parse(text), undefined, text)
+})
+
+test('offers the subtitles that are named after a video, or else those of no other video', () => {
+  const paths = [
+    'S1/E1.mkv',
+    'S1/E1.en.srt',
+    'S1/E10.mkv',
+    'S1/Subs/E10/de.VTT',
+    'S2/E1.mkv',
+    'S2/English.srt',
+  ]
+  const files = filesOf(Object.fromEntries(paths.map((path) => [path, 'normal'])))
+  assert.deepEqual(
+    [0, 2, 4].map((video) => subtitlesOf(files[video]!, files).map(({ path }) => path)),
+    [['S1/E1.en.srt'], ['S1/Subs/E10/de.VTT'], ['S2/English.srt']],
+  )
+})
+
+test('converts SubRip in three encodings to WebVTT', () => {
+  const text = '1\n00:00:01,000 --> 00:00:02,500\n{\\an8}1,000 años'
+  for (const bytes of [
+    Buffer.from(`\ufeff${text}`),
+    Buffer.from(`\ufeff${text}`, 'utf16le'),
+    Buffer.from(text, 'latin1'),
+  ])
+    assert.equal(toWebVtt(bytes), 'WEBVTT\n\n1\n00:00:01.000 --> 00:00:02.500\n1,000 años')
 })

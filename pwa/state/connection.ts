@@ -29,9 +29,9 @@ export class AgentLink {
   private lastBufferedAmount: number | undefined
   private isEnded = false
 
-  constructor(origin: string, token: string, handlers: LinkHandlers) {
+  constructor(url: string, token: string, handlers: LinkHandlers) {
     this.dial = () =>
-      new WebSocket(`${origin.replace('http', 'ws')}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(token)])
+      new WebSocket(`${url.replace('http', 'ws')}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(token)])
     this.handlers = handlers
     addEventListener('online', this.checkNow)
     document.addEventListener('visibilitychange', this.checkNow)

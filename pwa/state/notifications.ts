@@ -94,5 +94,5 @@ async function showNotification(notification: AgentNotification): Promise<void> 
   const { title, body, tag, address } = text
   if (document.visibilityState === 'visible') return showToast({ text: `${title}: ${body}` })
   const registration = await navigator.serviceWorker.ready
-  await registration.showNotification(title, { body, tag, data: address, icon: '/icon-192.png' })
+  await registration.showNotification(title, { body, tag, data: address, icon: 'icon-192.png' })
 }

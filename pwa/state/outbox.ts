@@ -22,6 +22,8 @@ export function showCommandError({ message }: Error): void {
 const entries = new Set<OutboxEntry>()
 /** Infohashes of the torrents that have a command pending. */
 export const pendingInfoHashes = signal<ReadonlySet<string>>(new Set())
+/** Names of the torrents that wait to be added. */
+export const pendingNames = signal<readonly string[]>([])
 /** Progress of the current long-running command, from 0 to 1, or null if there is none. */
 export const commandProgress = signal<number | null>(null)
 let lastDelayed: OutboxEntry | undefined
@@ -50,12 +52,21 @@ export function query<const R extends AgentRequest<QueryName> | { command: 'sett
 
 /**
  * Stores and sends a command. Rejects if the agent rejects it. `afterMs` delays sending, so that the command
- * can be undone.
+ * can be undone. Until the reply, the list shows a torrent called `name`.
  */
-export function send<const R extends AgentRequest<Exclude<CommandName, QueryName>>>(request: R, afterMs = 0) {
+export function send<const R extends AgentRequest<Exclude<CommandName, QueryName>>>(
+  request: R,
+  afterMs = 0,
+  name?: string,
+) {
   const { id: agent = '', agentId } = currentPairedAgent.peek() ?? {}
   const key = newIdempotencyKey()
-  const entry = { agent, at: Date.now() + afterMs, command: { ...(request as AgentRequest), key, agentId } }
+  const entry = {
+    agent,
+    name,
+    at: Date.now() + afterMs,
+    command: { ...(request as AgentRequest), key, agentId },
+  }
   if (afterMs > 0) lastDelayed = entry
   void write('outbox', key, entry)
   return deliver(entry) as Promise<Result<R['command']>>
@@ -119,4 +130,5 @@ function updatePending(): void {
     if ('torrent' in command && typeof command.torrent === 'string') found.add(command.torrent)
   }
   pendingInfoHashes.value = found
+  pendingNames.value = [...entries].flatMap(({ name }) => name ?? [])
 }

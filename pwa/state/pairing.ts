@@ -2,10 +2,11 @@
 
 import { PAIRING_PATH, type PairingReply } from '@skep/wire/agent/pairing.ts'
 import { deviceName } from '../model/device-name.ts'
+import { BASE_URL } from '../storage/base-url.ts'
 import { read, readAll, remove } from '../storage/indexed-db.ts'
 import { lazyMessages } from './lazy-messages.ts'
 import { currentPairedAgent } from './paired-agent.ts'
-import { agentOrigin, connectToLastAgent, linkState, pair, pairingError } from './store.ts'
+import { agentUrl, connectToLastAgent, linkState, pair, pairingError } from './store.ts'
 import { showToast } from './toast.ts'
 
 const REQUEST_TIMEOUT_MS = 15_000
@@ -17,21 +18,21 @@ export let lastLinkCode = ''
 export async function pairFromLink(code: string): Promise<void> {
   if (code === lastLinkCode) return
   lastLinkCode = code
-  const error = await pairWithCode(location.origin, code)
+  const error = await pairWithCode(BASE_URL, code)
   if (error === null) return
   if (linkState.value !== 'open') pairingError.value = error
   // The user may have reopened an old pairing link and be paired already.
   if (currentPairedAgent.value === null) await connectToLastAgent()
 }
 
-/** Pairs with the agent at `origin` and shows it. Resolves to an error message, or to null on success. */
-export async function pairWithCode(origin: string, code: string): Promise<string | null> {
+/** Pairs with the agent at `url` and shows it. Resolves to an error message, or to null on success. */
+export async function pairWithCode(url: string, code: string): Promise<string | null> {
   const t = lazyMessages.value
-  const id = origin === location.origin ? 'own' : origin
+  const id = url === BASE_URL ? 'own' : url
   // With its existing token, the browser stays the same device.
   const token = (await read('agents', id))?.token ?? null
   try {
-    const response = await postPairingRequest(origin, { code, token, name: deviceName(navigator.userAgent) })
+    const response = await postPairingRequest(url, { code, token, name: deviceName(navigator.userAgent) })
     // The agent's errors are plain text. The error page of a proxy fails to parse below.
     if (response.headers.get('content-type')?.startsWith('text/plain'))
       return t.agentRejected(await response.text())
@@ -41,8 +42,8 @@ export async function pairWithCode(origin: string, code: string): Promise<string
     return null
   } catch {
     if (id === 'own') return t.pairingErrors.unreachable
-    const isMixedContent = location.protocol === 'https:' && origin.startsWith('http:')
-    return isMixedContent ? t.agentNeedsTls : t.agentUnreachable(origin)
+    const isMixedContent = location.protocol === 'https:' && url.startsWith('http:')
+    return isMixedContent ? t.agentNeedsTls : t.agentUnreachable(url)
   }
 }
 
@@ -51,7 +52,7 @@ export async function pairWithCode(origin: string, code: string): Promise<string
  * failed, so this sends an empty pairing request. Rejects if the agent is unreachable.
  */
 export async function reportRejectedOrigin(): Promise<void> {
-  const response = await postPairingRequest(agentOrigin(), {})
+  const response = await postPairingRequest(agentUrl(), {})
   if (response.status === 403) showToast({ text: lazyMessages.value.agentRejected(await response.text()) })
 }
 
@@ -63,8 +64,8 @@ export async function forgetAgent(id: string): Promise<void> {
   await remove('agents', id)
 }
 
-function postPairingRequest(origin: string, request: object): Promise<Response> {
-  return fetch(`${origin}${PAIRING_PATH}`, {
+function postPairingRequest(url: string, request: object): Promise<Response> {
+  return fetch(`${url}${PAIRING_PATH}`, {
     method: 'POST',
     body: JSON.stringify(request),
     signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),

@@ -5,12 +5,11 @@ import { signal } from '@preact/signals'
 import { en, type Messages } from '../locales/en.ts'
 import { read, write } from '../storage/indexed-db.ts'
 
-const LANGUAGES = { en: 'English', es: 'Español' } as const
-export type Language = keyof typeof LANGUAGES
+export const LANGUAGES = { en: 'English', es: 'Español' } as const
+type Language = keyof typeof LANGUAGES
 export const THEMES = ['system', 'light', 'dark'] as const
 export type Theme = (typeof THEMES)[number]
 
-export const languages = Object.entries(LANGUAGES) as [Language, string][]
 export const messages = signal<Messages>(en)
 export const language = signal<Language>('en')
 export const theme = signal<Theme>('system')

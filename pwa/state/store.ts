@@ -12,6 +12,7 @@ import {
   GROUPINGS,
   type Selection,
 } from '../model/selection.ts'
+import { BASE_URL } from '../storage/base-url.ts'
 import { type PairedAgent, read, readAll, remove, write } from '../storage/indexed-db.ts'
 import { viewState } from '../storage/view-state.ts'
 import { AgentLink, type LinkState } from './connection.ts'
@@ -28,7 +29,7 @@ export const route = signal<Route>(parseRoute(location.hash))
 export const linkState = signal<LinkState>('connecting')
 /** The message of the failed attempt to pair with the current agent, or null. */
 export const pairingError = signal<string | null>(null)
-/** Unix time in milliseconds of the cached state being shown, or null if the state is live. */
+/** Unix time in milliseconds of the state being shown, or null if the state is live. */
 export const staleSince = signal<number | null>(null)
 export const agent = signal<AgentRow | null>(null)
 export const selection = signal<Selection>({
@@ -100,14 +101,14 @@ export function rowOf(infoHash: string): Signal<TorrentRow> | undefined {
   return rowSignals.get(infoHash)
 }
 
-/** Returns the origin of the agent with this ID, or of the current agent. */
-export function agentOrigin(id = currentPairedAgent.value?.id ?? 'own'): string {
-  return id === 'own' ? location.origin : id
+/** Returns the URL of the agent with this ID, or of the current agent, without a final slash. */
+export function agentUrl(id = currentPairedAgent.value?.id ?? 'own'): string {
+  return id === 'own' ? BASE_URL : id
 }
 
-/** Returns an agent's name, or its host and port if it has the default name. */
-export function agentDisplayName({ id, name }: PairedAgent): string {
-  return name && name !== 'agent' ? name : agentOrigin(id).replace(/.*\//, '')
+/** Returns an agent's name, or its URL if it has never connected. */
+export function agentDisplayName({ id, name, alias }: PairedAgent): string {
+  return alias || name || agentUrl(id)
 }
 
 /** True if more than one agent is paired. */
@@ -182,16 +183,18 @@ async function connect(pairedAgent: PairedAgent): Promise<void> {
   await openOutbox(pairedAgent.id, (command) => agentLink?.send(command))
   // Screens may send commands from here on.
   currentPairedAgent.value = pairedAgent
-  agentLink = new AgentLink(agentOrigin(), pairedAgent.token, { onMessage, onStateChange })
+  agentLink = new AgentLink(agentUrl(), pairedAgent.token, { onMessage, onStateChange })
 }
 
 function onStateChange(state: LinkState): void {
   linkState.value = state
-  if (state === 'closed' && agentOrigin() !== location.origin)
+  if (state === 'closed' && agent.value) staleSince.value ??= Date.now()
+  if (state === 'closed' && agentUrl() !== BASE_URL)
     import('./pairing.ts').then(({ reportRejectedOrigin }) => reportRejectedOrigin()).catch(() => {})
   if (state !== 'refused') return
   // Delete the cached state, so that a lost phone shows nothing after it is revoked.
   agent.value = null
+  staleSince.value = null
   void remove('states', currentPairedAgent.value!.id)
 }
 

@@ -5,12 +5,15 @@
 import type { AgentRequest, AgentRow, TorrentRow } from '@skep/wire/agent/control.ts'
 // biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import { type DBSchema, type IDBPDatabase, openDB } from 'idb'
+import { BASE_PATH } from './base-url.ts'
 
 /** An agent that this browser is paired with. */
 export type PairedAgent = {
-  /** The agent's origin, or `own` for the agent that serves the web UI. */
+  /** The agent's URL without a final slash, or `own` for the agent that serves the web UI. */
   readonly id: string
   readonly name: string
+  /** The name that the user has given it in this browser. */
+  readonly alias?: string | null
   /** The secret token for its control port. */
   readonly token: string
   /** The ID that the agent last reported. Commands carry it, so that no other agent runs them. */
@@ -29,6 +32,8 @@ export type OutboxEntry = {
   readonly agent: string
   readonly at: number
   readonly command: AgentRequest & { readonly key: string }
+  /** The name of the torrent that the command adds. */
+  readonly name?: string | undefined
 }
 
 interface Schema extends DBSchema {
@@ -42,7 +47,7 @@ const SCHEMA_VERSION = 1
 let database: Promise<IDBPDatabase<Schema> | null> | undefined
 
 function openDatabase(): Promise<IDBPDatabase<Schema> | null> {
-  database ??= openDB<Schema>('skep', SCHEMA_VERSION, {
+  database ??= openDB<Schema>(`skep${BASE_PATH}`, SCHEMA_VERSION, {
     // Do not await anything else here, or the upgrade transaction ends before the stores exist.
     upgrade(db) {
       for (const store of ['agents', 'states', 'outbox', 'preferences'] as const) db.createObjectStore(store)

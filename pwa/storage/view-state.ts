@@ -1,8 +1,9 @@
 // Per-tab view state that survives a reload: the list's filter, order and scroll position.
 
 import type { Selection } from '../model/selection.ts'
+import { BASE_PATH } from './base-url.ts'
 
-const STORAGE_KEY = 'left'
+const STORAGE_KEY = `left${BASE_PATH}`
 
 export const viewState: { top: number; selection?: Selection } = { top: 0, ...readSavedViewState() }
 

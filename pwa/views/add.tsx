@@ -128,8 +128,13 @@ function linkOf(source: LinkSource): string {
   return source.kind === 'url' ? source.url : source.magnet
 }
 
+function nameOf(input: TorrentInput): string {
+  if (input instanceof File) return input.name
+  return URL.parse(linkOf(input))?.searchParams.get('dn') || linkLabel(linkOf(input))
+}
+
 function describeFailure({ input, reason }: Failure): string {
-  return `${input instanceof File ? input.name : linkLabel(linkOf(input))}: ${reason}`
+  return `${nameOf(input)}: ${reason}`
 }
 
 /**
@@ -146,7 +151,7 @@ async function addTorrents(inputs: readonly TorrentInput[], options: AddOptions)
   for (const input of inputs)
     try {
       const source = input instanceof File ? await readTorrentSource(input) : input
-      const reply = send({ command: 'add', source, ...fields })
+      const reply = send({ command: 'add', source, ...fields }, 0, nameOf(input))
       const result = await resultUnlessOffline(reply)
       if (result !== null) added.push(result)
       else {

@@ -1,15 +1,17 @@
-// Settings section that lists the agents that this browser is paired with, and adds or forgets them.
+// Settings section that lists this browser's paired agents, and adds, renames or forgets them.
 
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
+import { baseUrlOf } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useState } from 'preact/hooks'
+import { ValueField } from '../components/forms/fields.tsx'
 import { TextInput } from '../components/forms/text-input.tsx'
 import { IconButton } from '../components/icon.tsx'
 import { pairingCodeIn } from '../model/route.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { currentPairedAgent } from '../state/paired-agent.ts'
 import { forgetAgent, pairWithCode } from '../state/pairing.ts'
-import { agentDisplayName, agentOrigin, hasSeveralAgents, switchAgent } from '../state/store.ts'
-import { type PairedAgent, readAll } from '../storage/indexed-db.ts'
+import { agentDisplayName, agentUrl, hasSeveralAgents, switchAgent } from '../state/store.ts'
+import { type PairedAgent, readAll, write } from '../storage/indexed-db.ts'
 
 export function Agents() {
   const t = lazyMessages.value
@@ -24,7 +26,7 @@ export function Agents() {
     if (url === null) return setProblem(t.invalidAgentAddress)
     setProblem('')
     setIsPairing(true)
-    setProblem((await pairWithCode(url.origin, linkCode ?? code)) ?? '')
+    setProblem((await pairWithCode(baseUrlOf(url), linkCode ?? code)) ?? '')
     setIsPairing(false)
   }
   return (
@@ -70,22 +72,29 @@ export function AgentList() {
   return (
     <ul class="devices">
       {known.map((pairedAgent) => (
-        <PairedAgentRow key={pairedAgent.id} pairedAgent={pairedAgent} onRemoved={refresh} />
+        <PairedAgentRow key={pairedAgent.id} pairedAgent={pairedAgent} onChange={refresh} />
       ))}
     </ul>
   )
 }
 
-function PairedAgentRow({ pairedAgent, onRemoved }: { pairedAgent: PairedAgent; onRemoved: () => void }) {
+function PairedAgentRow({ pairedAgent, onChange }: { pairedAgent: PairedAgent; onChange: () => void }) {
   const t = lazyMessages.value
   const name = agentDisplayName(pairedAgent)
   const isShown = pairedAgent.id === currentPairedAgent.value?.id
+  const rename = (alias: string | null): Promise<void> => {
+    const renamed = { ...pairedAgent, alias }
+    if (isShown) currentPairedAgent.value = renamed
+    return write('agents', renamed.id, renamed).then(onChange)
+  }
   return (
     <li>
-      <span>
-        <bdi>{name}</bdi>
-        <small>{isShown ? t.currentAgent : agentOrigin(pairedAgent.id)}</small>
-      </span>
+      <ValueField
+        kind="text"
+        name={isShown ? t.currentAgent : agentUrl(pairedAgent.id)}
+        value={name}
+        onChange={rename}
+      />
       {isShown ? null : (
         <span class="actions">
           <button
@@ -98,7 +107,7 @@ function PairedAgentRow({ pairedAgent, onRemoved }: { pairedAgent: PairedAgent; 
           <IconButton
             icon="remove"
             label={`${t.remove}: ${name}`}
-            onClick={() => void forgetAgent(pairedAgent.id).then(onRemoved)}
+            onClick={() => void forgetAgent(pairedAgent.id).then(onChange)}
           />
         </span>
       )}
@@ -107,12 +116,12 @@ function PairedAgentRow({ pairedAgent, onRemoved }: { pairedAgent: PairedAgent; 
 }
 
 /**
- * Parses `nas`, `192.168.1.5:5550` or the URL that `skep agent pair` prints. Returns null if the text is
- * invalid.
+ * Parses `nas`, `192.168.1.5:5550`, `box.example/alice` or the URL that `skep agent pair` prints. Returns
+ * null if the text is invalid.
  */
 function parseAgentUrl(text: string): URL | null {
   const hasScheme = /^https?:\/\//i.test(text)
   const url = URL.parse(hasScheme ? text : `${location.protocol}//${text}`)
-  if (url !== null && !hasScheme && url.port === '') url.port = String(CONTROL_PORT)
+  if (url !== null && !hasScheme && url.port === '' && url.pathname === '/') url.port = String(CONTROL_PORT)
   return url
 }

@@ -8,17 +8,17 @@ import { useEffect, useState } from 'preact/hooks'
 import { IconButton } from '../components/icon.tsx'
 import { VirtualList } from '../components/list.tsx'
 import { Search } from '../components/search-field.tsx'
-import { RowFacts, STATE_ICONS } from '../components/transfer-row.tsx'
+import { STATE_ICONS } from '../components/torrent-state.tsx'
+import { RowSummary } from '../components/transfer-row.tsx'
 import { selectAcrossAgents } from '../model/all-agents.ts'
 import { hasProblem, isStopped } from '../model/selection.ts'
 import { AgentLink, type LinkState } from '../state/connection.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
-import { agentDisplayName, agentOrigin, switchAgent } from '../state/store.ts'
+import { agentDisplayName, agentUrl, switchAgent } from '../state/store.ts'
 import { showToast } from '../state/toast.ts'
 import { type PairedAgent, read, readAll } from '../storage/indexed-db.ts'
 import '../styles/screens.css'
 
-const ROW_HEIGHT_REM = 5.25
 /** ID for mutating commands, which distinguishes their replies from those to subscriptions. */
 const FIRST_COMMAND_ID = 1
 
@@ -47,7 +47,7 @@ async function connectAgent(paired: PairedAgent): Promise<AgentConnection> {
     known.state = state
     renderVersion.value++
   }
-  known.link = new AgentLink(agentOrigin(paired.id), paired.token, { onMessage, onStateChange })
+  known.link = new AgentLink(agentUrl(paired.id), paired.token, { onMessage, onStateChange })
   return known
 }
 
@@ -104,7 +104,6 @@ export function AllAgents() {
       ) : (
         <VirtualList
           keys={[...byKey.keys()]}
-          rem={ROW_HEIGHT_REM}
           label={t.allAgents}
           row={(key) => {
             const { agent, row } = byKey.get(key)!
@@ -142,12 +141,9 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
           void switchAgent(paired.id, `#/torrent/${row.infoHash}`)
         }}
       >
-        <bdi class="name">{name}</bdi>
-        <progress value={row.progress} max={1} aria-label={t.orders.progress} />
-        <span class="details">
+        <RowSummary row={row}>
           <bdi class="agent-name">{agentDisplayName(paired)}</bdi>
-          <RowFacts row={row} />
-        </span>
+        </RowSummary>
       </a>
     </div>
   )

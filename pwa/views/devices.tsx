@@ -5,10 +5,11 @@ import { formatPairingCode, pairingUrl } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { ConfirmButton } from '../components/confirm-button.tsx'
 import { QrCode } from '../components/qr-code.tsx'
+import { formatDate } from '../model/format.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { query, send, showCommandError } from '../state/outbox.ts'
 import { language } from '../state/preferences.ts'
-import { agentOrigin } from '../state/store.ts'
+import { agentUrl } from '../state/store.ts'
 
 export function Devices() {
   const t = lazyMessages.value
@@ -27,7 +28,9 @@ export function Devices() {
             <span>
               <bdi>{device.name}</bdi>
               {device.current ? ` (${t.thisDevice})` : ''}
-              <small>{device.connected ? t.connected : t.lastSeen(formatDate(device.seenAt))}</small>
+              <small>
+                {device.connected ? t.connected : t.lastSeen(formatDate(device.seenAt, language.value))}
+              </small>
             </span>
             <ConfirmButton
               icon="remove"
@@ -51,13 +54,9 @@ export function Devices() {
   )
 }
 
-function formatDate(at: number): string {
-  return new Date(at).toLocaleString(language.value, { dateStyle: 'medium', timeStyle: 'short' })
-}
-
-/** Returns the origin for another device: the current one, unless it is loopback. */
+/** Returns the URL for another device: the current one, unless it is loopback. */
 function originFor({ origins }: PairingOffer): string {
-  return /^(localhost|127\..*|\[::1\])$/.test(new URL(agentOrigin()).hostname) ? origins[0]! : agentOrigin()
+  return /^(localhost|127\..*|\[::1\])$/.test(new URL(agentUrl()).hostname) ? origins[0]! : agentUrl()
 }
 
 function PairDevice({ onDone }: { onDone: () => void }) {

@@ -16,7 +16,7 @@ const installedAppQuery = matchMedia('not (display-mode: browser)')
 export function Notifications() {
   const t = lazyMessages.value
   return (
-    <fieldset class="notifications">
+    <fieldset>
       <legend>{t.notifications}</legend>
       {!('serviceWorker' in navigator) || !('Notification' in window) ? (
         <p>{t.needsTls}</p>
@@ -70,17 +70,11 @@ function NotificationControls() {
         on={requested ?? mode !== 'off'}
         onChange={(on) => void toggle(on)}
       />
-      {blocked ? (
-        <p class="problem">{t.notificationsBlocked}</p>
-      ) : (
-        <ul>
-          <li>{t.notificationSource}</li>
-        </ul>
-      )}
+      {blocked ? <p class="problem">{t.notificationsBlocked}</p> : <p class="hint">{t.notificationSource}</p>}
       {mode === 'page' ? (
         <p class="note">{t.pushUnavailable}</p>
       ) : mode === 'push' ? (
-        <p>{t.notificationsEncrypted}</p>
+        <p class="hint">{t.notificationsEncrypted}</p>
       ) : null}
       {mode === 'off' ? null : (
         <button

@@ -5,7 +5,8 @@ import { TextInput } from '../components/forms/text-input.tsx'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { currentPairedAgent } from '../state/paired-agent.ts'
 import { lastLinkCode, pairWithCode } from '../state/pairing.ts'
-import { agentOrigin, hasSeveralAgents, pair, pairingError } from '../state/store.ts'
+import { agentUrl, hasSeveralAgents, pair, pairingError } from '../state/store.ts'
+import { BASE_URL } from '../storage/base-url.ts'
 import { AgentList } from './agents.tsx'
 import '../styles/screens.css'
 
@@ -16,9 +17,7 @@ export function Pairing() {
   const t = lazyMessages.value
   // The code of a link belongs to the agent that serves the web UI, and must not reach another one.
   const [entered, setEntered] = useState(
-    pairingError.value === t.pairingErrors.unreachable && agentOrigin() === location.origin
-      ? lastLinkCode
-      : '',
+    pairingError.value === t.pairingErrors.unreachable && agentUrl() === BASE_URL ? lastLinkCode : '',
   )
   const current = currentPairedAgent.value
   const submit = async (event: Event): Promise<void> => {
@@ -26,7 +25,7 @@ export function Pairing() {
     const text = entered.trim()
     pairingError.value = null
     if (TOKEN_PATTERN.test(text)) await pair({ id: current?.id ?? 'own', name: '', token: text })
-    else pairingError.value = await pairWithCode(agentOrigin(), text)
+    else pairingError.value = await pairWithCode(agentUrl(), text)
   }
   return (
     <form class="add" aria-labelledby="title" onSubmit={(event) => void submit(event)}>

@@ -10,7 +10,7 @@ import {
   ReplacePasskey,
   type SettingsProps,
 } from '../components/forms/agent-settings.tsx'
-import { LimitFields } from '../components/forms/fields.tsx'
+import { ChoiceField, LimitFields } from '../components/forms/fields.tsx'
 import { GoalForm } from '../components/forms/goal.tsx'
 import { Schedule } from '../components/forms/schedule.tsx'
 import { Icon } from '../components/icon.tsx'
@@ -20,9 +20,8 @@ import { routeToFragment } from '../model/route.ts'
 import { query, send, showCommandError } from '../state/outbox.ts'
 import {
   dataSaverEnabled,
-  type Language,
+  LANGUAGES,
   language,
-  languages,
   setDataSaver,
   setLanguage,
   setTheme,
@@ -221,19 +220,7 @@ function Appearance() {
           </button>
         ))}
       </div>
-      <label class="field">
-        {t.language}
-        <select
-          value={language.value}
-          onChange={({ currentTarget }) => void setLanguage(currentTarget.value as Language)}
-        >
-          {languages.map(([key, name]) => (
-            <option key={key} value={key} lang={key}>
-              {name}
-            </option>
-          ))}
-        </select>
-      </label>
+      <ChoiceField name={t.language} value={language.value} choices={LANGUAGES} onChange={setLanguage} />
     </fieldset>
   )
 }

@@ -1,23 +1,28 @@
 // The torrent screen: pieces, files, peers, trackers and actions.
 
-import { isOnlySeed, shareRatioOf } from '@skep/wire/agent/seeding.ts'
+import { isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import { useEffect } from 'preact/hooks'
 import { ActionButton, DialogButton } from '../components/command-button.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import { Pieces } from '../components/pieces.tsx'
 import { Select } from '../components/select.tsx'
-import { describeState } from '../components/transfer-row.tsx'
-import { formatBytes, formatDuration, formatPercent, formatRate, formatRatio } from '../model/format.ts'
+import { describeState } from '../components/torrent-state.tsx'
+import { describeSize } from '../components/transfer-row.tsx'
+import { formatPercent, formatRate } from '../model/format.ts'
 import { parseRoute, routeToFragment, TABS, type Tab } from '../model/route.ts'
-import { isSizeUnknown, isStopped } from '../model/selection.ts'
+import { hasProblem, isStopped } from '../model/selection.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError } from '../state/outbox.ts'
 import { language } from '../state/preferences.ts'
 import { rowOf, torrentDetails, visibleTorrents } from '../state/store.ts'
+import { isWideScreen } from '../state/wide-screen.ts'
+import { COLUMNS } from './desktop/columns.tsx'
 import { Conflict } from './details/conflict.tsx'
 import { Files } from './details/files.tsx'
 import '../styles/screens.css'
+
+const FIGURES = ['down', 'up', 'timeLeft', 'peers', 'seeders', 'ratio'] as const
 
 async function loadTrackers() {
   return (await import('./details/trackers.tsx')).Trackers
@@ -39,9 +44,8 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
   visibleTorrents.value
   const row = rowOf(infoHash)?.value
   const t = lazyMessages.value
-  const locale = language.value
   useEffect(() => {
-    if (row !== undefined && document.querySelector('.split-view') !== null)
+    if (row !== undefined && isWideScreen.value)
       void import('./desktop/keyboard.ts').then(
         ({ selectShownTorrent }) => selectShownTorrent(infoHash),
         () => {},
@@ -50,66 +54,64 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
   if (row === undefined) return <p class="placeholder">{t.noResults}</p>
   const currentDetails = torrentDetails.value?.infoHash === infoHash ? torrentDetails.value : null
   return (
-    <article class="torrent" aria-labelledby="title">
-      <div class="title-bar">
-        <a
-          class="icon-button back"
-          href={routeToFragment({ screen: 'transfers' })}
-          aria-label={t.back}
-          onClick={goBack}
-        >
-          <Icon name="back" />
-          <Icon name="close" />
-        </a>
-        <h1 id="title" tabIndex={-1}>
-          <bdi>{row.name || infoHash}</bdi>
-        </h1>
-      </div>
-      <p class="details">
-        <span>{describeState(row)}</span>
-        {row.queuePosition ? (
-          <span>
-            {t.queue} #{row.queuePosition}
-          </span>
-        ) : null}
-        <span>
-          {isSizeUnknown(row)
-            ? t.sizeUnknown
-            : t.partOfTotal(formatPercent(row.progress, locale), formatBytes(row.sizeBytes, locale))}
-        </span>
-        <Rates rates={row} />
-        <span>
-          {t.orders.ratio} {formatRatio(shareRatioOf(row), locale)}
-        </span>
-        {row.secondsLeft === null ? null : <span>{t.timeLeft(formatDuration(row.secondsLeft))}</span>}
-      </p>
-      {row.problem === null ? null : (
-        <p class="problem">
-          <Icon name="trouble" /> {row.problem}
-        </p>
-      )}
-      {row.hasConflict && <Conflict infoHash={infoHash} />}
-      {isOnlySeed(row) ? <p class="note">{t.onlySeed}</p> : null}
-      <Pieces map={currentDetails?.pieces} progress={row.progress} label={t.orders.progress} />
-      <div class="actions">
-        <ActionButton action={isStopped(row) ? 'resume' : 'pause'} torrents={[infoHash]} />
-        <DialogButton kind="share" torrents={[infoHash]} />
-        <DialogButton kind="remove" torrents={[infoHash]} />
-        <DialogButton kind="menu" torrents={[infoHash]} />
-      </div>
-      <nav class="tabs" aria-label={row.name}>
-        {TABS.map((option) => (
+    <article class={`torrent ${row.state}`} data-error={hasProblem(row)} aria-labelledby="title">
+      <div class="summary">
+        <div class="title-bar">
           <a
-            key={option}
-            href={routeToFragment({ screen: 'torrent', infoHash, tab: option })}
-            aria-current={option === tab ? 'page' : undefined}
-            onClick={navigateWithoutHistory}
+            class="icon-button back"
+            href={routeToFragment({ screen: 'transfers' })}
+            aria-label={t.back}
+            onClick={goBack}
           >
-            {t.tabs[option]}
+            <Icon name={isWideScreen.value ? 'close' : 'back'} />
           </a>
-        ))}
-      </nav>
-      <TabContent infoHash={infoHash} tab={tab} />
+          <h1 id="title" tabIndex={-1}>
+            <bdi>{row.name || infoHash}</bdi>
+          </h1>
+        </div>
+        <p class="details">
+          <span class="state">{describeState(row)}</span>
+          {row.queuePosition && (
+            <span>
+              {t.queue} #{row.queuePosition}
+            </span>
+          )}
+          <span>{describeSize(row)}</span>
+        </p>
+        <Pieces map={currentDetails?.pieces} row={row} label={t.orders.progress} />
+        {row.problem && <p class="note problem">{row.problem}</p>}
+        {row.hasConflict && <Conflict infoHash={infoHash} />}
+        {isOnlySeed(row) ? <p class="note">{t.onlySeed}</p> : null}
+        <dl class="figures">
+          {FIGURES.map((name) => (
+            <div key={name}>
+              <dt>{t.columns[name]}</dt>
+              <dd>{COLUMNS[name][2](row, language.value) || '–'}</dd>
+            </div>
+          ))}
+        </dl>
+        <div class="actions">
+          <ActionButton action={isStopped(row) ? 'resume' : 'pause'} torrents={[infoHash]} />
+          <DialogButton kind="share" torrents={[infoHash]} />
+          <DialogButton kind="remove" torrents={[infoHash]} />
+          <DialogButton kind="menu" torrents={[infoHash]} />
+        </div>
+      </div>
+      <div>
+        <nav class="tabs" aria-label={row.name}>
+          {TABS.map((option) => (
+            <a
+              key={option}
+              href={routeToFragment({ screen: 'torrent', infoHash, tab: option })}
+              aria-current={option === tab ? 'page' : undefined}
+              onClick={navigateWithoutHistory}
+            >
+              {t.tabs[option]}
+            </a>
+          ))}
+        </nav>
+        <TabContent infoHash={infoHash} tab={tab} />
+      </div>
     </article>
   )
 }
@@ -128,18 +130,6 @@ function goBack(event: MouseEvent): void {
   if (!before || parseRoute(new URL(before).hash).screen !== 'transfers') return
   event.preventDefault()
   history.back()
-}
-
-type Speeds = { readonly downBytesPerSecond: number; readonly upBytesPerSecond: number }
-
-/** Shows the transfer rates that are not zero. */
-function Rates({ rates: { downBytesPerSecond: down, upBytesPerSecond: up } }: { rates: Speeds }) {
-  return (
-    <>
-      {down === 0 ? null : <span>↓ {formatRate(down, language.value)}</span>}
-      {up === 0 ? null : <span>↑ {formatRate(up, language.value)}</span>}
-    </>
-  )
 }
 
 function TabContent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
@@ -172,7 +162,8 @@ function Peers({ infoHash }: { infoHash: string }) {
           <span class="details">
             <span>{each.client}</span>
             <span>{formatPercent(each.progress, locale)}</span>
-            <Rates rates={each} />
+            {each.downBytesPerSecond > 0 && <span>↓ {formatRate(each.downBytesPerSecond, locale)}</span>}
+            {each.upBytesPerSecond > 0 && <span>↑ {formatRate(each.upBytesPerSecond, locale)}</span>}
             {each.unchokeReason ? <span>{t.unchokeReasons[each.unchokeReason]}</span> : null}
             {each.utp ? <span>uTP</span> : null}
             {each.encrypted ? <span>{t.encrypted}</span> : null}

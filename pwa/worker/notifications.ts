@@ -9,6 +9,7 @@ import {
   formatNotification,
   type NotificationMessages,
 } from '../model/notification-text.ts'
+import { BASE_PATH } from '../storage/base-url.ts'
 import { read } from '../storage/indexed-db.ts'
 import type { OpenRouteMessage } from './shared.ts'
 
@@ -31,8 +32,8 @@ async function showPushNotification(data: PushMessageData | null): Promise<void>
     body,
     tag,
     data: address,
-    icon: '/icon-192.png',
-    badge: '/icon-192.png',
+    icon: 'icon-192.png',
+    badge: 'icon-192.png',
     lang: String(chosen),
   }
   await self.registration.showNotification(title, options)
@@ -52,8 +53,8 @@ function parseNotification(
 /** Opens the route in an existing tab without reloading it, or else in a new tab. */
 async function openAppAt(address: string): Promise<void> {
   const pages = await self.clients.matchAll({ type: 'window', includeUncontrolled: true })
-  const page = pages.find(({ url }) => new URL(url).pathname === '/')
-  if (page === undefined) return void (await self.clients.openWindow(`/${address}`))
+  const page = pages.find(({ url }) => new URL(url).pathname === `${BASE_PATH}/`)
+  if (page === undefined) return void (await self.clients.openWindow(`./${address}`))
   page.postMessage({ open: address } satisfies OpenRouteMessage)
   await page.focus().catch(() => {})
 }

@@ -9,7 +9,7 @@ declare const trustedTypes:
     }
   | undefined
 
-const SERVICE_WORKER_URL = '/sw.js'
+const SERVICE_WORKER_URL = 'sw.js'
 
 export function registerServiceWorker(): Promise<ServiceWorkerRegistration> {
   const rules = { createScriptURL: () => SERVICE_WORKER_URL }
@@ -17,5 +17,5 @@ export function registerServiceWorker(): Promise<ServiceWorkerRegistration> {
     typeof trustedTypes === 'undefined'
       ? SERVICE_WORKER_URL
       : trustedTypes.createPolicy('sw', rules).createScriptURL(SERVICE_WORKER_URL)
-  return navigator.serviceWorker.register(url, { scope: '/' })
+  return navigator.serviceWorker.register(url)
 }

@@ -1,8 +1,9 @@
 // The service worker. It precaches the app for offline use, and handles shares from other apps and push
 // messages. It does not cache agent data, which the app keeps in IndexedDB.
 
-import { cleanupOutdatedCaches, createHandlerBoundToURL, precacheAndRoute } from 'workbox-precaching'
-import { NavigationRoute, registerRoute } from 'workbox-routing'
+import { precacheAndRoute } from 'workbox-precaching'
+import { registerRoute } from 'workbox-routing'
+import { BASE_PATH } from '../storage/base-url.ts'
 import { handlePushEvents } from './notifications.ts'
 import { SHARE_TARGET_CACHE, SKIP_WAITING_MESSAGE } from './shared.ts'
 
@@ -10,20 +11,13 @@ declare const self: ServiceWorkerGlobalScope & {
   readonly __WB_MANIFEST: { url: string; revision: string | null }[]
 }
 
-/** Navigations that are served from the cache. Everything else, especially media, goes to the agent. */
-const APP_PATH = /^\/(\?|$)/
 /** Maximum number of files per share. */
 const MAX_SHARED_FILES = 10_000
 
 handlePushEvents()
-precacheAndRoute(self.__WB_MANIFEST)
-cleanupOutdatedCaches()
-registerRoute(new NavigationRoute(createHandlerBoundToURL('/index.html'), { allowlist: [APP_PATH] }))
-registerRoute(
-  ({ url }) => url.pathname === '/share',
-  ({ request }) => handleShareTarget(request),
-  'POST',
-)
+// The query of a launch is for the app. Requests for other paths, especially media, go to the agent.
+precacheAndRoute(self.__WB_MANIFEST, { ignoreURLParametersMatching: [/./] })
+registerRoute(`${BASE_PATH}/share`, ({ request }) => handleShareTarget(request), 'POST')
 self.addEventListener('message', ({ data }) => {
   if (data === SKIP_WAITING_MESSAGE) void self.skipWaiting()
 })
@@ -40,5 +34,5 @@ async function handleShareTarget(request: Request): Promise<Response> {
       `/shared/${i}`,
       new Response(file, { headers: { 'x-name': encodeURIComponent(file.name) } }),
     )
-  return Response.redirect('/?shared', 303)
+  return Response.redirect('./?shared', 303)
 }

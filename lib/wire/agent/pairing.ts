@@ -48,9 +48,14 @@ export function formatPairingCode(code: string): string {
   return `${code.slice(0, 4)}-${code.slice(4)}`
 }
 
-/** Returns the pairing URL for an origin such as `http://192.0.2.1:5550`. */
-export function pairingUrl(origin: string, code: string): string {
-  return `${origin}/#pair=${code}`
+/** Returns the origin and the path prefix of a web UI's URL, without a final slash. */
+export function baseUrlOf({ origin, pathname }: URL): string {
+  return origin + pathname.replace(/\/$/, '')
+}
+
+/** Returns the pairing URL for a base URL such as `http://192.0.2.1:5550`. */
+export function pairingUrl(baseUrl: string, code: string): string {
+  return `${baseUrl}/#pair=${code}`
 }
 
 /** Parses a pairing request. Returns null if it is invalid, and never throws. */

@@ -1,1 +1,1 @@
-var e=`shared`,t=`take over`;export{t as n,e as t};
+import{Xt as e}from"./page.js";var t=`shared${e}`,n=`take over`;export{n,t};

@@ -12,7 +12,7 @@ import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import type { ClusterEvent } from '../../model/elections.ts'
 import type { ListedSwarm, WithZeroValues } from '../../model/swarms.ts'
 import { currentPairedAgent } from '../../state/paired-agent.ts'
-import { agentOrigin } from '../../state/store.ts'
+import { agentUrl } from '../../state/store.ts'
 import { showToast } from '../../state/toast.ts'
 import { clusterMessages } from './language.ts'
 
@@ -43,7 +43,7 @@ async function postRequest(
   member: string,
   signal: AbortSignal = AbortSignal.timeout(CALL_TIMEOUT_MS),
 ): Promise<Response> {
-  const response = await fetch(`${agentOrigin()}${path}`, {
+  const response = await fetch(`${agentUrl()}${path}`, {
     method: 'POST',
     headers: {
       authorization: `Bearer ${currentPairedAgent.value?.token ?? ''}`,

@@ -29,7 +29,7 @@ type Props = { title: string; children: ComponentChildren; onClose?: () => void 
 export function Dialog({ title, children, onClose }: Props) {
   const id = useId()
   return (
-    <dialog ref={useModal(onClose)} class="torrent-dialog" aria-labelledby={id}>
+    <dialog ref={useModal(onClose)} aria-labelledby={id}>
       <h2 id={id}>
         <bdi>{title}</bdi>
       </h2>

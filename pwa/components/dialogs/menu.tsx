@@ -6,6 +6,7 @@ import { send, showCommandError } from '../../state/outbox.ts'
 import { type Action, closeDialog, type DialogRequest, openDialog, runAction } from '../../state/selected.ts'
 import { rowOf } from '../../state/store.ts'
 import { showToast } from '../../state/toast.ts'
+import { isWideScreen } from '../../state/wide-screen.ts'
 import { useModal } from './dialog.tsx'
 
 /** Minimum distance between the menu and the edge of the window, in CSS pixels. */
@@ -63,6 +64,8 @@ export function Menu({
 }: Omit<DialogRequest, 'kind'> & { name: string }) {
   const dialog = useModal()
   useLayoutEffect(() => {
+    // In a narrow window, it is a sheet at the bottom like other dialogs.
+    if (!isWideScreen.value) return
     const { style, offsetWidth, offsetHeight } = dialog.current!
     style.left = `${Math.max(0, Math.min(at.x, innerWidth - offsetWidth - MARGIN_PX))}px`
     style.top = `${Math.max(0, Math.min(at.y, innerHeight - offsetHeight - MARGIN_PX))}px`

@@ -97,8 +97,16 @@ export function LimitFields({
   ))
 }
 
-/** A text field with a button, which adds an item to a list. */
-export function AddField({ name, onAdd }: { name: string; onAdd: (text: string) => Promise<unknown> }) {
+/** A text field with a button, which adds an item to a list. `list` is the ID of its suggestions. */
+export function AddField({
+  name,
+  list,
+  onAdd,
+}: {
+  name: string
+  list?: string
+  onAdd: (text: string) => Promise<unknown>
+}) {
   const id = useId()
   const [text, setText] = useState('')
   const [problem, setProblem] = useState('')
@@ -113,7 +121,7 @@ export function AddField({ name, onAdd }: { name: string; onAdd: (text: string) 
   return (
     <form class="value-field wide" onSubmit={submit}>
       <label for={id}>{name}</label>
-      <TextInput id={id} required value={text} onText={setText} />
+      <TextInput id={id} list={list} required value={text} onText={setText} />
       <button type="submit">{lazyMessages.value.add}</button>
       <p class="problem" role="alert" hidden={problem === ''}>
         {problem}

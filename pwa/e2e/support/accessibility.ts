@@ -35,6 +35,7 @@ export async function checkAccessibility(
           // Check shifts only in this pass, because the zoom check of the other pass moves everything.
           if (!isLive) await assertNoLayoutShift(page, screen)
         } else {
+          await assertControlsAreDrawnWell(page, screen)
           if (device === PHONE) await assertNoCoveredControls(page, screen)
           await assertFitsZoomed(page, device)
         }
@@ -48,6 +49,7 @@ export async function checkAccessibility(
 export async function checkCurrentScreen(page: Page, name: string): Promise<void> {
   expect.soft(await findAxeViolations(page, name)).toEqual([])
   await assertNoOverflow(page)
+  await assertControlsAreDrawnWell(page, name)
   await assertNoCoveredControls(page, name)
 }
 
@@ -74,6 +76,39 @@ function openScreen(page: Page, screen: string): Promise<void> {
 export async function waitForScreen(page: Page): Promise<void> {
   await page.getByRole('heading', { level: 1 }).waitFor({ state: 'attached' })
   await page.locator('[aria-busy=true]').first().waitFor({ state: 'detached' })
+}
+
+/**
+ * Asserts that the arrow of each drop-down list is clear of its border and its text, and that the focus ring
+ * of each text field is around the box that the user sees.
+ */
+async function assertControlsAreDrawnWell(page: Page, screen: string): Promise<void> {
+  const faults = await page.evaluate<string[]>(`{
+    const visible = (selector) =>
+      [...(document.querySelector(':modal') ?? document).querySelectorAll(selector)].filter((each) => each.checkVisibility())
+    const hasClearArrow = (select) => {
+      const { appearance, backgroundImage, backgroundPositionX, paddingRight } = getComputedStyle(select)
+      const gaps = (backgroundPositionX.match(/[\\d.]+(?=px)/g) ?? [0]).map(Number)
+      return appearance === 'none' && backgroundImage !== 'none' &&
+        gaps.every((gap) => gap >= 8 && gap + 8 <= parseFloat(paddingRight))
+    }
+    const hasRingAroundBox = (field) => {
+      field.focus({ preventScroll: true })
+      const ringed = [field, field.parentElement].map((each) => getComputedStyle(each))
+        .find(({ outlineStyle }) => outlineStyle !== 'none')
+      return ringed && (ringed.borderTopWidth !== '0px' || ringed.backgroundColor !== 'rgba(0, 0, 0, 0)')
+    }
+    const focused = document.activeElement
+    const faults = [
+      ...visible('select').filter((each) => !hasClearArrow(each)).map((each) => 'arrow: ' + each.outerHTML.slice(0, 80)),
+      ...visible(':is(textarea, input:not([type]), [type=text], [type=search]):enabled')
+        .filter((each) => !hasRingAroundBox(each)).map((each) => 'focus ring: ' + each.outerHTML.slice(0, 80)),
+    ]
+    document.activeElement.blur()
+    focused.focus({ preventScroll: true })
+    faults
+  }`)
+  expect.soft(faults, `badly drawn controls on ${screen}`).toEqual([])
 }
 
 /** Asserts that nothing animates when reduced motion is requested. */
@@ -124,6 +159,9 @@ export async function assertNoOverflow(page: Page): Promise<void> {
  * scrolling to it. While a modal dialog is open, only its controls count.
  */
 export async function assertNoCoveredControls(page: Page, screen: string): Promise<void> {
+  await page.evaluate(
+    'Promise.allSettled(document.getAnimations().map(({ finished }) => finished)).then(() => {})',
+  )
   const covered = await page.evaluate<string[]>(`
     [...(document.querySelector(':modal') ?? document).querySelectorAll('a, button, input, select, textarea, summary')]
       .filter((control) => control.checkVisibility({ visibilityProperty: true }) && !control.closest('.visually-hidden'))

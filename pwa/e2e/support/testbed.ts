@@ -18,6 +18,20 @@ export type Device = typeof PHONE | typeof DESKTOP
 /** The browser logs these errors regardless of how the application handles them. */
 const NETWORK_ERROR = /WebSocket|ERR_CONNECTION|ERR_INTERNET_DISCONNECTED|status of (400|401|403|503|504)/
 
+/**
+ * Logs an error whenever a page joins two messages without punctuation, as in "No connection Last updated".
+ * It runs in every test, because most such texts appear only in passing states.
+ */
+const REPORT_RUN_ON_SENTENCES = `new MutationObserver((changes) => {
+  const parents = changes.flatMap(({ target, addedNodes }) =>
+    [target.parentNode, target, ...[...addedNodes].flatMap((node) => [node, ...(node.querySelectorAll?.('*') ?? [])])])
+  for (const parent of new Set(parents)) {
+    const parts = [...(parent?.childNodes ?? [])].map((node) => (node.nodeType === Node.TEXT_NODE ? node.data : '|'))
+    if (/[\\p{L}\\d][ \\0]*\\0 *\\p{Lu}\\p{Ll}+ \\p{Ll}/u.test(parts.join('\\0')))
+      console.error('sentences without punctuation between them: ' + parts.join(''))
+  }
+}).observe(document, { subtree: true, childList: true, characterData: true })`
+
 export function launchOptions(): LaunchOptions {
   return {
     executablePath: findChromium(),
@@ -59,6 +73,7 @@ export class Testbed {
     const context = await this.browser.newContext({ ...device, ...options })
     this.defer(() => context.close())
     context.setDefaultTimeout(30_000)
+    await context.addInitScript(REPORT_RUN_ON_SENTENCES)
     context.on('weberror', (error) => this.browserErrors.push(String(error.error())))
     context.on('console', (message) => {
       if (message.type() === 'error' && !NETWORK_ERROR.test(message.text()))

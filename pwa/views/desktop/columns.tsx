@@ -4,7 +4,7 @@ import { computed, signal } from '@preact/signals'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { shareRatioOf } from '@skep/wire/agent/seeding.ts'
 import type { ComponentChildren } from 'preact'
-import { describeState, StateButton } from '../../components/transfer-row.tsx'
+import { describeState, StateButton } from '../../components/torrent-state.tsx'
 import {
   formatBytes,
   formatDate,
@@ -39,7 +39,7 @@ function rateOrBlank(rate: number, language: string) {
 export const COLUMNS: Readonly<Record<ColumnName, Column>> = {
   queue: [3, 'numeric', (row) => row.queuePosition],
   name: [
-    15,
+    16,
     'text',
     (row) => (
       <>
@@ -52,7 +52,7 @@ export const COLUMNS: Readonly<Record<ColumnName, Column>> = {
   ],
   size: [5, AMOUNT, (row, language) => !isSizeUnknown(row) && formatBytes(row.sizeBytes, language)],
   progress: [
-    6.5,
+    7.5,
     'numeric',
     (row, language) => (
       <>
@@ -71,10 +71,10 @@ export const COLUMNS: Readonly<Record<ColumnName, Column>> = {
   ],
   seeders: [4.75, AMOUNT, (row) => row.seeders],
   peers: [3.5, AMOUNT, (row) => row.peers || null],
-  down: [5.75, AMOUNT, (row, language) => rateOrBlank(row.downBytesPerSecond, language)],
-  up: [5.75, AMOUNT, (row, language) => rateOrBlank(row.upBytesPerSecond, language)],
+  down: [5.5, AMOUNT, (row, language) => rateOrBlank(row.downBytesPerSecond, language)],
+  up: [5.5, AMOUNT, (row, language) => rateOrBlank(row.upBytesPerSecond, language)],
   timeLeft: [
-    5.25,
+    4.75,
     'numeric',
     (row) => row.secondsLeft !== null && row.progress < 1 && formatDuration(row.secondsLeft),
   ],

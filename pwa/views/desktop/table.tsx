@@ -8,7 +8,9 @@ import { Lazy } from '../../components/lazy.tsx'
 import { SearchField } from '../../components/search-field.tsx'
 import { widthStyle } from '../../components/table/column-widths.ts'
 import { Heading } from '../../components/table/heading.tsx'
+import { PendingTorrents } from '../../components/torrent-state.tsx'
 import { hasProblem } from '../../model/selection.ts'
+import { pendingNames } from '../../state/outbox.ts'
 import { language, messages } from '../../state/preferences.ts'
 import { openDialog, selectedTorrents, visibleSelectedTorrents } from '../../state/selected.ts'
 import { changeSelection, route, rowOf, selection, visibleTorrents } from '../../state/store.ts'
@@ -59,7 +61,7 @@ export function TransferTable({ children }: { children: ComponentChildren }) {
   )
 }
 
-/** Returns the range of rows to render, and keeps the cursor's row in view when the cursor moves. */
+/** Returns the range of rows to render, and keeps the cursor's row in view. Pending rows come first. */
 function useVisibleRange() {
   const scroller = useRef<HTMLDivElement>(null)
   const [{ from, to }, setRange] = useState({ from: 0, to: 40 })
@@ -69,10 +71,10 @@ function useVisibleRange() {
     const element = scroller.current!
     const update = (): void => {
       viewState.top = element.scrollTop
-      const first = Math.floor(element.scrollTop / rowHeight())
+      const first = Math.floor(element.scrollTop / rowHeight()) - pendingNames.value.length
       setRange({
         from: Math.max(0, first - OVERSCAN_ROWS),
-        to: first + Math.ceil(element.clientHeight / rowHeight()) + OVERSCAN_ROWS,
+        to: Math.max(0, first) + Math.ceil(element.clientHeight / rowHeight()) + OVERSCAN_ROWS,
       })
     }
     element.scrollTop = viewState.top
@@ -85,14 +87,15 @@ function useVisibleRange() {
   }, [])
   useLayoutEffect(() => {
     const element = scroller.current!
-    const top = visibleTorrents.value.indexOf(cursor.value) * rowHeight()
+    const index = visibleTorrents.value.indexOf(cursor.value)
+    const top = (index + pendingNames.value.length) * rowHeight()
     // The header takes the height of one row.
-    if (top >= 0)
+    if (index >= 0)
       element.scrollTop = Math.min(
         top,
         Math.max(element.scrollTop, top + 2 * rowHeight() - element.clientHeight),
       )
-  }, [cursor.value])
+  }, [cursor.value, route.value.screen])
   return { scroller, from, to }
 }
 
@@ -112,6 +115,7 @@ function Table() {
   )
   return (
     <div class="table-scroller" ref={range.scroller}>
+      <PendingTorrents />
       <table
         // biome-ignore lint/a11y/noNoninteractiveElementToInteractiveRole: the ARIA grid pattern uses a table
         role="grid"

@@ -1,8 +1,8 @@
 // A torrent's files as a tree, with a checkbox and a priority for each file and folder.
 
-import type { FilePriority } from '@skep/wire/agent/control.ts'
+import type { FilePriority, FileRow } from '@skep/wire/agent/control.ts'
 import { useEffect, useMemo, useState } from 'preact/hooks'
-import { isPlayable, Play } from '../../components/play.tsx'
+import { Icon, IconButton } from '../../components/icon.tsx'
 import {
   buildFileTree,
   type FileNode,
@@ -11,11 +11,14 @@ import {
   visibleNodes,
 } from '../../model/file-tree.ts'
 import { formatBytes, formatPercent } from '../../model/format.ts'
+import { mediaKindOf } from '../../model/media.ts'
 import { isSizeUnknown, isStopped } from '../../model/selection.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { send, showCommandError } from '../../state/outbox.ts'
 import { language } from '../../state/preferences.ts'
+import { runAction } from '../../state/selected.ts'
 import { rowOf, torrentDetails } from '../../state/store.ts'
+import { mediaUrlOf, Player } from './player.tsx'
 
 /** The folders of a torrent with more files than this start collapsed. */
 const MAX_EXPANDED_FILES = 20
@@ -27,6 +30,7 @@ export function Files({ infoHash }: { infoHash: string }) {
   const { root, choose } = useFileTree(infoHash)
   const [toggled, setToggled] = useState<ReadonlyMap<string, boolean>>(new Map())
   const [maxRows, setMaxRows] = useState(ROWS_PER_PAGE)
+  const [playing, setPlaying] = useState<FileRow | null>(null)
   const isExpanded = ({ path, files }: FileNode): boolean =>
     toggled.get(path) ?? (root.files.length <= MAX_EXPANDED_FILES || files.length === root.files.length)
   const nodes = useMemo(() => visibleNodes(root, isExpanded), [root, toggled])
@@ -34,6 +38,15 @@ export function Files({ infoHash }: { infoHash: string }) {
     return isSizeUnknown(row) ? <p class="placeholder">{t.noFiles}</p> : <div aria-busy="true" />
   // The agent serves only the files of a running torrent.
   const canPlay = !isStopped(row) && row.state !== 'queued'
+  const open = (file: FileRow): void => {
+    if (mediaKindOf(file)) setPlaying(file)
+    else
+      mediaUrlOf(infoHash, file).then(
+        (url) =>
+          Object.assign(document.createElement('a'), { href: `${url}?download`, download: '' }).click(),
+        showCommandError,
+      )
+  }
   return (
     <>
       <ul class="file-tree" aria-label={t.tabs.files}>
@@ -41,7 +54,7 @@ export function Files({ infoHash }: { infoHash: string }) {
           <Entry
             key={`${node.path} ${node.files[0]!.file}`}
             node={node}
-            playableIn={canPlay ? infoHash : null}
+            onOpen={canPlay ? open : null}
             isExpanded={isExpanded(node)}
             onToggle={() => setToggled(new Map(toggled).set(node.path, !isExpanded(node)))}
             onChoose={(choice) => choose(node, choice)}
@@ -54,6 +67,14 @@ export function Files({ infoHash }: { infoHash: string }) {
             {t.showMore}
           </button>
         </div>
+      )}
+      {row.state === 'paused' && row.downloadedBytes === 0 && row.progress < 1 && (
+        <button type="button" class="primary start" onClick={() => runAction('resume', [infoHash])}>
+          <Icon name="down" /> {t.startDownload(formatBytes(row.sizeBytes, language.value))}
+        </button>
+      )}
+      {playing && (
+        <Player torrent={infoHash} torrentName={row.name} root={root} file={playing} onPlay={setPlaying} />
       )}
     </>
   )
@@ -92,18 +113,19 @@ function useFileTree(torrent: string) {
 
 type EntryProps = {
   readonly node: FileNode
-  /** The torrent's infohash, or null if its files cannot be played or saved now. */
-  readonly playableIn: string | null
+  /** Plays or saves a file. Null if that is not possible now. */
+  readonly onOpen: ((file: FileRow) => void) | null
   readonly isExpanded: boolean
   readonly onToggle: () => void
   readonly onChoose: (choice: FilePriority | 'select') => void
 }
 
-function Entry({ node, playableIn, isExpanded, onToggle, onChoose }: EntryProps) {
+function Entry({ node, onOpen, isExpanded, onToggle, onChoose }: EntryProps) {
   const t = lazyMessages.value
   const { files, depth } = node
   const { selectedCount, sizeBytes, progress, priority } = summarizeFiles(files)
   const file = node.children === null ? files[0]! : null
+  const isMedia = file && mediaKindOf(file)
   const label = node.path.replace(/\/$/, '') || t.selectAllFiles
   const isAllSelected = selectedCount === files.length
   const description = (
@@ -142,8 +164,12 @@ function Entry({ node, playableIn, isExpanded, onToggle, onChoose }: EntryProps)
       ) : (
         <span class="entry">{description}</span>
       )}
-      {file && playableIn && (progress === 1 || isPlayable(file.path)) && (
-        <Play infoHash={playableIn} file={file.file} path={file.path} />
+      {file && onOpen && (progress === 1 || isMedia) && (
+        <IconButton
+          icon={isMedia ? 'resume' : 'down'}
+          label={`${isMedia ? t.play : t.save}: ${file.path}`}
+          onClick={() => onOpen(file)}
+        />
       )}
       <select
         aria-label={t.priorityOf(label)}

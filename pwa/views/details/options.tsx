@@ -11,7 +11,7 @@ export function Options({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)!.value
   const t = lazyMessages.value
   return (
-    <div class="options">
+    <>
       {row.slowed ? <p class="note">{t.slowed}</p> : null}
       <div class="field">
         <span>
@@ -37,6 +37,6 @@ export function Options({ infoHash }: { infoHash: string }) {
         }
       />
       <TorrentOptions rows={[row]} />
-    </div>
+    </>
   )
 }

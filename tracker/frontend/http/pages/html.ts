@@ -147,8 +147,8 @@ ${footerHtml(version)}`,
 }
 
 function footerHtml(version: string): string {
-  return `<nav><a href="/">Start</a> <a href="/app">Cluster</a> <a href="/app#/cluster/swarms">Swarms</a>
-<a href="/stats">Statistics</a> <a href="/metrics">Metrics</a></nav>
+  return `<nav><a href="./">Start</a> <a href="app">Cluster</a> <a href="app#/cluster/swarms">Swarms</a>
+<a href="stats">Statistics</a> <a href="metrics">Metrics</a></nav>
 <p><small>Skep ${escapeHtml(version)}. /stats is also available as JSON.</small></p>`
 }
 
