@@ -49,7 +49,7 @@ export function describeState(row: TorrentRow): string {
 export function PendingTorrents() {
   return pendingNames.value.map((name, i) => (
     <p key={i} class="pending">
-      <Icon name="queued" /> <bdi class="name">{name}</bdi> <small>{messages.value.waiting}</small>
+      <Icon name="queued" /> <bdi>{name}</bdi> <small>{messages.value.waiting}</small>
     </p>
   ))
 }

@@ -49,6 +49,11 @@ export function Files({ infoHash }: { infoHash: string }) {
   }
   return (
     <>
+      {row.state === 'paused' && row.downloadedBytes === 0 && row.progress < 1 && (
+        <button type="button" class="primary start" onClick={() => runAction('resume', [infoHash])}>
+          <Icon name="down" /> {t.startDownload(formatBytes(row.sizeBytes, language.value))}
+        </button>
+      )}
       <ul class="file-tree" aria-label={t.tabs.files}>
         {[...(root.files.length > 1 ? [root] : []), ...nodes.slice(0, maxRows)].map((node) => (
           <Entry
@@ -67,11 +72,6 @@ export function Files({ infoHash }: { infoHash: string }) {
             {t.showMore}
           </button>
         </div>
-      )}
-      {row.state === 'paused' && row.downloadedBytes === 0 && row.progress < 1 && (
-        <button type="button" class="primary start" onClick={() => runAction('resume', [infoHash])}>
-          <Icon name="down" /> {t.startDownload(formatBytes(row.sizeBytes, language.value))}
-        </button>
       )}
       {playing && (
         <Player torrent={infoHash} torrentName={row.name} root={root} file={playing} onPlay={setPlaying} />
