@@ -24,7 +24,7 @@ export function subtitlesOf(video: FileRow, files: readonly FileRow[]): FileRow[
   return all.filter((file) => !taken.has(file))
 }
 
-/** For `Show/E1.mkv`, the test accepts `Show/E1.en.srt`, `Show/Subs/E1.srt` and `Show/Subs/E1/English.srt`. */
+/** For `Show/E1.mkv`, it accepts `Show/E1.en.srt`, `Show/Subs/E1.srt` and `Show/Subs/E1/English.srt`. */
 function isNamedAfter(video: FileRow): (subtitle: FileRow) => boolean {
   const [, folder, name] = /^(.*\/|)(.*)\./s.exec(video.path)!
   return ({ path }) =>

@@ -22,7 +22,7 @@ const NETWORK_ERROR = /WebSocket|ERR_CONNECTION|ERR_INTERNET_DISCONNECTED|status
  * Logs an error whenever a page joins two messages without punctuation, as in "No connection Last updated".
  * It runs in every test, because most such texts appear only in passing states.
  */
-const REPORT_RUN_ON_SENTENCES = `new MutationObserver((changes) => {
+const REPORT_RUN_ON_SENTENCES = `document.contentType === 'text/html' && new MutationObserver((changes) => {
   const parents = changes.flatMap(({ target, addedNodes }) =>
     [target.parentNode, target, ...[...addedNodes].flatMap((node) => [node, ...(node.querySelectorAll?.('*') ?? [])])])
   for (const parent of new Set(parents)) {

@@ -71,8 +71,8 @@ export const COLUMNS: Readonly<Record<ColumnName, Column>> = {
   ],
   seeders: [4.75, AMOUNT, (row) => row.seeders],
   peers: [3.5, AMOUNT, (row) => row.peers || null],
-  down: [5.5, AMOUNT, (row, language) => rateOrBlank(row.downBytesPerSecond, language)],
-  up: [5.5, AMOUNT, (row, language) => rateOrBlank(row.upBytesPerSecond, language)],
+  down: [5.75, AMOUNT, (row, language) => rateOrBlank(row.downBytesPerSecond, language)],
+  up: [5.75, AMOUNT, (row, language) => rateOrBlank(row.upBytesPerSecond, language)],
   timeLeft: [
     4.75,
     'numeric',
