@@ -8,7 +8,7 @@ import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
 import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import type { DeviceRow, PairingOffer } from '@skep/wire/agent/control.ts'
-import { formatPairingCode, pairingUrl } from '@skep/wire/agent/pairing.ts'
+import { baseUrlOf, formatPairingCode, pairingUrl } from '@skep/wire/agent/pairing.ts'
 import { encode } from 'uqr'
 import type { AgentSubcommand, CommandContext } from './subcommand.ts'
 
@@ -45,7 +45,7 @@ export const PAIRING_COMMANDS: readonly AgentSubcommand[] = [
 async function runPairCommand(context: CommandContext): Promise<void> {
   const { client, options, printResult } = context
   const text = options.url ?? process.env.SKEP_AGENT_PAIR_URL
-  const url = text && parseOrigin(text)
+  const url = text && parseBaseUrl(text)
   const offered = await client.request({ command: 'pair' })
   const offer = url ? { ...offered, origins: [url], local: false } : offered
   const address = pairingUrl(offer.origins[0]!, offer.code)
@@ -53,10 +53,10 @@ async function runPairCommand(context: CommandContext): Promise<void> {
   printResult({ ...offer, address }, formatPairingInstructions(offer, display))
 }
 
-function parseOrigin(text: string): string {
+function parseBaseUrl(text: string): string {
   const url = URL.parse(text)
-  if (url !== null && /^https?:$/.test(url.protocol) && url.pathname === '/') return url.origin
-  throw new UsageError(`--url ${text}: expected https://HOST or https://HOST:PORT, without a path`)
+  if (url !== null && /^https?:$/.test(url.protocol)) return baseUrlOf(url)
+  throw new UsageError(`--url ${text}: expected https://HOST[:PORT][/PATH]`)
 }
 
 export type PairingInstructionOptions = {

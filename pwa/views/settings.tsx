@@ -11,7 +11,7 @@ import {
   type SettingsProps,
   TrackerGoals,
 } from '../components/forms/agent-settings.tsx'
-import { LimitFields } from '../components/forms/fields.tsx'
+import { ChoiceField, LimitFields } from '../components/forms/fields.tsx'
 import { GoalForm } from '../components/forms/goal.tsx'
 import { Schedule } from '../components/forms/schedule.tsx'
 import { Icon } from '../components/icon.tsx'
@@ -21,9 +21,8 @@ import { routeToFragment } from '../model/route.ts'
 import { query, send, showCommandError } from '../state/outbox.ts'
 import {
   dataSaverEnabled,
-  type Language,
+  LANGUAGES,
   language,
-  languages,
   setDataSaver,
   setLanguage,
   setTheme,
@@ -223,19 +222,7 @@ function Appearance() {
           </button>
         ))}
       </div>
-      <label class="field">
-        {t.language}
-        <select
-          value={language.value}
-          onChange={({ currentTarget }) => void setLanguage(currentTarget.value as Language)}
-        >
-          {languages.map(([key, name]) => (
-            <option key={key} value={key} lang={key}>
-              {name}
-            </option>
-          ))}
-        </select>
-      </label>
+      <ChoiceField name={t.language} value={language.value} choices={LANGUAGES} onChange={setLanguage} />
     </fieldset>
   )
 }
