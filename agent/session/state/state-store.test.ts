@@ -76,3 +76,15 @@ test('the all-time bytes start at those of the torrents, and a reported total su
   assert.deepEqual([await uploadedAfterStart(2), await uploadedAfterStart(1)], [7, 8])
   await database.close()
 })
+
+test('a restart does not add the counters of imported torrents to the all-time bytes', async (t) => {
+  const dir = await makeTempDir(t)
+  const database = await openTestDatabase(join(dir, 'state'))
+  for (let run = 0; run < 2; run++) {
+    const store = new TorrentRecordStore(database, dir)
+    store.loadAll(assert.fail)
+    assert.equal(store.updateAllTimeBytes({ downloadedBytes: 0, uploadedBytes: 0 }).uploadedBytes, 0)
+    await store.save({ ...RECORD_DEFAULTS, infoHash: 'a'.repeat(40), uploadedBytes: 5 })
+  }
+  await database.close()
+})

@@ -23,7 +23,7 @@ export class TorrentRecordStore {
   private readonly dataDir: string
   /** The bytes that the agent has transferred before this run. */
   private earlierBytes = { downloadedBytes: 0, uploadedBytes: 0 }
-  private savedBytes = JSON.stringify(this.earlierBytes)
+  private savedBytes = ''
 
   constructor(database: StateDatabase, dataDir: string) {
     this.database = database
