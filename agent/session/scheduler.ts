@@ -3,14 +3,14 @@
 
 import type { Fields } from '@skep/wire/agent/control.ts'
 import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
-import { effectiveGoal, isGoalReached, isOnlySeed } from '@skep/wire/agent/seeding.ts'
+import { effectiveGoal, isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { takeTurns } from '../discovery/turns.ts'
 import { diskOf } from './file-scan.ts'
 import { awaitsHook, hasTemporaryPaths } from './plan.ts'
 import { assignSlots, moveByOnePlace, type QueueEntry } from './policy/queue.ts'
 import type { Session } from './session.ts'
-import { progressOf, transferTotalsOf } from './status.ts'
+import { progressOf } from './status.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
 
 function queueOrderOf({ record }: TorrentHandle): number {
@@ -48,7 +48,7 @@ export class TorrentScheduler {
       entry.activity.isStalled =
         entry.activity.inactiveMs >= settingsStore.settings.queue.stalledAfterSeconds * 1000
       context.hooks.reportProblem(entry, entry.problem?.message ?? null, nowMs)
-      if (entry.record.datasetRole === null) this.applySeedingRules(entry, isDiscoverable, nowMs)
+      if (entry.record.datasetRole === null) this.applySeedingRules(entry, isDiscoverable)
     }
     this.applyQueue(entries)
   }
@@ -71,25 +71,20 @@ export class TorrentScheduler {
     return record.tiers.length + record.trackers.length + others.length === 0
   }
 
-  private applySeedingRules(entry: TorrentHandle, isDiscoverable: boolean, nowMs: number): void {
-    const { record, swarm, activity, slowSeedingLimit } = entry
+  private applySeedingRules(entry: TorrentHandle, isDiscoverable: boolean): void {
+    const { record, slowSeedingLimit } = entry
     const goal = effectiveGoal(
       this.session.settingsStore.settings.seedingGoal,
       entry.trackerGoal,
       record.goal,
     )
-    const hasGoal = !record.forced && (goal.ratio ?? goal.seedingSeconds ?? goal.idleSeconds) !== null
-    const progress = hasGoal && entry.state === 'seeding' && progressOf(entry)
     const isReached =
-      progress &&
-      progress.sizeBytes > 0 &&
+      !record.forced &&
+      (goal.ratio ?? goal.seedingSeconds ?? goal.idleSeconds) !== null &&
+      entry.state === 'seeding' &&
+      entry.hasReached(goal) &&
+      progressOf(entry).sizeBytes > 0 &&
       this.session.context.network.isUp &&
-      isGoalReached(
-        goal,
-        { ...activity, ...progress, ...transferTotalsOf(record, swarm.run) },
-        activity.idleSeconds(nowMs),
-        nowMs,
-      ) &&
       !hasTemporaryPaths(record) &&
       // After a failed hook, the files may not have been copied elsewhere yet.
       !(awaitsHook(record) && (entry.executor.hook !== 'failed' || goal.action.startsWith('remove'))) &&

@@ -400,7 +400,8 @@ export class Session {
     if (changed.dht !== undefined) dht?.setMode(changed.dht)
     peerManager.dht = dht?.isEnabled ? dht : null
     peerManager.connectionManager.encryption = this.settingsStore.settings.encryption
-    if (changed.trackerGoals) for (const entry of this.torrents.values()) entry.onChange()
+    if (changed.trackerGoals ?? changed.seedingGoal)
+      for (const entry of this.torrents.values()) entry.onChange()
     if (changed.queue !== undefined) this.scheduler.applyQueue()
     this.tick()
     await saved

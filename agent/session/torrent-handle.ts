@@ -3,7 +3,8 @@
 // drives periodic work.
 
 import type { Fields, KeptFile, Problem, TorrentRow, TorrentState } from '@skep/wire/agent/control.ts'
-import type { GoalOverrides } from '@skep/wire/agent/control-fields.ts'
+import type { GoalOverrides, SeedingGoal } from '@skep/wire/agent/control-fields.ts'
+import { effectiveGoal, isGoalReached } from '@skep/wire/agent/seeding.ts'
 import type { Settings } from '@skep/wire/agent/settings.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
@@ -28,9 +29,11 @@ import {
   withPeerSettings,
 } from './state/priorities.ts'
 import type { DormantOutline, PeerSettings, TorrentRecord } from './state/record.ts'
-import { currentRowOf, transferTotalsOf } from './status.ts'
+import { currentRowOf, progressOf, transferTotalsOf } from './status.ts'
 import type { FileOperationControls, KnownMetadata, TorrentFiles } from './torrent-files.ts'
 import { TorrentSwarm } from './torrent-swarm.ts'
+
+const ACTIONS_FROM_MILDEST = ['slow', 'stop', 'remove', 'remove-data']
 
 type PriorityChanges = Omit<Fields<'prioritize'>, 'torrent'>
 
@@ -128,14 +131,30 @@ export class TorrentHandle {
     )
   }
 
-  /** The seeding goal of the first of the torrent's trackers that has one. The longest host name wins. */
+  /**
+   * The goal of the tracker that decides when seeding ends: one that is not reached yet, or else the one with
+   * the mildest action. For each tracker, the longest host name wins.
+   */
   get trackerGoal(): GoalOverrides | null {
-    const { trackerGoals } = this.shared.settingsStore.settings
-    if (Object.keys(trackerGoals).length > 0)
-      for (const url of [...this.record.tiers.flat(), ...this.record.trackers])
-        for (let host = URL.parse(url)?.hostname.toLowerCase(); host; host = host.replace(/^[^.]*\.?/, ''))
-          if (Object.hasOwn(trackerGoals, host)) return trackerGoals[host]!
-    return null
+    const { trackerGoals, seedingGoal } = this.shared.settingsStore.settings
+    if (Object.keys(trackerGoals).length === 0) return null
+    const goals = [...this.record.tiers.flat(), ...this.record.trackers].flatMap((url) => {
+      for (let host = URL.parse(url)?.hostname.toLowerCase(); host; host = host.replace(/^[^.]*\.?/, ''))
+        if (Object.hasOwn(trackerGoals, host)) return trackerGoals[host]!
+      return []
+    })
+    const rankOf = (overrides: GoalOverrides): number => {
+      const goal = effectiveGoal(seedingGoal, overrides, this.record.goal)
+      return this.hasReached(goal) ? ACTIONS_FROM_MILDEST.indexOf(goal.action) : -1
+    }
+    return goals.sort((a, b) => rankOf(a) - rankOf(b))[0] ?? null
+  }
+
+  hasReached(goal: SeedingGoal): boolean {
+    const { activity, record, swarm } = this
+    const nowMs = this.context.now()
+    const counters = { ...activity, ...progressOf(this), ...transferTotalsOf(record, swarm.run) }
+    return isGoalReached(goal, counters, activity.idleSeconds(nowMs), nowMs)
   }
 
   get state(): TorrentState {

@@ -14,6 +14,7 @@ import { PIECE_BYTES, Seeder, testTorrent } from '../../test/seeder.case.ts'
 import { LOCAL_USER_PRINCIPAL } from '../auth/access.ts'
 import { Form } from './form.ts'
 import { LoginSessions } from './sessions.ts'
+import type { TorrentFields } from './views.ts'
 
 async function startApi(t: TestContext, qbittorrentApi = true, baseDir?: string) {
   const folder = baseDir ?? (await makeTempDir(t))
@@ -174,6 +175,41 @@ test("a stopped torrent reports its tracker's limits only when Sonarr may remove
   assert.deepEqual(await limitsWhen('paused'), [0, 0, 0])
   await setGoal(3600)
   assert.deepEqual(await limitsWhen('paused'), [-1, -1, -1])
+})
+
+test("a torrent seeds until it has reached each tracker's goal, and then takes the mildest action", async (t) => {
+  const { send, json, client, downloadDir } = await startApi(t)
+  const { infoHash, torrentFileBytes, data } = singleFileTorrent()
+  const setGoals = (seedingSeconds: number) =>
+    client.request({
+      command: 'settings',
+      trackerGoals: {
+        '127.0.0.1': { ratio: 0, action: 'remove' },
+        '127.0.0.2': { ratio: 9, seedingSeconds },
+        '127.0.0.3': { ratio: 0, action: 'remove' },
+      },
+    })
+  const expectRows = async (...expected: unknown[]) =>
+    assert.deepEqual(
+      (await json('torrents/info')).flatMap((row: TorrentFields) => [row.state, row.ratio_limit]),
+      expected,
+    )
+  writeFileSync(join(downloadDir, 'film.mkv'), data)
+  await client.request({
+    command: 'add',
+    source: { kind: 'torrent', torrent: torrentFileBytes.toBase64() },
+    trackers: [1, 2, 3].map((host) => `http://127.0.0.${host}:9/a`),
+  })
+  await waitForTorrent(client, (row) => isSeeding(row) && Boolean(row.trackerError))
+  await setGoals(3600)
+  await expectRows('stalledUP', 9)
+  // Sonarr would remove a stopped torrent with the first tracker's ratio.
+  await send('torrents/stop', { hashes: infoHash })
+  await expectRows('stoppedUP', 9)
+  await send('torrents/start', { hashes: infoHash })
+  await setGoals(0)
+  await waitForTorrent(client, (row) => row.goalReached)
+  await expectRows('stoppedUP', 9)
 })
 
 test('excluded file names apply to new torrents and magnet links, unless files are selected', async (t) => {

@@ -565,7 +565,7 @@ export type TorrentRow = {
   /** True if it ignores the queue and its seeding goal. */
   readonly forced: boolean
   readonly goal: GoalOverrides
-  /** The entry of `Settings.trackerGoals` for the first of its trackers that has one, or null. */
+  /** The entry of `Settings.trackerGoals` that applies, or null. Unreached goals come first. */
   readonly trackerGoal?: GoalOverrides | null
   /** True if it was stopped or slowed down because it has reached its seeding goal. */
   readonly goalReached: boolean
