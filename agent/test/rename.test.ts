@@ -6,12 +6,13 @@ import { linkSync, rmSync } from 'node:fs'
 import { describe, test } from 'node:test'
 import {
   CONCURRENT_TEST_OPTIONS,
+  copyWithUserEdit,
   Fixture,
   fileContentsByPath,
   singleFileTorrent,
   twoFileTorrent,
 } from './ownership.case.ts'
-import type { TestTorrent } from './seeder.case.ts'
+import { type TestTorrent, testTorrent } from './seeder.case.ts'
 
 function renameFolder(f: Fixture, { infoHash }: TestTorrent, name: string) {
   return f.client.request({ command: 'rename', torrent: infoHash, file: 0, depth: 1, name })
@@ -70,6 +71,45 @@ describe('renaming onto existing files', CONCURRENT_TEST_OPTIONS, () => {
       await f.removeWithData(torrent)
       f.assertExactFiles({ mine: torrent.data, ...(isLink && fileContentsByPath(torrent)) })
     })
+
+  test('hashes all of a file that takes the place of a lost download', async (t) => {
+    const torrent = singleFileTorrent()
+    const files = { mine: copyWithUserEdit(torrent.data) }
+    const f = await Fixture.startWithFiles(t, files)
+    await f.addAndDownload(torrent)
+    await f.runAndWaitForCheck('pause', torrent)
+    rmSync(f.downloadPath('film.mkv'))
+    await f.rename(torrent, 0, 'mine')
+    const { state, hasConflict } = await f.runAndWaitForCheck('resume', torrent)
+    assert.deepEqual([state, hasConflict], ['failed', true])
+    await f.removeWithData(torrent)
+    f.assertExactFiles(files)
+  })
+
+  test("keeps another torrent's download until both torrents are removed", async (t) => {
+    const [f, first] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    const second = testTorrent('other.mkv', first.data)
+    await f.addAndDownload(first)
+    await f.addAndCheck(second)
+    await f.rename(second, 0, 'film.mkv')
+    await f.removeWithData(first)
+    await f.assertComplete(second)
+    await f.removeWithData(second)
+    f.assertExactFiles({})
+  })
+
+  test('writes and deletes nothing behind a symbolic link', async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), twoFileTorrent()]
+    const files = { 'one.flac': torrent.files[0]!.data, 'cd2/two.flac': Buffer.alloc(50_000) }
+    for (const [path, data] of Object.entries(files)) f.writeFiles({ [`${f.forbiddenDir}/${path}`]: data })
+    f.createSymlink(f.forbiddenDir, 'link')
+    await f.addAndCheck(torrent)
+    await renameFolder(f, torrent, 'link')
+    if ((await f.waitUntilChecked(torrent)).hasConflict) await f.resolveConflict(torrent, 'keepBoth')
+    await f.fetchFromSeeder(torrent)
+    await f.removeWithData(torrent)
+    f.assertExactFiles(files, f.forbiddenDir)
+  })
 
   test('moves no file of a downloaded directory if one of them would replace other data', async (t) => {
     const [files, torrent] = [{ 'mine/cd2/two.flac': randomBytes(50_000) }, twoFileTorrent()]

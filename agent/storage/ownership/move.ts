@@ -276,6 +276,8 @@ async function relocateFiles(
       } else reason = await switchToTarget(data, inspection, paths, step)
       if (reason) kept.push({ path: fullPath(sources[file]!), reason })
       if (isTrusted) fileStats[file] = await statRegularFile(ledger.pathOf(file))
+      // The resume data does not describe an adopted file, so the next check must hash all of it.
+      else if (action === 'retarget' && ledger.files[file]!.id !== sources[file]!.id) fileStats[file] = null
     }
     for (const directory of new Set(transfers.values().map(({ target }) => dirname(fullPath(target)))))
       await fsyncDirectory(directory)
@@ -491,12 +493,12 @@ async function switchToTarget(
     for (const parent of (await exists(fullPath(target))) ? parentDirectoriesOf(record.path) : [])
       if (ledger.directories.has(join(record.root, parent)))
         ledger.recordCreatedDirectory(join(target.root, parent))
-    ledger.updateFileRecord(file, target)
     // After a rename, another file at the target is the user's, even if it has the lost download's data.
     const found =
       target.root === record.root && record.role !== 'published' && (await statRegularFile(fullPath(target)))
     if (found && !matchesStoredFileId(found, record.id))
       ledger.updateFileRecord(file, { role: 'adopted', id: found.fileId, wasDownloaded: undefined })
+    ledger.updateFileRecord(file, target)
   } else if (action === 'reuse') {
     ledger.updateFileRecord(file, {
       ...target,
