@@ -91,7 +91,11 @@ for (const action of ['writes', 'is opened'])
     let claim = Promise.resolve(second.store)
     // The rename saves the ledger between its search for other users and its first step.
     t.mock.method(first.ledger, 'writeUnlessDiskFull').mock.mockImplementationOnce(async () => {
-      claim = action === 'writes' ? download(second, 1) : second.store.close().then(second.open)
+      // An open store retries a refused write, which creates a new file if the rename takes long.
+      claim =
+        action === 'writes'
+          ? download(second, 1).finally(() => second.store.close())
+          : second.store.close().then(second.open)
       await Promise.race([claim, sleep(300)])
     })
     await renameTorrentFiles(await loadTorrentFilesContext(contents, disk, first.options), {
