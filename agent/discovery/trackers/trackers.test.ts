@@ -246,6 +246,20 @@ test('sends `stopped` to the next tracker when the one that received `started` i
   )
 })
 
+test('a tracker that has its own `stopped` gets no second one for an unresponsive tracker', async () => {
+  const [silent, working] = [await fakeTracker(), await fakeTracker()]
+  silent.interceptUdpRequest = () => null
+  const one = openTestTrackers([silent.udpUrl, working.udpUrl]).addTorrent(
+    makeTorrentOptions([[silent.udpUrl], [working.udpUrl]]),
+  )
+  await working.waitForAnnounce(({ event }) => event === 'started')
+  await one.stop()
+  assert.deepEqual(
+    working.receivedAnnounces.map(({ event }) => event),
+    ['started', 'stopped'],
+  )
+})
+
 /** Holds back the first HTTP announce with this event. Resolves to the function that lets it be processed. */
 function delayFirstAnnounce(tracker: FakeTracker, event: string): Promise<() => Promise<void>> {
   return new Promise((resolve) => {

@@ -289,11 +289,11 @@ export class TorrentAnnouncer {
     // Read the statistics now, because the caller may discard the torrent's state once `stop` returns.
     const stats = this.options.stats()
     const stops = this.ownAndExtraTiers.flatMap((tiers) => {
-      const all = tiers.trackers.filter(({ state }) => state !== 'unusable').map(({ url }) => url)
-      return this.listContactedTrackers(tiers).map((tracker) => ({
-        tracker,
-        done: this.announceStopped(tracker, all, stats),
-      }))
+      const contacted = this.listContactedTrackers(tiers)
+      const others = tiers.trackers
+        .filter(({ state, url }) => state !== 'unusable' && !contacted.some((other) => other.url === url))
+        .map(({ url }) => url)
+      return contacted.map((tracker) => ({ tracker, done: this.announceStopped(tracker, others, stats) }))
     })
     // If the torrent restarts, its announces to every tracker wait briefly for these `stopped` announces,
     // because any tracker may be a replica with the same swarm.
@@ -345,7 +345,7 @@ export class TorrentAnnouncer {
       this.sendAnnounce(url, 'completed', stats)
       await this.awaitInFlightAnnounces(url)
     }
-    const urls = [...new Set([url, ...others])].slice(0, MAX_TRACKERS_TRIED_FOR_STOPPED)
+    const urls = [url, ...others].slice(0, MAX_TRACKERS_TRIED_FOR_STOPPED)
     const timeoutMs = Math.ceil(STOPPED_ANNOUNCE_TIMEOUT_MS / urls.length)
     const priority = stats.uploaded > (hasSucceeded ? uploaded : 0) ? 'unreported' : 'leaving'
     for (const next of urls) {
