@@ -32,6 +32,8 @@ const INITIAL_BOOTSTRAP_RETRY_MS = 5000
 const MAX_BOOTSTRAP_RETRY_MS = 15 * 60_000
 /** The maximum while no address family is bootstrapped. It bounds the delay after an outage. */
 const MAX_OFFLINE_RETRY_MS = 60_000
+/** On a link that fails again and again, all torrents are announced anew at most this often. */
+const MIN_REANNOUNCE_INTERVAL_MS = 5 * 60_000
 
 export type DhtOptions = {
   readonly network: Network
@@ -54,6 +56,7 @@ export class Dht {
   private lastBootstrapAtMs = -1
   private bootstrapRetryMs = 0
   private wasOnline = false
+  private nextReannounceAtMs = 0
   private isClosed = false
   private readonly stopWatchingNetwork: () => void
   /** The transaction IDs of the unanswered pings that were sent to bootstrap nodes by host name. */
@@ -131,7 +134,10 @@ export class Dht {
     for (const node of this.nodes) node.tick(now)
     const isOnline = this.nodes.some((node) => node.isBootstrapped)
     // Announces during an outage reached at most the LAN, and the external address may have changed since.
-    if (isOnline && !this.wasOnline) this.lookupSchedule.markDue()
+    if (isOnline && !this.wasOnline && now >= this.nextReannounceAtMs) {
+      this.nextReannounceAtMs = now + MIN_REANNOUNCE_INTERVAL_MS
+      this.lookupSchedule.markDue()
+    }
     this.wasOnline = isOnline
     const retryMs = Math.min(this.bootstrapRetryMs, isOnline ? MAX_BOOTSTRAP_RETRY_MS : MAX_OFFLINE_RETRY_MS)
     if (now >= this.lastBootstrapAtMs + retryMs) void this.bootstrapIfNeeded(now)

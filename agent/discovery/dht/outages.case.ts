@@ -56,8 +56,7 @@ export function randomScenario(seed: number): Scenario {
   const outage = random.pick(['dns', 'packets', 'uplink', 'interface'] as const)
   const uptimeMs = random.chance(0.2) ? 0 : MINUTE_MS + durationMs(1800)
   const knowsOthers = uptimeMs > 0 && nodeCount > 2 && topology !== 'one subnet'
-  // Among few public nodes, an announce may rightly reach only the LAN's.
-  const lanNodeCount = nodeCount >= 12 && topology !== 'one subnet' ? random.pick([0, 2, 10]) : 0
+  const lanNodeCount = random.pick([0, 2, 10])
   return {
     seed,
     nodeCount,
@@ -80,6 +79,13 @@ export async function assertSurvivesOutage(scenario: Scenario): Promise<void> {
   await new OutageRun(world, scenario).run()
 }
 
+/** Returns how often a seed is announced in 12 minutes in which the scenario's outage repeats. */
+export async function countAnnouncesWhileFlapping(scenario: Scenario): Promise<number> {
+  const world = new SimulatedNetwork(scenario.seed)
+  using _ = replaceTimeAndRandomness(world)
+  return await new OutageRun(world, scenario).flap(12 * MINUTE_MS)
+}
+
 class OutageRun {
   private readonly world: SimulatedNetwork
   private readonly scenario: Scenario
@@ -92,7 +98,7 @@ class OutageRun {
   private readonly lanEndpoints: Endpoint[] = []
   private isInOutage = false
   private onNetworkChange = (): void => {}
-  /** When the agent last sent each torrent's announce to a running public node. */
+  /** When the agent last sent each torrent's announce to a running node that others can find. */
   private readonly announcedAtMs = new Map<string, number>()
   private readonly queryTimesByHost = new Map<string, number[]>()
 
@@ -145,6 +151,24 @@ class OutageRun {
       const rate = times.filter((ms) => ms > clock.now() - QUIET_MINUTES * MINUTE_MS).length / QUIET_MINUTES
       this.check(rate <= MAX_QUIET_QUERIES_PER_MINUTE, `${host} keeps sending ${rate} queries per minute`)
     }
+  }
+
+  async flap(durationMs: number): Promise<number> {
+    const { uptimeMs, outageMs } = this.scenario
+    const announces = new Set<number>()
+    this.startPublicNodes()
+    this.addTorrent()
+    this.restartAgent()
+    // The lookups of a download reveal each outage.
+    this.agent!.subscribe('d'.repeat(40), { listenPort: 7000, needsPeers: true, onDhtPeers() {} }, true)
+    while (this.world.clock.now() < durationMs) {
+      await this.advance(uptimeMs)
+      announces.add([...this.announcedAtMs.values()][0]!)
+      this.setOutage(true)
+      await this.advance(outageMs)
+      this.setOutage(false)
+    }
+    return announces.size
   }
 
   private check(holds: boolean, violation: string): void {
@@ -269,7 +293,11 @@ class OutageRun {
       if (windowMs < MINUTE_MS) this.check(false, `${from.address} floods the network`)
     }
     if (this.isCut(from, to)) return
-    if (query?.method === 'announce_peer' && !this.isAtHome(to) && hostsByEndpoint.has(endpointKey(to)))
+    // Among few public nodes, the nodes that are closest to an info-hash can all be in the LAN.
+    const { nodeCount, topology, outage } = this.scenario
+    const isLanOnly = this.isInOutage && outage === 'uplink'
+    const counts = !this.isAtHome(to) || (!isLanOnly && (nodeCount < 12 || topology === 'one subnet'))
+    if (query?.method === 'announce_peer' && counts && hostsByEndpoint.has(endpointKey(to)))
       this.announcedAtMs.set(query.target.toHex(), clock.now())
     const usesSecondAddress = this.isAgent(from) && Number(to.address.at(-1)) % 2 === 0
     this.world.send(usesSecondAddress ? this.secondAgentAt : from, to, bytes)

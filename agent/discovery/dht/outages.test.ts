@@ -1,9 +1,15 @@
 // Tests the DHT's invariants (outages.case.ts) in chosen and in random scenarios. `DHT_SEEDS=500` runs more
 // random ones.
 
+import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MINUTE_MS } from './network.case.ts'
-import { assertSurvivesOutage, randomScenario, type Scenario } from './outages.case.ts'
+import {
+  assertSurvivesOutage,
+  countAnnouncesWhileFlapping,
+  randomScenario,
+  type Scenario,
+} from './outages.case.ts'
 
 const SHORT_OUTAGE: Scenario = {
   seed: 1,
@@ -30,6 +36,11 @@ const SCENARIOS: Record<string, Partial<Scenario>> = {
 
 for (const [name, scenario] of Object.entries(SCENARIOS))
   test(`the DHT recovers from ${name}`, () => assertSurvivesOutage({ ...SHORT_OUTAGE, ...scenario }))
+
+test('repeated outages do not repeat the announces of all torrents each time', async () => {
+  const count = await countAnnouncesWhileFlapping({ ...SHORT_OUTAGE, outageMs: MINUTE_MS })
+  assert.ok(count <= 3, `${count} announces`)
+})
 
 for (let seed = 1; seed <= Number(process.env.DHT_SEEDS ?? 3); seed++)
   test(`the DHT recovers from a random outage (seed ${seed})`, () =>
