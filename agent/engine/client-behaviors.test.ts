@@ -19,6 +19,8 @@ import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { isHandshakePrefix, MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import { SharedDiskResources } from '../storage/io/disk.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
+import { recordListenPort } from '../torrent/admission.ts'
+import { CandidatePeerList } from '../torrent/state/candidates.ts'
 import { openPeerManager } from './peer-manager.ts'
 
 const BLOCK_BYTES = 16_384
@@ -232,6 +234,23 @@ test('omits the padding only for a peer that disconnected on it, as anacrolix 1.
   for (const length of [BLOCK_BYTES, DATA.length, BLOCK_BYTES])
     await (await expectRequest('-rQ9100-', length)).close()
   await (await expectRequest('-GT0003-', DATA.length)).serve(DATA)
+})
+
+test('dials a peer again at once only when it first disconnects on padding', async (t) => {
+  const { expectRequest, run } = await startPaddedDownload(t)
+  const { candidates } = run.torrent
+  // The test takes the candidates itself.
+  t.mock.method(candidates, 'takeNextToDial', () => null)
+  const isDueAfterDisconnect = async (client: string, length: number) => {
+    const { close } = await expectRequest(client, length)
+    recordListenPort(run.torrent, [...run.torrent.peers.values()][0]!, 9)
+    await close()
+    return CandidatePeerList.prototype.takeNextToDial.call(candidates, run.torrent.nowMs, false) !== null
+  }
+  assert.equal(await isDueAfterDisconnect('-GT0003-', BLOCK_BYTES), true)
+  assert.equal(await isDueAfterDisconnect('-GT0003-', DATA.length), false)
+  // Another peer ID must not give a peer another early connection.
+  assert.equal(await isDueAfterDisconnect('-XX0000-', BLOCK_BYTES), false)
 })
 
 test('does not blame a peer when the torrent stops with unanswered requests', async (t) => {

@@ -141,21 +141,26 @@ export function dropPeer(t: Torrent, peer: Peer, reason: string, effects: Torren
 }
 
 /**
- * If the peer has disconnected on a request for a block that ends in padding, uses the other length next
- * time. If the peer had another reason, it corrects the choice by disconnecting again.
+ * Handles a connection that the peer has closed. If it did so on a request for a block that ends in padding,
+ * the next connection uses the other length. If the peer had another reason, it corrects the choice by
+ * disconnecting again.
  */
-export function adaptPaddingAfterDisconnect(t: Torrent, peer: Peer): void {
-  for (const partial of t.inFlightPieces) {
+export function onPeerLeft(t: Torrent, peer: Peer, effects: TorrentEffects): void {
+  const mayObjectToLength = [...t.inFlightPieces].some((partial) => {
     const block = partial.blockCount - 1
-    if (!partial.endsInPadding(block) || !partial.isRequestedFrom(peer.peerNumber, block)) continue
-    if (peer.acceptsPadding)
-      dropOldestBeyond(t.clientsRefusingPadding.add(peer.clientKey), MAX_CLIENTS_REFUSING_PADDING)
-    else t.clientsRefusingPadding.delete(peer.clientKey)
-  }
+    return partial.endsInPadding(block) && partial.isRequestedFrom(peer.peerNumber, block)
+  })
+  onPeerDisconnected(t, peer, effects)
+  if (!mayObjectToLength) return
+  if (peer.acceptsPadding)
+    dropOldestBeyond(t.clientsRefusingPadding.add(peer.clientKey), MAX_CLIENTS_REFUSING_PADDING)
+  else t.clientsRefusingPadding.delete(peer.clientKey)
+  t.candidates.clearBackoffOnce(peer)
+  dialCandidates(t, effects)
 }
 
 /** Cleans up after a connection has ended. */
-export function onPeerDisconnected(t: Torrent, peer: Peer, effects: TorrentEffects): void {
+function onPeerDisconnected(t: Torrent, peer: Peer, effects: TorrentEffects): void {
   t.peers.delete(peer.peerNumber)
   releaseOutstandingRequests(t, peer, null)
   removePeerFromAvailability(t, peer)

@@ -2,14 +2,13 @@
 // has no clock or randomness of its own.
 
 import {
-  adaptPaddingAfterDisconnect,
   applyPeerRank,
   closeDuplicateConnections,
   dialCandidates,
   dropIfNeitherSideInterested,
   dropPeer,
   onPeerConnected,
-  onPeerDisconnected,
+  onPeerLeft,
   recordListenPort,
 } from './admission.ts'
 import { choke, fillUploadSlots, runChokeRoundIfDue } from './choker.ts'
@@ -219,8 +218,7 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: TorrentE
       onPex(t, peer, event.added, effects)
       break
     case 'disconnected':
-      adaptPaddingAfterDisconnect(t, peer)
-      onPeerDisconnected(t, peer, effects)
+      onPeerLeft(t, peer, effects)
       break
     case 'unrequested-block':
       onUnrequestedBlock(t, peer, event.bytes, effects)

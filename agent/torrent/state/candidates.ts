@@ -48,6 +48,7 @@ type CandidateEntry = Candidate & {
   /** Earliest time for the next connection attempt. */
   nextDialAtMs: number
   isDialing: boolean
+  wasBackoffCleared?: true
   /** The ID of the connection to this address, or 0 if there is none. */
   connectedPeerNumber: PeerNumber
   /** True if the peer was a seeder when last seen, which makes it useless to another seeder. */
@@ -296,6 +297,14 @@ export class CandidatePeerList {
     entry.seeder = seeder
     if (useless) this.recordUnreachable(address, port, nowMs)
     else entry.nextDialAtMs = nowMs + RECONNECT_DELAY_MS
+  }
+
+  /** Makes an address due now, but only once, so that a peer cannot cause a loop of connections. */
+  clearBackoffOnce({ address, port }: Candidate): void {
+    const entry = this.entriesByEndpoint.get(endpointKey(address, port))
+    if (entry === undefined || entry.wasBackoffCleared) return
+    entry.wasBackoffCleared = true
+    entry.nextDialAtMs = 0
   }
 
   /** Clears the backoff of peers with at most one failure. Called when pieces are wanted again. */
