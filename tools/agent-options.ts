@@ -11,28 +11,21 @@ export function renderOptionsDocument(): string {
   const lines = [
     '# Agent options and metrics',
     '',
-    'All options and metrics of `skep agent`. This page is generated from `agent/startup/options.ts` and',
-    '`agent/startup/metrics.ts` (`npm run generate -- docs`); a test fails when they differ. See also [Use the agent](agent/usage.md).',
+    'This generated page lists every option and metric of [`skep agent`](agent/usage.md). `--help-all` also shows the',
+    'ranges of the options.',
     '',
-    'Each option is read from these sources, in order of precedence:',
+    'A flag (`--max-up 2MB`) overrides an environment variable (`SKEP_AGENT_MAX_UP=2MB`), which overrides the YAML or',
+    'JSON file of `--config` or `SKEP_AGENT_CONFIG` (`agent: { max-up: 2MB }`). The tracker can use the same file.',
+    '`skep agent --print-config` prints each value and its source.',
     '',
-    '1. a flag: `--max-up 2MB`',
-    '2. an environment variable: `SKEP_AGENT_MAX_UP=2MB`',
-    '3. a YAML or JSON file, named by `--config FILE` or `SKEP_AGENT_CONFIG`, under the key `agent:`, so that the agent can',
-    "   share the tracker's file: `agent: { max-up: 2MB }`",
-    '4. its default',
-    '',
-    '`skep agent --print-config` prints each value and its source. The agent of `skep start` also reads the',
-    'variables and the file. `skep start` has six flags for it: `--agent on|off`,',
+    'The agent of `skep start` also reads the variables and the file. `skep start` has six flags for it: `--agent on|off`,',
     '`--agent-control-host`, `--agent-control-port`, `--agent-listen-port`, `--agent-download-dir` and `--agent-share-dir`.',
   ]
   const metricLines = [
     '',
     '## Metrics',
     '',
-    '| metric | kind | meaning |',
-    '| --- | --- | --- |',
-    ...AGENT_METRICS.map(({ name, kind, help }) => `| \`${name}\` | ${kind} | ${help} |`),
+    ...AGENT_METRICS.map(({ name, kind, help }) => `- \`${name}\` (${kind}): ${help}`),
   ]
   return `${[...lines, ...renderOptionTables(AGENT_OPTION_TABLE), ...metricLines].join('\n')}\n`
 }

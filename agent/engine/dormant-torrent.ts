@@ -1,5 +1,8 @@
 // Stands in for a complete torrent that is closed because it has no peers. It responds to handshakes, and
 // holds those connections until the torrent has been opened again.
+//
+// Nothing may poll the files of a dormant torrent, so that its disk can spin down. They are checked when it
+// wakes, before any peer gets data.
 
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import type { PeerTransport } from '../network/transport/transport.ts'

@@ -1,5 +1,5 @@
-// The links of a share: the secret of its short link, and the agent's own addresses in its magnet link
-// (docs/decisions/0048-share-and-library.md). agent/api/link/ serves the short link.
+// The links of a share: the secret of its short link, and the agent's own addresses in its magnet link.
+// agent/api/link/ serves the short link.
 
 import { hash, randomBytes } from 'node:crypto'
 import { networkInterfaces } from 'node:os'

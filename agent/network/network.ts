@@ -1,6 +1,9 @@
 // Opens every socket with which the agent talks to other machines, so that `--bind-interface` and `--proxy`
-// apply to all of them (docs/decisions/0038-one-network-object.md). An operation that cannot take the
-// configured route fails. It never falls back to another route. The control and health ports are not covered.
+// apply to all of them. An operation that cannot take the configured route fails. It never falls back to
+// another route. The control and health ports are not covered.
+//
+// With a proxy, host names go to the proxy unresolved, so the address policy cannot check them. Resolving
+// them through the proxy would mean choosing a public DNS server for the user.
 
 import { createSocket, type Socket as DgramSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'

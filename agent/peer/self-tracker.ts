@@ -1,6 +1,8 @@
 // The smallest possible HTTP tracker (BEP 3), on the peer port: it returns the agent as the only peer.
 // Transmission 3 and aria2 ignore the peers in a magnet link (`x.pe`), and their local discovery is off by
 // default, so only a tracker leads them to a share on a network without the Internet.
+//
+// It uses HTTP, because aria2 uses UDP trackers only while its DHT is on.
 
 import { parseIPv4 } from '@skep/wire/net/ip.ts'
 import { encodeAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'

@@ -1,6 +1,8 @@
 // Runs the hooks of `--on-complete` and `--on-error`. A hook is a command or a webhook. A command runs
 // without a shell and gets the torrent's values only as environment variables, because a torrent's name is
 // untrusted.
+//
+// Hooks are startup options and never run-time settings, because a token must not allow running programs.
 
 import { spawn } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'

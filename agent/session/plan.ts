@@ -1,6 +1,8 @@
 // The planner of a torrent's life. It compares what the user wants (the record) with what is there (the phase
-// and the facts), and returns one step. executor.ts takes that step and asks again. See
-// docs/decisions/0057-torrent-planner.md.
+// and the facts), and returns one step. executor.ts takes that step and asks again.
+//
+// A move, a rename and a removal wait in memory as requests, and enter the record only when they are
+// possible. Their callers need a result, and a refused move must change nothing.
 
 /**
  * | phase     | files  | peers and trackers                                       |

@@ -1,5 +1,7 @@
 // Applies the queue and the seeding goals to the session's torrents, and reports their errors
 // to the error hook. The rules are in policy/queue.ts and lib/wire/agent/seeding.ts.
+//
+// Goals count seeding time and not the time of day, so that downtime or a suspended laptop reaches no goal.
 
 import type { Fields } from '@skep/wire/agent/control.ts'
 import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'

@@ -1,5 +1,7 @@
 // Accepts and serves TCP connections with system calls, because a Node.js socket object costs more than an
-// announce (docs/decisions/0050-http-without-sockets.md). No call blocks.
+// announce. No call blocks.
+//
+// One epoll instance watches all connections, because a poll handle for each costs as much as the announce.
 
 import { type BoundSocket, Socket, type SocketConstructorOpts } from 'node:net'
 import { constants } from 'node:os'

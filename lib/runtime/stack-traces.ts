@@ -1,5 +1,5 @@
 // Translates the stack traces of a bundle to the source files, at the time that they are printed. Node's own
-// support for source maps would read every map at startup (docs/decisions/0044).
+// support for source maps would read every map at startup.
 
 import { readFileSync } from 'node:fs'
 import { SourceMap } from 'node:module'

@@ -1,5 +1,7 @@
 // Decides which of several operators manages a TrackerCluster. An operator is identified by its leader
-// election Lease, as `NAMESPACE/NAME`. See docs/decisions/0040-operator-chart.md.
+// election Lease, as `NAMESPACE/NAME`.
+//
+// One cluster-wide Lease cannot decide this, because a namespace-scoped operator cannot read it.
 
 import { OPERATOR_ANNOTATION } from '../api/labels.ts'
 import type { TrackerCluster } from '../api/types.ts'

@@ -1,5 +1,9 @@
 // Commands that the chart runs in pods with their own RBAC permissions: they update the CRDs, expand the
 // agents' volumes, and wait for a rollout on behalf of Helm 3. None of them deletes anything.
+//
+// The CRDs are not chart templates, because Helm would refuse to adopt existing ones, and a rollback would
+// remove fields. The wait for a rollout is not a Helm hook, because a hook cannot know whether `--wait` was
+// given, and would block every upgrade.
 
 import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'

@@ -1,6 +1,6 @@
 // Sends requests to the Kubernetes API with the credentials and HTTP transport of @kubernetes/client-node,
 // and adds timeouts. It does not retry. Bodies stay plain JSON, because the library's `KubernetesObjectApi`
-// drops fields that its models do not know (docs/decisions/0030-operator-libraries.md).
+// drops fields that its models do not know.
 
 import { readFileSync } from 'node:fs'
 import {

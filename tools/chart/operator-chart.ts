@@ -1,5 +1,7 @@
 // Derives the skep-operator chart from the skep chart, so that the operator's templates and values have one
 // source. A generated copy needs no `helm dependency build`, and has the same value names in both charts.
+//
+// A subchart would move the operator's values under a new key, which breaks `helm upgrade --reuse-values`.
 
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,5 +1,9 @@
 // Bundles Skep for a release. Unlike the cached bundle of a checkout, this one runs without the sources, and
 // needs only the native packages in node_modules.
+//
+// It finds only packages that are imported or loaded with `createRequire(import.meta.url)('NAME')`, and paths
+// that are written as `new URL('PATH', import.meta.url)` or `join(import.meta.dirname, 'PATH')`. Anything
+// that is loaded in another way is missing from the release.
 
 import { createRequire } from 'node:module'
 import { dirname, join, relative } from 'node:path'

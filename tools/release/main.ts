@@ -37,6 +37,7 @@ export const FILE_NAMES = {
 const ARCHIVE_PATHS = [
   'bin/skep',
   'manifests/systemd',
+  'ARCHITECTURE.md',
   'SECURITY.md',
   'charts/skep/files/alerts.yaml',
   'charts/skep/files/dashboard.json',

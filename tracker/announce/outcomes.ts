@@ -1,5 +1,7 @@
 // The results of the announce pipeline (pipeline.ts). An outcome ends a request. A step tells the front end
 // what to do before the request has an outcome.
+//
+// A forwarded response carries the outcome's number, so the numbers are part of the format between shards.
 
 /** Each outcome's label in the metrics and its meaning, in the order of the numbers below. */
 export const OUTCOME_HELP = {

@@ -83,7 +83,7 @@ export const REPLICA_OPTIONS = optionGroup('Replication (not needed for a single
     description: 'Join as a permanent learner, which serves clients but never votes.',
   },
   maxVoters: {
-    type: countOption('voters', 1, 9),
+    type: countOption('voters', 1, 7),
     default: 5,
     description:
       'Maximum number of voters. Learners are promoted automatically up to this limit, keeping the number of voters odd.',

@@ -1,6 +1,9 @@
 // Relays one link's multicast requests to the local replica, and sends its responses to the clients by
 // unicast. The replica decides whether to respond, so that at most one replica does. Datagrams from off-link
 // senders are dropped. The request path does not allocate.
+//
+// The sidecar must not poll for the leader and decide by itself. Its information would be stale, so two
+// sidecars could respond during a leadership change.
 
 import type { SystemClocks } from '@skep/native/process.ts'
 import { AF_INET, AF_INET6, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'

@@ -1,6 +1,6 @@
 // Decides how long requests accumulate before they are handled as one batch. A wake-up and a commit cost the
 // same for one request as for fifty, and at the loads of real trackers they are most of the CPU time. One
-// rule serves the front ends' polls and the replica's commits (docs/concepts/architecture.md, "Batches").
+// rule serves the front ends' polls and the replica's commits (ARCHITECTURE.md, "Batches").
 //
 // The rule alternates between two phases. First it measures the request rate without a delay. If that rate
 // would fill batches, it delays. Independent clients (an open loop) then keep their rate. Clients that wait

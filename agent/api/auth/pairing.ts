@@ -1,5 +1,5 @@
 // Holds the current pairing code. A code can be used once and expires after two minutes. Each client has its
-// own five attempts, so that it cannot use up those of another (docs/decisions/0034-fair-shares.md).
+// own five attempts, so that it cannot use up those of another.
 
 import { randomBytes } from 'node:crypto'
 import {

@@ -1,6 +1,6 @@
 // The control port's HTTP server. It serves commands over WebSocket, media, the web UI, probes and metrics,
-// and is the agent's only user of the `ws` package. Rejects unknown origins (see auth/access.ts), slow
-// or oversized requests, and connections over a client's share (docs/decisions/0034-fair-shares.md).
+// and is the agent's only user of the `ws` package. Rejects unknown origins (see auth/access.ts), slow or
+// oversized requests, and connections over a client's share.
 
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'

@@ -2,6 +2,9 @@
 // tracker's interval, and sends `completed` once and `stopped` when it is paused or removed. tiers.ts decides
 // when and where. WebTorrent trackers are not supported. Views and logs show only a tracker's origin, because
 // the rest of an announce URL may contain a passkey.
+//
+// A change of the port causes a normal announce. After `stopped` and `started`, a private tracker could count
+// the transferred bytes twice.
 
 import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
 import { memoize } from '@skep/runtime/intern.ts'

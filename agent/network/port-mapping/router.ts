@@ -1,4 +1,7 @@
 // The interface that the three port mapping protocols implement, and the UDP exchange that they share.
+//
+// No protocol authenticates the router, and a device on the LAN can forge a source address. The agent
+// therefore contacts only the gateway of its route to the Internet, and not any device that responds to SSDP.
 
 import type { PortMappingProtocol } from '@skep/wire/agent/reachability.ts'
 import type { MappingRequest } from '@skep/wire/net/pcp.ts'

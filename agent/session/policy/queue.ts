@@ -1,4 +1,6 @@
-// Decides which torrents run and which wait in the queue. See docs/decisions/0043-queue-goals-and-hooks.md.
+// Decides which torrents run and which wait in the queue.
+//
+// The limit on seeds is not strict, because idle seeds would keep their slots and queued ones never seed.
 
 import type { Settings } from '@skep/wire/agent/settings.ts'
 

@@ -1,5 +1,8 @@
 // The run-time settings and the categories. The state database holds only the settings that were changed at
 // run time, so the startup options keep applying to all others.
+//
+// A change of a category's directory moves no files, because one edit could start copying terabytes.
+// Only qBittorrent's API moves them, for torrents that are managed automatically.
 
 import { resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'

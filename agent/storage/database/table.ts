@@ -1,5 +1,7 @@
 // The SQLite file of the agent's state: one table of values by key. SQLite does not notice a changed byte in
-// a value, so each row has a checksum. See docs/decisions/0055-state-database.md.
+// a value, so each row has a checksum.
+//
+// There is no column for each field, because no query needs one and each new field would need a migration.
 
 import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { DatabaseSync, type StatementSync } from 'node:sqlite'

@@ -1,6 +1,9 @@
 // The last check before a file counts as complete. The file must be synced, still have its name and the
 // torrent's length, and all of its pieces must have been hashed by this process. Pieces from an earlier run
-// are hashed now, in the background (docs/decisions/0018-download-verification.md).
+// are hashed now, in the background.
+//
+// Other pieces are not read again by default. They would come from the page cache, so neither a second hash
+// nor a cheaper checksum would detect a disk error.
 
 import type { FileHandle } from 'node:fs/promises'
 import { setImmediate as turn } from 'node:timers/promises'

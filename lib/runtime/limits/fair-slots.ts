@@ -1,6 +1,9 @@
 // A fixed number of slots, such as connections or streams, shared with max-min fairness. One client may use
 // all slots while nobody else needs them. When all are in use, a client with fewer slots takes one from the
-// client with the most. See docs/decisions/0034-fair-shares.md.
+// client with the most.
+//
+// Finding the slot to evict takes time proportional to the number of slots, so the tracker's HTTP port, which
+// has 10,000 connections, does not use this class.
 
 /** The client that a slot is charged to. */
 export type SlotOwner = {

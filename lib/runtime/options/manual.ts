@@ -1,5 +1,5 @@
 // Generates documentation from an option table: commented YAML with the effective values (`--print-config`),
-// and Markdown tables.
+// and Markdown lists.
 
 import type { Sources } from './layers.ts'
 import { environmentVariableName, type Key, keysByGroup, type OptionTable, optionOf } from './options.ts'
@@ -64,21 +64,16 @@ export function printConfig<C>(
   return `${lines.join('\n')}\n`
 }
 
-/** Returns Markdown lines with a heading and a table for each option group. */
+/** Returns Markdown lines with a heading and a list for each option group. */
 export function renderOptionTables<C>(table: OptionTable<C>): string[] {
   const lines: string[] = []
   for (const [title, keys] of keysByGroup(table)) {
-    lines.push(
-      '',
-      `## ${title}`,
-      '',
-      '| Option | Value | Default | Description |',
-      '| --- | --- | --- | --- |',
-    )
+    lines.push('', `## ${title}`, '')
     for (const key of keys) {
       const { flag, type, description } = optionOf(table, key)
-      const limits = type.limits.replaceAll('|', '\\|')
-      lines.push(`| \`--${flag}\` | ${limits} | ${formatDefaultValue(table, key)} | ${description} |`)
+      const value = formatDefaultValue(table, key)
+      const suffix = value === 'none' ? '' : ` Default: ${value.replace(/^\S+$/, '`$&`')}.`
+      lines.push(`- \`--${flag} <${type.placeholder}>\`: ${description}${suffix}`)
     }
   }
   return lines

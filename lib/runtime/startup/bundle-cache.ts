@@ -1,6 +1,8 @@
 // Keeps a bundle of Skep next to the compile cache, because Node.js spends over a millisecond on each of
-// several hundred modules (docs/decisions/0044). A bundle is used only while every file that it was made from
-// is unchanged. Whenever there is no such bundle and none can be built, the sources run instead.
+// several hundred modules. A bundle is used only while every file that it was made from is unchanged.
+// Whenever there is no such bundle and none can be built, the sources run instead.
+//
+// Do not set V8 flags at run time: that invalidates the code cache of the threads that start afterward.
 
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'

@@ -1,6 +1,8 @@
 // Server-side TLS for ports that also serve plain HTTP. The listener inspects the first byte and passes TLS
 // connections here. `enableTls` does this for a node:http server. Whether plaintext is allowed is up to the
 // caller.
+//
+// TLS has no port of its own, because published torrents cannot change their port, and HSTS keeps the port.
 
 import type { Server as HttpServer } from 'node:http'
 import type { Socket } from 'node:net'

@@ -1,4 +1,4 @@
-// The agent's report on whether peers on the Internet can connect to it (docs/agent/routers-and-vpns.md).
+// The agent's report on whether peers on the Internet can connect to it (docs/agent/networking.md).
 
 export type PortMappingProtocol = 'PCP' | 'NAT-PMP' | 'UPnP'
 

@@ -23,7 +23,10 @@ export type Magnet = {
   readonly exactSources: readonly string[]
   /** The selected files (`so`, BEP 53) as inclusive index ranges. Null selects all. */
   readonly files: readonly (readonly [first: number, last: number])[] | null
-  /** `x.unlisted=1`, which only Skep reads: the info-hash is a secret, and must not be announced. */
+  /**
+   * `x.unlisted=1`, which only Skep reads: the info-hash is a secret, and must not be announced. The
+   * `private` flag cannot express this, because it would stop other clients from fetching the metadata.
+   */
   readonly unlisted?: boolean
 }
 

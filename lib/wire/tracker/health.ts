@@ -1,5 +1,8 @@
 // The health of a whole deployment, computed from a ListShards response. The web UI, `skep ctl`,
 // the metrics and the operator all show this one result (docs/operations/monitoring.md).
+//
+// The API returns this function's input and not its result, because the operator must also report the health
+// when no replica responds. Any replica collects that input, because shard 0 is down in the worst outages.
 
 import { formatNumber } from '../format.ts'
 

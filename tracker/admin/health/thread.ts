@@ -18,7 +18,7 @@ import type {
   StatsReply,
 } from './health.ts'
 
-// An `import` of this module would also load undici (docs/decisions/0044).
+// An `import` of this module would also load undici.
 const { createServer } = process.getBuiltinModule('node:http')
 
 /**

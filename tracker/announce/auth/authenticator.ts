@@ -3,6 +3,8 @@
 // replicated table and one comparison, because its MAC is cached per thread until the signing key is rotated.
 // An imported passkey is hashed and looked up by its hash. In both cases, the time does not reveal how much
 // of a passkey is correct.
+//
+// Only front ends check a passkey's expiry. It needs the local clock, and cluster time is not a calendar.
 
 import { randomFillSync } from 'node:crypto'
 import {

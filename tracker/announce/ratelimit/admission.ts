@@ -2,6 +2,9 @@
 // combines the rate limit with each sender's share of the table and of the transfer feed. The sender is the
 // passkey if the announce has one, and otherwise the address. Nothing is allocated per announce, and the
 // caller supplies the time.
+//
+// A shed join gets a normal response. Without one, the client would retry within seconds, and an error
+// disables the tracker for minutes in some clients.
 
 import { SessionLedger } from '../../swarm/accounting/ledger.ts'
 import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'

@@ -4,7 +4,7 @@
 //
 // Each short interval causes one early announce. The replica therefore bounds the extra load by granting a
 // limited number of them per second. The state is local to a front end and is not replicated. Nothing here
-// allocates. See docs/decisions/0039-lonely-peers.md.
+// allocates.
 
 import * as change from '../../swarm/table/change.ts'
 

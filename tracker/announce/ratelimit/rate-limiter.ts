@@ -6,6 +6,8 @@
 // still fits and sets the allowed count to half of that. Light users are therefore unaffected by any number
 // of heavy ones, and a flood is rejected for as long as it lasts. The caller supplies the time and the hash
 // seed.
+//
+// Do not probe upward for the limit instead: each probe admits the flood briefly and raises the tail latency.
 
 import { BurstAllowance } from './burst-allowance.ts'
 import { COUNT_HALVING_INTERVAL_MS, DecayingCounters } from './decaying-counters.ts'

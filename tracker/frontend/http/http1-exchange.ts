@@ -1,6 +1,9 @@
 // One HTTP/1.x request that does not take the fast path, with its response. node:http parses the request and
 // serializes the response over an in-memory stream. The connection keeps the socket, so that it can enforce
-// its limits and return to the fast path afterwards (docs/decisions/0031-http-parsing.md).
+// its limits and return to the fast path afterwards.
+//
+// If Node took over the socket, one health check would slow down all later announces on a proxy's connection,
+// and every limit would need a second implementation.
 
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { Duplex } from 'node:stream'

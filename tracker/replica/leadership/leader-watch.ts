@@ -1,6 +1,6 @@
 // Replaces a leader that is alive but does not serve its followers, for example because its links are slow or
 // lose some messages. Raft replaces only a silent leader. The rules depend on results, not on causes
-// (docs/concepts/failover.md, "A sick leader"):
+// (docs/concepts/consistency.md#failover, "A sick leader"):
 //
 // - A follower is unserved if it has had no lease, or no commit of its oldest batch, for a while.
 // - A served follower offers to lead if an unserved one hears it. The leader then transfers leadership.

@@ -4,6 +4,8 @@
 // Every frame carries its sender's timestamp and echoes the newest one received in this term. An echo of
 // time t proves that the other member still followed this leader at t, without synchronized clocks. Raft's
 // CheckQuorum is not sufficient, because a partitioned leader can stay in office for two election timeouts.
+//
+// A lease ends before an election can start, so a new leader has no old lease to wait for or to inherit.
 
 import type { ConfState, Status } from '@skep/raft'
 

@@ -1,5 +1,8 @@
 // Decides when the cluster version may be raised, and rejects members that do not support it. The
 // state machine defines what each version means.
+//
+// A member agrees only after it has run for a while, so that a rollback stays possible after the last restart
+// of a rollout. The raise is automatic, because fixes would stay inactive if an administrator forgot it.
 
 import type { Directory } from '../directory/directory.ts'
 import { memberDisplayName } from '../directory/directory.ts'

@@ -2,6 +2,9 @@
 // the cluster grew may not know the current leader, so it admits unknown members of its cluster and dials
 // their advertised addresses. Raft tolerates messages from unknown members. Only a few are kept, because the
 // log or a snapshot soon supplies the real directory.
+//
+// An unknown member can neither submit changes nor count toward a quorum, because both depend on the Raft
+// configuration.
 
 import { type Directory, otherMembersToDial, parseMemberAddress } from '../directory/directory.ts'
 import type { Hello } from '../transport/frames/frame-body.ts'

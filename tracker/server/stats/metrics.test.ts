@@ -187,10 +187,10 @@ const GENERATED_LIST_MARKER =
   '<!-- list: written by REWRITE=1 node --test tracker/server/stats/metrics.test.ts -->'
 
 function formatMetricList(): string {
-  const rows = METRICS.map(
-    ({ name, kind, labelNames = [], help }) =>
-      `| \`${name}\` | ${kind} | ${labelNames.map((label) => `\`${label}\``).join(', ')} | ${help} |`,
-  )
+  const rows = METRICS.map(({ name, kind, labelNames = [], help }) => {
+    const labels = labelNames.map((label) => `\`${label}\``).join(', ')
+    return `| \`${name}\` | ${kind}${labels && ` by ${labels}`} | ${help} |`
+  })
   const passkeys = PASSKEY_METRICS.map(({ name, kind, help }) => `| \`${name}\` | ${kind} | ${help} |`)
   const events = (
     title: string,
@@ -198,20 +198,18 @@ function formatMetricList(): string {
     help: Record<string, string>,
   ): string[] => [
     `\n### ${title} events\n\nValues of the \`event\` label of \`${metric}\`.\n`,
-    '| event | meaning |\n| --- | --- |',
     ...Object.entries(help)
       .filter(([name]) => (EVENT_LABELS_BY_METRIC[metric] as readonly string[]).includes(snakeCase(name)))
-      .map(([name, text]) => `| \`${snakeCase(name)}\` | ${text} |`),
+      .map(([name, text]) => `- \`${snakeCase(name)}\`: ${text}`),
   ]
   return [
-    '| metric | kind | label | meaning |\n| --- | --- | --- | --- |',
+    '| metric | kind | meaning |\n| --- | --- | --- |',
     ...rows,
     '\n### Passkey metrics\n\nAt `/metrics/passkeys` of the control API, with the label `passkey` ([transfer statistics](../operations/private-tracker.md#transfer-statistics)).\n',
     '| metric | kind | meaning |\n| --- | --- | --- |',
     ...passkeys,
     '\n### Outcomes\n\nValues of the `outcome` label. `protocol` is `udp`, `multicast`, `http`, `rpc` or `websocket`. Each request is counted once, by the replica that received it. A WebSocket announce for another shard is counted by the replica that owns its torrent.\n',
-    '| outcome | the request |\n| --- | --- |',
-    ...Object.entries(OUTCOME_HELP).map(([name, text]) => `| \`${name}\` | ${text} |`),
+    ...Object.entries(OUTCOME_HELP).map(([name, text]) => `- \`${name}\`: ${text}`),
     ...events('UDP', 'skep_udp_events_total', UDP_COUNTER_HELP),
     ...events('HTTP', 'skep_http_events_total', HTTP_COUNTER_HELP),
     ...events('WebSocket', 'skep_websocket_events_total', WEB_COUNTERS),

@@ -1,6 +1,5 @@
 // The share of one client in a resource whose slots cannot be taken back, such as accounting sessions. The
-// share shrinks as the resource fills, so that a few clients cannot use it up
-// (docs/decisions/0034-fair-shares.md).
+// share shrinks as the resource fills, so that a few clients cannot use it up.
 
 /**
  * Returns the number of slots up to which one client may acquire more, while all clients hold `usedCount`.

@@ -1,5 +1,8 @@
 // Reads the records of a backup (records.ts) from a table that is in use. Only the fields that are named here
 // are exported, so a new secret stays out of backups unless it is added on purpose.
+//
+// An export from a Raft snapshot would show one point in time, but the replica would have to load a second
+// table.
 
 import * as credentials from '../credentials/credentials.ts'
 import { CREDENTIAL_HIGH_WATER_OFFSET } from '../credentials/record-writer.ts'

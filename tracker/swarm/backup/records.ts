@@ -1,6 +1,6 @@
-// The contents of a backup: a header, and then chunks that each hold records of one kind
-// (docs/decisions/0056-backups-are-records.md). The records have the formats of the log entries and
-// migrations that carry the same data, so they depend on neither the hash key nor the capacity of a table.
+// The contents of a backup: a header, and then chunks that each hold records of one kind. The records have
+// the formats of the log entries and migrations that carry the same data, so they depend on neither the hash
+// key nor the capacity of a table.
 
 import { count } from '@skep/wire/json.ts'
 import * as v from 'valibot'

@@ -1,6 +1,9 @@
 // The syntax of a passkey, and the hash under which an imported passkey is stored: BLAKE2s-256 (RFC 7693) of
 // its characters. The hash is implemented here because the UDP announce path must not allocate, which
 // node:crypto does on every call. A passkey always fits in one BLAKE2s block.
+//
+// The table's keyed hash is faster, but anyone with a data directory has its key and could invert it. There
+// is no salt or key stretching, because passkeys are random and each announce needs the hash.
 
 export const MIN_PASSKEY_CHARS = 8
 export const MAX_PASSKEY_CHARS = 64

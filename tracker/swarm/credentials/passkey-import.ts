@@ -1,7 +1,10 @@
-// The state machine's side of a passkey import (docs/decisions/0035-imported-passkeys.md). Log entries stage
-// the rows in the credential table, where they are not valid yet. One commit entry then makes them all valid
-// by incrementing a counter. An import that fails or stalls is discarded in steps, so that no entry takes
-// long to apply. One import can be open at a time.
+// The state machine's side of a passkey import. Log entries stage the rows in the credential table, where
+// they are not valid yet. One commit entry then makes them all valid by incrementing a counter. An import
+// that fails or stalls is discarded in steps, so that no entry takes long to apply. One import can be open at
+// a time.
+//
+// Applying all rows in the last entry, as a restore does, would block changes long enough to cause an
+// election.
 
 import { CREDENTIAL_WORDS, CTRL_PASSKEY_IMPORT_OFFSET } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'

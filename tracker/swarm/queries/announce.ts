@@ -2,6 +2,8 @@
 // modifying the table. An announce with an event is always a change, because only applying the log can show
 // that it has no effect. Readers run concurrently with the writer under a per-swarm seqlock: a read is valid
 // only if the swarm's sequence number was even and did not change.
+//
+// A leave is a change even if its torrent is denied, because this replica's access lists can be behind too.
 
 import { Accounts, readDownloadedBytes, readUploadedBytes } from '../accounting/accounts.ts'
 import { encodePeerRefresh } from '../entries/refreshes.ts'

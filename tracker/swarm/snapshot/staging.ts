@@ -2,6 +2,9 @@
 // them. The chunks stay in the Raft log. Only their indexes are kept here, plus the data of those that may
 // not be on disk yet. Snapshots include staged chunks, and a member restored from one keeps them in memory.
 // Out-of-order chunks are ignored, and an abandoned restore is dropped after a timeout in cluster time.
+//
+// A restore passes through the log so that it survives any member. An entry that only named a file would
+// stall the cluster if the member with that file failed.
 
 import { LOG_ENTRY_HEADER_WORDS } from '../entries/entry.ts'
 import { encodeChunk, PENDING_RESTORE_CHUNK_MARKER, verifyAndDecodeChunk } from './snapshot.ts'

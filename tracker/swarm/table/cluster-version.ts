@@ -1,7 +1,6 @@
 // The cluster version selects the rules by which the state machine applies the log.
-// It is replicated, never decreases, and is raised only once all members support the next one
-// (docs/decisions/0009-cluster-versions.md). Members that run different releases therefore build identical
-// tables from the same log.
+// It is replicated, never decreases, and is raised only once all members support the next one.
+// Members that run different releases therefore build identical tables from the same log.
 //
 // Version 7 is the first. Version 8 counts a passkey's completion and its announces without `key` once,
 // accepts a passkey's peer that lost its details, moves hybrid torrents between shards, and lets a shard

@@ -2,6 +2,7 @@
 // set is described by two words stored anywhere: `root`, and `size | form << 26`. A small set is one block
 // that is scanned linearly. A large set uses extendible hashing (Fagin et al., 1979) with a directory of
 // 2^depth pages of up to 64 units, so no write moves more than a page. Callers are responsible for locking.
+// A list with one hash index would be simpler, but doubling that index takes 50 ms at a million peers.
 //
 // Values of `form`:
 //   0           empty

@@ -1,6 +1,9 @@
 // Hash functions of the swarm table, whose keys are chosen by untrusted clients. They are HalfSipHash-1-3
 // (Aumasson and Bernstein) with a 128-bit key, so collisions cannot be constructed without the cluster's
 // secret. The length word is omitted, because all inputs of one table have the same length.
+//
+// Faster keyed hashes are not safe here. MurmurHash has collisions that do not depend on the key, and
+// universal hashing does not resist an attacker who measures response times.
 
 import { CTRL_CLUSTER_VERSION_OFFSET, CTRL_HASH_KEY_OFFSET } from './layout.ts'
 

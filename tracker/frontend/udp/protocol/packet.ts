@@ -2,6 +2,9 @@
 // announce pipeline, and encodes the outcome. This is the hot path and allocates nothing per packet. To
 // prevent amplification, a sender without a valid connection ID never gets more bytes than it sent. The `ip`
 // field is ignored, and BEP 41 options are read only if passkeys are enabled (passkeys.ts).
+//
+// Without a lease, announces and scrapes get no response. An error would stop libtorrent from trying the next
+// address, and aria2 and rTorrent from resending.
 
 import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import { ANNOUNCE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } from '@skep/wire/tracker/udp-tracker.ts'
