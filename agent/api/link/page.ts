@@ -19,8 +19,8 @@ export const PAGE_HEADERS = {
 const STYLE = `
 :root { color-scheme: light dark;
   --background: light-dark(#faf8f3, #15130f); --raised: light-dark(#ffffff, #201d17);
-  --sunken: light-dark(#f0ece3, #0d0c09); --foreground: light-dark(#211c14, #f2ede3);
-  --muted: light-dark(#655c4d, #b5ab99); --border: light-dark(#e0d9cb, #383328);
+  --sunken: light-dark(#f0ece3, #2b271f); --foreground: light-dark(#211c14, #f2ede3);
+  --muted: light-dark(#655c4d, #b5ab99); --border: light-dark(#e6e0d4, #383328);
   --accent: light-dark(#875000, #ffbd45); --brand: #f7ab1e; --on-brand: #241700; }
 * { box-sizing: border-box }
 body { max-width: 54rem; margin: 0 auto; padding: 0.75rem 1rem 2rem; font: 1rem/1.45 system-ui, sans-serif;

@@ -5,7 +5,7 @@
 export const EVENTS = ['none', 'completed', 'started', 'stopped'] as const
 
 /**
- * Peers and torrents are numbers. The bridge derives info-hashes, peer IDs, addresses and ports from them.
+ * Peers and torrents are numbers. The bridge derives info-hashes, peer IDs and addresses from them.
  */
 export type Mix = {
   /** Number of the first of the consecutive peers. Each peer belongs to one of the torrents. */
