@@ -114,26 +114,25 @@ export function App() {
   return (
     <>
       <Header />
-      {isSplitView ? (
-        <main class="split-view">
+      {/* A torrent keeps its elements in both layouts, so that turning a tablet does not close the player. */}
+      <main
+        class={isSplitView ? 'split-view' : 'scroll-area'}
+        key={
+          current.screen === 'cluster'
+            ? `${current.part} ${current.part === 'swarms' && current.selected}`
+            : isSplitView
+              ? 'torrent'
+              : current.screen
+        }
+      >
+        {isSplitView && (
           <Lazy load={loadTable}>
             <KeptFiles />
             <Warning />
           </Lazy>
-          {current.screen === 'torrent' && <Screen key={current.infoHash} route={current} />}
-        </main>
-      ) : (
-        <main
-          class="scroll-area"
-          key={
-            current.screen === 'cluster'
-              ? `${current.part} ${current.part === 'swarms' && current.selected}`
-              : current.screen
-          }
-        >
-          <Main route={current} />
-        </main>
-      )}
+        )}
+        {(!isSplitView || current.screen === 'torrent') && <Main route={current} />}
+      </main>
       <ToastBar />
       {keptFiles.value && <Lazy load={loadKeptFiles} {...keptFiles.value} />}
       {openedDialog.value && <Lazy load={loadDialogs} {...openedDialog.value} />}
@@ -169,7 +168,9 @@ function Main({ route: current }: { route: Route }) {
 function Screen({ route: current }: { route: Route }) {
   switch (current.screen) {
     case 'torrent':
-      return <Lazy key="torrent" load={loadTorrentView} infoHash={current.infoHash} tab={current.tab} />
+      return (
+        <Lazy key={current.infoHash} load={loadTorrentView} infoHash={current.infoHash} tab={current.tab} />
+      )
     case 'add':
       return <Lazy key={`add ${current.prefill}`} load={loadAddView} prefill={current.prefill} />
     case 'publish':

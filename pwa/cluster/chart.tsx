@@ -1,23 +1,27 @@
 // One metric of the overview as stacked columns. An invisible slider lies over them, so that the pointer, the
 // keyboard and screen readers can all read every step.
 
+import type { HistoryPeriod } from '@skep/wire/tracker/history.ts'
 import { type Metric, type Step, sumOf } from '../model/history.ts'
 import { language } from '../state/preferences.ts'
 import { clusterMessages, formatMeasure } from './state/language.ts'
 
 /** The smallest top of the vertical axis of shares, so that a few failures do not fill the chart. */
 const MIN_TOP_SHARE = 0.01
-/** The positions of the axis labels, as fractions of the axis. */
+/** The positions of the vertical axis's labels, as fractions of the axis. */
 const TICKS = [0, 0.5, 1]
+/** The age of the start and the middle of each period. */
+const TIME_LABELS = { hour: ['60 min', '30 min'], day: ['24 h', '12 h'] }
 
 type Props = {
   readonly metric: Metric
+  readonly period: HistoryPeriod
   readonly steps: readonly Step[]
   readonly cursor: number | null
   readonly onCursor: (index: number | null) => void
 }
 
-export function Chart({ metric, steps, cursor, onCursor }: Props) {
+export function Chart({ metric, period, steps, cursor, onCursor }: Props) {
   const t = clusterMessages.value
   const isShare = metric === 'failures'
   const isRate = isShare || metric === 'announces'
@@ -29,17 +33,19 @@ export function Chart({ metric, steps, cursor, onCursor }: Props) {
   const last = steps.length - 1
   const at = Math.min(cursor ?? last, last)
   const { parts, isPartial } = steps[at]![metric]
-  const total = parts ? `${isPartial ? (isShare ? '≈ ' : '≥ ') : ''}${format(sumOf(columns[at]!))}` : t.noData
-  const timeOf = (index: number): string =>
-    new Date(steps[index]!.start * 1000).toLocaleTimeString(language.value, {
-      timeStyle: 'short',
-      hourCycle: 'h23',
-    })
+  const sum = `${isPartial ? (isShare ? '≈ ' : '≥ ') : ''}${format(sumOf(columns[at]!))}`
+  const total = !parts ? t.noData : metric === 'announces' ? t.perSecond(sum) : sum
+  const time = new Date(steps[at]!.start * 1000).toLocaleString(language.value, {
+    weekday: period === 'day' && at < last ? 'short' : undefined,
+    hour: '2-digit',
+    minute: '2-digit',
+    hourCycle: 'h23',
+  })
   return (
     <section class={`panel chart ${metric}`}>
       <h2>{t[metric]}</h2>
       <p>
-        <strong>{total}</strong> {at < last ? timeOf(at) : isRate ? t.since(timeOf(at)) : t.now}
+        <strong>{total}</strong> {at < last ? time : isRate ? t.averageSince(time) : t.now}
       </p>
       <ul>
         {labels.map(
@@ -72,7 +78,7 @@ export function Chart({ metric, steps, cursor, onCursor }: Props) {
           max={last}
           value={at}
           aria-label={t[metric]}
-          aria-valuetext={`${timeOf(at)}: ${total}`}
+          aria-valuetext={`${time}: ${total}`}
           onInput={({ currentTarget }) => onCursor(currentTarget.valueAsNumber)}
           onPointerMove={({ offsetX, currentTarget }) =>
             onCursor(Math.max(0, Math.floor((offsetX / currentTarget.clientWidth) * steps.length)))
@@ -87,8 +93,8 @@ export function Chart({ metric, steps, cursor, onCursor }: Props) {
         ))}
       </div>
       <div class="axis" aria-hidden="true">
-        {TICKS.map((tick) => (
-          <span key={tick}>{timeOf(Math.round(tick * last))}</span>
+        {[...TIME_LABELS[period].map(t.ago), t.now].map((label) => (
+          <span key={label}>{label}</span>
         ))}
       </div>
     </section>

@@ -4,34 +4,36 @@ import { computed } from '@preact/signals'
 import type { HistoryResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { HistoryPeriod } from '@skep/wire/tracker/history.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { type Counts, type Metric, mergeHistories, sumCounts, sumOf } from '../model/history.ts'
+import { type Counts, type Metric, mergeHistories, type Step, sumCounts, sumOf } from '../model/history.ts'
 import { Chart } from './chart.tsx'
 import { callClusterApi } from './state/api.ts'
 import { clusterMessages, formatMeasure } from './state/language.ts'
 import { instances, pollWhileVisible, shardList, shownShard } from './state/watch.ts'
 
-const POLL_INTERVAL_MS = 5000
+/** The interval grows with the number of shards, which keeps the traffic constant. */
+const POLL_INTERVAL_MS_PER_SHARD = 5000
 const MAX_LISTED_CLIENTS = 6
-/** Keeps the charts from rendering again with every list of shards. */
-const hasShardList = computed(() => shardList.value !== undefined)
+/** 0 until the shards are listed. It keeps the charts from rendering again with every list. */
+const shardCount = computed(() => (shardList.value === undefined ? 0 : shardList.value?.shards?.length || 1))
 
 export function Overview() {
   const t = clusterMessages.value
   const [period, setPeriod] = useState<HistoryPeriod>('hour')
-  const [loaded, setLoaded] = useState<{ period: HistoryPeriod; histories: HistoryResponseJson[] }>()
+  const [loaded, setLoaded] = useState<{ period: HistoryPeriod; steps: Step[]; clients: Counts }>()
   /** The index of the step that all charts describe, or null for the latest. */
   const [cursor, setCursor] = useState<number | null>(null)
   useEffect(() => {
-    if (hasShardList.value)
-      return pollWhileVisible(POLL_INTERVAL_MS, async (signal) => {
+    if (shardCount.value > 0)
+      return pollWhileVisible(POLL_INTERVAL_MS_PER_SHARD * shardCount.value, async (signal) => {
         const histories = await fetchHistories(period)
-        if (!signal.aborted) setLoaded({ period, histories })
+        const steps = mergeHistories(histories, period, Date.now() / 1000)
+        if (!signal.aborted) setLoaded({ period, steps, clients: sumCounts(histories, 'clients') })
       })
-  }, [period, hasShardList.value])
+  }, [period, shardCount.value])
   if (loaded === undefined) return <div aria-busy="true" />
-  const steps = mergeHistories(loaded.histories, loaded.period, Date.now() / 1000)
+  const { steps, clients } = loaded
   const chart = (metric: Metric) => (
-    <Chart metric={metric} steps={steps} cursor={cursor} onCursor={setCursor} />
+    <Chart metric={metric} period={loaded.period} steps={steps} cursor={cursor} onCursor={setCursor} />
   )
   return (
     <div class="overview" aria-busy={loaded.period !== period}>
@@ -47,7 +49,7 @@ export function Overview() {
       {chart('peers')}
       {chart('torrents')}
       {chart('failures')}
-      <Clients counts={sumCounts(loaded.histories, 'clients')} />
+      <Clients counts={clients} />
     </div>
   )
 }

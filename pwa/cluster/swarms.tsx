@@ -120,8 +120,9 @@ function useSwarmPage(order: Order, filter: string, pageToken: string) {
 /** The first page also has the swarms that match only by the agent's names. */
 async function fetchSwarmPage(order: Order, filter: string, pageToken: string): Promise<SwarmPage> {
   const text = filter.trim().toLowerCase()
+  const matches = nameMatcher(text)
   const hashes = allTorrents()
-    .filter(({ name }) => text !== '' && nameMatcher(text)(name))
+    .filter(({ name }) => text !== '' && matches(name))
     .flatMap(swarmHashesOf)
   const [page, known] = await Promise.all([
     listSwarms({ pageSize: PAGE_SIZE, order: SORT_ORDERS[order], filter, pageToken }),

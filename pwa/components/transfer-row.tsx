@@ -7,7 +7,7 @@ import { formatBytes, formatDuration, formatPercent, formatRate, formatRatio } f
 import { hasProblem, isSizeUnknown, isStopped } from '../model/selection.ts'
 import { pendingInfoHashes } from '../state/outbox.ts'
 import { language, messages } from '../state/preferences.ts'
-import { openDialog, selectedTorrents, toggleSelected } from '../state/selected.ts'
+import { openDialog, selectedTorrents, toggleSelected, visibleSelectedTorrents } from '../state/selected.ts'
 import { rowOf } from '../state/store.ts'
 import { describeState, StateButton } from './torrent-state.tsx'
 
@@ -33,7 +33,7 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
         href={`#/torrent/${infoHash}`}
         onContextMenu={(event) => {
           event.preventDefault()
-          openDialog('menu', [infoHash], event)
+          openDialog('menu', marks?.has(infoHash) ? visibleSelectedTorrents() : [infoHash])
         }}
         onClick={(event) => {
           if (marks === null && !event.ctrlKey && !event.metaKey) return

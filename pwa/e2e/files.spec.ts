@@ -262,6 +262,11 @@ test('the player fills the screen, shows subtitles, and goes on to the next file
     await expect.poll(() => page.evaluate(state)).toEqual([title, cue])
   }
   await expectPlaying('E9.mkv', 'Bees, at last')
+  // Space pauses, and does not close the player.
+  await expect(player.locator('video')).toHaveJSProperty('paused', false)
+  await page.keyboard.press('Space')
+  await expect(player.locator('video')).toHaveJSProperty('paused', true)
+  await page.keyboard.press('Space')
   await player.getByLabel('Subtitles').selectOption('es.srt')
   await expectPlaying('E9.mkv', '¿Abejas?')
   await checkCurrentScreen(page, 'the player')
@@ -271,4 +276,11 @@ test('the player fills the screen, shows subtitles, and goes on to the next file
   // This is the lock screen's button.
   await page.evaluate('previoustrack()')
   await expectPlaying('E9.mkv', '¿Abejas?')
+  // The button disappears at the last file, and must not take the focus with it.
+  await player.getByRole('button', { name: 'Next' }).press('Enter')
+  await expect(player.locator('video')).toBeFocused()
+  // A tablet that is turned changes to the desktop's layout.
+  await page.setViewportSize({ width: 1180, height: 820 })
+  await expect(page.locator('.split-view')).toBeAttached()
+  await expectPlaying('E10.mkv', 'Miel')
 })

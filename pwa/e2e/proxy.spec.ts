@@ -101,6 +101,7 @@ test('agents and a tracker work below path prefixes of one origin', async ({ tes
   await page.getByLabel('Token').fill(JSON.parse(created).token)
   await page.getByRole('button', { name: 'Connect' }).click()
   await expect(page.getByText(/is the only replica/)).toBeVisible()
+  await expect(page.locator('.announces strong')).toHaveText(/^[\d.]+\/s$/)
 
   // Each prefix has kept its own token. The service worker receives a share, and serves the app for it.
   await page.goto(`${origin}/alice/`)

@@ -177,6 +177,23 @@ test('no control of a menu or dialog is covered on a phone', async ({ testbed })
   }
 })
 
+test('a long press names its torrent, and acts on the selection that includes it', async ({ testbed }) => {
+  const agent = await testbed.startAgent()
+  await Promise.all(['one.bin', 'two.bin'].map((name) => agent.publishRandom(name, 1 << 16)))
+  const page = await testbed.openPage(agent.url, PHONE, { bypassCSP: true })
+  const row = page.getByRole('link', { name: /one.bin/ })
+  await row.click({ button: 'right' })
+  await expect(page.getByRole('dialog').getByRole('heading')).toHaveText('one.bin')
+  await checkCurrentScreen(page, 'the menu')
+  await page.keyboard.press('Escape')
+  await expect(row).toBeFocused()
+  await page.getByRole('button', { name: 'Select torrents' }).click()
+  for (const name of ['one.bin', 'two.bin']) await page.getByRole('checkbox', { name }).check()
+  await row.click({ button: 'right' })
+  await page.getByRole('menuitem', { name: 'Pause' }).click()
+  await expect(page.getByRole('link', { name: /Paused/ })).toHaveCount(2)
+})
+
 test('pauses several selected torrents while another one is open', async ({ testbed }) => {
   const agent = await testbed.startAgent()
   for (const name of ['one.bin', 'two.bin', 'three.bin']) await agent.publishRandom(name, 1 << 16)

@@ -81,7 +81,7 @@ export const clusterEn = {
   clients: 'Clients, by announces',
   otherClients: 'Others',
   now: 'now',
-  since: (time: string) => `since ${time}`,
+  averageSince: (time: string) => `on average since ${time}`,
   noData: 'No data',
   partialHistory:
     'Striped columns lack the counts of a replica that is unreachable, has restarted since, or runs an older release.',

@@ -79,7 +79,7 @@ export const clusterEs: ClusterMessages = {
   clients: 'Clientes, por anuncios',
   otherClients: 'Otros',
   now: 'ahora',
-  since: (time) => `desde ${time}`,
+  averageSince: (time) => `de media desde las ${time}`,
   noData: 'Sin datos',
   partialHistory:
     'En las columnas rayadas faltan los datos de una réplica inaccesible, reiniciada después o de una versión anterior.',

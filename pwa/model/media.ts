@@ -7,6 +7,8 @@ const VIDEO_PATH = /\.(mp4|m4v|webm|mkv|mov)$/i
 const SUBTITLE_PATH = /\.(srt|vtt)$/i
 /** Subtitles are read into memory. */
 const MAX_SUBTITLE_BYTES = 10_000_000
+/** The byte order marks of UTF-16. The default is UTF-8. */
+const ENCODINGS_BY_FIRST_BYTE: Record<number, string> = { 255: 'utf-16le', 254: 'utf-16be' }
 
 /** Returns the element that plays a file, or null if there is none. */
 export function mediaKindOf({ path }: FileRow): 'audio' | 'video' | null {
@@ -38,9 +40,14 @@ function isNamedAfter(video: FileRow): (subtitle: FileRow) => boolean {
 export function toWebVtt(bytes: Uint8Array): string {
   let text: string
   try {
-    text = new TextDecoder(bytes[0] === 0xff ? 'utf-16' : 'utf-8', { fatal: true }).decode(bytes)
+    text = new TextDecoder(ENCODINGS_BY_FIRST_BYTE[bytes[0]!], { fatal: true }).decode(bytes)
   } catch {
     text = new TextDecoder('windows-1252').decode(bytes)
   }
-  return `WEBVTT\n\n${text.replace(/(?<=:\d\d),(?=\d{3})/g, '.').replace(/\{\\[^{}]*\}/g, '')}`
+  const cues = text
+    .replace(/(?<=:\d\d:\d\d)[,.](\d+)/g, (_, fraction) => `.${fraction.padEnd(3, '0')}`)
+    .replace(/\{\\[^{}]*\}/g, '')
+    // WebVTT would hide the rest of the cue as a tag.
+    .replace(/<(?![a-z/]|\d+:)/gi, '&lt;')
+  return `WEBVTT\n\n${cues}`
 }

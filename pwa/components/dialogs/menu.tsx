@@ -83,6 +83,11 @@ export function Menu({
       onContextMenu={closeIfOutside}
       onKeyDown={moveFocus}
     >
+      {!isWideScreen.value && (
+        <h2>
+          <bdi>{name}</bdi>
+        </h2>
+      )}
       <div role="menu" aria-label={name}>
         {menuSections(torrents).flatMap((items, section) => [
           section > 0 && <hr key={items[0]![0].concat(' separator')} />,

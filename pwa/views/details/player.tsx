@@ -30,6 +30,7 @@ export function Player({ torrent, torrentName, root, file, onPlay }: Props) {
   const t = lazyMessages.value
   const Media = mediaKindOf(file)!
   const title = fileNameOf(file)
+  const dialog = useModal(() => onPlay(null))
   const [url, setUrl] = useState<string>()
   const [problem, setProblem] = useState('')
   /** An index of `subtitles`, which in a series is usually the same language for the next file. */
@@ -48,6 +49,8 @@ export function Player({ torrent, torrentName, root, file, onPlay }: Props) {
   const showError = ({ message }: Error): void => setProblem(message)
   useEffect(() => {
     setProblem('')
+    // Space and the arrow keys then control the playback.
+    dialog.current!.querySelector(Media)!.focus()
     mediaUrlOf(torrent, file).then(setUrl, showError)
     // The lock screen shows these, and adds its own controls for pausing and seeking.
     const { mediaSession } = navigator
@@ -60,7 +63,7 @@ export function Player({ torrent, torrentName, root, file, onPlay }: Props) {
     mediaSession.setActionHandler('nexttrack', playNext ?? null)
   }, [file])
   return (
-    <dialog ref={useModal(() => onPlay(null))} class="player" aria-label={title}>
+    <dialog ref={dialog} class="player" aria-label={title}>
       <div class="title-bar">
         <IconButton icon="back" label={t.close} onClick={() => onPlay(null)} />
         <h2>
@@ -87,6 +90,7 @@ export function Player({ torrent, torrentName, root, file, onPlay }: Props) {
       {/* An agent on another site serves media only to CORS requests, whose origin it can check. */}
       <Media
         crossOrigin="anonymous"
+        aria-label={title}
         src={url}
         controls
         autoplay
