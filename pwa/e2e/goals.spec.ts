@@ -16,7 +16,7 @@ test("sets skip patterns, and adds and removes a tracker's goal", async ({ testb
   await page.getByLabel('Skip files').fill('*.lnk, read me.txt,')
   await page.keyboard.press('Enter')
   await openSettings(page, 'Seeding')
-  await page.getByLabel('Host name of a tracker').fill('example.org')
+  await page.getByLabel('Host name of a tracker').fill('udp://Example.org:6969/passkey/announce')
   await page.keyboard.press('Enter')
   const goal = page.getByRole('region', { name: 'example.org' })
   await goal.getByLabel('Seed until').selectOption('all')

@@ -138,6 +138,11 @@ export function TrackerGoals({ settings: { seedingGoal, trackerGoals }, set }: S
   /** JSON leaves out a goal that is undefined. */
   const save = (host: string, goal?: GoalOverrides) =>
     set({ trackerGoals: { ...trackerGoals, [host]: goal! } })
+  /** Users have the announce URL at hand, so it counts as its host. */
+  const add = (text: string) => {
+    const host = (URL.parse(text)?.hostname || text).toLowerCase()
+    return save(host, trackerGoals[host] ?? {})
+  }
   return (
     <fieldset>
       <legend>{t.trackerGoals}</legend>
@@ -156,7 +161,7 @@ export function TrackerGoals({ settings: { seedingGoal, trackerGoals }, set }: S
           <GoalForm goal={effectiveGoal(seedingGoal, goal)} onSave={(edited) => save(host, edited)} />
         </section>
       ))}
-      <AddField name={t.trackerHost} onAdd={(host) => save(host, trackerGoals[host] ?? {})} />
+      <AddField name={t.trackerHost} onAdd={add} />
     </fieldset>
   )
 }

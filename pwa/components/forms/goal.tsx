@@ -22,7 +22,6 @@ export function GoalForm({ goal, onSave }: Props) {
   }
   return (
     <form onSubmit={submit}>
-      <p class="hint">{t.goalText}</p>
       <ValueField kind="ratio" name={t.goalRatio} value={draft.ratio} onChange={(ratio) => edit({ ratio })} />
       <ValueField
         kind="duration"
@@ -57,6 +56,7 @@ export function GoalForm({ goal, onSave }: Props) {
           onChange={(up) => edit({ up: up! })}
         />
       )}
+      <p class="hint">{t.goalText}</p>
       {draft.action.startsWith('remove') && <p class="note problem">{t.goalRemoves}</p>}
       <div class="field">
         <span role="status" class={outcome instanceof Error ? 'problem' : ''}>
