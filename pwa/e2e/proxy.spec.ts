@@ -102,6 +102,13 @@ test('agents and a tracker work below path prefixes of one origin', async ({ tes
   await page.getByRole('button', { name: 'Connect' }).click()
   await expect(page.getByText(/is the only replica/)).toBeVisible()
   await expect(page.locator('.announces strong')).toHaveText(/^[\d.]+\/s$/)
+  // Another tab keeps the health, and does not wait for a poll.
+  await page.evaluate(`new MutationObserver(() => {
+    window.hasLostHealth ||= /Connecting/.test(document.querySelector('.health').textContent)
+  }).observe(document, { subtree: true, childList: true, characterData: true })`)
+  await page.getByRole('link', { name: 'Replicas' }).click()
+  await expect(page.getByText('Leader history')).toBeVisible()
+  expect(await page.evaluate('hasLostHealth')).toBe(false)
 
   // Each prefix has kept its own token. The service worker receives a share, and serves the app for it.
   await page.goto(`${origin}/alice/`)

@@ -20,6 +20,7 @@ export const shardList = signal<ListShardsResponseJson | null | undefined>()
 export const events = signal<ReadonlyMap<string, readonly ClusterEvent[]>>(new Map())
 /** The replicas of the last successful poll. */
 let lastPolled: readonly Instance[] = []
+let stoppedAtMs = 0
 /** True if the cluster rejected the token. */
 export const tokenRejected = signal(false)
 /** The error of the last poll, or empty. */
@@ -27,13 +28,15 @@ export const pollError = signal('')
 
 /** Starts polling. Returns a function that stops it. */
 export function startPollingCluster(): () => void {
-  shardList.value = undefined
+  // Every change of tab restarts the polls, and must not replace the health with "Connecting".
+  if (Date.now() - stoppedAtMs > POLL_INTERVAL_MS) shardList.value = undefined
   // Each poll has its own loop, so that slow replicas do not delay the health.
   const stops = [
     pollWhileVisible(POLL_INTERVAL_MS, pollShards, () => (shardList.value = undefined)),
     pollWhileVisible(POLL_INTERVAL_MS, pollReplicas),
   ]
   return () => {
+    stoppedAtMs = Date.now()
     for (const stop of stops) stop()
   }
 }
