@@ -3,6 +3,7 @@
 import { ANNOUNCE, CONNECT, PROTOCOL_ID, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { isSeeder, type PeerPopulation, peerWord, portOf, type SourceLayout } from './model.ts'
 
+/** The tracker knows this prefix, and does not take the many peers of one address for source NAT. */
 const PEER_ID_PREFIX = new TextEncoder().encode('-SK0100-')
 /** The `left` value of a leecher, in bytes. */
 const LEECHER_LEFT_BYTES = 0x3200_0000

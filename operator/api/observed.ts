@@ -284,6 +284,7 @@ export type ReplicaStatusReport = {
   readonly privateIpAnnounceCount: number
   /** Announces from private addresses that several clients share, or 0 if those have stopped. */
   readonly sharedIpAnnounceCount: number
+  readonly loadTestAnnounceCount: number
   readonly torrentCount: number
   readonly peerCount: number
   /** Fraction of the swarm table's capacity in use, from 0 to 1. */

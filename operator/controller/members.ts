@@ -260,6 +260,7 @@ function toStatusReport(s: StatusResponse): ReplicaStatusReport {
     announceCount: bigintToNumber(load?.announces),
     privateIpAnnounceCount: bigintToNumber(load?.announcesPrivate),
     sharedIpAnnounceCount: bigintToNumber(load?.announcesShared),
+    loadTestAnnounceCount: bigintToNumber(load?.announcesLoadTest),
     torrentCount: bigintToNumber(table?.torrents),
     peerCount: bigintToNumber(table?.peers),
     swarmTableUsedFraction: swarmTableUtilizationOf(table),

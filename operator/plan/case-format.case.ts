@@ -15,7 +15,7 @@
 //   jobs     recover:2=failed(no space)
 //   key      names=(a b) phase=Adding rotation=v
 //   load     0:5000 1:5000                             announces per second
-//   private  0.9 0.8                                   fractions of announces from private and shared addresses
+//   private  0.9 0.8 0                                 fractions of announces: private, shared, of load tests
 //   services udp=Cluster http=Local,pending            traffic policy; pending: no load balancer address
 //   endpoints 0                                        default: one per ready pod
 //   multicast nodes=2 conflict=n/other 0=ok 1=(no eth1)  environment, and each sidecar's error
@@ -279,7 +279,7 @@ function statusReportFromCase(
   const version = versionLine.includes(':')
     ? (parseTokensByPodOrdinal(versionLine).get(ordinal)?.[0]?.key ?? '1.2.0')
     : versionLine
-  const [share = 0, shared = 0] = (lines.get('private') ?? '0').split(' ').map(Number)
+  const [share = 0, shared = 0, loadTest = 0] = (lines.get('private') ?? '0').split(' ').map(Number)
   const reportedVoters = Number(of('voters') ?? 0)
   const others = Array.from({ length: reportedVoters }, (_, i) => ({
     ...DEFAULT_RAFT_VOTER,
@@ -308,6 +308,7 @@ function statusReportFromCase(
     announceCount: share > 0 ? 1000 : 0,
     privateIpAnnounceCount: share * 1000,
     sharedIpAnnounceCount: shared * 1000,
+    loadTestAnnounceCount: loadTest * 1000,
     torrentCount: 10,
     peerCount: 100,
     swarmTableUsedFraction: Number(lines.get('table') ?? 0),

@@ -313,10 +313,14 @@ function clientIPPreservedCondition(v: PlannerView): ConditionState {
     return conditionState('Unknown', 'NoTraffic', 'too few announces so far to check client IP addresses')
   if (sumOfReports(v, 'privateIpAnnounceCount') * 2 < announces)
     return conditionState('True', 'PublicClients', 'announces come from public addresses')
+  const ofClients = Math.max(
+    MIN_ANNOUNCES_FOR_NAT_CHECK,
+    announces - sumOfReports(v, 'loadTestAnnounceCount'),
+  )
   // Pods have private addresses too, but each has its own.
   if (
     v.spec.allowPrivate === 'on' ||
-    sumOfReports(v, 'sharedIpAnnounceCount') < announces * MIN_SHARED_FRACTION
+    sumOfReports(v, 'sharedIpAnnounceCount') < ofClients * MIN_SHARED_FRACTION
   )
     return conditionState(
       'Unknown',

@@ -450,6 +450,7 @@ export class RaftGroup {
       announceCount: 0,
       privateIpAnnounceCount: 0,
       sharedIpAnnounceCount: 0,
+      loadTestAnnounceCount: 0,
       torrentCount: 0,
       peerCount: 0,
       swarmTableUsedFraction: 0,

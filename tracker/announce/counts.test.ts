@@ -5,15 +5,20 @@ import { test } from 'node:test'
 import { monotonicMs } from '../threads/state.ts'
 import { RequestCounts, sumRequestCounts } from './counts.ts'
 
-/** Returns the reported count after 100 rounds of announces from these `address:port` endpoints. */
-function sharedAnnouncesOf(endpoints: readonly string[], ageMs = 0): number {
+/** Returns the reported counts after 100 rounds of announces from these `address:port` endpoints. */
+function countsOf(endpoints: readonly string[], ageMs = 0, prefix = '-qB5140-') {
   const counts = new RequestCounts()
+  const peerId = new Int32Array(new TextEncoder().encode(prefix).buffer)
   for (let round = 0; round < 100; round++)
     for (const [address, port] of endpoints.map((endpoint) => endpoint.split(':'))) {
       const word = Buffer.from(address!.split('.').map(Number)).readInt32LE()
-      counts.addPrivateAnnounce(word, Number(port), monotonicMs() - ageMs)
+      counts.addPrivateAnnounce(word, Number(port), peerId[0]!, peerId[1]!, monotonicMs() - ageMs)
     }
-  return sumRequestCounts([counts]).sharedAnnounces
+  return sumRequestCounts([counts])
+}
+
+function sharedAnnouncesOf(endpoints: readonly string[], ageMs = 0): number {
+  return countsOf(endpoints, ageMs).sharedAnnounces
 }
 
 test('clients with their own private addresses do not count as sharing one', () => {
@@ -25,4 +30,17 @@ test('clients behind one address are counted until they have been silent for two
   const masked = ['10.244.1.1:6881', '10.244.1.5:6881', '10.244.1.1:51413']
   assert.equal(sharedAnnouncesOf(masked), 199)
   assert.equal(sharedAnnouncesOf(masked, 120_001), 0)
+})
+
+test("the peers of Skep's load generators do not count as sharing an address, but its agents do", () => {
+  const endpoints = ['10.244.1.1:6881', '10.244.1.1:51413']
+  assert.partialDeepStrictEqual(countsOf(endpoints, 0, '-SK0100-'), {
+    sharedAnnounces: 0,
+    loadTestAnnounces: 200,
+  })
+  for (const prefix of ['-SK0600-', '-KP0100-'])
+    assert.partialDeepStrictEqual(countsOf(endpoints, 0, prefix), {
+      sharedAnnounces: 199,
+      loadTestAnnounces: 0,
+    })
 })

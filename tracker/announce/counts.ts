@@ -20,11 +20,14 @@ const COUNTS_PER_KIND = PROTOCOL_NAMES.length * OUTCOME_COUNT
 const PRIVATE_ANNOUNCES = 2 * COUNTS_PER_KIND
 const SHARED_ANNOUNCES = PRIVATE_ANNOUNCES + 1
 const LAST_SHARED_ANNOUNCE_MS = SHARED_ANNOUNCES + 1
-const DROPPED_REFRESHES = LAST_SHARED_ANNOUNCE_MS + 1
+const LOAD_TEST_ANNOUNCES = LAST_SHARED_ANNOUNCE_MS + 1
+const DROPPED_REFRESHES = LOAD_TEST_ANNOUNCES + 1
 const FIRST_CLIENT = DROPPED_REFRESHES + 1
 
-/** How long announces from shared addresses are reported after the last one. A load test sends them too. */
+/** How long announces from shared addresses are reported after the last one. */
 const SHARED_ANNOUNCES_REPORTED_MS = 120_000
+/** The first two words of the peer IDs of `skep bench` and of the k6 scripts. */
+const [LOAD_TEST_ID0, LOAD_TEST_ID1] = new Int32Array(new TextEncoder().encode('-SK0100-').buffer)
 
 /** All unknown clients share the first count, so that made-up peer IDs take no memory. */
 const CLIENT_NAMES = ['', ...Object.values(CLIENT_NAMES_BY_CODE)]
@@ -54,12 +57,17 @@ export class RequestCounts {
 
   /**
    * `address` is the last word of the client's address. A client always announces the same port, so another
-   * port than last time shows that several clients share the address, as they do behind source NAT.
+   * port than last time shows that several clients share the address, as they do behind source NAT. The
+   * peers of a load test share one too. `id0` and `id1` are the first words of the peer ID.
    */
-  addPrivateAnnounce(address: number, port: number, nowMs: number): void {
+  addPrivateAnnounce(address: number, port: number, id0: number, id1: number, nowMs: number): void {
     const { values, lastPorts } = this
     const index = address >>> 16
     values[PRIVATE_ANNOUNCES]!++
+    if (id0 === LOAD_TEST_ID0 && id1 === LOAD_TEST_ID1) {
+      values[LOAD_TEST_ANNOUNCES]!++
+      return
+    }
     const entry = (address << 16) | port
     const difference = lastPorts[index]! ^ entry
     lastPorts[index] = entry
@@ -93,6 +101,7 @@ export function sumRequestCounts(all: readonly RequestCounts[]) {
     )
       ? sumAt(SHARED_ANNOUNCES)
       : 0,
+    loadTestAnnounces: sumAt(LOAD_TEST_ANNOUNCES),
     droppedRefreshes: sumAt(DROPPED_REFRESHES),
   }
 }

@@ -303,6 +303,8 @@ export class AnnouncePipeline {
     this.requestCounts.addPrivateAnnounce(
       address[addressAt + (isIpv6 ? 3 : 0)]!,
       words[at]! >>> 16,
+      words[at + CHANGE_PEER_DETAILS_OFFSET]!,
+      words[at + CHANGE_PEER_DETAILS_OFFSET + 1]!,
       arrivedMs,
     )
     return addressClass !== BOGON_ADDRESS && !rejectsPrivateIps(this.controlWords)

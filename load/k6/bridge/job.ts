@@ -6,7 +6,7 @@ import * as v from 'valibot'
 import { EVENTS, emptyResult, type Result } from '../scripts/messages.ts'
 
 /** Exclusive upper bound of torrent numbers. */
-export const MAX_TORRENTS = 1 << 20
+const MAX_TORRENTS = 1 << 20
 const MAX_COUNT = 1_000_000
 /** Number of latencies of equal weight that stand for a larger job's. */
 const QUANTILES = 32

@@ -253,6 +253,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       announces: BigInt(totalOf(requests.announces)),
       announcesPrivate: BigInt(requests.privateAnnounces),
       announcesShared: BigInt(requests.sharedAnnounces),
+      announcesLoadTest: BigInt(requests.loadTestAnnounces),
       committedBatches: BigInt(status.committedBatchCount),
       commitWaitSeconds: status.commitLatencySumMs / 1000,
     },

@@ -30,7 +30,7 @@ export const options = {
 function announceUrl(peer: number, event: string | null): string {
   const query = [
     `info_hash=k6-torrent-${String(peer % TORRENTS).padStart(9, '0')}`,
-    `peer_id=-K60100-${String(peer).padStart(12, '0')}`,
+    `peer_id=-SK0100-${String(peer).padStart(12, '0')}`,
     `port=${1024 + peer}`,
     `uploaded=0&downloaded=0&left=${peer % 2}&compact=1&numwant=50`,
     ...(event === null ? [] : [`event=${event}`]),

@@ -42,7 +42,7 @@ export async function run(): Promise<void> {
         JSON.stringify({
           action: 'announce',
           info_hash: `k6-torrent-${String(page % TORRENTS).padStart(9, '0')}`,
-          peer_id: `-K60100-${String(page).padStart(12, '0')}`,
+          peer_id: `-SK0100-${String(page).padStart(12, '0')}`,
           event: 'started',
           uploaded: 0,
           downloaded: 0,

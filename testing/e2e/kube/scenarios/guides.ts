@@ -114,12 +114,12 @@ async function expectClientIps({ context }: Release, event: string, expected: st
   context.print(`  ${event}: ClientIPPreserved=${expected}`)
 }
 
-/** Announces from a pod, and then from external hosts whose addresses the node replaces. */
+/** Runs a load test in a pod, and then announces from external hosts whose addresses the node replaces. */
 async function checkSourceNat(release: Release): Promise<void> {
   const lab = release.context.target.lab!
-  const oneClient = '--torrents 1 --peers 1 --sources 1 --rate 100 --seconds 3 --i-own-this-tracker'
-  await skepInPod(release, 'skep-agents-0', `bench udp skep-udp:6969 ${oneClient}`)
-  await expectClientIps(release, 'announces from a pod', 'Unknown PrivateNetwork')
+  const load = '--torrents 10 --peers 500 --sources 1 --rate 1000 --seconds 5 --i-own-this-tracker'
+  await skepInPod(release, 'skep-agents-0', `bench udp skep-udp:6969 ${load}`)
+  await expectClientIps(release, 'a load test from a pod', 'Unknown PrivateNetwork')
   const node = await release.field('pod/skep-0', '.spec.nodeName')
   const port = await release.field('service/skep-udp', '.spec.ports[0].nodePort')
   const run = (...command: string[]) => runOrThrow(command.join(' '), runProgram(command, { env: lab.env }))

@@ -1423,6 +1423,13 @@ export declare type Load = Message<"skep.cluster.v1.Load"> & {
    * @generated from field: uint64 announces_shared = 8;
    */
   announcesShared: bigint;
+
+  /**
+   * Those of announces_private that Skep's load generators have sent. They are not in announces_shared.
+   *
+   * @generated from field: uint64 announces_load_test = 9;
+   */
+  announcesLoadTest: bigint;
 };
 
 /**
@@ -1479,6 +1486,13 @@ export declare type LoadJson = {
    * @generated from field: uint64 announces_shared = 8;
    */
   announcesShared?: string;
+
+  /**
+   * Those of announces_private that Skep's load generators have sent. They are not in announces_shared.
+   *
+   * @generated from field: uint64 announces_load_test = 9;
+   */
+  announcesLoadTest?: string;
 };
 
 /**
