@@ -10,7 +10,12 @@ function instructionsFor(origin: string): string {
 }
 
 test('a loopback URL needs a forwarded port, and has no QR code because a phone cannot open it', () => {
-  for (const origin of ['http://127.0.0.1:5550', 'http://localhost', 'https://[::1]:5551']) {
+  for (const origin of [
+    'http://127.0.0.1:5550',
+    'http://localhost',
+    'http://localhost/skep',
+    'https://[::1]:5551',
+  ]) {
     assert.match(instructionsFor(origin), /kubectl port-forward/)
     assert.doesNotMatch(instructionsFor(origin), /█/)
   }

@@ -8,7 +8,7 @@ import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
 import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import type { DeviceRow, PairingOffer } from '@skep/wire/agent/control.ts'
-import { baseUrlOf, formatPairingCode, pairingUrl } from '@skep/wire/agent/pairing.ts'
+import { baseUrlOf, formatPairingCode, isLoopbackUrl, pairingUrl } from '@skep/wire/agent/pairing.ts'
 import { encode } from 'uqr'
 import type { AgentSubcommand, CommandContext } from './subcommand.ts'
 
@@ -23,12 +23,7 @@ export const PAIRING_COMMANDS: readonly AgentSubcommand[] = [
   {
     name: 'pair',
     summary: 'Print a one-time link that pairs a phone or browser.',
-    options: [
-      [
-        '--url <url>',
-        'External URL of the web UI, if it is behind a proxy or tunnel. Defaults to SKEP_AGENT_PAIR_URL.',
-      ],
-    ],
+    options: [['--url <url>', "URL of the web UI in the link. Defaults to the agent's --pair-url."]],
     run: runPairCommand,
   },
   {
@@ -44,8 +39,7 @@ export const PAIRING_COMMANDS: readonly AgentSubcommand[] = [
 
 async function runPairCommand(context: CommandContext): Promise<void> {
   const { client, options, printResult } = context
-  const text = options.url ?? process.env.SKEP_AGENT_PAIR_URL
-  const url = text && parseBaseUrl(text)
+  const url = options.url && parseBaseUrl(options.url)
   const offered = await client.request({ command: 'pair' })
   const offer = url ? { ...offered, origins: [url], local: false } : offered
   const address = pairingUrl(offer.origins[0]!, offer.code)
@@ -73,7 +67,7 @@ export function formatPairingInstructions(
 ): string {
   const [origin = ''] = origins
   const address = pairingUrl(origin, code)
-  const isLoopback = /\/\/(localhost|127\.[\d.]+|\[::1\])(:|$)/.test(origin)
+  const isLoopback = isLoopbackUrl(origin)
   const qrCodeLines = isLoopback
     ? []
     : ['', ...renderQrCodeLines(address, display.hasColors).map((line) => `    ${line}`), '']

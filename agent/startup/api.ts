@@ -11,6 +11,7 @@ import { METRICS_CONTENT_TYPE, renderMetrics } from '@skep/runtime/prometheus.ts
 import { openCertificate, type WatchedCertificate } from '@skep/runtime/tls/certificates.ts'
 import { enableTls } from '@skep/runtime/tls/server-tls.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
+import { baseUrlOf } from '@skep/wire/agent/pairing.ts'
 import { AccessControl, LOCAL_USER_PRINCIPAL } from '../api/auth/access.ts'
 import type { ControlHttpResponse } from '../api/control/body.ts'
 import { ClusterProxy } from '../api/control/cluster-proxy.ts'
@@ -86,6 +87,7 @@ export async function openControlApi(
         extraHostNames: config.controlNames,
         certificateNames: certificate?.value.names ?? null,
       }),
+      ...(config.pairUrl && { origins: [baseUrlOf(new URL(config.pairUrl))], local: false }),
       controlHostFlag: agentOptionName('control-host'),
     }),
     handleProbeOrMetrics: (path) => respondToProbeOrMetrics(path, handlers),

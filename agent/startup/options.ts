@@ -21,6 +21,7 @@ import {
   OPTIONAL_INTERFACE,
   OPTIONAL_NAME,
   OPTIONAL_PROXY,
+  OPTIONAL_WEB_URL,
   type OptionType,
   ORIGINS,
   optionalCountOption,
@@ -250,6 +251,11 @@ const CONTROL_OPTIONS = optionGroup('Control port, probes and logging', {
     description:
       'Origins of other web UIs that may pair with this agent and control it, such as https://nas.example:5550.',
   },
+  pairUrl: {
+    type: OPTIONAL_WEB_URL,
+    default: null,
+    description: 'URL of the web UI in pairing links, if it is behind a proxy or tunnel.',
+  },
   controlTokenFile: {
     type: OPTIONAL_FILE,
     default: null,
@@ -334,7 +340,6 @@ export const AGENT_OPTION_TABLE: OptionTable<AgentConfig> = {
     'SKEP_AGENT_BESIDE',
     'SKEP_AGENT_SERVICE',
     'SKEP_AGENT_TOKEN',
-    'SKEP_AGENT_PAIR_URL',
     'SKEP_AGENT_CLUSTER',
     'SKEP_AGENT_CLUSTER_TOKEN_FILE',
     'SKEP_AGENT_BESIDE_KEY_FILE',

@@ -3,8 +3,7 @@
 
 import { addressesForHost } from '@skep/runtime/addresses.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
-
-const LOOPBACK_HOST_PATTERN = /^(localhost|127\..*|\[::1\])$/i
+import { isLoopbackUrl } from '@skep/wire/agent/pairing.ts'
 
 export type ControlEndpoint = {
   readonly host: string
@@ -24,7 +23,7 @@ export function webUiOrigins({
   // `::` also accepts IPv4. List those addresses first, because they are easier to type.
   const addresses =
     host === '::' ? [...addressesForHost('0.0.0.0'), ...addressesForHost('::')] : addressesForHost(host)
-  const outside = addresses.filter((address) => !LOOPBACK_HOST_PATTERN.test(address))
+  const outside = addresses.filter((address) => !isLoopbackUrl(`http://${address}`))
   const local = outside.length === 0
   const all = local ? addresses : [...outside, ...extraHostNames]
   const scheme = certificateNames === null ? 'http' : 'https'

@@ -51,6 +51,26 @@ test('pairs a device by a single-use URL or code, and locks out a revoked device
   expect(await phone.getByText('mine.bin').count()).toBe(0)
 })
 
+test('the dialog and the command offer the URL of --pair-url, with a QR code unless it is forwarded', async ({
+  testbed,
+}) => {
+  for (const [url, qrCodeCount] of [
+    ['https://skep.example/agent', 1],
+    ['http://127.0.0.1:15550', 0],
+  ] as const) {
+    const agent = await testbed.startAgent(`agent${qrCodeCount}`, [`--pair-url=${url}/`])
+    const { address, code } = JSON.parse(await agent.run('pair', '--json'))
+    expect(address).toBe(`${url}/#pair=${code}`)
+    const page = await (await testbed.newBrowserContext(DESKTOP)).newPage()
+    await page.goto(address.replace(url, agent.origin))
+    await openSettings(page, 'Devices')
+    await page.getByRole('button', { name: 'Pair another device' }).click()
+    const dialog = page.getByRole('dialog', { name: 'Pair another device' })
+    await expect(dialog.getByText(url, { exact: true })).toBeVisible()
+    await expect(dialog.getByRole('img')).toHaveCount(qrCodeCount)
+  }
+})
+
 test('controls a second agent only while that agent allows the origin of the web UI', async ({ testbed }) => {
   test.slow()
   const flags = ['--name=work']

@@ -94,6 +94,7 @@ export const lazyEn = {
   pairAnother: 'Pair another device',
   pairScan: 'Scan this code with the other device. It works once and expires in two minutes.',
   pairEnter: 'Or open this URL on that device and enter the code:',
+  pairForwarded: 'On the other device, forward this port to the agent. Then open the URL and enter the code:',
   pairLocal: (flag: string) =>
     `This agent listens only on localhost. To let other devices connect, start it with ${flag} 0.0.0.0.`,
   pairingQrCode: 'QR code of the pairing link',

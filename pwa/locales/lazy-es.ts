@@ -97,6 +97,8 @@ export const lazyEs: LazyMessages = {
   pairAnother: 'Emparejar otro dispositivo',
   pairScan: 'Escanea este código con el otro dispositivo. Es de un solo uso y caduca en dos minutos.',
   pairEnter: 'O abre esta URL en ese dispositivo y escribe el código:',
+  pairForwarded:
+    'En el otro dispositivo, reenvía este puerto al agente. Luego abre la URL y escribe el código:',
   pairLocal: (flag) =>
     `Este agente solo escucha en localhost. Para que otros dispositivos se conecten, inícialo con ${flag} 0.0.0.0.`,
   pairingQrCode: 'Código QR del enlace de emparejamiento',

@@ -1,7 +1,7 @@
 // Settings section that lists the agent's paired devices, and pairs or revokes them.
 
 import type { DeviceRow, PairingOffer } from '@skep/wire/agent/control.ts'
-import { formatPairingCode, pairingUrl } from '@skep/wire/agent/pairing.ts'
+import { formatPairingCode, isLoopbackUrl, pairingUrl } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { ConfirmButton } from '../components/confirm-button.tsx'
 import { QrCode } from '../components/qr-code.tsx'
@@ -56,7 +56,7 @@ export function Devices() {
 
 /** Returns the URL for another device: the current one, unless it is loopback. */
 function originFor({ origins }: PairingOffer): string {
-  return /^(localhost|127\..*|\[::1\])$/.test(new URL(agentUrl()).hostname) ? origins[0]! : agentUrl()
+  return isLoopbackUrl(agentUrl()) ? origins[0]! : agentUrl()
 }
 
 function PairDevice({ onDone }: { onDone: () => void }) {
@@ -76,8 +76,8 @@ function PairDevice({ onDone }: { onDone: () => void }) {
       <dialog ref={dialog} aria-label={t.pairAnother} onClose={onDone}>
         <form method="dialog">
           <h2>{t.pairAnother}</h2>
-          {offer === null ? null : offer.local && origin === offer.origins[0] ? (
-            <p>{t.pairLocal(offer.controlHostFlag)}</p>
+          {offer === null ? null : isLoopbackUrl(origin) ? (
+            <p>{offer.local ? t.pairLocal(offer.controlHostFlag) : t.pairForwarded}</p>
           ) : (
             <>
               <p>{t.pairScan}</p>

@@ -199,7 +199,7 @@ spec:
               value: /data/watch
             - name: SKEP_AGENT_PUBLISH_DIR
               value: /data/publish
-            # Browsers cannot reach a pod's address, so `agent pair` prints that of `kubectl port-forward`.
+            # Browsers cannot reach a pod's address, so pairing links have that of `kubectl port-forward`.
             - name: SKEP_AGENT_PAIR_URL
               value: http://127.0.0.1:5550
             {{- with .extraEnv }}

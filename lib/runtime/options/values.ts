@@ -300,6 +300,10 @@ export const WEB_ORIGINS = listOption(
   (item) => /^https?:\/\/[^\s/?#@*]+\/?$/i.test(item) && URL.canParse(item),
 )
 
+export const OPTIONAL_WEB_URL = orNull(
+  textOption('url', 'an http:// or https:// URL', v.pipe(v.string(), v.regex(/^https?:/), v.url())),
+)
+
 /** A SOCKS5 proxy URL, or null. User name and password have at most 255 bytes each (RFC 1929). */
 export const OPTIONAL_PROXY: OptionType<string | null> = {
   placeholder: 'url',

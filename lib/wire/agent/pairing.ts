@@ -53,6 +53,11 @@ export function baseUrlOf({ origin, pathname }: URL): string {
   return origin + pathname.replace(/\/$/, '')
 }
 
+/** True if another device cannot open the URL. */
+export function isLoopbackUrl(url: string): boolean {
+  return /^\w+:\/\/(localhost|127\.[\d.]+|\[::1\])([:/]|$)/i.test(url)
+}
+
 /** Returns the pairing URL for a base URL such as `http://192.0.2.1:5550`. */
 export function pairingUrl(baseUrl: string, code: string): string {
   return `${baseUrl}/#pair=${code}`

@@ -1,1 +1,1 @@
-var e=`/pair`;function t(e){return`${e.slice(0,4)}-${e.slice(4)}`}function n({origin:e,pathname:t}){return e+t.replace(/\/$/,``)}function r(e,t){return`${e}/#pair=${t}`}export{r as i,n,t as r,e as t};
+var e=`/pair`;function t(e){return`${e.slice(0,4)}-${e.slice(4)}`}function n({origin:e,pathname:t}){return e+t.replace(/\/$/,``)}function r(e){return/^\w+:\/\/(localhost|127\.[\d.]+|\[::1\])([:/]|$)/i.test(e)}function i(e,t){return`${e}/#pair=${t}`}export{i as a,r as i,n,t as r,e as t};
