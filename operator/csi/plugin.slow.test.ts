@@ -182,7 +182,7 @@ describe('the CSI plugin', { skip: !canCreateNamespaces() && 'root: needed to mo
       /\[invalid_argument\] volumeAttributes\.％s％d is/,
     )
     status = { progress: '39%' }
-    await assert.rejects(publish('b'), /\[unavailable\] .*39％\)/)
+    await assert.rejects(publish('b'), /\[unavailable\] .*39 percent\)/)
     await unpublish('b')
   })
 

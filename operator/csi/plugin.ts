@@ -88,13 +88,13 @@ export async function csiPluginCommand(args: string[]): Promise<number> {
 /**
  * Passes the message of each error to the kubelet, which puts it in an event of the pod. After `Unavailable`,
  * the kubelet assumes that the volume may exist, so it unpublishes the volume when the pod ends.
- * Some kubelets use the message as a format string and others do not, so only a full-width percent sign is
- * correct for all.
+ * Some kubelets use the message as a format string and others do not, so a percentage is spelled out, and
+ * any other percent sign becomes a full-width one.
  */
 const reportErrors: Interceptor = (next) => (request) =>
   next(request).catch((error) => {
     const { rawMessage, code } = ConnectError.from(error, Code.Unavailable)
-    throw new ConnectError(rawMessage.replaceAll('%', '％'), code)
+    throw new ConnectError(rawMessage.replaceAll(/(?<=\d)%(?=[ )])/g, ' percent').replaceAll('%', '％'), code)
   })
 
 function createNodeService(node: string, datasetsDir: string, log: Logger): ServiceImpl<typeof Node> {

@@ -97,7 +97,7 @@ async function showPercentSign(context: ScenarioContext): Promise<void> {
   await applyTorrent(context, 'broken', '/private/100%25d.json')
   await waitForCondition(context, 'broken', /^OriginUnreachable/)
   await apply(context, 'v1', 'Pod', 'waiting', podSpecOf(context, 'node1', { torrent: 'broken' }))
-  await waitForMountEvent(context, TEAM_NAMESPACE, 'waiting', /OriginUnreachable, 0％\): 100％d\.json/)
+  await waitForMountEvent(context, TEAM_NAMESPACE, 'waiting', /OriginUnreachable, 0 percent\): 100％d\.json/)
   await kubectlInTeam(context, 'delete pod/waiting torrent/broken --wait=false')
 }
 
