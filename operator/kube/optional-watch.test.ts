@@ -13,10 +13,24 @@ test('gives null without permission, and trimmed objects with the permission to 
   const listWith = (request: () => Promise<unknown>) =>
     createOptionalWatch({ request, streamLines: forbid }, 'Node', REAL_CLOCK, stop.signal)()
   assert.equal(await listWith(forbid), null)
-  const items = [{ metadata: { name: 'a', resourceVersion: '1' }, status: { conditions: [], images: [] } }]
+  const items = [
+    {
+      metadata: { name: 'a', resourceVersion: '1', managedFields: [] },
+      status: { conditions: [], images: [] },
+    },
+  ]
   const nodes = await listWith(async () => ({ metadata: { resourceVersion: '1' }, items }))
   assert.deepEqual(
     nodes?.map(({ status }) => status),
     [{ conditions: [] }],
   )
+  assert.deepEqual(nodes[0]!.metadata, { name: 'a', resourceVersion: '1' })
+})
+
+test('rejects if the list fails for another reason than a missing permission', async (t) => {
+  const stop = new AbortController()
+  t.after(() => stop.abort())
+  const fail = () => Promise.reject(new ApiError(429, 'too many requests'))
+  const list = createOptionalWatch({ request: fail, streamLines: fail }, 'Node', REAL_CLOCK, stop.signal)
+  await assert.rejects(list(), /Node: .*too many requests/)
 })

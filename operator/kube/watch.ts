@@ -23,8 +23,6 @@ export type WatchTarget = {
   readonly namespace: string | null
   /** Label selector. Empty matches all objects. */
   readonly labelSelector: string
-  /** Returns the part of an object to keep in memory. */
-  readonly trim?: (object: KubeObject) => KubeObject
 }
 
 export type CacheChange = { readonly type: 'put' | 'gone'; readonly object: KubeObject }
@@ -43,6 +41,12 @@ function namespacedNameOf({ metadata }: KubeObject): string {
   return `${metadata.namespace ?? ''}/${metadata.name}`
 }
 
+/** Drops what the operator does not read: managed fields, about half of a pod, and the images of a node. */
+function trim(object: KubeObject): KubeObject {
+  Reflect.deleteProperty(object.metadata, 'managedFields')
+  return object.kind === 'Node' ? { ...object, status: { conditions: object.status?.conditions } } : object
+}
+
 export class WatchCache {
   readonly target: WatchTarget
   /** Numbers of watches started, lists and errors, for metrics. */
@@ -52,7 +56,7 @@ export class WatchCache {
   private readonly kube: Pick<KubeClient, 'request' | 'streamLines'>
   private readonly clock: Clock
   private readonly onChange: (change: CacheChange) => void
-  private readonly onError: (message: string) => void
+  private readonly onError: (message: string, cause: unknown) => void
   private readonly objects = new Map<string, KubeObject>()
   private hasCompletedInitialList = false
   private lastContactMs: number
@@ -65,7 +69,7 @@ export class WatchCache {
     target: WatchTarget,
     clock: Clock,
     onChange: (change: CacheChange) => void,
-    onError: (message: string) => void,
+    onError: (message: string, cause: unknown) => void,
   ) {
     this.kube = kube
     this.target = target
@@ -118,7 +122,10 @@ export class WatchCache {
         // 410 Gone, relist to find the missed changes.
         if (!(error instanceof ApiError) || error.code !== 0) this.resourceVersion = null
         if (!signal.aborted)
-          this.onError(`${this.target.kind}: ${error instanceof Error ? error.message : String(error)}`)
+          this.onError(
+            `${this.target.kind}: ${error instanceof Error ? error.message : String(error)}`,
+            error,
+          )
         const backoffMs = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures++, 10))
         await this.clock.sleep(backoffMs * (0.5 + this.clock.random() / 2), signal)
       }
@@ -126,7 +133,7 @@ export class WatchCache {
 
   private async relistAllObjects(): Promise<void> {
     this.counts.lists++
-    const { kind, trim = (object) => object } = this.target
+    const { kind } = this.target
     const current = new Map<string, KubeObject>()
     let page: ListPage | undefined
     do {
@@ -194,7 +201,7 @@ export class WatchCache {
     if (type === 'ERROR') throw new ApiError(object.code ?? 0, object.message ?? 'the watch failed')
     this.resourceVersion = object.metadata.resourceVersion ?? this.resourceVersion
     if (type === 'DELETED') this.removeObjectAndNotify(object)
-    else if (type !== 'BOOKMARK') this.storeObjectAndNotify(this.target.trim?.(object) ?? object)
+    else if (type !== 'BOOKMARK') this.storeObjectAndNotify(trim(object))
   }
 
   private storeObjectAndNotify(object: KubeObject): void {
