@@ -6,6 +6,7 @@ export type Placement = Pick<
   NonNullable<ObjectOfKind<'Pod'>['spec']>,
   'nodeSelector' | 'tolerations' | 'affinity'
 >
+type Requirement = { readonly operator: string; readonly values?: readonly string[] }
 type Labeled = { readonly metadata?: { readonly labels?: Readonly<Record<string, string>> } }
 
 /** Kubernetes sets these taints while a node is cordoned, unreachable or under pressure. */
@@ -15,21 +16,17 @@ export function matchesSelector({ metadata }: Labeled, selector: object = {}): b
   return Object.entries(selector).every(([key, value]) => metadata?.labels?.[key] === value)
 }
 
-/**
- * True if a node's labels and taints admit a pod. Transient taints do not count, nor do an affinity's `Gt`,
- * `Lt` and `matchFields`.
- */
+/** True if a node's name, labels and taints admit a pod. Transient taints do not count. */
 export function canRunOn(
   node: ObjectOfKind<'Node'>,
   { nodeSelector, tolerations = [], affinity }: Placement,
 ): boolean {
   const terms = affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms
-  const matchesAffinity = terms?.some(({ matchExpressions = [] }) =>
-    matchExpressions.every(({ key, operator, values }) => {
-      const value = node.metadata.labels?.[key]
-      const isMatch = values?.includes(value!) ?? value !== undefined
-      return isMatch === (operator === 'In' || operator === 'Exists')
-    }),
+  const { name, labels } = node.metadata
+  const matchesAffinity = terms?.some(
+    ({ matchExpressions = [], matchFields = [] }) =>
+      matchExpressions.every((one) => satisfies(labels?.[one.key], one)) &&
+      matchFields.every((one) => satisfies(name, one)),
   )
   const isTolerated = (node.spec?.taints ?? []).every(
     ({ key, value, effect }) =>
@@ -43,4 +40,11 @@ export function canRunOn(
       ),
   )
   return matchesSelector(node, nodeSelector) && matchesAffinity !== false && isTolerated
+}
+
+function satisfies(value: string | undefined, { operator, values }: Requirement): boolean {
+  const difference = Number(value) - Number(values)
+  if (operator === 'Gt') return difference > 0
+  if (operator === 'Lt') return difference < 0
+  return (values?.includes(value!) ?? value !== undefined) === (operator === 'In' || operator === 'Exists')
 }

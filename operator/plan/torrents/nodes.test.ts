@@ -10,7 +10,11 @@ import type { AgentView } from './publisher.ts'
 
 function nodeOf(name: string, { status = 'True', sinceMs = 0, taints = [] as object[] } = {}) {
   const conditions = [{ type: 'Ready', status, lastTransitionTime: new Date(sinceMs).toISOString() }]
-  const node = { metadata: { name, labels: { pool: 'gpu' } }, spec: { taints }, status: { conditions } }
+  const node = {
+    metadata: { name, labels: { pool: 'gpu', cores: '8' } },
+    spec: { taints },
+    status: { conditions },
+  }
   return node as unknown as Fleet['nodes'][number]
 }
 
@@ -21,7 +25,11 @@ function agentOf(row: Partial<DatasetRow>): AgentView {
 test("a node without an agent counts unless the agents' selector, affinity or tolerations exclude it", () => {
   const taint = { key: 'gpu', value: 'yes', effect: 'NoSchedule' }
   const affinityOf = (...terms: object[]) => {
-    const nodeSelectorTerms = terms.map((one) => ({ matchExpressions: [{ key: 'pool', ...one }] }))
+    const nodeSelectorTerms = terms.map((one) => ({
+      ['key' in one && one.key === 'metadata.name' ? 'matchFields' : 'matchExpressions']: [
+        { key: 'pool', ...one },
+      ],
+    }))
     return {
       affinity: { nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms } } },
     }
@@ -34,6 +42,13 @@ test("a node without an agent counts unless the agents' selector, affinity or to
     [true, affinityOf({ key: 'other', operator: 'NotIn', values: ['gpu'] })],
     [true, affinityOf({ operator: 'Exists' })],
     [false, affinityOf({ operator: 'DoesNotExist' })],
+    [true, affinityOf({ key: 'metadata.name', operator: 'In', values: ['a'] })],
+    [false, affinityOf({ key: 'metadata.name', operator: 'NotIn', values: ['a'] })],
+    [true, affinityOf({ key: 'cores', operator: 'Gt', values: ['7'] })],
+    [false, affinityOf({ key: 'cores', operator: 'Gt', values: ['8'] })],
+    [true, affinityOf({ key: 'cores', operator: 'Lt', values: ['10'] })],
+    [false, affinityOf({ key: 'cores', operator: 'Lt', values: ['8'] })],
+    [false, affinityOf({ key: 'other', operator: 'Lt', values: ['8'] })],
     [false, {}, taint],
     [false, {}, { key: 'node.kubernetes.io/gpu', effect: 'NoExecute' }],
     [true, {}, { ...taint, effect: 'PreferNoSchedule' }],

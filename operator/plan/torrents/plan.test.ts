@@ -193,6 +193,16 @@ test('a failed fetch is retried on the next agent with backoff, and is one event
   }
 })
 
+test('after an upload has interrupted a fetch, the agent that has the unchanged objects fetches again', () => {
+  const run = new Reconciles(NEW_TORRENT)
+  const failure = { reason: 'InvalidSource', message: 'its objects have changed' } as const
+  run.plan(0, agent('a'), agent('b'))
+  const agents = [run.publisher({ failure, originBytes: 1000 }), agent('b')]
+  run.plan(0, ...agents)
+  assert.deepEqual(fetchersOf(run.plan(5000, ...agents)), ['a'])
+  assert.equal(run.plan(0, run.publisher({ infoHash: INFO_HASH }), agent('b')).status.infoHash, INFO_HASH)
+})
+
 test('the status shows the progress of a fetch, and the failure that the publisher waits out', () => {
   const run = new Reconciles(NEW_TORRENT)
   run.plan(0, agent('a'), agent('b'))

@@ -107,7 +107,9 @@ export function planPublication(
   const last = next.publisher
   const lastIndex = ordered.findIndex(({ name }) => name === last?.name)
   const staysPublisher =
-    lastIndex >= 0 && last!.originBytes > 0 && /^(Origin|Digest)/.test(last!.lastFailure?.reason ?? '')
+    lastIndex >= 0 &&
+    last!.originBytes > 0 &&
+    /^(Origin|Digest|InvalidSource)/.test(last!.lastFailure?.reason ?? '')
   const { name } = ordered[(lastIndex + (staysPublisher ? 0 : 1)) % ordered.length]!
   return {
     ...next,

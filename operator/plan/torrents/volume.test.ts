@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import type { Torrent, TorrentStatus } from '../../api/types.ts'
+import { revisionOf } from './source.ts'
 import { explainWait, torrentNameOf, volumeNameOf, wantedInfoHashOf } from './volume.ts'
 
 const POD_INFO = { 'csi.storage.k8s.io/pod.namespace': 'ml', 'csi.storage.k8s.io/pod.name': 'reader' }
@@ -55,11 +56,34 @@ test('a volume names a version by spec.version or info-hash, and its pod learns 
     { version: 'v2', infoHash: 'b' },
     { version: 'v1', infoHash: 'a' },
   ]
-  const torrent = { spec: { version: 'v3' }, status: { infoHash: 'b', versions } } as unknown as Torrent
+  const torrent = {
+    spec: { source: {}, version: 'v3' },
+    status: { infoHash: 'b', versions },
+  } as unknown as Torrent
   const infoHashes = [undefined, 'v1', 'a', 'v3'].map((version) => wantedInfoHashOf(torrent, version))
-  assert.deepEqual(infoHashes, ['b', 'a', 'a', 'v3'])
+  assert.deepEqual(infoHashes, ['b', 'a', 'a', undefined])
   assert.equal(wantedInfoHashOf(null, 'a'), undefined)
   const reasonFor = (version: string): string => explainWait(torrent, 'node', true, version).reason
   for (const coming of ['v2', 'b', 'v3']) assert.equal(reasonFor(coming), 'Pending')
   for (const gone of ['v1', 'a', 'typo']) assert.equal(reasonFor(gone), 'VersionNotFound')
+})
+
+test('a pod that names a reused spec.version waits for the new source, and an empty version names none', () => {
+  const specOf = (url: string) => ({ version: 'v1', source: { urls: [url] } })
+  const versions = [
+    { version: 'v2', revision: 'other', infoHash: 'b' },
+    { version: 'v1', revision: revisionOf(specOf('http://o/old')), infoHash: 'a' },
+  ]
+  const torrentOf = (url: string) =>
+    ({ spec: specOf(url), status: { infoHash: 'b', versions } }) as unknown as Torrent
+  assert.equal(wantedInfoHashOf(torrentOf('http://o/old'), 'v1'), 'a')
+  assert.equal(wantedInfoHashOf(torrentOf('http://o/new'), 'v1'), undefined)
+  assert.equal(explainWait(torrentOf('http://o/new'), 'node', true, 'v1').reason, 'Pending')
+  assert.equal(wantedInfoHashOf(torrentOf('http://o/new'), ''), 'b')
+})
+
+test('a pod gets the current spec.version from a status of release 0.6, which lists no versions', () => {
+  const spec = { version: 'v1', source: { urls: ['http://o/a'] } }
+  const torrent = { spec, status: { infoHash: 'a', revision: revisionOf(spec) } } as unknown as Torrent
+  assert.equal(wantedInfoHashOf(torrent, 'v1'), 'a')
 })

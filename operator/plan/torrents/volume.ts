@@ -4,6 +4,7 @@ import { datasetNameSchema } from '@skep/wire/agent/datasets.ts'
 import * as v from 'valibot'
 import type { Torrent } from '../../api/types.ts'
 import type { Problem } from './plan.ts'
+import { revisionOf } from './source.ts'
 
 /** The kubelet sets the attributes with this prefix, and overwrites those of the pod's author. */
 const POD_INFO_PREFIX = 'csi.storage.k8s.io/'
@@ -45,9 +46,13 @@ export function torrentNameOf(
 
 /** Returns the info-hash that a volume asks for. The result is not validated. */
 export function wantedInfoHashOf(torrent: Torrent | null, version?: string): string | undefined {
-  const { infoHash, versions } = torrent?.status ?? {}
-  if (version === undefined || torrent === null) return infoHash
-  return versions?.find((one) => one.version === version)?.infoHash ?? version
+  if (!version || !torrent?.status) return torrent?.status?.infoHash
+  const { spec, status } = torrent
+  const { versions = [] } = status
+  // An earlier source may have had the same name.
+  if (version === spec.version)
+    return [status, ...versions].find(({ revision }) => revision === revisionOf(spec))?.infoHash
+  return versions.find((one) => one.version === version)?.infoHash ?? version
 }
 
 /**
