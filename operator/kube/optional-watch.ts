@@ -6,8 +6,8 @@ import type { Clock } from './clock.ts'
 import { CACHE_STALE_AFTER_MS, WatchCache } from './watch.ts'
 
 /**
- * Returns a function that resolves to the objects of all namespaces, or to null without the permission to list
- * them. The function rejects while they cannot be read for another reason.
+ * Returns a function that resolves to the objects of all namespaces, or to null without the permission to
+ * list them. The function rejects while they cannot be read for another reason.
  */
 export function createOptionalWatch<K extends WatchedKind>(
   kube: Pick<KubeClient, 'request' | 'streamLines'>,

@@ -4,7 +4,7 @@
 /** The announce events, in the order of their numbers in BEP 15. */
 export const EVENTS = ['none', 'completed', 'started', 'stopped'] as const
 
-/** Peers and torrents are numbers. The bridge derives info-hashes, peer IDs, addresses and ports from them. */
+/** Peers and torrents are numbers. The bridge derives info-hashes, peer IDs, addresses and ports. */
 export type Mix = {
   /** Number of the first of the consecutive peers. Each peer belongs to one of the torrents. */
   firstPeer?: number
