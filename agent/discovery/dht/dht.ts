@@ -32,7 +32,7 @@ const INITIAL_BOOTSTRAP_RETRY_MS = 5000
 const MAX_BOOTSTRAP_RETRY_MS = 15 * 60_000
 /** The maximum while no address family is bootstrapped. It bounds the delay after an outage. */
 const MAX_OFFLINE_RETRY_MS = 60_000
-/** On a link that fails again and again, all torrents are announced anew at most this often. */
+/** On a link that keeps failing, all torrents are announced again at most this often. */
 const MIN_REANNOUNCE_INTERVAL_MS = 5 * 60_000
 
 export type DhtOptions = {
