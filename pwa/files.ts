@@ -17,7 +17,7 @@ const CONTENT_TYPES: { readonly [extension: string]: string } = {
 }
 
 /**
- * Allows only same-origin code, the page's own inline script, and one service worker (state/offline.ts).
+ * Allows only same-origin code, the web UI's inline script, and one service worker (state/offline.ts).
  * Subtitles are blobs.
  */
 function contentSecurityPolicy(name: string, page: string): string {

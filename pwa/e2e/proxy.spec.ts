@@ -69,7 +69,7 @@ test('agents and a tracker work below path prefixes of one origin', async ({ tes
   await page.goto(bob.url.replace(`${bob.origin}/`, `${origin}/bob`), { waitUntil: 'commit' })
   await expect(page.getByText('b.png')).toBeVisible()
   expect(page.url()).toBe(`${origin}/bob/#/transfers`)
-  // The browser has requested the assets of /bob before the page moved on.
+  // The browser has requested the assets of /bob before the redirect.
   testbed.browserErrors.length = 0
 
   await page.goto((await linkOf(alice, 'alice')).replace('/#', '#'))

@@ -42,7 +42,7 @@ export function startPollingCluster(): () => void {
 }
 
 /**
- * Calls `poll` now and `intervalMs` after each call has ended, or `onHidden` while the page is hidden.
+ * Calls `poll` now and `intervalMs` after each call has ended, or `onHidden` while the tab is hidden.
  * Returns a function that stops this and aborts `signal`.
  */
 export function pollWhileVisible(

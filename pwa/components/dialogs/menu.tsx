@@ -64,7 +64,7 @@ export function Menu({
 }: Omit<DialogRequest, 'kind'> & { name: string }) {
   const dialog = useModal()
   useLayoutEffect(() => {
-    // In a narrow window, it is a sheet at the bottom like other dialogs.
+    // In a narrow window, it opens at the bottom like other dialogs.
     if (!isWideScreen.value) return
     const { style, offsetWidth, offsetHeight } = dialog.current!
     style.left = `${Math.max(0, Math.min(at.x, innerWidth - offsetWidth - MARGIN_PX))}px`

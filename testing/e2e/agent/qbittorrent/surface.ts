@@ -209,7 +209,7 @@ function isObject(value: unknown): boolean {
   return typeof value === 'object' && value !== null
 }
 
-/** The torrents of `sync/maindata` are rows of `torrents/info`, and the page lists their fields once. */
+/** The torrents of `sync/maindata` are rows of `torrents/info`, and the docs list their fields once. */
 function sharedResponseOf(path: string, parent: string): string {
   return path === 'sync/maindata' && parent === 'torrents' ? 'torrents/info' : path
 }
@@ -241,7 +241,7 @@ function assertOnlyDocumentedDifferences(skep: Json, qbittorrent: Json): string 
     else unlisted.push(`${key}: Skep ${ours}, qBittorrent ${theirs}`)
   }
   assert.ok(unlisted.length === 0, `differences that are not documented:\n${unlisted.join('\n')}`)
-  assert.deepEqual([...omissions.difference(used)], [], 'the page lists omissions that do not exist')
+  assert.deepEqual([...omissions.difference(used)], [], 'the docs list omissions that do not exist')
   const count = (side: Json): number => Object.keys(side).filter((key) => key.endsWith(': GET')).length
   return `${count(actual)} of ${count(expected)} endpoints are served; ${Object.keys(expected).length} values are compared, and ${used.size} documented omissions explain all differences`
 }
