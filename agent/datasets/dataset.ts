@@ -339,6 +339,8 @@ export class Dataset {
         const folder = join(this.files.storeDir, infoHash)
         await this.dropVersion(infoHash)
         this.originFetch = null
+        // The next cleanup must run even with the same spec, because the operator may reject this version.
+        this.savedJson = ''
         await rename(created.seedDirectory, folder)
         await session.add(
           readTorrent(created.torrentFileBytes),

@@ -154,6 +154,17 @@ test('a watcher of specific swarms converges to those swarms and their peers', (
   )
 })
 
+test('a watcher is told about a swarm that returns in another record with the same sequence', () => {
+  const model = new SwarmModel()
+  const watch = new SelectedSwarmsWatch(model.store, [testInfoHash(1)], null, formatSwarmRow)
+  model.announcePeer(1, 2, 'seeder')
+  watch.nextUpdate()
+  model.announcePeer(1, 2, 'gone')
+  model.publish(0, 'Debian')
+  model.publish(1, 'Ubuntu')
+  assert.deepEqual(watch.nextUpdate()?.swarms, [expectedRowOf(model, 1)])
+})
+
 test('WebTorrent peers are listed by peer ID', () => {
   const model = new SwarmModel()
   model.announcePeer(1, 1, 'leecher')

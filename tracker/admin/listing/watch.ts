@@ -139,8 +139,9 @@ export class AllSwarmsWatch<T> implements Watch<T> {
 
 /** A page of a swarm's peer list. A `maxPeers` of 0 means no limit. */
 export type PeerListRange = { readonly firstPeerIndex: number; readonly maxPeers: number }
-type LastSentSwarmState = { readonly seqlockValue: number; readonly fingerprint: string }
-const NOTHING_SENT: LastSentSwarmState = { seqlockValue: -1, fingerprint: '' }
+/** `version` has the record's offset and its sequence. A swarm that returns can get another record. */
+type LastSentSwarmState = { readonly version: string; readonly fingerprint: string }
+const NOTHING_SENT: LastSentSwarmState = { version: '', fingerprint: '' }
 
 /** Watches specific swarms by direct lookup, without scanning the table. */
 export class SelectedSwarmsWatch<T> implements Watch<T> {
@@ -180,11 +181,12 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
         this.sentStates[i] = NOTHING_SENT
         return
       }
-      if (rowReader.seqlockValueAtRead === before.seqlockValue) return
+      const version = `${k} ${rowReader.seqlockValueAtRead}`
+      if (version === before.version) return
       const fingerprint = fingerprintOf(rowReader)
       if (fingerprint !== before.fingerprint) update.swarms.push(this.convertRow(rowReader))
       if (this.peers !== null) update.peers.push({ infoHash, ...peersPageOf(rowReader, this.peers) })
-      this.sentStates[i] = { seqlockValue: rowReader.seqlockValueAtRead, fingerprint }
+      this.sentStates[i] = { version, fingerprint }
     })
     const reset = !this.hasSentInitialState
     this.hasSentInitialState = true
