@@ -123,7 +123,10 @@ function messagesOf(name: string, body: Buffer): Message[] {
   }
 }
 
-/** Returns the JSON values of the messages by their path, such as `hello.incarnationInfo.nonce`. */
+/**
+ * Returns the JSON values of the messages by their path, such as `hello.incarnationInfo.nonce`. All
+ * topologies share one path, because some messages carry one so rarely that optional keys would seem required.
+ */
 function valuesByPath(messages: readonly Message[]): Map<string, unknown[]> {
   const found = new Map<string, unknown[]>()
   const visit = (path: string, value: unknown): void => {
@@ -131,7 +134,7 @@ function valuesByPath(messages: readonly Message[]): Map<string, unknown[]> {
     found.getOrInsert(path, []).push(value)
     if (typeof value === 'object')
       for (const [key, child] of Object.entries(value))
-        visit(/^\d+$/.test(key) ? `${path}[]` : `${path}.${key}`, child)
+        visit(/^\d+$/.test(key) ? `${path}[]` : key === 'topology' ? key : `${path}.${key}`, child)
   }
   for (const { label, json } of messages) visit(label, json)
   return found
