@@ -6,7 +6,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
 spec:
   podSelector:
@@ -26,7 +26,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
 spec:
   maxUnavailable: 1
@@ -42,7 +42,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -50,7 +50,7 @@ metadata:
   name: skep-system-skep-operator
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
 rules:
   - apiGroups:
@@ -223,7 +223,7 @@ metadata:
   name: skep-system-skep-edit
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
@@ -250,7 +250,7 @@ metadata:
   name: skep-system-skep-view
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
@@ -272,7 +272,7 @@ metadata:
   name: skep-system-skep-operator
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -290,7 +290,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
 rules:
   - apiGroups:
@@ -316,7 +316,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
 roleRef:
   apiGroup: rbac.authorization.k8s.io
@@ -334,7 +334,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
 spec:
   type: ClusterIP
@@ -353,7 +353,7 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.6.0
+    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
 spec:
   replicas: 2
@@ -378,7 +378,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: registry.example/skep:0.6.0
+          image: registry.example/skep:0.7.0
           imagePullPolicy: IfNotPresent
           args:
             - operator
