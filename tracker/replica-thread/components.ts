@@ -333,7 +333,7 @@ export function routeNetworkEvents(parts: ReplicaComponents, network: Network): 
     },
     onMemberStarted: (id) => {
       statusReports.discardReportOf(id)
-      member.onMemberRestarted(id)
+      member.onMemberRestarted(id, clock.now())
     },
     onRejectedByMember: (_id, rejection) => {
       if (rejection.code === 'removed member')

@@ -248,6 +248,26 @@ test('a requested leadership transfer loses and rejects nothing, and delays chan
   }
 })
 
+test('changes continue while the target of a transfer may not campaign after its restart', async () => {
+  const c = await Cluster.of(THREE_MEMBER_IDS)
+  await waitForLeases(c)
+  const leader = c.leader!
+  c.kill(11)
+  await c.restart(11)
+  await c.runFor(300)
+  const moved = leader.member.transferLeadership(11, leader.localNowMs)
+  for (let i = 0; i < 100; i++) {
+    c.submitChange(12)
+    await c.runFor(30)
+  }
+  assert.equal(await moved, '')
+  assert.equal(c.leader!.id, 11)
+  assert.deepEqual(c.countOutcomes(), { applied: 100 })
+  const delaysMs = [...c.requestsBySubmittedValue.values()].map((a) => a.respondedAtMs - a.requestedAtMs)
+  assert.ok(Math.max(...delaysMs) < 50, `${Math.max(...delaysMs)} ms`)
+  c.assertConsistent()
+})
+
 test('a failed leadership transfer reports the reason, and the leader continues', async () => {
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)

@@ -525,8 +525,9 @@ export class Member<T> {
     if (member === this.raftStatus.leader) this.forwarder.scheduleResend()
   }
 
-  /** Discards the lease timestamps and the failures of `member`, which has restarted. */
-  onMemberRestarted(member: number): void {
+  /** Records that `member` has restarted, and discards its lease timestamps and its failures. */
+  onMemberRestarted(member: number, nowMs: number): void {
+    this.peers.restartedAtMs.set(member, nowMs)
     this.leaseTracker.forgetMemberTimestamps(member)
     this.leaderWatch.forgetFailures(member)
   }

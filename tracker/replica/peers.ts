@@ -17,6 +17,8 @@ export type MemberContact = {
 export class MemberContacts {
   /** Time of each member's last response to a heartbeat. */
   readonly respondedAtMs = new Map<number, number>()
+  /** Time at which each member's current process first connected. */
+  readonly restartedAtMs = new Map<number, number>()
   private readonly contactsById = new Map<number, MemberContact>()
   private readonly maxVersions = new Map<number, number>()
   /** Members from which a snapshot was withheld because their version is too old. */

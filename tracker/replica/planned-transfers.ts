@@ -84,13 +84,16 @@ export class LeadershipTransfers<T> {
   }
 
   private beginTransfer(target: number, nowMs: number, reason = ''): Promise<string> {
-    const { replica, events, candidacy, leaderWatch, diskStallHandler } = this.member
+    const { replica, events, candidacy, leaderWatch, diskStallHandler, peers } = this.member
+    const { timeoutMs } = candidacy.electionTimer
     const { term } = replica.status
     // Changes wait while the target catches up. Give up before the followers blame this leader for that.
     const maxWaitMs = leaderWatch.maxWaitMs(diskStallHandler.writeTimer.writeTimeMs(nowMs))
-    const pauseMs = Math.min(candidacy.electionTimer.timeoutMs, (2 / 3) * maxWaitMs)
-    const transfer = new LeadershipTransfer(target, term, nowMs + pauseMs)
-    this.member.batcher.isPausedForTransfer = true
+    const pauseMs = Math.min(timeoutMs, (2 / 3) * maxWaitMs)
+    // A restarted member ignores TimeoutNow for one election timeout (leadership/candidacy.ts).
+    const startAtMs = Math.max(nowMs, (peers.restartedAtMs.get(target) ?? -Infinity) + timeoutMs)
+    const transfer = new LeadershipTransfer(target, term, startAtMs, startAtMs + pauseMs)
+    this.member.batcher.isPausedForTransfer = nowMs >= startAtMs
     this.unconfirmedTargetId = target
     events.add(nowMs, 'transfer', term, target, reason)
     return new Promise((onFinished) => {
@@ -139,6 +142,7 @@ export class LeadershipTransfers<T> {
     }
     const { replica, outgoingMessages, events, options } = this.member
     const { transfer, onFinished } = this.activeTransfer
+    this.member.batcher.isPausedForTransfer = nowMs >= transfer.startAtMs
     const step = transfer.nextStep({
       nowMs,
       isLeader: status.role === 'leader',

@@ -112,7 +112,7 @@ test('the next leader is the highest-priority voter among those that are active,
 
 test('a leadership transfer waits for proposals to apply, is requested once, and times out', () => {
   const input = { nowMs: 0, isLeader: true, term: 3, appliedIndex: 9, lastIndex: 10, transferee: 0 }
-  const h = new LeadershipTransfer(2, 3, 2000)
+  const h = new LeadershipTransfer(2, 3, 0, 2000)
   const both = [progressOf(1, 10), progressOf(2, 10)]
   assert.equal(
     h.nextStep({ ...input, progress: both }).kind,
@@ -128,7 +128,7 @@ test('a leadership transfer waits for proposals to apply, is requested once, and
     JSON.stringify(h.nextStep({ ...input, progress: both })),
     /leadership transfer to member \d+ timed out/,
   )
-  const slow = new LeadershipTransfer(2, 3, 2000)
+  const slow = new LeadershipTransfer(2, 3, 0, 2000)
   const behind = slow.nextStep({ ...input, nowMs: 2000, appliedIndex: 10, progress: [progressOf(2, 3)] })
   assert.match(JSON.stringify(behind), /7 entries behind/)
 })

@@ -24,12 +24,15 @@ export type LeadershipTransferStep =
 
 export class LeadershipTransfer {
   readonly targetId: number
+  /** The leader continues to propose until this time. */
+  readonly startAtMs: number
   private readonly term: number
   private readonly catchUpDeadlineMs: number
   private hasAskedRaftToTransfer = false
 
-  constructor(to: number, term: number, untilMs: number) {
+  constructor(to: number, term: number, startAtMs: number, untilMs: number) {
     this.targetId = to
+    this.startAtMs = startAtMs
     this.term = term
     this.catchUpDeadlineMs = untilMs
   }
@@ -43,6 +46,7 @@ export class LeadershipTransfer {
     const target = f.progress.find((p) => p.id === this.targetId)
     if (target === undefined || target.isLearner)
       return { kind: 'failed', reason: `member ${this.targetId} is not a voter` }
+    if (f.nowMs < this.startAtMs) return { kind: 'wait' }
     if (f.appliedIndex === f.lastIndex && target.match === f.lastIndex) {
       this.hasAskedRaftToTransfer = true
       return { kind: 'move', targetId: this.targetId }
