@@ -38,7 +38,13 @@ import {
   setTimeoutFactor,
   waitUntilHealthy,
 } from './scenarios/context.ts'
-import { backupScenario, deletionScenario, invalidSpecScenario, quorumScenario } from './scenarios/data.ts'
+import {
+  backupScenario,
+  deletionScenario,
+  invalidSpecScenario,
+  lostShardScenario,
+  quorumScenario,
+} from './scenarios/data.ts'
 import { datasetFleetScenario } from './scenarios/dataset-fleet.ts'
 import { datasetFaultsScenario, datasetScenario } from './scenarios/datasets.ts'
 import {
@@ -108,6 +114,7 @@ const SCENARIOS: readonly Scenario[] = [
   deletionScenario,
   backupScenario,
   quorumScenario,
+  lostShardScenario,
   uninstallScenario,
 ]
 

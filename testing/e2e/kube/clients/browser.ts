@@ -1,6 +1,6 @@
 // Opens a web UI in Chromium from the external host. It performs the steps in its JSON argument, and prints
-// the text that each step waits for. Certificate errors are ignored here, and https-users.ts verifies
-// certificates.
+// the text that each step waits for. The second argument is the timeout of an action, in milliseconds.
+// Certificate errors are ignored here, and https-users.ts verifies certificates.
 
 import { openBrowser } from '../../tracker/services/browser.ts'
 
@@ -15,6 +15,7 @@ export type BrowserStep = {
 const browser = await openBrowser()
 try {
   const page = await (await browser.newContext({ ignoreHTTPSErrors: true })).newPage()
+  page.setDefaultTimeout(Number(process.argv[3]))
   for (const { url, form, wanted } of JSON.parse(process.argv[2]!) as BrowserStep[]) {
     await page.goto(url)
     if (form !== undefined) {

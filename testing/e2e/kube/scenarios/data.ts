@@ -1,6 +1,6 @@
 // Scenarios that create temporary TrackerClusters next to the main one: deletion with and without volume
-// retention, loss of quorum, backup and restore, and invalid specs. Each scenario deletes its clusters
-// afterwards.
+// retention, loss of quorum or of a shard, backup and restore, and invalid specs. Each scenario deletes its
+// clusters afterwards.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ExternalClients } from '../clients/external-process.ts'
@@ -281,6 +281,48 @@ export const quorumScenario: Scenario = {
         } finally {
           outside.stop()
         }
+      },
+    )
+  },
+}
+
+export const lostShardScenario: Scenario = {
+  name: 'lost-shard',
+  what: 'after all disks of a shard are lost, the steps in docs/kubernetes/sharding.md replace it',
+  inDefaultTier: false,
+  minutes: 8,
+  async run(context) {
+    const { api } = context.target
+    const waitForShards = (expected: string) =>
+      waitFor(`the shards are ${expected}`, 180, async () => {
+        const status = await getClusterStatus(context, 'split')
+        const { shards = [] } = status as { shards?: { phase: string; slots: number }[] }
+        const found = shards.map(({ phase, slots }) => `${phase} ${slots}`).join()
+        return found === expected ? undefined : `they are ${found}: ${status.lastStep?.message}`
+      })
+    await withCluster(
+      context,
+      'split',
+      { shards: 2, storage: { size: '256Mi', retention: 'Delete' } },
+      async () => {
+        await waitForShards('Active 512,Active 512')
+        await api.remove('persistentvolumeclaims', NAMESPACE, 'data-split-s1-0')
+        await api.remove('pods', NAMESPACE, 'split-s1-0', true)
+        await waitFor('the status reports the loss', 120, async () => {
+          const ready = findCondition(await getClusterStatus(context, 'split'), 'Ready')
+          return ready.status === 'False' ? undefined : `Ready is ${ready.status}: ${ready.message}`
+        })
+        const key = ['--network-key-file', '/etc/skep-key/network.key']
+        await runCtlInPod(context, 'split-0', ['shards', 'remove', '1', '--force', '--wait', ...key])
+        await api.remove('trackerclusters', NAMESPACE, 'split-s1')
+        await waitFor('the status shows the removal', 60, async () => {
+          const { shards = [] } = (await getClusterStatus(context, 'split')) as {
+            shards?: { slots: number }[]
+          }
+          return shards[0]?.slots === 512 ? 'shard 0 has 512 slots' : undefined
+        })
+        await waitForShards('Active 512,Active 512')
+        await waitUntilHealthy(context, 1, 120, 'split')
       },
     )
   },

@@ -17,8 +17,9 @@ export async function runInBrowser(context: ScenarioContext, steps: readonly Bro
   findChromium()
   await installNpmPackages()
   const { outside, env } = context.target.lab!
-  const command = [...outside, process.execPath, BROWSER_SCRIPT, JSON.stringify(steps)]
-  const { code, out, err } = await runProgram(command, { env, timeoutMs: scaledTimeout(BROWSER_TIMEOUT_MS) })
+  const timeoutMs = scaledTimeout(BROWSER_TIMEOUT_MS)
+  const command = [...outside, process.execPath, BROWSER_SCRIPT, JSON.stringify(steps), `${timeoutMs / 2}`]
+  const { code, out, err } = await runProgram(command, { env, timeoutMs })
   if (code !== 0) throw new Error(`a step in the browser failed: ${err.trim().slice(0, 600)}`)
   context.print(`  the web UI shows: ${out.trim().replaceAll('\n', '; ')}`)
 }

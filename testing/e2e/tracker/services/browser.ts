@@ -21,6 +21,7 @@ type Locator = {
   textContent(): Promise<string | null>
 }
 type Page = {
+  setDefaultTimeout(milliseconds: number): void
   goto(url: string): Promise<unknown>
   evaluate<T>(code: string): Promise<T>
   getByLabel(text: string): Locator
