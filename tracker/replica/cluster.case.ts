@@ -228,7 +228,7 @@ export class Cluster {
 
   async restart(id: number): Promise<TestNode> {
     const disk = this.nodesById.get(id)!.disk.crashAndReboot()
-    const node = this.startNode(id, disk, await openLog(disk))
+    const node = await this.startNode(id, disk, await openLog(disk))
     for (const other of this.liveNodes)
       if (other !== node) other.member.onMemberRestarted(id, other.localNowMs)
     return node

@@ -125,7 +125,7 @@ function messagesOf(name: string, body: Buffer): Message[] {
 
 /**
  * Returns the JSON values of the messages by their path, such as `hello.incarnationInfo.nonce`. All
- * topologies share one path, because some messages carry one so rarely that optional keys would seem required.
+ * topologies share one path, because optional keys would seem required in a message that is rare.
  */
 function valuesByPath(messages: readonly Message[]): Map<string, unknown[]> {
   const found = new Map<string, unknown[]>()
