@@ -21,14 +21,24 @@ const TIMEOUT_MS = 60_000
 const PEER_ID_PREFIXES = ['-qB5140-', '-TR4100-', '-qB5020-', '-DE2200-', '-lt0F00-']
 const MB = 1_000_000
 
-const { out, only: onlyPattern } = parseArgs({
+const HELP = `Usage: npm run generate -- screenshots [--out FOLDER] [--only REGEXP]
+
+Writes the images whose names match REGEXP (default: all) to FOLDER (default: .cache/screens).`
+
+const { values } = parseArgs({
   options: {
     out: { type: 'string', default: resolve(import.meta.dirname, '../../.cache/screens') },
     only: { type: 'string', default: '' },
+    help: { type: 'boolean', short: 'h' },
   },
-}).values
+})
+if (values.help) {
+  console.log(HELP)
+  process.exit(0)
+}
+const { out } = values
 /** Selects the images by file name. */
-const only = new RegExp(onlyPattern)
+const only = new RegExp(values.only)
 
 /** `[name, megabytes, category]`, including long and right-to-left names. */
 const SEEDED_SAMPLES = [
@@ -261,6 +271,8 @@ try {
   first.setDefaultTimeout(TIMEOUT_MS)
   await first.getByRole('link', { name: 'Cluster' }).click()
   await forceElection(cluster.pids, first)
+  // The health shows the requests that the election has failed for another ten seconds.
+  await sleep(12_000)
   await first.context().close()
   for (const colorScheme of ['light', 'dark'] as const)
     for (const [kind, device] of [
