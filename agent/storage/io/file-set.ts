@@ -136,7 +136,12 @@ export class TorrentFileSet {
       for (const view of views) view.fill(0)
     for (const range of ranges) {
       const { file, offsetInStorageFile } = this.storageLocationOfRange(range)
-      await this.readFile(file, offsetInStorageFile, sliceViews(views, range))
+      try {
+        await this.readFile(file, offsetInStorageFile, sliceViews(views, range))
+      } catch (error) {
+        if (this.hasMoved(range, file)) return this.read(offsetBytes, views)
+        throw error
+      }
     }
   }
 
@@ -158,7 +163,12 @@ export class TorrentFileSet {
    * Hashes a range in a thread, in pieces of `pieceLengthBytes`. A hash is null if a file of its piece is
    * unreadable, too short, or changed by another program. Rejects if the pool is closed.
    */
-  async hash(offsetBytes: number, lengthBytes: number, pieceLengthBytes: number, kind: HashKind) {
+  async hash(
+    offsetBytes: number,
+    lengthBytes: number,
+    pieceLengthBytes: number,
+    kind: HashKind,
+  ): Promise<(Uint8Array | null)[]> {
     const { ledger, knownStats } = this.fileGuard
     const inputRanges: HashInputRange[] = []
     let end = 0
@@ -173,10 +183,12 @@ export class TorrentFileSet {
       // A file that the torrent has not created yet is missing, even if an unrelated file has its path.
       const path = knownStats[file] ? ledger.pathOf(file) : ''
       const index = inputRanges.push({ path, offsetBytes: offsetInStorageFile, lengthBytes }) - 1
-      return { file, stamp: knownStats[file], index, begin, end }
+      return { range, file, stamp: knownStats[file], index, begin, end }
     })
     addZerosUpTo(lengthBytes)
     const { hashes, states } = await this.resources.hashPool.hash({ inputRanges, pieceLengthBytes, kind })
+    if (reads.some(({ range, file }) => this.hasMoved(range, file)))
+      return this.hash(offsetBytes, lengthBytes, pieceLengthBytes, kind)
     const hashBytes = HASH_BYTES_BY_KIND[kind]
     const results = Array.from({ length: hashes.length / hashBytes }, (_, i) => {
       const hash = hashes.subarray(i * hashBytes, (i + 1) * hashBytes)
@@ -273,6 +285,11 @@ export class TorrentFileSet {
 
   close(): Promise<void> {
     return this.fileGuard.close()
+  }
+
+  /** True if `file` no longer stores a range. The parts file may then have been deleted during a read. */
+  private hasMoved(range: FileRange, file: number): boolean {
+    return this.storageLocationOfRange(range).file !== file
   }
 
   /** Returns the file that stores a range, which may be the parts file, and the offset in it. */
