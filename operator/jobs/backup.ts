@@ -91,6 +91,7 @@ async function pruneBackups(folder: string, cluster: string, keep: number): Prom
   }
 }
 
+/** Restores a backup into a table with the capacity of `SKEP_MEMORY`, or else of the backup. */
 export async function runRestoreJob(args: string[]): Promise<number> {
   const values = parseFlags('restore-run', args, ['folder', 'data-dir', 'name', 'replica-address'], {
     file: { type: 'string' },
@@ -102,6 +103,7 @@ export async function runRestoreJob(args: string[]): Promise<number> {
     return FAILURE
   }
   const memberArgs = ['--data-dir', dataDir, '--name', name, '--replica-address', address]
+  if (process.env.SKEP_MEMORY) memberArgs.push('--memory', process.env.SKEP_MEMORY)
   const { code, lastLine } = await runSkepSubcommand([
     'ctl',
     'snapshot',

@@ -37,6 +37,9 @@ export function buildReplicaVolumeJob(
     [REPLICA_ORDINAL_LABEL]: String(ordinal),
   }
   const backup = source === null ? [] : [claimVolume('backup', source.claimName, BACKUP_MOUNT_PATH)]
+  const volumes = [claimVolume('data', replicaClaimName(name, ordinal), DATA_MOUNT_PATH), ...backup]
+  // The image of release 0.6.0, which restores the backup after a late rollback, would reject a flag.
+  const env = purpose === 'restore' ? [{ name: 'SKEP_MEMORY', value: s.memory }] : undefined
   return {
     apiVersion: 'batch/v1',
     kind: 'Job',
@@ -46,10 +49,7 @@ export function buildReplicaVolumeJob(
       activeDeadlineSeconds: JOB_DEADLINE_SECONDS,
       template: {
         metadata: { labels: jobLabels },
-        spec: buildJobPodSpec(name, s, jobArgsOf(name, namespace, purpose, ordinal, source), [
-          claimVolume('data', replicaClaimName(name, ordinal), DATA_MOUNT_PATH),
-          ...backup,
-        ]),
+        spec: buildJobPodSpec(name, s, jobArgsOf(name, namespace, purpose, ordinal, source), volumes, env),
       },
     },
   }
@@ -90,6 +90,7 @@ export function buildJobPodSpec(
   s: SpecWithDefaults,
   args: readonly string[],
   volumes: readonly VolumeAndMount[],
+  env?: readonly object[],
 ): object {
   return {
     restartPolicy: 'Never',
@@ -101,6 +102,7 @@ export function buildJobPodSpec(
         imagePullPolicy: s.image.pullPolicy,
         command: [...SKEP_COMMAND],
         args,
+        ...(env && { env }),
         resources: {
           requests: JOB_RESOURCE_REQUESTS,
           ...(s.resources?.limits === undefined ? {} : { limits: s.resources.limits }),

@@ -391,6 +391,8 @@ export const backupScenario: Scenario = {
         await waitUntilDeleted(context, 'saved')
         await createCluster(context, 'restored', {
           restoreFrom: { backup: 'saved' },
+          // The replica would refuse to start if its table kept the larger capacity of the backup.
+          memory: '32Mi',
           storage: { size: '256Mi', retention: 'Delete' },
         })
         await waitUntilHealthy(context, 1, 180, 'restored')
