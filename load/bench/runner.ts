@@ -24,7 +24,7 @@ const DEFAULT_ROUNDS = 5
 /** The numeric options that override the sizes of scenarios. */
 const PARAMETERS = {
   agents: 'Number of agents that get a dataset.',
-  keepalive: 'Heartbeat interval during faults, in milliseconds.',
+  keepalive: 'Half the election timeout during faults, in milliseconds.',
   megabits: 'Rate of each link for a dataset, in Mbit/s.',
   megabytes: 'Size of the file: MiB for a transfer, MB for a dataset.',
   peers: 'Number of preloaded peers.',

@@ -572,7 +572,7 @@ const SPEC_FIELDS_SCHEMA = v.object({
   keepalive: fieldWithCrdDefault(
     HEARTBEAT_INTERVAL_SCHEMA,
     '1s',
-    'Raft heartbeat interval, as a duration from 50ms to 1m, such as 500ms. The election timeout is twice this.',
+    'Half the Raft election timeout, as a duration from 50ms to 1m, such as 500ms.',
   ),
   memory: fieldWithCrdDefault(
     byteQuantityAtLeast('spec.memory', '16Mi', '512Mi'),

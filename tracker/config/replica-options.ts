@@ -105,7 +105,7 @@ export const REPLICA_OPTIONS = optionGroup('Replication (not needed for a single
     type: millisecondsOption(50, 60_000),
     default: 1000,
     description:
-      'Raft heartbeat interval. Two missed heartbeats start an election. Use the same value on all replicas.',
+      'Half the election timeout. The leader sends five heartbeats in this time. Use the same value on all replicas.',
   },
   consistency: {
     type: choiceOption('committed', 'relaxed'),

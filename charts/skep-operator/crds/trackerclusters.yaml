@@ -524,8 +524,7 @@ spec:
                     - relaxed
                   default: committed
                 keepalive:
-                  description: Raft heartbeat interval, as a duration from 50ms to 1m, such as 500ms. The election timeout is
-                    twice this. Defaults to 1s.
+                  description: Half the Raft election timeout, as a duration from 50ms to 1m, such as 500ms. Defaults to 1s.
                   type: string
                   pattern: ^([0-9]+(ms|s|m))+$
                   maxLength: 16

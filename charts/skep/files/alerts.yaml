@@ -183,7 +183,7 @@ groups:
           severity: warning
         annotations:
           summary: The leader of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.skep_cluster }} changes often
-          description: "{{ $value | humanize }} elections in 15 minutes. Check for restarts, CPU saturation and network partitions. A longer spec.keepalive (heartbeat interval) tolerates longer delays."
+          description: "{{ $value | humanize }} elections in 15 minutes. Check for restarts, CPU saturation and network partitions. A longer spec.keepalive tolerates longer delays."
           runbook: docs/kubernetes/runbooks.md#skepelections
       - alert: SkepApplyLag
         expr: skep_raft_commit_index - skep_raft_applied_index > 10000

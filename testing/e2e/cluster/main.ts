@@ -60,7 +60,7 @@ const command = suiteCommand(
   )
   .option('--rate <n>', 'Requests per second to each replica.', numberRangeParser(20, 1000), 150)
   .option('--only <faults>', 'Inject only these faults.', nameListParser(FAULT_NAMES), FAULT_NAMES)
-  .option('--keepalive <ms>', 'Heartbeat interval.', numberRangeParser(100, 5000), 1000)
+  .option('--keepalive <ms>', 'Half the election timeout.', numberRangeParser(100, 5000), 1000)
   .option('--seedbox', 'Instead of injecting faults, start and stop 10,000 torrents with libtorrent.')
   .option('--private-site', 'Check passkey imports, the transfer feed and backups under kills and freezes.')
   .option('--json <file>', 'Write the measurements to this file.')
