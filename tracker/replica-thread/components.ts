@@ -331,9 +331,9 @@ export function routeNetworkEvents(parts: ReplicaComponents, network: Network): 
       mainLoopCallbacks.onRejectedAsCopy('')
       mainLoopCallbacks.runAndWakeLoop(() => member.onMemberConnected(id))
     },
-    onMemberStarted: (id) => {
+    onMemberStarted: (id, incarnation) => {
       statusReports.discardReportOf(id)
-      member.onMemberRestarted(id, clock.now())
+      member.onMemberStarted(id, incarnation, clock.now())
     },
     onRejectedByMember: (_id, rejection) => {
       if (rejection.code === 'removed member')

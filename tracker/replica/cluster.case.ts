@@ -208,8 +208,11 @@ export class Cluster {
   private async startNode(id: number, disk: MemoryDisk, log: LogStore): Promise<TestNode> {
     const ledger = new LedgerMachine()
     await restoreSnapshot(log, ledger)
-    const node = new TestNode(this, id, disk, log, ledger, await log.incrementStartCount())
+    const incarnation = await log.incrementStartCount()
+    const node = new TestNode(this, id, disk, log, ledger, incarnation)
     this.nodesById.set(id, node)
+    for (const other of this.liveNodes)
+      if (other !== node) other.member.onMemberStarted(id, incarnation, other.localNowMs)
     return node
   }
 
@@ -228,10 +231,7 @@ export class Cluster {
 
   async restart(id: number): Promise<TestNode> {
     const disk = this.nodesById.get(id)!.disk.crashAndReboot()
-    const node = await this.startNode(id, disk, await openLog(disk))
-    for (const other of this.liveNodes)
-      if (other !== node) other.member.onMemberRestarted(id, other.localNowMs)
-    return node
+    return this.startNode(id, disk, await openLog(disk))
   }
 
   /**

@@ -268,6 +268,20 @@ test('changes continue while the target of a transfer may not campaign after its
   c.assertConsistent()
 })
 
+test('a transfer to a new member does not wait, because a first start allows it to campaign', async () => {
+  const c = await Cluster.of(THREE_MEMBER_IDS)
+  await waitForLeases(c)
+  const leader = c.leader!
+  await c.addEmptyMember(20)
+  const steps = [{ type: 'add-voter', id: 20 }] as const
+  void leader.member.proposeConfChange({ steps, transition: 'auto', context: new Uint8Array() })
+  await c.runFor(600)
+  void leader.member.transferLeadership(20, leader.localNowMs)
+  await c.runFor(300)
+  assert.equal(c.leader!.id, 20)
+  c.assertConsistent()
+})
+
 test('a failed leadership transfer reports the reason, and the leader continues', async () => {
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)

@@ -525,9 +525,9 @@ export class Member<T> {
     if (member === this.raftStatus.leader) this.forwarder.scheduleResend()
   }
 
-  /** Records that `member` has restarted, and discards its lease timestamps and its failures. */
-  onMemberRestarted(member: number, nowMs: number): void {
-    this.peers.restartedAtMs.set(member, nowMs)
+  /** Records that `member` has started, and discards its lease timestamps and its failures. */
+  onMemberStarted(member: number, incarnation: number, nowMs: number): void {
+    if (incarnation > 1) this.peers.restartedAtMs.set(member, nowMs)
     this.leaseTracker.forgetMemberTimestamps(member)
     this.leaderWatch.forgetFailures(member)
   }
