@@ -313,7 +313,11 @@ export const lostShardScenario: Scenario = {
           return ready.status === 'False' ? undefined : `Ready is ${ready.status}: ${ready.message}`
         })
         const key = ['--network-key-file', '/etc/skep-key/network.key']
-        await runCtlInPod(context, 'split-0', ['shards', 'remove', '1', '--force', '--wait', ...key])
+        // The command refuses while the process of the deleted pod is still running.
+        await waitFor('the shard is removed', 60, async () => {
+          await runCtlInPod(context, 'split-0', ['shards', 'remove', '1', '--force', '--wait', ...key])
+          return undefined
+        })
         await api.remove('trackerclusters', NAMESPACE, 'split-s1')
         await waitFor('the status shows the removal', 60, async () => {
           const { shards = [] } = (await getClusterStatus(context, 'split')) as {
