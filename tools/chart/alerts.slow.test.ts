@@ -134,6 +134,17 @@ test('reports a full table and a stuck migration if all shards have the same lab
   ])
 })
 
+test('reports a table that is full for one address family', async () => {
+  const seriesWith = (ipv4Peers: number): Series => ({
+    'skep_peers{job="skep",instance="h",family="ipv4"}': `${ipv4Peers}+0x30`,
+    'skep_peers{job="skep",instance="h",family="ipv6"}': '0+0x30',
+    'skep_peers_capacity{job="skep",instance="h",family="ipv4"}': '380+0x30',
+    'skep_peers_capacity{job="skep",instance="h",family="ipv6"}': '110+0x30',
+  })
+  assert.deepEqual(await firingAlerts(seriesWith(350), 25), ['SkepTableAlmostFull'])
+  assert.deepEqual(await firingAlerts(seriesWith(330), 25), [])
+})
+
 test("reports a node's connection tracking table before it is full, if there are trackers", async () => {
   const node = (entries: number): Series => ({
     'node_nf_conntrack_entries{job="node",instance="n"}': changesTo(1000, entries),

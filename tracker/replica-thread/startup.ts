@@ -9,7 +9,7 @@ import { Bootstrap, BootstrapStopped } from '../replica/membership/bootstrap/flo
 import { NetworkKeys } from '../replica/transport/psk.ts'
 import { toWords } from '../swarm/slots/commands.ts'
 import { type BootstrapRecord, bootstrapRecordSchema } from '../swarm/table/bootstrap-record.ts'
-import { type TableLimits, tableLimitsForMemory } from '../swarm/table/layout.ts'
+import { memoryForTableLimits, type TableLimits, tableLimitsForMemory } from '../swarm/table/layout.ts'
 import type { ReplicaHost } from './host.ts'
 import type { ReplicaOptions } from './messages.ts'
 import { Network } from './network.ts'
@@ -125,7 +125,7 @@ function findCapacityError(required: TableLimits, memoryBytes: number): string |
     if (available[name] < required[name])
       return (
         `this cluster was bootstrapped with capacity for ${required.torrents} torrents and ${required.pages4 * 64} IPv4 peers; ` +
-        `--memory ${Math.floor(memoryBytes / 2 ** 20)}MiB is too small: use at least the value from bootstrap, or restore a backup into a new cluster`
+        `--memory ${Math.floor(memoryBytes / 2 ** 20)}MiB is too small: use at least ${Math.ceil(memoryForTableLimits(required) / 2 ** 20)}MiB, or restore a backup into a new cluster`
       )
   return null
 }

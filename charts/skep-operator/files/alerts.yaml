@@ -99,7 +99,7 @@ groups:
           description: The previous certificate stays in use until it expires. The replica's status reports what is wrong with the files.
           runbook: docs/kubernetes/runbooks.md#skepcertificateunusable
       - alert: SkepTableAlmostFull
-        expr: sum without (family) (skep_peers) / sum without (family) (skep_peers_capacity) > 0.9
+        expr: max without (family) (skep_peers / skep_peers_capacity) > 0.9
         for: 10m
         labels:
           severity: warning
@@ -108,7 +108,7 @@ groups:
           description: When the table is full, new peers get a response but are not stored. Its capacity is fixed at bootstrap, so back up and restore into a cluster with a larger spec.memory.
           runbook: docs/kubernetes/runbooks.md#skeptablealmostfull
       - alert: SkepTorrentsUnseeded
-        expr: min by (namespace, skep_cluster) (min_over_time(skep_torrents_unseeded[5m])) > max by (namespace, skep_cluster) (max_over_time(skep_torrents_unseeded[1d] offset 1h))
+        expr: min by (job, namespace, skep_cluster) (min_over_time(skep_torrents_unseeded[5m])) > max by (job, namespace, skep_cluster) (max_over_time(skep_torrents_unseeded[1d] offset 1h))
         labels:
           severity: info
         annotations:
@@ -178,7 +178,7 @@ groups:
           description: Every new peer waits for a disk write on a majority of the voters. Use a faster StorageClass.
           runbook: docs/kubernetes/runbooks.md#skepdiskslow
       - alert: SkepElections
-        expr: max by (namespace, skep_cluster) (increase(skep_raft_term[15m])) > 4
+        expr: max by (job, namespace, skep_cluster) (increase(skep_raft_term[15m])) > 4
         labels:
           severity: warning
         annotations:

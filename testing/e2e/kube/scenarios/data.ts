@@ -300,35 +300,35 @@ export const lostShardScenario: Scenario = {
         const found = shards.map(({ phase, slots }) => `${phase} ${slots}`).join()
         return found === expected ? undefined : `they are ${found}: ${status.lastStep?.message}`
       })
-    await withCluster(
-      context,
-      'split',
-      { shards: 2, storage: { size: '256Mi', retention: 'Delete' } },
-      async () => {
-        await waitForShards('Active 512,Active 512')
-        await api.remove('persistentvolumeclaims', NAMESPACE, 'data-split-s1-0')
-        await api.remove('pods', NAMESPACE, 'split-s1-0', true)
-        await waitFor('the status reports the loss', 120, async () => {
-          const ready = findCondition(await getClusterStatus(context, 'split'), 'Ready')
-          return ready.status === 'False' ? undefined : `Ready is ${ready.status}: ${ready.message}`
-        })
-        const key = ['--network-key-file', '/etc/skep-key/network.key']
-        // The command refuses while the process of the deleted pod is still running.
-        await waitFor('the shard is removed', 60, async () => {
-          await runCtlInPod(context, 'split-0', ['shards', 'remove', '1', '--force', '--wait', ...key])
-          return undefined
-        })
-        await api.remove('trackerclusters', NAMESPACE, 'split-s1')
-        await waitFor('the status shows the removal', 60, async () => {
-          const { shards = [] } = (await getClusterStatus(context, 'split')) as {
-            shards?: { slots: number }[]
-          }
-          return shards[0]?.slots === 512 ? 'shard 0 has 512 slots' : undefined
-        })
-        await waitForShards('Active 512,Active 512')
-        await waitUntilHealthy(context, 1, 120, 'split')
-      },
-    )
+    await withCluster(context, 'split', { shards: 2 }, async () => {
+      await waitForShards('Active 512,Active 512')
+      await api.remove('persistentvolumeclaims', NAMESPACE, 'data-split-s1-0')
+      await api.remove('pods', NAMESPACE, 'split-s1-0', true)
+      await waitFor('the status reports the loss', 120, async () => {
+        const ready = findCondition(await getClusterStatus(context, 'split'), 'Ready')
+        return ready.status === 'False' ? undefined : `Ready is ${ready.status}: ${ready.message}`
+      })
+      const key = ['--network-key-file', '/etc/skep-key/network.key']
+      // The command refuses while the process of the deleted pod is still running.
+      await waitFor('the shard is removed', 60, async () => {
+        await runCtlInPod(context, 'split-0', ['shards', 'remove', '1', '--force', '--wait', ...key])
+        return undefined
+      })
+      await waitFor('the shard owns its claims', 120, async () => {
+        const claims = await api.list('persistentvolumeclaims', NAMESPACE, 'skep.dev/cluster=split-s1')
+        const owners = claims.map(({ metadata }) => metadata.ownerReferences?.[0]?.kind).join()
+        return owners === 'TrackerCluster' ? undefined : `the owners are "${owners}"`
+      })
+      await api.remove('trackerclusters', NAMESPACE, 'split-s1')
+      await waitFor('the status shows the removal', 60, async () => {
+        const { shards = [] } = (await getClusterStatus(context, 'split')) as {
+          shards?: { slots: number }[]
+        }
+        return shards[0]?.slots === 512 ? 'shard 0 has 512 slots' : undefined
+      })
+      await waitForShards('Active 512,Active 512')
+      await waitUntilHealthy(context, 1, 120, 'split')
+    }).finally(() => deleteVolumeClaims(context, 'split-s1'))
   },
 }
 
@@ -371,6 +371,8 @@ export const backupScenario: Scenario = {
             '--role',
             'reader',
             '--json',
+            '--ca',
+            '/etc/skep-tls/tls.crt',
             ...key,
           ]),
         )
