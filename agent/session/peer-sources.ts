@@ -22,6 +22,11 @@ export const TARGET_PEER_COUNT = 50
 const MAX_DHT_NODES_FROM_TORRENT = 20
 /** In each period of this length, a peer from the DHT wakes a dormant torrent at most once. */
 const DHT_WAKE_PERIOD_MS = 6 * 3_600_000
+/**
+ * A tracker's seeders wake a public torrent for this long after it was added. aria2 announces as a seeder
+ * until it has the metadata of a magnet link (findings/aria2-magnet-announces-as-seeder.sh).
+ */
+const DIAL_SEEDERS_MS = 3_600_000
 
 /**
  * The `left` value announced while the size is unknown. It is nonzero so that the agent does not count as a
@@ -254,7 +259,9 @@ export class ActiveDiscovery {
   }
 
   onPeers(peers: readonly Candidate[], areSeeds?: boolean): void {
-    if (!(areSeeds && this.owner.isDormant)) this.owner.addCandidatePeers('tracker', peers)
+    const { owner } = this
+    const mayLackMetadata = !this.private && this.context.now() < owner.record.addedAt + DIAL_SEEDERS_MS
+    if (!areSeeds || !owner.isDormant || mayLackMetadata) owner.addCandidatePeers('tracker', peers)
   }
 
   onCompletedAcknowledged(): Promise<void> {

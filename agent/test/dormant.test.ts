@@ -168,6 +168,20 @@ test('the DHT wakes a dormant torrent only for a peer that is new, and not the a
   await leecher.untilDownloaded()
 })
 
+test("a tracker's seeders wake only a new torrent, because aria2 may announce as one", async (t) => {
+  const seed = await startDormantSeed(t)
+  const leecher = await startLeecher(t, seed)
+  // biome-ignore lint/complexity/useLiteralKeys: the field is private
+  const discovery = seed.handle.swarm['discovery']!
+  const now = t.mock.method(seed.session.context, 'now', () => Date.now() + 3_600_000)
+  const wake = t.mock.method(seed.handle.swarm, 'wake')
+  discovery.onPeers!([endpointOf(leecher)], true)
+  assert.equal(wake.mock.callCount(), 0)
+  now.mock.restore()
+  discovery.onPeers!([endpointOf(leecher)], true)
+  await leecher.untilDownloaded()
+})
+
 test('a stream wakes a dormant torrent', async (t) => {
   const { handle, data } = await startDormantSeed(t)
   const chunks = streamableFileOf(handle, 0)!.read(0, data.length, t.signal)
