@@ -122,11 +122,17 @@ for (const version of ['v2', 'hybrid'] as const)
         const torrent =
           by === 'file' ? join(fixture.source, '../it.torrent') : magnetLink({ infoHashV1, infoHashV2 })
         const packageFolder = await installLibtorrent(release)
-        await startLibtorrent(t, {
-          folder: fixture.target,
-          sources: [torrent],
-          peer: fixture.peers.listenPort,
-          packageFolder,
+        const download = () =>
+          startLibtorrent(t, {
+            folder: fixture.target,
+            sources: [torrent],
+            peer: fixture.peers.listenPort,
+            packageFolder,
+          })
+        // libtorrent 2.0 has a rare crash that 2.1 has fixed. A second crash fails the test.
+        await download().catch((error: Error) => {
+          if (release !== LIBTORRENT_2_0_VERSION || !error.message.includes('SIGSEGV')) throw error
+          return download()
         })
         assertSameFiles(fixture)
       })
