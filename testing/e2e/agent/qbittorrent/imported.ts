@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { linkSync, mkdirSync, writeFileSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { type TestTorrent, testTorrent } from '@skep/agent/test/seeder.case.ts'
 import { pick } from './compare.ts'
@@ -43,8 +44,10 @@ async function fillLibrary(server: ApiServer): Promise<void> {
   }
   for (const [{ infoHash: hash }, endpoint, fields] of RENAMES) {
     await server.send(`torrents/${endpoint}`, { hash, ...fields })
-    await server.program.until('qBittorrent has renamed it', TIMEOUT_MS, async () =>
-      (await server.send(`torrents/files?hash=${hash}`))[1].includes(String(fields.newPath)),
+    // The API shows a new name before the resume file has it, and a stop in between can lose the name.
+    const resumePath = join(server.downloads, `../qBittorrent/data/BT_backup/${hash}.fastresume`)
+    await server.program.until('qBittorrent has saved the new name', TIMEOUT_MS, async () =>
+      (await readFile(resumePath).catch(() => '')).includes(String(fields.newPath)),
     )
   }
   writeFileSync(join(savePath, 'orphan.mkv'), 'no torrent has this')

@@ -15,7 +15,8 @@ export function checkLargeZip(suite: Suite) {
   return suite.scenario('two other tools read a ZIP of 5 GiB', async () => {
     const cwd = suite.folder
     const shell = async (command: string): Promise<void> => {
-      const { code, out, err } = await runProgram(['bash', '-o', 'pipefail', '-c', command], { cwd })
+      const options = { cwd, timeoutMs: 600_000 }
+      const { code, out, err } = await runProgram(['bash', '-o', 'pipefail', '-c', command], options)
       assert.equal(code, 0, `${command}: ${out}${err}`)
       if (out !== '') print(out)
     }
