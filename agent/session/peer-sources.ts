@@ -260,8 +260,8 @@ export class ActiveDiscovery {
 
   onPeers(peers: readonly Candidate[], areSeeds?: boolean): void {
     const { owner } = this
-    const mayLackMetadata = !this.private && this.context.now() < owner.record.addedAt + DIAL_SEEDERS_MS
-    if (!areSeeds || !owner.isDormant || mayLackMetadata) owner.addCandidatePeers('tracker', peers)
+    const dialsSeeders = !this.private && this.context.now() < owner.record.addedAt + DIAL_SEEDERS_MS
+    if (!areSeeds || !owner.isDormant || dialsSeeders) owner.addCandidatePeers('tracker', peers)
   }
 
   onCompletedAcknowledged(): Promise<void> {
