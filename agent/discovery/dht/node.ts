@@ -18,6 +18,7 @@ import {
   NODE_ID_BYTES,
   type NodeInfo,
 } from '@skep/wire/bittorrent/dht.ts'
+import { WindowLimiter } from '../../network/window-limiter.ts'
 import { ExternalAddressVotes } from './external-address.ts'
 import { Lookup, type LookupCandidate } from './lookup.ts'
 import {
@@ -32,7 +33,7 @@ import {
   subnetOf,
 } from './node-id.ts'
 import { MAX_SAVED_NODES } from './persistence.ts'
-import { INCOMING_QUERY_LIMITS, OUTGOING_QUERY_LIMITS, QueryRateLimiter } from './rate-limit.ts'
+import { INCOMING_QUERY_LIMITS, OUTGOING_QUERY_LIMITS } from './rate-limit.ts'
 import { PeerStore } from './store.ts'
 import { endpointKey, K, RoutingTable } from './table.ts'
 import { AnnounceTokenIssuer } from './tokens.ts'
@@ -127,8 +128,8 @@ export class DhtProtocolNode {
   private readonly options: DhtNodeOptions
   private readonly announcedPeerStore = new PeerStore(() => this.counters.evicted++)
   private readonly announceTokens: AnnounceTokenIssuer
-  private readonly rateLimiter: QueryRateLimiter
-  private readonly pacer: QueryRateLimiter
+  private readonly rateLimiter: WindowLimiter
+  private readonly pacer: WindowLimiter
   /** The address that other nodes have agreed on, or null. */
   externalAddress: string | null = null
   private readonly externalAddressVotes = new ExternalAddressVotes()
@@ -151,8 +152,8 @@ export class DhtProtocolNode {
     this.routingTable = new RoutingTable(options.id)
     this.announceTokens = new AnnounceTokenIssuer(options.randomBytes, now)
     const seed = readTransactionId(options.randomBytes(4))
-    this.rateLimiter = new QueryRateLimiter(INCOMING_QUERY_LIMITS, seed)
-    this.pacer = new QueryRateLimiter(OUTGOING_QUERY_LIMITS, seed)
+    this.rateLimiter = new WindowLimiter(INCOMING_QUERY_LIMITS, seed)
+    this.pacer = new WindowLimiter(OUTGOING_QUERY_LIMITS, seed)
     this.lastMaintenancePingAtMs = now
   }
 
@@ -427,7 +428,7 @@ export class DhtProtocolNode {
 
   private sendIfPacingAllows(pending: PendingQuery, now: number): void {
     const { unsentDatagram, to } = pending
-    if (unsentDatagram === null || !this.pacer.tryAdmitQuery(endpointKey(to), now)) return
+    if (unsentDatagram === null || !this.pacer.tryAdmit(endpointKey(to), now)) return
     pending.unsentDatagram = null
     pending.sinceMs = now
     this.options.sendDatagram(unsentDatagram, to)
@@ -438,7 +439,7 @@ export class DhtProtocolNode {
     if (message === null || from.port === 0 || !isUnicast(from.address)) this.counters.malformed++
     else if (message.kind === 'response' || message.kind === 'error') this.handleResponse(message, from, now)
     else if (this.options.readOnly) return
-    else if (!this.rateLimiter.tryAdmitQuery(hostKeyOf(from.address), now)) this.counters.rateLimited++
+    else if (!this.rateLimiter.tryAdmit(hostKeyOf(from.address), now)) this.counters.rateLimited++
     else if (message.kind === 'refused')
       this.options.sendDatagram(encodeDhtError(message.transaction, message.code), from)
     else this.handleQuery(message, from, now)
