@@ -18,8 +18,8 @@ export class WindowLimiter {
     this.hashSeed = seed
   }
 
-  /** Counts an event for `key` and returns true, or returns false if it would exceed a rate limit. */
-  tryAdmit(key: string, now: number): boolean {
+  /** Adds `weight` to the count of `key` and returns true, or returns false if a limit has been reached. */
+  tryAdmit(key: string, now: number, weight = 1): boolean {
     const { windowMs, perKey, total } = this.limits
     if (now - this.windowStartMs >= windowMs) {
       this.countByKeyHash.fill(0)
@@ -28,7 +28,7 @@ export class WindowLimiter {
     }
     const slot = this.hashToCounterIndex(key)
     if (this.admittedInWindow >= total || this.countByKeyHash[slot]! >= perKey) return false
-    this.countByKeyHash[slot]!++
+    this.countByKeyHash[slot]! += weight
     this.admittedInWindow++
     return true
   }

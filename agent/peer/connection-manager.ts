@@ -2,8 +2,10 @@
 // connection to its torrent after the handshake. At the connection limits, outgoing connections wait and
 // incoming ones are closed.
 
+import { randomInt } from 'node:crypto'
 import type { AddressInfo, Server } from 'node:net'
 import type { Duplex } from 'node:stream'
+import { ipNetworkKeyOf } from '@skep/runtime/limits/handshake-limits.ts'
 import type { Settings } from '@skep/wire/agent/settings.ts'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import { DIRECT_NETWORK, type Network } from '../network/network.ts'
@@ -18,6 +20,7 @@ import { dialTcp, listenTcp } from '../network/transport/tcp.ts'
 import type { PeerTransport } from '../network/transport/transport.ts'
 import { UtpEndpoint } from '../network/transport/utp.ts'
 import type { UdpPort } from '../network/udp-port.ts'
+import { WindowLimiter } from '../network/window-limiter.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 import { obfuscatedInfoHash } from './encryption/keys.ts'
 import { MseInitiator, MseReceiver } from './encryption/mse-handshake.ts'
@@ -65,6 +68,14 @@ const DEFAULT_CONNECTION_LIMITS = {
 }
 
 export type ConnectionLimits = Readonly<typeof DEFAULT_CONNECTION_LIMITS>
+/**
+ * Limits the accepted TCP connections per address (IPv6: per /64). A host that reconnects whenever it is
+ * rejected would otherwise take memory and CPU from the transfers. uTP is exempt, because a spoofed ST_SYN
+ * could use up the share of another host.
+ */
+const ACCEPT_LIMITS = { windowMs: 10_000, perKey: 1000, total: Infinity }
+/** A connection that its torrent rejects counts as this many further connections. */
+const REJECTION_WEIGHT = 9
 /** Share of the connection limit that is reserved for outgoing connections. */
 const RESERVED_OUTGOING_FRACTION = 0.1
 const CONNECT_TIMEOUT_MS = 10_000
@@ -112,6 +123,7 @@ export class ConnectionManager {
   private readonly queuedDials: { torrent: ConnectableTorrent; candidate: Candidate }[] = []
   private readonly openTransports = new Set<ConnectionSlot>()
   private readonly pendingIncomingHandshakes = new Set<PendingIncomingHandshake>()
+  private readonly acceptLimiter = new WindowLimiter(ACCEPT_LIMITS, randomInt(2 ** 32))
   private readonly tcpPreference = new TcpPreference()
   /** The running hole punches, each as infohash, address and port. */
   private readonly holePunchKeys = new Set<string>()
@@ -150,7 +162,7 @@ export class ConnectionManager {
     if (this.network.isProxied) return port || PROXIED_ANNOUNCE_PORT
     const previous = this.server
     if ((previous?.address() as AddressInfo | null)?.port === port) previous?.close()
-    this.server = await listenTcp(this.network, host, port, (transport) => {
+    this.server = await listenTcp(this.network, host, port, this.tryAccept, (transport) => {
       this.onTcpAccepted(transport.address)
       this.onIncomingConnection(transport)
     })
@@ -345,6 +357,9 @@ export class ConnectionManager {
     return { ...attempt, plan: DIAL_PLANS.localUtpOnly, encrypted: this.encryption !== 'allow' }
   }
 
+  private readonly tryAccept = (address: string, weight?: number): boolean =>
+    this.acceptLimiter.tryAdmit(ipNetworkKeyOf(address), performance.now(), weight)
+
   private onIncomingConnection(transport: PeerTransport): void {
     const { maxConnections } = this.limits
     if (!transport.isUtp) this.tcpPreference.onTcpConnection(transport.address)
@@ -373,6 +388,7 @@ export class ConnectionManager {
         cleanUp()
         this.replaceTransport(transport, established)
         torrent.onHandshakeComplete(established, remoteHandshake)
+        if (!this.openTransports.has(established)) this.tryAccept(transport.address, REJECTION_WEIGHT)
       },
       onFailure,
     }

@@ -26,12 +26,18 @@ test('--bind-interface and --allocation full are usage errors', (t) => {
 test('an accepted TCP connection delivers its data, and the sender keeps its congestion control', async (t) => {
   disableNativeCalls(t)
   const [data, chunks, closed] = [randomBytes(1 << 20), [] as Buffer[], Promise.withResolvers()]
-  await using server = await listenTcp(DIRECT_NETWORK, '127.0.0.1', 0, (transport) => {
-    transport.listener = {
-      onData: (bytes, from, to) => chunks.push(Buffer.from(bytes.subarray(from, to))),
-      onClose: closed.resolve,
-    }
-  })
+  await using server = await listenTcp(
+    DIRECT_NETWORK,
+    '127.0.0.1',
+    0,
+    () => true,
+    (transport) => {
+      transport.listener = {
+        onData: (bytes, from, to) => chunks.push(Buffer.from(bytes.subarray(from, to))),
+        onClose: closed.resolve,
+      }
+    },
+  )
   let usesBbr: boolean | undefined
   const socket = connect((server.address() as AddressInfo).port, '127.0.0.1', () => {
     usesBbr = useBbr(socket)

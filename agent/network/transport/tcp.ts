@@ -1,14 +1,11 @@
 // The TCP transport. All sockets read into one shared buffer, and listeners copy what they need. This uses a
 // quarter of the CPU of allocating a chunk per read, and no memory for idle peers.
 
-import { randomInt } from 'node:crypto'
 import { BlockList, createServer, type Server, type Socket } from 'node:net'
 import { Duplex } from 'node:stream'
 import { addOnRead, canAddOnRead, descriptorOf } from '@skep/native/node-sockets.ts'
 import { unacknowledgedBytesOf } from '@skep/native/sockets.ts'
-import { ipNetworkKeyOf } from '@skep/runtime/limits/handshake-limits.ts'
 import type { Network } from '../../network/network.ts'
-import { WindowLimiter } from '../window-limiter.ts'
 import { useBbr } from './bbr.ts'
 import { isLocalPeer } from './dial.ts'
 import type { PeerTransport, TransportListener } from './transport.ts'
@@ -24,12 +21,6 @@ const READ_BUFFER_BYTES = 256 * 1024
  */
 const MAX_READS_PER_TICK = 4
 let sharedReadBuffer: Buffer | null = null
-
-/**
- * Limits the accepted connections per address (IPv6: per /64). A host that reconnects whenever it is refused
- * would otherwise take memory and CPU from the transfers.
- */
-const ACCEPT_LIMITS = { windowMs: 10_000, perKey: 1000, total: Infinity }
 
 /** Prefix of IPv4-mapped addresses on a dual-stack socket. */
 const IPV4_MAPPED_PREFIX = /^::ffff:(?=\d+\.)/i
@@ -176,19 +167,22 @@ export function dialTcp(
   return transport
 }
 
-/** Listens on `host`, dual-stack if it is `::`, within `ACCEPT_LIMITS`. Rejects if binding fails. */
+/**
+ * Listens on `host`, dual-stack if it is `::`. Closes a connection at once unless `admits` returns true for
+ * its address, which may be IPv4-mapped. Rejects if binding fails.
+ */
 export async function listenTcp(
   network: Network,
   host: string,
   port: number,
+  admits: (address: string) => boolean,
   accept: (transport: PeerTransport) => void,
 ): Promise<Server> {
   const usesSharedBuffer = await canAddOnRead()
-  const limiter = new WindowLimiter(ACCEPT_LIMITS, randomInt(2 ** 32))
   // Node checks the block list before it creates a socket. Even a socket that is closed at once occupies
   // kilobytes until the next full garbage collection.
   const blockList = new BlockList()
-  blockList.check = (address) => !limiter.tryAdmit(ipNetworkKeyOf(String(address)), performance.now())
+  blockList.check = (address) => !admits(String(address))
   const server = createServer({ pauseOnConnect: true, noDelay: true, blockList }, (accepted) => {
     const address = accepted.remoteAddress?.replace(IPV4_MAPPED_PREFIX, '')
     const remotePort = accepted.remotePort
