@@ -57,7 +57,7 @@ import {
   twoCrashesScenario,
   volumeLossScenario,
 } from './scenarios/faults.ts'
-import { guidesScenario, readReplicasScenario, samplesScenario } from './scenarios/guides.ts'
+import { guidesScenario, readReplicasScenario, restoreScenario, samplesScenario } from './scenarios/guides.ts'
 import { helm3Scenario, helm4Scenario } from './scenarios/helm.ts'
 import { autoscaleScenario, createScenario, scaleScenario } from './scenarios/lifecycle.ts'
 import { multicastScenario } from './scenarios/multicast.ts'
@@ -82,6 +82,7 @@ const SCENARIOS: readonly Scenario[] = [
   optionalReplicasScenario,
   guidesScenario,
   samplesScenario,
+  restoreScenario,
   readReplicasScenario,
   datasetScenario,
   datasetFaultsScenario,

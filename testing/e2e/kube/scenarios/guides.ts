@@ -317,6 +317,59 @@ export const samplesScenario = scenarioAfterInstall(
   },
 )
 
+export const restoreScenario = scenarioAfterInstall(
+  'restore',
+  'a release with two shards is restored under its name, and keeps its Services and Secrets',
+  'cluster.replicas=1,cluster.shards=2,operator.replicas=1',
+  async (release) => {
+    const { context } = release
+    const page = 'docs/kubernetes/manage.md'
+    const ctl = (args: string) =>
+      skepInPod(release, 'skep-0', `ctl ${args} --network-key-file /etc/skep-key/network.key`)
+    const waitForShards = () =>
+      waitFor('both shards are healthy', 180, async () => {
+        const problem = await release.unhealthyReason(1)
+        return problem ?? unhealthyReason(context, 1, 'skep-s1', NAMESPACE)
+      })
+    const keptObjects = () =>
+      release.kubectl([
+        'get',
+        'service/skep-udp',
+        'service/skep-http',
+        'secret/skep-network-key',
+        '-o',
+        'jsonpath={.items[*].metadata.uid}',
+      ])
+    await waitForShards()
+    await ctl('token add saved --role reader')
+    const backup = {
+      apiVersion: 'skep.dev/v1alpha1',
+      kind: 'TrackerBackup',
+      metadata: { name: 'nightly' },
+      spec: { clusterName: 'skep', withCredentials: true },
+    }
+    await release.kubectl(['apply', '-f', '-'], JSON.stringify(backup))
+    await waitFor('the backup succeeds', 120, async () =>
+      (await release.field('trackerbackup/nightly', '.status.lastFile')) === '' ? 'no file' : undefined,
+    )
+    await ctl('token add later --role reader')
+    const before = await keptObjects()
+
+    const [, commands] = /### Restore under the same name.*?```sh\n([^`]*)/s.exec(readText(page))!
+    await runShell(context, `set -e\n${commands!.replaceAll('-n skep ', `-n ${NAMESPACE} `)}`)
+
+    await waitForShards()
+    const tokens = await ctl('token list')
+    assert.match(tokens, /saved/)
+    assert.doesNotMatch(tokens, /later/)
+    assert.equal(await keptObjects(), before)
+    assert.equal(
+      await release.field('service/skep-udp', '.metadata.ownerReferences[0].uid'),
+      await release.field('tc/skep', '.metadata.uid'),
+    )
+  },
+)
+
 export const readReplicasScenario = scenarioAfterInstall(
   'hot',
   'a hot torrent adds a read replica, which serves announces and leaves after the load',
