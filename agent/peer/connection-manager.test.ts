@@ -6,6 +6,10 @@ import { type TestContext, test } from 'node:test'
 import { encodeHandshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import { ConnectionManager } from './connection-manager.ts'
 
+/** The listener's address and three addresses to connect from. The slow test passes link-local ones. */
+const [HOST, FLOODER, SECOND, THIRD] = (
+  process.env.TEST_ADDRESSES ?? '127.0.0.1 127.0.0.1 127.0.0.2 127.0.0.3'
+).split(' ') as [string, string, string, string]
 const HANDSHAKE = {
   infoHash: new Uint8Array(20).fill(1),
   peerId: new Uint8Array(20).fill(2),
@@ -32,11 +36,11 @@ async function listen(t: TestContext, rejects: boolean) {
       if (rejects) release()
     },
   })
-  const port = await manager.listen('127.0.0.1', 0)
+  const port = await manager.listen(HOST, 0)
   return async (localAddress: string, times: number): Promise<number> => {
     handshakes = 0
     for (let i = 0; i < times; i++) {
-      const socket = connect({ host: '127.0.0.1', port, localAddress }).on('error', () => {})
+      const socket = connect({ host: HOST, port, localAddress }).on('error', () => {})
       socket.resume().write(encodeHandshake(HANDSHAKE))
       await new Promise((closed) => socket.on('close', closed))
     }
@@ -49,9 +53,9 @@ for (const [kind, limit] of Object.entries({ accepted: 1000, rejected: 100 }))
     let nowMs = 0
     t.mock.method(performance, 'now', () => nowMs)
     const connectFrom = await listen(t, kind === 'rejected')
-    assert.equal(await connectFrom('127.0.0.1', limit + 10), limit)
+    assert.equal(await connectFrom(FLOODER, limit + 10), limit)
     // By chance, one of the two may share its counter with the first address.
-    assert.ok((await connectFrom('127.0.0.2', 1)) + (await connectFrom('127.0.0.3', 1)) > 0)
+    assert.ok((await connectFrom(SECOND, 1)) + (await connectFrom(THIRD, 1)) > 0)
     nowMs = 10_000
-    assert.equal(await connectFrom('127.0.0.1', 1), 1)
+    assert.equal(await connectFrom(FLOODER, 1), 1)
   })

@@ -69,9 +69,9 @@ const DEFAULT_CONNECTION_LIMITS = {
 
 export type ConnectionLimits = Readonly<typeof DEFAULT_CONNECTION_LIMITS>
 /**
- * Limits the accepted TCP connections per address (IPv6: per /64). A host that reconnects whenever it is
- * rejected would otherwise take memory and CPU from the transfers. uTP is exempt, because a spoofed ST_SYN
- * could use up the share of another host.
+ * Limits the accepted TCP connections per address, or per /64 for IPv6 outside the local network. A host that
+ * reconnects whenever it is rejected would otherwise take memory and CPU from the transfers. uTP is exempt,
+ * because a spoofed ST_SYN could use up the share of another host.
  */
 const ACCEPT_LIMITS = { windowMs: 10_000, perKey: 1000, total: Infinity }
 /** A connection that its torrent rejects counts as this many further connections. */
@@ -136,7 +136,7 @@ export class ConnectionManager {
   respondsToHttp = false
   /** The connection has the limits of an unfinished handshake until the callback calls `admit`. */
   onHttpConnection?: (stream: Duplex, address: string, admit: () => void) => void
-  /** Called with the remote address of each incoming TCP connection, before any limit applies. */
+  /** Called with the remote address of each accepted TCP connection, before its handshake. */
   onTcpAccepted: (address: string) => void = () => {}
 
   constructor(
@@ -358,7 +358,11 @@ export class ConnectionManager {
   }
 
   private readonly tryAccept = (address: string, weight?: number): boolean =>
-    this.acceptLimiter.tryAdmit(ipNetworkKeyOf(address), performance.now(), weight)
+    this.acceptLimiter.tryAdmit(
+      isLocalPeer(address) ? address : ipNetworkKeyOf(address),
+      performance.now(),
+      weight,
+    )
 
   private onIncomingConnection(transport: PeerTransport): void {
     const { maxConnections } = this.limits
@@ -388,7 +392,8 @@ export class ConnectionManager {
         cleanUp()
         this.replaceTransport(transport, established)
         torrent.onHandshakeComplete(established, remoteHandshake)
-        if (!this.openTransports.has(established)) this.tryAccept(transport.address, REJECTION_WEIGHT)
+        if (!transport.isUtp && !this.openTransports.has(established))
+          this.tryAccept(transport.address, REJECTION_WEIGHT)
       },
       onFailure,
     }

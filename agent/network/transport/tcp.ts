@@ -1,7 +1,8 @@
 // The TCP transport. All sockets read into one shared buffer, and listeners copy what they need. This uses a
 // quarter of the CPU of allocating a chunk per read, and no memory for idle peers.
 
-import { BlockList, createServer, type Server, type Socket } from 'node:net'
+import { BlockList, createServer, isIP, type Server, type Socket } from 'node:net'
+import { networkInterfaces } from 'node:os'
 import { Duplex } from 'node:stream'
 import { addOnRead, canAddOnRead, descriptorOf } from '@skep/native/node-sockets.ts'
 import { unacknowledgedBytesOf } from '@skep/native/sockets.ts'
@@ -169,7 +170,7 @@ export function dialTcp(
 
 /**
  * Listens on `host`, dual-stack if it is `::`. Closes a connection at once unless `admits` returns true for
- * its address, which may be IPv4-mapped. Rejects if binding fails.
+ * its address. Rejects if binding fails.
  */
 export async function listenTcp(
   network: Network,
@@ -179,14 +180,12 @@ export async function listenTcp(
   accept: (transport: PeerTransport) => void,
 ): Promise<Server> {
   const usesSharedBuffer = await canAddOnRead()
-  // Node checks the block list before it creates a socket. Even a socket that is closed at once occupies
-  // kilobytes until the next full garbage collection.
-  const blockList = new BlockList()
-  blockList.check = (address) => !admits(String(address))
+  const blockList = blockListOf(admits)
   const server = createServer({ pauseOnConnect: true, noDelay: true, blockList }, (accepted) => {
     const address = accepted.remoteAddress?.replace(IPV4_MAPPED_PREFIX, '')
     const remotePort = accepted.remotePort
-    if (address === undefined || remotePort === undefined) accepted.destroy()
+    if (address === undefined || remotePort === undefined || !(blockList || admits(address)))
+      accepted.destroy()
     else {
       const ref: { transport: TcpTransport | null } = { transport: null }
       const socket = usesSharedBuffer
@@ -201,6 +200,18 @@ export async function listenTcp(
   await network.listen(server, host, port)
   // Ignore accept errors, such as running out of file descriptors. Later connections may succeed.
   return server.on('error', () => {})
+}
+
+/**
+ * Returns a block list that asks `admits`. Node checks it before it creates a socket, which would occupy
+ * kilobytes until the next full garbage collection. Returns undefined if a block list would make Node drop
+ * the link-local peers of an interface (findings/node-block-list-drops-zone.sh).
+ */
+function blockListOf(admits: (address: string) => boolean): BlockList | undefined {
+  if (!Object.keys(networkInterfaces()).every((name) => isIP(`fe80::%${name}`))) return undefined
+  const blockList = new BlockList()
+  blockList.check = (address) => !admits(String(address).replace(IPV4_MAPPED_PREFIX, ''))
+  return blockList
 }
 
 const NOOP_LISTENER: TransportListener = { onData: () => {}, onClose: () => {} }
