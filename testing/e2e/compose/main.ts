@@ -112,6 +112,9 @@ async function testSwarm(suite: Suite): Promise<void> {
       .replace(COMPOSE, 'docker')
       .replace(/(agent|tracker)-\d(?=[ :])/, '$(docker ps --quiet --filter name=skep_$&)')
   await waitForCluster(inStack(documented('exec tracker-0 node skep.ts ctl status')))
+  // Swarm starts the services in any order.
+  for (const agent of ['agent-0', 'agent-1'])
+    await waitForOutput(inStack(`${COMPOSE} exec ${agent} node skep.ts agent list --json`), /\[\]/)
   await transfer(suite, 'stack.mkv', inStack)
 }
 
