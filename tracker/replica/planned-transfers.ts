@@ -200,6 +200,8 @@ export class LeadershipTransfers<T> {
       this.hasSameMembersSinceElection && options.isLeaderByRequestedTransfer?.() === true
     if (this.isLeaderByRequestedTransfer) return
     this.priorityCheckedAtMs = nowMs
+    // A fault that makes the voters avoid one member may affect the preferred one too.
+    if (this.pickNextLeaderId(nowMs, (id) => !leaderWatch.isTrusted(id, nowMs)) !== 0) return
     const to = this.pickNextLeaderId(nowMs)
     if (to !== 0 && this.isFitToLead(to, nowMs) && leaderPriorityOf(to) > leaderPriorityOf(options.memberId))
       void this.beginTransfer(to, nowMs)

@@ -30,9 +30,9 @@ test('three members keep all invariants under faults and recover afterwards', ()
 test('five members keep all invariants under faults and recover afterwards', () => runSeedRange(7, 16, 5, 25))
 
 test('a healthy majority keeps serving joins while the other members are sick', async () => {
-  // The first nine seeds once found bugs: stale offers to lead, expired leases, flapping, a damaged log, a
+  // The first ten seeds once found bugs: stale offers to lead, expired leases, flapping, a damaged log, a
   // skipped transfer to the preferred leader, and a follower that never learned the current term.
-  for (const seed of [15, 33, 102, 144, 265, 732, 2071, 1955, 4285, 4, 5, 17, 28, 29, 43])
+  for (const seed of [15, 33, 102, 144, 265, 732, 2071, 1955, 4285, 1545, 4, 5, 17, 28, 29, 43])
     await runOneSeed(seed, seed % 3 === 0 ? 5 : 3, 0, null, true)
 })
 
