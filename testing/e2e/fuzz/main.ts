@@ -2,6 +2,7 @@
 // the UDP packet handler, and finally a real tracker process over a socket. The run fails on an exception,
 // memory growth, log flooding or bad input that is not counted.
 
+import { setImmediate } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { integerArgumentParser } from '@skep/runtime/command.ts'
@@ -116,6 +117,8 @@ async function runTargetsRoundRobin(
   const hasTime = (): boolean => turns === 0 || performance.now() < endMs
   while (runners.some(isActive) && hasTime()) {
     for (const one of runners) if (isActive(one) && hasTime()) await one.run(maxCases)
+    // The callbacks that the cases have deferred must run. Otherwise they would count as a leak.
+    await setImmediate()
     if (++turns === WARMUP_TURNS) warm = heapBytesAfterGc()
     if (performance.now() < lastProgressMs + PROGRESS_INTERVAL_MS) continue
     lastProgressMs = performance.now()
