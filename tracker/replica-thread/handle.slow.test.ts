@@ -49,6 +49,14 @@ test('acknowledged changes survive restarts and a snapshot', () =>
     assert.deepEqual(await readdir(join(dir, 'replica')), [])
   }))
 
+test('the code of LevelDB stays loaded for its compaction thread, which outlives the replica thread', () =>
+  withTempDirectory(async (dir) => {
+    const { handle } = await startTestReplica(dir)
+    await handle.stop({ purge: false })
+    const { sharedObjects } = process.report.getReport() as { sharedObjects: string[] }
+    assert.ok(sharedObjects.some((path) => path.includes('classic-level')))
+  }))
+
 test('each of several front ends receives the commit results of its changes exactly once and in order', () =>
   withTempDirectory(async (dir) => {
     const buffer = allocateSharedStateBuffer()

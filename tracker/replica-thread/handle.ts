@@ -14,6 +14,8 @@ import {
   USAGE,
 } from '@skep/runtime/exit-codes.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
+// Node.js unloads an addon with the last thread that has loaded it. LevelDB's own thread would then crash.
+import '../replica/log/leveldb.ts'
 import { residentMemoryRanges } from '../swarm/snapshot/snapshot.ts'
 import type { StoreBuffers } from '../swarm/table/layout.ts'
 import { Store } from '../swarm/table/store.ts'
