@@ -50,6 +50,8 @@ class TestNode {
   isPaused = false
   /** Completion time of the disk write in progress, or null if there is none. */
   diskWriteEndsAtMs: number | null = null
+  /** How much longer a write takes than the cluster's `diskWriteLatencyMs`. */
+  extraWriteLatencyMs = 0
 
   constructor(
     world: Cluster,
@@ -143,8 +145,8 @@ class TestNode {
     const didWork = member.runOnce(this.localNowMs)
     if (didWork === ITERATION_AWAITS_WRITE) {
       await member.pendingLogWrite.catch(() => {})
-      this.diskWriteEndsAtMs =
-        this.cluster.nowMs + (log.writeFailure === null ? this.cluster.diskWriteLatencyMs : 0)
+      const latencyMs = this.cluster.diskWriteLatencyMs + this.extraWriteLatencyMs
+      this.diskWriteEndsAtMs = this.cluster.nowMs + (log.writeFailure === null ? latencyMs : 0)
     }
     return didWork === ITERATION_DID_WORK || didWork === ITERATION_AWAITS_WRITE || didWork !== ITERATION_IDLE
   }
@@ -311,6 +313,10 @@ export class Cluster {
       `several leaders hold a lease at ${this.nowMs} ms: ${leaders.map((l) => l.id).join(', ')}`,
     )
     for (const node of this.liveNodes) {
+      assert.ok(
+        node.member.replica.appliedIndex <= (leaders[0]?.member.replica.appliedIndex ?? Infinity),
+        `member ${node.id} may acknowledge a change that the leader's responses lack`,
+      )
       if (!node.member.canServeReads(node.localNowMs)) {
         // A member without a read lease may report failures to clients, but must withhold successes.
         const errors = node.clients.undeliveredOutcomes.filter((t) => t.outcome !== 'applied')

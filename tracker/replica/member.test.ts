@@ -56,6 +56,20 @@ test('batches of several members share log entries, and commit notifications are
   assert.ok(c.leader!.member.piggybackedCount > 20, `${c.leader!.member.piggybackedCount}`)
 })
 
+test('no follower applies a large backlog before the leader, although the leader has the slowest disk', async () => {
+  const c = await Cluster.of(THREE_MEMBER_IDS, { maxFrameDelayMs: 0 })
+  await waitForLeases(c)
+  await c.runFor(100)
+  const leader = c.leader!
+  // The followers acknowledge the whole backlog during one write of the leader.
+  leader.extraWriteLatencyMs = 20
+  const entry = Buffer.from('{"timeMs":0,"sections":[]}'.padEnd(200_000))
+  const outcomes = Array.from({ length: 4 }, () => leader.member.replica.propose(entry))
+  await submitTraffic(c, 30)
+  await c.runFor(200)
+  assert.deepEqual(new Set(await Promise.all(outcomes)), new Set(['committed']))
+})
+
 test('under load an entry waits for the previous commit, unless the round trip is slow', async () => {
   const maxUncommitted = async (maxFrameDelayMs: number): Promise<number> => {
     const c = await Cluster.of(THREE_MEMBER_IDS, { maxFrameDelayMs })

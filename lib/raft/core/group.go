@@ -41,6 +41,8 @@ func create() uint32 {
 	c.ID = r.integer()
 	c.ElectionTick, c.HeartbeatTick = int(r.number()), int(r.number())
 	c.MaxSizePerMsg, c.MaxUncommittedEntriesSize = r.integer(), r.integer()
+	// A Ready has all cached entries up to the commit index in its messages, so no follower applies one first.
+	c.MaxCommittedSizePerReady = maxSafe
 	c.MaxInflightMsgs, c.MaxInflightBytes = int(r.number()), r.integer()
 	c.Applied = r.integer()
 	s.keepBytes, s.canRead = int(r.number()), r.number() != 0
