@@ -6,6 +6,7 @@ import { readdirSync, readFileSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
+import { Role } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './shard-counts.case.ts'
 
 function portsIn(response: string): number[] {
@@ -22,11 +23,20 @@ async function newTorrent(d: TestDeployment): Promise<string> {
 
 const GUARANTEES = {
   async "The leader's responses reflect all acknowledged changes"(d: TestDeployment) {
-    const [infoHash, leader] = [await newTorrent(d), await d.lastShard.waitForLeader()]
-    for (const [i, replica] of d.cluster.replicas.entries()) {
-      await d.announce({ infoHash, port: 100 + i, event: 'started' }, replica)
-      assert.deepEqual(portsIn(await d.announce({ infoHash, port: 1 }, leader)), range(100, i + 1))
-    }
+    // On a busy machine, the leader can be replaced. Its later responses are those of a follower.
+    const responses = await until('one replica leads during all announces', WAIT_MS, async () => {
+      const [infoHash, leader] = [await newTorrent(d), await d.lastShard.waitForLeader()]
+      const raftStatus = async () => (await d.clientOf(leader).status({})).raft!
+      const before = await raftStatus()
+      const ports: number[][] = []
+      for (const [i, replica] of d.cluster.replicas.entries()) {
+        await d.announce({ infoHash, port: 100 + i, event: 'started' }, replica)
+        ports.push(portsIn(await d.announce({ infoHash, port: 1 }, leader)))
+      }
+      const after = await raftStatus()
+      return before.role === Role.LEADER && after.role === Role.LEADER && before.term === after.term && ports
+    })
+    for (const [i, ports] of responses.entries()) assert.deepEqual(ports, range(100, i + 1))
   },
 
   async 'A response never contains a partly written swarm or the requesting peer'(d: TestDeployment) {

@@ -88,6 +88,8 @@ export class TestDeployment {
     await Promise.all(others.map((id) => start(id)))
     await cluster.addShards(others)
     await deployment.succeeds('shards rebalance --wait')
+    // Otherwise `--prefer-highest` moves the leadership during one of the first cases.
+    await deployment.lastShard.transferLeadershipTo(deployment.lastShard.all.at(-1)!)
     deployment.succeededCommands.length = 0
     cluster.watchHealth()
     return deployment
