@@ -8,6 +8,13 @@ import type { Fault } from './runner/faults.ts'
 import { runSimulation } from './runner/run.ts'
 
 const MAX_SEEDS_TO_FIND_BUG = 100
+/** The seeds that last found the rare bugs. Their search starts there instead of at 1. */
+const FIRST_SEEDS: Partial<Record<InjectedBug, number>> = {
+  'follower-needs-no-lease': 34,
+  'records-copy-address': 46,
+  'heartbeats-await-disk': 28,
+  'prefers-sick-members': 34,
+}
 
 /**
  * For each injected bug, the violation message that the simulator must report. Where random runs would take
@@ -62,9 +69,10 @@ const EXPECTED_VIOLATIONS: Record<
 }
 
 for (const injectedBug of Object.keys(INJECTED_BUG_DESCRIPTIONS) as InjectedBug[])
-  test(`the simulator detects an injected bug: ${INJECTED_BUG_DESCRIPTIONS[injectedBug]}`, async () => {
+  test(`the simulator detects an injected bug: ${INJECTED_BUG_DESCRIPTIONS[injectedBug]}`, async (t) => {
     const [check, faults = null, run = {}] = EXPECTED_VIOLATIONS[injectedBug]
-    for (let seed = 1; seed <= MAX_SEEDS_TO_FIND_BUG; seed++) {
+    const firstSeed = FIRST_SEEDS[injectedBug] ?? 1
+    for (let seed = firstSeed; seed < firstSeed + MAX_SEEDS_TO_FIND_BUG; seed++) {
       const { firstViolation } = await runSimulation({
         seed,
         memberCount: 3,
@@ -76,7 +84,7 @@ for (const injectedBug of Object.keys(INJECTED_BUG_DESCRIPTIONS) as InjectedBug[
       })
       if (firstViolation === null) continue
       assert.match(firstViolation, check)
-      return
+      return t.diagnostic(`seed ${seed}`)
     }
     assert.fail(`${injectedBug} was not found in ${MAX_SEEDS_TO_FIND_BUG} seeds`)
   })

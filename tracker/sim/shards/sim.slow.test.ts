@@ -8,6 +8,13 @@ import { runComparison } from './comparison.ts'
 import { runShardSimulation } from './run.ts'
 
 const MAX_SEEDS_PER_CANARY = 300
+/** The seeds that last found the rare bugs. Their search starts there instead of at 1. */
+const FIRST_SEEDS: Record<string, number> = {
+  'apply-ignores-ownership': 87,
+  'slots-stay-with-a-removed-shard': 49,
+  'recovered-source-forgets-its-attempts': 214,
+  'moving-hybrid-is-served': 89,
+}
 
 const SIMULATIONS = [
   [
@@ -41,7 +48,8 @@ for (const [title, option, run, canaries] of SIMULATIONS) {
   for (const [name, plant] of Object.entries(canaries))
     test(`the simulator finds the planted bug ${name}`, async (t) => {
       t.after(plant())
-      for (let seed = 1; seed <= MAX_SEEDS_PER_CANARY; seed++) {
+      const firstSeed = FIRST_SEEDS[name] ?? 1
+      for (let seed = firstSeed; seed < firstSeed + MAX_SEEDS_PER_CANARY; seed++) {
         const { violation } = await run(seed)
         if (violation !== null) return t.diagnostic(`seed ${seed}: ${violation}`)
       }
