@@ -227,6 +227,19 @@ test('an error thrown by readEntries becomes the cause of a RaftPanic', async ()
   assert.throws(() => core.tick(h), RaftPanic)
 })
 
+test('a replay reads the log in parts of at most 256 KiB', async () => {
+  const core = await loadSmallCore()
+  const entry = (index: number) => ({ index, term: 1, type: 0, data: EMPTY_BYTES })
+  const limits: number[] = []
+  const readEntries = (from: number, _to: number, maxBytes: number) => {
+    limits.push(maxBytes)
+    return [entry(from)]
+  }
+  const hardState = { term: 1, vote: 1, commit: 5 }
+  core.ready(core.create(makeGroupOptions(1, [1], { entries: [entry(5)], hardState, readEntries })))
+  assert.equal(Math.max(...limits), 256 * 1024)
+})
+
 test('entry data is 4-byte aligned regardless of the lengths of adjacent entries', async () => {
   const core = await loadSmallCore()
   const handles = [1, 2].map((id) => core.create(makeGroupOptions(id, [1, 2])))

@@ -14,8 +14,6 @@ import {
   USAGE,
 } from '@skep/runtime/exit-codes.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
-// Node.js unloads an addon with the last thread that has loaded it. LevelDB's own thread would then crash.
-import '../replica/log/leveldb.ts'
 import { residentMemoryRanges } from '../swarm/snapshot/snapshot.ts'
 import type { StoreBuffers } from '../swarm/table/layout.ts'
 import { Store } from '../swarm/table/store.ts'
@@ -144,7 +142,8 @@ export async function openReplica({
       fail(new ReplicaFailed('bug', `the replica thread exited unexpectedly (exit code ${code})`))
     ended.resolve()
   })
-  const swarmTableBuffers = await opened.promise
+  // Node.js unloads an addon with the last thread that has loaded it. LevelDB's own thread would then crash.
+  const [swarmTableBuffers] = await Promise.all([opened.promise, import('../replica/log/leveldb.ts')])
   useHugePages(swarmTableBuffers, ended.promise)
   return {
     swarmTableBuffers,

@@ -26,6 +26,12 @@ for (const [scenario, name, left = ''] of [
     assert.deepEqual({ code, out, err }, { code: 0, out: `left: ${left}\n`, err: '' })
   })
 
+test('importing the library loads no native addon', async () => {
+  const library = join(import.meta.dirname, '../../index.ts')
+  const { code, err } = await runProgram([process.execPath, '--no-addons', library])
+  assert.deepEqual({ code, err }, { code: 0, err: '' })
+})
+
 test('port 0 gives a free HTTP port although another program takes the first one during the start', async (t) => {
   const { open } = Listeners.prototype
   await using other = createServer()

@@ -238,12 +238,15 @@ var askHost func(handle uint32, from, to, maxBytes float64, buffer, size uint32)
 
 var scratch = make([]byte, 64<<10)
 
+// maxReadBytes bounds the memory of a replay, because the size of a Ready has no other limit.
+const maxReadBytes = 256 << 10
+
 // readBack reads entries [lo, hi) from the host: at least one, and at most maxBytes. It is empty if they are gone.
 func (s *storage) readBack(lo, hi, maxBytes uint64) []*pb.Entry {
 	if !s.canRead || lo >= hi {
 		return nil
 	}
-	limit := float64(min(maxBytes, maxSafe))
+	limit := float64(min(maxBytes, maxReadBytes))
 	n := askHost(s.handle, float64(lo), float64(hi), limit, address(scratch), uint32(len(scratch)))
 	if n < 0 {
 		scratch = make([]byte, -n)

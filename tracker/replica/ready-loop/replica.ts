@@ -112,8 +112,7 @@ export class Replica {
       entries: newestEntries(log, CORE_ENTRY_CACHE_BYTES),
       applied: this.appliedIndex,
       keepBytes: CORE_ENTRY_CACHE_BYTES,
-      readEntries: (from, to, maxBytes) =>
-        log.readEntries(from, to, Math.min(maxBytes, RAFT_CORE_LIMITS.maxSizePerMessageBytes)),
+      readEntries: (from, to, maxBytes) => log.readEntries(from, to, maxBytes),
       snapshot: snapshot && { ...snapshot, data: Buffer.from(JSON.stringify(snapshot)) },
       ...(snapshot && { compacted: { index: log.firstIndex - 1, term: log.term(log.firstIndex - 1)! } }),
     })
