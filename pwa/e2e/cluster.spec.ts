@@ -8,6 +8,7 @@ import { expect, type Page } from '@playwright/test'
 import { freePort, freePorts } from '@skep/testing/harness/ports.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
+import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { assertNoCoveredControls, checkAccessibility, checkCurrentScreen } from './support/accessibility.ts'
 import { type Agent, startCluster } from './support/agent.ts'
 import { addSeries, connectTo } from './support/library.ts'
@@ -53,6 +54,23 @@ function linkOfNewTorrent(agent: Agent): Promise<string> {
   return agent.publishRandom(`${Date.now()}.bin`, 1024).then(decodeURIComponent, String)
 }
 
+/** Fails one status call to each replica, as when the relaying replica dies. None may appear unreachable. */
+async function assertSurvivesFailedRelays(page: Page): Promise<void> {
+  const targets: string[] = []
+  const labels: string[] = []
+  await page.route('**/Status', async (route) => {
+    const target = route.request().headers()[MEMBER_HEADER]
+    labels.push(...(await page.getByText('Unreachable').allTextContents()))
+    if (target === undefined) return await route.continue()
+    const isFirstCall = !targets.includes(target)
+    targets.push(target)
+    await (isFirstCall ? route.abort('connectionreset') : route.continue())
+  })
+  await expect.poll(() => targets.length).toBeGreaterThanOrEqual(6)
+  await page.unrouteAll({ behavior: 'wait' })
+  expect(labels).toEqual([])
+}
+
 function degradedWithout(name: string): string {
   return `not serving: ${name}`
 }
@@ -78,10 +96,11 @@ test('shows the failover after the leader is killed, and warns before the quorum
   watchHealth()
   await page.getByRole('link', { name: 'Replicas' }).click()
   await expect(page.getByRole('list', { name: 'Replicas' }).getByRole('listitem').nth(2)).toBeVisible()
+  await assertSurvivesFailedRelays(page)
   const oldLeader = /r\d/.exec((await status.textContent()) ?? '')![0]
   process.kill(pids.get(oldLeader)!, 'SIGKILL')
   await expect(page.getByText(degradedWithout(oldLeader))).toBeVisible()
-  await expect(page.getByText('Unreachable')).toBeVisible()
+  await expect(page.getByText('Unreachable')).toHaveCount(1)
   await expect(page.getByText(/after .* without a leader/).first()).toBeVisible()
   await page.getByRole('link', { name: 'Overview' }).click()
   await page.getByRole('button', { name: 'Last day' }).click()

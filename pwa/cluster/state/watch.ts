@@ -102,7 +102,11 @@ async function pollReplicas(): Promise<void> {
         )
         const timeoutMs =
           wasResponding || connection === 'connected' ? CALL_TIMEOUT_MS : UNREACHABLE_TIMEOUT_MS
-        return [name, await callClusterApi('Status', {}, name, timeoutMs).catch(() => null)] as const
+        const endMs = Date.now() + timeoutMs
+        const ask = () => callClusterApi('Status', {}, name, Math.max(0, endMs - Date.now()))
+        // The call also fails if the replica that relays it has just died. Another one relays the next call.
+        const status = wasResponding ? ask().catch(ask) : ask()
+        return [name, await status.catch(() => null)] as const
       }),
     )
     const all = new Map([[ownName, first] as const, ...statuses])
