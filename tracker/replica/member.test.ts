@@ -57,8 +57,10 @@ test('batches of several members share log entries, and commit notifications are
 })
 
 test('no follower applies a large backlog before the leader, although the leader has the slowest disk', async () => {
+  // Reordered appends would be rejected, and the backlog would then commit in small steps.
   const c = await Cluster.of(THREE_MEMBER_IDS, { maxFrameDelayMs: 0 })
   await waitForLeases(c)
+  // The first write of the leader must be that of the backlog, so let the startup's entries commit.
   await c.runFor(100)
   const leader = c.leader!
   // The followers acknowledge the whole backlog during one write of the leader.
