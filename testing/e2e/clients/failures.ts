@@ -5,7 +5,7 @@
 import { writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
-import { areAllServing, type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
 import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -134,7 +134,7 @@ const FAULTS: Record<string, Fault> = {
       await replicas.kill(at())
       replicas.extraFlags = []
       at().restart()
-      await until('the tracker serves again', READY_TIMEOUT_MS, () => areAllServing(replicas))
+      await replicas.waitUntilServing()
       await waitForOutcome(at(), 'stored')
     },
   },
@@ -160,8 +160,7 @@ export class FaultyTracker {
 
   /** Injects the failure and returns the tracker's address once the failure is observable. */
   async injectFault(): Promise<string> {
-    const { replicas } = this
-    await until('the tracker serves', READY_TIMEOUT_MS, () => areAllServing(replicas))
+    await this.replicas.waitUntilServing()
     await this.fault.begin(this.context)
     return this.context.at().address
   }

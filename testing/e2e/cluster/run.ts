@@ -8,12 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { ALL_REPLICAS, ClusterClient } from '@skep/testing/harness/cluster/client.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
 import { Load } from '@skep/testing/harness/cluster/load.ts'
-import {
-  areAllServing,
-  assertNoneExited,
-  leaseDurationMs,
-  Replicas,
-} from '@skep/testing/harness/cluster/replicas.ts'
+import { assertNoneExited, leaseDurationMs, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -209,7 +204,7 @@ async function waitForRecovery(replicas: Replicas, client: ClusterClient): Promi
   await until('all replicas respond again', RECOVERY_TIMEOUT_MS, async () => {
     assertNoneExited(replicas)
     const answered = replicas.all.every(({ name }) => client.statsOf(name).lastMs > since)
-    return answered && (await areAllServing(replicas))
+    return answered && (await replicas.areAllServing())
   }).catch(async (error: Error) => {
     const states = await Promise.all(
       replicas.all.map(async (replica) => {

@@ -362,13 +362,21 @@ export class Replicas {
     await this.healthWatcher?.probeNow(this.all)
   }
 
+  /** True if all replicas serve under one leader. The health watcher has then seen that too. */
+  async areAllServing(): Promise<boolean> {
+    const all = await Promise.all(this.all.map((replica) => this.status(replica)))
+    const leaders = new Set(all.map((status) => status?.raft?.leaderId))
+    if (leaders.size !== 1 || all.some((status) => status?.state !== 'STATE_SERVING')) return false
+    await this.healthWatcher?.probeNow(this.all)
+    return true
+  }
+
   /** Waits until all replicas serve under one leader. Rejects if a replica exits by itself. */
   async waitUntilServing(timeoutMs = STABILIZE_TIMEOUT_MS): Promise<void> {
     await until('all replicas serve under one leader', timeoutMs, () => {
       assertNoneExited(this)
-      return areAllServing(this)
+      return this.areAllServing()
     })
-    await this.healthWatcher?.probeNow(this.all)
   }
 
   /** Transfers leadership to `to`. Under load the target may need several attempts to catch up. */
@@ -433,10 +441,4 @@ export function leaseDurationMs(keepaliveMs: number): number {
 export function assertNoneExited(replicas: Replicas): void {
   const lost = replicas.exitedUnexpectedly()[0]
   if (lost !== undefined) throw new Error(`${lost.name} exited unexpectedly: ${lost.program.ended()}`)
-}
-
-export async function areAllServing(replicas: Replicas): Promise<boolean> {
-  const all = await Promise.all(replicas.all.map((replica) => replicas.status(replica)))
-  const leaders = new Set(all.map((status) => status?.raft?.leaderId))
-  return leaders.size === 1 && all.every((status) => status?.state === 'STATE_SERVING')
 }
