@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { execFileSync, spawn, spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -81,12 +81,14 @@ class Trial {
     this.t.diagnostic(JSON.stringify({ clients, ...displays, violations: violations.length }))
     assertHonestHealth(violations)
     assert.ok(matches(displays, expected), JSON.stringify(displays))
+    // A stalled disk is logged only afterwards.
+    if (/^503 (?!.*disk)/s.test(displays.readyz)) await waitForLoggedReadiness(replica, false)
     return displays
   }
 
   /** Waits without sending announces, as if a load balancer had removed the replicas. */
   async waitUntilHealthy(): Promise<void> {
-    for (const replica of this.replicas.all)
+    for (const replica of this.replicas.all) {
       await until(
         `${replica.name} is healthy and ready`,
         WAIT_MS,
@@ -98,6 +100,8 @@ class Trial {
         },
         500,
       )
+      await waitForLoggedReadiness(replica, true)
+    }
   }
 
   async status(replica: Replica): Promise<string> {
@@ -131,7 +135,8 @@ class Trial {
   }
 
   private async readReadiness(replica: Replica): Promise<string> {
-    const response = await fetch(`http://127.0.0.1:${healthPortOf(replica)}/readyz`).catch(() => null)
+    const url = `http://127.0.0.1:${healthPortOf(replica)}/readyz`
+    const response = await fetch(url, { signal: AbortSignal.timeout(10_000) }).catch(() => null)
     return response === null ? 'no response' : `${response.status} ${await response.text()}`
   }
 }
@@ -141,6 +146,14 @@ function healthPortOf({ program }: Replica): string | undefined {
   return readFileSync(program.log, 'utf8')
     .match(/(?<="health":)\d+/g)
     ?.at(-1)
+}
+
+/** Waits until the last change of readiness in the log, or else the start, is the given one. */
+async function waitForLoggedReadiness({ name, program }: Replica, isReady: boolean): Promise<void> {
+  await until(`the log of ${name} says that it is ${isReady ? 'ready' : 'not ready'}`, WAIT_MS, () => {
+    const changes = readFileSync(program.log, 'utf8').match(/(?<="msg":")(serving"|ready again|not ready: )/g)
+    return changes?.at(-1)?.startsWith('not') === !isReady
+  })
 }
 
 /** True if a peer can join a new swarm over UDP, and is stored. */
@@ -175,6 +188,9 @@ describe('health', { concurrency: 4 }, () => {
     // The write in progress still takes its whole delay.
     await delayWrites(tracker!, 1, 0)
     await trial.waitUntilHealthy()
+    await until('the log names the cause', WAIT_MS, () =>
+      /(not ready: |"cause":")[^"]*disk/.test(readFileSync(tracker!.program.log, 'utf8')),
+    )
   })
 
   test('a frozen file system blocks the thread pool, but no display', async (t) => {
@@ -187,6 +203,9 @@ describe('health', { concurrency: 4 }, () => {
     trial.cleanups.push(() => execFileSync('umount', ['-l', disk]))
     const [tracker] = await trial.start(1)
     await trial.replicas.stopCleanly(tracker!)
+    // A write to the log would block too.
+    rmSync(tracker!.program.log)
+    symlinkSync(join(disk, 'output'), tracker!.program.log)
     restartWithEnvironment(tracker!, { UV_THREADPOOL_SIZE: '1' })
     await trial.waitUntilHealthy()
     // The file system thaws when the pipe closes, even if this process is killed.

@@ -114,10 +114,41 @@ export function startTicker(sources: StatsSources) {
   let ticks = 0
   const warnOfRejections = createRiseWarner()
   let memberCount = 0
+  let lastReadiness: ProbeResult | undefined
   const read = () => readingOf(sources, monotonicMs() - lastServingAtMs < readyGraceMs, memberCount)
   const histories = [new History('hour', read), new History('day', read)]
   const advanceHistories = (): void => {
     for (const history of histories) history.advance(Date.now() / SECOND_MS)
+  }
+
+  /**
+   * The readiness probe. It passes if the replica could serve announces recently, and is neither stalled,
+   * draining nor removed.
+   */
+  const checkReadiness = (): ProbeResult => {
+    const now = monotonicMs()
+    if (servingState.canServeReads(now)) lastServingAtMs = now
+    if (sources.controlListener.draining)
+      return { ok: false, reason: 'draining: still serving, but about to stop' }
+    if (replica.removalReason() !== '') return { ok: false, reason: replica.removalReason() }
+    if (shardRoutes.unavailableReason !== '') return { ok: false, reason: shardRoutes.unavailableReason }
+    const fault = results.fault && HEALTH_MESSAGES.problems[results.fault](sources.config.name)
+    if (results.isStalled && results.fault.startsWith('disk_')) return { ok: false, reason: fault }
+    if (now - lastServingAtMs >= readyGraceMs)
+      return { ok: false, reason: replica.copyRejectionReason() || notReadyReason(lastServingAtMs) }
+    if (results.isStalled) return { ok: false, reason: fault }
+    return { ok: true, reason: 'serving', note: readinessNotes(sources, fault) }
+  }
+
+  /** Logs changes of readiness between the start and the drain, which have their own messages. */
+  const logReadiness = (): void => {
+    const readiness = checkReadiness()
+    const isNew = lastReadiness ? readiness.reason !== lastReadiness.reason : readiness.ok
+    if (!isNew || sources.controlListener.draining) return
+    if (readiness.ok && lastReadiness) log.info({ cause: lastReadiness.reason }, 'ready again')
+    // The log may be a file on the stalled disk, and a write to it would block this thread.
+    if (!readiness.ok && results.fault !== 'disk_stalled') log.warn(`not ready: ${readiness.reason}`)
+    lastReadiness = readiness
   }
 
   const tick = (): void => {
@@ -135,6 +166,7 @@ export function startTicker(sources: StatsSources) {
     refillShortIntervalBudget(sources)
     sources.peerTotals.scanNextSlice()
     advanceHistories()
+    logReadiness()
     // The rejected clients have no way to tell the operator.
     warnOfRejections(totalOf(requestCountsOf(sources).announces, ['denied_address']), (refused) =>
       log.warn(
@@ -208,24 +240,7 @@ export function startTicker(sources: StatsSources) {
     readDisk: withReadDeadline(() => statfs(sources.config.dataDir).catch(() => null), null),
     /** Returns responses per second, smoothed over a few seconds for display. */
     responsesPerSecond: () => rate,
-    /**
-     * The readiness probe. It passes if the replica could serve announces recently, and is neither stalled,
-     * draining nor removed.
-     */
-    checkReadiness(): ProbeResult {
-      const now = monotonicMs()
-      if (servingState.canServeReads(now)) lastServingAtMs = now
-      if (sources.controlListener.draining)
-        return { ok: false, reason: 'draining: still serving, but about to stop' }
-      if (replica.removalReason() !== '') return { ok: false, reason: replica.removalReason() }
-      if (shardRoutes.unavailableReason !== '') return { ok: false, reason: shardRoutes.unavailableReason }
-      const fault = results.fault && HEALTH_MESSAGES.problems[results.fault](sources.config.name)
-      if (results.isStalled && results.fault.startsWith('disk_')) return { ok: false, reason: fault }
-      if (now - lastServingAtMs >= readyGraceMs)
-        return { ok: false, reason: replica.copyRejectionReason() || notReadyReason(lastServingAtMs) }
-      if (results.isStalled) return { ok: false, reason: fault }
-      return { ok: true, reason: 'serving', note: readinessNotes(sources, fault) }
-    },
+    checkReadiness,
     /** The liveness probe. It passes if the replica thread has responded recently. */
     checkLiveness(): ProbeResult {
       return silentMs < LIVENESS_TIMEOUT_MS
