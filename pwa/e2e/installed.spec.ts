@@ -3,9 +3,10 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type BrowserContext, chromium, expect, type Locator, type Page } from '@playwright/test'
+import { launchOptions } from '@skep/testing/harness/chromium.ts'
 import type { Agent } from './support/agent.ts'
 import { test } from './support/test.ts'
-import { DESKTOP, launchOptions, PHONE, type Testbed } from './support/testbed.ts'
+import { DESKTOP, PHONE, type Testbed } from './support/testbed.ts'
 
 /** Opens the web UI in a persistent browser profile, which installing an app requires. */
 async function openInProfile(

@@ -4,7 +4,7 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { findChromium } from '@skep/testing/e2e/tracker/services/install.ts'
+import { findChromium } from '@skep/testing/harness/chromium.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 
 const PLAYWRIGHT_CLI_PATH = join(import.meta.dirname, '../node_modules/@playwright/test/cli.js')

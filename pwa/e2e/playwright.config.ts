@@ -1,7 +1,7 @@
 // Playwright Test configuration. The tests run in the system's Chromium against real agents and trackers.
 
 import { defineConfig } from '@playwright/test'
-import { launchOptions } from './support/testbed.ts'
+import { launchOptions } from '@skep/testing/harness/chromium.ts'
 
 export default defineConfig({
   testMatch: '*.spec.ts',

@@ -7,11 +7,12 @@ import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { chromium, type Page } from '@playwright/test'
+import { launchOptions } from '@skep/testing/harness/chromium.ts'
 import { waitForScreen } from './support/accessibility.ts'
 import { type Agent, startCluster } from './support/agent.ts'
 import { inventHistory } from './support/history.ts'
 import { addSeries, connectTo } from './support/library.ts'
-import { DESKTOP, launchOptions, PHONE, Testbed } from './support/testbed.ts'
+import { DESKTOP, PHONE, Testbed } from './support/testbed.ts'
 
 /** Budget for all screenshots together, in bytes. */
 const MAX_TOTAL_BYTES = 4 << 20

@@ -4,8 +4,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { Browser, BrowserContext, BrowserContextOptions, LaunchOptions, Page } from '@playwright/test'
-import { findChromium } from '@skep/testing/e2e/tracker/services/install.ts'
+import type { Browser, BrowserContext, BrowserContextOptions, Page } from '@playwright/test'
 import { startAgent } from '@skep/testing/harness/agent.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import type { Program } from '@skep/testing/harness/processes.ts'
@@ -31,13 +30,6 @@ const REPORT_RUN_ON_SENTENCES = `document.contentType === 'text/html' && new Mut
       console.error('sentences without punctuation between them: ' + parts.join(''))
   }
 }).observe(document, { subtree: true, childList: true, characterData: true })`
-
-export function launchOptions(): LaunchOptions {
-  return {
-    executablePath: findChromium(),
-    args: ['--disable-gpu'],
-  }
-}
 
 type RestartableAgent = Agent & { kill(): void; start(): Promise<void> }
 

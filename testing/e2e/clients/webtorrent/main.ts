@@ -3,6 +3,7 @@
 // cluster is their only peer source, and the test network is isolated.
 
 import { spawnSync } from 'node:child_process'
+import { findChromium } from '@skep/testing/harness/chromium.ts'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { buildNetwork } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
@@ -12,7 +13,6 @@ import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until, withTimeout } from '@skep/testing/harness/wait.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
-import { findChromium } from '../../tracker/services/install.ts'
 import {
   type BrowserPeerFactory,
   launchChromium,
@@ -120,8 +120,7 @@ await runSuite(command, {
     // Chromium exposes only the address of the default route to pages, so add one.
     spawnSync('ip', ['route', 'add', 'default', 'dev', 'hub'])
     replicas.bootstrap(3)
-    const program = process.env.SKEP_E2E_CHROMIUM
-    const pages = program === undefined ? undefined : await launchChromium(packages, program)
+    const pages = process.env.SKEP_E2E_CHROMIUM === undefined ? undefined : await launchChromium(packages)
     const node = await startNodePeer(packages, suite.folder)
     await replicas.waitUntilServing()
     const diagnose = async () => (await Promise.all(replicas.all.map(describeReplica))).join('\n')

@@ -7,6 +7,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
+import { launchOptions } from '@skep/testing/harness/chromium.ts'
 
 export type WebTorrentPeer = {
   readonly name: string
@@ -112,8 +113,8 @@ type Browser = { newPage(): Promise<Page>; close(): Promise<void> }
 
 export type BrowserPeerFactory = { open(name: string): Promise<WebTorrentPeer>; close(): Promise<void> }
 
-/** Launches Chromium from the path `program`. Each opened page is a separate WebTorrent peer. */
-export async function launchChromium(packages: string, program: string): Promise<BrowserPeerFactory> {
+/** Launches Chromium. Each opened page is a separate WebTorrent peer. */
+export async function launchChromium(packages: string): Promise<BrowserPeerFactory> {
   const modules = join(packages, 'node_modules')
   const { chromium } = (await import(pathToFileURL(join(modules, 'playwright-core', 'index.mjs')).href)) as {
     chromium: { launch(options: object): Promise<Browser> }
@@ -126,20 +127,7 @@ export async function launchChromium(packages: string, program: string): Promise
   })
   await new Promise<void>((done) => server.listen(0, '127.0.0.1', done))
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`
-  const browser = await chromium.launch({
-    executablePath: program,
-    args: [
-      '--disable-gpu',
-      '--disable-quic',
-      '--no-first-run',
-      '--disable-background-networking',
-      '--disable-component-update',
-      '--disable-sync',
-      // Expose real local addresses. There is no mDNS responder here to resolve the .local names that would
-      // hide them.
-      '--disable-features=WebRtcHideLocalIpsWithMdns',
-    ],
-  })
+  const browser = await chromium.launch(launchOptions())
   return {
     async open(name) {
       const page = await browser.newPage()

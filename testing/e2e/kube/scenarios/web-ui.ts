@@ -1,8 +1,9 @@
 // Opens the web UI as a user would after `helm install`: in Chromium on an external host, through a node
 // port, with a token created as the chart's notes describe.
 
+import { findChromium } from '@skep/testing/harness/chromium.ts'
 import { runProgram } from '@skep/testing/harness/processes.ts'
-import { findChromium, installNpmPackages } from '../../tracker/services/install.ts'
+import { installNpmPackages } from '../../tracker/services/install.ts'
 import type { BrowserStep } from '../clients/browser.ts'
 import { runCtl } from './certificates.ts'
 import { getLeaderPod, getPodNode, type Scenario, type ScenarioContext, scaledTimeout } from './context.ts'

@@ -6,8 +6,9 @@ import { readFileSync } from 'node:fs'
 import { stripTypeScriptTypes } from 'node:module'
 import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
+import { launchOptions } from '@skep/testing/harness/chromium.ts'
 import type { StepResult } from './conformance.ts'
-import { findChromium, installNpmPackages } from './install.ts'
+import { installNpmPackages } from './install.ts'
 
 /** The subset of Playwright's types that is used here. Playwright is not a dependency of this repository. */
 type Route = {
@@ -36,19 +37,12 @@ type Context = {
 }
 type Browser = { newContext(options?: object): Promise<Context>; close(): Promise<void> }
 
-/** Flags that disable Chromium's background network traffic. */
-const BROWSER_FLAGS = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking']
-const MORE_BROWSER_FLAGS = ['--disable-component-update', '--disable-sync']
-
 export async function openBrowser(): Promise<Browser> {
   const driver = join(await installNpmPackages(), 'node_modules/playwright-core/index.mjs')
   const { chromium: kind } = (await import(pathToFileURL(driver).href)) as {
     chromium: { launch(options: object): Promise<Browser> }
   }
-  return await kind.launch({
-    executablePath: findChromium(),
-    args: [...BROWSER_FLAGS, ...MORE_BROWSER_FLAGS],
-  })
+  return await kind.launch(launchOptions())
 }
 
 /** Returns the URL path at which the test page loads a module: `/e2e` followed by its file path. */

@@ -1,13 +1,11 @@
 // Installs the third-party clients for the API tests: Connect-Web, Playwright and grpcio go into the tool
-// cache, and Chromium comes from Debian when running as root. Each function throws if its tool cannot be
-// installed.
+// cache. Each function throws if its tool cannot be installed.
 
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { getOrCreateCachedFolder, keyOf } from '@skep/testing/tools/cache.ts'
-import { installPackages } from '@skep/testing/tools/packages.ts'
 
 const PINNED_NPM_PACKAGES = ['@connectrpc/connect-web@2.2.0', 'playwright-core@1.64.1']
 const PINNED_PYPI_PACKAGES = ['grpcio==1.86.0', 'grpcio-status==1.86.0', 'grpcio-tools==1.86.0']
@@ -51,13 +49,4 @@ export async function preparePython(): Promise<string> {
     },
   )
   return join(folder, 'bin/python')
-}
-
-/** Returns the path of Chromium, from `SKEP_E2E_CHROMIUM` or else from the PATH. */
-export function findChromium(): string {
-  const named = process.env.SKEP_E2E_CHROMIUM
-  if (named !== undefined) return named
-  if (!hasProgram('chromium')) installPackages(['chromium'], console.log)
-  if (!hasProgram('chromium')) throw new Error('Chromium was not found; set SKEP_E2E_CHROMIUM to its path')
-  return runCommand('sh', '-c', 'command -v chromium')
 }
