@@ -189,7 +189,7 @@ describe('health', { concurrency: 4 }, () => {
     await delayWrites(tracker!, 1, 0)
     await trial.waitUntilHealthy()
     await until('the log names the cause', WAIT_MS, () =>
-      /(not ready: |"cause":")[^"]*disk/.test(readFileSync(tracker!.program.log, 'utf8')),
+      /writes to the disk were stalled/.test(readFileSync(tracker!.program.log, 'utf8')),
     )
   })
 

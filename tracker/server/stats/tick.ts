@@ -114,7 +114,9 @@ export function startTicker(sources: StatsSources) {
   let ticks = 0
   const warnOfRejections = createRiseWarner()
   let memberCount = 0
-  let lastReadiness: ProbeResult | undefined
+  let lastReadinessReason = ''
+  let stalledSeconds = 0
+  const warnOfStalls = createRiseWarner()
   const read = () => readingOf(sources, monotonicMs() - lastServingAtMs < readyGraceMs, memberCount)
   const histories = [new History('hour', read), new History('day', read)]
   const advanceHistories = (): void => {
@@ -142,13 +144,15 @@ export function startTicker(sources: StatsSources) {
 
   /** Logs changes of readiness between the start and the drain, which have their own messages. */
   const logReadiness = (): void => {
-    const readiness = checkReadiness()
-    const isNew = lastReadiness ? readiness.reason !== lastReadiness.reason : readiness.ok
-    if (!isNew || sources.controlListener.draining) return
-    if (readiness.ok && lastReadiness) log.info({ cause: lastReadiness.reason }, 'ready again')
     // The log may be a file on the stalled disk, and a write to it would block this thread.
-    if (!readiness.ok && results.fault !== 'disk_stalled') log.warn(`not ready: ${readiness.reason}`)
-    lastReadiness = readiness
+    if (results.fault === 'disk_stalled') return void stalledSeconds++
+    warnOfStalls(stalledSeconds, (seconds) => log.warn({ seconds }, 'writes to the disk were stalled'))
+    const { ok, reason } = checkReadiness()
+    const isNew = lastReadinessReason === '' ? ok : reason !== lastReadinessReason
+    if (!isNew || sources.controlListener.draining) return
+    if (!ok) log.warn(`not ready: ${reason}`)
+    else if (lastReadinessReason !== '') log.info('ready again')
+    lastReadinessReason = reason
   }
 
   const tick = (): void => {
