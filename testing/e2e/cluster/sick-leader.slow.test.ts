@@ -75,7 +75,9 @@ test('the leader stays while all disks take longer than an election timeout', as
   const cluster = await startCluster(t, '--prefer-highest=off')
   const leader = await cluster.waitForLeader()
   const raftStatus = async () => (await cluster.status(leader))!.raft!
-  await Promise.all(cluster.all.map((replica) => slowDisk(replica, 2500)))
+  // The leader comes last. If only its disk were slow for one entry, it would rightly hand over.
+  await Promise.all(cluster.all.filter((replica) => replica !== leader).map((other) => slowDisk(other, 2500)))
+  await slowDisk(leader, 2500)
   const before = await raftStatus()
   await until('three more entries commit', WAIT_MS, async () => {
     const { term, role, commitIndex } = await raftStatus()
