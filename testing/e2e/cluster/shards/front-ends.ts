@@ -238,6 +238,7 @@ export async function checkShardWithoutQuorum(cluster: ShardedCluster, shard: nu
   for (const replica of killed) replica.restart()
   await until('the shard is ready', TIMEOUT_MS, () => httpGet(`http://${HOST}:${survivor.httpPort}/readyz`))
   await cluster.shards.get(shard)!.waitUntilReady()
+  await cluster.healthWatcher?.probeNow(cluster.replicas)
   // The browser is still connected, so it is in the swarm without announcing again.
   await waitForLeechers(other, [lost], [2])
   browser.close()

@@ -321,6 +321,7 @@ class UpgradeRun {
       if (joined === undefined) throw new Error('no host is free for a new replica')
       joined.fault = 'starting'
       await waitForMemberReady({ replicas }, joined, '')
+      await replicas.waitUntilServing()
       await this.users.check()
       this.drainingReplicas.add(joined)
       await this.client.waitForOutstanding([joined.name])
