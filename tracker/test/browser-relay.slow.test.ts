@@ -32,11 +32,12 @@ async function openBrowser({ address, httpPort }: Replica, name: string) {
 
 test('an answer returns through a follower that lags behind the replica of the offer', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-relay-'))
-  const replicas = await Replicas.startLocal(folder, 3, { extraFlags: ['--allow-faults', 'on'] })
+  const replicas = await Replicas.startLocal(folder, 3, {
+    extraFlags: ['--allow-faults=on', '--prefer-highest=off'],
+  })
   replicas.watchHealth()
   t.after(() => replicas.stop().then(() => rmSync(folder, { recursive: true })))
-  const roles = await Promise.all(replicas.all.map(async (each) => (await replicas.status(each))?.raft?.role))
-  const leader = replicas.all[roles.findIndex((role) => /leader/i.test(role ?? ''))]!
+  const leader = await replicas.waitForLeader()
   const [lagging, current] = replicas.all.filter((replica) => replica !== leader)
   const [ann, bob] = [await openBrowser(lagging!, 'ann'), await openBrowser(current!, 'bob')]
   ann.send({ event: 'started', left: 1 })

@@ -48,7 +48,7 @@ async function followerOf({ lastShard }: TestDeployment): Promise<Replica> {
 const INSPECTION_CASES = {
   async 'status, doctor, top and announce-list describe the replica'(d: TestDeployment) {
     assert.equal(/^shard +2, with 34\d slots/m.test(await d.succeeds('status')), d.shardCount > 1)
-    assert.match(await d.succeeds('doctor'), /serving/)
+    await eventually(d, 'doctor', /serving/)
     await d.succeeds('top --once')
     assert.match(await d.succeeds('announce-list'), new RegExp(`:${d.lastShard.all[0]!.udpPort}/announce`))
   },
@@ -241,6 +241,9 @@ const SHARD_CASES = {
     const [id, replica] = [d.shardCount, d.lastShard.all[0]!]
     const [infoHash] = await d.newTorrents()
     const peers = await d.peerCount()
+    // Moved peers count twice until their old shard has purged them.
+    const waitForAllPeers = () =>
+      until(`the shards hold ${peers} peers`, WAIT_MS, async () => (await d.peerCount()) === peers)
     assert.match(await d.succeeds('shards list'), /^shard .*\n0 +active /)
     assert.match(await d.succeeds('shards slots'), /shard/)
     assert.match(await d.succeeds(`shards locate ${infoHash}`), /shard 0/)
@@ -255,10 +258,10 @@ const SHARD_CASES = {
       new RegExp(`\n${id} +active +${1024 / (id + 1)} `),
       replica,
     )
-    assert.equal(await d.peerCount(), peers)
+    await waitForAllPeers()
     await d.succeeds('shards cancel', replica)
     assert.match(await d.succeeds(`shards remove ${id} --wait`, replica), new RegExp(`\n${id} +removed +0 `))
-    assert.equal(await d.peerCount(), peers)
+    await waitForAllPeers()
   },
 }
 

@@ -396,6 +396,7 @@ describe('health', { concurrency: 4 }, () => {
     trial.replicas = cluster.shards.get(0)!
     const [first, second] = cluster.replicas
     await restartAnHourAhead(second!)
+    await cluster.shards.get(1)!.waitUntilServing()
     const isShown = (pattern: RegExp) =>
       until(`${pattern}`, WAIT_MS, async () => pattern.test(await trial.status(first!)), 500)
     await isShown(/warning +the clock of shard 1 differs/)

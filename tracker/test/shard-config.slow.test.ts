@@ -29,6 +29,8 @@ before(async () => {
   await Promise.all([cluster.startShard(1, 1), cluster.startShard(2, 1)])
   await cluster.addShards([1, 2])
   await cluster.waitUntilBalanced()
+  // Otherwise `--prefer-highest` moves the leadership during one of the first commands.
+  await cluster.shards.get(0)!.transferLeadershipTo(cluster.shards.get(0)!.all.at(-1)!)
   await succeed('settings', 'set', 'passkeys=optional')
   cluster.watchHealth()
 })

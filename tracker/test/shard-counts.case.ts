@@ -175,7 +175,11 @@ export class TestDeployment {
 
   /** Returns the number of stored peers of all shards. */
   async peerCount(): Promise<number> {
-    const { shards } = await this.cluster.waitUntilBalanced()
+    await this.cluster.waitUntilBalanced()
+    // A shard whose leader reports late is listed without peers.
+    const { shards } = await this.cluster.waitForShards('every shard has reported', (list) =>
+      list.shards.every(({ slots, leader }) => !slots || leader),
+    )
     return shards.reduce((sum, { peers = 0 }) => sum + Number(peers), 0)
   }
 

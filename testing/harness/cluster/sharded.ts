@@ -13,7 +13,7 @@ export type SlotMove = { readonly from?: number; readonly to?: number; readonly 
 
 /** The JSON form of ListShardsResponse, which omits fields with default values. */
 export type ShardList = {
-  readonly shards: readonly { id?: number; phase: string; slots?: number; peers?: string }[]
+  readonly shards: readonly { id?: number; phase: string; slots?: number; peers?: string; leader?: string }[]
   readonly slotOwners: readonly number[]
   readonly slotRequestsPerSecond: readonly number[]
   readonly pendingSlots?: number
