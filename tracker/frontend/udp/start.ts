@@ -135,6 +135,9 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     startup = await Promise.all(running.map(({ started }) => started))
   } catch (error) {
     await stop()
+    // Another socket can get a port that the system has picked, before the workers bind it.
+    if (options.port === 0 && error instanceof UdpOpenError && error.port === port)
+      return startUdpWorkers({ ...options, port: await verifyOrPickFreePort(hosts, 0) })
     throw error
   }
   const counts = running.map(({ config }) => counterArrayOver(config.counters))

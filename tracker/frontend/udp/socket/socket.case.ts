@@ -2,6 +2,8 @@
 // and a table. mmsg.test.ts and dgram.test.ts run them and declare their implementation's limitations.
 
 import assert from 'node:assert/strict'
+import { createSocket, type Socket } from 'node:dgram'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { after, test } from 'node:test'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
@@ -369,6 +371,23 @@ export function registerSocketTests(name: string, traits: SocketUnderTest): void
       assert.match(error.message, new RegExp(`${w.workers.ports.udp}.*--udp-port`))
       return true
     })
+    await tearDown(w)
+  })
+
+  test(`${name}: port 0 picks again if another socket takes the first port before a worker binds it`, async () => {
+    await using intruder = createSocket('udp4')
+    const takePortOnceClosed = (message: unknown): void => {
+      unsubscribe('udp.socket', takePortOnceClosed)
+      const { socket } = message as { socket: Socket }
+      socket.once('listening', () => {
+        const { port } = socket.address()
+        socket.once('close', () => intruder.bind(port, LOOPBACK))
+      })
+    }
+    subscribe('udp.socket', takePortOnceClosed)
+    const w = await setUp(traits, [LOOPBACK], { workers: process.platform === 'linux' ? 2 : 1 })
+    assert.notEqual(w.workers.ports.udp, intruder.address().port)
+    await openClient(w)
     await tearDown(w)
   })
 
