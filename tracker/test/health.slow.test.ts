@@ -34,6 +34,7 @@ const MAX_REREADS = TREE === THIS_TREE ? 30 : 0
 const FOREVER_MS = 600_000
 const MAX_DELAY_MS = 60_000
 const MAX_HTTP_CONNECTIONS = 32
+const LOGGED_STALL = /the disk or the replica thread was stalled/
 
 /** The displays of one replica. `status` is the output of `skep ctl status`. */
 type Displays = Record<'readyz' | 'status' | 'stats' | 'metrics', string>
@@ -81,8 +82,6 @@ class Trial {
     this.t.diagnostic(JSON.stringify({ clients, ...displays, violations: violations.length }))
     assertHonestHealth(violations)
     assert.ok(matches(displays, expected), JSON.stringify(displays))
-    // A stalled disk is logged only afterwards.
-    if (/^503 (?!.*disk)/s.test(displays.readyz)) await waitForLoggedReadiness(replica, false)
     return displays
   }
 
@@ -156,6 +155,10 @@ async function waitForLoggedReadiness({ name, program }: Replica, isReady: boole
   })
 }
 
+function pauseReplicaThread(replica: Replica, durationMs: number): Promise<unknown> {
+  return replica.control('InjectFault', { own: 'OWN_FAULT_PAUSE', durationMs })
+}
+
 /** True if a peer can join a new swarm over UDP, and is stored. */
 async function joinsNewSwarm({ address, udpPort }: Pick<Replica, 'address' | 'udpPort'>): Promise<boolean> {
   const client = await UdpClient.open(address, udpPort)
@@ -188,48 +191,51 @@ describe('health', { concurrency: 4 }, () => {
     // The write in progress still takes its whole delay.
     await delayWrites(tracker!, 1, 0)
     await trial.waitUntilHealthy()
-    await until('the log names the cause', WAIT_MS, () =>
-      /writes to the disk were stalled/.test(readFileSync(tracker!.program.log, 'utf8')),
-    )
+    await tracker!.program.waitForLog(LOGGED_STALL, WAIT_MS)
   })
 
-  test('a frozen file system blocks the thread pool, but no display', async (t) => {
-    const trial = new Trial(t)
-    const [image, disk] = [join(trial.folder, 'image'), join(trial.folder, 'r0')]
-    mkdirSync(disk)
-    const create = 'truncate -s 64M "$0" && mkfs.ext4 -q "$0" && mount -o loop "$0" "$1" && rmdir "$1"/*'
-    if (spawnSync('sh', ['-c', create, image, disk]).status !== 0)
-      return t.skip('root: needed to mount a file system')
-    trial.cleanups.push(() => execFileSync('umount', ['-l', disk]))
-    const [tracker] = await trial.start(1)
-    await trial.replicas.stopCleanly(tracker!)
-    // A write to the log would block too.
-    rmSync(tracker!.program.log)
-    symlinkSync(join(disk, 'output'), tracker!.program.log)
-    restartWithEnvironment(tracker!, { UV_THREADPOOL_SIZE: '1' })
-    await trial.waitUntilHealthy()
-    // The file system thaws when the pipe closes, even if this process is killed.
-    const freezer = spawn('sh', ['-c', 'fsfreeze -f "$0"; echo; read _; fsfreeze -u "$0"', disk], {
-      detached: true,
+  for (const blocked of ['thread pool', 'replica thread'])
+    test(`a frozen file system blocks the ${blocked}, but no display`, async (t) => {
+      const trial = new Trial(t)
+      const [image, disk] = [join(trial.folder, 'image'), join(trial.folder, 'r0')]
+      mkdirSync(disk)
+      const create = 'truncate -s 64M "$0" && mkfs.ext4 -q "$0" && mount -o loop "$0" "$1" && rmdir "$1"/*'
+      if (spawnSync('sh', ['-c', create, image, disk]).status !== 0)
+        return t.skip('root: needed to mount a file system')
+      trial.cleanups.push(() => execFileSync('umount', ['-l', disk]))
+      const [tracker] = await trial.start(1)
+      await trial.replicas.stopCleanly(tracker!)
+      // A write to the log would block too.
+      rmSync(tracker!.program.log)
+      symlinkSync(join(disk, 'output'), tracker!.program.log)
+      restartWithEnvironment(tracker!, { UV_THREADPOOL_SIZE: '1' })
+      await trial.waitUntilHealthy()
+      // The pause stands for a synchronous write, which the freeze rarely hits by itself.
+      if (blocked === 'replica thread') await pauseReplicaThread(tracker!, FOREVER_MS)
+      // The file system thaws when the pipe closes, even if this process is killed.
+      const freezer = spawn('sh', ['-c', 'fsfreeze -f "$0"; echo; read _; fsfreeze -u "$0"', disk], {
+        detached: true,
+      })
+      trial.cleanups.push(() => freezer.stdin.end())
+      await once(freezer.stdout, 'data')
+      await trial.observe(tracker!, { cause: /outage/, labels: /^outage \w+_stalled$/, readyz: /^503 / })
+      freezer.stdin.end()
+      if (blocked === 'replica thread') await pauseReplicaThread(tracker!, 0)
+      await trial.waitUntilHealthy()
     })
-    trial.cleanups.push(() => freezer.stdin.end())
-    await once(freezer.stdout, 'data')
-    await trial.observe(tracker!, { cause: /outage/, labels: /^outage \w+_stalled$/, readyz: /^503 / })
-    freezer.stdin.end()
-    await trial.waitUntilHealthy()
-  })
 
   test('a blocked replica thread is an outage', async (t) => {
     const trial = new Trial(t)
     const [tracker] = await trial.start(1)
-    await tracker!.control('InjectFault', { own: 'OWN_FAULT_PAUSE', durationMs: FOREVER_MS })
+    await pauseReplicaThread(tracker!, FOREVER_MS)
     await trial.observe(tracker!, {
       cause: /changes are not committed in time on r0/,
       labels: /^outage commits_stalled$/,
       readyz: /^503 /,
     })
-    await tracker!.control('InjectFault', { own: 'OWN_FAULT_PAUSE', durationMs: 0 })
+    await pauseReplicaThread(tracker!, 0)
     await trial.waitUntilHealthy()
+    await tracker!.program.waitForLog(LOGGED_STALL, WAIT_MS)
   })
 
   test('slow disks on all replicas are named as the cause', async (t) => {
@@ -347,6 +353,7 @@ describe('health', { concurrency: 4 }, () => {
     assert.match(status, new RegExp(`member +${followers[0]!.name} .*, lag unknown$`, 'm'))
     await trial.replicas.kill(followers[1]!)
     await trial.observe(leader, { cause: /no quorum/, labels: /^outage no_quorum$/, readyz: /^503 / })
+    await waitForLoggedReadiness(leader, false)
   })
 
   test('a tracker that only rejects bad requests stays healthy', async (t) => {

@@ -144,9 +144,15 @@ export function startTicker(sources: StatsSources) {
 
   /** Logs changes of readiness between the start and the drain, which have their own messages. */
   const logReadiness = (): void => {
-    // The log may be a file on the stalled disk, and a write to it would block this thread.
-    if (results.fault === 'disk_stalled') return void stalledSeconds++
-    warnOfStalls(stalledSeconds, (seconds) => log.warn({ seconds }, 'writes to the disk were stalled'))
+    // The log may be a file on a stalled disk, and a write to it would block this thread. A silent replica
+    // thread may be waiting for that disk too.
+    if (results.fault === 'disk_stalled' || silentMs > 0) {
+      if (results.fault.endsWith('_stalled')) stalledSeconds++
+      return
+    }
+    warnOfStalls(stalledSeconds, (seconds) =>
+      log.warn({ seconds }, 'the disk or the replica thread was stalled'),
+    )
     const { ok, reason } = checkReadiness()
     const isNew = lastReadinessReason === '' ? ok : reason !== lastReadinessReason
     if (!isNew || sources.controlListener.draining) return
