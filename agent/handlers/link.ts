@@ -2,8 +2,8 @@
 // agent/api/link/ serves the short link.
 
 import { hash, randomBytes } from 'node:crypto'
-import { networkInterfaces } from 'node:os'
 import { addressesForHost } from '@skep/runtime/addresses.ts'
+import { networkInterfaces } from '@skep/runtime/system-state.ts'
 import type { Fields, ShortLink } from '@skep/wire/agent/control.ts'
 import { type Magnet, magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'

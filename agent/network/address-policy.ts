@@ -6,9 +6,9 @@
 // user configured, and a private network that this machine is on. With a proxy, a host name is passed on
 // unresolved, so its addresses cannot be checked. Only names that are local by their form are rejected.
 
-import { networkInterfaces } from 'node:os'
 import { memoize } from '@skep/runtime/intern.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
+import { networkInterfaces } from '@skep/runtime/system-state.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { matchesPrefix, type Scope, scopeOf, scopeOfBytes } from '@skep/wire/net/scope.ts'
 import { DIRECT_NETWORK, type Network } from '../network/network.ts'

@@ -1,6 +1,6 @@
 // This machine's IP addresses: lists them in URL form, and recognizes loopback and wildcard addresses.
 
-import { networkInterfaces } from 'node:os'
+import { networkInterfaces } from './system-state.ts'
 
 /**
  * Expands a listen address to URL hosts. A wildcard yields all addresses of its family, loopback first and

@@ -1,5 +1,7 @@
 // Renders tables of metrics in Prometheus's text format, for the tracker, the sidecar and the agent.
 
+import { residentBytes } from './system-state.ts'
+
 export type Metric<Source> = {
   readonly name: string
   readonly kind: 'counter' | 'gauge'
@@ -33,9 +35,7 @@ export const PROCESS_METRICS = [
     const { user, system } = process.cpuUsage()
     return (user + system) / 1e6
   }),
-  defineGauge('process_resident_memory_bytes', 'Resident memory of the process', () =>
-    process.memoryUsage.rss(),
-  ),
+  defineGauge('process_resident_memory_bytes', 'Resident memory of the process', residentBytes),
   defineGauge('process_start_time_seconds', 'Unix time at which the process started', () =>
     Math.round(performance.timeOrigin / 1000),
   ),

@@ -2,10 +2,10 @@
 // default route. They are polled, because interfaces and addresses can change at any time.
 
 import { readFileSync } from 'node:fs'
-import { networkInterfaces } from 'node:os'
 import { hasNativeCalls } from '@skep/native/koffi.ts'
 import { interfaceIndexOf } from '@skep/native/sockets.ts'
 import type { Endpoint } from '@skep/runtime/options/values.ts'
+import { networkInterfaces } from '@skep/runtime/system-state.ts'
 
 export type InterfaceAddress = { readonly address: string; readonly prefixLength: number }
 

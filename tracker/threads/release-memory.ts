@@ -3,6 +3,7 @@
 // asynchronously whenever the process has grown.
 
 import { setHeapThresholds, trimHeap } from '@skep/native/memory.ts'
+import { residentBytes } from '@skep/runtime/system-state.ts'
 
 const RSS_CHECK_INTERVAL_MS = 10_000
 /** Growth of the resident set since the last trim that triggers another one. */
@@ -20,9 +21,9 @@ export function startMemoryTrimming(intervalMs = RSS_CHECK_INTERVAL_MS): () => v
   setHeapThresholds(LARGE_BLOCK_BYTES)
   let baselineBytes = 0
   const timer = setInterval(() => {
-    const bytes = process.memoryUsage.rss()
+    const bytes = residentBytes()
     if (bytes < baselineBytes + RSS_GROWTH_BEFORE_TRIM_BYTES) baselineBytes = Math.min(baselineBytes, bytes)
-    else void trimHeap().then(() => (baselineBytes = process.memoryUsage.rss()))
+    else void trimHeap().then(() => (baselineBytes = residentBytes()))
   }, intervalMs).unref()
   return () => clearInterval(timer)
 }

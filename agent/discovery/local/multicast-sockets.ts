@@ -2,7 +2,7 @@
 // The caller updates the interfaces as they change.
 
 import type { Socket } from 'node:dgram'
-import { networkInterfaces } from 'node:os'
+import { networkInterfaces } from '@skep/runtime/system-state.ts'
 import type { Network } from '../../network/network.ts'
 
 /** An IPv4 and an IPv6 multicast group that share a port. */

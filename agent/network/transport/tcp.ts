@@ -2,10 +2,10 @@
 // quarter of the CPU of allocating a chunk per read, and no memory for idle peers.
 
 import { BlockList, createServer, isIP, type Server, type Socket } from 'node:net'
-import { networkInterfaces } from 'node:os'
 import { Duplex } from 'node:stream'
 import { addOnRead, canAddOnRead, descriptorOf } from '@skep/native/node-sockets.ts'
 import { unacknowledgedBytesOf } from '@skep/native/sockets.ts'
+import { networkInterfaces } from '@skep/runtime/system-state.ts'
 import type { Network } from '../../network/network.ts'
 import { useBbr } from './bbr.ts'
 import { isLocalPeer } from './dial.ts'

@@ -11,6 +11,7 @@ import {
   PROCESS_METRICS,
   renderMetrics,
 } from '@skep/runtime/prometheus.ts'
+import { usedHeapBytes } from '@skep/runtime/system-state.ts'
 import { HEALTH_MESSAGES, HEALTH_STATES, type Health } from '@skep/wire/tracker/health.ts'
 import type { LocalStats, ReplicaStats } from './stats.ts'
 
@@ -335,11 +336,7 @@ export const METRICS: readonly Metric<MetricValues>[] = [
     }),
     'quantile',
   ),
-  defineGauge(
-    'nodejs_heap_size_used_bytes',
-    'JavaScript heap in use by the main thread',
-    () => process.memoryUsage().heapUsed,
-  ),
+  defineGauge('nodejs_heap_size_used_bytes', 'JavaScript heap in use by the main thread', usedHeapBytes),
   ...PROCESS_METRICS,
   ...(
     [
