@@ -98,9 +98,12 @@ describe('the CSI plugin', { skip: !canCreateNamespaces() && 'root: needed to mo
     return client.nodePublishVolume({ targetPath: targetOf(pod), readonly: true, volumeContext })
   }
 
+  /** Makes a version visible with one rename, as the agent does. */
   function showVersion(infoHash: string): void {
-    mkdirSync(join(versionDir(infoHash), 'sub'), { recursive: true })
-    writeFileSync(join(versionDir(infoHash), 'sub/file'), infoHash)
+    const temporary = versionDir('.new')
+    mkdirSync(join(temporary, 'sub'), { recursive: true })
+    writeFileSync(join(temporary, 'sub/file'), infoHash)
+    renameSync(temporary, versionDir(infoHash))
   }
 
   before(async () => {
