@@ -14,7 +14,8 @@ export function listMountPoints(): string[] {
       ([, path]) => path!.replace(/\\(\d{3})/g, (_, octal) => String.fromCharCode(Number.parseInt(octal, 8))),
     )
   } catch {
-    lastMountPoints = []
+    // The read also fails while no file descriptor is free, which must not make a disk seem unmounted.
+    lastMountPoints ??= []
   }
   return lastMountPoints
 }
