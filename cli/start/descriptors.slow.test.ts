@@ -24,9 +24,10 @@ test('the tracker, the sidecar and the agent work again after they could open no
   for (const { child } of servers) execFileSync('prlimit', [`--pid=${child.pid}`, '--nofile=16:'])
   await sleep(SHORTAGE_MS)
   assert.deepEqual(
-    servers.filter(({ child }) => child.exitCode !== null).map(({ text }) => text()),
+    servers.filter(({ child }) => (child.exitCode ?? child.signalCode) !== null).map(({ text }) => text()),
     [],
   )
+  assert.doesNotMatch(sidecar.text(), /default route/)
   for (const { child } of servers) execFileSync('prlimit', [`--pid=${child.pid}`, '--nofile=1024:'])
   await waitForSuccess('discover')
   assert.match(await run('agent list'), /11111111/)

@@ -2,10 +2,10 @@
 // default route. They are polled, because interfaces and addresses can change at any time.
 
 import { readFileSync } from 'node:fs'
+import { networkInterfaces } from 'node:os'
 import { hasNativeCalls } from '@skep/native/koffi.ts'
 import { interfaceIndexOf } from '@skep/native/sockets.ts'
 import type { Endpoint } from '@skep/runtime/options/values.ts'
-import { networkInterfaces } from '@skep/runtime/system-state.ts'
 
 export type InterfaceAddress = { readonly address: string; readonly prefixLength: number }
 
@@ -107,7 +107,14 @@ export function watchNetworkInterfaces(
 ): () => void {
   let seen = ''
   const poll = (): void => {
-    const links = listMulticastInterfaces(names)
+    let links: NetworkInterface[]
+    try {
+      links = listMulticastInterfaces(names)
+    } catch (error) {
+      if (seen === '') throw error
+      // No file descriptor is free, so the routes and indexes cannot be read either.
+      return
+    }
     const text = JSON.stringify(links)
     if (text === seen) return
     seen = text
