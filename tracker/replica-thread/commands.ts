@@ -11,7 +11,7 @@ import type { ReplicaComponents } from './components.ts'
 import { startOrCancelDrain } from './drain.ts'
 import type { InjectedReplicaFault, ReplicaCommand } from './messages.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
-import { collectReplicaStatus, type MainLoopState } from './status.ts'
+import { collectReplicaStatus, isServingOrWaiting, type MainLoopState } from './status.ts'
 
 export type ReplicaCommands = ReturnType<typeof createCommands>
 
@@ -70,6 +70,11 @@ export function createCommands(
      * can lead. Resolves with a human-readable result.
      */
     setDraining: (on: boolean) => startOrCancelDrain(components, on),
+    /** Tells the other members now whether this one serves. */
+    reportServing: () => {
+      const nowMs = components.clock.now()
+      components.statusReports.send(nowMs, false, isServingOrWaiting(components, nowMs))
+    },
     /** Sets the fault that this member reports, and tells the others now, because its loop may be blocked. */
     reportFault: (fault: string) => {
       components.statusReports.fault = fault

@@ -189,6 +189,7 @@ function createCommandMethods(remote: Remote, control: SharedReplicaState) {
     clusterEventsAfter: remote('clusterEventsAfter'),
     injectNetworkFault: remote('injectNetworkFault'),
     setDraining: remote('setDraining'),
+    reportServing: remote('reportServing'),
     reportFault: remote('reportFault'),
     recordAuditEvent: (detail: string, replicate: boolean): void =>
       void remote('recordAuditEvent')(detail, replicate).catch(() => {}),

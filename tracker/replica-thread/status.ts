@@ -106,6 +106,7 @@ export function isServing({ servingState, member }: ReplicaComponents, nowMs: nu
  * an election.
  */
 export function isServingOrWaiting(parts: ReplicaComponents, nowMs: number): boolean {
+  if (parts.servingState.isOpeningPorts) return false
   return isServing(parts, nowMs) || nowMs < parts.statusReports.servedAtMs + parts.requestTimeoutMs
 }
 

@@ -34,6 +34,10 @@ const MAX_REREADS = TREE === THIS_TREE ? 30 : 0
 const FOREVER_MS = 600_000
 const MAX_DELAY_MS = 60_000
 const MAX_HTTP_CONNECTIONS = 32
+/** A script for `--require` that delays the UDP workers until the file `SCRIPT.released` exists. */
+const HOLD_UDP_WORKERS = `
+  while (/udp/.test(require('worker_threads').threadName) && !require('fs').existsSync(__filename + '.released'))
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100)`
 const LOGGED_STALL = /the disk or the replica thread was stalled/
 
 /** The displays of one replica. `status` is the output of `skep ctl status`. */
@@ -236,6 +240,22 @@ describe('health', { concurrency: 4 }, () => {
     await pauseReplicaThread(tracker!, 0)
     await trial.waitUntilHealthy()
     await tracker!.program.waitForLog(LOGGED_STALL, WAIT_MS)
+  })
+
+  test('a replica with a lease does not count as serving before its UDP port is open', async (t) => {
+    const trial = new Trial(t)
+    const [late, other] = (await trial.start(3)) as [Replica, Replica]
+    const script = join(trial.folder, 'hold.cjs')
+    writeFileSync(script, HOLD_UDP_WORKERS)
+    await late.program.stop()
+    restartWithEnvironment(late, { NODE_OPTIONS: `--require ${script}` })
+    await trial.observe(other, {
+      cause: /not serving: r0/,
+      labels: /^degraded replica_down/,
+      readyz: /^200 /,
+    })
+    writeFileSync(`${script}.released`, '')
+    await trial.waitUntilHealthy()
   })
 
   test('slow disks on all replicas are named as the cause', async (t) => {

@@ -13,6 +13,7 @@ export const STOPPING = 3
 /** Index of the shared 32-bit word that holds the replica state, such as SERVING. */
 const STATE_WORD_INDEX = 0
 const ANNOUNCE_INTERVAL_WORD_INDEX = 1
+const OPENING_PORTS_WORD_INDEX = 2
 const DISK_FULL_WORD_INDEX = 3
 const WAKEUP_THRESHOLD_WORD_INDEX = 16
 const LEASE_EXPIRY_WORD_INDEX = 8 // The lease expiry is a float64 that occupies words 8 and 9.
@@ -183,6 +184,15 @@ export class SharedReplicaState {
   /** Number of seconds in which the budget of short intervals was used up. */
   get budgetExhaustedSeconds(): number {
     return Atomics.load(this.int32View, BUDGET_EXHAUSTED_SECONDS_WORD_INDEX)
+  }
+
+  /** Sets whether clients cannot reach this replica yet, even if it holds a lease (main thread only). */
+  setOpeningPorts(isOpening: boolean): void {
+    Atomics.store(this.int32View, OPENING_PORTS_WORD_INDEX, isOpening ? 1 : 0)
+  }
+
+  get isOpeningPorts(): boolean {
+    return Atomics.load(this.int32View, OPENING_PORTS_WORD_INDEX) === 1
   }
 
   /**

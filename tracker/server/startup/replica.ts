@@ -145,6 +145,8 @@ async function startReplicaThreadAndUdp(base: BaseServices, stops: StopFunctions
 
   const memory = await allocateSharedMemory(config)
   stops.push(memory.close)
+  const { servingState, forMainThread } = memory
+  servingState.setOpeningPorts(true)
 
   // The replica thread runs Raft, the log and the transport. Only it writes to the swarm table.
   const { replica, httpPort } = await startMember(base, memory, accessFiles)
@@ -176,7 +178,8 @@ async function startReplicaThreadAndUdp(base: BaseServices, stops: StopFunctions
     ...udpOptionsOf(config, sources, memory.workers, shared.trustedProxies.buffer),
   })
   stops.push(() => udp.stop())
-  const { servingState, forMainThread } = memory
+  servingState.setOpeningPorts(false)
+  replica.reportServing().catch(() => {})
   const backups = startPeriodicBackups(config, replica, () => servingState.state === SERVING, log)
   stops.push(backups.stop)
   const startupWarnings = [
