@@ -178,8 +178,6 @@ async function startReplicaThreadAndUdp(base: BaseServices, stops: StopFunctions
     ...udpOptionsOf(config, sources, memory.workers, shared.trustedProxies.buffer),
   })
   stops.push(() => udp.stop())
-  servingState.setOpeningPorts(false)
-  replica.reportServing().catch(() => {})
   const backups = startPeriodicBackups(config, replica, () => servingState.state === SERVING, log)
   stops.push(backups.stop)
   const startupWarnings = [
@@ -230,6 +228,8 @@ async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: Sto
   )
   statsSources.http = http
   stops.push(() => http.stop())
+  core.servingState.setOpeningPorts(false)
+  replica.reportServing().catch(() => {})
 
   // Attach the running member, so that the control API serves all calls, not only status, drain and stop.
   const redirect = async () =>
