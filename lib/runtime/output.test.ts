@@ -1,4 +1,4 @@
-// Tests log output with a stalled reader.
+// Tests log output with a stalled reader or disk.
 
 import assert from 'node:assert/strict'
 import { Writable } from 'node:stream'
@@ -31,4 +31,28 @@ test('bounds memory while the reader is stalled, and reports the number of dropp
     await new Promise(setImmediate)
   }
   assert.deepEqual(reported, [output.droppedLines])
+})
+
+test('holds the lines for a file up to a limit, and writes them in order afterwards', async () => {
+  let written = ''
+  const file = new Writable({
+    write(chunk, _encoding, done) {
+      written += chunk
+      done()
+    },
+  })
+  const output = new Output(file as unknown as NodeJS.WriteStream)
+  const reported: number[] = []
+  output.onRecovered = (count) => reported.push(count)
+  const longLine = 'x'.repeat(1024 * 1024)
+  for (const line of ['first', longLine, 'dropped']) {
+    output.holdIfFile(true)
+    output.write(line)
+  }
+  assert.equal(written, '')
+  output.holdIfFile(false)
+  output.write('last')
+  await new Promise(setImmediate)
+  assert.equal(written, `first${longLine}last`)
+  assert.deepEqual(reported, [1])
 })

@@ -11,6 +11,7 @@ export class Output {
   private readonly stream: Stream
   private unreportedDroppedLines = 0
   private dropReason = ''
+  private heldText: string | null = null
   /** Total number of dropped lines. */
   droppedLines = 0
   /** Called when output recovers, with the number of dropped lines and the reason. */
@@ -24,9 +25,18 @@ export class Output {
     return this.stream.isTTY === true
   }
 
+  /** Keeps lines in memory while `isHeld`. A write to a file on a stalled disk would block the thread. */
+  holdIfFile(isHeld: boolean): void {
+    const text = this.heldText ?? ''
+    // Pipes and terminals are sockets, which have this method.
+    this.heldText = isHeld && !('unref' in this.stream) ? text : null
+    if (!isHeld && text !== '') this.write(text)
+  }
+
   write(text: string): void {
-    if (this.stream.writableLength > MAX_BUFFERED_BYTES)
+    if ((this.heldText?.length ?? this.stream.writableLength) > MAX_BUFFERED_BYTES)
       this.dropLine('the reader of standard output is too slow')
+    else if (this.heldText !== null) this.heldText += text
     else
       this.stream.write(text, (error) => {
         if (error == null) this.onWritten()

@@ -4,6 +4,7 @@
 // biome-ignore lint/style/noRestrictedImports: this file only closes the inspector
 import inspector from 'node:inspector'
 import { FAILURE, OK } from './exit-codes.ts'
+import { STANDARD_OUTPUT } from './output.ts'
 import { withSourceLocations } from './stack-traces.ts'
 
 /** New files and directories are accessible only to the process's user. */
@@ -20,6 +21,7 @@ export function ignoreOutputErrors(): void {
 
 /** Resolves once stdout and stderr are flushed. A server waits for at most one second. */
 export async function flushOutput(): Promise<void> {
+  STANDARD_OUTPUT.holdIfFile(false)
   const flushed = [process.stdout, process.stderr].map(
     (stream) => new Promise<void>((resolve) => stream.write('', () => resolve())),
   )

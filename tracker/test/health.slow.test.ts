@@ -34,11 +34,22 @@ const MAX_REREADS = TREE === THIS_TREE ? 30 : 0
 const FOREVER_MS = 600_000
 const MAX_DELAY_MS = 60_000
 const MAX_HTTP_CONNECTIONS = 32
-/** A script for `--require` that delays the UDP workers until the file `SCRIPT.released` exists. */
-const HOLD_UDP_WORKERS = `
-  while (/udp/.test(require('worker_threads').threadName) && !require('fs').existsSync(__filename + '.released'))
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100)`
-const LOGGED_STALL = /the disk or the replica thread was stalled/
+/** Scripts for `--require`. Each delays the opening of one port until the file `SCRIPT.released` exists. */
+const HOLD_SCRIPTS = {
+  UDP: `
+    while (/udp/.test(require('worker_threads').threadName) && !require('fs').existsSync(__filename + '.released'))
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100)`,
+  // The HTTP port opens after the WebSocket front end has received its first message.
+  HTTP: `
+    const { once } = MessagePort.prototype
+    MessagePort.prototype.once = function (event, listener) {
+      const deliver = (message) =>
+        message?.kind !== 'self' || require('fs').existsSync(__filename + '.released')
+          ? listener(message)
+          : setTimeout(deliver, 100, message)
+      return once.call(this, event, deliver)
+    }`,
+}
 
 /** The displays of one replica. `status` is the output of `skep ctl status`. */
 type Displays = Record<'readyz' | 'status' | 'stats' | 'metrics', string>
@@ -195,7 +206,7 @@ describe('health', { concurrency: 4 }, () => {
     // The write in progress still takes its whole delay.
     await delayWrites(tracker!, 1, 0)
     await trial.waitUntilHealthy()
-    await tracker!.program.waitForLog(LOGGED_STALL, WAIT_MS)
+    await tracker!.program.waitForLog(/not ready: writes to the disk are stalled/, WAIT_MS)
   })
 
   for (const blocked of ['thread pool', 'replica thread'])
@@ -222,10 +233,16 @@ describe('health', { concurrency: 4 }, () => {
       })
       trial.cleanups.push(() => freezer.stdin.end())
       await once(freezer.stdout, 'data')
-      await trial.observe(tracker!, { cause: /outage/, labels: /^outage \w+_stalled$/, readyz: /^503 / })
+      const expected = { cause: /outage/, labels: /^outage \w+_stalled$/, readyz: /^503 / }
+      await trial.observe(tracker!, expected)
+      // The signal makes the main thread write a log line.
+      tracker!.program.kill('SIGHUP')
+      await sleep(1000)
+      assert.ok(matches(await trial.read(tracker!), expected))
       freezer.stdin.end()
       if (blocked === 'replica thread') await pauseReplicaThread(tracker!, 0)
       await trial.waitUntilHealthy()
+      await tracker!.program.waitForLog(/not ready: /, WAIT_MS)
     })
 
   test('a blocked replica thread is an outage', async (t) => {
@@ -239,24 +256,25 @@ describe('health', { concurrency: 4 }, () => {
     })
     await pauseReplicaThread(tracker!, 0)
     await trial.waitUntilHealthy()
-    await tracker!.program.waitForLog(LOGGED_STALL, WAIT_MS)
+    await tracker!.program.waitForLog(/not ready: /, WAIT_MS)
   })
 
-  test('a replica with a lease does not count as serving before its UDP port is open', async (t) => {
-    const trial = new Trial(t)
-    const [late, other] = (await trial.start(3)) as [Replica, Replica]
-    const script = join(trial.folder, 'hold.cjs')
-    writeFileSync(script, HOLD_UDP_WORKERS)
-    await late.program.stop()
-    restartWithEnvironment(late, { NODE_OPTIONS: `--require ${script}` })
-    await trial.observe(other, {
-      cause: /not serving: r0/,
-      labels: /^degraded replica_down/,
-      readyz: /^200 /,
+  for (const [port, holdScript] of Object.entries(HOLD_SCRIPTS))
+    test(`a replica with a lease does not count as serving before its ${port} port is open`, async (t) => {
+      const trial = new Trial(t)
+      const [late, other] = (await trial.start(3)) as [Replica, Replica]
+      const script = join(trial.folder, 'hold.cjs')
+      writeFileSync(script, holdScript)
+      await late.program.stop()
+      restartWithEnvironment(late, { NODE_OPTIONS: `--require ${script}` })
+      await trial.observe(other, {
+        cause: /not serving: r0/,
+        labels: /^degraded replica_down/,
+        readyz: /^200 /,
+      })
+      writeFileSync(`${script}.released`, '')
+      await trial.waitUntilHealthy()
     })
-    writeFileSync(`${script}.released`, '')
-    await trial.waitUntilHealthy()
-  })
 
   test('slow disks on all replicas are named as the cause', async (t) => {
     const trial = new Trial(t)

@@ -5,6 +5,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { statfs } from 'node:fs/promises'
+import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { HEALTH_MESSAGES } from '@skep/wire/tracker/health.ts'
 import { totalOf } from '../../announce/counts.ts'
@@ -115,8 +116,6 @@ export function startTicker(sources: StatsSources) {
   const warnOfRejections = createRiseWarner()
   let memberCount = 0
   let lastReadinessReason = ''
-  let stalledSeconds = 0
-  const warnOfStalls = createRiseWarner()
   const read = () => readingOf(sources, monotonicMs() - lastServingAtMs < readyGraceMs, memberCount)
   const histories = [new History('hour', read), new History('day', read)]
   const advanceHistories = (): void => {
@@ -144,15 +143,6 @@ export function startTicker(sources: StatsSources) {
 
   /** Logs changes of readiness between the start and the drain, which have their own messages. */
   const logReadiness = (): void => {
-    // The log may be a file on a stalled disk, and a write to it would block this thread. A silent replica
-    // thread may be waiting for that disk too.
-    if (results.fault === 'disk_stalled' || silentMs > 0) {
-      if (results.fault.endsWith('_stalled')) stalledSeconds++
-      return
-    }
-    warnOfStalls(stalledSeconds, (seconds) =>
-      log.warn({ seconds }, 'the disk or the replica thread was stalled'),
-    )
     const { ok, reason } = checkReadiness()
     const isNew = lastReadinessReason === '' ? ok : reason !== lastReadinessReason
     if (!isNew || sources.controlListener.draining) return
@@ -176,6 +166,8 @@ export function startTicker(sources: StatsSources) {
     refillShortIntervalBudget(sources)
     sources.peerTotals.scanNextSlice()
     advanceHistories()
+    // A silent replica thread may be waiting for the disk too.
+    STANDARD_OUTPUT.holdIfFile(results.fault === 'disk_stalled' || silentMs > 0)
     logReadiness()
     // The rejected clients have no way to tell the operator.
     warnOfRejections(totalOf(requestCountsOf(sources).announces, ['denied_address']), (refused) =>
@@ -257,7 +249,10 @@ export function startTicker(sources: StatsSources) {
         ? { ok: true, reason: 'alive' }
         : { ok: false, reason: silentThreadMessage(silentMs) }
     },
-    stop: () => clearInterval(timer),
+    stop() {
+      clearInterval(timer)
+      STANDARD_OUTPUT.holdIfFile(false)
+    },
   }
 }
 
