@@ -96,8 +96,6 @@ export class Announcer {
    * none.
    */
   likelyTorrentOffset = -1
-  /** Number of reads that were retried because of a concurrent write. */
-  seqlockRetryCount = 0
   declare protected readonly store: Store
   declare private readonly accounts: Accounts
   declare protected readonly torrentRecords: Int32Array
@@ -277,9 +275,7 @@ export class Announcer {
       acquireSpinLock(this.torrentRecords, k + TORRENT_SEQLOCK_OFFSET)
       return true
     }
-    if ((this.store.lastLookupSeqlockValue & 1) === 0) return true
-    this.seqlockRetryCount++
-    return false
+    return (this.store.lastLookupSeqlockValue & 1) === 0
   }
 
   private validateSeqlockRead(k: number): boolean {
@@ -288,10 +284,7 @@ export class Announcer {
       Atomics.store(this.torrentRecords, k + TORRENT_SEQLOCK_OFFSET, now - 1)
       return now - 1 === this.store.lastLookupSeqlockValue
     }
-    if (Atomics.load(this.torrentRecords, k + TORRENT_SEQLOCK_OFFSET) === this.store.lastLookupSeqlockValue)
-      return true
-    this.seqlockRetryCount++
-    return false
+    return Atomics.load(this.torrentRecords, k + TORRENT_SEQLOCK_OFFSET) === this.store.lastLookupSeqlockValue
   }
 
   /**
