@@ -27,10 +27,10 @@ export class Output {
 
   /** Keeps lines in memory while `isHeld`. A write to a file on a stalled disk would block the thread. */
   holdIfFile(isHeld: boolean): void {
-    const text = this.heldText ?? ''
+    const text = this.heldText
     // Pipes and terminals are sockets, which have this method.
-    this.heldText = isHeld && !('unref' in this.stream) ? text : null
-    if (!isHeld && text !== '') this.write(text)
+    this.heldText = isHeld && !('unref' in this.stream) ? '' : null
+    if (text) this.write(text)
   }
 
   write(text: string): void {
