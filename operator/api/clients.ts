@@ -91,8 +91,6 @@ export type KubeEventToRecord = {
 export const HTTP_FORBIDDEN = 403
 export const HTTP_CONFLICT = 409
 export const HTTP_NOT_FOUND = 404
-/** The HTTP status that the API server returns when a PodDisruptionBudget blocks an eviction. */
-export const HTTP_TOO_MANY_REQUESTS = 429
 
 /**
  * A failed API request. `code` is the HTTP status, or 0 if there was no response, in which case the request

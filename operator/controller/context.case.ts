@@ -1,14 +1,8 @@
 // Test fixture for single reconciles: an in-memory API server with always-current caches, and a record of
 // writes and events. It has no replicas or fault injection; use the simulator for those.
 
-import {
-  ApiError,
-  type ClusterScopedKind,
-  HTTP_TOO_MANY_REQUESTS,
-  type KubeObject,
-  type KubernetesApi,
-} from '../api/clients.ts'
-import { ApiServer } from '../sim/api-server.ts'
+import { ApiError, type ClusterScopedKind, type KubeObject, type KubernetesApi } from '../api/clients.ts'
+import { ApiServer, HTTP_TOO_MANY_REQUESTS } from '../sim/api-server.ts'
 import type { ReconcileContext } from './context.ts'
 
 export type TestContext = ReconcileContext & {

@@ -7,7 +7,6 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import {
   ApiError,
   type ControlApiAddress,
-  HTTP_TOO_MANY_REQUESTS,
   type KubeObject,
   type KubernetesApi,
   type MembershipRequestOutcome,
@@ -21,6 +20,7 @@ import { createWorkQueue } from '../kube/queue.ts'
 import {
   type ApiServer,
   type FaultInjectionState,
+  HTTP_TOO_MANY_REQUESTS,
   OperatorWatchCache,
   SimulatedOperatorCrash,
 } from './api-server.ts'
