@@ -4,6 +4,7 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { globSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { hasProgram } from '../harness/processes.ts'
 import { getOrCreateCachedFolder, keyOf } from './cache.ts'
 
 export const LIBTORRENT_VERSION = '2.1.1'
@@ -106,19 +107,37 @@ export function installLibtorrent(version = LIBTORRENT_VERSION): Promise<string>
 }
 
 /**
+ * Runs `apt-get` with the system's package lists, and returns its output. Waits for the calls of other suites,
+ * because APT fails if it runs twice at once. Throws with APT's error output.
+ */
+export function aptGet(args: readonly string[], cwd?: string): string {
+  return execFileSync('flock', ['/var/lib/apt', 'apt-get', ...args], {
+    cwd,
+    env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
+    encoding: 'utf8',
+    stdio: 'pipe',
+  })
+}
+
+/**
  * Installs Debian packages. Does nothing without root or apt-get, and the tests that need them are then
  * skipped.
  */
 export function installPackages(packages: readonly string[], print: (line: string) => void): void {
-  if (packages.length === 0 || process.getuid?.() !== 0) return
-  if (spawnSync('apt-get', ['update', '-qq'], { stdio: 'ignore' }).error) return
+  if (packages.length === 0 || process.getuid?.() !== 0 || !hasProgram('apt-get')) return
   print(`installing ${packages.join(', ')}`)
-  const done = spawnSync('apt-get', ['install', '-y', '-qq', '--no-install-recommends', ...packages], {
-    env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
-    encoding: 'utf8',
-  })
-  if (done.status !== 0)
-    print(`apt-get could not install ${packages.join(', ')}: ${done.stderr.trim().split('\n').at(-1)}`)
+  try {
+    aptGet(['update', '-qq'])
+  } catch {
+    // The old lists may still be valid.
+  }
+  try {
+    aptGet(['install', '-y', '-qq', '--no-install-recommends', ...packages])
+  } catch (error) {
+    print(
+      `apt-get could not install ${packages.join(', ')}: ${(error as Error).message.trim().split('\n').at(-1)}`,
+    )
+  }
 }
 
 /**
@@ -127,20 +146,19 @@ export function installPackages(packages: readonly string[], print: (line: strin
  */
 export function unpackDebianPackages(name: string, packages: readonly string[]): Promise<string> {
   return getOrCreateCachedFolder(name, async (folder) => {
-    const run = (file: string, ...args: string[]) => execFileSync(file, args, { cwd: folder, stdio: 'pipe' })
     try {
-      run('apt-get', 'download', ...packages)
+      aptGet(['download', ...packages], folder)
     } catch {
-      run('apt-get', 'update', '-qq')
-      run('apt-get', 'download', ...packages)
+      aptGet(['update', '-qq'])
+      aptGet(['download', ...packages], folder)
     }
-    for (const file of readdirSync(folder)) run('dpkg-deb', '--extract', file, '.')
+    for (const file of readdirSync(folder)) runBuildTool('dpkg-deb', ['--extract', file, '.'], {}, folder)
   })
 }
 
 function findDebianMirror(): string {
   const format = ['indextargets', '--no-release-info', '--format', '$(REPO_URI)']
-  const mirror = /^\S+\/debian\/$/m.exec(execFileSync('apt-get', format, { encoding: 'utf8' }))?.[0]
+  const mirror = /^\S+\/debian\/$/m.exec(aptGet(format))?.[0]
   if (mirror === undefined) throw new Error('cannot download Debian packages: APT has no Debian mirror')
   return mirror
 }

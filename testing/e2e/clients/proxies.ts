@@ -3,7 +3,6 @@
 // TCP balancer. A download completes only if the tracker has stored a client's own address.
 
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { on, once } from 'node:events'
 import { existsSync, globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -19,7 +18,7 @@ import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { forEachConcurrent } from '@skep/testing/harness/wait.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { cacheFolder } from '@skep/testing/tools/cache.ts'
-import { unpackDebianPackages } from '@skep/testing/tools/packages.ts'
+import { aptGet, unpackDebianPackages } from '@skep/testing/tools/packages.ts'
 import { externalIpText } from '@skep/wire/tracker/http-tracker.case.ts'
 import { strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
@@ -52,17 +51,14 @@ const PROGRAMS_FOLDER = join(cacheFolder(), 'proxies')
 export async function installProxies(print: (line: string) => void): Promise<void> {
   if (existsSync(PROGRAMS_FOLDER)) return
   const packages = ['nginx', 'libnginx-mod-stream', 'haproxy']
-  const plan = () =>
-    execFileSync('apt-get', ['install', '--simulate', '--no-install-recommends', ...packages], {
-      stdio: 'pipe',
-    })
+  const plan = () => aptGet(['install', '--simulate', '--no-install-recommends', ...packages])
   try {
     try {
       plan()
     } catch {
-      execFileSync('apt-get', ['update', '-qq'])
+      aptGet(['update', '-qq'])
     }
-    const libraries = String(plan()).match(/(?<=^Inst )lib(?!c6 )\S+/gm) ?? []
+    const libraries = plan().match(/(?<=^Inst )lib(?!c6 )\S+/gm) ?? []
     await unpackDebianPackages('proxies', [...new Set([...packages, ...libraries])])
   } catch (error) {
     print(`cannot download nginx and HAProxy: ${(error as Error).message}`)

@@ -5,9 +5,11 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, symlinkSync } from 'node:fs'
 import { basename, join } from 'node:path'
+import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { cacheFolder, getOrCreateCachedFolder, keyOf } from '@skep/testing/tools/cache.ts'
 import { fetchPrograms } from '@skep/testing/tools/conda.ts'
 import { findKubeTools, KUBE_PACKAGES } from '@skep/testing/tools/kube.ts'
+import { installPackages } from '@skep/testing/tools/packages.ts'
 import { type Entry, fileEntry, type ImageConfig, writeImage } from '../../../../tools/release/archive.ts'
 import { findSharedLibraries } from '../../../../tools/release/image.ts'
 
@@ -26,7 +28,6 @@ const DEBIAN_PACKAGES = {
   openssl: 'openssl',
   curl: 'curl',
 } as const
-const INSTALL_TIMEOUT_MS = 300_000
 
 export type BuiltServers = {
   readonly kind: 'built'
@@ -58,8 +59,9 @@ export async function buildServers(
     )
   const tools = await findKubeTools()
   if (tools.kind === 'missing') return missingPrerequisite(tools.reason)
-  const packages = installPackages(print)
-  if (packages !== undefined) return missingPrerequisite(packages)
+  installPackages(absentPackages(), print)
+  const absent = absentPackages()
+  if (absent.length > 0) return missingPrerequisite(`not installed: ${absent.join(', ')}`)
   const { kubectl, helm4: helm } = tools.tools
   await getOrCreateCachedFolder(name, async (into) => {
     print(`downloading ${CONDA_PACKAGES.join(', ')} to the tool cache`)
@@ -102,29 +104,10 @@ function canCreateNamespaces(): boolean {
   )
 }
 
-function installPackages(print: (line: string) => void): string | undefined {
-  const absent = Object.entries(DEBIAN_PACKAGES)
-    .filter(([, program]) =>
-      program.startsWith('/')
-        ? !existsSync(program)
-        : !commandSucceeds('sh', ['-c', `command -v ${program}`]),
-    )
+function absentPackages(): string[] {
+  return Object.entries(DEBIAN_PACKAGES)
+    .filter(([, program]) => !hasProgram(program))
     .map(([name]) => name)
-  if (absent.length === 0) return undefined
-  if (!commandSucceeds('sh', ['-c', 'command -v apt-get'])) return `not installed: ${absent.join(', ')}`
-  print(`installing ${absent.join(', ')}`)
-  const options = {
-    env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
-    timeout: INSTALL_TIMEOUT_MS,
-  } as const
-  spawnSync('apt-get', ['update', '-qq'], { ...options, stdio: 'ignore' })
-  const done = spawnSync('apt-get', ['install', '-y', '-qq', '--no-install-recommends', ...absent], {
-    ...options,
-    encoding: 'utf8',
-  })
-  return done.status === 0
-    ? undefined
-    : `apt-get install ${absent.join(' ')}: ${done.stderr.trim().slice(-300)}`
 }
 
 /**
