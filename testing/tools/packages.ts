@@ -4,7 +4,6 @@
 import { execFileSync, spawnSync } from 'node:child_process'
 import { globSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { hasProgram } from '../harness/processes.ts'
 import { getOrCreateCachedFolder, keyOf } from './cache.ts'
 
 export const LIBTORRENT_VERSION = '2.1.1'
@@ -107,8 +106,8 @@ export function installLibtorrent(version = LIBTORRENT_VERSION): Promise<string>
 }
 
 /**
- * Runs `apt-get` with the system's package lists, and returns its output. Waits for the calls of other suites,
- * because APT fails if it runs twice at once. Throws with APT's error output.
+ * Runs `apt-get` with the system's package lists, and returns its output. Waits for the calls of other
+ * suites, because APT fails if it runs twice at once. Throws with APT's error output.
  */
 export function aptGet(args: readonly string[], cwd?: string): string {
   return execFileSync('flock', ['/var/lib/apt', 'apt-get', ...args], {
@@ -124,7 +123,8 @@ export function aptGet(args: readonly string[], cwd?: string): string {
  * skipped.
  */
 export function installPackages(packages: readonly string[], print: (line: string) => void): void {
-  if (packages.length === 0 || process.getuid?.() !== 0 || !hasProgram('apt-get')) return
+  if (packages.length === 0 || process.getuid?.() !== 0) return
+  if (spawnSync('apt-get', ['--version']).error) return
   print(`installing ${packages.join(', ')}`)
   try {
     aptGet(['update', '-qq'])
