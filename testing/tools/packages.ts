@@ -106,11 +106,11 @@ export function installLibtorrent(version = LIBTORRENT_VERSION): Promise<string>
 }
 
 /**
- * Runs `apt-get` with the system's package lists, and returns its output. Waits for the calls of other
- * suites, because APT fails if it runs twice at once. Throws with APT's error output.
+ * Runs `apt-get` and returns its output. Waits for the calls of other suites, because APT fails if it runs
+ * twice at once. Throws with APT's error output.
  */
 export function aptGet(args: readonly string[], cwd?: string): string {
-  return execFileSync('flock', ['/var/lib/apt', 'apt-get', ...args], {
+  return execFileSync('flock', ['/var/lib/apt/', 'apt-get', ...args], {
     cwd,
     env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
     encoding: 'utf8',
