@@ -25,17 +25,21 @@ export class Output {
     return this.stream.isTTY === true
   }
 
-  /** Keeps lines in memory while `isHeld`. A write to a file on a stalled disk would block the thread. */
+  /**
+   * With true, keeps the lines for a file in memory, because a write to a stalled disk would block the
+   * thread. With false, writes the held lines.
+   */
   holdIfFile(isHeld: boolean): void {
     const text = this.heldText
-    // Pipes and terminals are sockets, which have this method.
+    // Only the stream of a file lacks `unref`.
     this.heldText = isHeld && !('unref' in this.stream) ? '' : null
+    // If the hold continues, this puts the lines back.
     if (text) this.write(text)
   }
 
   write(text: string): void {
     if ((this.heldText?.length ?? this.stream.writableLength) > MAX_BUFFERED_BYTES)
-      this.dropLine('the reader of standard output is too slow')
+      this.dropLine('the reader or the disk of standard output is too slow')
     else if (this.heldText !== null) this.heldText += text
     else
       this.stream.write(text, (error) => {

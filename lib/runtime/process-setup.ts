@@ -41,7 +41,10 @@ const inspectRequested = [...process.execArgv, process.env.NODE_OPTIONS ?? ''].s
 if (!inspectRequested && inspector.url() !== undefined) inspector.close()
 
 // This runs before Node.js prints an uncaught error.
-process.on('uncaughtExceptionMonitor', withSourceLocations)
+process.on('uncaughtExceptionMonitor', (error) => {
+  STANDARD_OUTPUT.holdIfFile(false)
+  withSourceLocations(error)
+})
 
 // An unhandled stream error would crash the process. EPIPE, as with `| head -1`, counts as success for a
 // command.

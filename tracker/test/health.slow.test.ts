@@ -206,6 +206,7 @@ describe('health', { concurrency: 4 }, () => {
     // The write in progress still takes its whole delay.
     await delayWrites(tracker!, 1, 0)
     await trial.waitUntilHealthy()
+    await tracker!.program.waitForLog(/the disk or the replica thread is stalled/, WAIT_MS)
     await tracker!.program.waitForLog(/not ready: writes to the disk are stalled/, WAIT_MS)
   })
 

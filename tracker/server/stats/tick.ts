@@ -116,6 +116,7 @@ export function startTicker(sources: StatsSources) {
   const warnOfRejections = createRiseWarner()
   let memberCount = 0
   let lastReadinessReason = ''
+  const warnOfStalls = createRiseWarner()
   const read = () => readingOf(sources, monotonicMs() - lastServingAtMs < readyGraceMs, memberCount)
   const histories = [new History('hour', read), new History('day', read)]
   const advanceHistories = (): void => {
@@ -166,8 +167,11 @@ export function startTicker(sources: StatsSources) {
     refillShortIntervalBudget(sources)
     sources.peerTotals.scanNextSlice()
     advanceHistories()
-    // A silent replica thread may be waiting for the disk too.
+    // The log may be a file on the stalled disk. A silent replica thread may be waiting for that disk too.
     STANDARD_OUTPUT.holdIfFile(results.fault === 'disk_stalled' || silentMs > 0)
+    // A short stall does not change the readiness.
+    if (results.fault.endsWith('_stalled'))
+      warnOfStalls(now, () => log.warn('the disk or the replica thread is stalled'))
     logReadiness()
     // The rejected clients have no way to tell the operator.
     warnOfRejections(totalOf(requestCountsOf(sources).announces, ['denied_address']), (refused) =>
