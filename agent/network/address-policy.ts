@@ -9,14 +9,10 @@
 import { memoize } from '@skep/runtime/intern.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { networkInterfaces } from '@skep/runtime/system-state.ts'
-import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { parseIpAddress } from '@skep/wire/net/ip.ts'
 import { matchesPrefix, type Scope, scopeOf, scopeOfBytes } from '@skep/wire/net/scope.ts'
 import { DIRECT_NETWORK, type Network } from '../network/network.ts'
 import { createDnsCache, type ResolveHostName } from './resolver.ts'
-
-function parseIpAddress(address: string): Uint8Array | null {
-  return parseIPv4(address) ?? parseIPv6(address)
-}
 
 /** Matches a host name. Its last label starts with a letter, which excludes addresses such as `127.1`. */
 const HOST_NAME_PATTERN = /^(?=.{1,253}$)([\w-]+\.)*[a-z][\w-]*\.?$/i

@@ -4,7 +4,7 @@
 import { DatagramBatch } from '@skep/native/datagrams.ts'
 import { allocateWords } from '@skep/native/memory.ts'
 import { hasScope, ipOf, portOf, SOCKADDR_WORDS, writePort, writeSockaddr } from '@skep/native/sockaddr.ts'
-import { formatIPv6, parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { formatIPv6, parseIpAddress } from '@skep/wire/net/ip.ts'
 
 const MAX_BATCH = 32
 /** Fits every datagram. Pages that are never written use no memory. */
@@ -37,7 +37,7 @@ export class NativeUdp {
   trySend(fd: number, datagram: Uint8Array, port: number, address: string): boolean {
     const { batch, bytes, addresses } = this.outgoing
     if (address !== this.lastRecipient) {
-      const ip = parseIPv4(address) ?? parseIPv6(address)
+      const ip = parseIpAddress(address)
       if (ip === null) return false
       writeSockaddr(addresses, 0, ip, port)
       this.lastRecipient = address

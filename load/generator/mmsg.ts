@@ -7,7 +7,7 @@ import { errno } from '@skep/native/koffi.ts'
 import { allocateWords } from '@skep/native/memory.ts'
 import { Poller } from '@skep/native/poll.ts'
 import * as sockets from '@skep/native/sockets.ts'
-import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { parseIpAddress } from '@skep/wire/net/ip.ts'
 import type { LoadSockets, SocketOptions } from './sockets.ts'
 import { MAX_RECEIVE_BATCH, MAX_SEGMENTS, MAX_SLOTS, SEGMENT_BYTES, SLOT_BYTES } from './sockets.ts'
 
@@ -92,7 +92,7 @@ function openSocket(source: string, target: SocketOptions['target']): number {
 }
 
 function parseIP(address: string): Uint8Array {
-  const ip = parseIPv4(address) ?? parseIPv6(address)
+  const ip = parseIpAddress(address)
   if (ip === null) throw new Error(`${address} is not a numeric IP address`)
   return ip
 }

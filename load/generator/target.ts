@@ -6,7 +6,7 @@ import { lookup } from 'node:dns/promises'
 import { BlockList, isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { hasNativeCalls, requireNativeCalls } from '@skep/native/koffi.ts'
-import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { parseIpAddress } from '@skep/wire/net/ip.ts'
 import { openDgram } from './dgram.ts'
 import { openMmsg } from './mmsg.ts'
 import type { SourceLayout } from './model.ts'
@@ -86,9 +86,7 @@ export async function openSources(
   if (options.engine === 'mmsg') requireNativeCalls('--engine mmsg', TargetError)
   const sockets =
     options.engine !== 'dgram' && hasNativeCalls() ? openMmsg(settings) : await openDgram(settings)
-  const sourceAddressBytes = distinct.map(
-    (source) => parseIPv4(source) ?? parseIPv6(source) ?? new Uint8Array(4),
-  )
+  const sourceAddressBytes = distinct.map((source) => parseIpAddress(source) ?? new Uint8Array(4))
   return {
     sockets,
     sourceLayout: { addressCount: distinct.length, socketCount: all.length },

@@ -7,7 +7,7 @@ import { readTimespecMs, type SystemClocks } from '@skep/native/process.ts'
 import { SOCKADDR_WORDS, writeSockaddr } from '@skep/native/sockaddr.ts'
 import { bindSocket, joinGroup, openUdpSocket, setOptions } from '@skep/native/sockets.ts'
 import type { Endpoint } from '@skep/runtime/options/values.ts'
-import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { parseIpAddress } from '@skep/wire/net/ip.ts'
 import { BatchSocket } from '../frontend/udp/socket/mmsg.ts'
 import type { NetworkInterface } from './links.ts'
 
@@ -20,7 +20,7 @@ const DATAGRAMS_PER_SYSCALL = 32
 export class SocketError extends Error {}
 
 function parseIP(host: string): Uint8Array {
-  return parseIPv4(host) ?? parseIPv6(host)!
+  return parseIpAddress(host)!
 }
 
 /** Opens a UDP socket, or throws a `SocketError` that starts with `label`. */

@@ -12,7 +12,7 @@
 //   ip   the requester's address as the responder sees it
 //   ro   1 if the requester is read-only
 
-import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '../net/ip.ts'
+import { formatIPv4, formatIPv6, parseIpAddress } from '../net/ip.ts'
 import { type Bencode, decode, type Encodable, encode, latin1 } from './bencode.ts'
 
 export const NODE_ID_BYTES = 20
@@ -182,7 +182,7 @@ function readEndpoint(value: Bencode | undefined): Endpoint | null {
 
 /** Returns the 4 or 16 bytes of an IP address. Throws a RangeError if it is invalid. */
 export function addressBytes(address: string): Uint8Array {
-  const bytes = address.includes(':') ? parseIPv6(address) : parseIPv4(address)
+  const bytes = parseIpAddress(address)
   if (bytes === null) throw new RangeError(`${address}: not an IP address`)
   return bytes
 }

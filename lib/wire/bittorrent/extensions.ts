@@ -2,7 +2,7 @@
 // PEX (BEP 11). Input is untrusted. A field of the wrong type counts as absent, names are truncated and
 // sanitized, and PEX lists are capped.
 
-import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '../net/ip.ts'
+import { formatIPv4, formatIPv6, parseIpAddress } from '../net/ip.ts'
 import { type Bencode, decode, type Encodable, encode } from './bencode.ts'
 import { decodePeers, encodePeers, type Peer } from './compact.ts'
 import { METAINFO_LIMITS } from './contents.ts'
@@ -52,14 +52,10 @@ export function encodeExtendedHandshake(fields: ExtendedHandshake): Uint8Array {
     skep_name: fields.name || undefined,
     reqq: fields.maxRequests || undefined,
     p: fields.port || undefined,
-    yourip: fields.yourAddress === null ? undefined : (addressBytes(fields.yourAddress) ?? undefined),
+    yourip: fields.yourAddress === null ? undefined : (parseIpAddress(fields.yourAddress) ?? undefined),
     metadata_size: fields.metadataBytes || undefined,
     upload_only: fields.uploadOnly ? 1 : undefined,
   })
-}
-
-function addressBytes(text: string): Uint8Array | null {
-  return parseIPv4(text) ?? parseIPv6(text)
 }
 
 /**

@@ -90,3 +90,8 @@ export function formatIPv6(bytes: Uint8Array, at = 0): string {
       .join(':')
   return start < 0 ? hex(0, 8) : `${hex(0, start)}::${hex(start + length, 8)}`
 }
+
+/** Returns the 4 or 16 bytes of an IPv4 or IPv6 address, or null if it is invalid. */
+export function parseIpAddress(text: string): Uint8Array | null {
+  return parseIPv4(text) ?? parseIPv6(text)
+}

@@ -1,6 +1,6 @@
 // Classifies IP addresses by scope: global, private, link-local, loopback or multicast.
 
-import { parseIPv4, parseIPv6 } from './ip.ts'
+import { parseIpAddress } from './ip.ts'
 
 /** `never` covers reserved, documentation and invalid addresses, which must not be dialed. */
 export type Scope = 'global' | 'private' | 'link-local' | 'loopback' | 'multicast' | 'never'
@@ -47,10 +47,6 @@ const EMBEDDED_IPV4_RANGES: readonly (readonly [prefix: string, bits: number, at
   ['64:ff9b::', 96, 12],
   ['2002::', 16, 2],
 ]
-
-function parseIpAddress(address: string): Uint8Array | null {
-  return parseIPv4(address) ?? parseIPv6(address)
-}
 
 function parseRangeTable<T extends readonly [string, number, unknown]>(
   rows: readonly T[],

@@ -23,7 +23,7 @@
 //   name       the replica's name
 
 import { decode, encode } from '../bittorrent/bencode.ts'
-import { parseIPv4, parseIPv6 } from '../net/ip.ts'
+import { parseIpAddress } from '../net/ip.ts'
 import {
   datagramKindOf,
   HEADER_BYTES,
@@ -131,7 +131,7 @@ function readBody(body: Uint8Array): Pick<NeighborMessage, 'neighbor' | 'seenSes
   const name = readMatchingText(value.get('name'), NAME_PATTERN)
   const addresses = readList(value.get('addresses'), (one) => {
     const text = readMatchingText(one, /^[0-9a-f.:]{2,45}$/)
-    return text !== null && (parseIPv4(text) ?? parseIPv6(text)) !== null ? text : null
+    return text !== null && parseIpAddress(text) !== null ? text : null
   })
   const sessionIds = value.get('heard')
   const [udpPort, httpPort] = [value.get('udp'), value.get('http')]

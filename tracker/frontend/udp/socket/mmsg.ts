@@ -7,7 +7,7 @@ import { errno, errnoName } from '@skep/native/koffi.ts'
 import { addressOf } from '@skep/native/memory.ts'
 import { waitUntilWritable } from '@skep/native/poll.ts'
 import * as sockets from '@skep/native/sockets.ts'
-import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { parseIpAddress } from '@skep/wire/net/ip.ts'
 import { Inbox, Outbox } from './slots.ts'
 import { UdpOpenError, type UdpSocket, type UdpSocketOptions } from './socket.ts'
 
@@ -22,7 +22,7 @@ const SEND_BUFFER_WAIT_MS = 5
 /** Opens and binds a socket. Throws a UdpOpenError. */
 export function openUdp(options: UdpSocketOptions): BatchSocket {
   const { host, port } = options
-  const ip = parseIPv4(host) ?? parseIPv6(host)
+  const ip = parseIpAddress(host)
   if (ip === null) throw new UdpOpenError('EINVAL', host, port, 'parsing the address')
   const family = ip.length === 4 ? 4 : 6
   const isWildcard = ip.every((byte) => byte === 0)
