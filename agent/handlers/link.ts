@@ -1,7 +1,6 @@
 // The links of a share: the secret of its short link, and the agent's own addresses in its magnet link.
 // agent/api/link/ serves the short link.
 
-import { hash, randomBytes } from 'node:crypto'
 import { addressesForHost } from '@skep/runtime/addresses.ts'
 import { networkInterfaces } from '@skep/runtime/system-state.ts'
 import type { Fields, ShortLink } from '@skep/wire/agent/control.ts'
@@ -14,7 +13,6 @@ import { CommandError } from '../session/state/command-error.ts'
 import { metadataUnknownError } from '../session/state/errors.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 
-const SECRET_BYTES = 16
 /** Limits the length of the magnet link on a machine with many interfaces. */
 const MAX_LOCAL_ADDRESSES = 3
 /** The bridges of containers and virtual machines. */
@@ -42,26 +40,29 @@ export async function setShortLink(
 ): Promise<void> {
   torrent.throwIfInDataset('link to')
   if (torrent.fileManager === null) throw metadataUnknownError()
-  const secret = torrent.record.linkSecret ?? randomBytes(SECRET_BYTES).toString('base64url')
-  await torrent.updateRecord({ linkSecret: enabled ? secret : null })
-  registerShortLink(session, torrent)
+  const { links } = session.context.recordStore
+  const saved = enabled ? links.create(torrent.record.infoHash) : links.revoke(torrent.record.infoHash)
+  registerShortLink(torrent)
+  await saved
 }
 
-/** Starts to serve the short link in the torrent's record, if there is one. */
-export function registerShortLink({ links, context }: Session, { record, swarm }: TorrentHandle): void {
-  if (record.linkSecret === null || !context.network.isDirect) return
-  links.set(hash('sha256', record.linkSecret), record.infoHash)
+/** Returns the path of the torrent's short link, or null if it has none. */
+export function linkSecretOf({ context, record }: TorrentHandle): string | null {
+  return context.recordStore.links.secretOf(record.infoHash)
+}
+
+/** Starts to serve the torrent's short link, if it has one. */
+export function registerShortLink(torrent: TorrentHandle): void {
+  const { context, swarm } = torrent
+  if (linkSecretOf(torrent) === null || !context.network.isDirect) return
   swarm.recipients ??= new Recipients()
   context.peerManager.connectionManager.respondsToHttp = true
 }
 
-/**
- * Returns the torrent of a short link, unless the link is revoked or the torrent is paused or removed. The
- * index has hashes, so the time of a lookup discloses nothing about a secret.
- */
-export function findLinkedTorrent({ links, torrents }: Session, secret: string): TorrentHandle | null {
-  const torrent = torrents.get(links.get(hash('sha256', secret)) ?? '')
-  return torrent?.record.linkSecret === secret && !torrent.record.paused ? torrent : null
+/** Returns the torrent of a short link, unless the link is revoked or the torrent is paused or removed. */
+export function findLinkedTorrent({ context, torrents }: Session, secret: string): TorrentHandle | null {
+  const torrent = torrents.get(context.recordStore.links.infoHashOf(secret) ?? '')
+  return torrent && !torrent.record.paused && context.network.isDirect ? torrent : null
 }
 
 /**
@@ -81,16 +82,17 @@ export function withOwnAddresses(torrent: TorrentHandle, magnet: string, peers =
 function shortLinkOf(torrent: TorrentHandle): string | undefined {
   const all = ownEndpointsOf(torrent)
   const best = all.find(({ address }) => scopeOf(address) === 'global') ?? all[0]
-  return best && `http://${best.address}:${best.port}/${torrent.record.linkSecret}`
+  return best && `http://${best.address}:${best.port}/${linkSecretOf(torrent)}`
 }
 
 /**
  * Returns the IPv4 endpoints of the peer port for a torrent with a short link. Behind a VPN or proxy, they
  * stay secret. Only a listed torrent gets the endpoint that the router forwards.
  */
-export function ownEndpointsOf({ context, record }: TorrentHandle): Magnet['peers'] {
+export function ownEndpointsOf(torrent: TorrentHandle): Magnet['peers'] {
+  const { context, record } = torrent
   const { network, peerManager, portMapper } = context
-  if (record.linkSecret === null || !network.isDirect) return []
+  if (linkSecretOf(torrent) === null || !network.isDirect) return []
   const { localAddress, mapping } = portMapper.getReachability()
   const { listenHost, listenPort } = peerManager
   const all = addressesForHost(listenHost === '::' ? '0.0.0.0' : listenHost).filter(

@@ -56,10 +56,6 @@ type AddOptions = {
 
 export class Session {
   readonly torrents = new Map<string, TorrentHandle>()
-  /**
-   * The info-hashes of the torrents with a short link, by the hash of its secret (agent/handlers/link.ts).
-   */
-  readonly links = new Map<string, string>()
   readonly indexes: SharedTorrentState
   readonly settingsStore: SettingsStore
   readonly scheduler: TorrentScheduler = new TorrentScheduler(this)
@@ -100,8 +96,8 @@ export class Session {
   async loadAndStartTorrents(overrides: Partial<TorrentRecord> = {}): Promise<void> {
     const { log, recordStore } = this.context
     this.tick()
-    this.keptFiles = recordStore.loadKeptFiles()
-    const all = recordStore.loadAll((torrent, reason) =>
+    this.keptFiles = await recordStore.loadKeptFiles()
+    const all = await recordStore.loadAll((torrent, reason) =>
       log.error({ torrent, reason }, 'cannot load a torrent'),
     )
     for (const { record, outline } of all) {

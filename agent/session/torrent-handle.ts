@@ -280,6 +280,7 @@ export class TorrentHandle {
     executor.retry()
     if (this.record.paused) activity.resetIdleTime(context.now())
     const times = activity.fieldsToSave(context.now())
+    context.recordStore.saveProgress(this.record.infoHash, { ...this.record, ...times }).catch(() => {})
     return this.updateRecord({ ...times, paused: false, untilMetadata: false, stoppedByGoal: false, forced })
   }
 

@@ -186,7 +186,8 @@ export class TorrentSwarm {
     const { outline } = fileManager!
     // Keep the times in the record, or its next update would save the older ones again.
     torrent.record = { ...this.record, ...activity.fieldsToSave(context.now()) }
-    await context.recordStore.save(
+    await context.recordStore.saveProgress(
+      this.record.infoHash,
       { ...this.record, ...(run && this.counters) },
       'fingerprint' in outline ? outline : undefined,
     )
@@ -395,6 +396,8 @@ export class TorrentSwarm {
     this.savedTransferBytes = 0
     return Promise.all([
       savesCounters && torrent.updateRecordOrLogError(counters),
+      savesCounters &&
+        torrent.context.recordStore.saveProgress(this.record.infoHash, this.record).catch(() => {}),
       run && torrent.context.peerManager.closeTorrent(run),
     ])
   }

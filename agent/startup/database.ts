@@ -88,6 +88,7 @@ function withoutOutdatedClaims([key, value]: Row): Change {
   switch (key.split('/')[0]) {
     case 'devices':
     case 'push':
+    case 'link':
     case 'leftover':
       return [key, null]
     case 'ledger':

@@ -3,7 +3,7 @@
 import { UsageError } from '@skep/runtime/command.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { DeviceRegistry, type StoredDevice } from '../api/auth/devices.ts'
-import { saveChanges } from '../session/state/state-store.ts'
+import { saveChanges } from '../session/state/save.ts'
 import type { StateDatabase } from '../storage/database/database.ts'
 
 /** Loads the paired devices. `onRevoked` is called for each device that is later revoked. */

@@ -6,7 +6,7 @@ import { pushAddressPolicy } from '@skep/wire/agent/push.ts'
 import { notificationForEvent } from '../api/push/events.ts'
 import { PushNotifier, type StoredPushState } from '../api/push/subscriptions.ts'
 import type { SessionContext } from '../session/context.ts'
-import { saveChanges } from '../session/state/state-store.ts'
+import { saveChanges } from '../session/state/save.ts'
 import type { StartupContext } from './agent.ts'
 
 /** Starts Web Push notifications. */

@@ -231,7 +231,9 @@ test('after a crash, the idle time that `resume` has reset stays reset', async (
   await session.pause([handle!])
   await stop()
   const times = { seedingSeconds: 900, idleSeconds: 900 }
-  editState(join(dir, 'data/state.db'), 'record', (text) => JSON.stringify({ ...JSON.parse(text), ...times }))
+  editState(join(dir, 'data/state.db'), 'progress', (text) =>
+    JSON.stringify({ ...JSON.parse(text), ...times }),
+  )
   const resumed = (await startTestSession(dir)).session
   await resumed.resume([resumed.requireTorrent(infoHash)])
   const crashedDir = await makeTempDir(t)

@@ -13,7 +13,7 @@ import { pipeline } from 'node:stream/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
-import { findLinkedTorrent, registerShortLink, withOwnAddresses } from '../../handlers/link.ts'
+import { findLinkedTorrent, linkSecretOf, registerShortLink, withOwnAddresses } from '../../handlers/link.ts'
 import type { Session } from '../../session/session.ts'
 import { nonPadFileIndexes } from '../../session/state/priorities.ts'
 import { streamableFileOf } from '../../session/stream-reader.ts'
@@ -42,7 +42,7 @@ type Visit = {
 /** Serves the session's short links until its peer port closes. */
 export function serveShortLinks(session: Session): void {
   const admitted = new Set<Visit>()
-  for (const torrent of session.torrents.values()) registerShortLink(session, torrent)
+  for (const torrent of session.torrents.values()) registerShortLink(torrent)
   session.context.peerManager.connectionManager.onHttpConnection = (stream, address, admit) => {
     const server = createServer().once('request', ({ url = '' }, response) => {
       const [, secret = '', item, query] = LINK_PATH.exec(url) ?? []
@@ -122,7 +122,7 @@ async function respond(visit: Visit, item: string | undefined, query: URLSearchP
 }
 
 function sendPage({ torrent, response }: Visit, files: SharedFile[], sizeBytes: number, from: number): void {
-  const { published, tiers, linkSecret } = torrent.record
+  const { published, tiers } = torrent.record
   const { infoHashV1, infoHashV2, name } = torrent.contents!
   const { accept, host } = response.req.headers
   // The trackers of a torrent from elsewhere can have a passkey in any form.
@@ -138,7 +138,7 @@ function sendPage({ torrent, response }: Visit, files: SharedFile[], sizeBytes: 
   else
     response
       .writeHead(200, PAGE_HEADERS)
-      .end(renderPage(`/${linkSecret}`, name, files, sizeBytes, magnet, from))
+      .end(renderPage(`/${linkSecretOf(torrent)}`, name, files, sizeBytes, magnet, from))
 }
 
 /**

@@ -100,8 +100,6 @@ const TorrentRecord = v.object({
   published: flag,
   /** True if the info-hash is a secret. The torrent then has only the peer sources of a private one. */
   unlisted: flag,
-  /** The path of the torrent's short link, or null if it has none. */
-  linkSecret: orNull(v.string()),
   /** True if the user allows the torrent to overwrite existing files when it first starts. */
   overwrite: flag,
   /** True once `remove --data` has begun to delete the files. After a crash, the next start finishes that. */
@@ -147,6 +145,27 @@ const TorrentRecord = v.object({
   completionHookDue: flag,
 })
 export type TorrentRecord = Readonly<v.InferOutput<typeof TorrentRecord>>
+
+const PROGRESS_FIELDS = [
+  'downloadedBytes',
+  'uploadedBytes',
+  'verifiedBytes',
+  'seedingSeconds',
+  'idleSeconds',
+  'lastActiveAt',
+  'recentPeers',
+] as const
+
+/** The fields that change while a torrent runs. They have their own key, so no command can reset them. */
+export type TorrentProgress = Pick<TorrentRecord, (typeof PROGRESS_FIELDS)[number]>
+
+export function pickProgress(record: TorrentProgress): TorrentProgress {
+  return Object.fromEntries(PROGRESS_FIELDS.map((name) => [name, record[name]])) as TorrentProgress
+}
+
+export function withoutProgress(record: TorrentRecord): Omit<TorrentRecord, keyof TorrentProgress> {
+  return { ...record, ...Object.fromEntries(PROGRESS_FIELDS.map((name) => [name, undefined])) }
+}
 
 /** V8 would store each copy of the result of `v.parse` as a hash table. `JSON.parse` makes it compact. */
 export const RECORD_DEFAULTS: TorrentRecord = JSON.parse(

@@ -22,7 +22,7 @@ import * as v from 'valibot'
 import type { StateDatabase } from '../../storage/database/database.ts'
 import type { AllowedPaths } from './allowed-paths.ts'
 import { CommandError } from './command-error.ts'
-import { saveChanges } from './state-store.ts'
+import { saveChanges } from './save.ts'
 
 const MAX_CATEGORIES = 1000
 

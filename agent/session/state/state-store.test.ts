@@ -46,14 +46,11 @@ test('loads a record as it was saved, and reports an invalid one', async (t) => 
     customPaths: { 0: text },
     origin: { path: text, fingerprint: text },
   }
-  await store.save(record)
-  assert.deepEqual(store.loadAll(assert.fail), [{ record, outline: undefined }])
+  await store.add(record, null, null)
+  assert.deepEqual(await store.loadAll(assert.fail), [{ record, outline: undefined }])
   await store.save({ ...record, paused: 'yes' as never })
   const errors: string[] = []
-  assert.deepEqual(
-    store.loadAll((_, reason) => errors.push(reason)),
-    [],
-  )
+  assert.deepEqual(await store.loadAll((_, reason) => errors.push(reason)), [])
   assert.deepEqual(errors, ['the field paused is invalid'])
   await store.database.close()
 })
@@ -63,16 +60,20 @@ test('the all-time bytes start at those of the torrents, and a reported total su
   const database = await openTestDatabase(join(dir, 'state'))
   const uploadedAfterStart = async (uploadedBytes: number): Promise<number> => {
     const store = new TorrentRecordStore(database, dir)
-    store.loadAll(assert.fail)
+    await store.loadAll(assert.fail)
     const totals = store.updateAllTimeBytes({ downloadedBytes: 0, uploadedBytes })
     await store.delete('a'.repeat(40), null)
     return totals.uploadedBytes
   }
-  await new TorrentRecordStore(database, dir).save({
-    ...RECORD_DEFAULTS,
-    infoHash: 'a'.repeat(40),
-    uploadedBytes: 5,
-  })
+  await new TorrentRecordStore(database, dir).add(
+    {
+      ...RECORD_DEFAULTS,
+      infoHash: 'a'.repeat(40),
+      uploadedBytes: 5,
+    },
+    null,
+    null,
+  )
   assert.deepEqual([await uploadedAfterStart(2), await uploadedAfterStart(1)], [7, 8])
   await database.close()
 })
@@ -82,9 +83,9 @@ test('a restart does not add the counters of imported torrents to the all-time b
   const database = await openTestDatabase(join(dir, 'state'))
   for (let run = 0; run < 2; run++) {
     const store = new TorrentRecordStore(database, dir)
-    store.loadAll(assert.fail)
+    await store.loadAll(assert.fail)
     assert.equal(store.updateAllTimeBytes({ downloadedBytes: 0, uploadedBytes: 0 }).uploadedBytes, 0)
-    await store.save({ ...RECORD_DEFAULTS, infoHash: 'a'.repeat(40), uploadedBytes: 5 })
+    await store.add({ ...RECORD_DEFAULTS, infoHash: 'a'.repeat(40), uploadedBytes: 5 }, null, null)
   }
   await database.close()
 })

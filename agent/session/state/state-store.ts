@@ -4,12 +4,19 @@
 import { rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
-import type { WriteOptions } from '../../storage/database/connection.ts'
 import type { StateDatabase } from '../../storage/database/database.ts'
 import type { Change } from '../../storage/database/table.ts'
 import { makePrivateFolder, writeFileAtomic } from '../../storage/fs/state-files.ts'
-import { CommandError } from './command-error.ts'
-import { type DormantOutline, parseRecord, type TorrentRecord } from './record.ts'
+import { LinkSecrets } from './link-secrets.ts'
+import {
+  type DormantOutline,
+  parseRecord,
+  pickProgress,
+  type TorrentProgress,
+  type TorrentRecord,
+  withoutProgress,
+} from './record.ts'
+import { saveChanges } from './save.ts'
 
 /** How long the files of a removed, unfinished download are remembered: 90 days. */
 const LEFTOVER_MAX_AGE_MS = 90 * 86_400_000
@@ -20,6 +27,7 @@ type LoadedTorrent = { readonly record: TorrentRecord; readonly outline: Dormant
 /** Its writes reject with an `impossible` error. */
 export class TorrentRecordStore {
   readonly database: StateDatabase
+  readonly links: LinkSecrets
   private readonly dataDir: string
   /** The bytes that the agent has transferred before this run. */
   private earlierBytes = { downloadedBytes: 0, uploadedBytes: 0 }
@@ -27,11 +35,13 @@ export class TorrentRecordStore {
 
   constructor(database: StateDatabase, dataDir: string) {
     this.database = database
+    this.links = new LinkSecrets(database)
     this.dataDir = dataDir
   }
 
   /** Loads all torrents in the order they were added. An invalid record goes to `onError`, and stays. */
-  loadAll(onError: (infoHash: string, reason: string) => void): LoadedTorrent[] {
+  async loadAll(onError: (infoHash: string, reason: string) => void): Promise<LoadedTorrent[]> {
+    this.links.load()
     const expired = this.database
       .readAllSync('leftover')
       .map((value) => JSON.parse(String(value)))
@@ -40,6 +50,7 @@ export class TorrentRecordStore {
     const found: LoadedTorrent[] = []
     for (const value of this.database.readAllSync('record')) {
       const stored = JSON.parse(String(value))
+      Object.assign(stored, JSON.parse(String(this.database.readSync(`progress/${stored.infoHash}`))))
       try {
         found.push({ record: parseRecord(stored), outline: stored.outline })
       } catch (error) {
@@ -70,14 +81,27 @@ export class TorrentRecordStore {
   add(record: TorrentRecord, metainfo: Uint8Array | null, resumeData: Uint8Array | null): Promise<void> {
     return saveChanges(
       this.database,
-      changesOf(record.infoHash, JSON.stringify(record), metainfo, resumeData),
+      changesOf(
+        record.infoHash,
+        JSON.stringify(withoutProgress(record)),
+        metainfo,
+        resumeData,
+        JSON.stringify(pickProgress(record)),
+      ),
     )
   }
 
-  /** Saves a record. With the outline of a dormant torrent, the next start need not read its metadata. */
-  save(record: TorrentRecord, outline?: DormantOutline): Promise<void> {
-    const text = JSON.stringify({ ...record, outline })
+  /** Saves a record, except for the fields of `TorrentProgress`. */
+  save(record: TorrentRecord): Promise<void> {
+    const text = JSON.stringify(withoutProgress(record))
     return saveChanges(this.database, [[`record/${record.infoHash}`, text]], { usesReserve: record.removing })
+  }
+
+  /** Saves the counters. With the outline of a dormant torrent, the next start need not read its metadata. */
+  saveProgress(infoHash: string, progress: TorrentProgress, outline?: DormantOutline): Promise<void> {
+    return saveChanges(this.database, [
+      [`progress/${infoHash}`, JSON.stringify({ ...pickProgress(progress), outline })],
+    ])
   }
 
   saveTorrentFile(infoHash: string, bytes: Uint8Array): Promise<void> {
@@ -85,6 +109,11 @@ export class TorrentRecordStore {
   }
 
   /** Returns the stored .torrent file, or null if the metadata is not known yet. */
+  loadTorrentFile(infoHash: string): Promise<Buffer | null> {
+    return this.database.read(`metainfo/${infoHash}`)
+  }
+
+  /** Like `loadTorrentFile`, but blocks. */
   readTorrentFile(infoHash: string): Buffer | null {
     return this.database.readSync(`metainfo/${infoHash}`)
   }
@@ -102,14 +131,15 @@ export class TorrentRecordStore {
     return saveChanges(this.database, [['kept-files', JSON.stringify(files)]])
   }
 
-  loadKeptFiles(): KeptFile[] {
+  async loadKeptFiles(): Promise<KeptFile[]> {
     return JSON.parse(String(this.database.readSync('kept-files'))) ?? []
   }
 
   /** Deletes a torrent, even on a full disk. `leftover` is resume data for a later `add` of it. */
   async delete(infoHash: string, leftover: Uint8Array | null): Promise<void> {
     await rm(this.exportPathOf(infoHash), { force: true }).catch(() => {})
-    const changes = changesOf(infoHash, null, null, null)
+    this.links.forget(infoHash)
+    const changes = changesOf(infoHash, null, null, null, null)
     if (leftover) changes.push(leftoverChange(infoHash, leftover, Date.now()))
     // Removals run one at a time, so `Session.remove` syncs once after all of them.
     await saveChanges(this.database, changes, { usesReserve: true, isDurable: false })
@@ -128,24 +158,12 @@ function addBytes(a: ByteCounts, b: ByteCounts): ByteCounts {
 }
 
 /** Returns the changes that replace all state of a torrent. */
-function changesOf(infoHash: string, ...[record, metainfo, resume]: Change[1][]): Change[] {
-  return Object.entries({ record, metainfo, resume, ledger: null }).map(([kind, value]) => [
-    `${kind}/${infoHash}`,
-    value!,
-  ])
+function changesOf(infoHash: string, ...[record, metainfo, resume, progress]: Change[1][]): Change[] {
+  return Object.entries({ record, metainfo, resume, progress, ledger: null, link: null }).map(
+    ([kind, value]) => [`${kind}/${infoHash}`, value!],
+  )
 }
 
 export function leftoverChange(infoHash: string, resumeData: Uint8Array, at: number): Change {
   return [`leftover/${infoHash}`, JSON.stringify({ infoHash, at, resumeData: resumeData.toBase64() })]
-}
-
-/** Writes to the database, and reports a failure such as a full disk as a command error rather than a bug. */
-export function saveChanges(
-  database: StateDatabase,
-  changes: readonly Change[],
-  options?: WriteOptions,
-): Promise<void> {
-  return database.write(changes, options).catch((cause: Error) => {
-    throw new CommandError('impossible', cause.message, { cause })
-  })
 }

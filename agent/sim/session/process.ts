@@ -115,6 +115,8 @@ export class SimulatedProcess {
             }),
           record.removing,
         ),
+      saveProgress: (infoHash: string, _: unknown, outline?: DormantOutline) =>
+        write(() => Object.assign(database.get(infoHash) ?? {}, { outline })),
       saveTorrentFile: (infoHash: string, metainfo: Uint8Array) =>
         write(() => Object.assign(database.get(infoHash) ?? {}, { metainfo })),
       delete: (infoHash: string) => write(() => database.delete(infoHash), true),

@@ -6,6 +6,7 @@ import { setImmediate } from 'node:timers/promises'
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { errnoError } from '../fs/file-state.ts'
 import { Connection, copyPathOf, type WriteOptions } from './connection.ts'
+import type { StateError } from './errors.ts'
 import type { Change } from './table.ts'
 import type { Method } from './thread.ts'
 import { DatabaseThread } from './thread-client.ts'
@@ -25,6 +26,8 @@ type Transaction = { readonly writes: (WriteOptions & { changes: Changes })[]; r
 export type SavedTorrent = { readonly database: StateDatabase; readonly infoHash: string }
 
 export class StateDatabase {
+  /** Why the state cannot be read or saved at present, or null. */
+  readonly problem: StateError | null = null
   private readonly path: string
   private readonly local: Connection
   private readonly oneAtATime = limitConcurrency(1)
