@@ -22,6 +22,8 @@ export type ClientSetup = {
   readonly keepsState?: boolean
   /** True if Skep's agent gets its torrents through the qBittorrent API, many per request. */
   readonly usesQbittorrentApi?: boolean
+  /** True if the torrents that are added through the qBittorrent API start paused. */
+  readonly addsPaused?: boolean
   /** Paths of .torrent files. Skep's agent also accepts magnet links. */
   readonly torrentSources: readonly string[]
 }
@@ -76,10 +78,17 @@ export function skepClient({ name, tree }: { readonly name: string } & SkepOptio
   }
 }
 
-async function addThroughQbittorrentApi({ address, port, stateDir, torrentSources }: ClientSetup) {
+async function addThroughQbittorrentApi({
+  address,
+  port,
+  stateDir,
+  torrentSources,
+  addsPaused,
+}: ClientSetup) {
   const token = readFileSync(join(stateDir, 'data/control-token'), 'utf8').trim()
   for (let at = 0; at < torrentSources.length; at += TORRENTS_PER_REQUEST) {
     const body = new FormData()
+    if (addsPaused) body.append('paused', 'true')
     for (const path of torrentSources.slice(at, at + TORRENTS_PER_REQUEST))
       body.append('torrents', new Blob([readFileSync(path)]), 'file.torrent')
     const url = `http://${address}:${port + CONTROL_PORT_OFFSET}/api/v2/torrents/add`

@@ -15,8 +15,8 @@ import { type LibraryEntry, makeContent, makePrivateTorrent } from './content.ts
 import type { Fixture } from './scenarios.ts'
 
 const TORRENT_BYTES = 64 << 10
-const SMALL_FILE_BYTES = [30_000, 2000]
-const PIECE_BYTES = 16 << 10
+export const SMALL_FILE_BYTES = [30_000, 2000]
+export const PIECE_BYTES = 16 << 10
 const DOWNLOADED_TORRENTS = 100
 const TIMEOUT_MS = 900_000
 const SEEDER_ADDRESS = '10.99.0.2'

@@ -26,7 +26,14 @@ function pathOf(file: number): string[] {
 }
 
 export async function compareManyFiles(fixture: Fixture): Promise<void> {
-  const { bench, context, clients, contentDir } = fixture
+  const { count, content, data } = makeManyFiles(fixture)
+  await fixture.bench.compare(`${count} files`, fixture.clients, (client) =>
+    measure(fixture, client, content, data),
+  )
+}
+
+/** Writes a torrent of many small files, and its data for a synthetic seeder. */
+export function makeManyFiles({ bench, context, contentDir }: Fixture) {
   const count = bench.parameter('files', 100_000, 2000)
   const data = randomBytes(count * FILE_BYTES)
   const pieces = Buffer.concat(
@@ -48,7 +55,7 @@ export async function compareManyFiles(fixture: Fixture): Promise<void> {
   // The synthetic seeder reads all data from one file.
   writeFileSync(join(contentDir, NAME), data)
   writeFileSync(content.torrentFilePath, encode({ announce: context.tracker.url, info }))
-  await bench.compare(`${count} files`, clients, (client) => measure(fixture, client, content, data))
+  return { count, content, data }
 }
 
 async function measure(

@@ -11,6 +11,7 @@ import { makeContent } from './content.ts'
 import { compareLibraries } from './library.ts'
 import { compareManyFiles } from './many-files.ts'
 import { BENCH_ADDRESS, makeNetwork } from './network.ts'
+import { comparePeakOfAdding, comparePeakOfDownload, comparePeakOfStart } from './peak-memory.ts'
 import { openTracker } from './tracker.ts'
 import {
   measureTransfer,
@@ -184,4 +185,9 @@ export const LOCAL_SCENARIOS: readonly Scenario[] = [
     rounds: 1,
   },
   scenario('library/files', 'Download, restart and delete 100,000 files of 1,000 bytes', compareManyFiles),
+  scenario('memory/files', 'Peak memory to download 100,000 files', comparePeakOfDownload),
+  scenario('memory/add', 'Peak memory to add 10,000 complete torrents', comparePeakOfAdding('complete')),
+  scenario('memory/add-paused', 'The same with paused torrents', comparePeakOfAdding('paused'), []),
+  scenario('memory/add-empty', 'The same without their data', comparePeakOfAdding('empty'), []),
+  scenario('memory/start', 'Peak memory to start 1,000 seeds with unreachable leechers', comparePeakOfStart),
 ]

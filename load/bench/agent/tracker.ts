@@ -17,6 +17,8 @@ export type BenchTracker = {
    * Adds peers that do not announce. They are returned to every leecher of the torrent. `infoHash` is in hex.
    */
   addStaticPeers(infoHash: string, peers: readonly Peer[]): void
+  /** Sets the function that returns further leechers for each announce of a seeder. */
+  setLeecherSource(source: () => readonly Peer[]): void
   /** Sets the address to return for the client with this port. */
   setAddress(port: number, address: string): void
   /** Resolves to the `performance.now()` time of that port's first announce with `left=0`. */
@@ -35,6 +37,7 @@ export async function openTracker(address: string): Promise<BenchTracker> {
   /** Maps an info hash to its peers' ports, each with true for a seeder. */
   const swarms = new Map<string, Map<number, boolean>>()
   const complete = new Map<string, number>()
+  let leecherSource: (() => readonly Peer[]) | undefined
   let waiting: CompletionWaiter[] = []
 
   const announce = (url: string): Uint8Array => {
@@ -57,7 +60,8 @@ export async function openTracker(address: string): Promise<BenchTracker> {
     const peers = [...swarm.keys()]
       .filter((other) => other !== port && !(isSeeder && swarm.get(other)))
       .map((other) => ({ address: addresses.get(other) ?? address, port: other }))
-    const all = [...(isSeeder ? [] : (staticPeers.get(infoHash) ?? [])), ...peers].slice(0, MAX_PEERS)
+    const silentPeers = isSeeder ? leecherSource?.() : staticPeers.get(infoHash)
+    const all = [...(silentPeers ?? []), ...peers].slice(0, MAX_PEERS)
     return encode({ interval: ANNOUNCE_INTERVAL_SECONDS, peers: encodePeers(all, 4) })
   }
 
@@ -71,6 +75,7 @@ export async function openTracker(address: string): Promise<BenchTracker> {
     url: `http://${address}:${(server.address() as AddressInfo).port}/announce`,
     addStaticPeers: (infoHash, peers) =>
       void staticPeers.set(infoHash, [...(staticPeers.get(infoHash) ?? []), ...peers]),
+    setLeecherSource: (source) => void (leecherSource = source),
     setAddress: (port, where) => void addresses.set(port, where),
     waitForCompletion(port, infoHash) {
       const portAndInfoHash = `${port} ${infoHash}`
@@ -83,6 +88,7 @@ export async function openTracker(address: string): Promise<BenchTracker> {
       swarms.clear()
       complete.clear()
       staticPeers.clear()
+      leecherSource = undefined
       waiting = []
     },
     close: () => {
