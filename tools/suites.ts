@@ -45,6 +45,10 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
       'testing/e2e/cluster/shards/main.ts',
     ],
     share: ['skep share against real clients on a LAN', 'testing/e2e/agent/share/main.ts'],
+    'state-faults': [
+      'The agent with a damaged, slow or failing state database',
+      'testing/e2e/agent/state-faults/main.ts',
+    ],
     upgrade: ['Rolling upgrade and rollback', 'testing/e2e/cluster/upgrade/main.ts'],
     webtorrent: ['WebTorrent clients across a failover', 'testing/e2e/clients/webtorrent/main.ts'],
   },

@@ -16,7 +16,7 @@ export const NEEDS_MERGERFS = {
 }
 
 /** Mounts a new ext4 file system. Call it after creating the fixture, which must end first. */
-export function mountExt4(t: TestContext, megabytes = 16, inodes = 4096) {
+export function mountExt4(t: { after(cleanup: () => void): void }, megabytes = 16, inodes = 4096) {
   const base = fs.mkdtempSync(join(tmpdir(), 'skep-disk-'))
   const [image, path] = [join(base, 'image'), join(base, 'a disk')]
   fs.mkdirSync(path)

@@ -44,6 +44,11 @@ export class AgentClient {
   /** Connects to an agent. Rejects if it does not accept the connection. */
   static async connect(host: string, port: number, dataDir: string): Promise<AgentClient> {
     const token = readFileSync(join(dataDir, 'control-token'), 'utf8').trim()
+    return await AgentClient.connectWithToken(host, port, token)
+  }
+
+  /** Like `connect`, with the token of a paired device. */
+  static async connectWithToken(host: string, port: number, token: string): Promise<AgentClient> {
     const socket = new WebSocket(`ws://${host}:${port}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(token)])
     await new Promise<void>((done, fail) => {
       socket.addEventListener('open', () => done())

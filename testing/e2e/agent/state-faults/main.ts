@@ -1,0 +1,116 @@
+// Entry point of `npm run e2e -- state-faults`. Runs the fixed cases and the seeded sequences, each with an
+// agent of its own.
+
+// The agents inherit the cache, so that they need not compile their preloaded module at each start.
+import '@skep/runtime/startup/compile-cache.ts'
+import { execFileSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { integerArgumentParser } from '@skep/runtime/command.ts'
+import { hasProgram } from '@skep/testing/harness/processes.ts'
+import { THIS_TREE, treeAt } from '@skep/testing/harness/release.ts'
+import {
+  nameListParser,
+  nameSubstringParser,
+  print,
+  runSuite,
+  seedOption,
+  suiteCommand,
+} from '@skep/testing/harness/suite.ts'
+import { forEachConcurrent } from '@skep/testing/harness/wait.ts'
+import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
+import { installPackages } from '@skep/testing/tools/packages.ts'
+import { CASES } from './cases.ts'
+import { Fixture } from './fixture.ts'
+import { FAULT_NAMES, type FaultName, Sequence } from './sequence.ts'
+
+const PACKAGES_BY_PROGRAM = { strace: 'strace', chattr: 'e2fsprogs' }
+const PRINTED_STEPS = 14
+
+type Options = {
+  seed: number
+  seeds: number
+  jobs: number
+  faults?: FaultName[]
+  only?: string
+  tree?: string
+  realTimers?: true
+}
+type Scenario = {
+  name: string
+  replay: string
+  hasRealTimers: boolean
+  run(f: Fixture, trace: string[]): Promise<void>
+}
+
+const command = suiteCommand(
+  'state-faults',
+  "Test that a fault in the agent's state costs only what it touches.",
+)
+  .addOption(seedOption())
+  .option('--seeds <n>', 'Number of random sequences, from --seed on.', integerArgumentParser(0, 100_000), 6)
+  .option(
+    '--faults <list>',
+    `Faults of the sequences. Default: ${FAULT_NAMES.join()}.`,
+    nameListParser(FAULT_NAMES),
+  )
+  .option('--jobs <n>', 'Number of agents that run at once.', integerArgumentParser(1, 64), 4)
+  .option(
+    '--only <text>',
+    'Part of the names of the scenarios to run.',
+    nameSubstringParser([...Object.keys(CASES), 'sequence']),
+  )
+  .option('--tree <directory>', 'Installed checkout whose agent is tested. Default: this one.')
+  .option('--real-timers', 'Let the fixed cases wait five minutes for the periodic save of the counters.')
+
+function missingPackages(): string[] {
+  return Object.entries(PACKAGES_BY_PROGRAM).flatMap(([program, name]) => (hasProgram(program) ? [] : [name]))
+}
+
+function listScenarios({ seed: first, seeds, faults, only = '', realTimers }: Options): Scenario[] {
+  const scenarios: Scenario[] = Object.entries(CASES).map(([name, run]) => ({
+    name,
+    run,
+    replay: `--only '${name}'`,
+    hasRealTimers: realTimers === true,
+  }))
+  for (let seed = first; seed < first + seeds; seed++)
+    scenarios.push({
+      name: `sequence of seed ${seed}`,
+      run: (fixture, trace) => new Sequence(fixture, seed, trace).run(faults ?? FAULT_NAMES),
+      replay: `--only sequence --seeds 1 --seed ${seed}${faults ? ` --faults '${faults.join()}'` : ''}`,
+      // Frequent saves could hide a change that the agent has failed to save.
+      hasRealTimers: seed % 3 === 0,
+    })
+  return scenarios.filter(({ name }) => name.includes(only))
+}
+
+await runSuite<Options>(command, {
+  namespaces: 'required',
+  prepare: async () => installPackages(missingPackages(), print),
+  async run(suite, options) {
+    const [missing] = missingPackages()
+    if (missing !== undefined) {
+      reportMissingPrerequisite(missing, 'not installed')
+      return 'skipped'
+    }
+    execFileSync('ip', ['link', 'set', 'lo', 'up'])
+    const tree = options.tree === undefined ? THIS_TREE : treeAt(options.tree)
+    const treeFlag = options.tree === undefined ? '' : ` --tree ${tree.root}`
+    await forEachConcurrent(listScenarios(options), options.jobs, ({ name, run, replay, hasRealTimers }) => {
+      const home = join(suite.folder, name.replaceAll(' ', '-'))
+      const trace: string[] = []
+      return suite.scenario(
+        name,
+        async () => {
+          await using fixture = await Fixture.open({ home, tree, hasRealTimers })
+          await run(fixture, trace).finally(() => writeFileSync(join(home, 'steps'), `${trace.join('\n')}\n`))
+        },
+        () =>
+          [...trace.slice(-PRINTED_STEPS), `replay: ${command.name()} ${replay}${treeFlag}`]
+            .join('\n')
+            .replace(/^/gm, '    '),
+      )
+    })
+  },
+})

@@ -1,0 +1,288 @@
+// One run of the seeded test: rounds of random commands, each followed by a fault of the agent's state.
+
+import assert from 'node:assert/strict'
+import * as fs from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { ProgramEnded } from '@skep/testing/harness/processes.ts'
+import { Random } from '@skep/testing/sim/random.ts'
+import { AGENT_COMMANDS, type Context, TORRENT_COMMANDS } from './commands.ts'
+import { DISK_FAULTS, damageRow, flipBit, READS, straceCommand } from './faults.ts'
+import type { Fixture, Signal } from './fixture.ts'
+import { Model, type Torrent } from './model.ts'
+
+const ROUNDS = 6
+const BATCHES_PER_ROUND = 2
+const MIN_SEEDS = 3
+
+type DiskFault = keyof typeof DISK_FAULTS
+export type FaultName = (typeof FAULT_NAMES)[number]
+
+export const FAULT_NAMES = [
+  ...(Object.keys(DISK_FAULTS) as DiskFault[]),
+  'kill',
+  'read error at start',
+  'damaged row',
+  'damaged database',
+  'damaged log',
+  'damaged other file',
+  'older database',
+] as const
+/** A dormant seed cannot load its metadata during these faults. */
+const PREVENTS_READS: readonly DiskFault[] = ['failing reads', 'intermittent errors']
+/** A write may succeed during these faults, so the agent need not show a problem. */
+const ALLOWS_WRITES: readonly DiskFault[] = [...PREVENTS_READS, 'full disk', 'read lock']
+
+export class Sequence {
+  private readonly f: Fixture
+  private readonly model: Model
+  private readonly trace: string[]
+  private random: Random
+  private isHealthy = true
+  /** The agent's warning after its last start, which is about earlier damage. */
+  private warningAtStart = ''
+  /** The torrents that have been in each copy of the database since the last `backUp`. */
+  private copied: Torrent[] = []
+  private backup = { bytes: Buffer.alloc(0), torrents: [] as Torrent[] }
+
+  /** Appends a line to `trace` for each step. */
+  constructor(fixture: Fixture, seed: number, trace: string[]) {
+    this.f = fixture
+    this.model = new Model(fixture)
+    this.random = new Random(seed)
+    this.trace = trace
+  }
+
+  /** Rejects at the first violation of an invariant. */
+  async run(faults: readonly FaultName[]): Promise<void> {
+    const { model } = this
+    // Each round has its own generator, so that a replay has the same faults even if a race ends differently.
+    for (const [round, random] of Array.from({ length: ROUNDS }, () => this.random.fork()).entries()) {
+      const [fault, signal] = [random.pick(faults), random.pick(['SIGKILL', 'SIGTERM'] as const)]
+      const makesBackup = round === 0 || random.chance(0.2)
+      this.random = random
+      for (let i = model.seeds.length; i < MIN_SEEDS; i++) await this.sendToAgent('download')
+      await model.check()
+      if (makesBackup) await this.backUp()
+      for (let i = 0; i < BATCHES_PER_ROUND; i++) await this.sendBatch(model.listed).then(() => model.check())
+      await this.applyFault(fault, signal)
+      await Promise.all(model.seeds.map((seed) => this.f.leech(seed)))
+    }
+    // Shows what the agent has stored, and which files it owns.
+    await this.restart('SIGKILL')
+    await Promise.all(model.listed.map((torrent) => this.sendToTorrent('remove --data', torrent)))
+    await model.check()
+  }
+
+  private applyFault(name: FaultName, signal: Signal): Promise<void> {
+    switch (name) {
+      case 'kill':
+        return this.killDuringCommands()
+      case 'read error at start':
+        return this.startWithReadError(signal)
+      case 'damaged row':
+        return this.damageRow(signal)
+      case 'damaged database':
+        return this.damageFile(signal, '')
+      case 'damaged log':
+        return this.damageFile('SIGKILL', '-wal')
+      case 'damaged other file':
+        return this.damageFile(signal, this.random.pick(['.copy', '.commit']))
+      case 'older database':
+        return this.restoreBackup()
+      default:
+        return this.withDiskFault(name)
+    }
+  }
+
+  /** Some seeds get only peers during the fault. The other torrents get commands. */
+  private async withDiskFault(name: DiskFault): Promise<void> {
+    const { f, model, random } = this
+    // Seeds are dormant after a start.
+    if (random.chance(0.6)) await this.restart('SIGTERM')
+    const [seeds, endsWithKill] = [model.seeds.slice(0, 2), random.chance(0.3)]
+    const countStops = await f.watchStops(seeds)
+    this.trace.push(`fault: ${name}`)
+    const fault = await DISK_FAULTS[name](f)
+    this.isHealthy = false
+    const commands = this.sendBatch(
+      model.listed.filter((torrent) => !seeds.includes(torrent)),
+      'limit the agent',
+    )
+    const observe = async (): Promise<void> => {
+      if (!ALLOWS_WRITES.includes(name))
+        await f.until('the agent shows the problem', async () => (await f.warning()) !== this.warningAtStart)
+      const pieces = seeds.map((seed) => f.leech(seed))
+      if (PREVENTS_READS.includes(name)) await Promise.race([Promise.allSettled(pieces), sleep(1000)])
+      else await Promise.all(pieces)
+      await f.assertLive()
+      await sleep(random.below(1500))
+      this.trace.push(endsWithKill ? 'SIGKILL, and the fault ends' : 'the fault ends')
+      if (endsWithKill) f.agent.program.kill('SIGKILL')
+      await fault.end()
+    }
+    await Promise.all([commands, observe()])
+    if (endsWithKill) await this.restart('SIGKILL')
+    await f.until('the problem is no longer shown', async () => (await f.warning()) === this.warningAtStart)
+    this.isHealthy = true
+    await model.check()
+    assert.ok(countStops() === 0, `one of the seeds ${seeds.map((seed) => seed.name)} has announced stopped`)
+  }
+
+  private async killDuringCommands(): Promise<void> {
+    this.trace.push('fault: a kill during commands')
+    this.isHealthy = false
+    await Promise.all([
+      this.sendBatch(this.model.listed),
+      sleep(this.random.below(40)).then(() => this.f.stop('SIGKILL')),
+    ])
+    this.isHealthy = true
+    await this.restart('SIGKILL')
+  }
+
+  /** The start may fail, but it must not take the error for damage. */
+  private async startWithReadError(signal: Signal): Promise<void> {
+    const { f } = this
+    const read = this.random.between(1, 20)
+    await this.stop(signal)
+    this.trace.push(`fault: read ${read} of a start fails`)
+    await f
+      .start([
+        ...straceCommand(f, READS, `error=EIO:when=${read}`),
+        '--daemonize',
+        '--seccomp-bpf',
+        '--status=failed',
+      ])
+      .catch((error) => {
+        if (!(error instanceof ProgramEnded)) throw error
+      })
+    await this.restart('SIGKILL')
+  }
+
+  private async damageRow(signal: Signal): Promise<void> {
+    const { model, random } = this
+    await this.stop(signal)
+    const key = damageRow(this.f.database, random, (keys) => random.pick(keys))
+    const torrent = model.torrents.find(({ infoHash }) => key.includes(infoHash))
+    this.trace.push(
+      `fault: a flipped bit in the row ${torrent ? key.replace(torrent.infoHash, torrent.name) : key}`,
+    )
+    if (torrent === undefined) model.allowRollbackOfAgent()
+    else if (torrent.row) model.allowRollback(torrent, !this.copied.includes(torrent))
+    await this.start(() => {})
+  }
+
+  /** The agent may lose something only if it says so. */
+  private async damageFile(signal: Signal, suffix: string): Promise<void> {
+    await this.stop(signal)
+    this.trace.push(`fault: flipped ${flipBit(this.f.database + suffix, this.random)} of state.db${suffix}`)
+    if (suffix === '.copy') this.copied = []
+    // The end of the log may not have been synced, so its loss looks like a power failure.
+    if (suffix === '-wal')
+      for (const torrent of this.model.torrents) torrent.stored = { downloadedBytes: 0, uploadedBytes: 0 }
+    await this.start(() => {
+      if (suffix !== '.copy') this.allowRollback(suffix === '.commit' ? this.model.listed : this.copied)
+    })
+  }
+
+  private async restoreBackup(): Promise<void> {
+    await this.stop('SIGTERM')
+    this.trace.push('fault: state.db is replaced by its backup')
+    fs.writeFileSync(this.f.database, this.backup.bytes)
+    await this.start(() => this.allowRollback(this.backup.torrents))
+  }
+
+  private allowRollback(survivors: readonly Torrent[]): void {
+    this.model.allowRollbackOfAgent()
+    for (const torrent of this.model.torrents) this.model.allowRollback(torrent, !survivors.includes(torrent))
+  }
+
+  /** Makes a backup and a new copy of the database, with secrets that later commands may revoke. */
+  private async backUp(): Promise<void> {
+    const { f, model } = this
+    await Promise.all([
+      this.sendToAgent('pair a device'),
+      ...model.seeds.map((seed) => this.sendToTorrent('create a link', seed)),
+    ])
+    await this.stop('SIGTERM')
+    this.trace.push('backup')
+    const bytes = fs.readFileSync(f.database)
+    await f.restartWithNewCopy()
+    await model.check(true)
+    this.backup = { bytes, torrents: model.listed }
+    this.copied = model.listed
+  }
+
+  private async restart(signal: Signal): Promise<void> {
+    await this.stop(signal)
+    await this.start((warning) => assert.fail(`the agent warns without damage: ${warning}`))
+  }
+
+  private stop(signal: Signal): Promise<void> {
+    this.trace.push(signal)
+    return this.f.stop(signal)
+  }
+
+  private async start(onNewWarning: (warning: string) => void): Promise<void> {
+    await this.f.start()
+    const warning = await this.f.warning()
+    if (warning !== this.warningAtStart) {
+      this.trace.push(`  warning: ${warning}`)
+      onNewWarning(warning)
+    }
+    this.warningAtStart = warning
+    await this.model.check(true)
+    this.copied = this.copied.filter(({ row }) => row !== undefined)
+  }
+
+  /** Sends one command for each torrent and some for the agent, all at once. */
+  private sendBatch(
+    torrents: readonly Torrent[],
+    ...more: (keyof typeof AGENT_COMMANDS)[]
+  ): Promise<unknown> {
+    const forAgent = new Set([pickKey(this.random, AGENT_COMMANDS), ...more])
+    return Promise.all([
+      ...forAgent.values().map((name) => this.sendToAgent(name)),
+      ...torrents.map((torrent) => this.sendToTorrent(this.pickCommand(torrent), torrent)),
+    ])
+  }
+
+  /** Prefers the commands that continue a stopped torrent. */
+  private pickCommand({ row }: Torrent): keyof typeof TORRENT_COMMANDS {
+    const random = this.random.fork()
+    if (row!.state === 'seeding' || random.chance(0.6)) return pickKey(random, TORRENT_COMMANDS)
+    if (row!.state === 'failed') return random.pick(['verify --overwrite', 'verify --keep-both'])
+    return row!.state === 'paused' ? 'resume' : 'offer all pieces'
+  }
+
+  private sendToAgent(name: keyof typeof AGENT_COMMANDS): Promise<void> {
+    return this.send(name, AGENT_COMMANDS[name], false)
+  }
+
+  private sendToTorrent(name: keyof typeof TORRENT_COMMANDS, torrent: Torrent): Promise<void> {
+    const label = `${torrent.name} (${torrent.row!.state}): ${name}`
+    return this.send(
+      label,
+      (context) => TORRENT_COMMANDS[name](context, torrent),
+      name === 'move' && torrent.mayAsk,
+    )
+  }
+
+  /** During a fault, the agent may refuse any command or be killed before it responds. */
+  private async send(
+    label: string,
+    command: (context: Context) => Promise<unknown>,
+    mayBeRefused: boolean,
+  ): Promise<void> {
+    const { f, model, isHealthy } = this
+    const line = this.trace.push(`  ${label}`) - 1
+    await command({ f, model, isHealthy, random: this.random.fork() }).catch((error: Error) => {
+      this.trace[line] += ` -> ${error.message}`
+      const isRefusal = /^impossible:|closed the connection|^fetch failed|^terminated/.test(error.message)
+      if (!isRefusal || (isHealthy && !mayBeRefused)) throw error
+    })
+  }
+}
+
+function pickKey<T extends object>(random: Random, table: T): keyof T {
+  return random.pick(Object.keys(table)) as keyof T
+}
