@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { importsOf, projectFiles, ROOT } from './project-files.ts'
 
 const PURE_MODULE_PATTERN =
-  /^(lib\/wire|tracker\/(swarm|announce\/ratelimit)|agent\/(torrent|network\/utp)|operator\/(api|plan|resources)|pwa\/model)\/|^agent\/session\/plan\.ts/
+  /^(lib\/wire|tracker\/(swarm|announce\/ratelimit)|agent\/(torrent|network\/utp|session\/plan)|operator\/(api|plan|resources)|pwa\/model)\//
 
 /** The folders of each program from top to bottom, as its README describes them. */
 const LAYERS = {
@@ -143,24 +143,35 @@ test('only platform.ts detects Windows', () => {
   )
 })
 
-test('there are no import cycles between folders', () => {
-  assert.ok(importEdges.length > 1000, `only ${importEdges.length} imports were found`)
-  const byFolder = Map.groupBy(
-    importEdges.filter(({ from, to }) => dirname(from) !== dirname(to)),
-    ({ from }) => dirname(from),
+/** Fails if the imports form a cycle between the groups of files that `groupOf` names. */
+function assertNoCycle(edges: typeof importEdges, groupOf: (path: string) => string): void {
+  const byGroup = Map.groupBy(
+    edges.filter(({ from, to }) => groupOf(from) !== groupOf(to)),
+    ({ from }) => groupOf(from),
   )
   const done = new Set<string>()
-  const visit = (folder: string, trail: typeof importEdges): void => {
-    const start = trail.findIndex(({ from }) => dirname(from) === folder)
+  const visit = (group: string, trail: typeof importEdges): void => {
+    const start = trail.findIndex(({ from }) => groupOf(from) === group)
     if (start >= 0)
       assert.fail(
         ['cycle:', ...trail.slice(start).map(({ from, to }) => `${from} imports ${to}`)].join('\n  '),
       )
-    if (done.has(folder)) return
-    for (const edge of byFolder.get(folder) ?? []) visit(dirname(edge.to), [...trail, edge])
-    done.add(folder)
+    if (done.has(group)) return
+    for (const edge of byGroup.get(group) ?? []) visit(groupOf(edge.to), [...trail, edge])
+    done.add(group)
   }
-  for (const folder of byFolder.keys()) visit(folder, [])
+  for (const group of byGroup.keys()) visit(group, [])
+}
+
+test('there are no import cycles between folders', () => {
+  assert.ok(importEdges.length > 1000, `only ${importEdges.length} imports were found`)
+  assertNoCycle(importEdges, dirname)
+})
+
+test("there are no import cycles between the files of the agent's session, even of types", () => {
+  const edges = importEdges.filter(({ from }) => from.startsWith('agent/session/'))
+  assert.ok(edges.length > 100, `only ${edges.length} imports were found`)
+  assertNoCycle(edges, (path) => path)
 })
 
 for (const [rule, violation] of [

@@ -22,7 +22,7 @@ import { loadSource } from '../library/source.ts'
 import type { FileFilter, Torrent, TorrentFile } from '../library/torrent.ts'
 import { isUnlistedLink } from '../session/sources.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
-import { deleteNumberedFiles, findConflictError, replaceExistingFiles } from './existing-files.ts'
+import { findConflictError } from './existing-files.ts'
 import {
   addNetworkFlags,
   agentOptionsOf,
@@ -154,8 +154,8 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
     await handle.whenIdle()
     // An edit that keeps the size of a small file shows only when the file's piece arrives.
     const lateConflict = await findConflict()
-    if (lateConflict) await deleteNumberedFiles(handle)
-    else if (!keepBoth) await replaceExistingFiles(handle, dataDir)
+    if (lateConflict) await handle.settleNumberedFiles({ keep: 'existing' })
+    else if (!keepBoth) await handle.settleNumberedFiles({ keep: 'downloaded', tempDir: dataDir })
     isFinished = !hasPartialFiles
     if (lateConflict) throw lateConflict
     const { name, path, sizeBytes } = torrent.status
@@ -219,7 +219,9 @@ function whenStalled(torrent: Torrent, delayMs: number, onStall: () => void): vo
     else onStall()
   }, delayMs).unref()
   torrent.on('progress', () => {
-    if (last !== (last = advanceOf())) timer.refresh()
+    const current = advanceOf()
+    if (current !== last) timer.refresh()
+    last = current
   })
 }
 

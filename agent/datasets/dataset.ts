@@ -19,7 +19,6 @@ import type { Session } from '../session/session.ts'
 import { readTorrent, type TorrentSource } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
 import { errorOfProblem } from '../session/state/errors.ts'
-import { progressOf } from '../session/status.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { awaitFileClock } from '../storage/fs/file-state.ts'
 import { type ClaimSpace, isDiskFullError } from '../storage/fs/free-space.ts'
@@ -210,7 +209,7 @@ export class Dataset {
     }
     try {
       // During a check, the missing bytes are unknown, and the previous claim stays.
-      if (state !== 'checking') await this.claimSpace(infoHash, progressOf(version).leftBytes)
+      if (state !== 'checking') await this.claimSpace(infoHash, version.progress.leftBytes)
     } catch (error) {
       await this.session.pause([version])
       // A running fetch uses the space instead, and reports its own failure.

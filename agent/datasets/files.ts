@@ -43,9 +43,10 @@ async function relativePathsOf(contents: Contents, root: string): Promise<string
 }
 
 /** Returns the files of a torrent that is seeding. */
-export async function storedFilesOf({ contents, record, fileManager }: TorrentHandle): Promise<StoredFile[]> {
-  const paths = await relativePathsOf(contents!, record.folder)
-  return contents!.files.flatMap((file, i) =>
+export async function storedFilesOf({ record, fileManager }: TorrentHandle): Promise<StoredFile[]> {
+  const contents = await fileManager!.readContents()
+  const paths = await relativePathsOf(contents, record.folder)
+  return contents.files.flatMap((file, i) =>
     file.padding
       ? []
       : { file, path: paths[i]!, storedAt: join(record.folder, fileManager!.relativePathOf(i)) },

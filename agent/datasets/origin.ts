@@ -16,7 +16,6 @@ import type { SessionContext } from '../session/context.ts'
 import type { Session } from '../session/session.ts'
 import { resolveTorrentSource, STORED_TORRENT_PARSE_LIMITS, type TorrentSource } from '../session/sources.ts'
 import { errorOfProblem } from '../session/state/errors.ts'
-import { progressOf, transferTotalsOf } from '../session/status.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 import { storedFilesOf } from './files.ts'
@@ -76,7 +75,7 @@ export async function fetchSource(
 }
 
 async function knownFilesOf(version: TorrentHandle) {
-  const decoded = decode(version.torrentFile().bytes, STORED_TORRENT_PARSE_LIMITS)
+  const decoded = decode((await version.readTorrentFile()).bytes, STORED_TORRENT_PARSE_LIMITS)
   const comment = decoded.ok && decoded.value instanceof Map ? decoded.value.get('comment') : undefined
   const text = comment instanceof Uint8Array ? Buffer.from(comment).toString() : ''
   const parsed = v.safeParse(commentSchema, text)
@@ -100,9 +99,9 @@ async function fetchTorrent(found: TorrentSource, target: string, context: Fetch
   const torrent = session.requireTorrent(infoHash)
   try {
     for (let [countedBytes, lastProgressMs] = [0, performance.now()]; ; ) {
-      const { state, record, swarm } = torrent
-      const { progress, leftBytes } = progressOf(torrent)
-      const { downloadedBytes } = transferTotalsOf(record, swarm.run)
+      const { state, swarm } = torrent
+      const { progress, leftBytes } = torrent.progress
+      const { downloadedBytes } = swarm.transferTotals
       if (torrent.problem !== null) throw errorOfProblem(torrent.problem)
       await context.claimSpace?.(leftBytes)
       if (downloadedBytes > countedBytes || state === 'checking') lastProgressMs = performance.now()
@@ -120,8 +119,8 @@ async function fetchTorrent(found: TorrentSource, target: string, context: Fetch
     await session.remove([torrent], false)
   }
   const top = torrent.fileManager!.relativePaths[0]!.split(sep)[0]!
-  if (!torrent.contents!.folder) await makeFolder(target)
-  await rename(join(folder, top), torrent.contents!.folder ? target : join(target, top))
+  if (!torrent.fileManager!.contents.folder) await makeFolder(target)
+  await rename(join(folder, top), torrent.fileManager!.contents.folder ? target : join(target, top))
 }
 
 /**

@@ -31,7 +31,6 @@ import {
   type MediaFile,
 } from '../session/state/controlled-agent.ts'
 import type { PublishDirOrigin } from '../session/state/record.ts'
-import { detailsOf } from '../session/status.ts'
 import { streamableFileOf } from '../session/stream-reader.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { publishPath } from './publish.ts'
@@ -135,14 +134,18 @@ export class CommandHandler implements ControlledAgent {
     return this.session.countAllTimeBytes()
   }
 
+  /** Returns details without reading the metadata, which only an incomplete torrent is sure to have. */
   getTorrentDetails(infoHash: string, parts: readonly DetailsPart[]): Details | null {
-    const entry = this.session.findTorrent(infoHash)
-    return entry ? detailsOf(entry, parts) : null
+    return this.session.findTorrent(infoHash)?.details(parts) ?? null
   }
 
-  openMediaFile(infoHash: string, file: number): MediaFile | null {
+  async readTorrentDetails(infoHash: string, parts: readonly DetailsPart[]): Promise<Details | null> {
+    return (await this.session.findTorrent(infoHash)?.readDetails(parts)) ?? null
+  }
+
+  async openMediaFile(infoHash: string, file: number): Promise<MediaFile | null> {
     const entry = this.session.findTorrent(infoHash)
-    return entry ? streamableFileOf(entry, file) : null
+    return entry?.fileManager ? streamableFileOf(entry, await entry.readContents(), file) : null
   }
 
   /**

@@ -6,7 +6,7 @@ import { networkInterfaces } from '@skep/runtime/system-state.ts'
 import type { Fields, ShortLink } from '@skep/wire/agent/control.ts'
 import { type Magnet, magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
-import { Recipients, recipientsOf } from '../session/recipients.ts'
+import { recipientsOf } from '../session/recipients.ts'
 import type { Session } from '../session/session.ts'
 import { requireMagnet } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
@@ -55,7 +55,7 @@ export function linkSecretOf({ context, record }: TorrentHandle): string | null 
 export function registerShortLink(torrent: TorrentHandle): void {
   const { context, swarm } = torrent
   if (linkSecretOf(torrent) === null || !context.network.isDirect) return
-  swarm.recipients ??= new Recipients()
+  swarm.trackRecipients()
   context.peerManager.connectionManager.respondsToHttp = true
 }
 

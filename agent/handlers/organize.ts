@@ -42,23 +42,29 @@ export async function assignCategory(
   const folder = move ? await session.allowedPaths.resolveDestination(given) : null
   if (category !== null) await session.settingsStore.ensureCategory(category)
   const kept: KeptFile[][] = []
+  const changed = { category, autoManaged, ...(move && { givenFolders: [given] }) }
+  // Saves without a move between them share one transaction.
+  const saves: Promise<void>[] = []
   for (const entry of entries) {
-    if (folder !== null) {
-      kept.push(await entry.setDestination(folder))
-      await entry.updateRecord({ givenFolders: [given] })
-    }
-    if (entry.record.category !== category || entry.record.autoManaged !== autoManaged)
-      await entry.updateRecord({ category, autoManaged })
+    if (folder !== null) kept.push(await entry.setDestination(folder))
+    else if (entry.record.category === category && entry.record.autoManaged === autoManaged) continue
+    const saved = entry.updateRecord(changed)
+    // A failure is reported below, but must not count as unhandled during the next move.
+    saved.catch(() => {})
+    saves.push(saved)
   }
+  await Promise.all(saves)
   return summarizeKeptFiles(kept.flat())
 }
 
 export async function removeCategory(session: Session, name: string): Promise<void> {
   if (session.settingsStore.findCategory(name) === undefined)
     throw new CommandError('unknown', `unknown category ${name}`)
-  for (const entry of session.torrents.values())
-    if (entry.record.category === name) await entry.updateRecord({ category: null })
-  await session.settingsStore.removeCategory(name)
+  const members = session.torrents.values().filter(({ record }) => record.category === name)
+  await Promise.all([
+    ...members.map((entry) => entry.updateRecord({ category: null })),
+    session.settingsStore.removeCategory(name),
+  ])
 }
 
 /** Applies an edit, which may be empty, and returns the torrent's trackers. */

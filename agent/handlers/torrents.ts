@@ -8,7 +8,7 @@ import { resolveTorrentSource } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
 import type { Handlers } from '../session/state/controlled-agent.ts'
 import { parsePeerAddress } from '../session/state/priorities.ts'
-import { detailsOf, summarizeKeptFiles } from '../session/status.ts'
+import { summarizeKeptFiles } from '../session/status.ts'
 import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
 import { exportForSharing } from './export.ts'
 import { importTorrent } from './import.ts'
@@ -30,7 +30,7 @@ export function torrentHandlersOf(session: Session) {
       session.updateLabels(session.requireTorrents(torrents), add, remove),
     limit: (fields) => setRateLimits(session, fields),
     'set-listen-port': ({ port }) => context.setListenPort(port),
-    show: ({ torrent, parts }) => detailsOf(session.requireTorrent(torrent), parts),
+    show: ({ torrent, parts }) => session.requireTorrent(torrent).readDetails(parts),
     export: (fields) => exportTorrent(session, fields),
     link: (fields) => runLinkCommand(session, fields),
     browse: ({ path }) => allowedPaths.listDirectory(path),
@@ -118,21 +118,26 @@ async function setRateLimits(session: Session, { torrents, peer, down, up }: Fie
   if (torrents === undefined && peer !== undefined)
     throw new CommandError('malformed', 'a peer limit needs at least one torrent')
   if (torrents === undefined) await session.updateSettings({ down, up })
-  for (const entry of session.requireTorrents(torrents ?? [])) {
-    const { downLimit, upLimit } = entry.record
-    const limits = { ...(down !== undefined && { down }), ...(up !== undefined && { up }) }
-    if (peer !== undefined) await entry.updatePeerSettings(parsePeerAddress(peer), limits)
-    else
-      await entry.updateRecord({
-        downLimit: down === undefined ? downLimit : down,
-        upLimit: up === undefined ? upLimit : up,
-      })
-  }
+  const saves = session.requireTorrents(torrents ?? []).map((entry) =>
+    peer === undefined
+      ? entry.updateRecord({
+          ...(down !== undefined && { downLimit: down }),
+          ...(up !== undefined && { upLimit: up }),
+        })
+      : entry.updatePeerSettings(parsePeerAddress(peer), {
+          ...(down !== undefined && { down }),
+          ...(up !== undefined && { up }),
+        }),
+  )
+  await Promise.all(saves)
 }
 
-function exportTorrent(session: Session, { torrent, passkeys }: Fields<'export'>): ExportResult {
+async function exportTorrent(
+  session: Session,
+  { torrent, passkeys }: Fields<'export'>,
+): Promise<ExportResult> {
   const entry = session.requireTorrent(torrent)
-  const { contents, bytes } = entry.torrentFile()
+  const { contents, bytes } = await entry.readTorrentFile()
   const { name, tiers, trackers, published } = entry.record
   const personal = published
     ? withPersonalUrls(tiers, [...trackers, ...session.context.extraTrackerUrls])

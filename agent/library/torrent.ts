@@ -10,7 +10,6 @@ import type { Session } from '../session/session.ts'
 import { initialFilePriorities, peersInMagnetLink } from '../session/sources.ts'
 import { errorOfProblem } from '../session/state/errors.ts'
 import { nonPadFileIndexes } from '../session/state/priorities.ts'
-import { detailsOf } from '../session/status.ts'
 import { streamableFileOf } from '../session/stream-reader.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { AGENT_OPTION_TABLE } from '../startup/options.ts'
@@ -112,7 +111,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
 
   /** The state of each tracker, with the error of its last announce. */
   get trackers(): readonly TrackerRow[] {
-    return detailsOf(this.#handle, ['trackers']).trackers!
+    return this.#handle.details(['trackers']).trackers!
   }
 
   /** For a share: the IP addresses that are receiving it, and those that have received all of it. */
@@ -124,7 +123,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
   async files({ signal }: Cancellable = {}): Promise<readonly TorrentFile[]> {
     // The caller needs the files to resolve a conflict, which may be found before or after this call.
     await this.#until(() => this.#pendingSelections === 0, signal).catch(ignoreCode('conflict'))
-    return detailsOf(this.#handle, ['files']).files!
+    return (await withSkepErrors(() => this.#handle.readDetails(['files']))).files!
   }
 
   /**
@@ -135,8 +134,11 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     passkeys = false,
     signal,
   }: Cancellable & { readonly passkeys?: boolean } = {}): Promise<Uint8Array> {
-    await this.#until(() => this.#handle.contents !== null, signal)
-    return Buffer.from(this.#handlers.export({ torrent: this.status.infoHash, passkeys }).torrent, 'base64')
+    await this.#until(() => this.#handle.fileManager !== null, signal)
+    const { torrent } = await withSkepErrors(() =>
+      this.#handlers.export({ torrent: this.status.infoHash, passkeys }),
+    )
+    return Buffer.from(torrent, 'base64')
   }
 
   /**
@@ -165,7 +167,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     if (this.#startError) this.start(this.#link, this.#choices)
     return this.#run(async (torrents) => {
       // A running torrent keeps its error until its next write attempt, and `done` would reject with it.
-      if (this.#handle.waitsForSpace) await this.#handlers.pause({ torrents })
+      if (this.#handle.swarm.waitsForSpace) await this.#handlers.pause({ torrents })
       await this.#resumeIfWanted()
     })
   }
@@ -214,14 +216,16 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     this.#pendingSelections++
     try {
       await this.#run(async () => {
-        if (handle.contents === null) {
+        if (handle.fileManager === null) {
           await this.#resumeIfWanted()
-          await this.#until(() => handle.contents !== null)
+          await this.#until(() => handle.fileManager !== null)
         }
+        // The selection must apply in this turn if it can, before the torrent starts.
+        const contents = handle.fileManager!.loadedContents ?? (await handle.readContents())
         const { select } = this.#choices
-        const inLink = initialFilePriorities({ link: this.#link }, handle.contents!)
-        const indexes = nonPadFileIndexes(handle.contents!)
-        const files = detailsOf(handle, ['files']).files!.map((row, _, all) => {
+        const inLink = initialFilePriorities({ link: this.#link }, contents)
+        const indexes = nonPadFileIndexes(contents)
+        const files = handle.details(['files'], contents).files!.map((row, _, all) => {
           const isSelected = select ? select(row, all) : inLink[indexes[row.file]!] !== 'skip'
           return { file: row.file, priority: isSelected ? 'normal' : 'skip', was: row.priority } as const
         })
@@ -242,11 +246,11 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     const { select, onConflict } = this.#choices
     const saved = [this.#handlers.resume({ torrents: [this.status.infoHash] })]
     // No file may start before the choices are applied.
-    if (handle.contents === null && (select ?? onConflict))
+    if (handle.fileManager === null && (select ?? onConflict))
       saved.push(handle.updateRecord({ untilMetadata: true }))
     await Promise.all(saved)
     // The torrent may be saved with an older link.
-    if (handle.executor.shouldRun) handle.swarm.connectToPeers(peersInMagnetLink(this.#link))
+    if (handle.shouldRun) handle.swarm.connectToPeers(peersInMagnetLink(this.#link))
   }
 
   async *#read(path: string, { start = 0, end = Infinity }, signal: AbortSignal): AsyncIterable<Uint8Array> {
@@ -258,7 +262,11 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     if (!(start >= 0 && Number.isInteger(start) && Number.isInteger(to)))
       throw new RangeError(`cannot stream bytes ${start} to ${end}: expected whole numbers from 0`)
     try {
-      yield* streamableFileOf(this.#handle, file.file)!.read(start, to, signal)
+      yield* streamableFileOf(this.#handle, await this.#handle.readContents(), file.file)!.read(
+        start,
+        to,
+        signal,
+      )
     } catch (cause) {
       if (!this.#handle.record.paused) throw toSkepError(cause as Error, AGENT_OPTION_TABLE)
       throw new SkepError('impossible', `cannot stream ${path}: the torrent is paused`, { cause })
@@ -273,16 +281,16 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     await withSkepErrors(() => {
       this.#ended.throwIfAborted()
       // Another torrent may have the info-hash by now.
-      if (this.#handle.executor.isEnding) throw this.#removedError()
+      if (this.#handle.lifecycle.isEnding) throw this.#removedError()
       return call([this.status.infoHash])
     })
   }
 
   /** What keeps the torrent from working, if it does not end by itself. */
   get #error(): Error | undefined {
-    const { problem, executor } = this.#handle
+    const { problem, lifecycle } = this.#handle
     // The session removes one of two torrents that turn out to be the same hybrid torrent.
-    if (executor.isEnding) return this.#removedError()
+    if (lifecycle.isEnding) return this.#removedError()
     if (problem === null || problem.code === 'piece-hashes') return this.#startError
     const { code, message } = problem
     // A file error has the system's code, and its cause has the path.

@@ -1,45 +1,59 @@
 // Orders the moves and deletions of torrents that may share files. Each must see what the previous one has
-// left, and must know which other torrents use its files. Two torrents may share a file if its length occurs
-// in both.
+// left, and must know which other torrents use its files. Two torrents may share a file if they have a file
+// key in common (see `TorrentFiles.listFileKeys`).
 
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { PerDisk } from '../storage/fs/mount-points.ts'
-import type { TorrentHandle } from './torrent-handle.ts'
+import type { TorrentRecord } from './state/record.ts'
+import type { MoveTarget, TorrentFiles } from './torrent-files.ts'
 
-function fileLengthsOf({ fileManager }: TorrentHandle): number[] {
-  return fileManager?.outline.files.flatMap(({ padding, lengthBytes }) => (padding ? [] : lengthBytes)) ?? []
+export type Claimant = {
+  readonly record: TorrentRecord
+  readonly fileManager: TorrentFiles | null
+  readonly work: { readonly isRelocating: boolean; readonly moveTargets: readonly MoveTarget[] }
+  whenIdle(): Promise<void>
+  requestRecheck(): Promise<void>
 }
 
 export class FileClaims {
   /** Each disk runs one removal at a time, so that removing a library needs little memory. */
   readonly removals = new PerDisk(() => limitConcurrency(1))
-  private readonly torrents: ReadonlyMap<string, TorrentHandle>
-  /** For each file length, the latest claim. It resolves at its release. */
-  private readonly latestClaims = new Map<number, Promise<void>>()
-  private readonly settling = new Map<TorrentHandle, Promise<void>>()
+  private readonly torrents: ReadonlyMap<string, Claimant>
+  /** For each file key, the latest claim. It resolves at its release. */
+  private readonly latestClaims = new Map<string, Promise<void>>()
+  // Concurrent claims share their work. Otherwise each pair of torrents would cost disk accesses.
+  private readonly listing = new Map<Claimant, Promise<Set<string>>>()
+  private readonly settling = new Map<Claimant, Promise<void>>()
 
-  constructor(torrents: ReadonlyMap<string, TorrentHandle>) {
+  constructor(torrents: ReadonlyMap<string, Claimant>) {
     this.torrents = torrents
   }
 
   /** Resolves, with the function that releases the claim, once the torrent may move or delete its files. */
-  async acquire(torrent: TorrentHandle, isForDeletion: boolean): Promise<() => void> {
-    const { latestClaims } = this
-    for (const other of this.unsettledTorrentsBeside(torrent))
-      await (isForDeletion ? this.settleForDeletion(other) : settleFiles(other, false))
-    const lengths = new Set(fileLengthsOf(torrent))
-    const earlier = new Set(lengths.values().map((length) => latestClaims.get(length)))
+  async acquire(torrent: Claimant, isForDeletion: boolean): Promise<() => void> {
+    const { latestClaims, listing, settling } = this
+    const others = this.unsettledTorrentsBeside(torrent)
+    const keysOfOthers: Set<string>[] = []
+    for (const other of others) keysOfOthers.push(await share(listing, other, () => fileKeysOf(other)))
+    const keys = await fileKeysOf(torrent)
+    for (const [i, other] of others.entries()) {
+      if (keys.isDisjointFrom(keysOfOthers[i]!)) continue
+      await (isForDeletion
+        ? share(settling, other, () => settleFiles(other, true))
+        : settleFiles(other, false))
+    }
+    const earlier = new Set(keys.values().map((key) => latestClaims.get(key)))
     const { promise, resolve } = Promise.withResolvers<void>()
-    for (const length of lengths) latestClaims.set(length, promise)
+    for (const key of keys) latestClaims.set(key, promise)
     await Promise.all(earlier)
     return () => {
-      for (const length of lengths) if (latestClaims.get(length) === promise) latestClaims.delete(length)
+      for (const key of keys) if (latestClaims.get(key) === promise) latestClaims.delete(key)
       resolve()
     }
   }
 
-  /** Returns the torrents that may use files of `torrent`, and are unchecked or in the middle of a move. */
-  unsettledTorrentsBeside(torrent: TorrentHandle): TorrentHandle[] {
+  /** Returns the torrents that are unchecked or in the middle of a move, and have a file of equal length. */
+  unsettledTorrentsBeside(torrent: Claimant): Claimant[] {
     const lengths = new Set(fileLengthsOf(torrent))
     return [...this.torrents.values()].filter(
       (other) =>
@@ -48,23 +62,29 @@ export class FileClaims {
         fileLengthsOf(other).some((length) => lengths.has(length)),
     )
   }
+}
 
-  /** Concurrent deletions share the work. Otherwise each pair of torrents would cost disk accesses. */
-  private settleForDeletion(torrent: TorrentHandle): Promise<void> {
-    return this.settling.getOrInsertComputed(torrent, () =>
-      settleFiles(torrent, true).finally(() => this.settling.delete(torrent)),
-    )
-  }
+function fileLengthsOf({ fileManager }: Claimant): number[] {
+  return fileManager?.outline.files.flatMap(({ padding, lengthBytes }) => (padding ? [] : lengthBytes)) ?? []
+}
+
+function fileKeysOf({ fileManager, work }: Claimant): Promise<Set<string>> {
+  return fileManager!.listFileKeys(work.moveTargets)
+}
+
+/** Runs `work`, unless it is already running for this torrent. */
+function share<T>(running: Map<Claimant, Promise<T>>, torrent: Claimant, work: () => Promise<T>): Promise<T> {
+  return running.getOrInsertComputed(torrent, () => work().finally(() => running.delete(torrent)))
 }
 
 /**
  * Waits for a torrent's first check or its interrupted move. Until then, it is unknown which files it needs.
  * A deletion also has a torrent checked that was added paused.
  */
-async function settleFiles(torrent: TorrentHandle, isForDeletion: boolean): Promise<void> {
+async function settleFiles(torrent: Claimant, isForDeletion: boolean): Promise<void> {
   const files = torrent.fileManager!
   const isUnchecked = (): boolean => files.ledger.files.length === 0
-  if (torrent.executor.isRelocating) await torrent.whenIdle()
+  if (torrent.work.isRelocating) await torrent.whenIdle()
   if (!isForDeletion && torrent.record.paused && isUnchecked()) return
   const findsFiles = async () => await files.isNameTakenIn(await files.folderToCheck())
   if (files.ledger.hasFinalPaths || !(await findsFiles().catch(() => true))) return

@@ -1,78 +1,66 @@
-// Takes the steps that plan.ts chooses for one torrent, one at a time. It holds the facts that are not in the
-// torrent's record. Nothing else opens, closes, moves or deletes a torrent's files.
+// Takes the steps that the planner chooses for one torrent, one at a time. Nothing else opens, closes, moves,
+// replaces or deletes a torrent's files.
 
-import type { Problem } from '@skep/wire/agent/control.ts'
-import { DataUnavailableError, problemOf } from '../storage/guard/errors.ts'
-import type { ConflictChoice } from '../storage/ownership/inspect.ts'
-import { type Facts, nextStep, type Request, type Step, shouldRun } from './plan.ts'
+import { DataUnavailableError } from '../storage/guard/errors.ts'
+import type { Claimant, FileClaims } from './claims.ts'
+import type { HookTorrent } from './hooks.ts'
+import type { Command } from './plan/lifecycle.ts'
+import { type Facts, type FileStep, neededClaim, type Request, type Step } from './plan/plan.ts'
 import { leaveIncompleteDirectory, moveTorrent } from './relocation.ts'
-import { transferTotalsOf } from './status.ts'
-import type { FileOperationControls } from './torrent-files.ts'
-import type { TorrentHandle } from './torrent-handle.ts'
+import { failureOf } from './state/errors.ts'
+import type { FileOperationControls, MoveTarget } from './torrent-files.ts'
+import type { TorrentModel } from './torrent-model.ts'
+import type { TorrentSwarm } from './torrent-swarm.ts'
 
-/** A complete torrent becomes dormant this long after it last had a peer or a stream. */
-const DORMANT_AFTER_SECONDS = 30
 const NO_REQUESTS: readonly PendingRequest[] = []
 
 type FileWork<T = void> = (controls: FileOperationControls) => Promise<T>
-type PendingRequest = { readonly kind: Request; readonly run: FileWork }
-
-/** The step that checks, moves or deletes the files right now. */
-type Operation = {
-  readonly isCheck: boolean
-  readonly aborter: AbortController
-  /** From 0 to 1. */
-  progress: number
-  /** True if `retry` was called meanwhile. A failure is then already out of date. */
-  isRetried?: true
+type PendingRequest = {
+  readonly kind: Request
+  readonly target: MoveTarget | undefined
+  readonly run: FileWork
 }
 
-/** The missing or changed files that stopped a torrent, with fingerprints to detect their restoration. */
-type UnavailableFiles = {
-  readonly paths: readonly string[]
-  readonly fingerprintAtFailure: string
-  lastFingerprint?: string
-}
+/** The step that checks, moves or deletes the files right now. `progress` goes from 0 to 1. */
+export type Operation = { readonly isCheck: boolean; readonly progress: number }
+
+/** The torrent as the hooks and the claims see it, which also learns of each step. */
+export type ExecutorHost = HookTorrent &
+  Claimant & {
+    readonly shared: { readonly claims: FileClaims; nextStep(facts: Facts): Step }
+    readonly onReconciled: (() => void) | undefined
+    onChange(): void
+  }
 
 export class TorrentExecutor {
-  operation: Operation | null = null
-  failure: { readonly problem: Problem; readonly unavailableFiles?: UnavailableFiles } | null = null
-  /** Why the move out of the incomplete directory failed, or null. The torrent seeds where it is. */
-  finalMoveError: Problem | null = null
-  /** A failed completion hook runs again after `resume` or a restart. */
-  hook: 'running' | 'failed' | null = null
-  check: Facts['check'] = 'untried'
-  /**
-   * The choice of the unfinished `verify`. A crash or a failure drops it: the user may then edit the files.
-   */
-  onConflict: ConflictChoice | undefined
-  mustStop = false
-  isEnding = false
-  private readonly torrent: TorrentHandle
-  /** How many more seconds the torrent stays open without peers and streams. */
-  private awakeSeconds = 0
+  private readonly model: TorrentModel
+  private readonly swarm: TorrentSwarm
+  private readonly host: ExecutorHost
+  private running: (Operation & { readonly aborter: AbortController }) | null = null
   private requests = NO_REQUESTS
-  private claim: { readonly purpose: 'move' | 'delete'; release?: () => void } | null = null
+  private claim: { readonly step: FileStep; readonly destination: string; release?: () => void } | null = null
   private currentStep: Promise<void> | null = null
 
-  constructor(torrent: TorrentHandle) {
-    this.torrent = torrent
+  constructor(model: TorrentModel, swarm: TorrentSwarm, host: ExecutorHost) {
+    this.model = model
+    this.swarm = swarm
+    this.host = host
   }
 
-  get isQueued(): boolean {
-    return this.torrent.queueStatus.isQueued
-  }
-
-  get shouldRun(): boolean {
-    return shouldRun(this.torrent.record, this)
+  get operation(): Operation | null {
+    return this.running
   }
 
   /** True while a move or a rename is requested or unfinished. */
   get isRelocating(): boolean {
     return (
-      this.requests.length + this.torrent.record.previousFolders.length > 0 ||
-      this.operation?.isCheck === false
+      this.requests.length + this.model.record.previousFolders.length > 0 || this.running?.isCheck === false
     )
+  }
+
+  /** Where the unfinished requests take the files. */
+  get moveTargets(): MoveTarget[] {
+    return this.requests.flatMap(({ target }) => target ?? [])
   }
 
   get isBusy(): boolean {
@@ -89,77 +77,59 @@ export class TorrentExecutor {
     for (this.reconcile(); this.currentStep !== null && !isDone(); ) await this.currentStep
   }
 
-  /** Forgets the failure, so that the planner tries again. */
-  retry(isCheckRequested = false): void {
-    this.failure = null
-    if (this.check !== 'requested') this.check = isCheckRequested ? 'requested' : 'untried'
-    if (this.operation) this.operation.isRetried = true
-    this.torrent.onChange()
-    this.reconcile()
-  }
-
-  /** Interrupts a check or a move, and leaves the swarm. */
-  interrupt(): Promise<void> {
-    this.operation?.aborter.abort()
-    if (this.check === 'untried') this.check = 'tried'
-    this.mustStop = true
+  /** Aborts a check or a move for a command that stops the torrent. Resolves once the torrent has stopped. */
+  interrupt(command: Command): Promise<void> {
+    this.running?.aborter.abort()
+    this.model.send(command)
     return this.whenIdle()
   }
 
-  /** Keeps the torrent open for a while, or opens it if it is dormant. */
-  keepAwake(): void {
-    this.awakeSeconds = DORMANT_AFTER_SECONDS
-  }
-
-  /** Call it once per second while the torrent runs. */
-  tick(isIdleSeed: boolean): void {
-    if (isIdleSeed) this.awakeSeconds--
-    else this.keepAwake()
-    this.reconcile()
-  }
-
   /** Runs `work` when the planner allows it, and settles as `work` does. */
-  request<T>(kind: Request, work: FileWork<T>): Promise<T> {
+  request<T>(kind: Request, work: FileWork<T>, target?: MoveTarget): Promise<T> {
     return new Promise((resolve, reject) => {
-      this.requests = [...this.requests, { kind, run: (controls) => work(controls).then(resolve, reject) }]
+      const run: FileWork = (controls) =>
+        work(controls)
+          .finally(() => (this.requests = this.requests.slice(1)))
+          .then(resolve, reject)
+      this.requests = [...this.requests, { kind, target, run }]
       this.reconcile()
     })
   }
 
-  fail(problem: Problem, unavailableFiles?: UnavailableFiles): void {
-    const { torrent } = this
-    this.onConflict = undefined
-    this.failure = { problem, ...(unavailableFiles && { unavailableFiles }) }
-    torrent.eventLog.add('failed', problem.message)
-    torrent.context.log.warn({ torrent: torrent.record.name, reason: problem.message }, 'torrent failed')
-    this.reconcile()
+  private get facts(): Facts {
+    const { record, lifecycle, isQueued, files } = this.model
+    const { phase, data, run, discovery } = this.swarm
+    return {
+      record,
+      lifecycle,
+      phase,
+      isQueued,
+      files: this.filesStatus,
+      isMetadataLoaded: Boolean(files?.loadedContents),
+      data,
+      isInUse: run?.isIdleSeed === false,
+      discovery: discovery && (discovery.announcer ? 'announcing' : 'scraping'),
+      request: this.requests[0]?.kind ?? null,
+      claim: this.claimStatus,
+    }
+  }
+
+  private get filesStatus(): Facts['files'] {
+    const ledger = this.model.files?.ledger
+    if (ledger === undefined) return 'unknown'
+    if (!ledger.hasFinalPaths) return 'unplaced'
+    return ledger.wasInterrupted ? 'interrupted' : 'placed'
+  }
+
+  private get claimStatus(): Facts['claim'] {
+    const { claim } = this
+    if (claim === null) return null
+    if (claim.release === undefined) return 'pending'
+    return claim.destination === this.model.files!.destination ? claim.step : 'outdated'
   }
 
   private plan(): Step {
-    const { record, swarm, fileManager } = this.torrent
-    const { isEnding, isQueued, mustStop, check, claim } = this
-    const ledger = fileManager?.ledger
-    return nextStep(record, swarm.phase, {
-      isEnding,
-      isQueued,
-      mustStop,
-      check,
-      hasFailed: this.failure !== null,
-      hasFinalMoveFailed: this.finalMoveError !== null,
-      files: !ledger
-        ? 'unknown'
-        : !ledger.hasFinalPaths
-          ? 'unplaced'
-          : ledger.wasInterrupted
-            ? 'interrupted'
-            : 'placed',
-      data: swarm.data,
-      isInUse: this.awakeSeconds > 0 || swarm.run?.isIdleSeed === false,
-      discovery: swarm.discovery && (swarm.discovery.announcer ? 'announcing' : 'scraping'),
-      request: this.requests[0]?.kind ?? null,
-      claim: claim && (claim.release ? claim.purpose : 'pending'),
-      mayRunHook: this.hook === null,
-    })
+    return this.host.shared.nextStep(this.facts)
   }
 
   private async takeNextStep(): Promise<void> {
@@ -170,22 +140,21 @@ export class TorrentExecutor {
       } catch (error) {
         await this.onStepError(error as Error)
       }
-    this.currentStep = this.operation = null
-    this.torrent.onReconciled?.()
+    this.currentStep = this.running = null
+    this.host.onReconciled?.()
     if (step === 'wait') return
-    this.torrent.onChange()
+    this.host.onChange()
     this.reconcile()
   }
 
   private take(step: Exclude<Step, 'wait'>): Promise<unknown> | void {
-    const { torrent } = this
-    const { swarm, record } = torrent
+    const { model, swarm } = this
+    const { record } = model
     switch (step) {
       case 'record completion':
         return this.recordCompletion()
       case 'stop':
-        this.mustStop = false
-        this.awakeSeconds = 0
+        model.send({ kind: 'stopped' })
         return swarm.stop()
       case 'claim':
         return this.claimFiles()
@@ -195,19 +164,18 @@ export class TorrentExecutor {
         return swarm.run!.closeFiles()
       case 'move':
       case 'delete':
-      case 'forget': {
-        const { run } = this.requests[0]!
-        this.requests = this.requests.slice(1)
-        return this.withClaimedFiles(run)
-      }
+      case 'forget':
+        return this.withClaimedFiles(this.requests[0]!.run)
       case 'finish move':
         return this.withClaimedFiles((controls) =>
-          moveTorrent(torrent, record.folder, controls, record.finalFolder !== null),
+          moveTorrent(model, record.folder, controls, record.finalFolder !== null),
         )
       case 'leave incomplete directory':
-        return this.withClaimedFiles((controls) => leaveIncompleteDirectory(torrent, controls))
+        return this.withClaimedFiles((controls) => leaveIncompleteDirectory(model, controls))
       case 'fetch metadata':
         return swarm.fetchMetadata()
+      case 'load metadata':
+        return model.files!.loadContents()
       case 'open files':
         return this.openFiles()
       case 'select files':
@@ -224,22 +192,22 @@ export class TorrentExecutor {
   }
 
   private async onStepError(error: Error): Promise<void> {
-    let files: UnavailableFiles | undefined
+    const { model, running } = this
+    let failure = failureOf(error)
     if (error instanceof DataUnavailableError) {
       const { missingOrChangedPaths: paths, fileStatsAtCheckStart } = error
-      files = {
-        paths,
-        fingerprintAtFailure: await this.torrent.fileManager!.fingerprintOf(paths, fileStatsAtCheckStart),
-      }
+      const fingerprintAtFailure = await model.files!.fingerprintOf(paths, fileStatsAtCheckStart)
+      failure = { ...failure, unavailableFiles: { paths, fingerprintAtFailure } }
     }
-    if (!this.operation?.aborter.signal.aborted && !this.operation?.isRetried)
-      this.fail(problemOf(error), files)
+    const isOutdated = running !== null && (running.aborter.signal.aborted || model.lifecycle.isRetried)
+    if (!isOutdated) model.fail(failure)
   }
 
   private beginOperation(isCheck: boolean): FileOperationControls {
     const operation = { isCheck, aborter: new AbortController(), progress: 0 }
-    this.operation = operation
-    this.torrent.onChange()
+    this.running = operation
+    this.model.send({ kind: isCheck ? 'check started' : 'move started' })
+    this.host.onChange()
     return {
       signal: operation.aborter.signal,
       progress: (count, all) => {
@@ -250,9 +218,9 @@ export class TorrentExecutor {
 
   /** The torrent does not wait in this step, so that it can stop meanwhile. */
   private claimFiles(): void {
-    const isForDeletion = this.requests[0]?.kind === 'delete'
-    this.claim = { purpose: isForDeletion ? 'delete' : 'move' }
-    void this.torrent.shared.claims.acquire(this.torrent, isForDeletion).then((release) => {
+    const step = neededClaim(this.facts)!
+    this.claim = { step, destination: this.model.files!.destination }
+    void this.host.shared.claims.acquire(this.host, step === 'delete').then((release) => {
       this.claim!.release = release
       this.reconcile()
     })
@@ -267,70 +235,71 @@ export class TorrentExecutor {
     return work(this.beginOperation(false)).finally(() => this.releaseClaim())
   }
 
+  /** The check uses up the user's choices when it starts, however it ends. */
   private async openFiles(): Promise<void> {
-    const { torrent } = this
-    const { verifying, published, finalFolder } = torrent.record
-    const files = torrent.fileManager!
+    const { model } = this
+    const { verifying, published, finalFolder, overwrite } = model.record
+    const { onConflict } = model.lifecycle.check
+    const files = model.files!
     const controls = this.beginOperation(true)
     let isVerified = verifying
-    this.check = 'tried'
     try {
+      if (overwrite) await model.updateRecordQuietly({ overwrite: false })
       // Files that are already at the destination are checked and used there, not downloaded again.
       if ((await files.folderToCheck()) === finalFolder)
-        await torrent.updateRecordOrLogError({ folder: finalFolder, finalFolder: null })
-      await torrent.swarm.openFiles(controls, verifying, this.onConflict)
+        await model.updateRecordQuietly({ folder: finalFolder, finalFolder: null })
+      await this.swarm.openFiles({ ...controls, rehashAllFiles: verifying, onConflict, overwrite })
+      // A v2 torrent has checked nothing yet if it waits for its piece hashes.
+      if (overwrite && !files.ledger.hasFinalPaths && !controls.signal!.aborted)
+        await model.updateRecordQuietly({ overwrite })
     } catch (error) {
       if (!files.ledger.hasFinalPaths) files.ledger.files = []
       // Nothing else records that published files have failed their hashes.
-      if (controls.signal!.aborted || published) isVerified = false
+      if (controls.signal!.aborted || published || failureOf(error as Error).isStateFault) isVerified = false
       throw error
     } finally {
       files.ledger.wasInterrupted = false
-      if (isVerified && this.check !== ('requested' as string)) {
-        this.onConflict = undefined
-        await torrent.updateRecordOrLogError({ verifying: false })
-      }
+      if (isVerified && model.lifecycle.check.status !== 'requested')
+        await model.updateRecordQuietly({ verifying: false })
     }
   }
 
   /** Becomes dormant if the files match the resume data. Otherwise the planner opens them next. */
   private async sleep(): Promise<void> {
-    const { swarm, fileManager } = this.torrent
-    const outline = await fileManager!.checkCompleteAndUnchanged().catch(() => null)
+    const { model, swarm } = this
+    const outline = await model.files!.checkCompleteAndUnchanged().catch(() => null)
     if (this.plan() !== 'sleep') return
-    this.check = 'tried'
+    model.send({ kind: 'files compared' })
     if (outline !== null) await swarm.sleep(outline)
-    else this.awakeSeconds = swarm.run ? DORMANT_AFTER_SECONDS : 1
+    else model.send({ kind: 'stay awake', ...(swarm.run === null && { seconds: 1 }) })
   }
 
-  /** A torrent that lacks wanted pieces again, such as those of a newly selected file, completes again. */
   private recordCompletion(): void {
-    const { torrent } = this
-    const { record, swarm, context } = torrent
-    if (record.completedAt !== null) return void torrent.updateRecordOrLogError({ completedAt: null })
+    const { model, swarm } = this
+    const { record, context } = model
+    if (record.completedAt !== null) return void model.updateRecordQuietly({ completedAt: null })
     const completedAt = context.now()
-    if (swarm.wasFoundComplete) return void torrent.updateRecordOrLogError({ completedAt })
-    this.keepAwake()
+    if (swarm.wasFoundComplete) return void model.updateRecordQuietly({ completedAt })
+    model.send({ kind: 'stay awake' })
     context.log.info({ torrent: record.name }, 'complete')
-    torrent.eventLog.add('complete')
+    model.eventLog.add('complete')
     // A crash can lose the byte count.
-    const wasDownloaded =
-      record.completedEvent === 'due' || transferTotalsOf(record, swarm.run).downloadedBytes > 0
+    const wasDownloaded = record.completedEvent === 'due' || swarm.transferTotals.downloadedBytes > 0
     const completionHookDue = wasDownloaded && context.hooks.has('complete') && record.datasetRole === null
-    void torrent
-      .updateRecordOrLogError({ completedAt, completionHookDue })
-      .then(() => context.hooks.onEvent?.('complete', torrent))
+    void swarm.saveTransferCounters()
+    void model
+      .updateRecordQuietly({ completedAt, completionHookDue })
+      .then(() => context.hooks.onEvent?.('complete', this.host))
   }
 
   private async runHook(): Promise<void> {
-    const { torrent } = this
-    const { completedAt } = torrent.record
-    this.hook = 'running'
-    const hasSucceeded = await torrent.context.hooks.run('complete', torrent)
-    this.hook = hasSucceeded ? null : 'failed'
+    const { model } = this
+    const { completedAt } = model.record
+    model.send({ kind: 'hook changed', hook: 'running' })
+    const hasSucceeded = await model.context.hooks.run('complete', this.host)
+    model.send({ kind: 'hook changed', hook: hasSucceeded ? null : 'failed' })
     // Files that were completed meanwhile need another run.
-    if (hasSucceeded && torrent.record.completedAt === completedAt)
-      await torrent.updateRecordOrLogError({ completionHookDue: false })
-    this.reconcile()
+    if (hasSucceeded && model.record.completedAt === completedAt)
+      await model.updateRecordQuietly({ completionHookDue: false })
   }
 }

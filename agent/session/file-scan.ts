@@ -1,5 +1,6 @@
-// Checks the files of awake torrents for changes by other programs. Each disk has its own round, so that an
-// unresponsive one delays no other. Dormant torrents are left out, so that their disks can spin down.
+// Checks the files of awake torrents for changes by other programs, and retries torrents whose fault has
+// ended. Each disk has its own round, so that an unresponsive one delays no other. Dormant torrents are left
+// out, so that their disks can spin down.
 
 import { sleepUnlessAborted, TaskQueues } from '@skep/runtime/concurrency.ts'
 import { requireFreeSpace } from '../storage/fs/free-space.ts'
@@ -41,22 +42,21 @@ async function scanOnce(torrents: readonly TorrentHandle[], signal: AbortSignal)
  * `limit` when the torrent's last file was reached.
  */
 export async function scanFilesForChanges(torrent: TorrentHandle, limit: number): Promise<number> {
-  const { executor, swarm } = torrent
+  const { swarm, lifecycle, context } = torrent
+  const waitsForState = lifecycle.failure?.isStateFault || lifecycle.finalMoveFailure?.isStateFault
+  if (waitsForState && context.recordStore.database.problem === null)
+    torrent.send({ kind: 'state recovered', isVerifying: torrent.record.verifying })
   if (swarm.phase === 'running') return await swarm.run!.scanForChangedFiles(limit)
   // A suspended run keeps its last disk error, which says nothing about the check that is under way.
-  if (torrent.waitsForSpace && swarm.run === null)
+  if (swarm.waitsForSpace && swarm.run === null)
     await requireFreeSpace(diskOf(torrent), MIN_FREE_BYTES_TO_RETRY).then(
-      () => executor.retry(),
+      () => torrent.send({ kind: 'retry' }),
       () => {},
     )
-  const files = executor.failure?.unavailableFiles
+  const files = lifecycle.failure?.unavailableFiles
   if (files === undefined) return 0
   const fingerprint = await torrent.fileManager!.fingerprintOf(files.paths)
-  // Try again only once the missing or changed files are the same in two consecutive scans, so that a file is
-  // not hashed while the user is still restoring it.
-  const isStable = fingerprint === files.lastFingerprint
-  files.lastFingerprint = fingerprint
-  if (isStable && fingerprint !== files.fingerprintAtFailure && executor.failure?.unavailableFiles === files)
-    executor.retry(torrent.record.verifying)
+  if (torrent.lifecycle.failure?.unavailableFiles === files)
+    torrent.send({ kind: 'files scanned', fingerprint, isVerifying: torrent.record.verifying })
   return 0
 }

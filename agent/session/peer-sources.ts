@@ -10,12 +10,29 @@ import type { ScheduledTorrent } from '../discovery/dht/schedule.ts'
 import type { AnnounceStats } from '../discovery/trackers/tiers.ts'
 import type { TorrentAnnouncer, TrackerStatus } from '../discovery/trackers/trackers.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
-import type { Candidate } from '../torrent/state/events.ts'
+import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
 import { isSourceAllowed } from '../torrent/state/private-sources.ts'
 import type { SessionContext } from './context.ts'
 import type { TorrentRecord } from './state/record.ts'
-import { bytesLeftToAnnounce, transferTotalsOf } from './status.ts'
-import type { TorrentSwarm } from './torrent-swarm.ts'
+
+/** The values that discovery reads of a torrent, and the calls with which it reports. */
+export type DiscoveredTorrent = {
+  readonly record: TorrentRecord
+  readonly infoHashes: readonly Uint8Array[]
+  readonly isPrivate: boolean
+  readonly isUnlisted: boolean
+  readonly isDormant: boolean
+  readonly needsPeers: boolean
+  readonly needsCompletedAnnounce: boolean
+  readonly transferTotals: Pick<TorrentRecord, 'uploadedBytes' | 'verifiedBytes'>
+  /** The missing bytes, including those of skipped files. Null while the size is unknown. */
+  readonly leftBytes: number | null
+  readonly isPartialSeed: boolean
+  readonly peerCount: number
+  addCandidatePeers(source: PeerDiscoverySource, peers: readonly Candidate[]): void
+  onTrackerStatusChange(): void
+  onCompletedAcknowledged(): Promise<void>
+}
 
 /** Target number of connected peers. An announce requests as many peers as are missing to reach it. */
 export const TARGET_PEER_COUNT = 50
@@ -53,7 +70,7 @@ export type PeerDiscovery = Pick<ActiveDiscovery, 'trackerStatuses' | 'stop'> & 
 /** Periodically scrapes one tracker for a paused torrent, without looking for peers. */
 export function startPeriodicScrape(
   { trackerClient, extraTrackerUrls }: SessionContext,
-  owner: TorrentSwarm,
+  owner: DiscoveredTorrent,
 ): PeerDiscovery {
   const { record, infoHashes, isUnlisted } = owner
   const others = isSourceAllowed('other-trackers', isUnlisted) ? extraTrackerUrls : []
@@ -86,7 +103,7 @@ export function addDhtNodes(
 }
 
 /** Returns the info-hashes in hex. The record's string is shared instead of copied. */
-function swarmsOf({ infoHashes, record: { infoHash } }: TorrentSwarm): string[] {
+function swarmsOf({ infoHashes, record: { infoHash } }: DiscoveredTorrent): string[] {
   return infoHashes.map((bytes) => (bytes.toHex() === infoHash ? infoHash : bytes.toHex()))
 }
 
@@ -96,7 +113,7 @@ export class ActiveDiscovery {
   private swarms: readonly string[]
   private: boolean
   private readonly context: SessionContext
-  private readonly owner: TorrentSwarm
+  private readonly owner: DiscoveredTorrent
   /** The record at the `started` announce. Trackers get the bytes that were transferred since. */
   private readonly recordAtStart: TorrentRecord
   readonly announcer: TorrentAnnouncer
@@ -108,7 +125,7 @@ export class ActiveDiscovery {
   private leaveClusters: (() => void) | undefined
   private leaveLsd: (() => void) | undefined
 
-  constructor(context: SessionContext, owner: TorrentSwarm) {
+  constructor(context: SessionContext, owner: DiscoveredTorrent) {
     this.context = context
     this.owner = owner
     this.swarms = swarmsOf(owner)
@@ -167,14 +184,8 @@ export class ActiveDiscovery {
     return this.owner.isDormant
   }
 
-  /** True if the torrent lacks its metadata, or lacks pieces that no peer is sending. */
   get needsPeers(): boolean {
-    const torrent = this.owner.run?.torrent
-    return !(
-      this.isDormant ||
-      torrent?.hasAllWantedPieces ||
-      torrent?.peers.values().some((peer) => peer.amInterested && !peer.peerChoking && !peer.isSnubbed)
-    )
+    return this.owner.needsPeers
   }
 
   /** The DHT returns seeders and departed peers at each lookup, so only new peers wake a dormant torrent. */
@@ -244,15 +255,12 @@ export class ActiveDiscovery {
   }
 
   stats(): AnnounceStats {
-    const { record, run, metadataDownload, isDormant } = this.owner
-    const totals = transferTotalsOf(record, run)
-    const left = run === null ? (isDormant ? 0 : BYTES_LEFT_IF_SIZE_UNKNOWN) : bytesLeftToAnnounce(run)
-    const peerCount = run?.torrent.peers.size ?? metadataDownload?.connections.size ?? 0
+    const { transferTotals: totals, leftBytes, isPartialSeed, peerCount } = this.owner
     return {
       uploaded: totals.uploadedBytes - this.recordAtStart.uploadedBytes,
       downloaded: totals.verifiedBytes - this.recordAtStart.verifiedBytes,
-      left,
-      isPartialSeed: run?.torrent.hasAllWantedPieces === true && left > 0,
+      left: leftBytes ?? BYTES_LEFT_IF_SIZE_UNKNOWN,
+      isPartialSeed,
       // A seeder asks for peers too, because it must dial the leechers that came first or cannot reach it.
       peersWanted: Math.max(0, TARGET_PEER_COUNT - peerCount),
     }
@@ -265,7 +273,7 @@ export class ActiveDiscovery {
   }
 
   onCompletedAcknowledged(): Promise<void> {
-    return this.owner.torrent.updateRecordOrLogError({ completedEvent: 'done' })
+    return this.owner.onCompletedAcknowledged()
   }
 
   onTrackerStatusChange(): void {

@@ -2,7 +2,7 @@
 // not saved.
 
 import type { ShortLink } from '@skep/wire/agent/control.ts'
-import type { TorrentSwarm } from './torrent-swarm.ts'
+import type { TorrentRun } from '../engine/torrent-loop.ts'
 
 /** Maximum number of separate byte ranges that are remembered for one address. */
 const MAX_RANGES_PER_ADDRESS = 1000
@@ -30,7 +30,13 @@ export class Recipients {
   }
 }
 
-export function recipientsOf({ recipients, run }: TorrentSwarm): Omit<ShortLink, 'url'> {
+export function recipientsOf({
+  recipients,
+  run,
+}: {
+  readonly recipients: Recipients | undefined
+  readonly run: TorrentRun | null
+}): Omit<ShortLink, 'url'> {
   if (!recipients) return { receiving: [], finished: [] }
   const peers = [...(run?.torrent.peers.values() ?? [])]
     .filter(({ peerInterested, uploadedBytes }) => peerInterested || uploadedBytes > 0)

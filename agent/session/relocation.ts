@@ -1,17 +1,17 @@
 // Moves the closed files of a torrent, and keeps its record in step with them.
 
 import type { KeptFile } from '@skep/wire/agent/control.ts'
-import { problemOf } from '../storage/guard/errors.ts'
-import { hasTemporaryPaths } from './plan.ts'
+import { hasTemporaryPaths } from './plan/plan.ts'
+import { failureOf } from './state/errors.ts'
 import type { FileOperationControls } from './torrent-files.ts'
-import type { TorrentHandle } from './torrent-handle.ts'
+import type { TorrentModel } from './torrent-model.ts'
 
 /**
  * Saves the new directory before moving the first file, so that a restart can finish an interrupted move.
  * `isAutomatic` is true for the move out of the incomplete directory, which leaves the user's files there.
  */
 export async function moveTorrent(
-  torrent: TorrentHandle,
+  torrent: TorrentModel,
   folder: string,
   controls: FileOperationControls,
   isAutomatic: boolean,
@@ -23,12 +23,12 @@ export async function moveTorrent(
       await torrent.updateRecord({ folder, previousFolders, finalFolder: isAutomatic ? folder : null })
     } catch (error) {
       // An update applies even if it is not saved, but this move must not start.
-      void torrent.updateRecordOrLogError({ folder: from, previousFolders: earlier, finalFolder })
+      void torrent.updateRecordQuietly({ folder: from, previousFolders: earlier, finalFolder })
       throw error
     }
   }
-  const kept = await torrent.fileManager!.move(folder, controls, onPlanned, isAutomatic)
-  torrent.executor.finalMoveError = null
+  const kept = await torrent.files!.move(folder, controls, onPlanned, isAutomatic)
+  torrent.send({ kind: 'moved' })
   await torrent.updateRecord({ previousFolders: [], finalFolder: null })
   torrent.eventLog.add('moved', folder)
   return kept
@@ -36,20 +36,20 @@ export async function moveTorrent(
 
 /** Gives a complete download its final names and directory. After a failure, it seeds where it is. */
 export async function leaveIncompleteDirectory(
-  torrent: TorrentHandle,
+  torrent: TorrentModel,
   controls: FileOperationControls,
 ): Promise<void> {
-  const { eventLog, fileManager } = torrent
+  const { eventLog, files } = torrent
   try {
     const onConflict = (message: string): void => eventLog.add('conflict', message)
-    await torrent.updateRecord({ filesWithSuffix: await fileManager!.removeSuffixes(controls, onConflict) })
+    await torrent.updateRecord({ filesWithSuffix: await files!.removeSuffixes(controls, onConflict) })
     const { finalFolder } = torrent.record
     if (finalFolder !== null) await moveTorrent(torrent, finalFolder, controls, true)
   } catch (error) {
     if (controls.signal!.aborted || !hasTemporaryPaths(torrent.record)) return
-    const message = `cannot leave the incomplete directory: ${(error as Error).message}. To retry, resume or move the torrent`
-    torrent.executor.finalMoveError = { ...problemOf(error as Error), message }
-    eventLog.add('failed', message)
-    torrent.context.log.warn({ torrent: torrent.record.name }, message)
+    const failure = failureOf(error as Error)
+    const advice = failure.isStateFault ? '' : '. To retry, resume or move the torrent'
+    const message = `cannot leave the incomplete directory: ${(error as Error).message}${advice}`
+    torrent.fail({ ...failure, problem: { ...failure.problem, message } }, 'final move failed')
   }
 }

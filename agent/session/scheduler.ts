@@ -8,12 +8,19 @@ import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { takeTurns } from '../discovery/turns.ts'
+import type { SessionContext } from './context.ts'
 import { diskOf } from './file-scan.ts'
-import { awaitsHook, hasTemporaryPaths } from './plan.ts'
+import { awaitsHook, hasTemporaryPaths } from './plan/plan.ts'
 import { assignSlots, moveByOnePlace, type QueueEntry } from './policy/queue.ts'
-import type { Session } from './session.ts'
-import { progressOf } from './status.ts'
-import type { TorrentHandle } from './torrent-handle.ts'
+import { awaitsFinalMove } from './status.ts'
+import type { SharedTorrentState, TorrentHandle } from './torrent-handle.ts'
+
+type ScheduledSession = Pick<SharedTorrentState, 'settingsStore'> & {
+  readonly context: SessionContext
+  readonly torrents: Map<string, TorrentHandle>
+  readonly indexes: Pick<SharedTorrentState, 'awake'>
+  remove(torrents: readonly TorrentHandle[], data: boolean): Promise<unknown>
+}
 
 function queueOrderOf({ record }: TorrentHandle): number {
   return record.queueOrder ?? record.addedAt
@@ -23,7 +30,7 @@ function queueOrderOf({ record }: TorrentHandle): number {
 const DORMANT_TORRENTS_PER_TICK = 25
 
 export class TorrentScheduler {
-  private readonly session: Session
+  private readonly session: ScheduledSession
   private lastQueueOrder = 0
   /** True if the queue had a limit when it was last planned. */
   private wasQueueLimited = false
@@ -33,7 +40,7 @@ export class TorrentScheduler {
   private isPlanComplete = false
   private readonly nextTurn: () => TorrentHandle[]
 
-  constructor(session: Session) {
+  constructor(session: ScheduledSession) {
     this.session = session
     this.nextTurn = takeTurns(session.torrents, DORMANT_TORRENTS_PER_TICK)
   }
@@ -46,9 +53,9 @@ export class TorrentScheduler {
     const roundMs = Math.floor((2 * torrents.size) / DORMANT_TORRENTS_PER_TICK) * 1000
     for (const entry of entries) {
       const isDiscoverable = this.isDiscoverable(entry, dhtNodes)
-      entry.tick(nowMs, isDiscoverable, roundMs)
-      entry.activity.isStalled =
-        entry.activity.inactiveMs >= settingsStore.settings.queue.stalledAfterSeconds * 1000
+      entry.swarm.tick(nowMs, isDiscoverable, roundMs)
+      entry.swarm.activity.isStalled =
+        entry.swarm.activity.inactiveMs >= settingsStore.settings.queue.stalledAfterSeconds * 1000
       context.hooks.reportProblem(entry, entry.problem?.message ?? null, nowMs)
       if (entry.record.datasetRole === null) this.applySeedingRules(entry, isDiscoverable)
     }
@@ -74,7 +81,7 @@ export class TorrentScheduler {
   }
 
   private applySeedingRules(entry: TorrentHandle, isDiscoverable: boolean): void {
-    const { record, slowSeedingLimit } = entry
+    const { record, slowSeedingLimit } = entry.swarm
     const goal = effectiveGoal(
       this.session.settingsStore.settings.seedingGoal,
       entry.trackerGoal,
@@ -85,16 +92,16 @@ export class TorrentScheduler {
       (goal.ratio ?? goal.seedingSeconds ?? goal.idleSeconds) !== null &&
       entry.state === 'seeding' &&
       entry.hasReached(goal) &&
-      progressOf(entry).sizeBytes > 0 &&
+      entry.progress.sizeBytes > 0 &&
       this.session.context.network.isUp &&
       !hasTemporaryPaths(record) &&
       // After a failed hook, the files may not have been copied elsewhere yet.
-      !(awaitsHook(record) && (entry.executor.hook !== 'failed' || goal.action.startsWith('remove'))) &&
+      !(awaitsHook(record) && (entry.lifecycle.hook !== 'failed' || goal.action.startsWith('remove'))) &&
       // During an outage, nothing shows whether these files are the swarm's only copy.
       (isDiscoverable || goal.action !== 'remove-data') &&
       !mayBeOnlySeed(entry)
     const isSlowed = isReached && goal.action === 'slow'
-    entry.setSlowSeedingLimit(isSlowed ? goal.up : null)
+    entry.swarm.setSlowSeedingLimit(isSlowed ? goal.up : null)
     if (isReached && !(isSlowed && slowSeedingLimit !== null)) this.onGoalReached(entry, goal)
   }
 
@@ -116,7 +123,7 @@ export class TorrentScheduler {
    * only for those and the active torrents.
    */
   applyQueue(changed?: Iterable<TorrentHandle>): void {
-    for (const entry of this.planQueue(changed)) entry.executor.reconcile()
+    for (const entry of this.planQueue(changed)) entry.reconcile()
   }
 
   /** Makes the positions of all seeds exact, for a caller that reports them. */
@@ -133,7 +140,7 @@ export class TorrentScheduler {
     this.isPlanComplete = changed === undefined
     if (this.isPlanComplete) this.seedsNeedingSlots.clear()
     const entries = this.listInQueueOrder(changed && this.withActiveTorrents(changed))
-    const blocked = entries.filter(({ waitsForSpace }) => waitsForSpace)
+    const blocked = entries.filter(({ swarm }) => swarm.waitsForSpace)
     const fullDisks = new Set(blocked.map(diskOf))
     const statuses = assignSlots(
       entries.map((entry) => queueEntryOf(entry, fullDisks.has(diskOf(entry)))),
@@ -184,18 +191,18 @@ function queueEntryOf(entry: TorrentHandle, isDiskFull: boolean): QueueEntry {
   const { state, hasAllWantedData: isSeed } = entry
   const { paused, forced, completedAt, datasetRole, published } = entry.record
   // A download runs until its final check has ended and it has left the incomplete directory.
-  const isFinishing = isSeed && (entry.awaitsFinalMove || (completedAt === null && state === 'checking'))
+  const isFinishing = isSeed && (awaitsFinalMove(entry) || (completedAt === null && state === 'checking'))
   const isProtected =
     published || datasetRole !== null || (state === 'seeding' && isOnlySeedAtLastResponse(entry))
   return {
     isSeed,
     needsSlot:
-      !paused && !forced && state !== 'failed' && !isFinishing && !isProtected && !entry.waitsForSpace,
+      !paused && !forced && state !== 'failed' && !isFinishing && !isProtected && !entry.swarm.waitsForSpace,
     mustWait: isDiskFull && !isSeed && state === 'queued',
     // A seed's idle time survives a restart, so that a library does not wait for slots again.
     inactiveMs: Math.max(
-      entry.activity.inactiveMs,
-      isSeed ? 1000 * entry.activity.idleSeconds(entry.context.now()) : 0,
+      entry.swarm.activity.inactiveMs,
+      isSeed ? 1000 * entry.swarm.activity.idleSeconds(entry.context.now()) : 0,
     ),
   }
 }

@@ -14,7 +14,7 @@ import type { FileDeletionResult } from '../storage/ownership/remove.ts'
 import { FileClaims } from './claims.ts'
 import type { SessionContext } from './context.ts'
 import { diskOf, scanFiles } from './file-scan.ts'
-import { applyTorrentFile } from './metadata.ts'
+import { nextStep } from './plan/plan.ts'
 import { TorrentScheduler } from './scheduler.ts'
 import { initialFilePriorities, isUnlistedLink, readStoredMetadata, type TorrentSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
@@ -26,6 +26,7 @@ import { type ActiveRateLimits, activeLimitsAt } from './state/speed-schedule.ts
 import { summarizeKeptFiles } from './status.ts'
 import { TorrentFiles } from './torrent-files.ts'
 import { type SharedTorrentState, TorrentHandle } from './torrent-handle.ts'
+import { WakeUpQueue } from './wake-ups.ts'
 
 /** Interval at which the rate limits, the queue and the seeding goals are reevaluated, in milliseconds. */
 const TICK_INTERVAL_MS = 1000
@@ -69,19 +70,20 @@ export class Session {
   private readonly intervalTimers: NodeJS.Timeout[] = []
   private readonly fileScan = new AbortController()
 
-  /** The simulator replaces `Files`. */
+  /** The simulator replaces `parts`. */
   constructor(
     context: SessionContext,
     settingsStore: SettingsStore,
     allowedPaths: AllowedPaths,
-    Files = TorrentFiles,
+    parts = { Files: TorrentFiles, nextStep },
   ) {
     this.indexes = {
       awake: new Set(),
       hybrids: new Map(),
       claims: new FileClaims(this.torrents),
       settingsStore,
-      Files,
+      wakeUps: new WakeUpQueue(),
+      ...parts,
       isStopped: false,
       onMetadata: (entry) =>
         void this.mergeHybrid(entry).catch(({ message }: Error) => context.log.warn(message)),
@@ -103,7 +105,8 @@ export class Session {
     for (const { record, outline } of all) {
       let entry: TorrentHandle | undefined
       try {
-        const bytes = outline ? null : recordStore.readTorrentFile(record.infoHash)
+        const bytes =
+          outline && record.completedAt !== null ? null : await recordStore.loadTorrentFile(record.infoHash)
         entry = new TorrentHandle(
           { ...record, ...overrides },
           bytes ? readStoredMetadata(bytes) : outline,
@@ -151,9 +154,8 @@ export class Session {
   }
 
   private async saveProgress(): Promise<void> {
-    await Promise.all(Array.from(this.torrents.values(), ({ swarm }) => swarm.saveProgress())).catch(
-      ({ message }: Error) => this.context.log.warn(message),
-    )
+    const inSwarm = this.torrents.values().filter(({ swarm }) => swarm.run !== null || swarm.isDormant)
+    await Promise.all(inSwarm.map(({ swarm }) => swarm.saveProgress()))
   }
 
   /**
@@ -188,8 +190,13 @@ export class Session {
     if (known !== undefined) return await this.mergeIntoExisting(known, duplicates, found, record, options)
     if (this.torrents.size >= MAX_TORRENTS)
       throw new CommandError('busy', `the limit of ${MAX_TORRENTS} torrents is reached; remove some first`)
-    const entry = new TorrentHandle(record, file?.contents, this.context, this.indexes)
-    entry.hashingStartedAtMs = options.hashingStartedAtMs ?? null
+    const entry = new TorrentHandle(
+      record,
+      file?.contents,
+      this.context,
+      this.indexes,
+      options.hashingStartedAtMs,
+    )
     const { importedFiles } = options
     if (importedFiles) fillLedgerWithImportedFiles(entry.fileManager!.ledger, importedFiles)
     const resumeData = importedFiles ? encodeResumeData(file!.contents, importedFiles.resumeData) : null
@@ -199,7 +206,7 @@ export class Session {
     // The ledger of an import is in the same transaction, so `saved` reports its failure too.
     entry.fileManager?.ledger.writePendingChanges().catch(() => {})
     // A torrent that starts before it is saved could leave files without an owner after a crash.
-    entry.executor.reconcile(
+    entry.reconcile(
       saved.then(
         () => this.scheduler.applyQueue([entry]),
         () => void this.remove([entry], false).catch(() => {}),
@@ -236,11 +243,11 @@ export class Session {
     // More trackers or web seeds would disclose a dataset.
     entry.throwIfInDataset('add')
     // A hybrid torrent can have been added twice, by one magnet link for each hash.
-    const waiting = duplicates.filter(({ contents }) => contents === null)
+    const waiting = duplicates.filter(({ fileManager }) => fileManager === null)
     await this.remove(waiting, false)
     const metadataAdded =
       found.file !== null &&
-      (await applyTorrentFile(entry, found, found.file.contents.private, {
+      (await entry.swarm.applyTorrentFile(found, found.file.contents.private, {
         ...(added.paused && { paused: true }),
         // Published files are seeded from where they are.
         ...(published && { folder, finalFolder: null, published, customPaths, origin, files: {} }),
@@ -270,7 +277,7 @@ export class Session {
    * whether they may overwrite what is there, and how long they are seeded.
    */
   private async mergeHybrid(entry: TorrentHandle): Promise<void> {
-    const [first, other] = this.findByInfoHashes(entry.contents!)
+    const [first, other] = this.findByInfoHashes(entry.fileManager!.contents)
     if (first !== entry || other?.fileManager !== null) return
     const { record } = other
     const { folder, finalFolder, givenFolders, category, overwrite, goal } = record
@@ -408,6 +415,7 @@ export class Session {
     this.activeRateLimits = activeLimitsAt(this.settingsStore.settings, new Date(this.context.now()))
     this.context.peerManager.setGlobalRateLimits(this.activeRateLimits)
     this.scheduler.tick()
+    this.indexes.wakeUps.tick()
   }
 
   /** Returns the total transfer rates and the active limits for an `AgentRow`. */

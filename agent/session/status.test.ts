@@ -11,8 +11,7 @@ test('the padding of small files does not count as bytes that are left', () => {
   const record = { files: {} }
   const picker = { missingWantedCount: 3, isWantedAndMissing: (piece: number) => piece > 0 }
   for (const run of [null, { torrent: { picker } }]) {
-    const swarm = { record, run, bitfieldWhenStopped: Uint8Array.of(0x80) }
-    const torrent = { record, contents, swarm, fileManager: { outline: contents } }
+    const torrent = { record, contents, run, outline: contents, bitfieldWhenStopped: Uint8Array.of(0x80) }
     const { leftBytes, progress } = progressOf(torrent as never)
     assert.deepEqual([leftBytes, progress], [300, 0.25])
   }

@@ -11,7 +11,9 @@ import type {
   KeptFiles,
   PeerRow,
   PieceMap,
+  Problem,
   TorrentRow,
+  TorrentState,
   TrackerRow,
 } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
@@ -20,14 +22,46 @@ import { clientNameOf } from '@skep/wire/bittorrent/peer-id.ts'
 import { type TrackerStatus, trackerOrigin } from '../discovery/trackers/trackers.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
+import { FileLayout } from '../storage/fs/layout.ts'
+import type { ContentsOutline } from '../storage/guard/ledger.ts'
 import { fullBitfield, hasBit } from '../torrent/state/bitfield.ts'
 import type { Peer } from '../torrent/state/peer.ts'
 import { priorityOfPieces } from '../torrent/state/priorities.ts'
 import type { Torrent } from '../torrent/state/torrent.ts'
+import type { Lifecycle } from './plan/lifecycle.ts'
+import { type Facts, hasTemporaryPaths } from './plan/plan.ts'
 import { nonPadFileIndexes, numericFilePriorities, unskippedFilesBytes } from './state/priorities.ts'
 import type { TorrentRecord } from './state/record.ts'
-import type { TorrentHandle } from './torrent-handle.ts'
-import type { TorrentSwarm } from './torrent-swarm.ts'
+import type { KnownMetadata } from './torrent-files.ts'
+
+/** The values that decide a torrent's state and progress. */
+export type TorrentCondition = Pick<Facts, 'phase' | 'data' | 'isQueued'> & {
+  readonly record: TorrentRecord
+  readonly lifecycle: Lifecycle
+  readonly operation: { readonly isCheck: boolean; readonly progress: number } | null
+  /** Null until the metadata is known. */
+  readonly outline: ContentsOutline | null
+  /** The metadata if it is in memory, which it is whenever `run` or `bitfieldWhenStopped` is set. */
+  readonly contents: KnownMetadata | null
+  readonly run: TorrentRun | null
+  readonly bitfieldWhenStopped: Uint8Array | null
+  readonly isStalled: boolean
+}
+
+/** The further values of a torrent's row. */
+type RowValues = Pick<
+  Required<TorrentRow>,
+  'trackerGoal' | 'path' | 'queuePosition' | 'peers' | 'slowed' | 'hasConflict'
+> & {
+  readonly totals: Pick<TorrentRow, 'downloadedBytes' | 'uploadedBytes'>
+  readonly activity: Pick<TorrentRow, 'seedingSeconds' | 'seedingSince' | 'lastActiveAt'>
+  readonly trackers: readonly TrackerStatus[]
+}
+
+/** The further values of a torrent's details. */
+type DetailValues = Required<Pick<Details, 'trackers' | 'dht' | 'log'>> & {
+  relativePathOf(file: number): string
+}
 
 /** Maximum number of partial pieces listed in a piece map. */
 const MAX_LISTED_PARTIAL_PIECES = 1000
@@ -67,59 +101,89 @@ function totalBytesOfPieces(contents: Contents, count: number, withLast: boolean
     : count * contents.pieceLengthBytes
 }
 
-/** Returns the bytes downloaded and uploaded since the torrent was added, including the current run. */
-export function transferTotalsOf(record: TorrentRecord, run: TorrentRun | null) {
-  return {
-    downloadedBytes: record.downloadedBytes + (run?.torrent.downloadedBytes ?? 0),
-    uploadedBytes: record.uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
-    verifiedBytes: record.verifiedBytes + (run?.torrent.verifiedBytes ?? 0),
-  }
+export function stateOf(torrent: TorrentCondition): TorrentState {
+  const { record, lifecycle, operation, phase, data, isStalled } = torrent
+  const { status } = lifecycle.check
+  // Waking is invisible, unless files must be hashed.
+  const isWaking = phase === 'dormant' && !record.verifying && operation?.isCheck && operation.progress === 0
+  if (operation && !isWaking) return 'checking'
+  if (ownFailureOf(torrent) !== null) return 'failed'
+  if (status === 'requested' || (status === 'untried' && record.previousFolders.length > 0)) return 'checking'
+  if (record.paused || lifecycle.isEnding) return 'paused'
+  if (torrent.isQueued) return 'queued'
+  if (torrent.outline === null) return isStalled ? 'stalled' : 'metadata'
+  if (phase === 'dormant') return 'seeding'
+  if (phase !== 'running' || data === 'stale') return 'checking'
+  if (!hasAllWantedData(torrent)) return isStalled ? 'stalled' : 'downloading'
+  // Programs that wait for `seeding` expect the files at their final path.
+  return data === 'complete' && !awaitsFinalMove(torrent) ? 'seeding' : 'checking'
 }
 
-/** Returns the torrent's row, which is `cached` if nothing has changed. */
-export function currentRowOf(torrent: TorrentHandle, cached: TorrentRow | null): TorrentRow {
-  if (cached !== null && isAtRest(torrent, cached)) return cached
-  const row = torrentRow(torrent)
-  return Object.entries(row).every(([key, value]) => cached?.[key as keyof TorrentRow] === value)
-    ? cached!
-    : row
+/** Returns why the torrent has failed or what it is waiting for, or null. */
+export function currentProblemOf(torrent: TorrentCondition): Problem | null {
+  const failure = ownFailureOf(torrent) ?? torrent.lifecycle.finalMoveFailure
+  return failure?.problem ?? torrent.run?.torrent.diskError ?? null
 }
 
-/** True if the torrent's row changes only together with a call of its `onChange`. */
-function isAtRest(
-  torrent: TorrentHandle,
-  { state, peers, problem, uploadedBytes, isDoubted }: TorrentRow,
-): boolean {
-  const { run, metadataDownload } = torrent.swarm
-  if (run === null) return torrent.executor.operation === null && metadataDownload === null
+/**
+ * A dormant seed has not failed while the agent's state has a fault, because each peer makes it try again.
+ */
+function ownFailureOf({ lifecycle: { failure }, phase }: TorrentCondition): Lifecycle['failure'] {
+  return failure?.isStateFault && phase === 'dormant' ? null : failure
+}
+
+/** True while a move out of the incomplete directory is to come without a command. */
+export function awaitsFinalMove({ record, lifecycle }: Pick<Facts, 'record' | 'lifecycle'>): boolean {
+  const failure = lifecycle.finalMoveFailure
+  return hasTemporaryPaths(record) && (failure === null || failure.isStateFault === true)
+}
+
+/** True if the torrent has all wanted data, whether or not it is running. */
+export function hasAllWantedData(torrent: TorrentCondition): boolean {
+  const { record, run, bitfieldWhenStopped: have, outline, contents } = torrent
+  if (run !== null) return run.torrent.hasAllWantedPieces
+  if (have === null) return outline !== null && (record.published || record.completedAt !== null)
+  const layout = new FileLayout(contents!)
+  return contents!.files.every(
+    (_, file) => record.files[file] === 'skip' || layout.hasAllPiecesOfFile(file, have),
+  )
+}
+
+/** True if `row` can change only with a command, a step or a tracker's response. */
+export function isRowAtRest(torrent: TorrentCondition, row: TorrentRow): boolean {
+  const { run, operation, phase, record } = torrent
+  if (run === null) return operation === null && phase !== 'metadata'
   return (
-    state === 'seeding' &&
-    torrent.state === state &&
-    !isDoubted &&
-    peers + run.torrent.peers.size === 0 &&
+    row.state === 'seeding' &&
+    stateOf(torrent) === row.state &&
+    !row.isDoubted &&
+    row.peers + run.torrent.peers.size === 0 &&
     // A peer may have come and gone.
-    torrent.record.uploadedBytes + run.torrent.uploadedBytes === uploadedBytes &&
-    (torrent.problem?.message ?? null) === problem
+    record.uploadedBytes + run.torrent.uploadedBytes === row.uploadedBytes &&
+    (currentProblemOf(torrent)?.message ?? null) === row.problem
   )
 }
 
 /** Returns the bytes of the wanted files, how many of them are missing, and the progress from 0 to 1. */
-export function progressOf(torrent: TorrentHandle): Pick<TorrentRow, 'sizeBytes' | 'leftBytes' | 'progress'> {
-  const { record, swarm, fileManager } = torrent
-  const sizeBytes = fileManager === null ? 0 : unskippedFilesBytes(fileManager.outline, record.files)
-  if (swarm.run === null && swarm.bitfieldWhenStopped === null)
+export function progressOf(
+  torrent: TorrentCondition,
+): Pick<TorrentRow, 'sizeBytes' | 'leftBytes' | 'progress'> {
+  const { record, outline, run, bitfieldWhenStopped } = torrent
+  const sizeBytes = outline === null ? 0 : unskippedFilesBytes(outline, record.files)
+  if (run === null && bitfieldWhenStopped === null)
     return {
       sizeBytes,
-      leftBytes: torrent.hasAllWantedData ? 0 : sizeBytes,
+      leftBytes: hasAllWantedData(torrent) ? 0 : sizeBytes,
       progress: Number(record.completedAt !== null),
     }
-  const leftBytes = Math.min(sizeBytes, missingWantedBytes(torrent.contents!, swarm))
+  const leftBytes = Math.min(sizeBytes, missingWantedBytes(torrent.contents!, torrent))
   return { sizeBytes, leftBytes, progress: sizeBytes === 0 ? 1 : 1 - leftBytes / sizeBytes }
 }
 
-function torrentRow(torrent: TorrentHandle): TorrentRow {
-  const { record, swarm, fileManager, activity, state, problem, slowSeedingLimit } = torrent
-  const { run } = swarm
+export function torrentRow(torrent: TorrentCondition, values: RowValues): TorrentRow {
+  const { record, run, outline } = torrent
+  const { activity, trackers, slowed } = values
+  const [state, problem] = [stateOf(torrent), currentProblemOf(torrent)]
   let [down, up, connectedSeeds] = [0, 0, 0]
   for (const peer of run?.torrent.peers.values() ?? []) {
     down += peer.downloadBytesPerSecond
@@ -127,18 +191,15 @@ function torrentRow(torrent: TorrentHandle): TorrentRow {
     if (peer.bitfield === null) connectedSeeds++
   }
   const { sizeBytes, leftBytes, progress } = progressOf(torrent)
-  const { downloadedBytes, uploadedBytes } = transferTotalsOf(record, run)
+  const { downloadedBytes, uploadedBytes } = values.totals
   const firstTrackerUrl = record.tiers[0]?.[0] ?? record.trackers[0]
-  const working = swarm.trackerStatuses().filter((tracker) => tracker.state === 'working')
+  const working = trackers.filter((tracker) => tracker.state === 'working')
   return {
     name: displayName(record.name),
     infoHash: record.infoHash,
     state,
     sizeBytes,
-    progress:
-      state === 'checking'
-        ? (torrent.executor.operation?.progress ?? run?.finalCheckProgress ?? 0)
-        : progress,
+    progress: state === 'checking' ? (torrent.operation?.progress ?? run?.finalCheckProgress ?? 0) : progress,
     downBytesPerSecond: Math.round(down),
     upBytesPerSecond: Math.round(up),
     seeders: working.length === 0 ? null : Math.max(...working.map(({ seeders }) => seeders)),
@@ -146,7 +207,7 @@ function torrentRow(torrent: TorrentHandle): TorrentRow {
     secondsLeft: state === 'downloading' ? estimateSecondsLeft(leftBytes, down) : null,
     addedAt: record.addedAt,
     completedAt: record.completedAt,
-    private: swarm.isPrivate,
+    private: outline?.private ?? false,
     unlisted: record.unlisted,
     sequential: record.sequential,
     labels: record.labels,
@@ -157,25 +218,25 @@ function torrentRow(torrent: TorrentHandle): TorrentRow {
     category: record.category,
     autoManaged: record.autoManaged,
     infoHashV2: record.infoHashV2,
-    totalBytes: fileManager?.outline.lengthBytes ?? null,
+    totalBytes: outline?.lengthBytes ?? null,
     leftBytes,
     tracker: firstTrackerUrl === undefined ? null : trackerOrigin(firstTrackerUrl),
     connectedSeeds,
     forced: record.forced,
     goal: record.goal,
-    trackerGoal: torrent.trackerGoal,
+    trackerGoal: values.trackerGoal,
     seedingSeconds: activity.seedingSeconds,
     seedingSince: activity.seedingSince,
     lastActiveAt: activity.lastActiveAt,
     problem: problem?.message ?? null,
     problemCode: problem?.code ?? null,
-    hasConflict: state === 'failed' && fileManager?.hasConflict === true,
-    goalReached: record.stoppedByGoal || slowSeedingLimit !== null,
-    slowed: slowSeedingLimit !== null,
-    path: fileManager?.contentPath ?? null,
-    queuePosition: torrent.queueStatus.position,
-    peers: run?.torrent.peers.size ?? swarm.metadataDownload?.connections.size ?? 0,
-    trackerError: trackerErrorOf(swarm.trackerStatuses()),
+    hasConflict: values.hasConflict,
+    goalReached: record.stoppedByGoal || slowed,
+    slowed,
+    path: values.path,
+    queuePosition: values.queuePosition,
+    peers: values.peers,
+    trackerError: trackerErrorOf(trackers),
     isDoubted: run?.isDoubted === true,
     lacksPieces: run?.torrent.hasAllPieces === false,
     downloadedBytes,
@@ -183,20 +244,27 @@ function torrentRow(torrent: TorrentHandle): TorrentRow {
   }
 }
 
-export function detailsOf(torrent: TorrentHandle, parts: readonly DetailsPart[]): Details {
-  const { record, contents, swarm } = torrent
-  const { run } = swarm
-  const have = swarm.isDormant
-    ? fullBitfield(contents!.piecesCount)
-    : (run?.torrent.have ?? swarm.bitfieldWhenStopped)
+/** Returns the requested parts. Those that need the metadata are empty or absent without `contents`. */
+export function detailsOf(
+  torrent: TorrentCondition,
+  values: DetailValues,
+  parts: readonly DetailsPart[],
+): Details {
+  const { record, contents, run, phase, bitfieldWhenStopped } = torrent
+  const have =
+    phase === 'dormant' && contents !== null
+      ? fullBitfield(contents.piecesCount)
+      : (run?.torrent.have ?? bitfieldWhenStopped)
   return {
     infoHash: record.infoHash,
-    ...(parts.includes('files') && { files: contents === null ? [] : fileRows(contents, have, torrent) }),
+    ...(parts.includes('files') && {
+      files: contents === null ? [] : fileRows(contents, have, record, values),
+    }),
     ...(parts.includes('peers') && { peers: run === null ? [] : peerRows(run, record) }),
     ...(parts.includes('trackers') && {
-      trackers: trackerRows(swarm.trackerStatuses(), torrent.context.now()),
+      trackers: values.trackers,
       webSeeds: run?.webSeeds?.statusRows ?? [],
-      dht: swarm.discovery?.dhtStatus?.() ?? null,
+      dht: values.dht,
     }),
     ...(parts.includes('info') &&
       contents !== null && {
@@ -209,7 +277,7 @@ export function detailsOf(torrent: TorrentHandle, parts: readonly DetailsPart[])
           piecesCount: contents.piecesCount,
         },
       }),
-    ...(parts.includes('log') && { log: torrent.eventLog.entries }),
+    ...(parts.includes('log') && { log: values.log }),
     ...(parts.includes('pieces') &&
       contents !== null &&
       have !== null && { pieces: pieceMap(contents, run, have) }),
@@ -230,7 +298,10 @@ export function estimateSecondsLeft(bytesLeft: number, bytesPerSecond: number): 
 }
 
 /** Returns the total size of the pieces that are wanted but not yet downloaded, without their padding. */
-function missingWantedBytes(contents: Contents, { run, bitfieldWhenStopped, record }: TorrentSwarm): number {
+function missingWantedBytes(
+  contents: Contents,
+  { run, bitfieldWhenStopped, record }: TorrentCondition,
+): number {
   const last = contents.piecesCount - 1
   const dataBytesOf = (count: number, isMissing: (piece: number) => boolean): number => {
     const { files, pieceLengthBytes } = contents
@@ -261,12 +332,13 @@ function pathPrefixOf({ folder, name }: Contents): string {
 function fileRows(
   contents: Contents,
   have: Uint8Array | null,
-  { record, fileManager }: TorrentHandle,
+  record: TorrentRecord,
+  { relativePathOf }: DetailValues,
 ): FileRow[] {
   return nonPadFileIndexes(contents).map((at, file) => {
     const { path, lengthBytes, offsetBytes, isLink } = contents.files[at]!
     const progress = have === null ? 0 : verifiedBytes(contents, have, offsetBytes, offsetBytes + lengthBytes)
-    const savedAs = fileManager!.relativePathOf(at).replaceAll(sep, '/')
+    const savedAs = relativePathOf(at).replaceAll(sep, '/')
     const originalPath = pathPrefixOf(contents) + path.join('/')
     return {
       file,

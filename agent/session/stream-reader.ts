@@ -3,7 +3,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
-import { pieceBytes } from '@skep/wire/bittorrent/contents.ts'
+import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { CommandError } from './state/command-error.ts'
@@ -28,16 +28,17 @@ let lastReaderId = 0
  */
 export function streamableFileOf(
   torrent: TorrentHandle,
+  contents: Contents,
   file: number,
-  indexes = torrent.contents && nonPadFileIndexes(torrent.contents),
+  indexes = nonPadFileIndexes(contents),
 ): MediaFile | null {
-  const { contents, record, swarm } = torrent
-  const at = indexes?.[file]
-  if (contents === null || typeof at !== 'number') return null
+  const { record, swarm } = torrent
+  const at = indexes[file]
+  if (typeof at !== 'number') return null
   const { offsetBytes, lengthBytes, path } = contents.files[at]!
   const have = swarm.bitfieldWhenStopped
   const hasData = have ? new FileLayout(contents).hasAnyPieceOfFile(at, have) : record.completedAt !== null
-  const { problem, unavailableFiles } = torrent.executor.failure ?? {}
+  const { problem, unavailableFiles } = torrent.lifecycle.failure ?? {}
   const { ledger } = torrent.fileManager!
   if (ledger.hasFinalPaths && unavailableFiles?.paths.includes(ledger.pathOf(at)))
     throw new CommandError('impossible', problem!.message)
@@ -52,8 +53,8 @@ export function streamableFileOf(
 }
 
 /** True if the torrent runs or will run, or if its files may be changing their place. */
-function mayGetData({ executor }: TorrentHandle): boolean {
-  return executor.isBusy || (executor.shouldRun && executor.failure === null)
+function mayGetData({ work, shouldRun, lifecycle }: TorrentHandle): boolean {
+  return work.isBusy || (shouldRun && lifecycle.failure === null)
 }
 
 /** Yields the torrent's bytes from offset `at` to `to` (exclusive). Ends early if `signal` aborts. */
@@ -63,14 +64,14 @@ async function* streamTorrentBytes(
   to: number,
   signal: AbortSignal,
 ): AsyncIterable<Uint8Array> {
-  const { swarm, fileManager, executor } = torrent
+  const { swarm, fileManager, work } = torrent
   // A piece is missing only after two attempts, because a move may have ended during the first.
   for (let misses = 0; at < to && !signal.aborted; ) {
     if (swarm.isDormant) void swarm.wake()
-    const { isCheck = true, progress = 0 } = executor.operation ?? {}
+    const { isCheck = true, progress = 0 } = work.operation ?? {}
     // The run reads faster, so wait for it unless files are being moved or hashed.
-    if (swarm.phase !== 'running' && executor.isBusy && isCheck && progress === 0) {
-      const opened = executor.whenIdle(() => swarm.phase === 'running').then(() => true)
+    if (swarm.phase !== 'running' && work.isBusy && isCheck && progress === 0) {
+      const opened = torrent.whenIdle(() => swarm.phase === 'running').then(() => true)
       if (!(await awaitOrTimeOut(RETRY_INTERVAL_MS, opened))) continue
     }
     const { phase } = swarm
@@ -80,10 +81,10 @@ async function* streamTorrentBytes(
     for await (const bytes of source) {
       yield bytes
       at += bytes.length
-      if (swarm.phase !== phase || executor.isEnding) break
+      if (swarm.phase !== phase || torrent.lifecycle.isEnding) break
     }
     misses = at > from || mayGetData(torrent) ? 0 : misses + 1
-    if (at < to && (misses === 2 || executor.isEnding)) throw notRunningError()
+    if (at < to && (misses === 2 || torrent.lifecycle.isEnding)) throw notRunningError()
     if (at === from) await sleep(RETRY_INTERVAL_MS)
   }
 }

@@ -3,11 +3,13 @@
 
 import { join, sep } from 'node:path'
 import { crc32 } from 'node:zlib'
+import { mapConcurrently } from '@skep/runtime/concurrency.ts'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { readVerifiedBytes } from '../storage/closed-read.ts'
 import type { SavedTorrent } from '../storage/database/database.ts'
+import { isStateError } from '../storage/database/errors.ts'
 import type { FileState } from '../storage/fs/file-state.ts'
 import {
   directoryIdOf,
@@ -17,22 +19,24 @@ import {
   statRegularFile,
 } from '../storage/fs/file-state.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
-import { POSIX_RULES, pathAsInTorrent, sanitizeFileName } from '../storage/fs/names.ts'
+import { foldCase, POSIX_RULES, pathAsInTorrent, sanitizeFileName } from '../storage/fs/names.ts'
 import { isWritableRole, OwnershipLedger } from '../storage/guard/ledger.ts'
 import { deletePartsFile } from '../storage/guard/paths.ts'
-import { firstPathComponent } from '../storage/guard/registry.ts'
+import { contentDigestOf, firstPathComponent } from '../storage/guard/registry.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
 import { encodeResumeData } from '../storage/io/resume.ts'
 import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
 import {
   type FileRename,
   moveFiles,
+  NUMBER_SUFFIXES,
   removeNameSuffixes,
   renameTorrentFiles,
   validatedNewPaths,
 } from '../storage/ownership/move.ts'
 import { hasTopLevelName, preferredFilePaths } from '../storage/ownership/place.ts'
 import { deleteFiles, type FileDeletionResult } from '../storage/ownership/remove.ts'
+import { deleteNumberedFiles, replaceExistingFiles } from '../storage/ownership/replace.ts'
 import {
   loadResumeData,
   loadTorrentFilesContext,
@@ -51,7 +55,14 @@ export type KnownMetadata = Contents &
   Partial<Pick<Metainfo, 'pieceLayers' | 'nodes' | 'comment' | 'createdBy' | 'createdAtMs'>>
 
 /** The torrent that the files belong to. */
-type OwningTorrent = { readonly record: TorrentRecord; readonly swarm: { readonly isDormant: boolean } }
+type OwningTorrent = { readonly record: TorrentRecord; readonly context: SessionContext }
+
+/** Where a move or a rename takes files. */
+export type MoveTarget = { readonly folder: string } | FileRename
+
+/** `tempDir` must be on the disk of the files. */
+export type NumberedFilesChoice =
+  { readonly keep: 'existing' } | { readonly keep: 'downloaded'; readonly tempDir: string }
 
 export type FileOperationControls = Pick<TorrentFilesOptions, 'signal' | 'progress'>
 
@@ -64,42 +75,71 @@ function describeFile(file: FileState | null): string | null {
 
 export class TorrentFiles {
   readonly ledger: OwnershipLedger
-  /** The metadata, or only its outline if the rest is on disk. */
-  outline: KnownMetadata | DormantOutline
   private readonly owner: OwningTorrent
-  private readonly context: SessionContext
+  private metadata: KnownMetadata | DormantOutline
   private cachedContents: WeakRef<KnownMetadata> | undefined
 
-  constructor(owner: OwningTorrent, outline: KnownMetadata | DormantOutline, context: SessionContext) {
+  constructor(owner: OwningTorrent, metadata: KnownMetadata | DormantOutline) {
     this.owner = owner
-    this.outline = outline
-    this.context = context
+    this.metadata = metadata
     this.ledger = new OwnershipLedger(this)
     this.disk.registry.ledgers.add(this.ledger)
   }
 
-  /** The metadata. Throws if it is not in memory and the .torrent file cannot be read. */
+  /** The metadata, or only its outline if the rest is on disk. */
+  get outline(): KnownMetadata | DormantOutline {
+    return this.metadata
+  }
+
+  /** The metadata if it is in memory. Only a torrent that has been dormant can lack it. */
+  get loadedContents(): KnownMetadata | null {
+    return 'infoBytes' in this.metadata ? this.metadata : null
+  }
+
+  get dormantOutline(): DormantOutline | undefined {
+    return 'infoBytes' in this.metadata ? undefined : this.metadata
+  }
+
+  /** The metadata, for code that runs after `loadContents`. */
   get contents(): KnownMetadata {
-    if ('infoBytes' in this.outline) return this.outline
-    const contents = this.cachedContents?.deref() ?? this.readContents()
-    // A program that lists the files of every torrent must not bring all piece hashes back into memory.
-    if (this.owner.swarm.isDormant) this.cachedContents = new WeakRef(contents)
-    else this.outline = contents
+    const contents = this.loadedContents
+    if (contents === null) throw new Error(`the metadata of ${this.owner.record.infoHash} is not loaded`)
     return contents
   }
 
-  private readContents(): KnownMetadata {
+  /** Adds the piece layers to the metadata, or drops all but its outline from memory. */
+  replaceMetadata(metadata: KnownMetadata | DormantOutline): void {
+    this.metadata = metadata
+  }
+
+  /** Like `readContents`, but the metadata stays in memory until the torrent next becomes dormant. */
+  async loadContents(): Promise<KnownMetadata> {
+    return this.loadedContents ?? (this.metadata = await this.readContents())
+  }
+
+  /**
+   * Returns the metadata without keeping it, so that a program that lists the files of every torrent does not
+   * bring all piece hashes back into memory. Rejects with a `CommandError` if it cannot be read.
+   */
+  async readContents(): Promise<KnownMetadata> {
+    const known = this.loadedContents ?? this.cachedContents?.deref()
+    if (known) return known
     try {
-      return readStoredMetadata(
-        this.context.recordStore.readTorrentFile(this.owner.record.infoHash) ?? new Uint8Array(),
-      )
-    } catch (error) {
-      const { message } = error as Error
-      throw new CommandError(
-        'impossible',
-        `cannot read the stored .torrent file: ${message}. Remove and add the torrent again`,
-      )
+      const bytes = await this.context.recordStore.loadTorrentFile(this.owner.record.infoHash)
+      const contents = readStoredMetadata(bytes ?? new Uint8Array())
+      this.cachedContents = new WeakRef(contents)
+      return contents
+    } catch (cause) {
+      const { message } = cause as Error
+      const reason = isStateError(cause)
+        ? message
+        : `cannot read the stored .torrent file: ${message}. Remove and add the torrent again`
+      throw new CommandError('impossible', reason, { cause })
     }
+  }
+
+  private get context(): SessionContext {
+    return this.owner.context
   }
 
   private get disk() {
@@ -124,6 +164,7 @@ export class TorrentFiles {
     const { ledger } = this
     const { folder, previousFolders, published } = this.owner.record
     ledger.load()
+    if (!ledger.hasFinalPaths) await this.loadContents()
     if (previousFolders.length > 0) this.disk.registry.reserveMoveTargets(ledger, folder)
     if (published && !ledger.hasFinalPaths) {
       // A crash interrupted `publish` before the file paths were stored. Record the files as published now,
@@ -162,7 +203,7 @@ export class TorrentFiles {
   /** True if the torrent has an incomplete file at or below `path` that it would continue to write. */
   isDownloadingInto(path: string): boolean {
     const { ledger } = this
-    if (this.owner.swarm.isDormant) return false
+    if (this.loadedContents === null) return false
     const { contents, verifiedBitfield } = ledger
     const { completedAt, files: priorities } = this.owner.record
     const layout = new FileLayout(contents)
@@ -177,7 +218,7 @@ export class TorrentFiles {
 
   /** Returns the bitfield of verified pieces from the resume data, or null if there is no resume data. */
   async loadSavedBitfield(): Promise<Uint8Array | null> {
-    return (await loadResumeData(this.contents, this.saved))?.have ?? null
+    return (await loadResumeData(await this.loadContents(), this.saved))?.have ?? null
   }
 
   /**
@@ -194,8 +235,9 @@ export class TorrentFiles {
       outline.files.map(({ padding }, file) => (padding ? null : ledger.pathOf(file))),
     )
     const fingerprint = crc32(stats.map(describeFile).join())
-    if ('fingerprint' in outline && outline.fingerprint === fingerprint) return outline
-    const { contents } = this
+    if ('fingerprint' in outline && outline.fingerprint === fingerprint && outline.contentDigest)
+      return outline
+    const contents = await this.readContents()
     const saved = await loadResumeData(contents, this.saved)
     if (saved === null || saved.unverifiedFiles.size > 0 || countSetBits(saved.have) < contents.piecesCount)
       return null
@@ -210,6 +252,7 @@ export class TorrentFiles {
       lengthBytes: contents.lengthBytes,
       files: outlines,
       fingerprint,
+      contentDigest: contentDigestOf(contents),
       comment: contents.comment,
     }
   }
@@ -273,6 +316,35 @@ export class TorrentFiles {
     return preferredFilePaths(this.contents, root, this.owner.record)
   }
 
+  /**
+   * Returns keys for the files that the torrent uses or may come to use: at their present paths, at its
+   * destination, and at `targets`. Each file has a key for its path, and one for its inode if it exists.
+   * Paths that differ only in case or in a number such as ` (2)` have the same key.
+   */
+  async listFileKeys(targets: readonly MoveTarget[]): Promise<Set<string>> {
+    const { ledger, outline } = this
+    const { folder } = this.owner.record
+    const roots = [folder, this.destination, ...targets.flatMap((to) => ('folder' in to ? to.folder : []))]
+    const paths = ledger.hasFinalPaths ? this.relativePaths : await this.preferredPathsIn(folder)
+    const renames: Map<number, string>[] = []
+    for (const to of targets)
+      if ('name' in to) renames.push(await validatedNewPaths(folder, paths, to).catch(() => new Map()))
+    const keys = new Set<string>()
+    await mapConcurrently([...outline.files.keys()], async (file) => {
+      const { padding, lengthBytes } = outline.files[file]!
+      if (padding) return
+      const names = [paths[file]!, ...renames.flatMap((renamed) => renamed.get(file) ?? [])]
+      const locations = new Set(roots.flatMap((root) => names.map((name) => join(root, name))))
+      if (ledger.files[file]) locations.add(ledger.pathOf(file))
+      for (const path of locations) {
+        keys.add(`${lengthBytes} ${foldCase(path).replaceAll(NUMBER_SUFFIXES, '')}`)
+        const state = await statRegularFile(path)
+        if (state !== null) keys.add(`${state.device}:${state.inode}`)
+      }
+    })
+    return keys
+  }
+
   /** Yields the torrent's bytes from `from` to `to` without opening it, until a piece is not on disk. */
   async *readVerifiedBytes(from: number, to: number): AsyncIterable<Uint8Array> {
     yield* readVerifiedBytes(await this.loadTorrentData({}), from, to)
@@ -329,6 +401,15 @@ export class TorrentFiles {
     return filesWithSuffix.filter((file) => priorities[file] === 'skip')
   }
 
+  /** Ends the name conflicts of the selected files by keeping only one side of each. */
+  async settleNumberedFiles(choice: NumberedFilesChoice): Promise<void> {
+    await this.loadContents()
+    const { ledger, disk } = this
+    const isWanted = this.storeOptions.isFileWanted!
+    if (choice.keep === 'existing') await deleteNumberedFiles(ledger, isWanted)
+    else await replaceExistingFiles(ledger, isWanted, disk.registry, choice.tempDir)
+  }
+
   /**
    * Deletes the files that the agent created. Optionally, it also deletes preexisting files that
    * hold the torrent's data.
@@ -345,7 +426,8 @@ export class TorrentFiles {
    * added again, its unchanged files resume in place, although their half-written pieces look like edits.
    */
   async encodeLeftover(): Promise<Uint8Array | null> {
-    const { contents, files } = this.ledger
+    const { files } = this.ledger
+    const contents = await this.readContents()
     const saved = await loadResumeData(contents, this.saved)
     if (saved === null || countSetBits(saved.have) === contents.piecesCount) return null
     const fileStats = files.map(({ role, inherited }, file) =>
@@ -365,10 +447,14 @@ export class TorrentFiles {
     this.ledger.detach()
   }
 
-  private loadTorrentData(operation: FileOperationControls): Promise<TorrentFilesContext> {
-    const { contents } = this
+  private async loadTorrentData(operation: FileOperationControls): Promise<TorrentFilesContext> {
+    const contents = await this.loadContents()
     const { infoHashV2, pieceLayers = new Map() } = contents
     const roots = infoHashV2 === null ? {} : { v2PieceRoots: new PieceRoots(contents, pieceLayers, hash) }
-    return loadTorrentFilesContext(contents, this.disk, { ...this.storeOptions, ...operation, ...roots })
+    return await loadTorrentFilesContext(contents, this.disk, {
+      ...this.storeOptions,
+      ...operation,
+      ...roots,
+    })
   }
 }

@@ -1,13 +1,20 @@
-// One torrent in the session: its record, and the commands for it. A command changes the record, or leaves a
-// request with the executor. The planner (plan.ts) decides what follows. A torrent has no timers; the session
-// drives periodic work.
+// One torrent in the session: its commands and its status. A command changes the record, sends a message, or
+// leaves a request with the executor. The planner (plan/) decides what follows. A torrent has no timers; the
+// session drives periodic work.
 
-import type { Fields, KeptFile, Problem, TorrentRow, TorrentState } from '@skep/wire/agent/control.ts'
+import type {
+  Details,
+  DetailsPart,
+  Fields,
+  KeptFile,
+  Problem,
+  TorrentRow,
+  TorrentState,
+} from '@skep/wire/agent/control.ts'
 import type { GoalOverrides, SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import { effectiveGoal, isGoalReached } from '@skep/wire/agent/seeding.ts'
 import type { Settings } from '@skep/wire/agent/settings.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import { FileLayout } from '../storage/fs/layout.ts'
 import type { ConflictChoice } from '../storage/ownership/inspect.ts'
 import type { FileRename } from '../storage/ownership/move.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
@@ -15,13 +22,13 @@ import type { Candidate } from '../torrent/state/events.ts'
 import type { FileClaims } from './claims.ts'
 import type { SessionContext } from './context.ts'
 import { TorrentExecutor } from './executor.ts'
-import { hasTemporaryPaths } from './plan.ts'
-import { TorrentActivity } from './policy/activity.ts'
-import { NOT_IN_QUEUE, type QueueStatus } from './policy/queue.ts'
+import type { Lifecycle, Message } from './plan/lifecycle.ts'
+import type { nextStep } from './plan/plan.ts'
+import type { QueueStatus } from './policy/queue.ts'
 import { moveTorrent } from './relocation.ts'
 import { CommandError, UnknownTorrentError } from './state/command-error.ts'
 import { agentStoppingError, errorOfProblem, metadataUnknownError } from './state/errors.ts'
-import { EventLog } from './state/event-log.ts'
+import type { EventLog } from './state/event-log.ts'
 import {
   nonPadFileIndexes,
   parsePeerAddress,
@@ -29,11 +36,31 @@ import {
   withPeerSettings,
 } from './state/priorities.ts'
 import type { DormantOutline, PeerSettings, TorrentRecord } from './state/record.ts'
-import { currentRowOf, progressOf, transferTotalsOf } from './status.ts'
-import type { FileOperationControls, KnownMetadata, TorrentFiles } from './torrent-files.ts'
-import { TorrentSwarm } from './torrent-swarm.ts'
+import {
+  awaitsFinalMove,
+  currentProblemOf,
+  detailsOf,
+  hasAllWantedData,
+  isRowAtRest,
+  progressOf,
+  stateOf,
+  type TorrentCondition,
+  torrentRow,
+  trackerRows,
+} from './status.ts'
+import type {
+  FileOperationControls,
+  KnownMetadata,
+  MoveTarget,
+  NumberedFilesChoice,
+  TorrentFiles,
+} from './torrent-files.ts'
+import { type RecordChange, TorrentModel } from './torrent-model.ts'
+import { type PublicSwarm, TorrentSwarm } from './torrent-swarm.ts'
+import type { WakeUpQueue } from './wake-ups.ts'
 
 const ACTIONS_FROM_MILDEST = ['slow', 'stop', 'remove', 'remove-data']
+const PARTS_WITH_METADATA: readonly DetailsPart[] = ['files', 'info', 'pieces']
 
 type PriorityChanges = Omit<Fields<'prioritize'>, 'torrent'>
 
@@ -45,7 +72,9 @@ export type SharedTorrentState = {
   readonly hybrids: Map<string, TorrentHandle>
   readonly claims: FileClaims
   readonly settingsStore: { readonly settings: Settings }
+  readonly wakeUps: WakeUpQueue
   readonly Files: typeof TorrentFiles
+  readonly nextStep: typeof nextStep
   /** True once the agent shuts down. */
   isStopped: boolean
   /** Called when a magnet link's metadata has become known, before the torrent starts. */
@@ -53,82 +82,92 @@ export type SharedTorrentState = {
 }
 
 export class TorrentHandle {
-  record: TorrentRecord
-  /** Manages the torrent's files on disk. Null until the metadata is known. */
-  fileManager: TorrentFiles | null
-  /**
-   * When `publish` began to hash the files, as Unix time in milliseconds. If no file has changed since, the
-   * torrent's first start does not hash them again.
-   */
-  hashingStartedAtMs: number | null = null
-  queueStatus: QueueStatus = NOT_IN_QUEUE
-  /** Upload limit of a reached seeding goal with the action `slow`, in bytes per second, or null. */
-  slowSeedingLimit: number | null = null
   /** Called whenever the planner has looked at the torrent, which follows each change of its state. */
   onReconciled: (() => void) | undefined
-  readonly context: SessionContext
   readonly shared: SharedTorrentState
-  readonly eventLog: EventLog
-  readonly activity: TorrentActivity
-  readonly swarm: TorrentSwarm = new TorrentSwarm(this)
-  readonly executor: TorrentExecutor = new TorrentExecutor(this)
+  readonly swarm: PublicSwarm
+  private readonly model: TorrentModel
+  private readonly executor: TorrentExecutor
   private cachedRow: TorrentRow | null = null
-  /** True once the torrent is removed. Its state is no longer saved. */
-  private isRemoved = false
 
   constructor(
     record: TorrentRecord,
-    outline: KnownMetadata | DormantOutline | undefined,
+    metadata: KnownMetadata | DormantOutline | undefined,
     context: SessionContext,
     shared: SharedTorrentState,
+    hashingStartedAtMs: number | null = null,
   ) {
-    this.record = record
-    this.context = context
     this.shared = shared
-    this.eventLog = new EventLog(context.now)
-    this.activity = new TorrentActivity(record)
-    this.fileManager = outline ? new shared.Files(this, outline, context) : null
+    this.model = new TorrentModel(record, context, this)
+    if (metadata) this.model.attachFiles(shared.Files, metadata)
+    const swarm = new TorrentSwarm(this.model, this, hashingStartedAtMs)
+    this.swarm = swarm
+    this.executor = new TorrentExecutor(this.model, swarm, this)
     this.onChange()
   }
 
-  /** The metadata, or null while only the info-hash is known. A dormant torrent reads it from disk. */
-  get contents(): KnownMetadata | null {
-    return this.fileManager?.contents ?? null
+  get context(): SessionContext {
+    return this.model.context
   }
 
-  /** The metadata if it is in memory. */
-  get loadedContents(): KnownMetadata | null {
-    const outline = this.fileManager?.outline
-    return outline && 'infoBytes' in outline ? outline : null
+  get record(): TorrentRecord {
+    return this.model.record
   }
 
-  /** Why the torrent has failed or what it is waiting for, or null. */
+  get lifecycle(): Lifecycle {
+    return this.model.lifecycle
+  }
+
+  get eventLog(): EventLog {
+    return this.model.eventLog
+  }
+
+  get shouldRun(): boolean {
+    return this.model.shouldRun
+  }
+
+  /** Manages the torrent's files on disk. Null until the metadata is known. */
+  get fileManager(): TorrentFiles | null {
+    return this.model.files
+  }
+
+  /** What the executor is doing. */
+  get work(): Pick<TorrentExecutor, 'operation' | 'isBusy' | 'isRelocating' | 'moveTargets'> {
+    return this.executor
+  }
+
+  private get condition(): TorrentCondition {
+    const { record, lifecycle, isQueued, files } = this.model
+    const { phase, data, run, bitfieldWhenStopped, activity } = this.swarm
+    return {
+      record,
+      lifecycle,
+      isQueued,
+      phase,
+      data,
+      run,
+      bitfieldWhenStopped,
+      operation: this.executor.operation,
+      outline: files?.outline ?? null,
+      contents: files?.loadedContents ?? null,
+      isStalled: activity.isStalled,
+    }
+  }
+
+  get state(): TorrentState {
+    return stateOf(this.condition)
+  }
+
   get problem(): Problem | null {
-    const { failure, finalMoveError } = this.executor
-    return failure?.problem ?? finalMoveError ?? this.swarm.run?.torrent.diskError ?? null
+    return currentProblemOf(this.condition)
   }
 
-  /** True if the torrent cannot start or continue because a disk is full. */
-  get waitsForSpace(): boolean {
-    const problem = this.executor.failure?.problem ?? this.swarm.run?.torrent.diskError
-    return this.fileManager !== null && !this.record.paused && problem?.code === 'ENOSPC'
+  get progress(): ReturnType<typeof progressOf> {
+    return progressOf(this.condition)
   }
 
-  /** True while a move out of the incomplete directory is to come, and has not failed. */
-  get awaitsFinalMove(): boolean {
-    return hasTemporaryPaths(this.record) && this.executor.finalMoveError === null
-  }
-
-  /** True if the torrent has all wanted data, whether or not it is running. */
   get hasAllWantedData(): boolean {
-    const { record, swarm, fileManager } = this
-    const have = swarm.bitfieldWhenStopped
-    if (swarm.run !== null) return swarm.run.torrent.hasAllWantedPieces
-    if (have === null) return fileManager !== null && (record.published || record.completedAt !== null)
-    const layout = new FileLayout(this.contents!)
-    return layout.contents.files.every(
-      (_, file) => record.files[file] === 'skip' || layout.hasAllPiecesOfFile(file, have),
-    )
+    return hasAllWantedData(this.condition)
   }
 
   /**
@@ -151,154 +190,155 @@ export class TorrentHandle {
   }
 
   hasReached(goal: SeedingGoal): boolean {
-    const { activity, record, swarm } = this
+    const { activity, transferTotals } = this.swarm
     const nowMs = this.context.now()
-    const counters = { ...activity, ...progressOf(this), ...transferTotalsOf(record, swarm.run) }
+    const counters = { ...activity, ...this.progress, ...transferTotals }
     return isGoalReached(goal, counters, activity.idleSeconds(nowMs), nowMs)
-  }
-
-  get state(): TorrentState {
-    const { record, swarm } = this
-    const { operation, failure, check } = this.executor
-    const { isStalled } = this.activity
-    // Waking is invisible, unless files must be hashed.
-    const isWaking = swarm.isDormant && !record.verifying && operation?.isCheck && operation.progress === 0
-    if (operation && !isWaking) return 'checking'
-    if (failure !== null) return 'failed'
-    if (check === 'requested' || (check === 'untried' && record.previousFolders.length > 0)) return 'checking'
-    if (record.paused || this.executor.isEnding) return 'paused'
-    if (this.queueStatus.isQueued) return 'queued'
-    if (this.fileManager === null) return isStalled ? 'stalled' : 'metadata'
-    if (swarm.isDormant) return 'seeding'
-    if (swarm.phase !== 'running' || swarm.data === 'stale') return 'checking'
-    if (!this.hasAllWantedData) return isStalled ? 'stalled' : 'downloading'
-    // Programs that wait for `seeding` expect the files at their final path.
-    return swarm.data === 'complete' && !this.awaitsFinalMove ? 'seeding' : 'checking'
   }
 
   /** Returns the torrent's status row. Returns the same object as long as nothing changes. */
   toStatusRow(): TorrentRow {
-    return (this.cachedRow = currentRowOf(this, this.cachedRow))
+    const { condition, cachedRow, swarm, fileManager } = this
+    if (cachedRow !== null && isRowAtRest(condition, cachedRow)) return cachedRow
+    const row = torrentRow(condition, {
+      trackerGoal: this.trackerGoal,
+      path: fileManager?.contentPath ?? null,
+      queuePosition: this.model.queueStatus.position,
+      peers: swarm.peerCount,
+      slowed: swarm.slowSeedingLimit !== null,
+      hasConflict: stateOf(condition) === 'failed' && fileManager?.hasConflict === true,
+      totals: swarm.transferTotals,
+      activity: swarm.activity,
+      trackers: swarm.trackerStatuses(),
+    })
+    const isSame = Object.entries(row).every(([key, value]) => cachedRow?.[key as keyof TorrentRow] === value)
+    return isSame ? cachedRow! : (this.cachedRow = row)
+  }
+
+  /** Returns details from memory. A complete torrent may lack those that need its metadata. */
+  details(parts: readonly DetailsPart[], contents = this.fileManager?.loadedContents ?? null): Details {
+    const { swarm, fileManager } = this
+    const values = {
+      trackers: trackerRows(swarm.trackerStatuses(), this.context.now()),
+      dht: swarm.discovery?.dhtStatus?.() ?? null,
+      log: this.eventLog.entries,
+      relativePathOf: (file: number) => fileManager!.relativePathOf(file),
+    }
+    return detailsOf({ ...this.condition, contents }, values, parts)
+  }
+
+  /** Like `details`, but it reads the metadata if a part needs it. */
+  async readDetails(parts: readonly DetailsPart[]): Promise<Details> {
+    const needsMetadata = parts.some((part) => PARTS_WITH_METADATA.includes(part))
+    return this.details(parts, needsMetadata ? await this.fileManager?.readContents() : null)
+  }
+
+  /** Returns the metadata. Rejects with a `CommandError` if it is unknown or cannot be read. */
+  async readContents(): Promise<KnownMetadata> {
+    if (this.fileManager === null) throw metadataUnknownError()
+    return await this.fileManager.readContents()
+  }
+
+  onRecordChange(before: TorrentRecord): void {
+    this.onChange()
+    this.swarm.applyRecord(before)
+    this.reconcile()
+  }
+
+  onLifecycleChange(before: Lifecycle): void {
+    const { check, failure, finalMoveFailure, isEnding } = this.lifecycle
+    const isVisible =
+      check !== before.check ||
+      failure?.problem !== before.failure?.problem ||
+      finalMoveFailure !== before.finalMoveFailure ||
+      isEnding !== before.isEnding
+    if (isVisible) this.onChange()
+    this.reconcile()
+  }
+
+  onMetadata(): void {
+    this.swarm.discovery?.onMetadata?.()
+    this.shared.onMetadata(this)
   }
 
   /** Brings the status row and the session's indexes up to date. */
   onChange(): void {
-    const { record, executor, swarm } = this
+    const { record, lifecycle, executor, swarm } = this
     const { awake, hybrids } = this.shared
-    const { isQueued, needsSeedSlot } = this.queueStatus
+    const { isQueued, needsSeedSlot } = this.model.queueStatus
     this.cachedRow = null
     const isAtRest =
       swarm.phase === 'stopped' ? (isQueued ? needsSeedSlot : record.completedAt !== null) : swarm.isDormant
-    if (executor.isEnding || (isAtRest && !executor.operation && !executor.failure)) awake.delete(this)
+    if (lifecycle.isEnding || (isAtRest && !executor.operation && !lifecycle.failure)) awake.delete(this)
     else awake.add(this)
     const { infoHash, infoHashV2 } = record
     if (infoHashV2 === null) return
     for (const key of [
-      this.loadedContents?.infoHashV1?.toHex() ?? infoHash,
+      this.fileManager?.loadedContents?.infoHashV1?.toHex() ?? infoHash,
       infoHashV2.slice(0, infoHash.length),
     ])
       if (key === infoHash) continue
-      else if (executor.isEnding) hybrids.delete(key)
+      else if (lifecycle.isEnding) hybrids.delete(key)
       else hybrids.set(key, this)
   }
 
   /** Takes the steps that are due, and resolves when there are no more. Errors become the torrent's state. */
-  whenIdle(): Promise<void> {
-    return this.executor.whenIdle()
+  whenIdle(isDone?: () => boolean): Promise<void> {
+    return this.executor.whenIdle(isDone)
   }
 
-  /**
-   * Updates the torrent's record and resolves once it is on disk. If saving fails, it rejects, but the update
-   * still applies until the agent exits.
-   */
-  async updateRecord(changed: Partial<TorrentRecord>): Promise<void> {
-    const before = this.record
-    this.record = { ...before, ...changed }
-    this.onChange()
-    this.swarm.applyRecord(before)
-    this.executor.reconcile()
-    if (!this.isRemoved) await this.context.recordStore.save(this.record)
+  /** Has the planner look at the torrent, after the caller's synchronous changes or after `start`. */
+  reconcile(start?: Promise<void>): void {
+    this.executor.reconcile(start)
   }
 
-  /**
-   * Updates and saves the torrent's record, but logs a failure instead of rejecting. A full disk must not
-   * crash the agent, and the next save writes the whole record.
-   */
-  async updateRecordOrLogError(changed: Partial<TorrentRecord>): Promise<void> {
-    await this.updateRecord(changed).catch(({ message }: Error) =>
-      this.context.log.warn({ torrent: this.record.name }, message),
-    )
+  send(message: Message): void {
+    this.model.send(message)
+  }
+
+  /** See `TorrentModel.updateRecord`. */
+  updateRecord(changed: RecordChange): Promise<void> {
+    return this.model.updateRecord(changed)
   }
 
   /** Stores the queue's decision. Returns true if the torrent must start or stop as a result. */
   setQueueStatus(status: QueueStatus): boolean {
-    const { isQueued, needsSeedSlot, position } = this.queueStatus
+    const { isQueued, needsSeedSlot, position } = this.model.queueStatus
     if (
       status.isQueued === isQueued &&
       status.needsSeedSlot === needsSeedSlot &&
       status.position === position
     )
       return false
-    this.queueStatus = status
+    this.model.setQueueStatus(status)
     this.onChange()
     return status.isQueued !== isQueued
   }
 
-  /** Sets the upload limit of a reached seeding goal, in bytes per second. Null removes it. */
-  setSlowSeedingLimit(up: number | null): void {
-    if (up === this.slowSeedingLimit) return
-    this.slowSeedingLimit = up
-    this.onChange()
-    this.swarm.applyRecord(this.record)
+  /** Resolves once the change is saved, without waiting for the torrent to start. */
+  resume(forced: boolean): Promise<void> {
+    this.send({ kind: 'resume' })
+    if (this.record.paused) {
+      this.swarm.activity.resetIdleTime(this.context.now())
+      void this.swarm.saveProgress()
+    }
+    return this.updateRecord({ paused: false, untilMetadata: false, stoppedByGoal: false, forced })
   }
 
   /**
-   * Updates the activity times. A torrent that is not dormant needs a call every second. For others,
-   * `intervalMs` is the longest expected time between calls.
+   * Interrupts a check or a move, and withdraws the permission to overwrite files. Resolves once the torrent
+   * has stopped and the change is saved.
    */
-  tick(nowMs: number, isDiscoverable: boolean, intervalMs = 0): void {
-    const { run, isDormant, phase } = this.swarm
-    const hasChanged = this.activity.update(nowMs, {
-      isRunning: phase !== 'stopped' && !this.waitsForSpace,
-      isSeeding:
-        (isDormant || run?.isComplete === true) &&
-        this.context.network.isUp &&
-        this.swarm.mayCountSeedingTime,
-      isDiscoverable,
-      intervalMs,
-      ...transferTotalsOf(this.record, run),
-    })
-    if (hasChanged) this.onChange()
-    if (run !== null) this.executor.tick(run.isIdleSeed)
-  }
-
-  /** Resolves once the change is saved, without waiting for the torrent to start. */
-  resume(forced: boolean): Promise<void> {
-    const { executor, activity, context } = this
-    executor.finalMoveError = null
-    if (executor.hook === 'failed') executor.hook = null
-    executor.retry()
-    if (this.record.paused) activity.resetIdleTime(context.now())
-    const times = activity.fieldsToSave(context.now())
-    context.recordStore.saveProgress(this.record.infoHash, { ...this.record, ...times }).catch(() => {})
-    return this.updateRecord({ ...times, paused: false, untilMetadata: false, stoppedByGoal: false, forced })
-  }
-
-  /** Interrupts a check or a move. Resolves once the torrent has stopped and the change is saved. */
   async pause(stoppedByGoal = this.record.stoppedByGoal): Promise<void> {
-    const { executor } = this
-    if (executor.failure?.unavailableFiles || this.fileManager === null) executor.failure = null
     await Promise.all([
-      this.updateRecord({ paused: true, forced: false, stoppedByGoal }),
-      executor.interrupt(),
+      this.updateRecord({ paused: true, forced: false, stoppedByGoal, overwrite: false }),
+      this.executor.interrupt({ kind: 'pause', hasMetadata: this.fileManager !== null }),
     ])
   }
 
   /** Stops the torrent for the rest of this process, at removal or agent shutdown. */
   stopPermanently(): Promise<void> {
-    this.executor.isEnding = true
-    this.onChange()
-    return this.executor.interrupt()
+    return this.executor.interrupt({ kind: 'end' })
   }
 
   /**
@@ -313,8 +353,8 @@ export class TorrentHandle {
       if (deleteData && this.shared.isStopped && claims.unsettledTorrentsBeside(this).length > 0)
         throw agentStoppingError()
       // A full disk must not prevent the deletion that frees it, so a failed save is only logged.
-      if (deleteData) await this.updateRecordOrLogError({ removing: true })
-      this.isRemoved = true
+      if (deleteData) await this.model.updateRecordQuietly({ removing: true })
+      this.model.markRemoved()
       const failed = (error: Error): FileDeletionResult => ({ deleted: 0, kept: [], error })
       const deletion = deleteData ? await files?.deleteDataFiles(includeAdopted).catch(failed) : null
       const leftover = deleteData ? null : await files?.encodeLeftover().catch(() => null)
@@ -333,14 +373,13 @@ export class TorrentHandle {
    * the metadata is unknown, or if a published torrent is to be repaired.
    */
   async requestRecheck(onConflict?: ConflictChoice): Promise<void> {
-    if (this.contents === null) throw metadataUnknownError()
+    if (this.fileManager === null) throw metadataUnknownError()
     if (onConflict === 'repair' && this.record.published)
       throw new CommandError(
         'impossible',
         `cannot overwrite the files of ${this.record.name}: published files are read-only`,
       )
-    this.executor.onConflict = onConflict
-    this.executor.retry(true)
+    this.send({ kind: 'verify', onConflict })
     await this.updateRecord({ verifying: true })
   }
 
@@ -352,9 +391,12 @@ export class TorrentHandle {
     const { record, executor } = this
     this.throwIfInPublishDir('move')
     this.throwIfInDataset('move')
+    // The permission to overwrite must not spread to the files of another directory.
+    if (record.overwrite && folder !== record.folder)
+      void this.model.updateRecordQuietly({ overwrite: false })
     if (this.fileManager === null) await this.updateRecord({ folder, finalFolder: null })
     else if (folder !== record.folder || record.finalFolder !== null || executor.isRelocating)
-      return await this.relocate((controls) => moveTorrent(this, folder, controls, false))
+      return await this.relocate((controls) => moveTorrent(this.model, folder, controls, false), { folder })
     return []
   }
 
@@ -362,7 +404,7 @@ export class TorrentHandle {
   async setDestination(folder: string): Promise<KeptFile[]> {
     const isLeaving =
       this.executor.isRelocating && (this.hasAllWantedData || this.record.previousFolders.length > 0)
-    if (!this.awaitsFinalMove || isLeaving) return await this.move(folder)
+    if (!awaitsFinalMove(this) || isLeaving) return await this.move(folder)
     await this.updateRecord({ finalFolder: folder })
     return []
   }
@@ -374,23 +416,33 @@ export class TorrentHandle {
   async rename({ file, ...target }: FileRename): Promise<KeptFile[]> {
     this.throwIfInPublishDir('rename a file of')
     this.throwIfInDataset('rename a file of')
-    if (this.contents === null) throw metadataUnknownError()
-    const at = nonPadFileIndexes(this.contents)[file]
+    if (this.fileManager === null) throw metadataUnknownError()
+    const at = nonPadFileIndexes(this.fileManager.outline)[file]
     if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
     const onPlanned = (paths: Map<number, string>): Promise<void> =>
       this.updateRecord({ customPaths: { ...this.record.customPaths, ...Object.fromEntries(paths) } })
-    return await this.relocate((controls) =>
-      this.fileManager!.rename({ ...target, file: at }, controls, onPlanned),
-    )
+    const rename = { ...target, file: at }
+    return await this.relocate((controls) => this.fileManager!.rename(rename, controls, onPlanned), rename)
+  }
+
+  /**
+   * Replaces other data with the torrent's numbered files, or deletes those. Only `skep download` asks for
+   * it.
+   */
+  settleNumberedFiles(choice: NumberedFilesChoice): Promise<void> {
+    return this.executor.request('move', () => this.fileManager!.settleNumberedFiles(choice))
   }
 
   /** Runs `work` on the closed files. Resolves once they are open again, unless the torrent is stopped. */
-  private relocate(work: (controls: FileOperationControls) => Promise<KeptFile[]>): Promise<KeptFile[]> {
+  private relocate(
+    work: (controls: FileOperationControls) => Promise<KeptFile[]>,
+    target: MoveTarget,
+  ): Promise<KeptFile[]> {
     const { executor } = this
-    const moved = executor.request('move', async (controls) => {
+    const move: typeof work = async (controls) => {
       // The shutdown may have interrupted the check of a torrent that needs the files.
       if (this.shared.isStopped) throw agentStoppingError()
-      if (executor.isEnding) throw new UnknownTorrentError(this.record.infoHash)
+      if (this.lifecycle.isEnding) throw new UnknownTorrentError(this.record.infoHash)
       try {
         return await work(controls)
       } catch (error) {
@@ -400,10 +452,11 @@ export class TorrentHandle {
           : (error as Error).message
         throw error instanceof CommandError ? error : new CommandError('impossible', reason, { cause: error })
       } finally {
-        if (this.record.previousFolders.length === 0) executor.retry()
+        if (this.record.previousFolders.length === 0) this.send({ kind: 'retry' })
       }
-    })
-    return moved.finally(() => executor.whenIdle())
+    }
+    this.send({ kind: 'relocate' })
+    return executor.request('move', move, target).finally(() => executor.whenIdle())
   }
 
   /** Throws a `forbidden` error for a torrent of a dataset, which controls its files and trackers. */
@@ -423,11 +476,12 @@ export class TorrentHandle {
     )
   }
 
-  /** Returns the .torrent file and its metadata. Throws while only the info-hash is known. */
-  torrentFile(): { readonly contents: Contents; readonly bytes: Uint8Array } {
-    const bytes = this.context.recordStore.readTorrentFile(this.record.infoHash)
-    if (bytes === null || this.contents === null) throw metadataUnknownError()
-    return { contents: this.contents, bytes }
+  /** Returns the .torrent file and its metadata. Rejects like `readContents`. */
+  async readTorrentFile(): Promise<{ readonly contents: Contents; readonly bytes: Uint8Array }> {
+    const contents = await this.readContents()
+    const bytes = await this.context.recordStore.loadTorrentFile(this.record.infoHash)
+    if (bytes === null) throw metadataUnknownError()
+    return { contents, bytes }
   }
 
   /** Applies the given priorities and leaves the others unchanged. Rejects if a file does not exist. */
@@ -439,20 +493,20 @@ export class TorrentHandle {
   }
 
   private async selectFiles(changes: NonNullable<PriorityChanges['files']>): Promise<void> {
-    const { contents, record, executor, swarm } = this
+    const { fileManager, record, executor, swarm } = this
     this.throwIfInDataset('select files of')
-    if (contents === null) throw metadataUnknownError()
-    const files = withFilePriorityChanges(contents, record.files, changes)
+    if (fileManager === null) throw metadataUnknownError()
+    const files = withFilePriorityChanges(fileManager.outline, record.files, changes)
     // A small file can be complete at once, because its pieces came with its neighbors.
-    const addsFile = this.fileManager!.ledger.files.some(
+    const addsFile = fileManager.ledger.files.some(
       ({ role }, file) => role === 'none' && record.files[file] === 'skip' && files[file] !== 'skip',
     )
     const wasRunning = swarm.phase === 'running'
     // The new priorities may skip the missing files that have stopped the torrent.
-    if (executor.failure?.unavailableFiles) executor.retry()
+    if (this.lifecycle.failure?.unavailableFiles) this.send({ kind: 'retry' })
     await this.updateRecord({ files, ...(addsFile && { completedAt: null }) })
     await executor.whenIdle(() => swarm.phase !== 'running' || swarm.data !== 'unselected')
-    const { problem } = executor.failure ?? {}
+    const { problem } = this.lifecycle.failure ?? {}
     if (wasRunning && problem)
       throw new CommandError('impossible', problem.message, { cause: errorOfProblem(problem) })
   }
@@ -467,7 +521,7 @@ export class TorrentHandle {
    */
   replaceUrls(changed: Partial<Pick<TorrentRecord, 'tiers' | 'trackers' | 'webSeeds'>>): Promise<void> {
     this.swarm.stopDiscovery()
-    this.executor.mustStop = true
+    this.send({ kind: 'rejoin' })
     return this.updateRecord(changed)
   }
 }

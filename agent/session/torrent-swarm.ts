@@ -6,10 +6,9 @@ import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { DormantTorrent } from '../engine/dormant-torrent.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
-import { problemOf } from '../storage/guard/errors.ts'
-import type { ConflictChoice } from '../storage/ownership/inspect.ts'
+import type { InspectOptions } from '../storage/ownership/inspect.ts'
 import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
-import { applyTorrentFile, setMetadata } from './metadata.ts'
+import { type MetadataHost, setMetadata } from './metadata.ts'
 import {
   ActiveDiscovery,
   addDhtNodes,
@@ -18,35 +17,61 @@ import {
   startPeriodicScrape,
   TARGET_PEER_COUNT,
 } from './peer-sources.ts'
-import type { Facts, Phase } from './plan.ts'
-import type { Recipients } from './recipients.ts'
-import { buildTorrentFile, fetchExactSource, peersInMagnetLink } from './sources.ts'
-import { notRunningError } from './state/errors.ts'
+import type { Facts, Phase } from './plan/plan.ts'
+import { TorrentActivity } from './policy/activity.ts'
+import { Recipients } from './recipients.ts'
+import { buildTorrentFile, fetchExactSource, peersInMagnetLink, type TorrentSource } from './sources.ts'
+import { failureOf, notRunningError } from './state/errors.ts'
 import { applySettings, numericFilePriorities } from './state/priorities.ts'
 import {
   type DormantOutline,
   handshakeInfoHashes,
+  mergeTorrentFileUrls,
   RECORD_DEFAULTS,
+  type TorrentProgress,
   type TorrentRecord,
 } from './state/record.ts'
 import { lowerLimit } from './state/speed-schedule.ts'
-import { transferTotalsOf } from './status.ts'
+import { bytesLeftToAnnounce } from './status.ts'
 import type { FileOperationControls, KnownMetadata } from './torrent-files.ts'
-import type { TorrentHandle } from './torrent-handle.ts'
+import type { RecordChange, TorrentModel } from './torrent-model.ts'
+import type { Sleeper, WakeUpQueue } from './wake-ups.ts'
+
+type SwarmHost = MetadataHost & {
+  readonly shared: { readonly wakeUps: WakeUpQueue }
+  /** Called when the status has changed. */
+  onChange(): void
+  /** Has the executor take the steps that are due, until `isDone` is true. */
+  whenIdle(isDone?: () => boolean): Promise<void>
+}
+
+type Steps = 'fetchMetadata' | 'openFiles' | 'selectFiles' | 'announce' | 'scrape' | 'sleep' | 'stop'
+
+/** The swarm for code outside the torrent, which can neither assign its fields nor change its phase. */
+export type PublicSwarm = Readonly<Omit<TorrentSwarm, Steps>>
 
 export class TorrentSwarm {
-  readonly torrent: TorrentHandle
+  readonly activity: TorrentActivity
   // At most one of these three handles the peers.
   metadataDownload: MetadataDownload | null = null
   run: TorrentRun | null = null
   dormant: DormantTorrent | null = null
   discovery: PeerDiscovery | null = null
   /** Set once the torrent has a short link. */
-  recipients?: Recipients
+  recipients: Recipients | undefined
+  /** Upload limit of a reached seeding goal with the action `slow`, in bytes per second, or null. */
+  slowSeedingLimit: number | null = null
   /** Bitfield of the verified pieces while the torrent is stopped, or null if it is not known. */
   bitfieldWhenStopped: Uint8Array | null = null
   /** True if the last check has found all data, of which the agent had never downloaded the end. */
   wasFoundComplete = false
+  private readonly model: TorrentModel
+  private readonly host: SwarmHost
+  /**
+   * When `publish` began to hash the files, as Unix time in milliseconds. If no file has changed since, the
+   * torrent's first start does not hash them again.
+   */
+  private hashingStartedAtMs: number | null
   /** The file priorities that the run has. */
   private selection: TorrentRecord['files'] | undefined
   /** Bytes that the run had transferred when its counters were last saved. */
@@ -54,12 +79,15 @@ export class TorrentSwarm {
   /** The peers that the user has added last. They are dialed again whenever the torrent starts. */
   private manualPeers?: readonly Candidate[]
 
-  constructor(torrent: TorrentHandle) {
-    this.torrent = torrent
+  constructor(model: TorrentModel, host: SwarmHost, hashingStartedAtMs: number | null) {
+    this.model = model
+    this.host = host
+    this.hashingStartedAtMs = hashingStartedAtMs
+    this.activity = new TorrentActivity(model.record)
   }
 
   get record(): TorrentRecord {
-    return this.torrent.record
+    return this.model.record
   }
 
   get phase(): Phase {
@@ -81,7 +109,7 @@ export class TorrentSwarm {
   }
 
   get isPrivate(): boolean {
-    return this.torrent.fileManager?.outline.private ?? false
+    return this.model.files?.outline.private ?? false
   }
 
   /**
@@ -93,9 +121,49 @@ export class TorrentSwarm {
 
   /** The 20-byte info-hashes used in handshakes. A hybrid torrent has two, and a dataset a secret one. */
   get infoHashes(): Uint8Array[] {
-    const { record, context, loadedContents } = this.torrent
+    const { record, context, files } = this.model
     if (record.datasetRole === 'version') return [context.datasetAccess.swarmIdOf(record.infoHash)]
-    return loadedContents ? swarmHashes(loadedContents) : handshakeInfoHashes(record)
+    return files?.loadedContents ? swarmHashes(files.loadedContents) : handshakeInfoHashes(record)
+  }
+
+  /** The bytes since the torrent was added, including those of the current run. */
+  get transferTotals() {
+    const { record, run } = this
+    return {
+      downloadedBytes: record.downloadedBytes + (run?.torrent.downloadedBytes ?? 0),
+      uploadedBytes: record.uploadedBytes + (run?.torrent.uploadedBytes ?? 0),
+      verifiedBytes: record.verifiedBytes + (run?.torrent.verifiedBytes ?? 0),
+    }
+  }
+
+  get leftBytes(): number | null {
+    if (this.run !== null) return bytesLeftToAnnounce(this.run)
+    return this.isDormant ? 0 : null
+  }
+
+  get isPartialSeed(): boolean {
+    return this.run?.torrent.hasAllWantedPieces === true && !this.run.torrent.hasAllPieces
+  }
+
+  get peerCount(): number {
+    return this.run?.torrent.peers.size ?? this.metadataDownload?.connections.size ?? 0
+  }
+
+  /** True if the torrent cannot start or continue because a disk is full. */
+  get waitsForSpace(): boolean {
+    const { lifecycle, files, record } = this.model
+    const problem = lifecycle.failure?.problem ?? this.run?.torrent.diskError
+    return files !== null && !record.paused && problem?.code === 'ENOSPC'
+  }
+
+  /** True if the torrent lacks its metadata, or lacks pieces that no peer is sending. */
+  get needsPeers(): boolean {
+    const torrent = this.run?.torrent
+    return !(
+      this.isDormant ||
+      torrent?.hasAllWantedPieces ||
+      torrent?.peers.values().some((peer) => peer.amInterested && !peer.peerChoking && !peer.isSnubbed)
+    )
   }
 
   get needsCompletedAnnounce(): boolean {
@@ -110,26 +178,49 @@ export class TorrentSwarm {
   /** Restricts the peers of a torrent that belongs to a dataset. */
   admitsPeer(address: string): boolean {
     const { datasetRole } = this.record
-    return datasetRole === null || this.torrent.context.datasetAccess.admitsPeer(datasetRole, address)
+    return datasetRole === null || this.model.context.datasetAccess.admitsPeer(datasetRole, address)
   }
 
   /** Opens a dormant torrent. Resolves with the running torrent, or with null if it does not run. */
   async wake(): Promise<TorrentRun | null> {
-    this.torrent.executor.keepAwake()
-    await this.torrent.executor.whenIdle(() => this.run !== null)
+    const { model } = this
+    // A seed needs only to read the state, which may work while the agent's problem lasts.
+    if (this.isDormant && model.lifecycle.failure?.isStateFault) model.send({ kind: 'retry' })
+    model.send({ kind: 'stay awake' })
+    await this.host.whenIdle(() => this.run !== null)
     return this.run
   }
 
   addCandidatePeers(source: PeerDiscoverySource, peers: readonly Candidate[]): void {
     const target = this.run ?? this.metadataDownload
     if (target !== null) target.addPeerCandidates(source, peers)
-    else if (this.isDormant && peers.length > 0)
-      void this.wake().then((run) => run?.addPeerCandidates(source, peers))
+    else if (!this.isDormant || peers.length === 0) return
+    else if (source === 'manual' || source === 'lsd') this.wakeAndDial(source, peers)
+    else this.host.shared.wakeUps.add(this, source, peers)
+  }
+
+  wakeAndDial(source: PeerDiscoverySource, peers: readonly Candidate[]): void {
+    void this.wake().then((run) => run?.addPeerCandidates(source, peers))
+  }
+
+  get dialStatus(): Sleeper['dialStatus'] {
+    if (this.peerCount > 0) return 'connected'
+    const isWaking = this.isDormant && this.model.lifecycle.awakeSeconds > 0
+    return isWaking || this.run?.isIdleSeed === false ? 'dialing' : 'idle'
+  }
+
+  rest(): void {
+    this.model.send({ kind: 'stay awake', seconds: 0 })
+  }
+
+  /** Starts to note who receives the torrent. */
+  trackRecipients(): void {
+    this.recipients ??= new Recipients()
   }
 
   /** Connects to peers that the user specified. Throws if the torrent is paused. */
   connectToPeers(peers: readonly Candidate[]): void {
-    if (!this.torrent.executor.shouldRun) throw notRunningError()
+    if (!this.model.shouldRun) throw notRunningError()
     this.manualPeers = peers.concat(this.manualPeers ?? []).slice(0, TARGET_PEER_COUNT)
     this.addCandidatePeers('manual', peers)
   }
@@ -139,12 +230,56 @@ export class TorrentSwarm {
   }
 
   onTrackerStatusChange(): void {
-    const { torrent } = this
-    torrent.onChange()
-    if (torrent.executor.shouldRun) torrent.eventLog.recordTrackerStatus(this.trackerStatuses())
+    const { model } = this
+    this.host.onChange()
+    if (model.shouldRun) model.eventLog.recordTrackerStatus(this.trackerStatuses())
     // The next turn of a dormant torrent can be minutes away.
-    if (this.isDormant && this.mayCountSeedingTime === (torrent.activity.seedingSince === null))
-      torrent.tick(torrent.context.now(), false)
+    if (this.isDormant && this.mayCountSeedingTime === (this.activity.seedingSince === null))
+      this.tick(model.context.now(), false)
+  }
+
+  onCompletedAcknowledged(): Promise<void> {
+    return this.model.updateRecordQuietly({ completedEvent: 'done' })
+  }
+
+  /**
+   * Updates the activity times. A torrent that is not dormant needs a call every second. For others,
+   * `intervalMs` is the longest expected time between calls.
+   */
+  tick(nowMs: number, isDiscoverable: boolean, intervalMs = 0): void {
+    const { model, run, isDormant, phase } = this
+    const hasChanged = this.activity.update(nowMs, {
+      isRunning: phase !== 'stopped' && !this.waitsForSpace,
+      isSeeding:
+        (isDormant || run?.isComplete === true) && model.context.network.isUp && this.mayCountSeedingTime,
+      isDiscoverable,
+      intervalMs,
+      ...this.transferTotals,
+    })
+    if (hasChanged) this.host.onChange()
+    if (run !== null) model.send({ kind: run.isIdleSeed ? 'idle second' : 'stay awake' })
+  }
+
+  /** Sets the upload limit of a reached seeding goal, in bytes per second. Null removes it. */
+  setSlowSeedingLimit(up: number | null): void {
+    if (up === this.slowSeedingLimit) return
+    this.slowSeedingLimit = up
+    this.host.onChange()
+    this.applyRecord(this.record)
+  }
+
+  /** Like `setMetadata`, but it also takes the trackers and web seeds of the .torrent file. */
+  applyTorrentFile(
+    found: Pick<TorrentSource, 'file' | 'tiers' | 'webSeeds'>,
+    replaceTrackers: boolean,
+    changed?: RecordChange,
+  ): Promise<boolean> {
+    const { contents, bytes } = found.file!
+    return setMetadata(this.model, this.host, contents, bytes, () => {
+      // A private torrent drops the peers that were found so far (BEP 27).
+      if (contents.private) this.stopMetadataDownload()
+      return { ...mergeTorrentFileUrls(this.record, found, replaceTrackers), ...changed }
+    })
   }
 
   /** Announces to the trackers and the DHT. Returns false if the torrent is not running or uses neither. */
@@ -165,7 +300,7 @@ export class TorrentSwarm {
   }
 
   private configure(run: TorrentRun, before: TorrentRecord): void {
-    const { record, slowSeedingLimit } = this.torrent
+    const { record, slowSeedingLimit } = this
     run.setRateLimits({ down: record.downLimit, up: lowerLimit(record.upLimit, slowSeedingLimit) })
     applySettings(run, record, before)
   }
@@ -175,31 +310,19 @@ export class TorrentSwarm {
     const { downloadedBytes = 0, uploadedBytes = 0 } = this.run?.torrent ?? {}
     if (downloadedBytes + uploadedBytes === this.savedTransferBytes) return
     this.savedTransferBytes = downloadedBytes + uploadedBytes
-    await this.saveProgress().catch(() => {})
+    await this.saveProgress()
   }
 
-  /** Saves the seeding time, and the counters of a running torrent or the outline of a dormant one. */
-  async saveProgress(): Promise<void> {
-    const { run, torrent } = this
-    if (run === null && !this.isDormant) return
-    const { fileManager, context, activity } = torrent
-    const { outline } = fileManager!
-    // Keep the times in the record, or its next update would save the older ones again.
-    torrent.record = { ...this.record, ...activity.fieldsToSave(context.now()) }
-    await context.recordStore.saveProgress(
-      this.record.infoHash,
-      { ...this.record, ...(run && this.counters) },
-      'fingerprint' in outline ? outline : undefined,
-    )
+  /** Saves the counters and the seeding time. The database reports a failure. */
+  saveProgress(): Promise<void> {
+    return this.model.saveProgress(this.progress)
   }
 
-  /** The fields of the record that change while the torrent runs. */
-  private get counters(): Partial<TorrentRecord> {
-    const { activity, context } = this.torrent
+  private get progress(): TorrentProgress {
     return {
-      ...transferTotalsOf(this.record, this.run),
-      ...activity.fieldsToSave(context.now()),
-      recentPeers: this.run === null ? [] : recentPeersOf(this.run),
+      ...this.transferTotals,
+      ...this.activity.fieldsToSave(this.model.context.now()),
+      recentPeers: this.run === null ? this.record.recentPeers : recentPeersOf(this.run),
     }
   }
 
@@ -207,12 +330,16 @@ export class TorrentSwarm {
 
   /** Starts to fetch the metadata from peers (BEP 9) and from the link's `xs` URL. */
   fetchMetadata(): void {
-    const { torrent } = this
-    const { context, executor, record } = torrent
+    const { model } = this
+    const { context, record } = model
     const { infoHash, infoHashV2, link } = record
     const onError = (error: Error): void => {
-      if (torrent.fileManager === null) executor.fail({ ...problemOf(error), message: error.message })
-      else context.log.warn({ torrent: record.name }, error.message)
+      // The database saves the record later if only that has failed.
+      if (model.files !== null) return
+      const failure = failureOf(error)
+      // The download has ended, so a retry must start a new one.
+      this.stopMetadataDownload()
+      model.fail({ ...failure, problem: { ...failure.problem, message: error.message } })
     }
     this.metadataDownload = context.peerManager.startMetadataDownload({
       admitsPeer: (address) => this.admitsPeer(address),
@@ -221,48 +348,46 @@ export class TorrentSwarm {
       infoHashV2: infoHashV2 === null ? null : Uint8Array.fromHex(infoHashV2),
       events: {
         onMetadata: (contents) =>
-          setMetadata(torrent, contents, buildTorrentFile(contents, this.record.tiers)).catch(onError),
-        onInvalidMetadata: (message) => executor.fail({ code: 'other', message }),
+          setMetadata(model, this.host, contents, buildTorrentFile(contents, this.record.tiers)).catch(
+            onError,
+          ),
+        onInvalidMetadata: (message) => model.fail({ problem: { code: 'other', message } }),
       },
     })
     void fetchExactSource(link, context, this.metadataDownload.signal, (reason) =>
-      torrent.eventLog.add('source-error', reason),
-    ).then((found) => found && applyTorrentFile(torrent, found, false).catch(onError))
+      model.eventLog.add('source-error', reason),
+    ).then((found) => found && this.applyTorrentFile(found, false).catch(onError))
   }
 
-  stopMetadataDownload(): void {
-    if (this.metadataDownload) this.torrent.context.peerManager.stopMetadataDownload(this.metadataDownload)
+  private stopMetadataDownload(): void {
+    if (this.metadataDownload) this.model.context.peerManager.stopMetadataDownload(this.metadataDownload)
     this.metadataDownload = null
   }
 
   /** Checks the files, and starts or continues the run. It takes over the peers of the previous phase. */
   async openFiles(
-    controls: FileOperationControls,
-    rehashAllFiles: boolean,
-    choice?: ConflictChoice,
+    options: FileOperationControls & Pick<InspectOptions, 'rehashAllFiles' | 'overwrite' | 'onConflict'>,
   ): Promise<void> {
-    const { torrent, record, run: suspended, isDormant, phase } = this
-    const { context, executor, eventLog, hashingStartedAtMs } = torrent
-    const { contents, ledger, storeOptions } = torrent.fileManager!
+    const { model, record, run: suspended, isDormant, phase, hashingStartedAtMs } = this
+    const { context, eventLog } = model
+    const { contents, storeOptions } = model.files!
     const hadAllPieces = suspended?.torrent.hasAllPieces ?? isDormant
     const isInDataset = record.datasetRole !== null
-    torrent.hashingStartedAtMs = null
+    this.hashingStartedAtMs = null
     this.selection = record.files
     const run = await context.peerManager.openTorrent({
       ...storeOptions,
-      ...controls,
+      ...options,
       contents,
       suspended,
       hashingStartedAtMs,
-      rehashAllFiles,
       infoHashes: this.infoHashes,
       admitsPeer: (address) => this.admitsPeer(address),
       isUnlisted: this.isUnlisted,
       magnet: this.metadataDownload,
       folder: record.folder,
-      overwrite: record.overwrite,
       // No user decides for a dataset.
-      onConflict: isInDataset ? 'keep-both' : choice,
+      onConflict: isInDataset ? 'keep-both' : options.onConflict,
       filePriorities: numericFilePriorities(contents, record.files),
       pieceLayers: contents.pieceLayers,
       webSeeds: {
@@ -273,11 +398,11 @@ export class TorrentSwarm {
       events: {
         onComplete: () => {
           if (this.needsCompletedAnnounce) this.discovery?.announcer?.completed()
-          executor.reconcile()
+          void this.host.whenIdle()
         },
         onAllDownloaded: () => {
           if (this.record.completedEvent === 'waiting')
-            void torrent.updateRecordOrLogError({ completedEvent: 'due' })
+            void model.updateRecordQuietly({ completedEvent: 'due' })
         },
         onPeerFinished: (address) => this.recipients?.finished.add(address),
         logEvent: eventLog.add.bind(eventLog),
@@ -286,16 +411,17 @@ export class TorrentSwarm {
       onFileNameConflict: (from, to) => {
         const message = `${from} is taken by other data and was left as it is; the torrent uses ${to}`
         eventLog.add('conflict', message)
-        torrent.onChange()
+        this.host.onChange()
         context.log.warn({ torrent: record.name }, message)
       },
     })
     this.stopMetadataDownload()
     this.dormant = null
     this.run = run
-    if (isDormant) torrent.fileManager!.outline = contents
     if (suspended === null) this.configure(run, RECORD_DEFAULTS)
     const { hasAllPieces } = run.torrent
+    // This drops the saved outline, which says that the torrent is complete.
+    if (!hasAllPieces && record.completedAt !== null) void this.saveProgress()
     const announcer = this.discovery?.announcer
     if (announcer && !(hadAllPieces && hasAllPieces)) this.announce()
     if (run.isComplete && this.needsCompletedAnnounce) announcer?.completed()
@@ -303,17 +429,15 @@ export class TorrentSwarm {
     else if (hadAllPieces !== hasAllPieces || phase === 'stopped') announcer?.reannounce(true)
     // Announce `completed` only for data that was downloaded, not for files that already existed.
     this.wasFoundComplete = hasAllPieces && this.record.completedEvent === 'waiting'
-    if (this.wasFoundComplete) void torrent.updateRecordOrLogError({ completedEvent: 'done' })
-    // `--overwrite` applies only to the files that existed at the torrent's first start.
-    if (record.overwrite && ledger.hasFinalPaths) await torrent.updateRecordOrLogError({ overwrite: false })
+    if (this.wasFoundComplete) void model.updateRecordQuietly({ completedEvent: 'done' })
   }
 
   /** Saves the piece layers of a v2 torrent. They complete the .torrent file for restarts and exports. */
   private savePieceLayers(contents: KnownMetadata): void {
-    const { fileManager, context, record, executor } = this.torrent
-    fileManager!.outline = contents
+    const { files, context, record } = this.model
+    files!.replaceMetadata(contents)
     // With the piece hashes known, the files that already exist on disk can be checked.
-    if (!fileManager!.ledger.hasFinalPaths) executor.retry(true)
+    if (!files!.ledger.hasFinalPaths) this.model.send({ kind: 'piece hashes received' })
     // If saving fails, the piece layers are requested from peers again after a restart.
     context.recordStore
       .saveTorrentFile(record.infoHash, buildTorrentFile(contents, record.tiers))
@@ -328,22 +452,22 @@ export class TorrentSwarm {
 
   /** Starts peer discovery, unless it is running, and dials the known peers. */
   announce(): void {
-    const { record, torrent, run } = this
+    const { record, model, run } = this
     if (!this.discovery?.announcer) {
       this.stopDiscovery()
-      this.discovery = new ActiveDiscovery(torrent.context, this)
+      this.discovery = new ActiveDiscovery(model.context, this)
     }
-    if (torrent.fileManager !== null) torrent.eventLog.add('started')
+    if (model.files !== null) model.eventLog.add('started')
     this.addCandidatePeers('manual', peersInMagnetLink(record.link).concat(this.manualPeers ?? []))
     this.addCandidatePeers('resume', record.recentPeers)
-    if (run !== null) addDhtNodes(torrent.context, run.contents)
+    if (run !== null) addDhtNodes(model.context, run.contents)
   }
 
   async scrape(): Promise<void> {
-    const { context, eventLog, fileManager, record } = this.torrent
+    const { context, eventLog, files, record } = this.model
     eventLog.add(record.paused ? 'paused' : 'queued')
     this.discovery = startPeriodicScrape(context, this)
-    this.bitfieldWhenStopped ??= (await fileManager?.loadSavedBitfield().catch(() => null)) ?? null
+    this.bitfieldWhenStopped ??= (await files?.loadSavedBitfield().catch(() => null)) ?? null
   }
 
   stopDiscovery(): void {
@@ -352,53 +476,55 @@ export class TorrentSwarm {
   }
 
   async sleep(outline: DormantOutline): Promise<void> {
-    const { torrent, run, record } = this
-    const { peerManager, now } = torrent.context
+    const { model, run, record } = this
+    const { peerManager, now } = model.context
     const listener = new DormantTorrent(this, peerManager)
     peerManager.connectionManager.register(listener)
     // A hybrid torrent that was added by its v2 info-hash has its v1 info-hash only in the metadata.
-    if (this.infoHashes[0]!.toHex() === record.infoHash) torrent.fileManager!.outline = outline
+    if (this.infoHashes[0]!.toHex() === record.infoHash) model.files!.replaceMetadata(outline)
     this.dormant = listener
     this.bitfieldWhenStopped = null
-    const closed =
-      run &&
-      this.endRun(run.torrent.uploadedBytes + run.torrent.downloadedBytes + record.recentPeers.length > 0)
+    const hasNewProgress =
+      run !== null && run.torrent.uploadedBytes + run.torrent.downloadedBytes + record.recentPeers.length > 0
+    const closed = this.endRun()
+    // The next peer must not wait for this save.
+    if (hasNewProgress) void this.saveProgress()
     // Only the scheduler knows whether peers can find the torrent, so this sample adds no idle time.
-    torrent.tick(now(), false)
+    this.tick(now(), false)
     await closed
   }
 
   /** Leaves the swarm, and closes the files. */
   async stop(): Promise<void> {
-    const { torrent, run, dormant } = this
-    const { context, activity, executor } = torrent
+    const { model, run, dormant } = this
+    const { context } = model
+    this.host.shared.wakeUps.delete(this)
     this.stopDiscovery()
     this.stopMetadataDownload()
     if (dormant) context.peerManager.connectionManager.unregister(dormant)
     else if (run === null) return
     this.dormant = null
     if (run !== null) this.bitfieldWhenStopped = run.torrent.have
-    activity.update(context.now(), {
-      ...transferTotalsOf(this.record, run),
+    this.activity.update(context.now(), {
+      ...this.transferTotals,
       isRunning: false,
       isSeeding: false,
       isDiscoverable: false,
       intervalMs: run === null ? Infinity : 0,
     })
     // At shutdown, the session has already saved all dormant torrents.
-    await this.endRun(run !== null || !executor.isEnding)
+    const isSaved = run === null && model.lifecycle.isEnding
+    await Promise.all([this.endRun(), isSaved || this.saveProgress()])
   }
 
   /** Closes the run. Its counters enter the record in the same turn, so that no total ever decreases. */
-  private endRun(savesCounters: boolean): Promise<unknown> {
-    const { torrent, run, counters } = this
+  private async endRun(): Promise<void> {
+    const { model, run } = this
+    if (run === null) return
+    model.setProgress(this.progress)
     this.run = null
     this.savedTransferBytes = 0
-    return Promise.all([
-      savesCounters && torrent.updateRecordOrLogError(counters),
-      savesCounters &&
-        torrent.context.recordStore.saveProgress(this.record.infoHash, this.record).catch(() => {}),
-      run && torrent.context.peerManager.closeTorrent(run),
-    ])
+    this.host.onChange()
+    await model.context.peerManager.closeTorrent(run)
   }
 }

@@ -10,7 +10,6 @@ import { createTorrent } from '../create/create.ts'
 import { UtpEndpoint } from '../network/transport/utp.ts'
 import type { Session } from '../session/session.ts'
 import { parseMagnetLink, readTorrent } from '../session/sources.ts'
-import { detailsOf } from '../session/status.ts'
 import { streamableFileOf } from '../session/stream-reader.ts'
 import { TorrentHandle } from '../session/torrent-handle.ts'
 import { TorrentSwarm } from '../session/torrent-swarm.ts'
@@ -90,7 +89,7 @@ test('a download reports its completion once, however soon it sleeps and wakes, 
   await untilDownloaded()
   await seed.session.pause([seed.handle])
   await until('the download is dormant', TIMEOUT_MS, () => {
-    handle.tick(Date.now(), true)
+    handle.swarm.tick(Date.now(), true)
     return handle.swarm.isDormant
   })
   await handle.swarm.wake()
@@ -143,11 +142,7 @@ test('the DHT wakes a dormant torrent only for a peer that is new, and not the a
   const wake = t.mock.method(seed.handle.swarm, 'wake', async () => null)
   const lookUp = async (): Promise<void> => {
     seed.handle.swarm.announceNow()
-    await until(
-      'the lookup ends',
-      TIMEOUT_MS,
-      () => detailsOf(seed.handle, ['trackers']).dht?.state === 'idle',
-    )
+    await until('the lookup ends', TIMEOUT_MS, () => seed.handle.details(['trackers']).dht?.state === 'idle')
   }
   await lookUp()
   await lookUp()
@@ -155,11 +150,7 @@ test('the DHT wakes a dormant torrent only for a peer that is new, and not the a
   const leecher = await startLeecher(t, seed, config)
   // The leecher must not be the one that dials.
   t.mock.method(leecher.handle.swarm, 'addCandidatePeers', () => {})
-  await until(
-    'it is announced',
-    TIMEOUT_MS,
-    () => detailsOf(leecher.handle, ['trackers']).dht?.state === 'idle',
-  )
+  await until('it is announced', TIMEOUT_MS, () => leecher.handle.details(['trackers']).dht?.state === 'idle')
   for (let i = 0; i < 3; i++) await lookUp()
   assert.equal(wake.mock.callCount(), 1)
   wake.mock.restore()
@@ -184,7 +175,7 @@ test("a tracker's seeders wake only a new torrent, because aria2 may announce as
 
 test('a stream wakes a dormant torrent', async (t) => {
   const { handle, data } = await startDormantSeed(t)
-  const chunks = streamableFileOf(handle, 0)!.read(0, data.length, t.signal)
+  const chunks = streamableFileOf(handle, await handle.readContents(), 0)!.read(0, data.length, t.signal)
   assert.deepEqual(Buffer.concat(await Array.fromAsync(chunks)), data)
 })
 
@@ -239,7 +230,7 @@ test('after a crash, the idle time that `resume` has reset stays reset', async (
   const crashedDir = await makeTempDir(t)
   await mkdir(join(crashedDir, 'data'))
   copyDatabase(join(dir, 'data/state.db'), join(crashedDir, 'data/state.db'))
-  const { activity } = (await startTestSession(crashedDir)).session.requireTorrent(infoHash)
+  const { activity } = (await startTestSession(crashedDir)).session.requireTorrent(infoHash).swarm
   assert.ok(activity.idleSeconds(Date.now()) < 900)
 })
 
@@ -269,7 +260,7 @@ test('`resume` finishes a move that `pause` has interrupted', async (t) => {
 
 test('a dormant torrent reports all of its pieces', async (t) => {
   const { handle } = await startDormantSeed(t)
-  assert.equal(detailsOf(handle, ['pieces']).pieces!.have, Uint8Array.of(0b1110_0000).toBase64())
+  assert.equal((await handle.readDetails(['pieces'])).pieces!.have, Uint8Array.of(0b1110_0000).toBase64())
 })
 
 test('a dormant torrent leaves its disk alone, and notices that its file is gone when it wakes', async (t) => {

@@ -2,16 +2,17 @@
 
 import assert from 'node:assert/strict'
 import { hash, randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { startFakeTracker } from '../discovery/trackers/sim/tracker.ts'
 import { scanFilesForChanges } from '../session/file-scan.ts'
 import { TorrentFiles } from '../session/torrent-files.ts'
 import { TorrentSwarm } from '../session/torrent-swarm.ts'
-import { LedgerRegistry } from '../storage/guard/registry.ts'
 import { CONCURRENT_TEST_OPTIONS, copyWithUserEdit, Fixture, twoFileTorrent } from './ownership.case.ts'
 import { PIECE_BYTES, pieceHashes, type TestTorrent, testTorrent } from './seeder.case.ts'
 
@@ -229,35 +230,95 @@ describe('a stream of a stopped torrent', CONCURRENT_TEST_OPTIONS, () => {
   })
 })
 
+/** Starts a move, and holds it once its plan is saved. Returns the function that lets it finish. */
+async function startLongMove(t: TestContext, f: Fixture, torrent: TestTorrent): Promise<() => Promise<void>> {
+  const [moving, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const { move } = TorrentFiles.prototype
+  const slowMove: typeof move = function (this: TorrentFiles, root, controls, onPlanned, isAutomatic) {
+    const hold = () =>
+      onPlanned()
+        .then(moving.resolve)
+        .then(() => released.promise)
+    return move.call(this, root, controls, hold, isAutomatic)
+  }
+  t.mock.method(TorrentFiles.prototype, 'move', slowMove, { times: 1 })
+  const moved = f.move(torrent, join(f.shareDir, 'done'))
+  await moving.promise
+  return () => {
+    released.resolve()
+    return moved
+  }
+}
+
 test('a stream does not wait for a long move', async (t) => {
   const [f, torrent] = [await Fixture.startWithFiles(t), film()]
   await f.addAndDownload(torrent)
-  const [moving, streamed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
-  const { otherTorrentsUsingFiles: search } = LedgerRegistry.prototype
-  t.mock.method(
-    LedgerRegistry.prototype,
-    'otherTorrentsUsingFiles',
-    async function (this: LedgerRegistry, ...parameters: Parameters<typeof search>) {
-      moving.resolve()
-      await streamed.promise
-      return await search.apply(this, parameters)
-    },
-  )
-  const moved = f.move(torrent, join(f.shareDir, 'done'))
-  await moving.promise
-  const bytes = await f.stream(torrent).finally(streamed.resolve)
-  await moved
-  assert.ok(bytes?.equals(torrent.data))
+  const finishMove = await startLongMove(t, f, torrent)
+  assert.ok((await f.stream(torrent).finally(finishMove))?.equals(torrent.data))
+})
+
+test('a torrent whose files only have the same names and lengths does not wait for a long move', async (t) => {
+  const f = await Fixture.startWithFiles(t)
+  const archive = (name: string) =>
+    testTorrent(name, { 'part.rar': randomBytes(100), empty: Buffer.alloc(0) })
+  const [slow, other] = [archive('slow'), archive('other')]
+  for (const torrent of [slow, other]) await f.addAndDownload(torrent)
+  const finishMove = await startLongMove(t, f, slow)
+  const removal = f
+    .move(other, 'elsewhere')
+    .then(() => f.rename(other, 0, 'renamed'))
+    .then(() => f.removeWithData(other))
+  assert.equal((await awaitOrTimeOut(TIMEOUT_MS, removal).finally(finishMove))?.deleted, 2)
+})
+
+describe('the permission to overwrite', () => {
+  for (const command of ['verify', 'add'] as const)
+    for (const ending of ['pause', 'restart'])
+      test(`of \`${command}\` ends with a ${ending} during the check`, async (t) => {
+        const torrent = film()
+        const f = await Fixture.startWithFiles(t, { 'film.mkv': torrent.data })
+        if (command === 'verify') await f.addAndCheck(torrent)
+        const checking = Promise.withResolvers<void>()
+        const endlessCheck: TorrentSwarm['openFiles'] = async ({ signal }) => {
+          checking.resolve()
+          await once(signal!, 'abort')
+          throw signal!.reason
+        }
+        t.mock.method(TorrentSwarm.prototype, 'openFiles', endlessCheck, { times: 1 })
+        const torrents = [torrent.infoHash]
+        if (command === 'verify') await f.client.request({ command, torrents, overwrite: true })
+        else {
+          await f.addAndCheck(torrent, { overwrite: true, start: 'paused' })
+          await f.client.request({ command: 'resume', torrents })
+        }
+        await checking.promise
+        await (ending === 'pause' ? f.runAndWaitForCheck('pause', torrent) : f.stopAgent())
+        f.writeFiles({ 'film.mkv': copyWithUserEdit(torrent.data) })
+        if (ending === 'restart') await f.restartAgent()
+        assert.equal((await f.runAndWaitForCheck('resume', torrent)).hasConflict, true)
+      })
+
+  test('does not follow a torrent to another directory', async (t) => {
+    const torrent = film()
+    const f = await Fixture.startWithFiles(t, { 'mine/film.mkv': copyWithUserEdit(torrent.data) })
+    await f.addAndCheck(torrent, { overwrite: true, start: 'paused' })
+    await f.move(torrent, 'mine')
+    assert.equal((await f.runAndWaitForCheck('resume', torrent)).hasConflict, true)
+  })
 })
 
 test('deleting many torrents looks only once for the files of an unchecked one', async (t) => {
   const f = await Fixture.startWithFiles(t)
   const torrents = Array.from({ length: 10 }, (_, i) => testTorrent(`film${i}`, randomBytes(100)))
   for (const torrent of torrents) await f.addAndCheck(torrent, { start: 'paused' })
-  const { mock } = t.mock.method(TorrentFiles.prototype, 'isNameTakenIn')
+  const lookups = [
+    t.mock.method(TorrentFiles.prototype, 'listFileKeys'),
+    t.mock.method(TorrentFiles.prototype, 'isNameTakenIn'),
+  ]
   const [kept, ...deleted] = torrents.map(({ infoHash }) => infoHash)
   await f.client.request({ command: 'remove', torrents: deleted, data: true })
-  assert.equal(mock.calls.filter((call) => (call.this as TorrentFiles).saved.infoHash === kept).length, 1)
+  const searched = lookups.flatMap(({ mock }) => mock.calls.map((call) => call.this as TorrentFiles))
+  assert.equal(searched.filter(({ saved }) => saved.infoHash === kept).length, 1)
 })
 
 test('a check fails only once, although the disk was full before it', async (t) => {
@@ -265,7 +326,7 @@ test('a check fails only once, although the disk was full before it', async (t) 
   await f.addAndCheck(torrent)
   const { mock } = t.mock.method(TorrentSwarm.prototype, 'openFiles', async function (this: TorrentSwarm) {
     this.run!.torrent.diskError = { code: 'ENOSPC', message: 'the disk is full' }
-    await scanFilesForChanges(this.torrent, 1)
+    await scanFilesForChanges(Reflect.get(this, 'host'), 1)
     throw new Error('the check has failed')
   })
   mock.mockImplementationOnce(() => Promise.reject(new Error('the check was repeated')), 1)

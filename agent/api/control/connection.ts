@@ -2,6 +2,7 @@
 // subscriptions. It rejects malformed commands, limits concurrent commands and withholds updates from a
 // client that is not reading.
 
+import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import {
   COMMANDS,
   type Command,
@@ -83,7 +84,7 @@ export class ControlConnection implements FeedSubscriber {
   private readonly options: ControlConnectionOptions
   private commandsInFlight = 0
   /** Polls the details of the watched torrent. */
-  private watchTimer: NodeJS.Timeout | undefined
+  private watching: AbortController | undefined
   private readonly closing = new AbortController()
   private readonly handlers: Handlers<Exclude<CommandName, SessionCommandName>>
 
@@ -139,7 +140,6 @@ export class ControlConnection implements FeedSubscriber {
   onClose(): void {
     this.closing.abort(new CommandError('impossible', 'the client has disconnected'))
     this.unsubscribe()
-    clearInterval(this.watchTimer)
   }
 
   private sendMessage(message: MessageFromAgent): void {
@@ -211,34 +211,37 @@ export class ControlConnection implements FeedSubscriber {
       : this.options.agent.runCommand(command as Command<SessionCommandName>, call)
   }
 
-  private watchTorrent({ torrent: infoHash, parts, dataSaver }: Fields<'watch'>): void {
-    clearInterval(this.watchTimer)
-    if (infoHash === null || this.closing.signal.aborted) return
-    if (this.options.agent.getTorrentDetails(infoHash, []) === null) throw new UnknownTorrentError(infoHash)
+  private async watchTorrent({ torrent: infoHash, parts, dataSaver }: Fields<'watch'>): Promise<void> {
+    this.watching?.abort()
+    this.watching = new AbortController()
+    const signal = AbortSignal.any([this.watching.signal, this.closing.signal])
+    if (infoHash === null) return
+    if ((await this.options.agent.readTorrentDetails(infoHash, [])) === null)
+      throw new UnknownTorrentError(infoHash)
     const watched: WatchedTorrent = {
       infoHash,
       detailsParts: parts ?? (dataSaver ? DATA_SAVER_DETAILS_PARTS : ALL_DETAILS_PARTS),
       lastSentFileRows: [],
       lastSentJsonByPart: new Map(),
     }
-    this.sendChangedDetails(watched)
-    this.watchTimer = setInterval(
-      () => {
-        try {
-          this.sendChangedDetails(watched)
-        } catch (error) {
-          this.closeAfterInternalError(error, 'watch')
-        }
-      },
-      dataSaver ? DATA_SAVER_INTERVAL_MS : DETAILS_POLL_INTERVAL_MS,
-    )
+    await this.sendChangedDetails(watched, signal)
+    const poll = async (): Promise<void> => {
+      while (await sleepUnlessAborted(dataSaver ? DATA_SAVER_INTERVAL_MS : DETAILS_POLL_INTERVAL_MS, signal))
+        await this.sendChangedDetails(watched, signal)
+    }
+    poll().catch((error) => this.closeAfterInternalError(error, 'watch'))
   }
 
   /** Sends the watched torrent's details that have changed since the last poll. */
-  private sendChangedDetails(watched: WatchedTorrent): void {
+  private async sendChangedDetails(watched: WatchedTorrent, signal: AbortSignal): Promise<void> {
     if (this.isSendBufferFull()) return
-    const found = this.options.agent.getTorrentDetails(watched.infoHash, watched.detailsParts)
-    if (found === null) return
+    const found = await this.options.agent
+      .readTorrentDetails(watched.infoHash, watched.detailsParts)
+      .catch((error) => {
+        // The next poll tries again to read the metadata.
+        if (!(error instanceof CommandError)) throw error
+      })
+    if (!found || signal.aborted) return
     const { infoHash, files, ...others } = found
     const changed: Record<string, unknown> = {}
     for (const [part, value] of Object.entries(others)) {

@@ -71,8 +71,8 @@ export class MediaServer {
    * Returns a signed URL, which is valid until it expires or `principal` is revoked. Throws a command error
    * if the file is unknown or unreadable.
    */
-  createSignedUrl(infoHash: string, fileIndex: number, principal: Principal): MediaUrl {
-    const found = this.agent.openMediaFile(infoHash, fileIndex)
+  async createSignedUrl(infoHash: string, fileIndex: number, principal: Principal): Promise<MediaUrl> {
+    const found = await this.agent.openMediaFile(infoHash, fileIndex)
     if (found === null)
       throw new CommandError('unknown', `file ${fileIndex} not found in torrent ${infoHash}`)
     const { signature, expiresAt } = this.accessControl.signMediaUrl(
@@ -114,7 +114,8 @@ export class MediaServer {
         'the signature of this URL is invalid or has expired; request a new URL',
       )
     if (!admit(principal)) return true
-    const found = this.findMediaFile(infoHash, Number(file))
+    const found = await this.findMediaFile(infoHash, Number(file))
+    if (response.destroyed) return true
     if (found instanceof CommandError) return sendError(response, 409, found.message)
     if (found === null) return sendError(response, 404, 'the torrent was removed')
     // Browsers ignore the `download` attribute of a cross-origin link, so the URL asks for an attachment.
@@ -129,9 +130,9 @@ export class MediaServer {
     return true
   }
 
-  private findMediaFile(infoHash: string, file: number): MediaFile | CommandError | null {
+  private async findMediaFile(infoHash: string, file: number): Promise<MediaFile | CommandError | null> {
     try {
-      return this.agent.openMediaFile(infoHash, file)
+      return await this.agent.openMediaFile(infoHash, file)
     } catch (error) {
       if (error instanceof CommandError) return error
       throw error

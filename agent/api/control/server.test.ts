@@ -45,14 +45,14 @@ function fakeAgent(): ControlledAgent & { runs: string[] } {
     runs,
     getAgentRow: () => FAKE_AGENT_ROW,
     listTorrentRows: () => [],
-    getTorrentDetails: (infoHash) => (infoHash === INFO_HASH ? { infoHash } : null),
+    readTorrentDetails: async (infoHash) => (infoHash === INFO_HASH ? { infoHash } : null),
     async runCommand({ command }) {
       runs.push(command)
       if (command === 'verify') throw new CommandError('unknown', 'there is no such torrent')
       if (command === 'move') throw new Error('a bug')
       return null
     },
-    openMediaFile(infoHash, file) {
+    async openMediaFile(infoHash, file) {
       const name = infoHash === INFO_HASH ? FILE_NAMES_BY_INDEX[file === STALLED_FILE ? 0 : file] : undefined
       if (name === undefined) return null
       const bytes = Buffer.from('0123456789')

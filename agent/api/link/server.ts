@@ -11,6 +11,7 @@ import { createServer, type ServerResponse } from 'node:http'
 import { isIPv4 } from 'node:net'
 import { pipeline } from 'node:stream/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
 import { findLinkedTorrent, linkSecretOf, registerShortLink, withOwnAddresses } from '../../handlers/link.ts'
@@ -82,15 +83,15 @@ export function serveShortLinks(session: Session): void {
 
 async function respond(visit: Visit, item: string | undefined, query: URLSearchParams): Promise<unknown> {
   const { torrent, response, signal } = visit
-  const contents = torrent.contents!
+  const contents = await torrent.readContents()
   const indexes = nonPadFileIndexes(contents)
   let totalBytes = 0
   const files = indexes.map((at) => {
     const { path, lengthBytes: size } = contents.files[at]!
     return { path: path.join('/'), size, offset: (totalBytes += size) - size }
   })
-  const open = (file: number) => streamableFileOf(torrent, file, indexes)
-  if (item === undefined) return sendPage(visit, files, totalBytes, Number(query.get('from')) >>> 0)
+  const open = (file: number) => streamableFileOf(torrent, contents, file, indexes)
+  if (item === undefined) return sendPage(visit, contents, files, totalBytes, Number(query.get('from')) >>> 0)
   if (item === 'zip') {
     const { zip, sizeBytes } = await createZip(
       files.map(({ size }, file) => ({
@@ -121,9 +122,14 @@ async function respond(visit: Visit, item: string | undefined, query: URLSearchP
   torrent.swarm.recipients!.addRange(visit.address, [from, from + received], totalBytes)
 }
 
-function sendPage({ torrent, response }: Visit, files: SharedFile[], sizeBytes: number, from: number): void {
+function sendPage(
+  { torrent, response }: Visit,
+  { infoHashV1, infoHashV2, name }: Contents,
+  files: SharedFile[],
+  sizeBytes: number,
+  from: number,
+): void {
   const { published, tiers } = torrent.record
-  const { infoHashV1, infoHashV2, name } = torrent.contents!
   const { accept, host } = response.req.headers
   // The trackers of a torrent from elsewhere can have a passkey in any form.
   const trackers = published ? tiers.flat().flatMap((url) => shareableUrl(url) ?? []) : []

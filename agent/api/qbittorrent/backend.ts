@@ -4,6 +4,8 @@
 import type { Logger } from '@skep/runtime/log.ts'
 import {
   type AgentRequest,
+  type Details,
+  type DetailsPart,
   type Result,
   readCommand,
   type SessionCommandName,
@@ -11,6 +13,9 @@ import {
 } from '@skep/wire/agent/control.ts'
 import type { CommandHandler } from '../../handlers/handlers.ts'
 import { ApiError, type Form } from './form.ts'
+
+type GroupedCommand = 'set-category' | 'set-goal' | 'label'
+type GroupedRequest = { [N in GroupedCommand]: Omit<AgentRequest<N>, 'torrents'> }[GroupedCommand]
 
 export class Backend {
   readonly agent: CommandHandler
@@ -31,6 +36,15 @@ export class Backend {
     const read = readCommand(JSON.stringify({ ...request, id: 0 }))
     if (!read.ok) throw new ApiError(400, read.reason)
     return (await this.agent.runCommand(read.command as never, {})) as never
+  }
+
+  /** Runs a command for each torrent. Torrents with equal commands share one, and so one transaction. */
+  async runGrouped(
+    rows: readonly TorrentRow[],
+    commandFor: (row: TorrentRow) => GroupedRequest,
+  ): Promise<void> {
+    for (const group of Map.groupBy(rows, (row) => JSON.stringify(commandFor(row))).values())
+      await this.run({ ...commandFor(group[0]!), torrents: group.map(({ infoHash }) => infoHash) })
   }
 
   /** Returns the torrents with these hashes, without unknown ones. */
@@ -55,6 +69,15 @@ export class Backend {
     const [row] = hash === 'all' ? [] : this.findRows([hash])
     if (row === undefined) throw new ApiError(404, 'Not Found')
     return row
+  }
+
+  /** Returns the metadata and the pieces of the torrent of the parameter `hash`, and further `parts`. */
+  readDetails(form: Form, ...parts: DetailsPart[]): Promise<Details> {
+    return this.run({
+      command: 'show',
+      torrent: this.rowOf(form).infoHash,
+      parts: ['info', 'pieces', ...parts],
+    })
   }
 
   listTags(): string[] {

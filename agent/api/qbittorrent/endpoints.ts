@@ -109,14 +109,24 @@ function queries(
     'torrents/info': async (form) =>
       jsonText(await listing.info(form, Date.now(), async (row) => (await listTrackers(row)).slice(3))),
     'torrents/count': () => text(String(backend.findRows(['all']).length)),
-    'torrents/properties': (form) => json(torrentProperties(agent, backend.rowOf(form), Date.now())),
-    'torrents/files'(form) {
+    'torrents/properties': async (form) =>
+      json(
+        torrentProperties(
+          agent,
+          backend.rowOf(form),
+          await backend.readDetails(form, 'trackers'),
+          Date.now(),
+        ),
+      ),
+    async 'torrents/files'(form) {
       const indexes = new Set(form.list('indexes', '|').map(Number))
       return json(
-        fileList(agent, backend.rowOf(form)).filter(({ index }) => indexes.size === 0 || indexes.has(index)),
+        fileList(backend.rowOf(form), await backend.readDetails(form, 'files')).filter(
+          ({ index }) => indexes.size === 0 || indexes.has(index),
+        ),
       )
     },
-    'torrents/pieceStates': (form) => json(piecesOf(agent, backend.rowOf(form)).states),
+    'torrents/pieceStates': async (form) => json(piecesOf(await backend.readDetails(form)).states),
     'torrents/trackers': async (form) => json(await listTrackers(backend.rowOf(form))),
     'torrents/categories': () => json(categoryMap(agent.getAgentRow().categories)),
     'torrents/tags': () => json(backend.listTags()),
@@ -149,10 +159,10 @@ function stateCommands(backend: Backend): Endpoints {
     if (folder === null) throw new ApiError(400, 'the directory must not be empty')
     for (const { infoHash } of rows) await backend.run({ command: 'move', torrent: infoHash, folder })
   }
-  const rename = (form: Form, isFolder: boolean) => {
+  const rename = async (form: Form, isFolder: boolean) => {
     const [oldPath, directory] = [form.required('oldPath'), form.required('newPath').split('/')]
     const row = backend.rowOf(form)
-    const file = fileList(backend.agent, row).findIndex(({ name }) =>
+    const file = fileList(row, await backend.readDetails(form, 'files')).findIndex(({ name }) =>
       isFolder ? name.startsWith(`${oldPath}/`) : name === oldPath,
     )
     if (file < 0) throw new ApiError(409, 'oldPath is not in the torrent')
@@ -210,8 +220,10 @@ function optionCommands(backend: Backend): Endpoints {
     'torrents/setUploadLimit': setLimit('up'),
     async 'torrents/setShareLimits'(form) {
       const limits = parseShareLimits(form)
-      for (const { infoHash, goal } of backend.rowsOf(form))
-        await backend.run({ command: 'set-goal', torrents: [infoHash], goal: { ...goal, ...limits } })
+      await backend.runGrouped(backend.rowsOf(form), ({ goal }) => ({
+        command: 'set-goal',
+        goal: { ...goal, ...limits },
+      }))
     },
     'torrents/filePrio'(form) {
       const priority = FILE_PRIORITIES[form.number('priority') ?? -1]
@@ -251,8 +263,12 @@ function groupCommands(backend: Backend): Endpoints {
     rows: readonly TorrentRow[],
     change: Partial<Pick<TorrentRow, 'category' | 'autoManaged'>> = {},
   ) => {
-    for (const { infoHash, category, autoManaged } of rows)
-      await backend.run({ command: 'set-category', torrents: [infoHash], category, autoManaged, ...change })
+    await backend.runGrouped(rows, ({ category, autoManaged }) => ({
+      command: 'set-category',
+      category,
+      autoManaged,
+      ...change,
+    }))
   }
   const managedIn = (name: string): TorrentRow[] =>
     backend.findRows(['all']).filter(({ category, autoManaged }) => autoManaged && category === name)
@@ -272,11 +288,12 @@ function groupCommands(backend: Backend): Endpoints {
     shouldRemove: (tag: string) => boolean,
     add: string[] = [],
   ) => {
-    for (const { infoHash, labels } of rows) {
-      const remove = labels.filter(shouldRemove)
-      if (add.length + remove.length > 0)
-        await backend.run({ command: 'label', torrents: [infoHash], add, remove })
-    }
+    const affected = rows.filter(({ labels }) => add.length > 0 || labels.some(shouldRemove))
+    await backend.runGrouped(affected, ({ labels }) => ({
+      command: 'label',
+      add,
+      remove: labels.filter(shouldRemove),
+    }))
   }
   return {
     'torrents/createCategory': saveCategory(false),

@@ -1,7 +1,7 @@
 // Converts the agent's status to the JSON objects of qBittorrent's Web API 2.11.4. Times are Unix seconds,
 // and the time limits of seeding are minutes. Fields that Skep does not track are left out.
 
-import type { Category, PeerRow, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
+import type { Category, Details, PeerRow, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
 import type { GoalOverrides, SeedingGoal } from '@skep/wire/agent/control-fields.ts'
 import {
   effectiveGoal,
@@ -67,8 +67,7 @@ function reportedLimitsOf(row: TorrentRow, globalGoal: SeedingGoal): GoalOverrid
 }
 
 /** Returns the state of each piece, as in `torrents/pieceStates`, and how many copies are in reach. */
-export function piecesOf(agent: CommandHandler, { infoHash }: TorrentRow) {
-  const { info, pieces } = agent.getTorrentDetails(infoHash, ['info', 'pieces'])!
+export function piecesOf({ info, pieces }: Details) {
   const [have, peers] = [
     Uint8Array.fromBase64(pieces?.have ?? ''),
     Uint8Array.fromBase64(pieces?.peers ?? ''),
@@ -129,7 +128,9 @@ export function torrentFields(agent: CommandHandler, row: TorrentRow) {
     content_path: contentPath,
     comment,
     // As in qBittorrent, a seed does not count the pieces of its peers.
-    availability: hasAllWantedData(row) ? -1 : availabilityOf(piecesOf(agent, row).copies),
+    availability: hasAllWantedData(row)
+      ? -1
+      : availabilityOf(piecesOf(agent.getTorrentDetails(row.infoHash, ['info', 'pieces'])!).copies),
     tracker: row.trackerError ? '' : (announceUrls[0] ?? ''),
     trackers_count: announceUrls.length,
     priority: hasAllWantedData(row) ? 0 : (row.queuePosition ?? 0),
@@ -167,12 +168,13 @@ export function timeFields(row: TorrentRow, globalGoal: SeedingGoal, nowMs: numb
 }
 
 /** Returns the response of `torrents/properties`. */
-export function torrentProperties(agent: CommandHandler, row: TorrentRow, nowMs: number): object {
-  const {
-    info,
-    pieces,
-    trackers = [],
-  } = agent.getTorrentDetails(row.infoHash, ['info', 'pieces', 'trackers'])!
+export function torrentProperties(
+  agent: CommandHandler,
+  row: TorrentRow,
+  details: Details,
+  nowMs: number,
+): object {
+  const { info, pieces, trackers = [] } = details
   const { seedingGoal } = agent.getSettings()
   const fields = torrentFields(agent, row)
   const { hash, name, infohash_v1, infohash_v2, save_path, download_path, total_size, has_metadata } = fields
@@ -219,9 +221,9 @@ export function torrentProperties(agent: CommandHandler, row: TorrentRow, nowMs:
 const FILE_PRIORITY_NUMBERS = { skip: 0, low: 1, normal: 1, high: 6 } as const
 
 /** Returns the rows of `torrents/files`. */
-export function fileList(agent: CommandHandler, row: TorrentRow) {
-  const { files = [], info } = agent.getTorrentDetails(row.infoHash, ['files', 'info'])!
-  const { copies } = piecesOf(agent, row)
+export function fileList(row: TorrentRow, details: Details) {
+  const { files = [], info } = details
+  const { copies } = piecesOf(details)
   return files.map(({ file, path, savedAs, sizeBytes, offsetBytes, progress, priority }) => {
     const first = Math.floor(offsetBytes! / info!.pieceLengthBytes)
     const last = Math.floor((offsetBytes! + sizeBytes - 1) / info!.pieceLengthBytes)

@@ -35,14 +35,14 @@ export type ControlledAgent = {
    * Returns the requested parts of a torrent's details, or null if the torrent does not exist. Unchanged file
    * rows keep their object identity between calls.
    */
-  getTorrentDetails(infoHash: string, parts: readonly DetailsPart[]): Details | null
+  readTorrentDetails(infoHash: string, parts: readonly DetailsPart[]): Promise<Details | null>
   /** Executes a command, or rejects with a command error. */
   runCommand(command: Command<SessionCommandName>, call: Call): Promise<Result>
   /**
-   * Returns a torrent's file for streaming, or null if the torrent or file does not exist. Throws a command
-   * error if the file cannot be read at the moment.
+   * Returns a torrent's file for streaming, or null if the torrent or file does not exist. Rejects with a
+   * command error if the file cannot be read at the moment.
    */
-  openMediaFile(infoHash: string, file: number): MediaFile | null
+  openMediaFile(infoHash: string, file: number): Promise<MediaFile | null>
 }
 
 export type MediaFile = {

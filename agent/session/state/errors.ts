@@ -1,6 +1,9 @@
 // Errors for commands that cannot run in the current state of the torrent or the agent.
 
 import type { Problem } from '@skep/wire/agent/control.ts'
+import { isStateError } from '../../storage/database/errors.ts'
+import { problemOf } from '../../storage/guard/errors.ts'
+import type { Failure } from '../plan/lifecycle.ts'
 import { CommandError } from './command-error.ts'
 
 export function metadataUnknownError(): CommandError {
@@ -21,4 +24,12 @@ export function errorOfProblem({ message, code, path }: Problem): Error {
 
 export function agentStoppingError(): CommandError {
   return new CommandError('impossible', 'the agent is shutting down')
+}
+
+/**
+ * Returns the failure that an error causes for a torrent. A full disk is handled alike for state and files.
+ */
+export function failureOf(error: Error): Failure {
+  const problem = problemOf(error)
+  return { problem, isStateFault: problem.code !== 'ENOSPC' && isStateError(error) }
 }

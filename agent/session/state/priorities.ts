@@ -60,7 +60,7 @@ type FilePriorityChange = { readonly file: number; readonly priority: FilePriori
  * exist.
  */
 export function withFilePriorityChanges(
-  contents: Contents,
+  contents: ContentsOutline,
   priorities: TorrentRecord['files'],
   files: readonly FilePriorityChange[],
 ): TorrentRecord['files'] {
@@ -78,7 +78,7 @@ export function withFilePriorityChanges(
  * Maps the file numbers that users see to indexes in the torrent. Pad files are omitted, so the numbering has
  * no gaps.
  */
-export function nonPadFileIndexes({ files }: Contents): readonly number[] {
+export function nonPadFileIndexes({ files }: ContentsOutline): readonly number[] {
   return [...files.keys()].filter((file) => !files[file]!.padding)
 }
 

@@ -1,18 +1,18 @@
 // Known bugs that the session simulator must find. Each replaces a step of the planner.
 
-import type { Step } from '../../session/plan.ts'
+import type { Facts, Step } from '../../session/plan/plan.ts'
 import type { TorrentHandle } from '../../session/torrent-handle.ts'
 
-type Canary = {
+export type Canary = {
   readonly description: string
   /** The violation that reveals the bug. */
   readonly symptom: RegExp
-  plant(step: Step, torrent: TorrentHandle): Step
+  plant(step: Step, facts: Facts, torrent: TorrentHandle): Step
 }
 
 /** Grants a claim without waiting for anything that `skips` names. */
 function withBrokenClaims(skips: 'torrents' | 'latestClaims'): Canary['plant'] {
-  return (step, { shared }) => {
+  return (step, _, { shared }) => {
     const ignored = Object.assign(new Map(), { set() {} })
     Reflect.set(shared.claims, skips, ignored)
     return step
@@ -28,8 +28,7 @@ export const CANARIES = {
   'moves-open-files': {
     description: 'a requested move does not wait for the files to close',
     symptom: /files that are in use/,
-    plant: (step, { executor }) =>
-      step === 'close files' && Reflect.get(executor, 'requests').length > 0 ? 'move' : step,
+    plant: (step, { request }) => (step === 'close files' && request !== null ? 'move' : step),
   },
   'ignores-unchecked-torrents': {
     description: 'a claim does not wait for the first check of a cross-seed',
@@ -49,13 +48,36 @@ export const CANARIES = {
   'runs-hook-early': {
     description: 'the completion hook runs in the incomplete directory',
     symptom: /before its final move/,
-    plant: (step, { executor, record }) =>
-      step === 'claim' && record.completionHookDue && executor.hook === null ? 'run hook' : step,
+    plant: (step, { lifecycle, record }) =>
+      step === 'claim' && record.completionHookDue && lifecycle.hook === null ? 'run hook' : step,
   },
   'never-sleeps': {
     description: 'an idle seed stays open',
     symptom: /stays awake/,
-    plant: (step, { swarm }) => (step === 'sleep' && swarm.run ? 'wait' : step),
+    plant: (step, { phase }) => (step === 'sleep' && phase === 'running' ? 'wait' : step),
+  },
+  'stops-for-the-state': {
+    description: "a fault of the agent's state takes a torrent out of its swarm",
+    symptom: /but it has not stopped/,
+    plant: (step, { lifecycle, phase }) =>
+      lifecycle.failure?.isStateFault && phase !== 'stopped' ? 'stop' : step,
+  },
+  'keeps-the-choice': {
+    description: 'an interrupted check continues as a repair',
+    symptom: /overwrites without permission/,
+    plant(step, { record, lifecycle }, torrent) {
+      if (step === 'open files' && record.verifying && lifecycle.check.status === 'untried')
+        torrent.send({ kind: 'verify', onConflict: 'repair' })
+      return step
+    },
+  },
+  'saves-old-counters': {
+    description: "a save lacks the current run's bytes",
+    symptom: /counter falls/,
+    plant(step, _, { context, record }) {
+      if (step === 'close files') context.recordStore.saveProgress(record.infoHash, record).catch(() => {})
+      return step
+    },
   },
 } satisfies Record<string, Canary>
 

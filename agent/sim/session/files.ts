@@ -4,11 +4,12 @@
 import type { KeptFile } from '@skep/wire/agent/control.ts'
 import { readStoredMetadata } from '../../session/sources.ts'
 import type { DormantOutline } from '../../session/state/record.ts'
-import type { FileOperationControls, KnownMetadata } from '../../session/torrent-files.ts'
+import type { FileOperationControls, KnownMetadata, MoveTarget } from '../../session/torrent-files.ts'
 import type { TorrentHandle } from '../../session/torrent-handle.ts'
+import type { TorrentModel } from '../../session/torrent-model.ts'
 import { errnoError } from '../../storage/fs/file-state.ts'
 import { DataUnavailableError } from '../../storage/guard/errors.ts'
-import type { FileRename } from '../../storage/ownership/move.ts'
+import { type FileRename, NUMBER_SUFFIXES } from '../../storage/ownership/move.ts'
 import type { FileDeletionResult } from '../../storage/ownership/remove.ts'
 import type { SimulatedProcess } from './process.ts'
 import { contentOf, dataOf, PIECE_BYTES } from './torrents.ts'
@@ -26,19 +27,21 @@ export class SimulatedFiles {
   }
   readonly storeOptions = { files: this }
   readonly hasConflict = false
-  readonly owner: TorrentHandle
   /** True from the start of a check until the store has closed. */
   isOpen = false
   /** True once a check has failed or was interrupted, so that the torrent's file is unknown. */
   wasCheckSpoiled = false
   /** True if the torrent was paused while another waited for it. A move does not have it checked then. */
   wasPaused = false
+  /** How many checks may still repair the file: one for each `verify --overwrite` since the last pause. */
+  allowedRepairs = 0
+  private readonly model: TorrentModel
   private readonly process: SimulatedProcess
   private isRelocating = false
 
-  constructor(process: SimulatedProcess, owner: TorrentHandle, outline: KnownMetadata | DormantOutline) {
+  constructor(process: SimulatedProcess, model: TorrentModel, outline: KnownMetadata | DormantOutline) {
     this.process = process
-    this.owner = owner
+    this.model = model
     this.outline = outline
     process.allFiles.add(this)
   }
@@ -47,11 +50,48 @@ export class SimulatedFiles {
     return this.process.world
   }
 
+  get owner(): TorrentHandle {
+    return Reflect.get(this.model, 'observer')
+  }
+
+  get destination(): string {
+    return this.owner.record.finalFolder ?? this.owner.record.folder
+  }
+
+  get loadedContents(): KnownMetadata | null {
+    return 'infoBytes' in this.outline ? this.outline : null
+  }
+
+  get dormantOutline(): DormantOutline | undefined {
+    return 'infoBytes' in this.outline ? undefined : this.outline
+  }
+
   get contents(): KnownMetadata {
-    if ('infoBytes' in this.outline) return this.outline
-    const contents = readStoredMetadata(this.stored!.metainfo!)
-    if (!this.owner.swarm.isDormant) this.outline = contents
-    return contents
+    this.world.check(this.loadedContents, `${this.label} uses metadata that is not loaded`)
+    return this.loadedContents!
+  }
+
+  replaceMetadata(metadata: KnownMetadata | DormantOutline): void {
+    this.outline = metadata
+  }
+
+  async loadContents(): Promise<void> {
+    if (this.loadedContents) return
+    await this.process.accessState()
+    this.outline = readStoredMetadata(this.stored!.metainfo!)
+  }
+
+  async listFileKeys(targets: readonly MoveTarget[]): Promise<Set<string>> {
+    const { folder, name, customPaths } = this.owner.record
+    const roots = [this.entry?.root ?? folder, folder, this.destination]
+    const names = [this.entry?.path ?? customPaths[0] ?? name]
+    for (const to of targets)
+      if ('folder' in to) roots.push(to.folder)
+      else names.push(to.name)
+    await this.world.access(this.contentPath)
+    return new Set(
+      roots.flatMap((root) => names.map((name) => `${root}/${name}`.replaceAll(NUMBER_SUFFIXES, ''))),
+    )
   }
 
   private get stored() {
@@ -91,8 +131,9 @@ export class SimulatedFiles {
   }
 
   async loadSavedBitfield(): Promise<Uint8Array | null> {
-    await this.world.access('/data')
-    return this.contents && this.entry ? bitfieldOf(this.entry.pieces) : null
+    await this.loadContents()
+    await this.process.accessState()
+    return this.entry ? bitfieldOf(this.entry.pieces) : null
   }
 
   async folderToCheck(): Promise<string> {
@@ -133,6 +174,7 @@ export class SimulatedFiles {
     )
     this.isOpen = true
     try {
+      await this.process.accessState()
       do await world.access(this.contentPath)
       while (this.process.pathsBeingReleased.has(this.contentPath))
       signal!.throwIfAborted()

@@ -6,11 +6,19 @@ import { DEFAULT_SETTINGS, type Settings } from '@skep/wire/agent/settings.ts'
 import type { TorrentAnnounceOptions } from '../../discovery/trackers/trackers.ts'
 import type { MetadataDownloadOptions } from '../../engine/metadata-loop.ts'
 import { TorrentRun, type TorrentRunOptions } from '../../engine/torrent-loop.ts'
+import type { nextStep } from '../../session/plan/plan.ts'
 import { Session } from '../../session/session.ts'
 import { CommandError } from '../../session/state/command-error.ts'
-import type { DormantOutline, TorrentRecord } from '../../session/state/record.ts'
+import {
+  type DormantOutline,
+  pickProgress,
+  type TorrentProgress,
+  type TorrentRecord,
+} from '../../session/state/record.ts'
 import type { KnownMetadata } from '../../session/torrent-files.ts'
 import type { TorrentHandle } from '../../session/torrent-handle.ts'
+import type { TorrentModel } from '../../session/torrent-model.ts'
+import { StateError } from '../../storage/database/errors.ts'
 import { bitfieldOf, SimulatedFiles } from './files.ts'
 import { dataOf, PIECE_BYTES, torrentOf } from './torrents.ts'
 import { PIECES, type World } from './world.ts'
@@ -40,7 +48,7 @@ export class SimulatedProcess {
   readonly earlierUsers = new Map<TorrentHandle, Map<TorrentHandle, string>>()
   private lastCommit = Promise.resolve()
 
-  constructor(world: World, queue: Settings['queue']) {
+  constructor(world: World, queue: Settings['queue'], plan: typeof nextStep) {
     const process = this
     this.world = world
     const settings = { ...DEFAULT_SETTINGS, queue }
@@ -68,14 +76,17 @@ export class SimulatedProcess {
       },
     }
     class Files extends SimulatedFiles {
-      constructor(owner: TorrentHandle, outline: KnownMetadata | DormantOutline) {
+      constructor(owner: TorrentModel, outline: KnownMetadata | DormantOutline) {
         super(process, owner, outline)
       }
     }
-    this.session = new Session(context as never, { settings } as never, null as never, Files as never)
+    this.session = new Session(context as never, { settings } as never, null as never, {
+      Files: Files as never,
+      nextStep: plan,
+    })
   }
 
-  labelOf({ record }: TorrentHandle): string {
+  labelOf({ record }: Pick<TorrentHandle, 'record'>): string {
     return torrentOf(record.infoHash).label
   }
 
@@ -83,12 +94,22 @@ export class SimulatedProcess {
     return fileManager as unknown as SimulatedFiles | null
   }
 
+  /** Takes as long as a read or a write of the state, and rejects while the state's disk fails. */
+  async accessState(): Promise<void> {
+    await this.world.access('/data')
+    if (this.world.stateOf('/data') !== 'failing') return
+    const cause = new StateError('use', '/data', { message: 'disk I/O error' })
+    throw new CommandError('impossible', cause.message, { cause })
+  }
+
   /** Writes commit in order. A crash loses those that have not committed. */
   private createRecordStore() {
-    const { database } = this.world
+    const { world } = this
+    const { database } = world
     const write = (change: () => unknown, usesReserve = false): Promise<void> => {
       const committed = this.lastCommit.then(async () => {
-        await this.world.access('/data')
+        // The real database repeats a failed removal.
+        await (usesReserve ? world.access('/data') : this.accessState())
         if (this.world.stateOf('/data') === 'full' && !usesReserve)
           throw new CommandError('impossible', 'full')
         change()
@@ -98,25 +119,31 @@ export class SimulatedProcess {
     }
     return {
       updateAllTimeBytes: nothing,
-      database: { write: () => write(nothing, true) },
+      database: {
+        write: () => write(nothing, true),
+        get problem() {
+          return world.stateOf('/data') === 'failing' ? 'disk I/O error' : null
+        },
+      },
       loadKeptFiles: () => [],
-      loadAll: () => [...database.values()].map(({ record, outline }) => ({ record, outline })),
-      readTorrentFile: (infoHash: string) => database.get(infoHash)?.metainfo ?? null,
+      loadAll: () =>
+        [...database.values()].map(({ record, progress, outline }) => ({
+          record: { ...record, ...progress },
+          outline,
+        })),
+      loadTorrentFile: async (infoHash: string) => database.get(infoHash)?.metainfo ?? null,
       add: (record: TorrentRecord, metainfo: Uint8Array | null) =>
-        write(() => database.set(record.infoHash, { record, metainfo })),
-      save: (record: TorrentRecord, outline?: DormantOutline) =>
-        write(
-          () =>
-            database.set(record.infoHash, {
-              metainfo: null,
-              ...database.get(record.infoHash),
-              record,
-              outline,
-            }),
-          record.removing,
-        ),
-      saveProgress: (infoHash: string, _: unknown, outline?: DormantOutline) =>
-        write(() => Object.assign(database.get(infoHash) ?? {}, { outline })),
+        write(() => database.set(record.infoHash, { record, metainfo, progress: pickProgress(record) })),
+      save: (record: TorrentRecord) =>
+        write(() => Object.assign(database.get(record.infoHash) ?? {}, { record }), record.removing),
+      saveProgress: (infoHash: string, progress: TorrentProgress, outline?: DormantOutline) =>
+        write(() => {
+          const stored = database.get(infoHash)
+          world.check(stored, 'a removed torrent saves its counters')
+          if (stored === undefined) return
+          world.check(progress.downloadedBytes >= stored.progress.downloadedBytes, 'a stored counter falls')
+          Object.assign(stored, { progress, outline })
+        }),
       saveTorrentFile: (infoHash: string, metainfo: Uint8Array) =>
         write(() => Object.assign(database.get(infoHash) ?? {}, { metainfo })),
       delete: (infoHash: string) => write(() => database.delete(infoHash), true),
@@ -124,13 +151,8 @@ export class SimulatedProcess {
   }
 
   private checkMayStop(torrent: TorrentHandle, what: string): void {
-    const { record, queueStatus, executor } = torrent
-    const hasReason =
-      record.paused ||
-      queueStatus.isQueued ||
-      executor.failure ||
-      executor.isEnding ||
-      this.toldToStop.has(torrent)
+    const { failure } = torrent.lifecycle
+    const hasReason = !torrent.shouldRun || (failure && !failure.isStateFault) || this.toldToStop.has(torrent)
     this.world.check(hasReason, `${this.labelOf(torrent)} ${what}, but it has not stopped`)
   }
 
@@ -183,6 +205,8 @@ export class SimulatedProcess {
     const { world } = this
     const { files, suspended } = options
     if (suspended) suspended.hasChangedFiles = false
+    if (options.onConflict === 'repair' && !options.signal!.aborted)
+      world.check(files.allowedRepairs-- > 0, `${this.labelOf(files.owner)} overwrites without permission`)
     const pieces = await files.check(options, options.rehashAllFiles === true)
     const download = setInterval(
       () => {
@@ -235,7 +259,7 @@ export class SimulatedProcess {
     // A torrent that has gone elsewhere has given up its own claims.
     for (const users of this.earlierUsers.values())
       if (users.get(torrent) !== this.expectedPathOf(torrent)) users.delete(torrent)
-    if (torrent.executor.isRelocating) return
+    if (torrent.work.isRelocating) return
     const files = this.filesOf(torrent)
     const path = files?.file?.pieces === PIECES ? files.contentPath : undefined
     const users = [...this.session.torrents.values()].filter(

@@ -1,18 +1,19 @@
 // One run of the session simulator. A user sends commands to torrents that share files, while the agent
-// crashes and its disks are full, slow or missing. Then the faults end, and everything must come to rest.
+// crashes and its disks are full, slow, missing or failing. Then the faults end, and everything must come to
+// rest.
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { MemberClock } from '@skep/testing/sim/clock.ts'
-import { TorrentExecutor } from '../../session/executor.ts'
-import type { Step } from '../../session/plan.ts'
+import { type Facts, nextStep, type Step } from '../../session/plan/plan.ts'
 import { parseMagnetLink } from '../../session/sources.ts'
 import { CommandError } from '../../session/state/command-error.ts'
+import type { TorrentRecord } from '../../session/state/record.ts'
 import { streamableFileOf } from '../../session/stream-reader.ts'
 import type { TorrentHandle } from '../../session/torrent-handle.ts'
-import { CANARIES, type CanaryName } from './canaries.ts'
+import { CANARIES, type Canary, type CanaryName } from './canaries.ts'
 import { SimulatedProcess } from './process.ts'
 import { useVirtualTimers } from './timers.ts'
-import { dataOf, type SimulatedTorrent, TORRENTS } from './torrents.ts'
+import { type SimulatedTorrent, TORRENTS, torrentOf } from './torrents.ts'
 import { DISKS, PIECES, World } from './world.ts'
 
 const ACTIONS = 60
@@ -23,17 +24,8 @@ const MAX_STEPS_PER_INSTANT = 1000
 
 /** Runs one seed. The result has the violated rule, or null. */
 export async function simulateSession(seed: number, canary?: CanaryName): Promise<World> {
-  const simulation = new SessionSimulation(seed)
-  const prototype = TorrentExecutor.prototype as unknown as { plan(this: TorrentExecutor): Step }
-  const { plan } = prototype
-  using stack = new DisposableStack()
-  stack.use(useVirtualTimers(simulation.processClock))
-  stack.defer(() => Object.assign(prototype, { plan }))
-  prototype.plan = function () {
-    const step = plan.call(this)
-    const torrent = Reflect.get(this, 'torrent') as TorrentHandle
-    return simulation.onStep(torrent, canary ? CANARIES[canary].plant(step, torrent) : step)
-  }
+  const simulation = new SessionSimulation(seed, canary && CANARIES[canary])
+  using _ = useVirtualTimers(simulation.processClock)
   await simulation.run()
   return simulation.world
 }
@@ -43,11 +35,13 @@ class SessionSimulation {
   readonly processClock: MemberClock
   private process!: SimulatedProcess
   private readonly queue
+  private readonly canary: Canary | undefined
   /** The commands and streams of this process that have not ended. */
   private readonly pending = new Set<{ readonly name: string }>()
   private stepsAtThisInstant = 0
 
-  constructor(seed: number) {
+  constructor(seed: number, canary: Canary | undefined) {
+    this.canary = canary
     this.world = new World(seed)
     const { random, clock, files } = this.world
     this.processClock = new MemberClock(clock, 0, 1)
@@ -57,11 +51,14 @@ class SessionSimulation {
         files.set(`/a/${content}`, { content, pieces: PIECES, isUsers: true, version: 1 })
   }
 
-  onStep(torrent: TorrentHandle, step: Step): Step {
-    const { world } = this
+  private plan(facts: Facts): Step {
+    const { world, canary } = this
+    const record = facts.record as TorrentRecord
+    const torrent = this.process.session.torrents.get(record.infoHash)
+    const step = canary && torrent ? canary.plant(nextStep(facts), facts, torrent) : nextStep(facts)
     world.check(++this.stepsAtThisInstant < MAX_STEPS_PER_INSTANT, `the planner repeats ${step} forever`)
     if (step === 'wait' || world.violation !== null) return 'wait'
-    world.log(`${this.process.labelOf(torrent)}: ${step}`)
+    world.log(`${this.process.labelOf({ record })}: ${step}`)
     world.count(`step: ${step}`)
     return step
   }
@@ -114,7 +111,7 @@ class SessionSimulation {
   }
 
   private async start(): Promise<void> {
-    this.process = new SimulatedProcess(this.world, this.queue)
+    this.process = new SimulatedProcess(this.world, this.queue, (facts) => this.plan(facts))
     await this.process.session.loadAndStartTorrents()
   }
 
@@ -142,7 +139,7 @@ class SessionSimulation {
     const { random, disks, clock } = this.world
     const disk = random.pick(DISKS)
     const state = random.pick(
-      disk === '/data' ? (['slow', 'full'] as const) : (['slow', 'full', 'missing'] as const),
+      disk === '/data' ? (['slow', 'full', 'failing'] as const) : (['slow', 'full', 'missing'] as const),
     )
     this.world.log(`${disk} is ${state}`)
     this.world.count(`disks: ${state}`)
@@ -198,6 +195,14 @@ class SessionSimulation {
         torrent.whenIdle().then(() => torrent.record.paused || process.toldToStop.delete(torrent)),
       )
     }
+    const pause = () => {
+      if (files) files.allowedRepairs = 0
+      return session.pause([torrent])
+    }
+    const repair = () => {
+      if (files) files.allowedRepairs++
+      return torrent.requestRecheck('repair')
+    }
     const commands: [string, () => Promise<unknown>][] = [
       [`move ${folder}`, release(() => torrent.move(folder))],
       [`move ${folder}`, release(() => torrent.move(folder))],
@@ -205,11 +210,12 @@ class SessionSimulation {
       [`rename ${name}`, release(() => torrent.rename({ file: 0, name }))],
       ['remove with data', release(() => session.remove([torrent], true))],
       ['remove', () => (random.chance(0.3) ? session.remove([torrent], false) : torrent.whenIdle())],
-      ['pause', stop(() => session.pause([torrent]))],
+      ['pause', stop(pause)],
       ['replace passkey', stop(() => torrent.replaceUrls({ tiers: [] }))],
       ['resume', () => session.resume([torrent])],
       ['resume', () => session.resume([torrent])],
       ['verify', () => torrent.requestRecheck()],
+      ['verify --overwrite', repair],
       ['prioritize', () => torrent.setPriorities({ files: [{ file: 0, priority: 'high' }] })],
       ['handshake', () => torrent.swarm.wake()],
       ['stream', () => this.stream(torrent)],
@@ -222,14 +228,15 @@ class SessionSimulation {
   private async stream(torrent: TorrentHandle): Promise<void> {
     const { world, process } = this
     const label = process.labelOf(torrent)
-    const data = dataOf(torrent.record.infoHash)
+    const { data, source } = torrentOf(torrent.record.infoHash)
+    const { contents } = source.file!
     const [chunks, files] = [[] as Uint8Array[], process.filesOf(torrent)]
     if (files === null) return
     const wasComplete = files.entry?.pieces === PIECES && torrent.record.completedAt !== null
     const diskFaults = (): number => world.counts.get('disks: missing') ?? 0
     const faultsBefore = [...world.disks.values()].includes('missing') ? -1 : diskFaults()
     try {
-      for await (const chunk of streamableFileOf(torrent, 0)!.read(
+      for await (const chunk of streamableFileOf(torrent, contents, 0)!.read(
         0,
         data.length,
         new AbortController().signal,
@@ -240,11 +247,11 @@ class SessionSimulation {
       world.check(Buffer.concat(chunks).equals(data), `the stream of ${label} has wrong bytes`)
       world.count('complete streams')
     } catch (error) {
-      const { isEnding, failure, shouldRun } = torrent.executor
+      const { isEnding, failure } = torrent.lifecycle
       const isExcused =
         isEnding ||
         failure?.unavailableFiles ||
-        (wasComplete ? diskFaults() !== faultsBefore : !shouldRun || failure)
+        (wasComplete ? diskFaults() !== faultsBefore : !torrent.shouldRun || failure)
       world.check(isExcused, `the stream of ${label} ends early`)
       throw error
     }
@@ -259,9 +266,14 @@ class SessionSimulation {
     for (const torrent of process.session.torrents.values()) {
       const { record, state, swarm, problem } = torrent
       const label = process.labelOf(torrent)
-      const isMoveStuck = record.previousFolders.length > 0 || torrent.executor.finalMoveError !== null
+      const { failure, finalMoveFailure } = torrent.lifecycle
+      world.check(
+        !(failure ?? finalMoveFailure)?.isStateFault || (record.paused && !failure),
+        `${label} still waits for the state`,
+      )
+      const isMoveStuck = record.previousFolders.length > 0 || finalMoveFailure !== null
       if (!isRepaired && (record.paused || isMoveStuck || problem?.code === 'other')) continue
-      if (isRepaired && torrent.executor.finalMoveError?.code === 'EEXIST') continue
+      if (isRepaired && finalMoveFailure?.problem.code === 'EEXIST') continue
       const files = process.filesOf(torrent)
       world.check(state === 'seeding', `${label} is ${state} at rest (${problem?.message})`)
       world.check(process.announcing.has(torrent), `${label} does not announce`)

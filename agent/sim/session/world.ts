@@ -2,12 +2,12 @@
 
 import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import type { DormantOutline, TorrentRecord } from '../../session/state/record.ts'
+import type { DormantOutline, TorrentProgress, TorrentRecord } from '../../session/state/record.ts'
 
 export const PIECES = 3
 /** Each is a disk of its own. `/data` holds the state database. */
 export const DISKS = ['/a', '/b', '/incomplete', '/data'] as const
-export type DiskState = 'working' | 'slow' | 'full' | 'missing'
+export type DiskState = 'working' | 'slow' | 'full' | 'missing' | 'failing'
 
 export type SimulatedFile = {
   readonly content: string
@@ -24,6 +24,7 @@ export type LedgerEntry = { root: string; path: string; role: 'none' | 'created'
 
 export type StoredTorrent = {
   record: TorrentRecord
+  progress: TorrentProgress
   outline?: DormantOutline | undefined
   metainfo: Uint8Array | null
   ledger?: LedgerEntry

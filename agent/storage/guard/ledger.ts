@@ -127,9 +127,11 @@ class WriteHistory {
 /** The part of a torrent's metadata that is always in memory. */
 export type ContentsOutline = Pick<Contents, 'private' | 'lengthBytes'> & {
   readonly files: readonly Pick<ContentFile, 'lengthBytes' | 'padding'>[]
+  /** Stands in for the piece hashes (see `contentDigestOf`). The outlines of 0.7.0 lack it. */
+  readonly contentDigest?: string | undefined
 }
 
-/** Reading `contents` may load the .torrent file, so code that visits all torrents must use `outline`. */
+/** A dormant torrent has no `contents`, so code that visits other torrents must use `outline`. */
 type LedgerOwner = {
   readonly outline: ContentsOutline
   readonly contents: Contents

@@ -1,6 +1,7 @@
 // The ledgers of all torrents in the process. The registry finds the other torrents that use a file or have
 // reserved a path.
 
+import { createHash } from 'node:crypto'
 import { basename, dirname, join, sep } from 'node:path'
 import { awaitOrTimeOut, TaskQueues } from '@skep/runtime/concurrency.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
@@ -14,7 +15,7 @@ import {
 } from '../fs/file-state.ts'
 import { foldCase } from '../fs/names.ts'
 import { WriteBoundary } from './boundary.ts'
-import { type FileLocation, isWritableRole, type OwnershipLedger } from './ledger.ts'
+import { type ContentsOutline, type FileLocation, isWritableRole, type OwnershipLedger } from './ledger.ts'
 
 /** A directory that does not respond in this time is not another name of one that has just responded. */
 const OTHER_DISK_TIMEOUT_MS = 2000
@@ -260,30 +261,20 @@ export async function isSameDirectoryEntry(a: string, b: string, ...states: File
 /** True if two torrents have the same file lengths, piece length and piece hashes. */
 export function haveIdenticalContent(first: OwnershipLedger, second: OwnershipLedger): boolean {
   if (first.outline.lengthBytes !== second.outline.lengthBytes) return false
-  try {
-    return haveEqualHashes(first.contents, second.contents)
-  } catch {
-    // A dormant torrent with an unreadable .torrent file must not make another one fail.
-    return false
-  }
+  const digest = contentDigestOf(first.outline)
+  return digest !== undefined && digest === contentDigestOf(second.outline)
 }
 
-function haveEqualHashes(a: Contents, b: Contents): boolean {
-  const equal = (x: Uint8Array | null, y: Uint8Array | null): boolean =>
-    x === null || y === null ? x === y : Buffer.compare(x, y) === 0
-  // A hybrid torrent is verified by SHA-1 alone, so equal v2 roots do not prove equal data.
-  const isV2Only = a.pieceHashes === null
-  return (
-    a.pieceLengthBytes === b.pieceLengthBytes &&
-    a.files.length === b.files.length &&
-    equal(a.pieceHashes, b.pieceHashes) &&
-    a.files.every(({ lengthBytes, padding, piecesRoot }, i) => {
-      const other = b.files[i]!
-      return (
-        lengthBytes === other.lengthBytes &&
-        padding === other.padding &&
-        (!isV2Only || equal(piecesRoot, other.piecesRoot))
-      )
-    })
-  )
+const contentDigests = new WeakMap<Contents, string>()
+
+/** Returns the SHA-256 hash, in Base64, of a torrent's file lengths, piece length and piece hashes. */
+export function contentDigestOf(contents: Contents | ContentsOutline): string | undefined {
+  if (!('pieceHashes' in contents)) return contents.contentDigest
+  return contentDigests.getOrInsertComputed(contents, ({ pieceLengthBytes, files, pieceHashes }) => {
+    const digest = createHash('sha256').update(`${pieceLengthBytes} ${files.length}\n`)
+    // A hybrid torrent is verified by SHA-1 alone, so equal v2 roots do not prove equal data.
+    for (const { lengthBytes, padding, piecesRoot } of files)
+      digest.update(`${lengthBytes} ${padding} ${pieceHashes ? '' : piecesRoot?.toHex()}\n`)
+    return digest.update(pieceHashes ?? '').digest('base64')
+  })
 }

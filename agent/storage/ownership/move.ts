@@ -57,7 +57,7 @@ import {
 } from './release.ts'
 
 /** What `withNumberSuffix` adds to names. A year that the user has added does not match. */
-const NUMBER_SUFFIXES = / \(\d{1,3}\)/g
+export const NUMBER_SUFFIXES = / \(\d{1,3}\)/g
 
 /**
  * | action    | what happens                                                                   |
