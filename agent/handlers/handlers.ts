@@ -78,7 +78,8 @@ export class CommandHandler implements ControlledAgent {
   getAgentRow(): AgentRow {
     const { session } = this
     const { name, cluster, freeSpaceMonitor } = this.options
-    const { version, peerManager, portMapper, dht, warning } = session.context
+    const { version, peerManager, portMapper, dht, recordStore } = session.context
+    const { warning } = recordStore.database.health
     return {
       name,
       version,

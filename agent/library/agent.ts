@@ -115,7 +115,8 @@ export class Agent implements AsyncDisposable {
     try {
       // A saved torrent continues only when the caller adds it again. `done` promises verified files.
       const session = await openSession(context, { paused: true }, false)
-      if (session.context.warning) process.emitWarning(session.context.warning)
+      const { warning } = session.context.recordStore.database.health
+      if (warning) process.emitWarning(warning)
       return new Agent(session, context)
     } catch (error) {
       await runShutdownCleanups(context)

@@ -20,8 +20,6 @@ export type SessionContext = {
   /** Skep's version. */
   readonly version: string
   readonly recordStore: TorrentRecordStore
-  /** A warning for the user about the agent's state, if there is one. */
-  readonly warning: string | undefined
   /** Opens every socket to other machines. */
   readonly network: Network
   readonly peerManager: PeerManager

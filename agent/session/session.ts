@@ -99,9 +99,7 @@ export class Session {
     const { log, recordStore } = this.context
     this.tick()
     this.keptFiles = await recordStore.loadKeptFiles()
-    const all = await recordStore.loadAll((torrent, reason) =>
-      log.error({ torrent, reason }, 'cannot load a torrent'),
-    )
+    const all = await recordStore.loadAll()
     for (const { record, outline } of all) {
       let entry: TorrentHandle | undefined
       try {

@@ -163,7 +163,7 @@ export class TorrentFiles {
   async loadOwnershipLedger(): Promise<void> {
     const { ledger } = this
     const { folder, previousFolders, published } = this.owner.record
-    ledger.load()
+    await ledger.load()
     if (!ledger.hasFinalPaths) await this.loadContents()
     if (previousFolders.length > 0) this.disk.registry.reserveMoveTargets(ledger, folder)
     if (published && !ledger.hasFinalPaths) {

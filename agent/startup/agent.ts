@@ -27,10 +27,9 @@ import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
 import { WriteBoundary } from '../storage/guard/boundary.ts'
 import { openControlApi } from './api.ts'
 import { lockDataDir } from './data-dir-lock.ts'
-import { openStateDatabase } from './database.ts'
+import { openStateDatabase, rejectOlderState } from './database.ts'
 import type { AgentConfig } from './options.ts'
 import { openSharedServices } from './services.ts'
-import { rejectOlderState } from './upgrade.ts'
 
 /**
  * The configuration and services for starting an agent. `isOptionAtDefault` tells whether the user left an
@@ -82,7 +81,7 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
   const { config, shutdownCleanups } = context
   const stop = (): Promise<void> => runShutdownCleanups(context)
   try {
-    const session = await openSession(context)
+    const session = await loadSession(context, {}, true)
     const { context: shared, allowedPaths, settingsStore } = session
     if (config.qbittorrentApi)
       await allowedPaths.boundary.resolveDirs(
@@ -95,6 +94,7 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
     const datasets = await openDatasets(context, session)
     const commands = await openCommandHandler(context, session, datasets)
     const control = await openControlApi(context, { ...shared, agent: commands, datasets })
+    shared.recordStore.database.finishStartup()
     return {
       control: control.address,
       issuePairingOffer: control.issuePairingOffer,
@@ -117,6 +117,16 @@ export async function openSession(
   overrides: Partial<TorrentRecord> = {},
   verifiesLazily = true,
 ): Promise<Session> {
+  const session = await loadSession(context, overrides, verifiesLazily)
+  session.context.recordStore.database.finishStartup()
+  return session
+}
+
+async function loadSession(
+  context: StartupContext,
+  overrides: Partial<TorrentRecord>,
+  verifiesLazily: boolean,
+): Promise<Session> {
   const { config, log, shutdownCleanups } = context
   const { dataDir } = config
   rejectOlderState(dataDir)
@@ -124,7 +134,7 @@ export async function openSession(
   const unlock = lockDataDir(dataDir)
   if (unlock === null) throw new DataDirInUseError(`${dataDir} is in use by another agent; change --data-dir`)
   shutdownCleanups.push(unlock)
-  const { database, warning } = await openStateDatabase(context)
+  const database = await openStateDatabase(context)
 
   const boundary = directoryBoundaryOf(context)
   await boundary.load(database)
@@ -142,7 +152,7 @@ export async function openSession(
     boundary,
     database,
   )
-  const session = new Session({ ...shared, verifiesLazily, warning }, settingsStore, allowedPaths)
+  const session = new Session({ ...shared, verifiesLazily }, settingsStore, allowedPaths)
   await session.loadAndStartTorrents(overrides)
   shutdownCleanups.push(() => session.stop())
   serveShortLinks(session)

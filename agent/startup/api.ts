@@ -53,8 +53,9 @@ export async function openControlApi(
   const certificate = await loadTlsCertificate(config, log)
   shutdownCleanups.push(() => certificate?.stop())
   const handlers = probeHandlersOf(sources)
-  const push = openPushNotifier(context, sources)
-  const devices = loadPairedDevices(database, log, (device) => push.onDeviceRevoked(device))
+  const push = await openPushNotifier(context, sources)
+  const devices = await loadPairedDevices(database, log, (device) => push.onDeviceRevoked(device))
+  push.retainDevices(Array.from(devices.principals(), ({ deviceName }) => deviceName))
   const names = [host, ...config.controlNames].map((name) => name.toLowerCase())
   const accessControl = new AccessControl(
     await loadOrCreateControlToken(config),

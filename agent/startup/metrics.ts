@@ -40,6 +40,11 @@ export const AGENT_METRICS: readonly Metric<MetricSources>[] = [
     [...agent.listTorrentRows()].reduce((sum, row) => sum + row.peers, 0),
   ),
   defineGauge(
+    'skep_agent_state_failing',
+    '1 while the agent cannot read or save its state, otherwise 0',
+    ({ recordStore }) => Number(recordStore.database.problem !== null),
+  ),
+  defineGauge(
     'skep_agent_dht_nodes',
     'Responsive DHT nodes; 0 if the DHT is off',
     ({ dht }) => dht?.countGoodNodes() ?? 0,

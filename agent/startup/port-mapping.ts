@@ -8,6 +8,7 @@ import type { Network } from '../network/network.ts'
 import { PortMapper } from '../network/port-mapping/port-mapper.ts'
 import type { UdpPort } from '../network/udp-port.ts'
 import type { StateDatabase } from '../storage/database/database.ts'
+import { put } from '../storage/schema/keys.ts'
 import type { StartupContext } from './agent.ts'
 
 /** Maximum time that startup waits for the router, so that the first announces have the granted port. */
@@ -40,10 +41,10 @@ export async function startPortMapper(
 
 /** Returns the stored nonce or a new one. With it, the agent can take over its mappings after a crash. */
 async function loadPcpNonce(database: StateDatabase): Promise<Uint8Array> {
-  const stored = database.readSync('pcp-nonce')
+  const stored = await database.get('pcp-nonce')
   if (stored?.length === PCP_NONCE_BYTES) return stored
   const nonce = randomBytes(PCP_NONCE_BYTES)
   // Port mapping works without a stored nonce, as on a full disk.
-  await database.write([['pcp-nonce', nonce]]).catch(() => {})
+  await database.write([put('pcp-nonce', nonce)]).catch(() => {})
   return nonce
 }

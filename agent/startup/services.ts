@@ -22,6 +22,7 @@ import type { StateDatabase } from '../storage/database/database.ts'
 import { createPreallocator } from '../storage/fs/preallocate.ts'
 import type { WriteBoundary } from '../storage/guard/boundary.ts'
 import { SharedDiskResources } from '../storage/io/disk.ts'
+import { put } from '../storage/schema/keys.ts'
 import type { StartupContext } from './agent.ts'
 import { loadAnnounceSigner } from './client-key.ts'
 import { manageListenPort, openNetwork } from './network.ts'
@@ -39,7 +40,7 @@ export async function openSharedServices(
   context: StartupContext,
   boundary: WriteBoundary,
   database: StateDatabase,
-): Promise<Omit<SessionContext, 'verifiesLazily' | 'warning'>> {
+): Promise<Omit<SessionContext, 'verifiesLazily'>> {
   const { config, version, log, shutdownCleanups } = context
   const network = await openNetwork(context)
   // `skep start` provides a key for its tracker. It is used only for configured trackers, never for a
@@ -65,7 +66,7 @@ export async function openSharedServices(
     () => peerManager.stop(),
   )
   const portMapper = await startPortMapper(context, database, network, peerManager, udpPort)
-  const found = openTrackerCache(context, database)
+  const found = await openTrackerCache(context, database)
   const names = createDnsCache({
     lookup: network.lookup,
     savedAddressesByHost: found.names,
@@ -106,7 +107,7 @@ export async function openSharedServices(
     datasetAccess: new DatasetAccess(await loadOrCreateControlToken(config), config.internalOrigins, network),
     userAgent,
     xsDownloadLimit: limitConcurrency(MAX_CONCURRENT_XS_DOWNLOADS),
-    dht: udpPort && startDht(context, database, network, udpPort, peerManager),
+    dht: udpPort && (await startDht(context, database, network, udpPort, peerManager)),
     hooks: new Hooks({ targets, network, userAgent, log }),
     recordStore: new TorrentRecordStore(database, config.dataDir),
     extraTrackerUrls: config.trackers,
@@ -169,34 +170,31 @@ function openUdpPort({ config, log }: StartupContext, network: Network, listenPo
 }
 
 /** Opens the DHT, even in the mode `off`, so that it can be turned on at run time. */
-function startDht(
-  { config, log, shutdownCleanups }: StartupContext,
+async function startDht(
+  { config, shutdownCleanups }: StartupContext,
   database: StateDatabase,
   network: Network,
   udpPort: UdpPort,
   peers: PeerManager,
-): Dht {
+): Promise<Dht> {
   const { dht: mode, dhtBootstrap } = config
   const dht = new Dht({
     network,
     udpPort,
     mode,
-    savedState: database.readSync('dht'),
+    savedState: await database.get('dht'),
     // Other nodes cannot rely on reaching a node behind a proxy.
     readOnly: config.dhtReadOnly || network.isProxied,
     bootstrapHostPorts: dhtBootstrap.length > 0 ? dhtBootstrap : DEFAULT_BOOTSTRAP_NODES,
   })
   if (dht.isEnabled) peers.dht = dht
-  const save = async (): Promise<void> => {
-    if (!dht.isEnabled) return
-    await database
-      .write([['dht', dht.encodeState()]])
-      .catch((error: Error) => log.warn({ reason: error.message }, 'cannot save the DHT routing table'))
+  const save = (): void => {
+    if (dht.isEnabled) database.writeInBackground([put('dht', dht.encodeState())])
   }
-  const timer = setInterval(() => void save(), DHT_SAVE_INTERVAL_MS)
-  shutdownCleanups.push(async () => {
+  const timer = setInterval(save, DHT_SAVE_INTERVAL_MS)
+  shutdownCleanups.push(() => {
     clearInterval(timer)
-    await save()
+    save()
     dht.close()
   })
   return dht

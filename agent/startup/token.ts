@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import type { StateDatabase } from '../storage/database/database.ts'
 import { ignoreDiskFull } from '../storage/fs/free-space.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
+import { put } from '../storage/schema/keys.ts'
 import type { AgentConfig } from './options.ts'
 
 const MIN_TOKEN_LENGTH = 32
@@ -33,8 +34,8 @@ export async function loadOrCreateControlToken({ dataDir, controlTokenFile }: Ag
 
 /** Returns the ID that tells this agent from another one at the same address. The first start creates it. */
 export async function loadOrCreateAgentId(database: StateDatabase): Promise<string> {
-  const stored = database.readSync('agent-id')?.toString().trim()
+  const stored = (await database.get('agent-id'))?.trim()
   const id = stored || randomUUID()
-  if (!stored) await database.write([['agent-id', id]]).catch(ignoreDiskFull)
+  if (!stored) await database.write([put('agent-id', id)]).catch(ignoreDiskFull)
   return id
 }

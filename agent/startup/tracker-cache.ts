@@ -4,15 +4,10 @@
 import type { AnnounceTiers } from '../discovery/local/clusters.ts'
 import { hostPortOf } from '../network/address-policy.ts'
 import type { StateDatabase } from '../storage/database/database.ts'
+import { put, type ValueOf } from '../storage/schema/keys.ts'
 import type { StartupContext } from './agent.ts'
 
-type SavedTrackerCache = {
-  /** The resolved IP addresses, by tracker host name. */
-  readonly names: Record<string, readonly string[]>
-  tiers: AnnounceTiers
-}
-
-export type TrackerCache = SavedTrackerCache & {
+export type TrackerCache = ValueOf<'found-trackers'> & {
   /**
    * Records the addresses of a host. Only user-configured tracker hosts are saved, not those from torrents.
    */
@@ -21,18 +16,13 @@ export type TrackerCache = SavedTrackerCache & {
 }
 
 /** Loads the cache. */
-export function openTrackerCache({ config, log }: StartupContext, database: StateDatabase): TrackerCache {
+export async function openTrackerCache(
+  { config, log }: StartupContext,
+  database: StateDatabase,
+): Promise<TrackerCache> {
   const hosts = new Set(config.trackers.map((url) => hostPortOf(url)?.host))
-  const saved: SavedTrackerCache = {
-    names: {},
-    tiers: [],
-    ...JSON.parse(String(database.readSync('found-trackers'))),
-  }
-  const save = (): void => {
-    database
-      .write([['found-trackers', JSON.stringify(saved)]])
-      .catch((error: Error) => log.warn({ reason: error.message }, 'cannot save the discovered trackers'))
-  }
+  const saved: ValueOf<'found-trackers'> = (await database.get('found-trackers')) ?? { names: {}, tiers: [] }
+  const save = (): void => database.writeInBackground([put('found-trackers', saved)])
   return {
     ...saved,
     saveResolvedAddresses(host, addresses) {

@@ -271,10 +271,12 @@ export class TorrentStore implements MemoryConsumer {
   saveResumeData(): Promise<void> {
     clearTimeout(this.scheduledSave?.timer)
     this.scheduledSave = null
-    return this.enqueueSave(() => this.syncAndWriteResumeData()).catch((error) => {
-      this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS)
-      throw error
-    })
+    return this.enqueueSave(() => this.syncAndWriteResumeData())
+      .then(({ saved }) => saved)
+      .catch((error) => {
+        this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS)
+        throw error
+      })
   }
 
   /**
@@ -297,11 +299,14 @@ export class TorrentStore implements MemoryConsumer {
 
   /** Saves the final resume data. It then covers all writes, so the ledger's `dirty` flags are cleared. */
   private async saveAndClearDirtyFlags(): Promise<void> {
-    await this.saveResumeData()
+    const { saved } = await this.enqueueSave(() => this.syncAndWriteResumeData())
     const { ledger } = this.fileSet.fileGuard
-    if (this.resumeWriter === null || this.fileSet.recentlyWrittenFiles.size > 0) return
-    ledger.forgetWrites()
-    await ledger.writeUnlessDiskFull()
+    const hasWritten = ledger.files.some(({ dirty }) => dirty)
+    // The database never saves this change of the ledger without the resume data, even after a failure.
+    if (this.resumeWriter !== null && this.fileSet.recentlyWrittenFiles.size === 0) ledger.forgetWrites()
+    const done = Promise.allSettled([saved, ledger.writeAndFsyncChanges()])
+    // A seed must be able to open again while the disk of the state hangs.
+    if (hasWritten || this.missingPieceCount > 0) await done
   }
 
   private hasPiece(piece: number): boolean {
@@ -396,9 +401,12 @@ export class TorrentStore implements MemoryConsumer {
     this.scheduledSave = { atMs, timer: timer.unref() }
   }
 
-  /** Syncs the downloaded files, then saves the ownership ledger and the resume data in one transaction. */
-  private async syncAndWriteResumeData(): Promise<void> {
-    if (this.resumeWriter === null) return
+  /**
+   * Syncs the downloaded files, then passes the ownership ledger and the resume data to the database. `saved`
+   * settles with their transaction.
+   */
+  private async syncAndWriteResumeData(): Promise<{ saved?: Promise<void> }> {
+    if (this.resumeWriter === null) return {}
     const { fileSet, pieceBuffers } = this
     const { fileGuard } = fileSet
     const partial = await pieceBuffers
@@ -422,6 +430,7 @@ export class TorrentStore implements MemoryConsumer {
       throw error
     })
     if (fileSet.recentlyWrittenFiles.size > 0) this.scheduleResumeDataSave(MAX_RESUME_SAVE_DELAY_MS)
-    await Promise.all([fileGuard.ledger.writePendingChanges(), this.resumeWriter(state)])
+    const writes = [fileGuard.ledger.writePendingChanges(), this.resumeWriter(state)]
+    return { saved: Promise.all(writes).then(() => {}) }
   }
 }

@@ -1,6 +1,7 @@
 // Opens a torrent's storage: loads its resume data, locates and checks its files, and returns the
 // `TorrentStore`.
 
+import { hash } from 'node:crypto'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { bitfieldByteLength, countSetBits } from '../torrent/state/bitfield.ts'
 import type { PieceRoots } from '../torrent/state/piece-layers.ts'
@@ -17,7 +18,8 @@ import {
   needsV2HashesToCheckFiles,
   type PrepareFilesOptions,
 } from './ownership/place.ts'
-import { type StoreEvents, TorrentStore } from './storage.ts'
+import { put } from './schema/keys.ts'
+import { type ResumeWriter, type StoreEvents, TorrentStore } from './storage.ts'
 
 const MAX_FILES_INSPECTED_AT_START = 10_000
 const SAMPLED_FILES = 200
@@ -47,22 +49,46 @@ function throwUnlessReadOnlyError(error: NodeJS.ErrnoException): void {
   if (error.code !== 'EROFS' && error.code !== 'EACCES') throw error
 }
 
-/** Returns the stored resume data, or null if it is missing or invalid. */
+/** Returns the stored resume data, or null if it is missing or invalid. Rejects with a `StateError`. */
 export async function loadResumeData(
   contents: Contents,
   { database, infoHash }: SavedTorrent,
 ): Promise<ResumeData | null> {
-  const bytes = await database.read(`resume/${infoHash}`)
+  const bytes = await database.get(`resume/${infoHash}`)
   return bytes && decodeResumeData(contents, bytes)
 }
 
-/** Returns the resume data that has outlived the removal of an unfinished download, or null. */
-async function loadLeftover(
-  contents: Contents,
+/**
+ * Returns the encoded resume data. For a new torrent, it is what an earlier removal has left, if anything.
+ */
+async function readResumeBytes(
   { database, infoHash }: SavedTorrent,
-): Promise<ResumeData | null> {
-  const leftover = JSON.parse(String(await database.read(`leftover/${infoHash}`)))
-  return leftover && decodeResumeData(contents, Uint8Array.fromBase64(leftover.resumeData))
+  ledger: OwnershipLedger,
+): Promise<Uint8Array | null> {
+  // Without the current resume data, the agent cannot tell its own writes from the user's edits.
+  if (ledger.hasFinalPaths) return await database.get(`resume/${infoHash}`, () => ledger.dropOwnership())
+  const leftover = await database.get(`leftover/${infoHash}`)
+  return leftover && Buffer.from(leftover.resumeData, 'base64')
+}
+
+/** Returns a function that saves resume data unless it is unchanged, as when a seed closes. */
+function createResumeWriter(
+  contents: Contents,
+  saved: SavedTorrent | undefined,
+  stored: Uint8Array | null,
+): ResumeWriter {
+  let digest = stored && hash('sha256', stored)
+  let lastWrite = Promise.resolve()
+  return (state) => {
+    const bytes = encodeResumeData(contents, state)
+    const previous = digest
+    digest = hash('sha256', bytes)
+    if (saved && digest !== previous) {
+      lastWrite = saved.database.write([put(`resume/${saved.infoHash}`, bytes)])
+      lastWrite.catch(() => (digest = null))
+    }
+    return lastWrite
+  }
 }
 
 /** Loads the resume data and builds the file layout and piece verifier, to open, move or delete the files. */
@@ -72,7 +98,8 @@ export async function loadTorrentFilesContext(
   options: TorrentFilesOptions,
 ): Promise<TorrentFilesContext> {
   const { saved, ledger = new OwnershipLedger(contents) } = options
-  const found = saved ? await (ledger.hasFinalPaths ? loadResumeData : loadLeftover)(contents, saved) : null
+  const bytes = saved ? await readResumeBytes(saved, ledger) : null
+  const found = bytes && decodeResumeData(contents, bytes)
   return {
     layout: new FileLayout(contents),
     ledger,
@@ -81,9 +108,7 @@ export async function loadTorrentFilesContext(
     // Ignore the resume data unless the ownership ledger has the file paths that it refers to.
     resumeData: ledger.hasFinalPaths ? found : null,
     leftover: ledger.hasFinalPaths ? null : found,
-    async saveResumeData(state) {
-      await saved?.database.write([[`resume/${saved.infoHash}`, encodeResumeData(contents, state)]])
-    },
+    saveResumeData: createResumeWriter(contents, saved, ledger.hasFinalPaths ? bytes : null),
     signal: options.signal ?? new AbortController().signal,
     progress: options.progress ?? (() => {}),
   }
@@ -189,6 +214,8 @@ export async function openStore(
     Buffer.compare(resumeData.have, have) === 0 &&
     knownStats.every((stamp, file) => stamp === resumeData.fileStats[file] || doubtedFiles.has(file))
   // If this save fails, the next start only has to hash the files again.
-  if (!isCurrent) await store.saveResumeData().catch(() => {})
+  const saving = isCurrent ? null : store.saveResumeData().catch(() => {})
+  const isKnownSeed = resumeData !== null && store.missingPieceCount === 0
+  if (!isKnownSeed) await saving
   return store
 }

@@ -287,11 +287,15 @@ describe('files shared between torrents or found on disk', CONCURRENT_TEST_OPTIO
     await f.runAndWaitForCheck('pause', torrent)
     fs.rmSync(f.downloadPath('film.mkv'))
     // The check waits for the resume data until the state after the command has been captured.
-    const [{ read }, gate] = [StateDatabase.prototype, Promise.withResolvers<void>()]
-    t.mock.method(StateDatabase.prototype, 'read', async function (this: StateDatabase, key: string) {
-      if (key === `resume/${torrent.infoHash}`) await gate.promise
-      return read.call(this, key)
-    })
+    const [{ get }, gate] = [StateDatabase.prototype, Promise.withResolvers<void>()]
+    t.mock.method(
+      StateDatabase.prototype,
+      'get',
+      async function (this: StateDatabase, key: `resume/${string}`) {
+        if (key === `resume/${torrent.infoHash}`) await gate.promise
+        return get.call(this, key)
+      },
+    )
     await f.client.request({ command: 'verify', torrents: [torrent.infoHash] })
     const restoreState = f.captureState()
     gate.resolve()

@@ -9,13 +9,11 @@ import type { TestContext } from 'node:test'
 import { openLogger } from '@skep/runtime/log.ts'
 import { runShutdownCleanups, type StartupContext } from '../startup/agent.ts'
 import { openStateDatabase } from '../startup/database.ts'
-import { rejectOlderState } from '../startup/upgrade.ts'
 import { captureState } from '../storage/sim/state.ts'
 
 async function openAndRead(dataDir: string) {
   const log = openLogger({ level: 'silent', format: 'json', name: '' })
   const context = { config: { dataDir }, log, shutdownCleanups: [] } as unknown as StartupContext
-  rejectOlderState(dataDir)
   await openStateDatabase(context)
   await runShutdownCleanups(context)
   const files = fs.globSync('**', { cwd: dataDir }).filter((name) => !name.startsWith('state.db'))
@@ -29,7 +27,7 @@ export async function assertSurvivesCrashAtEachStep(
   minSteps: number,
 ): Promise<void> {
   const copies: string[] = []
-  const mocks = (['renameSync', 'rmSync', 'fsyncSync', 'readFileSync'] as const).map((name) => {
+  const mocks = (['renameSync', 'rmSync', 'copyFileSync', 'writeFileSync'] as const).map((name) => {
     const original = fs[name] as (...args: unknown[]) => never
     return t.mock.method(fs, name, (...args: unknown[]) => {
       copies.push(`${dataDir}-${copies.length}`)

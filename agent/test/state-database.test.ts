@@ -20,9 +20,7 @@ import {
 import { assertSurvivesCrashAtEachStep } from './state-crashes.case.ts'
 
 const DAMAGES: Record<string, (path: string) => void> = {
-  'has a damaged header': (path) => fs.writeFileSync(path, 'garbage', { flag: 'r+' }),
-  'has a damaged format number': (path) =>
-    fs.writeFileSync(path, Uint8Array.from(fs.readFileSync(path)).with(63, 3)),
+  'is overwritten': (path) => fs.writeFileSync(path, Buffer.alloc(20_000, 'garbage')),
   'is cut': (path) => fs.truncateSync(path, 5000),
   'is empty': (path) => fs.truncateSync(path),
   'is missing': (path) => fs.rmSync(path),
@@ -53,10 +51,7 @@ for (const [name, damage] of Object.entries(DAMAGES))
     await damageAndRestart(f, damage)
     await f.assertComplete(torrent)
     await f.restartAgent()
-    assert.match(
-      formatAgentSummary(await f.client.request({ command: 'list' })),
-      /restored from its copy of 2/,
-    )
+    assert.match(formatAgentSummary(await f.client.request({ command: 'list' })), / its copy of 2/)
     assert.equal((await f.client.request({ command: 'settings' })).up, 1_000_000)
     assertReportedKeptFiles(await f.removeWithData(torrent), { 'film.mkv': 'adopted' })
     f.assertExactFiles(fileContentsByPath(torrent))
@@ -65,12 +60,13 @@ for (const [name, damage] of Object.entries(DAMAGES))
 test("notices that a damaged log has lost a removal, so that the kept file stays the user's", async (t) => {
   const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
   await f.addAndDownload(torrent)
-  await stopAndCopy(f)
+  await f.stopAgent()
+  const older = fs.readFileSync(f.statePath)
   await f.restartAgent()
   await f.client.request({ command: 'remove', torrents: [torrent.infoHash], data: false })
   // SQLite drops the transactions of a damaged log, which leaves the database as it was before them.
-  await damageAndRestart(f, (path) => fs.copyFileSync(`${path}.copy`, path))
-  assert.match((await f.client.request({ command: 'list' })).agent.warning!, /restored/)
+  await damageAndRestart(f, (path) => fs.writeFileSync(path, older))
+  assert.match((await f.client.request({ command: 'list' })).agent.warning!, /older than its last change/)
   assertReportedKeptFiles(await f.removeWithData(torrent), { 'film.mkv': 'adopted' })
 })
 
@@ -81,14 +77,14 @@ test('reports a removal that cannot be synced', async (t) => {
   const failing = t.mock.method(
     DatabaseThread.prototype,
     'call',
-    function (this: DatabaseThread, ...args: Parameters<typeof call>) {
+    function (this: DatabaseThread<'writer'>, ...args: unknown[]) {
       const isSync = args[0] === 'commit' && (args[1] as Change[]).length === 0
-      return isSync ? Promise.reject(new Error('the disk has failed')) : call.apply(this, args)
+      return isSync ? Promise.reject(new Error('the disk has failed')) : Reflect.apply(call, this, args)
     },
   )
   await assert.rejects(
     f.client.request({ command: 'remove', torrents: [torrent.infoHash], data: false }),
-    /may return after a power failure: the disk has failed/,
+    /may return after a power failure: .*the disk has failed/,
   )
   failing.mock.restore()
   assert.deepEqual((await f.client.request({ command: 'list' })).torrents, [])
@@ -98,7 +94,7 @@ test('starts without torrents and says so if the copy is damaged too', async (t)
   const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
   await f.addAndDownload(torrent)
   await stopAndCopy(f)
-  DAMAGES['has a changed value']!(`${f.statePath}.copy`)
+  DAMAGES['is cut']!(`${f.statePath}.copy`)
   await damageAndRestart(f)
   const { agent, torrents } = await f.client.request({ command: 'list' })
   assert.deepEqual([torrents, fs.statSync(`${f.statePath}.damaged`).size], [[], 5000])
@@ -125,11 +121,13 @@ test('hashes every file after a restore, and does not download a deleted one aga
   const [f, edited, deleted] = [await Fixture.startWithFiles(t), singleFileTorrent(), twoFileTorrent()]
   for (const torrent of [edited, deleted]) await f.addAndDownload(torrent)
   await stopAndCopy(f, () => f.editStoredRecord(edited, { overwrite: true }))
+  const copy = fs.readFileSync(`${f.statePath}.copy`)
   await f.restartAgent()
   await f.removeWithData(deleted)
   await f.stopAgent()
   const userData = { 'film.mkv': copyWithUserEdit(edited.data) }
   f.writeFiles(userData)
+  fs.writeFileSync(`${f.statePath}.copy`, copy)
   await damageAndRestart(f)
   assert.equal((await f.waitUntilChecked(edited)).problemCode, 'conflict')
   assert.equal((await f.waitUntilChecked(deleted)).problemCode, 'missing-files')
@@ -173,7 +171,7 @@ test("rejects a newer release's database, and leaves it as it is", async (t) => 
   const f = await Fixture.startWithFiles(t)
   await stopAndCopy(f, () => {
     using table = new Table(f.statePath)
-    table.exec('PRAGMA user_version = 2; PRAGMA application_id = 2')
+    table.exec('PRAGMA user_version = 3; PRAGMA application_id = 3')
   })
   const before = fs.readFileSync(f.statePath)
   await assert.rejects(f.restartAgent(), /a newer release has written it/)
@@ -184,6 +182,7 @@ test('an invalid record does not keep the other torrents from loading', async (t
   const [f, invalid, valid] = [await Fixture.startWithFiles(t), singleFileTorrent(), twoFileTorrent()]
   for (const torrent of [invalid, valid]) await f.addAndDownload(torrent)
   await f.stopAgent()
+  fs.rmSync(`${f.statePath}.copy`)
   editState(f.statePath, `record/${invalid.infoHash}`, (text) =>
     text.replace('"removing":false', '"removing":1'),
   )

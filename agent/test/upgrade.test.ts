@@ -1,24 +1,24 @@
-// Opens a data directory that release 0.6.0 wrote.
+// Opens a data directory that release 0.7.0 wrote.
 //
-// testdata/0.6.0.tar.gz has the directories `data` and `files` after the steps below, which ran with the
-// `Fixture` of 0.6.0. Paths were then edited to start with /srv/skep, and the lock, the control token and
-// address, and the list of mount points were deleted. The archive keeps the mtimes, by which the agent
-// recognizes its files although their inodes are new.
+// testdata/0.7.0.tar.gz has the directories `data` and `files` after the steps below, which ran with the
+// `Fixture` of 0.7.0. Paths were then edited to start with /srv/skep. The lock, the reserve, the control
+// token and address, and the list of mount points were deleted. The archive keeps the mtimes, by which the
+// agent recognizes its files although their inodes are new.
 //
-// 1. The agent opened a directory with ALBUM, FILM and NOTES. It did not save the settings, ALBUM or NOTES
-//    again, so those have no `format`, and their resume data has `marks`.
-// 2. It downloaded SHOW and renamed a file, downloaded one piece of ISO, and downloaded and paused BOOK.
-// 3. It downloaded PHOTOS, of which the user already had one file, and published THESIS.
+// 1. The agent converted a directory of 0.6.0, whose settings have no `format`. ALBUM and SHOW have a renamed
+//    file, FILM and ISO have one piece, and BOOK is paused. The user already had one file of PHOTOS, and has
+//    published NOTES and THESIS.
+// 2. It downloaded SONG and created its short link, paired a phone, and restarted.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import * as fs from 'node:fs'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
-import { readStateText } from '../storage/sim/state.ts'
+import { Table } from '../storage/database/table.ts'
+import { editState, readStateText } from '../storage/sim/state.ts'
 import { assertReportedKeptFiles, CONCURRENT_TEST_OPTIONS, Fixture } from './ownership.case.ts'
 import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
-import { assertSurvivesCrashAtEachStep } from './state-crashes.case.ts'
 
 const ALBUM = testTorrent('album', {
   'one.flac': Buffer.alloc(20_000, 'one'),
@@ -37,6 +37,8 @@ const PHOTOS = testTorrent('photos', {
   'theirs.jpg': Buffer.alloc(20_000, 'theirs'),
 })
 const THESIS = { infoHash: 'd1a686fcd8a8f21fd12334dc178ca4ee513e5180' }
+const SONG = testTorrent('song.ogg', Buffer.alloc(50_000, 'song'))
+const SONG_LINK_PATH = '/76KNUaiuSEGMWeKJXlx32w'
 const USER_FILES = {
   'notes.txt': Buffer.alloc(20_000, 'notes'),
   'thesis.txt': Buffer.alloc(20_000, 'thesis'),
@@ -50,28 +52,29 @@ const DOWNLOADS = {
   'show/e1.mkv': SHOW.files[0]!.data,
   'show/finale.mkv': SHOW.files[1]!.data,
   'linux.iso': ISO.data,
+  'song.ogg': SONG.data,
   'book.pdf': BOOK.data,
   'photos/theirs.jpg': PHOTOS.files[1]!.data,
 }
 
-/** Unpacks the directories, and applies `edit` to each text file of the data directory. */
+/** Unpacks the directories, and applies `edit` to the records, the ledgers and the settings. */
 async function restore(t: TestContext, edit = (text: string) => text): Promise<Fixture> {
   const f = await Fixture.createWithoutAgent(t)
-  execFileSync('tar', ['-xzf', join(import.meta.dirname, 'testdata/0.6.0.tar.gz'), '-C', f.baseDir])
-  for (const path of fs.globSync(join(f.baseDir, 'data/**/*.{json,files}')))
-    fs.writeFileSync(path, edit(fs.readFileSync(path, 'utf8')).replaceAll('/srv/skep', f.baseDir))
+  execFileSync('tar', ['-xzf', join(import.meta.dirname, 'testdata/0.7.0.tar.gz'), '-C', f.baseDir])
+  for (const key of ['record', 'ledger', 'settings'])
+    editState(f.statePath, key, (text) => edit(text).replaceAll('/srv/skep', f.baseDir))
   return f
 }
 
 async function assertRemovesOnlyDownloads(f: Fixture): Promise<void> {
-  for (const torrent of [ALBUM, FILM, SHOW, ISO, BOOK]) await f.removeWithData(torrent)
+  for (const torrent of [ALBUM, FILM, SHOW, ISO, BOOK, SONG]) await f.removeWithData(torrent)
   assertReportedKeptFiles(await f.removeWithData(PHOTOS), { 'mine.jpg': 'adopted' })
   assertReportedKeptFiles(await f.removeWithData(NOTES), { 'notes.txt': 'published' })
   assertReportedKeptFiles(await f.removeWithData(THESIS), { 'thesis.txt': 'published' })
   f.assertExactFiles(USER_FILES)
 }
 
-describe('a data directory of release 0.6.0', CONCURRENT_TEST_OPTIONS, () => {
+describe('a data directory of release 0.7.0', CONCURRENT_TEST_OPTIONS, () => {
   test('keeps its torrents and settings, and remove --data deletes only the downloads', async (t) => {
     const f = await restore(t)
     // The second start reads what this version has saved.
@@ -130,91 +133,47 @@ describe('a data directory of release 0.6.0', CONCURRENT_TEST_OPTIONS, () => {
     assertReportedKeptFiles(await f.removeWithData(ALBUM), { 'renamed.flac': 'adopted' })
   })
 
-  test('keeps the changes that were appended to a ledger, up to an incomplete line', async (t) => {
+  test('keeps its counters, links and devices, and gets a format that 0.7.0 rejects', async (t) => {
     const f = await restore(t)
-    const record = { root: f.downloadDir, path: 'book.pdf', role: 'adopted' }
-    fs.appendFileSync(
-      join(f.baseDir, `data/torrents/${BOOK.infoHash}.files`),
-      `${JSON.stringify({ file: 0, record })}\n{"file":0,`,
-    )
-    await f.restartAgent()
-    assertReportedKeptFiles(await f.removeWithData(BOOK), { 'book.pdf': 'adopted' })
+    for (let start = 0; start < 2; start++) {
+      await f.restartAgent()
+      assert.deepEqual(await observe(f), { downloadedBytes: SONG.data.length, linkStatus: 200, devices: 1 })
+      assert.equal((await f.client.request({ command: 'list' })).agent.warning, undefined)
+    }
+    await f.stopAgent()
+    assert.doesNotMatch(readStateText(f.statePath, 'record'), /linkSecret|downloadedBytes/)
+    using table = new Table(f.statePath)
+    assert.deepEqual([table.pragma('user_version'), table.pragma('application_id')], [2, 2])
   })
 
-  test("keeps its devices, and moves only Skep's own files to the archive", async (t) => {
+  test('loses its secrets and its ownership if its database is put back later', async (t) => {
     const f = await restore(t)
-    const data = join(f.baseDir, 'data')
-    fs.writeFileSync(join(data, 'devices.json'), '[{"name":"phone","tokenHash":"","pairedAt":1,"seenAt":1}]')
-    fs.writeFileSync(join(data, 'torrents/mine.json'), 'mine')
-    const record = fs.readFileSync(join(data, `torrents/${BOOK.infoHash}.json`))
-    await f.restartAgent()
-    assert.match(readStateText(f.statePath, 'devices'), /phone/)
-    assert.deepEqual(fs.globSync('**/*.json', { cwd: data, exclude: ['0.6.0'] }), ['torrents/mine.json'])
-    assert.deepEqual(fs.readFileSync(join(data, `0.6.0/torrents/${BOOK.infoHash}.json`)), record)
-  })
-
-  test('is not converted while its settings are invalid', async (t) => {
-    const f = await restore(t, (text) => text.replace('"categories":[]', '"categories":1'))
-    await assert.rejects(f.restartAgent(), /settings\.json.*fix it or delete it/)
-    fs.rmSync(join(f.baseDir, 'data/settings.json'))
-    await f.restartAgent()
-    await assertRemovesOnlyDownloads(f)
-  })
-
-  test('is converted again after a downgrade only if the user deletes the database', async (t) => {
-    const f = await restore(t)
+    const backup = fs.readFileSync(f.statePath)
     await f.restartAgent()
     await f.stopAgent()
-    fs.cpSync(join(f.baseDir, 'data/0.6.0'), join(f.baseDir, 'data'), { recursive: true })
-    await assert.rejects(f.restartAgent(), /0\.6\.0 has saved torrents there since the upgrade/)
-    fs.rmSync(f.statePath)
+    fs.writeFileSync(f.statePath, backup)
     await f.restartAgent()
-    await assertRemovesOnlyDownloads(f)
+    await f.client.request({ command: 'link', torrent: ALBUM.infoHash, enabled: true })
+    assert.deepEqual(await observe(f), { downloadedBytes: SONG.data.length, linkStatus: 404, devices: 0 })
+    assertReportedKeptFiles(await f.removeWithData(SONG), { 'song.ogg': 'adopted' })
   })
+})
 
-  test("does not overwrite the user's own folder 0.6.0", async (t) => {
-    const f = await restore(t)
-    const own = join(f.baseDir, 'data/0.6.0/settings.json')
-    fs.mkdirSync(dirname(own))
-    fs.writeFileSync(own, 'mine')
-    await f.restartAgent()
-    assert.equal(fs.readFileSync(own, 'utf8'), 'mine')
-    assert.ok(fs.existsSync(join(f.baseDir, 'data/0.6.0-2/settings.json')))
-  })
-
-  test('does not bring back a torrent that 0.6.0 removed after an interrupted conversion', async (t) => {
-    const f = await restore(t)
-    const data = join(f.baseDir, 'data')
-    await f.restartAgent()
-    await f.stopAgent()
-    fs.renameSync(f.statePath, `${f.statePath}.converted`)
-    fs.cpSync(join(data, '0.6.0'), data, { recursive: true })
-    for (const path of fs.globSync(join(data, `torrents/${BOOK.infoHash}.*`))) fs.rmSync(path)
-    await f.restartAgent()
-    assert.equal(readStateText(f.statePath, `record/${BOOK.infoHash}`), '')
-    await f.waitForState(ALBUM, 'seeding')
-  })
-
-  test('restores a lost database although 0.6.0 has left its ID since the upgrade', async (t) => {
-    const f = await restore(t)
-    await f.restartAgent()
-    await f.stopAgent()
-    fs.renameSync(f.statePath, `${f.statePath}.copy`)
-    fs.writeFileSync(join(f.baseDir, 'data/agent-id'), 'id')
-    await f.restartAgent()
-    await f.waitForState(ALBUM, 'seeding')
-  })
-
-  test('is rejected and left unchanged if a torrent has run without an ownership ledger', async (t) => {
-    const f = await restore(t, (text) => text.replace('"hasLedger":true,', ''))
-    fs.rmSync(join(f.baseDir, `data/torrents/${ALBUM.infoHash}.files`))
+test('rejects a data directory of release 0.6.0, and leaves it unchanged', async (t) => {
+  for (const name of [`torrents/${BOOK.infoHash}.json`, 'agent-id', 'state.db.sources/agent-id']) {
+    const f = await Fixture.createWithoutAgent(t)
+    f.writeFiles({ [join(f.baseDir, 'data', name)]: Buffer.from('{}') })
     const changeTimes = () => fs.globSync(join(f.baseDir, '**')).map((path) => fs.statSync(path).ctimeMs)
     const before = changeTimes()
-    await assert.rejects(f.restartAgent(), new RegExp(`${ALBUM.infoHash} .* file ownership.*new --data-dir`))
+    await assert.rejects(f.restartAgent(), /Start release 0\.7\.0 once/)
     assert.deepEqual(changeTimes(), before)
-  })
+  }
 })
 
-test('the conversion can be interrupted at each step', async (t) => {
-  await assertSurvivesCrashAtEachStep(t, join((await restore(t)).baseDir, 'data'), 50)
-})
+async function observe(f: Fixture) {
+  return {
+    downloadedBytes: (await f.waitForState(SONG, 'seeding')).downloadedBytes,
+    linkStatus: (await fetch(`http://${f.addresses.peer}${SONG_LINK_PATH}`)).status,
+    devices: (await f.client.request({ command: 'devices' })).devices.length,
+  }
+}

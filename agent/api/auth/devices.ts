@@ -7,24 +7,13 @@ import type { SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
 import type { DeviceRow } from '@skep/wire/agent/control.ts'
 import type { PairingReply, PairingRequest } from '@skep/wire/agent/pairing.ts'
 import { CommandError } from '../../session/state/command-error.ts'
+import type { StoredDevice } from '../../storage/schema/agent.ts'
 import { PairingCodeState } from './pairing.ts'
 import { hashSecret } from './secrets.ts'
 
 const MAX_DEVICES = 100
 /** Minimum interval between writes of a device's last-seen time, in milliseconds. Phones reconnect often. */
 const LAST_SEEN_SAVE_INTERVAL_MS = 10 * 60_000
-
-export type StoredDevice = {
-  readonly name: string
-  /** SHA-256 of the token, in base64url. */
-  readonly tokenHash: string
-  /** Name of the device that issued the pairing code, or null if the local user issued it. */
-  readonly pairedBy: string | null
-  /** When the device was paired, as Unix time in milliseconds. */
-  readonly pairedAt: number
-  /** When the device last connected or disconnected, as Unix time in milliseconds. */
-  readonly seenAt: number
-}
 
 /** An authenticated identity: a paired device or the local user. */
 export type Principal = {
@@ -129,6 +118,8 @@ export class DeviceRegistry {
       await this.saveDevices()
     } catch (error) {
       this.devicesByName.delete(uniqueName)
+      // The failed save is retried, and must not bring the device back.
+      this.saveDevices().catch(() => {})
       throw error
     }
     this.options.onDeviceChange(uniqueName, 'paired')

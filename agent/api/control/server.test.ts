@@ -11,8 +11,9 @@ import { formatPairingCode, PAIRING_PATH, type PairingReply } from '@skep/wire/a
 import { WebSocket as NodeWebSocket } from 'ws'
 import { CommandError } from '../../session/state/command-error.ts'
 import type { ControlledAgent } from '../../session/state/controlled-agent.ts'
+import type { StoredDevice } from '../../storage/schema/agent.ts'
 import { AccessControl } from '../auth/access.ts'
-import { DeviceRegistry, type StoredDevice } from '../auth/devices.ts'
+import { DeviceRegistry } from '../auth/devices.ts'
 import { ControlServer, type ControlServerOptions } from './server.ts'
 import { SpeedHistory } from './speed-history.ts'
 

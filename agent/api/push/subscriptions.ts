@@ -13,6 +13,7 @@ import {
 } from '@skep/runtime/push.ts'
 import type { AgentNotification } from '@skep/wire/agent/notification.ts'
 import { CommandError } from '../../session/state/command-error.ts'
+import type { StoredPushState } from '../../storage/schema/agent.ts'
 
 const MAX_SUBSCRIPTIONS = 200
 /** Maximum number of notifications waiting for a retry. */
@@ -20,12 +21,7 @@ const MAX_PENDING_RETRIES = 200
 /** Delays between retries while a push service is unavailable, in milliseconds. */
 const RETRY_DELAYS_MS = [10_000, 60_000, 600_000] as const
 
-export type StoredSubscription = PushSubscriptionInfo & {
-  /** The device that subscribed, or null for the local user. */
-  readonly device: string | null
-}
-
-export type StoredPushState = { readonly keys: PushKeys; readonly browsers: readonly StoredSubscription[] }
+type StoredSubscription = StoredPushState['browsers'][number]
 
 export type PushNotifierOptions = Omit<PushOptions, 'keys'> & {
   /** The persisted state, or null if there is none yet. */
@@ -81,6 +77,11 @@ export class PushNotifier {
   /** Removes a revoked device's subscription. Save errors are ignored. */
   onDeviceRevoked(device: string): void {
     void this.retainSubscriptions((known) => known.device !== device).catch(() => {})
+  }
+
+  /** Removes the subscriptions of all other devices, which a damaged device list can leave behind. */
+  retainDevices(names: readonly (string | null)[]): void {
+    void this.retainSubscriptions(({ device }) => device === null || names.includes(device)).catch(() => {})
   }
 
   /** Sends a test notification. Resolves once the push service has accepted it. */

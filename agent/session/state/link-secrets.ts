@@ -2,6 +2,7 @@
 
 import { hash, randomBytes } from 'node:crypto'
 import type { StateDatabase } from '../../storage/database/database.ts'
+import { put } from '../../storage/schema/keys.ts'
 import { saveChanges } from './save.ts'
 
 const SECRET_BYTES = 16
@@ -17,11 +18,8 @@ export class LinkSecrets {
     this.database = database
   }
 
-  load(): void {
-    for (const value of this.database.readAllSync('link')) {
-      const { infoHash, secret } = JSON.parse(String(value))
-      this.remember(infoHash, secret)
-    }
+  load(): Promise<void> {
+    return this.database.forEach('link', ({ secret }, infoHash) => this.remember(infoHash, secret))
   }
 
   secretOf(infoHash: string): string | null {
@@ -34,14 +32,17 @@ export class LinkSecrets {
 
   /** Gives the torrent a secret, unless it has one. */
   create(infoHash: string): Promise<void> {
-    const secret = this.secretOf(infoHash) ?? randomBytes(SECRET_BYTES).toString('base64url')
+    return this.set(infoHash, this.secretOf(infoHash) ?? randomBytes(SECRET_BYTES).toString('base64url'))
+  }
+
+  set(infoHash: string, secret: string): Promise<void> {
     this.remember(infoHash, secret)
-    return saveChanges(this.database, [[`link/${infoHash}`, JSON.stringify({ infoHash, secret })]])
+    return saveChanges(this.database, [put(`link/${infoHash}`, { secret })])
   }
 
   revoke(infoHash: string): Promise<void> {
     this.forget(infoHash)
-    return saveChanges(this.database, [[`link/${infoHash}`, null]], { usesReserve: true })
+    return saveChanges(this.database, [put(`link/${infoHash}`, null)])
   }
 
   /** Forgets the secret of a torrent whose keys are being deleted. */

@@ -1,8 +1,8 @@
 // Saves the changes of a command.
 
-import type { WriteOptions } from '../../storage/database/connection.ts'
 import type { StateDatabase } from '../../storage/database/database.ts'
 import type { Change } from '../../storage/database/table.ts'
+import type { WriteOptions } from '../../storage/database/writer.ts'
 import { CommandError } from './command-error.ts'
 
 /** Writes to the database, and reports a failure such as a full disk as a command error rather than a bug. */

@@ -5,21 +5,18 @@
 // Only qBittorrent's API moves them, for torrents that are managed automatically.
 
 import { resolve } from 'node:path'
-import { UsageError } from '@skep/runtime/command.ts'
 import { shareCalls } from '@skep/runtime/concurrency.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { Category, Fields } from '@skep/wire/agent/control.ts'
-import { categoryNameSchema } from '@skep/wire/agent/control-fields.ts'
 import {
   DEFAULT_SETTINGS,
   DIRECTORY_SETTINGS,
   OPTION_SETTINGS,
   type Settings,
-  settingsChangeFields,
 } from '@skep/wire/agent/settings.ts'
 import { keysOf, mapValues } from '@skep/wire/objects.ts'
-import * as v from 'valibot'
 import type { StateDatabase } from '../../storage/database/database.ts'
+import { put } from '../../storage/schema/keys.ts'
 import type { AllowedPaths } from './allowed-paths.ts'
 import { CommandError } from './command-error.ts'
 import { saveChanges } from './save.ts'
@@ -34,21 +31,6 @@ type StartupOptions = OptionValues & {
 
 /** A settings update. Undefined fields stay unchanged. */
 export type SettingsUpdate = Fields<'settings'>
-
-const StoredSettings = v.object({
-  format: v.optional(v.literal(1)),
-  ...settingsChangeFields,
-  categories: v.optional(v.array(v.object({ name: categoryNameSchema, folder: v.nullable(v.string()) })), []),
-  /** The values of the startup options when the settings were saved. */
-  options: v.optional(v.record(v.string(), v.unknown()), {}),
-})
-
-/** Parses stored settings. Throws a `UsageError` that names `path` if they are invalid. */
-export function parseSettings(text: string, path: string) {
-  const read = v.safeParse(v.pipe(v.string(), v.parseJson(), StoredSettings), text)
-  if (read.success) return read.output
-  throw new UsageError(`cannot read ${path}: ${read.issues[0].message}; fix it or delete it`)
-}
 
 function defaultSettings(options: StartupOptions): Settings {
   const defaults = {
@@ -85,14 +67,9 @@ export class SettingsStore {
     log: Logger,
   ): Promise<SettingsStore> {
     const store = new SettingsStore(options, database)
-    const text = database.readSync('settings')
-    if (text === null) return store
-    const {
-      format,
-      categories,
-      options: earlierOptions,
-      ...overrides
-    } = v.parse(StoredSettings, JSON.parse(String(text)))
+    const stored = await database.get('settings')
+    if (stored === null) return store
+    const { format, categories, options: earlierOptions, ...overrides } = stored
     if (format === undefined) {
       // Settings without `format` have these directories with their symbolic links resolved.
       for (const category of categories) category.folder &&= allowedPaths.asGiven(category.folder, [])
@@ -154,7 +131,7 @@ export class SettingsStore {
 
   private save(): Promise<void> {
     const options = optionValuesOf(this.defaults)
-    const text = JSON.stringify({ format: 1, ...this.overrides, categories: this.categories, options })
-    return saveChanges(this.database, [['settings', text]])
+    const stored = { format: 1 as const, ...this.overrides, categories: this.categories, options }
+    return saveChanges(this.database, [put('settings', stored)])
   }
 }

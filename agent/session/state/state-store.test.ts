@@ -47,11 +47,12 @@ test('loads a record as it was saved, and reports an invalid one', async (t) => 
     origin: { path: text, fingerprint: text },
   }
   await store.add(record, null, null)
-  assert.deepEqual(await store.loadAll(assert.fail), [{ record, outline: undefined }])
+  // Only `saveProgress` changes the counters.
+  await store.save({ ...record, uploadedBytes: 0 })
+  assert.deepEqual(await store.loadAll(), [{ record, outline: undefined }])
   await store.save({ ...record, paused: 'yes' as never })
-  const errors: string[] = []
-  assert.deepEqual(await store.loadAll((_, reason) => errors.push(reason)), [])
-  assert.deepEqual(errors, ['the field paused is invalid'])
+  assert.deepEqual(await store.loadAll(), [])
+  assert.match(store.database.health.warning, /record\/a{40} .* is damaged/)
   await store.database.close()
 })
 
@@ -60,7 +61,7 @@ test('the all-time bytes start at those of the torrents, and a reported total su
   const database = await openTestDatabase(join(dir, 'state'))
   const uploadedAfterStart = async (uploadedBytes: number): Promise<number> => {
     const store = new TorrentRecordStore(database, dir)
-    await store.loadAll(assert.fail)
+    await store.loadAll()
     const totals = store.updateAllTimeBytes({ downloadedBytes: 0, uploadedBytes })
     await store.delete('a'.repeat(40), null)
     return totals.uploadedBytes
@@ -83,7 +84,7 @@ test('a restart does not add the counters of imported torrents to the all-time b
   const database = await openTestDatabase(join(dir, 'state'))
   for (let run = 0; run < 2; run++) {
     const store = new TorrentRecordStore(database, dir)
-    await store.loadAll(assert.fail)
+    await store.loadAll()
     assert.equal(store.updateAllTimeBytes({ downloadedBytes: 0, uploadedBytes: 0 }).uploadedBytes, 0)
     await store.add({ ...RECORD_DEFAULTS, infoHash: 'a'.repeat(40), uploadedBytes: 5 }, null, null)
   }

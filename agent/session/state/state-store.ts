@@ -5,12 +5,13 @@ import { rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
 import type { StateDatabase } from '../../storage/database/database.ts'
-import type { Change } from '../../storage/database/table.ts'
 import { makePrivateFolder, writeFileAtomic } from '../../storage/fs/state-files.ts'
+import { deletionOfTorrent, put } from '../../storage/schema/keys.ts'
+import { isCombinedRecord, type StoredProgress } from '../../storage/schema/record.ts'
 import { LinkSecrets } from './link-secrets.ts'
 import {
   type DormantOutline,
-  parseRecord,
+  joinRecord,
   pickProgress,
   type TorrentProgress,
   type TorrentRecord,
@@ -24,7 +25,7 @@ const LEFTOVER_MAX_AGE_MS = 90 * 86_400_000
 type ByteCounts = { readonly downloadedBytes: number; readonly uploadedBytes: number }
 type LoadedTorrent = { readonly record: TorrentRecord; readonly outline: DormantOutline | undefined }
 
-/** Its writes reject with an `impossible` error. */
+/** Its writes reject with an `impossible` error. The database then retries them. */
 export class TorrentRecordStore {
   readonly database: StateDatabase
   readonly links: LinkSecrets
@@ -39,27 +40,29 @@ export class TorrentRecordStore {
     this.dataDir = dataDir
   }
 
-  /** Loads all torrents in the order they were added. An invalid record goes to `onError`, and stays. */
-  async loadAll(onError: (infoHash: string, reason: string) => void): Promise<LoadedTorrent[]> {
-    this.links.load()
-    const expired = this.database
-      .readAllSync('leftover')
-      .map((value) => JSON.parse(String(value)))
-      .filter(({ at }) => at < Date.now() - LEFTOVER_MAX_AGE_MS)
-    for (const { infoHash } of expired) this.database.write([[`leftover/${infoHash}`, null]]).catch(() => {})
+  /** Loads all torrents in the order they were added. */
+  async loadAll(): Promise<LoadedTorrent[]> {
+    const { database } = this
+    await this.links.load()
+    await database.forEach('leftover', ({ at }, infoHash) => {
+      if (at < Date.now() - LEFTOVER_MAX_AGE_MS)
+        database.writeInBackground([put(`leftover/${infoHash}`, null)])
+    })
+    const progressByInfoHash = new Map<string, StoredProgress>()
+    await database.forEach(
+      'progress',
+      (progress, infoHash) => void progressByInfoHash.set(infoHash, progress),
+    )
     const found: LoadedTorrent[] = []
-    for (const value of this.database.readAllSync('record')) {
-      const stored = JSON.parse(String(value))
-      Object.assign(stored, JSON.parse(String(this.database.readSync(`progress/${stored.infoHash}`))))
-      try {
-        found.push({ record: parseRecord(stored), outline: stored.outline })
-      } catch (error) {
-        onError(stored.infoHash, (error as Error).message)
-      }
-    }
-    // The state of 0.6.0 has only the counters of its torrents.
+    await database.forEach('record', (stored, infoHash) => {
+      const isCombined = isCombinedRecord(stored)
+      const progress = progressByInfoHash.get(infoHash) ?? (isCombined ? stored : undefined)
+      const torrent = { record: joinRecord(stored, progress), outline: progress?.outline }
+      found.push(torrent)
+      if (isCombined) this.splitCombinedRecord(torrent, stored.linkSecret)
+    })
     this.earlierBytes =
-      JSON.parse(String(this.database.readSync('totals'))) ??
+      (await database.get('totals')) ??
       found.reduce((sum, { record }) => addBytes(sum, record), this.earlierBytes)
     return found.sort((a, b) => a.record.addedAt - b.record.addedAt)
   }
@@ -72,50 +75,41 @@ export class TorrentRecordStore {
     const totals = addBytes(this.earlierBytes, current)
     const text = JSON.stringify(totals)
     if (text !== this.savedBytes)
-      this.database.write([['totals', text]], { isDurable: false }).catch(() => {})
+      this.database.writeInBackground([put('totals', totals)], { isDurable: false })
     this.savedBytes = text
     return totals
   }
 
   /** Saves a new torrent, with its .torrent file and resume data if it has them. */
   add(record: TorrentRecord, metainfo: Uint8Array | null, resumeData: Uint8Array | null): Promise<void> {
-    return saveChanges(
-      this.database,
-      changesOf(
-        record.infoHash,
-        JSON.stringify(withoutProgress(record)),
-        metainfo,
-        resumeData,
-        JSON.stringify(pickProgress(record)),
-      ),
-    )
+    const { infoHash } = record
+    return saveChanges(this.database, [
+      ...deletionOfTorrent(infoHash),
+      put(`record/${infoHash}`, withoutProgress(record)),
+      put(`progress/${infoHash}`, pickProgress(record)),
+      put(`metainfo/${infoHash}`, metainfo),
+      put(`resume/${infoHash}`, resumeData),
+    ])
   }
 
   /** Saves a record, except for the fields of `TorrentProgress`. */
   save(record: TorrentRecord): Promise<void> {
-    const text = JSON.stringify(withoutProgress(record))
-    return saveChanges(this.database, [[`record/${record.infoHash}`, text]], { usesReserve: record.removing })
+    const change = put(`record/${record.infoHash}`, withoutProgress(record))
+    return saveChanges(this.database, [change], { usesReserve: record.removing })
   }
 
   /** Saves the counters. With the outline of a dormant torrent, the next start need not read its metadata. */
   saveProgress(infoHash: string, progress: TorrentProgress, outline?: DormantOutline): Promise<void> {
-    return saveChanges(this.database, [
-      [`progress/${infoHash}`, JSON.stringify({ ...pickProgress(progress), outline })],
-    ])
+    return saveChanges(this.database, [put(`progress/${infoHash}`, { ...pickProgress(progress), outline })])
   }
 
   saveTorrentFile(infoHash: string, bytes: Uint8Array): Promise<void> {
-    return saveChanges(this.database, [[`metainfo/${infoHash}`, bytes]])
+    return saveChanges(this.database, [put(`metainfo/${infoHash}`, bytes)])
   }
 
-  /** Returns the stored .torrent file, or null if the metadata is not known yet. */
-  loadTorrentFile(infoHash: string): Promise<Buffer | null> {
-    return this.database.read(`metainfo/${infoHash}`)
-  }
-
-  /** Like `loadTorrentFile`, but blocks. */
-  readTorrentFile(infoHash: string): Buffer | null {
-    return this.database.readSync(`metainfo/${infoHash}`)
+  /** Returns the stored .torrent file, or null if there is none. Rejects with a `StateError`. */
+  loadTorrentFile(infoHash: string): Promise<Uint8Array | null> {
+    return this.database.get(`metainfo/${infoHash}`)
   }
 
   /** Writes a .torrent file for the user to share, and returns its path. It is deleted with its torrent. */
@@ -128,21 +122,36 @@ export class TorrentRecordStore {
 
   /** Saves the list of the files that removals have kept. */
   saveKeptFiles(files: readonly KeptFile[]): Promise<void> {
-    return saveChanges(this.database, [['kept-files', JSON.stringify(files)]])
+    return saveChanges(this.database, [put('kept-files', files)])
   }
 
-  async loadKeptFiles(): Promise<KeptFile[]> {
-    return JSON.parse(String(this.database.readSync('kept-files'))) ?? []
+  async loadKeptFiles(): Promise<readonly KeptFile[]> {
+    return (await this.database.get('kept-files')) ?? []
   }
 
   /** Deletes a torrent, even on a full disk. `leftover` is resume data for a later `add` of it. */
   async delete(infoHash: string, leftover: Uint8Array | null): Promise<void> {
-    await rm(this.exportPathOf(infoHash), { force: true }).catch(() => {})
     this.links.forget(infoHash)
-    const changes = changesOf(infoHash, null, null, null, null)
-    if (leftover) changes.push(leftoverChange(infoHash, leftover, Date.now()))
-    // Removals run one at a time, so `Session.remove` syncs once after all of them.
-    await saveChanges(this.database, changes, { usesReserve: true, isDurable: false })
+    const kept = leftover
+      ? [put(`leftover/${infoHash}`, { at: Date.now(), resumeData: leftover.toBase64() })]
+      : []
+    await Promise.all([
+      // Removals run one at a time, so `Session.remove` syncs once after all of them.
+      saveChanges(this.database, [...deletionOfTorrent(infoHash), ...kept], {
+        usesReserve: true,
+        isDurable: false,
+      }),
+      rm(this.exportPathOf(infoHash), { force: true }).catch(() => {}),
+    ])
+  }
+
+  /** Saves a record of release 0.7.0 under its three keys, in one transaction. */
+  private splitCombinedRecord({ record, outline }: LoadedTorrent, linkSecret: string | null): void {
+    void Promise.allSettled([
+      this.save(record),
+      this.saveProgress(record.infoHash, record, outline),
+      linkSecret && this.links.set(record.infoHash, linkSecret),
+    ])
   }
 
   private exportPathOf(infoHash: string): string {
@@ -155,15 +164,4 @@ function addBytes(a: ByteCounts, b: ByteCounts): ByteCounts {
     downloadedBytes: a.downloadedBytes + b.downloadedBytes,
     uploadedBytes: a.uploadedBytes + b.uploadedBytes,
   }
-}
-
-/** Returns the changes that replace all state of a torrent. */
-function changesOf(infoHash: string, ...[record, metainfo, resume, progress]: Change[1][]): Change[] {
-  return Object.entries({ record, metainfo, resume, progress, ledger: null, link: null }).map(
-    ([kind, value]) => [`${kind}/${infoHash}`, value!],
-  )
-}
-
-export function leftoverChange(infoHash: string, resumeData: Uint8Array, at: number): Change {
-  return [`leftover/${infoHash}`, JSON.stringify({ infoHash, at, resumeData: resumeData.toBase64() })]
 }

@@ -98,7 +98,7 @@ export class SimulatedProcess {
   async accessState(): Promise<void> {
     await this.world.access('/data')
     if (this.world.stateOf('/data') !== 'failing') return
-    const cause = new StateError('use', '/data', { message: 'disk I/O error' })
+    const cause = new StateError('use', '/data', new Error('disk I/O error'))
     throw new CommandError('impossible', cause.message, { cause })
   }
 

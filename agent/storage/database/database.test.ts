@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { captureState, openTestDatabase, readStateText } from '../sim/state.ts'
+import { openTestDatabase, readStateText } from '../sim/state.ts'
 import { createTempDir } from '../sim/torrent.ts'
-import { isDamage, Table } from './table.ts'
+import { CopySchedule } from './copy-schedule.ts'
 import { DatabaseThread } from './thread-client.ts'
 
 async function open(t: TestContext) {
@@ -17,32 +17,36 @@ async function open(t: TestContext) {
   return { database, path, dir }
 }
 
-test('concurrent writes share one transaction, and fail together', async (t) => {
+test('concurrent writes share one transaction, unless they are large', async (t) => {
   const { database } = await open(t)
-  const call = t.mock.method(DatabaseThread.prototype, 'call')
-  await Promise.all(Array.from({ length: 100 }, (_, i) => database.write([[`a/${i}`, `${i}`]])))
-  assert.equal(call.mock.callCount(), 1)
-  const writes = [database.write([['a', null]]), database.write([[null as never, 'no key']])]
-  for (const write of writes) await assert.rejects(write)
-  assert.equal(database.readAllSync('a').length, 100)
+  const { mock } = t.mock.method(DatabaseThread.prototype, 'call')
+  for (const [bytes, expected] of [
+    [1, 1],
+    [30_000, 3],
+  ] as const) {
+    mock.resetCalls()
+    await Promise.all(
+      Array.from({ length: 100 }, (_, i) => database.write([[`resume/${i}`, Buffer.alloc(bytes)]])),
+    )
+    assert.equal(mock.calls.filter((call) => call.arguments[0] === 'commit').length, expected)
+    let count = 0
+    await database.forEach('resume', () => count++)
+    assert.equal(count, 100)
+  }
 })
 
-test('reads the same with and without its thread, and deletes only the keys below a key', async (t) => {
+test('reads the same before and after a save, and deletes only the keys below a key', async (t) => {
   const { database, dir } = await open(t)
-  const keys = ['a', 'a/1', 'a/2', 'a0', 'ab/1']
-  await database.write([...keys.map((key) => [key, key] as const), ['empty', new Uint8Array()]])
-  assert.deepEqual(fs.globSync('*-shm', { cwd: dir }), [])
-  for (let run = 0; run < 2; run++) {
-    const pending = database.read('a0')
-    assert.deepEqual(database.readAllSync('a').map(String), ['a', 'a/1', 'a/2'])
-    assert.deepEqual([String(await pending), database.readSync('empty')?.length], ['a0', 0])
-    await database.release()
+  const keys = ['resume/a', 'resume/a/1', 'resume/a0', 'resume/ab/1'] as const
+  const readAll = async () => (await Promise.all(keys.map((key) => database.get(key)))).map(String)
+  const saved = database.write([...keys.map((key) => [key, key] as const), ['dht', new Uint8Array()]])
+  for (const step of [() => {}, () => saved, () => database.finishStartup(), () => database.release()]) {
+    await step()
+    assert.deepEqual([await readAll(), (await database.get('dht'))?.length], [keys, 0])
+    assert.deepEqual(fs.globSync('*-shm', { cwd: dir }), [])
   }
-  await database.write([['a', null]])
-  assert.deepEqual(
-    keys.filter((key) => database.readSync(key)),
-    ['a0', 'ab/1'],
-  )
+  await database.write([['resume/a', null]])
+  assert.deepEqual(await readAll(), ['null', 'null', 'resume/a0', 'resume/ab/1'])
 })
 
 test('a write is in the files when it resolves, even if it is not synced yet', async (t) => {
@@ -51,46 +55,43 @@ test('a write is in the files when it resolves, even if it is not synced yet', a
   assert.equal(readStateText(path, 'a'), 'saved')
 })
 
-test('copies itself at first and then periodically, but a damaged database keeps its copy', async (t) => {
-  const { database, path } = await open(t)
-  t.mock.timers.enable({ apis: ['setInterval', 'Date'], now: Date.now() })
-  const copy = t.mock.method(database, 'copy')
-  const errors: Error[] = []
-  database.startCopying((error) => errors.push(error))
-  const afterMinutes = async (minutes: number) => {
-    t.mock.timers.tick(minutes * 60_000)
-    await copy.mock.calls.at(-1)!.result!.catch(() => {})
-    return readStateText(`${path}.copy`, 'a')
+test('a copy is due soon after an add, later after other changes, and at a stop', async (t) => {
+  const { path } = await open(t)
+  t.mock.timers.enable({ apis: ['setTimeout', 'Date'], now: Date.now() })
+  let copies = 0
+  const schedule = new CopySchedule(path, () => copies++)
+  const copiesAfter = (key: string, seconds: number): number => {
+    schedule.onCommit([[key, '']], 100_000)
+    t.mock.timers.tick(seconds * 1000)
+    return copies
   }
-  assert.equal(await afterMinutes(0), '')
-  await database.write([['a', 'first']])
-  assert.deepEqual([await afterMinutes(9), await afterMinutes(1)], ['', 'first'])
-  await database.write([['a', 'second']])
-  await database.release()
-  fs.writeFileSync(path, fs.readFileSync(path, 'latin1').replaceAll('second', 'sekond'), 'latin1')
-  assert.equal(await afterMinutes(10), 'first')
-  assert.match(String(errors), /wrong checksum for a\. Restart the agent/)
+  assert.deepEqual(
+    [
+      copiesAfter('dht', 3),
+      copiesAfter('dht', 599),
+      copiesAfter('dht', 1),
+      copiesAfter('metainfo/a', 3),
+      copiesAfter('dht', 3),
+    ],
+    [1, 1, 2, 3, 3],
+  )
+  assert.ok(schedule.stop())
+  t.mock.timers.reset()
 })
 
-test('a changed bit is either noticed or harmless', async (t) => {
+test('a damaged row is read from the copy unless it is a secret, and the copies continue', async (t) => {
   const { database, path } = await open(t)
   await database.write([
-    ['record/1', 'one'],
-    ['record/2', 'two'],
+    ['metainfo/a', 'intact'],
+    ['link/a', '{"secret":"intact"}'],
   ])
-  await database.close()
-  const [bytes, rows] = [fs.readFileSync(path), captureState(path, '').filter(([, value]) => value)]
-  for (const [i, byte] of bytes.entries()) {
-    if (byte === 0 && !bytes[i - 1] && !bytes[i + 1]) continue
-    fs.writeFileSync(path, Uint8Array.from(bytes).with(i, byte ^ 1))
-    try {
-      using table = new Table(path)
-      table.verify()
-      assert.deepEqual([...table.pages()].flat(), rows, `byte ${i}`)
-      table.commit([['record/1', 'one']])
-    } catch (error) {
-      // One byte of the header makes the file read-only, which each write reports.
-      assert.ok(isDamage(error) || /readonly/.test(String(error)), `byte ${i}: ${error}`)
-    }
-  }
+  await database.copy()
+  await database.release()
+  fs.writeFileSync(path, fs.readFileSync(path, 'latin1').replaceAll('intact', 'broken'), 'latin1')
+  await database.write([['metainfo/b', ' later']])
+  await database.copy()
+  assert.equal(readStateText(`${path}.copy`, 'metainfo'), 'intact later')
+  assert.deepEqual([await database.get('link/a'), String(await database.get('metainfo/a'))], [null, 'intact'])
+  assert.match(database.health.warning, /metainfo\/a .* is damaged/)
+  assert.equal(database.problem, null)
 })

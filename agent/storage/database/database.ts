@@ -1,177 +1,336 @@
-// The agent's state database, as the main thread uses it. Writes run in a thread, which exits when it is
-// idle, because it uses several megabytes. While there is no thread, reads open the file directly.
+// The agent's state database, as the main thread uses it. One thread writes and another reads, so that no
+// read waits for a sync. Both exit when they are idle, because each uses several megabytes.
+//
+// A change that cannot be saved stays in memory, where reads see it, and is retried until the fault ends.
 
-import { statSync } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
-import { limitConcurrency } from '@skep/runtime/concurrency.ts'
-import { errnoError } from '../fs/file-state.ts'
-import { Connection, copyPathOf, type WriteOptions } from './connection.ts'
-import type { StateError } from './errors.ts'
-import type { Change } from './table.ts'
-import type { Method } from './thread.ts'
+import { awaitOrTimeOut, limitConcurrency } from '@skep/runtime/concurrency.ts'
+import { afterRollback, decodeValue, type Key, type ValueOf } from '../schema/keys.ts'
+import { CopySchedule } from './copy-schedule.ts'
+import { StateError } from './errors.ts'
+import { StateHealth, type StateLog } from './health.ts'
+import { type Change, isLogEmpty } from './table.ts'
 import { DatabaseThread } from './thread-client.ts'
+import { UnsavedChanges } from './unsaved.ts'
+import type { WriteOptions } from './writer.ts'
 
 const SYNC_DELAY_MS = 1000
+const RETRY_INTERVAL_MS = 1000
 const IDLE_TIMEOUT_MS = 10_000
-const MINUTE_MS = 60_000
-/** The database is copied after one minute per megabyte of its size, within these limits. */
-const MIN_COPY_INTERVAL_MINUTES = 10
-const MAX_COPY_INTERVAL_MINUTES = 24 * 60
+const MAX_COPY_WAIT_AT_CLOSE_MS = 5000
 
 /** A function is called when the transaction starts, so that it can skip what an earlier one has saved. */
 type Changes = readonly Change[] | (() => readonly Change[])
-type Transaction = { readonly writes: (WriteOptions & { changes: Changes })[]; readonly done: Promise<void> }
+
+type Transaction = {
+  readonly subjects: Set<string>
+  readonly deferred: (() => readonly Change[])[]
+  readonly done: Promise<void>
+  isDurable: boolean
+  usesReserve: boolean
+}
 
 /** Where a torrent's state is stored. Its keys are `KIND/INFOHASH`. */
 export type SavedTorrent = { readonly database: StateDatabase; readonly infoHash: string }
 
+/** Its reads and writes reject with a `StateError`. */
 export class StateDatabase {
-  /** Why the state cannot be read or saved at present, or null. */
-  readonly problem: StateError | null = null
+  readonly health: StateHealth
   private readonly path: string
-  private readonly local: Connection
+  private readonly log: StateLog | undefined
+  private readonly reader: DatabaseThread<'reader'>
+  private readonly writer: DatabaseThread<'writer'>
+  private readonly unsaved = new UnsavedChanges()
+  /** The subjects whose last save has failed, in the order of their next retry. */
+  private readonly failedSubjects = new Set<string>()
   private readonly oneAtATime = limitConcurrency(1)
   private readonly idleTimer = setTimeout(() => this.release(), IDLE_TIMEOUT_MS).unref()
-  private thread: DatabaseThread | undefined
+  /** `immutable` while the writer is closed and the log is empty. Reads then need no lock. */
+  private readAccess: 'immutable' | 'shared'
+  private unreadableKey: string | undefined
   private nextTransaction: Transaction | undefined
   private syncTimer: NodeJS.Timeout | undefined
-  private copyTimer: NodeJS.Timeout | undefined
+  private retryTimer: NodeJS.Timeout | undefined
+  private copySchedule: CopySchedule | undefined
   private copying: Promise<void> | undefined
-  private hasChangedSinceCopy = true
   private isSynced = true
   private isClosed = false
 
-  /** The file must exist. */
-  constructor(path: string) {
+  /** The file must exist. Reads block until `finishStartup` is called. */
+  constructor(path: string, log?: StateLog) {
     this.path = path
-    this.local = new Connection(path)
+    this.log = log
+    this.health = new StateHealth(log)
+    this.reader = new DatabaseThread(path, 'reader')
+    this.writer = new DatabaseThread(path, 'writer')
+    this.reader.runsInline = true
+    this.readAccess = isLogEmpty(path) ? 'immutable' : 'shared'
   }
 
-  /** Returns the values at and below `key`, sorted by key. It waits for a running transaction. */
-  readAllSync(key: string): Buffer[] {
-    const values = this.activeThread() ? this.thread!.callSync('read', key) : this.local.read(key)
-    return (values as Uint8Array[]).map(asBuffer)
+  /** Why the state cannot be read or saved at present, or null. */
+  get problem(): StateError | null {
+    return this.health.problem
   }
 
-  readSync(key: string): Buffer | null {
-    return this.readAllSync(key)[0] ?? null
-  }
-
-  /** Like `readSync`, but does not block while a transaction runs. */
-  async read(key: string): Promise<Buffer | null> {
-    return ((await this.call('read', key)) as Uint8Array[]).map(asBuffer)[0] ?? null
+  /** Moves the reads to their thread, and starts to copy the database from time to time. */
+  finishStartup(): void {
+    this.reader.runsInline = false
+    this.reader.closeFile().catch(() => {})
+    this.connectReader()
+    this.copySchedule = new CopySchedule(this.path, () => void this.copyOrLogError())
   }
 
   /**
-   * Saves changes in the order of the calls. Writes without an `await` between them are in one transaction,
-   * and so are all writes that arrive during the previous one. Rejects with a file system error.
+   * Returns the value of a key, or null if it has none. If its row is damaged, it calls `onDamage` and
+   * returns what the key's rule keeps of the copy.
    */
-  write(changes: Changes, options: WriteOptions = {}): Promise<void> {
-    this.nextTransaction ??= { writes: [], done: this.oneAtATime(() => this.commit()) }
-    this.nextTransaction.writes.push({ isDurable: true, ...options, changes })
-    return this.nextTransaction.done
+  async get<K extends Key>(key: K, onDamage?: () => void): Promise<ValueOf<K> | null> {
+    const unsaved = this.unsaved.valueOf(key)
+    if (unsaved !== undefined) return unsaved === null ? null : decodeValue(key, Buffer.from(unsaved))
+    const stored = await this.read(key, () => this.reader.call('get', this.readAccess, key))
+    if (stored === undefined) return null
+    const value = stored && decodeValue(key, stored)
+    if (value !== null) return value
+    const copied = await this.read(key, () => this.reader.call('getFromCopy', key))
+    const kept = copied && afterRollback(key, copied)
+    this.reportDamagedRow(key)
+    onDamage?.()
+    return kept === null ? null : decodeValue(key, Buffer.from(kept))
   }
 
-  /** Replaces the copy from which a damaged database is restored. */
+  /**
+   * Calls `onValue` for each saved key `PREFIX/NAME`, in the order of the names. It skips damaged rows and
+   * does not see unsaved changes, so it is meant for the start.
+   */
+  async forEach<K extends Key>(prefix: K, onValue: (value: ValueOf<K>, name: string) => void): Promise<void> {
+    for (let after = `${prefix}/`; ; ) {
+      // `0` is the character after `/`.
+      const { rows, isLast } = await this.read(after, () =>
+        this.reader.call('page', this.readAccess, after, `${prefix}0`),
+      )
+      for (const [key, stored] of rows) {
+        const value = stored && decodeValue(prefix, stored)
+        if (value === null) this.reportDamagedRow(key)
+        else onValue(value, key.slice(prefix.length + 1))
+        after = key
+      }
+      if (isLast) return
+    }
+  }
+
+  /**
+   * Saves changes. Writes without an `await` between them share one sync, and so do all writes that arrive
+   * during the previous one. Those of one torrent are atomic. After a rejection the changes are retried, so a
+   * caller that undoes a change must write that too.
+   */
+  write(changes: Changes, options: WriteOptions = {}): Promise<void> {
+    const transaction = this.joinTransaction(options)
+    if (typeof changes === 'function') transaction.deferred.push(changes)
+    else for (const change of changes) transaction.subjects.add(this.unsaved.add(change))
+    return transaction.done
+  }
+
+  /** Like `write`, for a caller that does not wait. A failure shows only as the database's `problem`. */
+  writeInBackground(changes: Changes, options?: WriteOptions): void {
+    this.write(changes, options).catch(() => {})
+  }
+
+  /** Replaces the copy from which damaged rows are restored. */
   copy(): Promise<void> {
-    this.hasChangedSinceCopy = false
-    return (this.copying ??= this.oneAtATime(() => this.startThread())
-      .then(async () => void (await this.call('copy')))
+    return (this.copying ??= this.oneAtATime(() => this.openWriter())
+      .then(() => this.writer.call('copy'))
+      .then(
+        (damagedKeys) => {
+          if (damagedKeys.length > 0) this.reportDamagedRow(damagedKeys[0]!)
+        },
+        (error) => Promise.reject(new StateError('copy', this.path, error)),
+      )
       .finally(() => {
         this.copying = undefined
         this.idleTimer.refresh()
       }))
   }
 
-  /** Copies the database from time to time, and now if there is no copy. */
-  startCopying(onError: (error: Error) => void): void {
-    let copiedAtMs = statSync(copyPathOf(this.path), { throwIfNoEntry: false })?.mtimeMs ?? 0
-    const megabytes = (): number => (statSync(this.path, { throwIfNoEntry: false })?.size ?? 0) / 1e6
-    const copyIfDue = async (): Promise<void> => {
-      const minutes = Math.abs(Date.now() - copiedAtMs) / MINUTE_MS
-      if (!this.hasChangedSinceCopy || minutes < MIN_COPY_INTERVAL_MINUTES) return
-      if (minutes < Math.min(megabytes(), MAX_COPY_INTERVAL_MINUTES)) return
-      copiedAtMs = Date.now()
-      await this.copy()
-    }
-    if (copiedAtMs === 0) copyIfDue().catch(onError)
-    this.copyTimer = setInterval(() => copyIfDue().catch(onError), MINUTE_MS).unref()
-  }
-
-  /** Closes the file and ends the thread, until the next read or write. Does nothing during a copy. */
+  /**
+   * Closes the file and ends the threads, until the next read or write. The file stays open during a copy,
+   * and while the log cannot be emptied, because SQLite cannot open a log on a read-only disk.
+   */
   release(): Promise<void> {
     return this.oneAtATime(async () => {
-      if (this.copying) return
-      if (!this.thread?.hasExited) await this.thread?.call('checkpoint')
-      // A read must not find the file locked by a thread that is about to exit.
-      if (!this.thread?.hasExited) this.thread?.callSync('close')
-      this.thread = undefined
-      this.local.close()
-    }).catch(() => {})
+      if (this.copying || this.isClosed) return
+      if (this.readAccess === 'shared') await this.writer.call('checkpoint')
+      this.readAccess = 'immutable'
+      await this.reader.release()
+      await this.writer.release()
+    }).catch(() => void this.idleTimer.refresh())
   }
 
-  /** Finishes the pending writes. Later reads and writes fail. */
+  /** Tries once more to save all changes, and updates the copy. Later reads and writes fail. */
   async close(): Promise<void> {
-    clearInterval(this.copyTimer)
-    await this.copying?.catch(() => {})
-    await this.oneAtATime(async () => (this.isClosed = true))
-    await this.release()
-    clearTimeout(this.syncTimer)
-    clearTimeout(this.idleTimer)
+    if (this.isClosed) return
+    await this.oneAtATime(async () => {})
+    await this.saveAgain(this.failedSubjects).catch(({ message }: Error) =>
+      this.log?.error(`${message}; the latest changes are lost`),
+    )
+    const isCopyDue = this.copySchedule?.stop() && this.problem === null
+    await awaitOrTimeOut(
+      MAX_COPY_WAIT_AT_CLOSE_MS,
+      Promise.allSettled([isCopyDue ? this.copyOrLogError() : this.copying]),
+    )
+    await this.oneAtATime(async () => {
+      this.isClosed = true
+      for (const thread of [this.reader, this.writer]) {
+        await thread.closeFile().catch(() => {})
+        thread.terminate()
+      }
+    })
+    for (const timer of [this.syncTimer, this.retryTimer, this.idleTimer]) clearTimeout(timer)
   }
 
-  private async commit(): Promise<void> {
+  private async read<T>(key: string, call: () => Promise<T>): Promise<T> {
+    try {
+      this.markInUse()
+      return await call()
+    } catch (cause) {
+      this.unreadableKey = key
+      throw this.fail('read', cause as Error)
+    }
+  }
+
+  private reportDamagedRow(key: string): void {
+    const message = `The row ${key} of the agent's state is damaged. Check the disk of ${this.path}. The next start repairs the state.`
+    this.health.reportDamage({ at: Date.now(), message })
+  }
+
+  private joinTransaction({ isDurable = true, usesReserve = false }: WriteOptions): Transaction {
+    const transaction = (this.nextTransaction ??= {
+      subjects: new Set(),
+      deferred: [],
+      done: this.oneAtATime(() => this.runNextTransaction()),
+      isDurable,
+      usesReserve,
+    })
+    transaction.isDurable ||= isDurable
+    transaction.usesReserve ||= usesReserve
+    return transaction
+  }
+
+  private async runNextTransaction(): Promise<void> {
     await setImmediate()
-    await this.startThread()
-    const { writes } = this.nextTransaction!
+    const { subjects, deferred, isDurable, usesReserve } = this.nextTransaction!
     this.nextTransaction = undefined
-    const isDurable = writes.some((write) => write.isDurable)
-    const usesReserve = writes.some((write) => write.usesReserve)
-    const all = writes.flatMap(({ changes }) => (typeof changes === 'function' ? changes() : changes))
-    if (all.length === 0 && this.isSynced) return
-    this.hasChangedSinceCopy = true
-    await this.call('commit', all.map(withOwnBuffer), { isDurable, usesReserve })
-    this.isSynced = isDurable
-    if (isDurable) this.syncTimer = void clearTimeout(this.syncTimer)
-    else this.syncTimer ??= setTimeout(() => this.syncInBackground(), SYNC_DELAY_MS).unref()
+    for (const change of deferred.flatMap((take) => take())) subjects.add(this.unsaved.add(change))
+    for (const subject of subjects) this.failedSubjects.delete(subject)
+    try {
+      if (subjects.size > 0 || !this.isSynced)
+        await this.commit(this.unsaved.batchesOf(subjects), isDurable, usesReserve)
+    } catch (cause) {
+      for (const subject of subjects) this.failedSubjects.add(subject)
+      throw this.fail('save', cause as Error)
+    }
+    if (!this.isSynced) this.syncTimer ??= setTimeout(() => this.syncInBackground(), SYNC_DELAY_MS).unref()
+    else if (this.failedSubjects.size === 0) this.health.setError('save', null)
+  }
+
+  private async commit(
+    batches: readonly Change[][],
+    isDurable: boolean,
+    usesReserve: boolean,
+  ): Promise<void> {
+    await this.openWriter()
+    // On a full disk, the writer may have to replace the log, which only the last connection can do.
+    if (usesReserve) await this.reader.closeFile()
+    for (const batch of batches) {
+      const options = { isDurable: isDurable && batch === batches.at(-1), usesReserve }
+      const sizeBytes = await this.writer.call('commit', batch.map(withOwnBuffer), options)
+      this.isSynced = options.isDurable
+      this.unsaved.markSaved(batch)
+      this.copySchedule?.onCommit(batch, sizeBytes)
+    }
+    if (usesReserve) this.connectReader()
   }
 
   private syncInBackground(): void {
     this.syncTimer = undefined
-    // If this fails, the next checkpoint syncs the log.
-    this.write([]).catch(() => {})
+    this.writeInBackground([])
   }
 
-  private async startThread(): Promise<void> {
-    if (this.isClosed || this.activeThread()) return
-    try {
-      const thread = new DatabaseThread(this.path)
-      await thread.started
-      this.local.close()
-      this.thread = thread
-    } catch {
-      // No thread starts once the working directory is deleted. This thread then does the work.
+  private async openWriter(): Promise<void> {
+    this.markInUse()
+    if (this.readAccess === 'shared') return
+    await this.writer.call('open')
+    this.readAccess = 'shared'
+    // The reads that take the file for immutable must end before it changes.
+    await this.reader.closeFile()
+    this.connectReader()
+  }
+
+  /** Has the reader open the log ahead of its first read, because that blocks on a frozen file system. */
+  private connectReader(): void {
+    if (this.readAccess === 'shared') this.reader.call('get', 'shared', 'commit').catch(() => {})
+  }
+
+  private markInUse(): void {
+    if (this.isClosed) throw Object.assign(new Error('the database is closed'), { code: 'EBADF' })
+    this.idleTimer.refresh()
+  }
+
+  /** Records a failure, schedules a retry, and returns the error for the caller. */
+  private fail(operation: 'read' | 'save', cause: Error): StateError {
+    const error = new StateError(operation, this.path, cause)
+    if (this.isClosed) return error
+    this.health.setError(operation, error)
+    this.retryTimer ??= setTimeout(() => void this.retry(), RETRY_INTERVAL_MS).unref()
+    return error
+  }
+
+  private async retry(): Promise<void> {
+    await Promise.allSettled([this.retryRead(), this.retrySaves()])
+    this.retryTimer = this.problem === null || this.isClosed ? undefined : this.retryTimer?.refresh()
+  }
+
+  private async retryRead(): Promise<void> {
+    const key = this.unreadableKey
+    if (key === undefined) return
+    await this.read(key, () => this.reader.call('get', this.readAccess, key))
+    this.unreadableKey = undefined
+    this.health.setError('read', null)
+  }
+
+  /**
+   * Starts with one subject and doubles the number. A retry is therefore cheap while the fault lasts, and a
+   * subject that cannot be saved does not hold back the others.
+   */
+  private async retrySaves(): Promise<void> {
+    for (let count = 1; count === 1 || this.failedSubjects.size > 0; count *= 2) {
+      const subjects = [...this.failedSubjects.values().take(count)]
+      // On a full disk, a retry would use up the space in the log that removals need.
+      const isFull =
+        this.problem?.code === 'ENOSPC' &&
+        !(await this.writer.call('hasSpaceFor', this.unsaved.bytesOf(subjects)))
+      if (isFull) return
+      await this.saveAgain(subjects)
     }
   }
 
-  /** Returns the thread that holds the file, if any, and postpones its exit. */
-  private activeThread(): DatabaseThread | undefined {
-    if (this.isClosed) throw errnoError('EBADF', `${this.path} is closed`)
-    this.idleTimer.refresh()
-    if (this.thread?.hasExited) this.thread = undefined
-    return this.thread
+  private saveAgain(subjects: Iterable<string>): Promise<void> {
+    const transaction = this.joinTransaction({})
+    for (const subject of subjects) transaction.subjects.add(subject)
+    return transaction.done
   }
 
-  private call(method: Method, ...args: unknown[]): unknown {
-    return this.activeThread()?.call(method, ...args) ?? this.local[method](...(args as [never, never]))
+  private async copyOrLogError(): Promise<void> {
+    // A running copy lacks the latest changes.
+    await this.copying?.catch(() => {})
+    await this.copy().catch(({ message }: Error) => {
+      if (this.problem === null && !this.isClosed) this.log?.warn(message)
+      this.copySchedule?.onCopyFailed()
+    })
   }
 }
 
 /** Sending a view to a thread would copy the whole buffer behind it. */
 function withOwnBuffer([key, value]: Change): Change {
-  return [key, value instanceof Uint8Array ? new Uint8Array(value) : value]
-}
-
-function asBuffer({ buffer, byteOffset, length }: Uint8Array): Buffer {
-  return Buffer.from(buffer, byteOffset, length)
+  const isView = value instanceof Uint8Array && value.length < value.buffer.byteLength
+  return [key, isView ? new Uint8Array(value) : value]
 }

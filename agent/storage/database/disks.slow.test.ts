@@ -39,7 +39,10 @@ for (const [name, mount, options] of [
       async (t) => {
         const disk = mount(t)
         const database = await openTestDatabase(join(disk.path, 'state.db'))
-        const keys = Array.from({ length: TORRENT_COUNT }, () => `metainfo/${randomBytes(20).toHex()}`)
+        const keys = Array.from(
+          { length: TORRENT_COUNT },
+          () => `metainfo/${randomBytes(20).toHex()}` as const,
+        )
         try {
           for (const key of keys) await database.write([[key, randomBytes(10_000)]])
           if (restarts) await database.release()
@@ -49,11 +52,11 @@ for (const [name, mount, options] of [
           for (const [i, key] of keys.entries()) {
             // A download takes the space that a removal frees.
             if (i % 100 === 99 && name === 'tmpfs') disk.fill()
-            assert.equal(database.readSync(key)?.length, 10_000)
+            assert.equal((await database.get(key))?.length, 10_000)
             await database.write([[key, null]], { usesReserve: true })
           }
           await database.release()
-          assert.deepEqual(database.readAllSync('metainfo'), [])
+          await database.forEach('metainfo', (_, name) => assert.fail(name))
           disk.free()
           await database.write([['large', randomBytes(3 << 20)]])
         } finally {
@@ -91,13 +94,13 @@ test('writes, copies and recovers on a file system without shared memory', NEEDS
   }
   const [path, crashed] = [join(disk.path, 'state.db'), join(disk.path, 'crashed.db')]
   const database = await openTestDatabase(path)
-  await database.write([['a', 'value']])
+  await database.write([['agent-id', 'value']])
   for (const suffix of ['', '-wal']) copyFileSync(path + suffix, crashed + suffix)
   await database.copy()
   await database.close()
   for (const each of [path, crashed, `${path}.copy`]) {
     const reopened = await openTestDatabase(each)
-    assert.equal(String(reopened.readSync('a')), 'value', each)
+    assert.equal(await reopened.get('agent-id'), 'value', each)
     await reopened.close()
   }
 })

@@ -3,25 +3,60 @@
 //
 // There is no column for each field, because no query needs one and each new field would need a migration.
 
-import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { DatabaseSync, type StatementSync } from 'node:sqlite'
 import { pathToFileURL } from 'node:url'
 import { crc32 } from 'node:zlib'
+import { IS_WINDOWS, syncPath } from '@skep/runtime/platform.ts'
 
 /** A key and its new value. Keys are paths, and null deletes a key together with all keys below it. */
 export type Change = readonly [key: string, value: string | Uint8Array | null]
 export type Row = readonly [key: string, value: Uint8Array]
+/** A row as it was read. The value is null if its checksum does not hold. */
+export type StoredRow = readonly [key: string, value: Uint8Array | null]
 
-/** Stored as `user_version`. A later format must repeat it as `application_id`, or it counts as damage. */
-export const FORMAT = 1
-/** SQLite's result codes for a missing table, a malformed page and a malformed header. */
-const CODES_OF_DAMAGE = [1, 11, 26]
-const MAX_BYTES_PER_PAGE = 256 * 1024
-const COLUMNS = 'SELECT key, value, checksum FROM state'
+/**
+ * How a connection shares the file. Except on Windows, none needs shared memory, which some file systems
+ * lack.
+ *
+ * | exclusive | It is the only connection.                                                           |
+ * | shared    | The connections of this process share the file, and other processes are locked out.  |
+ * | immutable | It only reads, and ignores the log and all locks. The file must not change meanwhile. |
+ */
+export type Access = keyof typeof URI_PARAMETERS
+const URI_PARAMETERS = {
+  exclusive: '?mode=rw',
+  shared: IS_WINDOWS ? '?mode=rw' : '?mode=rw&vfs=unix-excl',
+  immutable: '?mode=ro&immutable=1',
+}
+
+/** Stored twice, so that damage does not look like a later format. Release 0.7.0 has format 1. */
+export const FORMAT = 2
+export const SET_FORMAT = `PRAGMA user_version = ${FORMAT}; PRAGMA application_id = ${FORMAT}`
+export const LOCK_WAIT_MS = 2000
+export const PAGE_BYTES = 4096
+/** The columns for `verifiedValueOf`. The casts keep a damaged type from causing an error. */
+export const STORED_COLUMNS = 'CAST(key AS TEXT), CAST(value AS BLOB), CAST(checksum AS REAL)'
+const SCHEMA =
+  'CREATE TABLE state (key TEXT PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL) STRICT'
+/** SQLite's result codes for a missing table, a malformed page, an absurd length and a malformed header. */
+const CODES_OF_DAMAGE = [1, 11, 18, 26]
+const SQLITE_READONLY = 8
+const MAX_BYTES_PER_READ = 256 * 1024
 /** Matches the key `?1` and the keys below it, because `0` follows `/`. */
 const AT_OR_BELOW = `key >= ?1 AND key < ?1 || '0'`
-const READ = `${COLUMNS} WHERE ${AT_OR_BELOW} ORDER BY key`
-const READ_AFTER = `${COLUMNS} WHERE key > ?1 ORDER BY key`
+const READ_ONE = `SELECT ${STORED_COLUMNS} FROM state WHERE key = ?`
+const READ_BETWEEN = `SELECT ${STORED_COLUMNS} FROM state WHERE key > ? AND key < ? ORDER BY key`
+const AFTER_ALL_KEYS = '\u{10ffff}'
+
+export function copyPathOf(path: string): string {
+  return `${path}.copy`
+}
+
+/** True if the database at `path` has all its transactions in its main file. */
+export function isLogEmpty(path: string): boolean {
+  return !statSync(`${path}-wal`, { throwIfNoEntry: false })?.size
+}
 
 export function isDamage(error: unknown): boolean {
   return CODES_OF_DAMAGE.includes((error as { errcode: number }).errcode & 0xff)
@@ -32,13 +67,23 @@ function damageError(message: string): Error {
 }
 
 export class Table implements Disposable {
+  readonly access: Access
   private readonly sqlite: DatabaseSync
   private readonly statements = new Map<string, StatementSync>()
 
-  /** Opens an existing file. With an exclusive lock, SQLite's write-ahead log needs no shared memory. */
-  constructor(path: string) {
-    this.sqlite = new DatabaseSync(new URL('?mode=rw', pathToFileURL(path)), { timeout: 2000 })
-    this.exec('PRAGMA locking_mode = EXCLUSIVE')
+  /** Opens an existing file. */
+  constructor(path: string, access: Access = 'exclusive') {
+    this.access = access
+    this.sqlite = new DatabaseSync(new URL(URI_PARAMETERS[access], pathToFileURL(path)), {
+      timeout: LOCK_WAIT_MS,
+    })
+    if (access === 'exclusive') this.exec('PRAGMA locking_mode = EXCLUSIVE')
+  }
+
+  /** The number of the last transaction, or null if its row is damaged. */
+  get commitNumber(): number | null {
+    const stored = this.get('commit')
+    return stored === null ? null : Number(Buffer.from(stored ?? []).toString()) || 0
   }
 
   exec(sql: string): void {
@@ -49,34 +94,55 @@ export class Table implements Disposable {
     return this.prepare(`PRAGMA ${name}`).get()![0]
   }
 
-  /** Returns the values at and below `key`, sorted by key. */
-  read(key: string): Uint8Array[] {
-    return this.prepare(READ)
-      .all(key)
-      .map((row) => verified(row)[1])
+  /** Yields the columns of each result. */
+  query(sql: string, ...args: (string | number)[]): Iterable<unknown[]> {
+    return this.prepare(sql).iterate(...args) as Iterable<never>
   }
 
-  /** Yields all rows in small groups. The table may be changed between two groups. */
+  /** Returns the value of a key, null if its checksum does not hold, or undefined if it has no row. */
+  get(key: string): Uint8Array | null | undefined {
+    const stored = this.prepare(READ_ONE).get(key)
+    return stored && verifiedValueOf(stored)
+  }
+
+  /** Returns the first rows between two keys, both excluded. `isLast` is false if there may be more. */
+  page(after: string, before: string): { rows: StoredRow[]; isLast: boolean } {
+    const rows: StoredRow[] = []
+    let bytes = 0
+    for (const stored of this.query(READ_BETWEEN, after, before)) {
+      const value = verifiedValueOf(stored)
+      rows.push([stored[0] as string, value])
+      bytes += value?.length ?? 0
+      if (bytes > MAX_BYTES_PER_READ) return { rows, isLast: false }
+    }
+    return { rows, isLast: true }
+  }
+
+  /** Yields all rows in small groups, between which the table may be changed. Throws at a damaged row. */
   *pages(): Generator<Row[]> {
     for (let after = ''; ; ) {
-      const page: Row[] = []
-      let bytes = 0
-      for (const stored of this.prepare(READ_AFTER).iterate(after)) {
-        const row = verified(stored)
-        page.push(row)
-        after = row[0]
-        if ((bytes += row[1].length) > MAX_BYTES_PER_PAGE) break
+      const { rows, isLast } = this.page(after, AFTER_ALL_KEYS)
+      for (const [key, value] of rows) {
+        if (value === null || key <= after) throw damageError(`the row ${key} is damaged`)
+        after = key
       }
-      if (page.length === 0) return
-      yield page
+      yield rows as Row[]
+      if (isLast) return
     }
   }
 
-  /** Reads the whole file, and throws if it is damaged. */
-  verify(): void {
+  /** Throws if SQLite's own structures are damaged. The file must be writable. */
+  verifyStructure(): void {
     const result = this.pragma('integrity_check(1)')
     if (result !== 'ok') throw damageError(String(result))
-    for (const _ of this.pages());
+    const [stored] = this.query("SELECT sql FROM sqlite_schema WHERE name = 'state'")
+    if (stored?.[0] !== SCHEMA) throw damageError('the schema has changed')
+    try {
+      this.commit([['', null]])
+    } catch (error) {
+      const isReadOnly = (error as { errcode?: number }).errcode === SQLITE_READONLY
+      throw isReadOnly ? damageError('the header forbids writes') : error
+    }
   }
 
   /** Applies the changes in one transaction. */
@@ -104,10 +170,10 @@ export class Table implements Disposable {
   }
 }
 
-function verified(row: unknown): Row {
-  const [key, value, checksum] = row as [string, Uint8Array, number]
-  if (checksum !== checksumOf(key, value)) throw damageError(`wrong checksum for ${key}`)
-  return [key, value]
+/** Returns the value in a result with `STORED_COLUMNS`, or null if its checksum does not hold. */
+export function verifiedValueOf(stored: unknown): Uint8Array | null {
+  const [key, value, checksum] = stored as [string | null, Uint8Array | null, number | null]
+  return key !== null && value !== null && checksum === checksumOf(key, value) ? value : null
 }
 
 function checksumOf(key: string, value: string | Uint8Array): number {
@@ -121,17 +187,11 @@ export async function createDatabase(path: string, fill: (table: Table) => unkno
     writeFileSync(part, '', { mode: 0o600 })
     {
       using table = new Table(part)
-      table.exec(`PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF; PRAGMA user_version = ${FORMAT};
-        CREATE TABLE state (key TEXT PRIMARY KEY, checksum INTEGER NOT NULL, value BLOB NOT NULL) STRICT`)
+      table.exec(`PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF; ${SET_FORMAT}; ${SCHEMA}`)
       await fill(table)
       table.exec('PRAGMA journal_mode = WAL')
     }
-    const file = openSync(part, 'r+')
-    try {
-      fsyncSync(file)
-    } finally {
-      closeSync(file)
-    }
+    await syncPath(part)
     // SQLite would apply the log of an earlier database to the new one.
     rmSync(`${path}-wal`, { force: true })
     renameSync(part, path)

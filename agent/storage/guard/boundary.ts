@@ -8,6 +8,7 @@ import type { StateDatabase } from '../database/database.ts'
 import { mkdir, realpath } from '../fs/calls.ts'
 import { directoryIdOf, errnoError } from '../fs/file-state.ts'
 import { isWithin, listMountPoints } from '../fs/mount-points.ts'
+import { put } from '../schema/keys.ts'
 import { DataUnavailableError } from './errors.ts'
 
 /** How long to wait for allowed directories that an operation does not name. Their disks may not respond. */
@@ -43,7 +44,7 @@ export class WriteBoundary {
   /** Loads the known disks from the database, which also receives later changes. */
   async load(database: StateDatabase): Promise<void> {
     this.database = database
-    this.knownDisks = database.readSync('mount-points')?.toString().match(/.+/g) ?? []
+    this.knownDisks = (await database.get('mount-points'))?.match(/.+/g) ?? []
     await this.resolveAllowedDirs()
   }
 
@@ -66,7 +67,7 @@ export class WriteBoundary {
       (disk) => !(forgetsMissingDisk && missing.includes(disk)),
     )
     const text = this.knownDisks.join('\n')
-    if (text !== before) await this.database?.write([['mount-points', text]]).catch(() => {})
+    if (text !== before) this.database?.writeInBackground([put('mount-points', text)])
     if (missing.length > 0 && !forgetsMissingDisk)
       throw new DataUnavailableError(
         'other',

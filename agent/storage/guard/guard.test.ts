@@ -36,7 +36,7 @@ test('a numbered file and its neighbor stay downloads after a crash before the f
   await events.waitForEvent('onPieceHashChecked')
   await crashed.ledger.writePendingChanges()
   const restarted = newOptions()
-  restarted.ledger.load()
+  await restarted.ledger.load()
   // The first store would retry its write within a second.
   crashed.ledger.hasFinalPaths = false
   await deleteFiles(await loadTorrentFilesContext(contents, disk, restarted), root, {

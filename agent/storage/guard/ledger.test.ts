@@ -61,7 +61,7 @@ test('loads every ledger as it was saved', async (t) => {
         if (forgets === 1) ledger.forgetWrites()
         await ledger.writePendingChanges()
         const loaded = new OwnershipLedger(TEST_TORRENT_METADATA, saved)
-        loaded.load()
+        await loaded.load()
         assert.deepEqual(stateOf(loaded), stateOf(ledger))
       }
     },

@@ -8,85 +8,24 @@
 import { isAbsolute, join, sep } from 'node:path'
 import { intern } from '@skep/runtime/intern.ts'
 import type { ContentFile, Contents } from '@skep/wire/bittorrent/contents.ts'
-import * as v from 'valibot'
 import type { SavedTorrent } from '../database/database.ts'
 import type { Change } from '../database/table.ts'
 import type { FileStatSnapshot } from '../fs/file-state.ts'
 import { ignoreDiskFull } from '../fs/free-space.ts'
+import { ledgerPartKey, put } from '../schema/keys.ts'
+import {
+  type LedgerPart,
+  type OwnershipRole,
+  PARTS_DIR_NAME,
+  type StoredFileRecord,
+  withoutOwnership,
+} from '../schema/ledger.ts'
 
-/**
- * | role      | the file                                                    | written | `remove --data` |
- * | none      | does not exist yet; only its path is reserved               | created | -               |
- * | created   | was created by the agent, or imported from another client   | yes     | deleted         |
- * | resumed   | existed, and lacked only pieces that were zeros or holes    | yes     | kept            |
- * | overwrite | existed, and the user allowed the agent to overwrite it     | yes     | kept            |
- * | adopted   | existed, and no piece is known to differ                    | no      | kept            |
- * | published | is the source of the torrent                                | no      | kept            |
- */
-const OwnershipRole = v.picklist(['none', 'created', 'resumed', 'overwrite', 'adopted', 'published'])
-export type OwnershipRole = v.InferOutput<typeof OwnershipRole>
-
-export function isWritableRole(role: string): boolean {
-  return role === 'created' || role === 'resumed' || role === 'overwrite'
-}
-
-const relativePathSchema = v.pipe(
-  v.string(),
-  v.check(
-    (path) => path !== '' && !isAbsolute(path) && !(path.includes('..') && path.split(sep).includes('..')),
-  ),
-)
-
-/** A write-ahead record of a file move or copy. It is on disk before the transfer starts. */
-const PendingFileTransfer = v.object({
-  root: v.string(),
-  path: relativePathSchema,
-  /** The finished copy. It is recorded here before it is renamed from its temporary name to the target. */
-  copy: v.optional(
-    v.object({
-      id: v.string(),
-      role: OwnershipRole,
-      /** `SIZE:MTIME` of the source file. Present only if the source is to be deleted after the copy. */
-      source: v.optional(v.string()),
-    }),
-  ),
-})
-export type PendingFileTransfer = v.InferOutput<typeof PendingFileTransfer>
-
-const StoredFileRecord = v.object({
-  /** The download directory that `path` is relative to. Omitted if it equals the ledger's `root`. */
-  root: v.optional(v.string()),
-  path: relativePathSchema,
-  /** A file with an unknown role, such as `legacy`, counts as the user's. */
-  role: v.fallback(OwnershipRole, 'adopted'),
-  /** The inode and creation time of the file that `role` applies to, as `INODE:BTIME`. */
-  id: v.optional(v.string()),
-  /** True if the agent has written to the file since the torrent was last closed cleanly. */
-  dirty: v.optional(v.boolean()),
-  /**
-   * True if another torrent or client downloaded the file, so its unverified pieces may differ from this
-   * torrent's.
-   */
-  inherited: v.optional(v.boolean()),
-  /**
-   * True for a finished download that counts as adopted, because it has changed and shares a failing piece
-   * with another file. It is the agent's again when all of its pieces pass.
-   */
-  wasDownloaded: v.optional(v.boolean()),
-  /** True if the file differs from the torrent, and waits for the user to choose a repair or a copy. */
-  differs: v.optional(v.boolean()),
-  /** True if the user chose to repair the file although it has other hard links. */
-  mayWriteLinks: v.optional(v.boolean()),
-  /** For a symbolic link: the path of its target, if the agent downloaded that for another torrent. */
-  ownedTarget: v.optional(v.string()),
-  /** `SIZE:MTIME` of a numbered or partial copy when the agent made it. The resume data may lack the copy. */
-  copyStamp: v.optional(v.string()),
-  transfer: v.optional(PendingFileTransfer),
-})
+export { isWritableRole, type OwnershipRole, type PendingFileTransfer } from '../schema/ledger.ts'
 
 /** A file's location: the download directory (`root`) and the path relative to it. */
 export type FileLocation = { readonly root: string; readonly path: string }
-export type FileRecord = Readonly<v.InferOutput<typeof StoredFileRecord>> & FileLocation
+export type FileRecord = Readonly<StoredFileRecord> & FileLocation
 
 export function fullPath({ root, path }: FileLocation): string {
   const joined = root + sep + path
@@ -94,16 +33,7 @@ export function fullPath({ root, path }: FileLocation): string {
   return isAbsolute(root) && !/[/\\]\.{0,2}([/\\]|$)/.test(joined) ? joined : join(root, path)
 }
 
-/** Part N holds entries `N * ENTRIES_PER_PART` and up of each list. */
-const LedgerPart = v.object({
-  root: v.string(),
-  files: v.array(StoredFileRecord),
-  directories: v.array(v.string()),
-  regions: v.optional(v.array(v.number()), []),
-})
-const StoredLedgerPart = v.pipe(v.string(), v.parseJson(), LedgerPart)
 const ENTRIES_PER_PART = 32
-const PARTS_DIR_NAME = '.skep-parts'
 
 /** Writes are recorded once per region of the torrent, so that a fast download needs few transactions. */
 const REGION_BYTES = 16 * 1024 * 1024
@@ -112,6 +42,8 @@ const REGION_BYTES = 16 * 1024 * 1024
 class WriteHistory {
   /** The regions that the agent has written to since the torrent was last closed cleanly. */
   readonly writtenRegions = new Set<number>()
+  /** True while the latest write of a new region has failed. */
+  hasUnsavedRegions = false
   /** Files that this process is writing right now. */
   readonly filesBeingWritten = new Set<number>()
   /** The state of writable files after this process last wrote or inspected them. */
@@ -166,7 +98,7 @@ export class OwnershipLedger {
   private createdDirectories: Set<string> | undefined
   private writeHistory: WriteHistory | undefined
   private isDeleted = false
-  /** The parts that have changed since the last write. Null if all must be written, as after an error. */
+  /** The parts that have changed since the last write. Null if all must be written. */
   private changedParts: number[] | null = null
   private isSynced = true
   private lastWrite = NO_WRITE
@@ -208,12 +140,13 @@ export class OwnershipLedger {
     return fullPath(this.files[file]!)
   }
 
-  /** Reads the stored ledger. If it is missing or invalid, the ledger stays empty. Read errors are thrown. */
-  load(): void {
+  /**
+   * Reads the stored ledger. If it is missing or invalid, the ledger stays empty. Rejects at a read error.
+   */
+  async load(): Promise<void> {
     const { saved } = this.owner
-    const values = saved?.database.readAllSync(`ledger/${saved.infoHash}`) ?? []
-    const { success, output: parts } = v.safeParse(v.array(StoredLedgerPart), values.map(String))
-    if (!success) return
+    const parts: LedgerPart[] = []
+    await saved?.database.forEach(`ledger/${saved.infoHash}`, (part) => void parts.push(part))
     for (const { root, files } of parts) for (const record of files) record.root ??= intern(root)
     const files = parts.flatMap((part) => part.files)
     if (files.length !== this.partsFileIndex + 1) return
@@ -258,6 +191,13 @@ export class OwnershipLedger {
     if (this.directories.delete(directory)) this.changedParts = null
   }
 
+  /** Makes all existing files and directories the user's. */
+  dropOwnership(): void {
+    this.files = withoutOwnership(this).files as FileRecord[]
+    this.createdDirectories = this.writeHistory = undefined
+    this.changedParts = null
+  }
+
   /** Records that the resume data covers all writes so far. */
   forgetWrites(): void {
     for (const file of this.files.keys()) this.updateFileRecord(file, { dirty: undefined })
@@ -272,10 +212,15 @@ export class OwnershipLedger {
   /** Records a piece before it is written, so that the check after a crash can skip the other regions. */
   async recordWrite(piece: number): Promise<void> {
     const region = this.regionOf(piece)
-    if (this.writes.writtenRegions.has(region)) return
-    this.writes.writtenRegions.add(region)
-    this.markChanged(this.writes.writtenRegions.size - 1)
-    await this.writePendingChanges()
+    const { writes } = this
+    if (writes.writtenRegions.has(region) && !writes.hasUnsavedRegions) return
+    writes.writtenRegions.add(region)
+    this.markChanged(writes.writtenRegions.size - 1)
+    await this.writePendingChanges().catch((error) => {
+      writes.hasUnsavedRegions = true
+      throw error
+    })
+    writes.hasUnsavedRegions = false
   }
 
   setDownloadDir(root: string): void {
@@ -297,10 +242,15 @@ export class OwnershipLedger {
 
   /**
    * Like `writeAndFsyncChanges`, but a full disk is no error, so that torrents can be seeded and deleted. The
-   * next write then stores the changes.
+   * database saves the changes when there is space.
    */
   writeUnlessDiskFull(): Promise<void> {
     return this.write(true).catch(ignoreDiskFull)
+  }
+
+  /** Like `writeAndFsyncChanges`, for changes that nothing must wait for. The database retries a failure. */
+  writeInBackground(): void {
+    void this.write(true)
   }
 
   /** Stops storing the ledger, because its torrent is being removed. */
@@ -328,7 +278,8 @@ export class OwnershipLedger {
     if (this.changedParts?.length === 0 && (this.isSynced || !isDurable)) return this.lastWrite
     this.isSynced = isDurable
     this.lastWrite = saved.database.write(() => this.takeChanges(saved.infoHash), { isDurable })
-    this.lastWrite.catch(() => (this.changedParts = null))
+    // The database keeps the changes that it could not save, and saves them with the next part.
+    this.lastWrite.catch(() => this.markChanged(0))
     return this.lastWrite
   }
 
@@ -345,29 +296,13 @@ export class OwnershipLedger {
       const files = slice(this.files).map((record) =>
         record.root === root ? { ...record, root: undefined } : record,
       )
-      return [
-        ledgerPartKey(infoHash, part),
-        JSON.stringify({ root, files, directories: slice(directories), regions: slice(regions) }),
-      ]
+      return put(ledgerPartKey(infoHash, part), {
+        root,
+        files,
+        directories: slice(directories),
+        regions: slice(regions),
+      })
     })
-    return changedParts ? changes : [[`ledger/${infoHash}`, null], ...changes]
+    return changedParts ? changes : [put(`ledger/${infoHash}`, null), ...changes]
   }
-}
-
-export function ledgerPartKey(infoHash: string, part: number): string {
-  return `ledger/${infoHash}/${String(part).padStart(6, '0')}`
-}
-
-/** Returns a stored part in which all files and directories are the user's, and no transfer is pending. */
-export function withoutOwnership(text: string): string | null {
-  const { success, output: part } = v.safeParse(StoredLedgerPart, text)
-  if (!success) return null
-  const files = part.files.map(({ root, path, role, id }) => ({
-    root,
-    path,
-    // The ID would let an empty file count as created. Only the parts file needs it, to be recognized.
-    id: path.startsWith(PARTS_DIR_NAME + sep) ? id : undefined,
-    role: isWritableRole(role) ? 'adopted' : role,
-  }))
-  return JSON.stringify({ root: part.root, files, directories: [] })
 }

@@ -1,17 +1,11 @@
 // Encodes a torrent's resume data: the pieces and blocks that are on disk, and the state of each file at that
 // time. Rejects data that is damaged or belongs to another torrent; the files are then hashed instead.
-//
-// offset  bytes
-//  0       8     "skepres1"
-//  8       4     CRC-32 of the rest
-// 12             bencoded dictionary: torrent, have, partial, stats, links, skipped, unverified,
-//                and optionally doubt
 
-import { crc32 } from 'node:zlib'
-import { type Bencode, decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
+import { type Bencode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { isValidBitfield } from '../../torrent/state/bitfield.ts'
 import { FileStatSnapshot, WORDS_PER_FILE } from '../fs/file-state.ts'
+import { decodeDictionary, withHeader } from '../schema/resume.ts'
 
 export type ResumeData = {
   /** Bitfield of the verified pieces, high bit first (BEP 3). */
@@ -31,8 +25,6 @@ export type ResumeData = {
   readonly doubtProgress?: { readonly fingerprint: Uint8Array; readonly pieces: Uint8Array } | undefined
 }
 
-const MAGIC = Buffer.from('skepres1')
-const HEADER_BYTES = MAGIC.length + 4
 /**
  * Stored size of one file's metadata: size, mtime, ctime and inode as signed big-endian 64-bit integers.
  * All zeros stand for null.
@@ -40,9 +32,8 @@ const HEADER_BYTES = MAGIC.length + 4
 const STORED_WORDS = 4
 const STORED_FILE_STAT_BYTES = STORED_WORDS * 8
 const BLOCK_BYTES = 16 * 1024
-const BENCODE_LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
 
-/** Encodes resume data in the format above. */
+/** Encodes resume data in the format of agent/storage/schema/resume.ts. */
 export function encodeResumeData(contents: Contents, state: ResumeData): Uint8Array {
   const body = encode({
     torrent: concatInfoHashes(contents),
@@ -55,33 +46,6 @@ export function encodeResumeData(contents: Contents, state: ResumeData): Uint8Ar
     doubt: state.doubtProgress && [state.doubtProgress.fingerprint, state.doubtProgress.pieces],
   })
   return withHeader(body)
-}
-
-/** Returns resume data with which all files are hashed, and lost ones count as missing, or null. */
-export function withoutFileStats(bytes: Uint8Array): Uint8Array | null {
-  const state = decodeDictionary(bytes)
-  const stats = state?.get('stats') ?? state?.get('marks')
-  if (!(stats instanceof Uint8Array)) return null
-  return withHeader(
-    encode({ ...Object.fromEntries(state!), stats: new Uint8Array(stats.length), doubt: undefined }),
-  )
-}
-
-function withHeader(body: Uint8Array): Uint8Array {
-  const bytes = Buffer.alloc(HEADER_BYTES + body.length)
-  bytes.set(MAGIC)
-  bytes.writeUInt32BE(crc32(body), MAGIC.length)
-  bytes.set(body, HEADER_BYTES)
-  return bytes
-}
-
-function decodeDictionary(bytes: Uint8Array): ReadonlyMap<string, Bencode> | null {
-  const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
-  if (all.length < HEADER_BYTES || !all.subarray(0, MAGIC.length).equals(MAGIC)) return null
-  const body = all.subarray(HEADER_BYTES)
-  if (all.readUInt32BE(MAGIC.length) !== crc32(body)) return null
-  const decoded = decode(body, BENCODE_LIMITS)
-  return decoded.ok && decoded.value instanceof Map ? decoded.value : null
 }
 
 /** Decodes resume data. Returns null if it is invalid or belongs to another torrent. Never throws. */

@@ -221,11 +221,11 @@ function unwrittenPieceTest(
   }
 }
 
-/** Stores each file's new ownership role in the ledger. A file with conflicting data gets the role `none`. */
-export async function recordOwnershipInLedger(
+/** Sets each file's new ownership role in the ledger. A file with conflicting data gets the role `none`. */
+export function recordOwnershipInLedger(
   data: TorrentFilesContext,
   { fileStats, verdicts, doubtedFiles }: FileInspectionResult,
-): Promise<void> {
+): void {
   const { layout, ledger, resumeData } = data
   for (const [file, verdict] of verdicts.entries()) {
     const [now, { role, differs, wasDownloaded }] = [fileStats[file]!, ledger.files[file]!]
@@ -255,7 +255,6 @@ export async function recordOwnershipInLedger(
   ledger.writes.inherited.clear()
   ledger.hasFinalPaths = true
   ledger.isUncheckedSinceLoad = false
-  await ledger.writeUnlessDiskFull()
 }
 
 /** True for a pad file, and for a skipped file that the agent has not written to. */

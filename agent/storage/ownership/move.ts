@@ -242,10 +242,13 @@ async function relocateFiles(
   const previousRoot = ledger.root
   ledger.setDownloadDir(root)
   for (const { file, target } of transfers) ledger.updateFileRecord(file, { transfer: target })
+  recordOwnershipInLedger(data, inspection)
   // The torrent's record and its ledger get the plan in one transaction.
-  await Promise.all([onPlanned(), recordOwnershipInLedger(data, inspection)]).catch((error) => {
+  await Promise.all([onPlanned(), ledger.writeUnlessDiskFull()]).catch((error) => {
     ledger.setDownloadDir(previousRoot)
     for (const { file } of transfers) ledger.updateFileRecord(file, { transfer: undefined })
+    // The database would otherwise retry the plan.
+    ledger.writeInBackground()
     throw error
   })
   const saved = await dropConflictsFromResumeData(data, inspection)

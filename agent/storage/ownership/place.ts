@@ -6,7 +6,7 @@ import { join, sep } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ContentLayout, Problem } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import { clearBit, hasBit } from '../../torrent/state/bitfield.ts'
+import { clearBit, countSetBits, hasBit } from '../../torrent/state/bitfield.ts'
 import {
   directoryIdOf,
   errnoError,
@@ -97,7 +97,11 @@ export async function checkFilesAndResolvePaths(
     ledger.updateFileRecord(file, {
       differs: (mustAsk && verdict === 'conflict' && !!found.fileStats[file]) || undefined,
     })
-  await recordOwnershipInLedger(data, inspection)
+  // A seed writes to no file, so it does not depend on the disk of the state.
+  const isSeed = ledger.hasFinalPaths && countSetBits(inspection.have) === data.layout.contents.piecesCount
+  const saveLedger = async () => (isSeed ? ledger.writeInBackground() : await ledger.writeUnlessDiskFull())
+  recordOwnershipInLedger(data, inspection)
+  await saveLedger()
   throwIfFilesAreUnusable(data, inspection, options)
   await dropConflictsFromResumeData(data, inspection)
   const fileStats = [...inspection.fileStats]
@@ -112,7 +116,7 @@ export async function checkFilesAndResolvePaths(
     } else if (isWritableRole(verdict) && file !== ledger.partsFileIndex)
       fileStats[file] = await truncateToTorrentLength(data, file, fileStats[file]!)
   }
-  await ledger.writeUnlessDiskFull()
+  await saveLedger()
   return { ...inspection, fileStats }
 }
 

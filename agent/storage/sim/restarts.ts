@@ -75,7 +75,7 @@ async function loadState(path: string) {
   const saved = { database: await openTestDatabase(path), infoHash: TEST_INFO_HASH }
   databasesByPath.set(path, saved.database)
   const ledger = new OwnershipLedger(TEST_TORRENT_METADATA, saved)
-  ledger.load()
+  await ledger.load()
   return { saved, ledger }
 }
 

@@ -3,7 +3,6 @@
 import { copyFileSync, existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { commitFileOf } from '../database/connection.ts'
 import { StateDatabase } from '../database/database.ts'
 import { type Change, createDatabase, Table } from '../database/table.ts'
 
@@ -46,9 +45,9 @@ export function readStateText(path: string, prefix: string): string {
 
 /** Changes a database that is not in use. It may then be in an earlier state, as a crash would leave it. */
 export function writeState(path: string, changes: readonly Change[]): void {
-  rmSync(commitFileOf(path), { force: true })
   using table = new Table(path)
-  table.commit(changes)
+  // An earlier commit number would count as a rollback.
+  table.commit(changes.filter(([key]) => key !== 'commit'))
 }
 
 /** Replaces each value whose key has this prefix, in a database that is not in use. */

@@ -1,9 +1,9 @@
-// Fuzz targets for the agent's control port: pairing requests, pairing codes, commands and a hand-edited
+// Fuzz targets for the agent's control port: pairing requests, pairing codes, commands and a damaged
 // device list. Pairing must succeed only with the correct code.
 
 import { PairingCodeState } from '@skep/agent/api/auth/pairing.ts'
 import { ApiError, Form } from '@skep/agent/api/qbittorrent/form.ts'
-import { parseDevicesFile } from '@skep/agent/startup/devices.ts'
+import { decodeValue } from '@skep/agent/storage/schema/keys.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { readCommand } from '@skep/wire/agent/control.ts'
 import {
@@ -72,11 +72,7 @@ export function pairingTargets(): FuzzTarget[] {
     defineTarget('device lists', (random, keep) => {
       const text = mutateText(random, JSON.stringify([SAMPLE_DEVICE, SAMPLE_DEVICE]), MAX_TEXT_LENGTH)
       keep(text)
-      try {
-        parseDevicesFile(text, 'd')
-      } catch (error) {
-        if (!/^d is not a valid device list/.test((error as Error).message)) throw error
-      }
+      decodeValue('devices', Buffer.from(text))
     }),
   ]
 }

@@ -1,0 +1,161 @@
+// What a salvage keeps of a damaged or outdated database.
+
+import assert from 'node:assert/strict'
+import * as fs from 'node:fs'
+import { dirname, join } from 'node:path'
+import { test } from 'node:test'
+import { subjectOf } from '../schema/keys.ts'
+import { openTestDatabase, writeState } from '../sim/state.ts'
+import { createTempDir } from '../sim/torrent.ts'
+import { createOrSalvage } from './salvage.ts'
+import { type Change, PAGE_BYTES, Table } from './table.ts'
+
+/** The distance between flipped bits. `SKEP_BIT_STEP=1` flips all of them, which takes many minutes. */
+const BIT_STEP = Number(process.env.SKEP_BIT_STEP ?? 1009)
+const HASHES = Array.from({ length: 20 }, (_, i) => String(i).padStart(2, '0').repeat(20))
+const [FIRST, SECOND] = HASHES
+
+function rowsOfTorrent(infoHash: string): Change[] {
+  const ledger = { root: '/files', files: [{ path: 'a', role: 'created' }], directories: [] }
+  return [
+    [
+      `record/${infoHash}`,
+      JSON.stringify({ infoHash, name: 'film', folder: '/files', addedAt: 1, removing: true }),
+    ],
+    [`progress/${infoHash}`, '{"downloadedBytes":5}'],
+    [`metainfo/${infoHash}`, `metainfo of ${infoHash}`.repeat(infoHash === FIRST ? 100 : 1)],
+    [`ledger/${infoHash}/000000`, JSON.stringify(ledger)],
+    [`link/${infoHash}`, '{"secret":"secret"}'],
+  ]
+}
+
+async function write(path: string, changes: Change[]): Promise<void> {
+  const database = await openTestDatabase(path)
+  await database.write(changes)
+  await database.close()
+}
+
+/** Returns the path of a database whose copy still has a torrent that has been removed. */
+async function createState(): Promise<string> {
+  const path = join(createTempDir(), 'state.db')
+  await write(path, [...[...HASHES, 'removed'].flatMap(rowsOfTorrent), ['devices', '[]'], ['settings', '{}']])
+  fs.copyFileSync(path, `${path}.copy`)
+  await write(
+    path,
+    rowsOfTorrent('removed').map(([key]) => [key, null]),
+  )
+  return path
+}
+
+function readRows(path: string): Record<string, string> {
+  using table = new Table(path)
+  return Object.fromEntries(
+    [...table.pages()].flat().map(([key, value]) => [key, Buffer.from(value).toString()]),
+  )
+}
+
+function changedSubjects(before: Record<string, string>, after: Record<string, string>): string[] {
+  const keys = Object.keys({ ...before, ...after }).filter((key) => before[key] !== after[key])
+  return [...new Set(keys.map(subjectOf)).difference(new Set(['commit', 'restored']))]
+}
+
+function assertKeepsTorrentsWithoutClaims(rows: Record<string, string>): void {
+  for (const infoHash of HASHES) assert.ok(rows[`record/${infoHash}`] && rows[`metainfo/${infoHash}`])
+  assert.doesNotMatch(Object.values(rows).join(), /"created"|"secret"|"removing":true/)
+  assert.equal(rows.devices, undefined)
+}
+
+function replaceInFile(path: string, text: string): void {
+  fs.writeFileSync(path, fs.readFileSync(path, 'latin1').replaceAll(text, text.toUpperCase()), 'latin1')
+}
+
+test('a flipped bit changes at most one torrent, unless it makes a page of the table unreadable', async (t) => {
+  const path = await createState()
+  const [rows, bytes, commit] = [readRows(path), fs.readFileSync(path), fs.readFileSync(`${path}.commit`)]
+  const counts = { none: 0, one: 0, all: 0 }
+  for (let bit = 0; bit < bytes.length * 8; bit++) {
+    const at = bit >> 3
+    const isInHeader = at < 100 || at % PAGE_BYTES < 16
+    if (bit % (isInHeader ? Math.min(BIT_STEP, 7) : BIT_STEP) !== 0) continue
+    if (!isInHeader && !bytes.subarray(at - 4, at + 4).some(Boolean)) continue
+    fs.writeFileSync(path, Uint8Array.from(bytes).with(at, bytes[at]! ^ (1 << (bit & 7))))
+    fs.writeFileSync(`${path}.commit`, commit)
+    await assert.doesNotReject(async () => {
+      await createOrSalvage(path)
+      const after = readRows(path)
+      const changed = changedSubjects(rows, after)
+      counts[changed.length > 1 ? 'all' : changed.length === 1 ? 'one' : 'none']++
+      assert.ok(!changed.includes('removed'))
+      for (const infoHash of HASHES) assert.ok(after[`record/${infoHash}`])
+      if (changed.length > 1) {
+        const isInRootOfTable = Math.floor(at / PAGE_BYTES) === 1
+        assert.ok(at >= PAGE_BYTES && (isInHeader || isInRootOfTable), after.restored)
+        assertKeepsTorrentsWithoutClaims(after)
+      }
+      writeState(path, [['agent-id', 'writable']])
+    }, `bit ${bit}`)
+  }
+  t.diagnostic(`flips by the number of changed subjects: ${JSON.stringify(counts)}`)
+})
+
+test('takes a damaged row from a copy that has another damaged row, and names it', async () => {
+  const path = await createState()
+  const rows = readRows(path)
+  replaceInFile(path, `metainfo of ${SECOND}`)
+  replaceInFile(`${path}.copy`, `metainfo of ${FIRST}`)
+  const damaged = fs.readFileSync(path)
+  assert.deepEqual(await createOrSalvage(path), [`metainfo/${SECOND} of "film" (restored)`])
+  const after = readRows(path)
+  assert.deepEqual(changedSubjects(rows, after), [SECOND])
+  assert.match(after[`ledger/${SECOND}/000000`]!, /adopted/)
+  assert.equal(after[`link/${SECOND}`], undefined)
+  assert.deepEqual(fs.readFileSync(`${path}.damaged`), damaged)
+})
+
+test('a row that fails its schema costs only its subject, even without a copy', async () => {
+  for (const key of [
+    `record/${FIRST}`,
+    `progress/${FIRST}`,
+    `ledger/${FIRST}/000000`,
+    'settings',
+    'devices',
+  ]) {
+    const path = await createState()
+    const rows = readRows(path)
+    fs.rmSync(`${path}.copy`)
+    writeState(path, [[key, '"text"']])
+    await createOrSalvage(path)
+    assert.deepEqual(changedSubjects(rows, readRows(path)), [subjectOf(key)])
+  }
+})
+
+test('uses an older database without its claims, also beside the log of a newer one', async () => {
+  const path = await createState()
+  const older = fs.readFileSync(path)
+  await write(path, [[`link/${FIRST}`, null]])
+  const database = await openTestDatabase(path)
+  await database.write([['settings', '{"up":100000}']])
+  const crashed = join(createTempDir(), 'state.db')
+  fs.cpSync(dirname(path), dirname(crashed), { recursive: true })
+  await database.close()
+  // The same backup is put back twice.
+  for (const each of [crashed, path, path]) {
+    fs.writeFileSync(each, older)
+    await createOrSalvage(each)
+    assertKeepsTorrentsWithoutClaims(readRows(each))
+    assert.ok(!fs.existsSync(`${each}.damaged`))
+  }
+})
+
+test('takes neither a lock nor a damaged commit file for damage of the database', async () => {
+  const path = await createState()
+  const rows = readRows(path)
+  {
+    using other = new Table(path)
+    other.exec('BEGIN EXCLUSIVE')
+    await assert.rejects(createOrSalvage(path), /locked/)
+  }
+  fs.writeFileSync(`${path}.commit`, '9', { flag: 'r+' })
+  await createOrSalvage(path)
+  assert.deepEqual(readRows(path), rows)
+})

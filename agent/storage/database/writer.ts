@@ -1,0 +1,249 @@
+// Blocking writes to the state database. The writer keeps the database usable on a full disk.
+
+import { randomBytes } from 'node:crypto'
+import {
+  accessSync,
+  appendFileSync,
+  constants,
+  linkSync,
+  renameSync,
+  statfsSync,
+  statSync,
+  truncateSync,
+  unlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { setImmediate } from 'node:timers/promises'
+import { type CommitNumbers, readCommitFile, writeCommitFile } from './commit-file.ts'
+import { scanCopyForLosses, scanRows } from './scan.ts'
+import {
+  type Change,
+  copyPathOf,
+  createDatabase,
+  FORMAT,
+  isDamage,
+  LOCK_WAIT_MS,
+  PAGE_BYTES,
+  SET_FORMAT,
+  Table,
+} from './table.ts'
+
+/** A checkpoint starts at half this size of the log, so the reserve has room for all pages that it adds. */
+const MAX_RESERVE_BYTES = 4 * 1024 * 1024
+const RESERVE_STEP_BYTES = 256 * 1024
+const COMMITS_PER_RESERVE_CHECK = 16
+const SQLITE_BUSY = 5
+const SQLITE_FULL = 13
+
+export type WriteOptions = {
+  /** If false, the changes survive a crash of the process at once, and a power failure a second later. */
+  readonly isDurable?: boolean
+  /** True for a removal, which may use the reserved space when the disk is full. */
+  readonly usesReserve?: boolean
+}
+
+function sizeOf(path: string): number | undefined {
+  return statSync(path, { throwIfNoEntry: false })?.size
+}
+
+/** Returns the code of the error that `work` throws, if any. */
+function attempt(work: () => unknown): string | undefined {
+  try {
+    work()
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code
+  }
+}
+
+/** Opens the database on demand. Throws file system errors, with the code `ENOSPC` on a full disk. */
+export class Writer {
+  private readonly path: string
+  private readonly reservePath: string
+  private readonly sparePath: string
+  private openTable: Table | undefined
+  private commitCount = 0
+  /** The numbers in the commit file. They are unknown until `open` is called. */
+  private numbers: CommitNumbers | undefined
+  private hasFailed = false
+
+  constructor(path: string) {
+    this.path = path
+    this.sparePath = `${path}.spare`
+    this.reservePath = `${path}.reserve`
+  }
+
+  /** The open database. Its methods throw SQLite's errors. */
+  get table(): Table {
+    if (this.openTable) return this.openTable
+    this.requireWriteAccess()
+    // SQLite deletes its log when it closes, and cannot even read without one. A full mergerfs pool refuses
+    // new files, but not new links, so the log is a link to a file that stays.
+    const log = `${this.path}-wal`
+    attempt(() => {
+      if (sizeOf(log) !== undefined) return
+      writeFileSync(this.sparePath, '', { mode: 0o600 })
+      linkSync(this.sparePath, log)
+    })
+    return (this.openTable = new Table(this.path, 'shared'))
+  }
+
+  /** Locks the database and prepares it for writes. */
+  open(): void {
+    const isRetry = this.hasFailed
+    if (isRetry) {
+      // The file descriptors may be stale. On a read-only disk they must stay, so that the log can be read.
+      this.requireWriteAccess()
+      this.close()
+    }
+    if (this.numbers) return
+    try {
+      // Only the first attempt waits for a lock. With `secure_delete`, no damage can revive a deleted row.
+      this.table.exec(`PRAGMA busy_timeout = ${isRetry ? 0 : LOCK_WAIT_MS}; PRAGMA journal_mode = WAL;
+        PRAGMA busy_timeout = ${LOCK_WAIT_MS}; PRAGMA cache_size = -512; PRAGMA secure_delete = FAST;
+        PRAGMA wal_autocheckpoint = ${MAX_RESERVE_BYTES / 2 / PAGE_BYTES}`)
+      const numbers = readCommitFile(this.path)
+      // Writing to an older database would hide the rollback from the next start.
+      if ((this.table.commitNumber || numbers.synced) < numbers.synced)
+        throw new Error('an older database has replaced it; restart the agent')
+      this.numbers = numbers
+    } catch (error) {
+      this.close()
+      this.hasFailed = true
+      throw withSystemCode(error, this.path)
+    }
+  }
+
+  /** Applies the changes in one transaction, and returns the size of the database in bytes. */
+  commit(changes: readonly Change[], { isDurable = true, usesReserve }: WriteOptions): number {
+    for (let attempts = 1; ; attempts++)
+      try {
+        this.commitOnce(changes, isDurable)
+        break
+      } catch (caught) {
+        const error = withSystemCode(caught, this.path)
+        if (error.code !== 'ENOSPC') this.hasFailed = true
+        if (error.code !== 'ENOSPC' || !usesReserve) throw error
+        if (attempts > 1 && !this.useReserve()) throw error
+        // After a checkpoint, the log reuses its space.
+        attempt(() => this.checkpoint('RESTART'))
+      }
+    if (!usesReserve && this.commitCount++ % COMMITS_PER_RESERVE_CHECK === 0)
+      attempt(() => this.fillReserve())
+    return this.sizeBytes
+  }
+
+  /**
+   * Replaces the copy of the database. Other calls can run meanwhile. Returns the keys of damaged rows, which
+   * keep their values from the previous copy.
+   */
+  async copy(): Promise<string[]> {
+    this.open()
+    if (!this.hasSpaceFor(this.sizeBytes)) throw new Error('too little space is free')
+    // A copy that is ahead of the database after a power failure would look like a rollback.
+    this.checkpoint()
+    let damagedKeys: string[] = []
+    await createDatabase(copyPathOf(this.path), async (copy) => {
+      using snapshot = new Table(this.path, 'shared')
+      snapshot.exec('BEGIN')
+      try {
+        for (const page of snapshot.pages()) await setImmediate(copy.commit(page))
+      } catch (error) {
+        if (!isDamage(error)) throw error
+        const losses = scanRows(snapshot, (row) => copy.commit([row]))
+        scanCopyForLosses(this.path, copy, losses, (row) => copy.commit([row]))
+        damagedKeys = [...losses.lostKeys]
+      }
+    })
+    return damagedKeys
+  }
+
+  /**
+   * Moves the log into the main file. If that fails, as on a full disk, it throws, and the log stays valid.
+   */
+  checkpoint(mode: 'TRUNCATE' | 'RESTART' = 'TRUNCATE'): void {
+    if (this.table.pragma(`wal_checkpoint(${mode})`) !== 0) throw new Error('the log is in use')
+    attempt(() => this.recordSync(this.lastCommitNumber, true))
+  }
+
+  close(): void {
+    if (this.numbers) attempt(() => this.checkpoint())
+    this.openTable?.[Symbol.dispose]()
+    this.openTable = this.numbers = undefined
+    this.hasFailed = false
+  }
+
+  private commitOnce(changes: readonly Change[], isDurable: boolean): void {
+    this.open()
+    const { table } = this
+    table.exec(`PRAGMA synchronous = ${isDurable ? 'FULL' : 'NORMAL'}`)
+    if (table.pragma('application_id') !== FORMAT) table.exec(SET_FORMAT)
+    const number = this.lastCommitNumber + 1
+    // The number also makes SQLite sync the earlier transactions if this one changes nothing else.
+    table.commit([...changes, ['commit', String(number)]])
+    // This only asks whether SQLite has made an automatic checkpoint.
+    const [status] = table.query('PRAGMA wal_checkpoint(NOOP)')
+    const [, loggedPages, movedPages] = status!
+    if (isDurable || loggedPages === movedPages) this.recordSync(number, loggedPages === movedPages)
+  }
+
+  private get lastCommitNumber(): number {
+    return this.table.commitNumber || (this.numbers?.synced ?? 0)
+  }
+
+  private recordSync(number: number, isCheckpointed: boolean): void {
+    if (this.numbers === undefined) return
+    this.numbers = { synced: number, checkpointed: isCheckpointed ? number : this.numbers.checkpointed }
+    writeCommitFile(this.path, this.numbers)
+  }
+
+  /** SQLite silently opens a file that is not writable for reading, and never tries to write again. */
+  private requireWriteAccess(): void {
+    for (const file of [this.path, `${this.path}-wal`])
+      if (sizeOf(file) !== undefined) accessSync(file, constants.W_OK)
+  }
+
+  private get sizeBytes(): number {
+    return Number(this.table.pragma('page_count')) * PAGE_BYTES
+  }
+
+  /** True if the disk has room for this many bytes, both in the log and in the main file. */
+  hasSpaceFor(bytes: number): boolean {
+    const { bavail, bsize, blocks } = statfsSync(this.path)
+    return blocks === 0 || bavail * bsize > 2 * bytes
+  }
+
+  /** Frees a part of the reserve, because downloads take whatever is free. Returns false if it is used up. */
+  private useReserve(): boolean {
+    const reservedBytes = sizeOf(this.reservePath)
+    if (reservedBytes) truncateSync(this.reservePath, Math.max(0, reservedBytes - RESERVE_STEP_BYTES))
+    else if (reservedBytes === 0) {
+      // In a mergerfs pool, the freed space can be on another disk than the log. The next log is there.
+      this.close()
+      renameSync(this.reservePath, this.sparePath)
+    }
+    return reservedBytes !== undefined
+  }
+
+  /** The reserve holds random bytes, because some file systems store no zeros. */
+  private fillReserve(): void {
+    const wantedBytes = Math.min(MAX_RESERVE_BYTES, this.sizeBytes + RESERVE_STEP_BYTES)
+    const missingBytes = wantedBytes - (sizeOf(this.reservePath) ?? 0)
+    if (missingBytes > 0 && this.hasSpaceFor(missingBytes + RESERVE_STEP_BYTES))
+      appendFileSync(this.reservePath, randomBytes(missingBytes + RESERVE_STEP_BYTES), { mode: 0o600 })
+  }
+}
+
+/** Gives an error of the database at `path` the code of its cause, such as `ENOSPC`. It may write a file. */
+export function withSystemCode(caught: unknown, path: string): NodeJS.ErrnoException {
+  const error = caught as NodeJS.ErrnoException & { errcode?: number }
+  if (error.errcode === SQLITE_FULL) error.code = 'ENOSPC'
+  else if (error.errcode === SQLITE_BUSY) error.code = 'EBUSY'
+  else if (error.code === 'ERR_SQLITE_ERROR') {
+    // SQLite reports an exceeded quota as an I/O error, so another write must tell the reason.
+    const probe = `${path}.probe`
+    error.code = attempt(() => writeFileSync(probe, randomBytes(PAGE_BYTES), { flush: true })) ?? 'EIO'
+    attempt(() => unlinkSync(probe))
+  }
+  if (error.code === 'EDQUOT') error.code = 'ENOSPC'
+  return error
+}
