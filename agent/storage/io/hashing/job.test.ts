@@ -3,13 +3,26 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  closeSync,
+  ftruncateSync,
+  mkdtempSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { hasNativeCalls } from '@skep/native/koffi.ts'
+import { disableNativeCalls } from '@skep/testing/native.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { LEAF_BYTES, leavesOf, merkleRoot } from '@skep/wire/bittorrent/merkle.ts'
 import { unpackFileState } from '../../fs/file-state.ts'
+import { createTempDir } from '../../sim/torrent.ts'
 import { hashLeaves } from './hash.ts'
 import { HASH_BYTES_BY_KIND, type HashKind, runHashJob } from './job.ts'
 
@@ -75,6 +88,30 @@ test('a hash job handles adjacent pieces, all-zero pieces, padding, unreadable f
     )
   }
   assert.deepEqual(readdirSync('/dev/fd'), descriptors)
+})
+
+test('holes hash as zeros without being read, and end with their file', { skip: !hasNativeCalls() }, (t) => {
+  const path = join(createTempDir(), 'sparse')
+  const bytes = Buffer.alloc(100 * PIECE_BYTES)
+  const fd = openSync(path, 'w')
+  for (const at of [10 * PIECE_BYTES - 1, 40.5 * PIECE_BYTES])
+    writeSync(fd, bytes.fill(1, at, at + 2), at, 2, at)
+  ftruncateSync(fd, bytes.length - 1)
+  closeSync(fd)
+  const expected = Array.from({ length: 101 }, (_, i) =>
+    i < 99 ? computeDigest('sha1', bytes.subarray(i * PIECE_BYTES, (i + 1) * PIECE_BYTES)) : Buffer.alloc(20),
+  )
+  const inputRanges = [{ path, offsetBytes: 0, lengthBytes: expected.length * PIECE_BYTES }]
+  const totalReadBytes = () => Number(/rchar: (\d+)/.exec(readFileSync('/proc/thread-self/io', 'utf8'))![1])
+  const countReadPieces = (): number => {
+    const before = totalReadBytes()
+    const { hashes } = runHashJob({ inputRanges, pieceLengthBytes: PIECE_BYTES, kind: 'sha1' })
+    assert.deepEqual(Buffer.from(hashes), Buffer.concat(expected))
+    return (totalReadBytes() - before) / PIECE_BYTES
+  }
+  assert.ok(countReadPieces() < 10)
+  disableNativeCalls(t)
+  assert.ok(countReadPieces() > 99)
 })
 
 test('computes leaf hashes for many blocks and for partial blocks', () => {

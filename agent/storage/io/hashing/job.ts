@@ -3,6 +3,7 @@
 
 import { createHash, type Hash } from 'node:crypto'
 import { closeSync, constants, fstatSync, openSync, readSync } from 'node:fs'
+import { nextDataOffset } from '@skep/native/files.ts'
 import { hashMany, optimalLaneCount } from '@skep/native/multi-buffer.ts'
 import { merkleRoot, NODE_BYTES, treeWidthFor } from '@skep/wire/bittorrent/merkle.ts'
 import { type FileState, fileStateFromStats, packFileStats } from '../../fs/file-state.ts'
@@ -43,6 +44,8 @@ export const HASH_BYTES_BY_KIND: Readonly<Record<HashKind, number>> = { sha1: 20
 const READ_BUFFER_BYTES = 1024 * 1024
 /** Maximum total size of the pieces that are hashed in one batch. */
 const MAX_BATCH_BYTES = 8 * 1024 * 1024
+/** The unit of `blocks` in stat(2). */
+const STAT_BLOCK_BYTES = 512n
 
 const readBuffer = Buffer.allocUnsafeSlow(READ_BUFFER_BYTES)
 const zeroBuffer = Buffer.alloc(READ_BUFFER_BYTES)
@@ -151,6 +154,8 @@ class HashInputReader {
   readonly states: (FileState | null)[] = []
   private readonly inputRanges: readonly HashInputRange[]
   private descriptor: number | null = null
+  /** True if the open file takes less space than its size, so that it may have holes. */
+  private isSparse = false
   private currentRangeIndex = 0
   /** Bytes consumed of the current part. */
   private offsetInCurrentRange = 0
@@ -188,6 +193,7 @@ class HashInputReader {
     try {
       this.descriptor = openSync(path, constants.O_RDONLY | NONBLOCK)
       const stats = fstatSync(this.descriptor, { bigint: true })
+      this.isSparse = stats.blocks * STAT_BLOCK_BYTES < stats.size
       return stats.isFile() ? fileStateFromStats(stats) : null
     } catch {
       return null
@@ -199,8 +205,19 @@ class HashInputReader {
     this.descriptor = null
   }
 
+  /** Returns the length of the hole at an offset of the open file, or 0 if there is none. */
+  private holeBytesAt(offsetBytes: number): number {
+    const state = this.states.at(-1)
+    if (!state || !this.isSparse) return 0
+    return Math.max(
+      0,
+      Math.min(Number(state.sizeBytes), nextDataOffset(this.descriptor!, offsetBytes)) - offsetBytes,
+    )
+  }
+
   private readFully(into: Buffer, offsetBytes: number): boolean {
-    let done = 0
+    let done = Math.min(into.length, this.holeBytesAt(offsetBytes))
+    into.fill(0, 0, done)
     try {
       for (let count = 1; this.states.at(-1) && count > 0 && done < into.length; done += count)
         count = readSync(this.descriptor!, into, done, into.length - done, offsetBytes + done)
