@@ -81,8 +81,8 @@ async function findFiles(
   const have = Buffer.from(torrent.pieces, 'base64')
   if (!isValidBitfield(have, contents.piecesCount) || torrent.files.length !== contents.files.length)
     throw new CommandError('malformed', 'the saved pieces or files do not match the .torrent file')
-  const paths = sanitizedFilePaths(contents, POSIX_RULES).map((path, file) =>
-    (torrent.files[file]!.path?.split('/') ?? path).join(sep),
+  const paths = sanitizedFilePaths(contents, POSIX_RULES).map(
+    (path, file) => torrent.files[file]!.path?.replaceAll('/', sep) ?? path,
   )
   const dataPaths = paths.filter((_, file) => !contents.files[file]!.padding)
   if (new Set(dataPaths).size < dataPaths.length)

@@ -73,6 +73,7 @@ export class TorrentStore implements MemoryConsumer {
   /** For each partial piece from a previous run, a bitfield of its blocks on disk, high bit first. */
   readonly partial: ReadonlyMap<number, Uint8Array>
   readonly pieceLengthBytes: number
+  readonly filesPerPiece: number
   readonly slab: MemorySlab
   private readonly disk: SharedDiskResources
   private readonly events: StoreEvents
@@ -100,6 +101,7 @@ export class TorrentStore implements MemoryConsumer {
   ) {
     const { contents } = fileSet.layout
     this.pieceLengthBytes = contents.pieceLengthBytes
+    this.filesPerPiece = contents.files.length / contents.piecesCount
     this.have = found.have
     fileSet.fileGuard.ledger.verifiedBitfield = found.have
     this.hashedSinceOpen = found.newlyVerified
@@ -303,8 +305,11 @@ export class TorrentStore implements MemoryConsumer {
     const { ledger } = this.fileSet.fileGuard
     const hasWritten = ledger.files.some(({ dirty }) => dirty)
     // The database never saves this change of the ledger without the resume data, even after a failure.
-    if (this.resumeWriter !== null && this.fileSet.recentlyWrittenFiles.size === 0) ledger.forgetWrites()
-    const done = Promise.allSettled([saved, ledger.writeAndFsyncChanges()])
+    const isCovered = this.resumeWriter !== null && this.fileSet.recentlyWrittenFiles.size === 0
+    const done = Promise.allSettled([
+      saved,
+      isCovered ? ledger.forgetWrites() : ledger.writeAndFsyncChanges(),
+    ])
     // A seed must be able to open again while the disk of the state hangs.
     if (hasWritten || this.missingPieceCount > 0) await done
   }
@@ -420,10 +425,10 @@ export class TorrentStore implements MemoryConsumer {
       mayLag && stamp !== null ? stamp.withoutInode() : stamp,
     )
     const have = Uint8Array.from(this.have)
-    const unverifiedFiles = new Set(this.completedFileCheck.unverifiedFiles)
+    const unverifiedFiles = new Set(this.completedFileCheck.unverifiedFiles.toArray())
     const skippedFiles = new Set(fileSet.skippedFiles)
     const state = this.doubts.addTo({ have, partial, fileStats, skippedFiles, unverifiedFiles })
-    const written = [...fileSet.recentlyWrittenFiles]
+    const written = fileSet.recentlyWrittenFiles.toArray()
     fileSet.recentlyWrittenFiles.clear()
     await fileSet.syncFiles(written).catch((error) => {
       for (const file of written) fileSet.recentlyWrittenFiles.add(file)

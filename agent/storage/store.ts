@@ -187,7 +187,7 @@ export async function openStore(
   )
   for (const [file, state] of fileStats.entries())
     if (state !== null && isWritableRole(ledger.files[file]!.role) && !doubtedFiles.has(file))
-      ledger.writes.statAfterLastWriteByFile.set(file, state)
+      ledger.writes.statAfterLastWriteByFile[file] = state
   const files = await open(knownStats)
   try {
     for (const [file, { lengthBytes, padding }] of contents.files.entries())

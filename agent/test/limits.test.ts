@@ -147,7 +147,7 @@ test('a torrent with .. in its paths downloads inside its directory and keeps it
   const files = [{ length: FILE_CONTENT.length, path: ['', '..', 'a'] }]
   const info = encode({ ...INFO_DICTIONARY, name: '../AC/DC', length: undefined, files })
   const bytes = Buffer.concat([Buffer.from('d4:info'), info, Buffer.from('e\r\n')])
-  const path = join('files', ...sanitizedFilePaths(readTorrent(bytes).file!.contents, POSIX_RULES)[0]!)
+  const path = join('files', sanitizedFilePaths(readTorrent(bytes).file!.contents, POSIX_RULES)[0]!)
   assert.equal(path.split(sep).length, 4)
   await mkdir(dirname(join(dirA, path)), { recursive: true })
   await writeFile(join(dirA, path), FILE_CONTENT)

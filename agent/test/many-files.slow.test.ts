@@ -7,6 +7,7 @@ import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
+import { FileGuard } from '../storage/guard/guard.ts'
 import { mountExt4, NEEDS_ROOT } from './disks.case.ts'
 import {
   assertReportedKeptFiles,
@@ -35,6 +36,15 @@ test('downloads and deletes small files with few asynchronous calls', async (t) 
   const deleteCalls = await countFileSystemCalls(() => f.removeWithData(torrent))
   assert.deepEqual(fs.readdirSync(f.downloadDir), [])
   assert.ok(downloadCalls < 4 * 3000 && deleteCalls < 3000, `${downloadCalls} and ${deleteCalls} calls`)
+})
+
+test('writes a limited number of small files at a time, even if one piece has them all', async (t) => {
+  const f = await Fixture.startWithFiles(t)
+  const torrent = manyFilesTorrent(2000, 4 << 20)
+  const { mock } = t.mock.method(FileGuard.prototype, 'writeNewFiles')
+  await f.addAndDownload(torrent)
+  f.assertExactFiles(fileContentsByPath(torrent))
+  assert.equal(Math.max(...mock.calls.map((call) => call.arguments[0].length)), 300)
 })
 
 test("keeps the user's files that appear at the paths of small files, and later edits", async (t) => {

@@ -1,9 +1,28 @@
-// Tests which calls share their work.
+// Tests which calls share their work, and which tasks run together.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { shareCalls } from './concurrency.ts'
+import { limitConcurrency, shareCalls } from './concurrency.ts'
+
+test('a task that takes many slots delays the others, which then start together and in order', async () => {
+  const limit = limitConcurrency(4)
+  const [first, rest] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const started: string[] = []
+  const run = (name: string, slots: number, { promise } = rest) =>
+    limit(async () => {
+      started.push(name)
+      await promise
+    }, slots)
+  const all = Promise.all([run('a', 9, first), run('b', 1), run('c', 3), run('d', 1)])
+  await setImmediate()
+  assert.deepEqual(started, ['a'])
+  first.resolve()
+  await setImmediate()
+  assert.deepEqual(started, ['a', 'b', 'c'])
+  rest.resolve()
+  await all
+})
 
 test('equal calls share work that has not started, and never work that has', async () => {
   const release = Promise.withResolvers<void>()

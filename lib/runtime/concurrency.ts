@@ -2,20 +2,26 @@
 
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 
-/** Runs a task as soon as a slot is free, and returns its result. Waiting tasks start in order. */
-export type ConcurrencyLimit = <T>(task: () => Promise<T>) => Promise<T>
+/**
+ * Runs a task as soon as a slot is free, and returns its result. Waiting tasks start in order. A task takes
+ * `slots` slots, one by default, even if fewer are free.
+ */
+export type ConcurrencyLimit = <T>(task: () => Promise<T>, slots?: number) => Promise<T>
 
 export function limitConcurrency(max: number): ConcurrencyLimit {
-  const waiting: (() => void)[] = []
-  let running = 0
-  return async (task) => {
-    await (running < max ? running++ : new Promise<void>((start) => waiting.push(start)))
+  const waiting: { readonly slots: number; readonly start: () => void }[] = []
+  let taken = 0
+  return async (task, slots = 1) => {
+    await (taken < max ? (taken += slots) : new Promise<void>((start) => waiting.push({ slots, start })))
     try {
       return await task()
     } finally {
-      const next = waiting.shift()
-      if (next === undefined) running--
-      else next()
+      taken -= slots
+      while (taken < max && waiting.length > 0) {
+        const next = waiting.shift()!
+        taken += next.slots
+        next.start()
+      }
     }
   }
 }

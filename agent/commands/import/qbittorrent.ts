@@ -4,7 +4,7 @@
 
 import { copyFileSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { basename, dirname, isAbsolute, join } from 'node:path'
+import { basename, dirname, isAbsolute, join, sep } from 'node:path'
 import type { FilePriority } from '@skep/wire/agent/control.ts'
 import type { Bencode } from '@skep/wire/bittorrent/bencode.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
@@ -12,7 +12,7 @@ import type { Dictionary } from '@skep/wire/bittorrent/file-names.ts'
 import { displayName, magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import * as v from 'valibot'
 import { parseMagnetLink, readTorrent, type TorrentSource } from '../../session/sources.ts'
-import { POSIX_RULES, pathsAsInTorrent, sanitizedFilePaths } from '../../storage/fs/names.ts'
+import { POSIX_RULES, pathAsInTorrent, sanitizedFilePaths } from '../../storage/fs/names.ts'
 import { bitfieldByteLength, hasBit } from '../../torrent/state/bitfield.ts'
 import { libtorrentPath } from './libtorrent-names.ts'
 import { goalOf, type QbittorrentSettings, toCamelCase } from './qbittorrent-goals.ts'
@@ -258,16 +258,16 @@ function readProgress(resume: Dictionary, contents: Contents | null): Progress {
   if (contents === null) return NO_PROGRESS
   const [paths, priorities] = [asList(resume.get('mapped_files')), asList(resume.get('file_priority'))]
   let nextIndex = 0
-  const [torrentPaths, ownPaths] = [pathsAsInTorrent(contents), sanitizedFilePaths(contents, POSIX_RULES)]
+  const ownPaths = sanitizedFilePaths(contents, POSIX_RULES)
   const files = contents.files.map(({ lengthBytes }, file) => {
     const index = nextIndex++
     // libtorrent counts the gap after a file of a v2-only torrent as a pad file.
     if (contents.infoHashV1 === null && lengthBytes % contents.pieceLengthBytes !== 0) nextIndex++
     const path =
       asText(paths[index]).replace(/\.!qB$/, '') ||
-      libtorrentPath(torrentPaths[file]!, resume.get('file-version') !== 1)
+      libtorrentPath(pathAsInTorrent(contents, file), resume.get('file-version') !== 1)
     return {
-      path: path === ownPaths[file]!.join('/') ? null : path,
+      path: path === ownPaths[file]!.replaceAll(sep, '/') ? null : path,
       priority: toFilePriority(priorities[index]),
     }
   })

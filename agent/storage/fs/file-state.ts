@@ -27,6 +27,11 @@ export class FileStatSnapshot {
     return this.words[this.start + at]!
   }
 
+  /** Stores this metadata as that of file `index` in `words`. */
+  copyTo(words: BigInt64Array, index: number): void {
+    for (let at = 0; at < WORDS_PER_FILE; at++) words[index * WORDS_PER_FILE + at] = this.word(at)
+  }
+
   get sizeBytes() {
     return this.word(0)
   }
@@ -75,7 +80,8 @@ export class FileState extends FileStatSnapshot {
 
   /** Identifies the file on its device, as `INODE:BTIME`. */
   get fileId() {
-    return `${this.inode}:${this.creationTimeNs}`
+    // Unlike a template, `join` returns a string that does not keep its parts in memory.
+    return [this.inode, this.creationTimeNs].join(':')
   }
 }
 
@@ -94,9 +100,7 @@ export function fileStateFromStats(stats: BigIntStats, isSymlink = false): FileS
 /** Returns the words of all files. Null becomes zeros. */
 export function packFileStats(stats: readonly (FileStatSnapshot | null)[]): BigInt64Array {
   const words = new BigInt64Array(stats.length * WORDS_PER_FILE)
-  stats.forEach((stat, i) => {
-    for (let at = 0; stat && at < WORDS_PER_FILE; at++) words[i * WORDS_PER_FILE + at] = stat.word(at)
-  })
+  for (const [i, stat] of stats.entries()) stat?.copyTo(words, i)
   return words
 }
 

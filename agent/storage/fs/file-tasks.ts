@@ -11,13 +11,16 @@ import {
   unlinkSync,
   writeSync,
 } from 'node:fs'
+import { totalBytesOf } from '@skep/native/multi-buffer.ts'
 import {
   type FileState,
+  type FileStatSnapshot,
   fileStateFromStats,
   isFileStatUnchanged,
   type KnownStat,
   packFileStats,
   unpackFileState,
+  WORDS_PER_FILE,
 } from './file-state.ts'
 
 /** Keeps `open` from blocking if a FIFO has taken the place of a file. */
@@ -45,7 +48,7 @@ const FILE_TASKS = {
   },
 
   /** Writes to a file that is still as in `before`. Its new size shows whether the write was complete. */
-  write(path: string, before: KnownStat, { at, bytes }: FileWrite): FileState {
+  write(path: string, before: KnownStat, bytes: Uint8Array, at: number): FileState {
     using file = openFile(path, WRITE_FLAGS)
     if (!isFileStatUnchanged(before, file.stat())) throw new Error(`${path} has changed`)
     writeSync(file.fd, bytes, 0, bytes.length, at)
@@ -62,27 +65,66 @@ const FILE_TASKS = {
   },
 }
 
-export type FileWrite = { readonly at: number; readonly bytes: Uint8Array }
+export type FileWrite = { readonly at: number; readonly views: readonly Uint8Array[] }
 
+/** One task for many files. An object per file would make the heaps of both threads grow. */
 export type FileJob = {
   readonly task: keyof typeof FILE_TASKS
-  readonly paths: readonly string[]
+  /** The path of each file in UTF-8, followed by the bytes to write to it. */
+  readonly bytes: Uint8Array
+  /** For each file, the offsets in `bytes` at which its path and its data end. */
+  readonly pathEnds: Uint32Array
+  readonly dataEnds: Uint32Array
+  /** For each file, the offset in it at which to write. */
+  readonly positions: Float64Array
   readonly before: BigInt64Array
-  readonly writes: readonly FileWrite[]
+}
+
+/** `allocate` returns the memory for `bytes`, which may be larger than requested. */
+export function packFileJob(
+  task: FileJob['task'],
+  paths: readonly string[],
+  before: readonly (FileStatSnapshot | null)[],
+  writes: readonly FileWrite[],
+  allocate: (lengthBytes: number) => ArrayBufferLike,
+): FileJob {
+  const pathBytes = paths.reduce((sum, path) => sum + Buffer.byteLength(path), 0)
+  const dataBytes = writes.reduce((sum, { views }) => sum + totalBytesOf(views), 0)
+  const bytes = Buffer.from(allocate(pathBytes + dataBytes))
+  const [pathEnds, dataEnds] = [new Uint32Array(paths.length), new Uint32Array(paths.length)]
+  let end = 0
+  paths.forEach((path, i) => {
+    end += bytes.write(path, end)
+    pathEnds[i] = end
+    for (const view of writes[i]?.views ?? []) {
+      bytes.set(view, end)
+      end += view.length
+    }
+    dataEnds[i] = end
+  })
+  const positions = new Float64Array(writes.map(({ at }) => at))
+  return { task, bytes, pathEnds, dataEnds, positions, before: packFileStats(before) }
+}
+
+export function* pathsOf({ bytes, pathEnds, dataEnds }: FileJob): Generator<string> {
+  const text = Buffer.from(bytes.buffer)
+  for (let i = 0; i < pathEnds.length; i++) yield text.toString('utf8', dataEnds[i - 1] ?? 0, pathEnds[i])
 }
 
 /** Runs the task for each path. Returns the packed states, and the errors by index. */
-export function runFileJob({ task, paths, before, writes }: FileJob) {
+export function runFileJob(job: FileJob) {
+  const { task, bytes, pathEnds, dataEnds, positions, before } = job
   const errors: Error[] = []
-  const states = paths.map((path, i) => {
+  const after = new BigInt64Array(pathEnds.length * WORDS_PER_FILE)
+  pathsOf(job).forEach((path, i) => {
+    const data = bytes.subarray(pathEnds[i], dataEnds[i])
     try {
-      return FILE_TASKS[task](path, unpackFileState(before, i), writes[i]!)
+      FILE_TASKS[task](path, unpackFileState(before, i), data, positions[i]!)?.copyTo(after, i)
     } catch (error) {
       errors[i] = error as Error
-      return null
     }
   })
-  return { after: packFileStats(states), errors }
+  return { after, errors }
 }
 
 function openFile(path: string, flags: number) {

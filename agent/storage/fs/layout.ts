@@ -32,18 +32,22 @@ export class FileLayout {
       fileIndex < files.length && files[fileIndex]!.offsetBytes < end;
       fileIndex++
     ) {
-      const { offsetBytes: start, lengthBytes: size, padding } = files[fileIndex]!
-      const from = Math.max(offsetBytes, start)
-      const length = Math.min(end, start + size) - from
-      if (length > 0 && !padding)
-        found.push({
-          fileIndex,
-          offsetInFile: from - start,
-          lengthBytes: length,
-          offsetInRequestedRange: from - offsetBytes,
-        })
+      const part = this.partInFile(fileIndex, offsetBytes, lengthBytes)
+      if (part.lengthBytes > 0 && !files[fileIndex]!.padding) found.push(part)
     }
     return found
+  }
+
+  /** Returns the part of a range that lies within a file. Its length is 0 if there is none. */
+  partInFile(fileIndex: number, offsetBytes: number, lengthBytes: number): FileRange {
+    const { offsetBytes: start, lengthBytes: size } = this.contents.files[fileIndex]!
+    const from = Math.max(offsetBytes, start)
+    return {
+      fileIndex,
+      offsetInFile: from - start,
+      lengthBytes: Math.max(0, Math.min(offsetBytes + lengthBytes, start + size) - from),
+      offsetInRequestedRange: from - offsetBytes,
+    }
   }
 
   /** Returns the length of a piece as peers transfer it. */

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { IS_WINDOWS } from '@skep/runtime/platform.ts'
 import { lstat, mkdir, mkdtemp, readdir, rm } from './calls.ts'
 import { exists } from './file-state.ts'
-import { adaptPathsToRules, type FileNameRules, foldCase, POSIX_RULES } from './names.ts'
+import { type FileNameRules, foldCase, POSIX_RULES, pathsMeetRules } from './names.ts'
 
 /** Every supported file system accepts a name of this length. The limit of eCryptfs is 143 bytes. */
 const ALWAYS_ACCEPTED_NAME_BYTES = 128
@@ -16,13 +16,13 @@ const NAMES_INVALID_ON_WINDOWS = ['a:b', 'c?', 'd.']
 
 /**
  * Returns the file name rules of the file system that holds `root`. It probes the file system only if
- * strict rules would change one of `paths`, which are lists of components.
+ * strict rules would change one of `paths`, which are lists of components. It iterates over them twice.
  */
 export async function detectFileNameRules(
   root: string,
-  paths: readonly (readonly string[])[],
+  paths: Iterable<readonly string[]>,
 ): Promise<FileNameRules> {
-  const hasLongName = paths.some((path) =>
+  const hasLongName = Iterator.from(paths).some((path) =>
     path.some((name) => Buffer.byteLength(name) > ALWAYS_ACCEPTED_NAME_BYTES),
   )
   const lenient: FileNameRules = {
@@ -32,8 +32,7 @@ export async function detectFileNameRules(
   }
   const strict = { ...lenient, hasWindowsRestrictions: true, toComparisonKey: foldCase }
   if (IS_WINDOWS) return { ...strict, isShortEnough: (name) => name.length <= 255 }
-  if (adaptPathsToRules(paths, strict).every((path, i) => path.join('/') === paths[i]!.join('/')))
-    return lenient
+  if (pathsMeetRules(paths, strict)) return lenient
   // Probe the file system's naming rules with test entries. If that fails, as in a read-only directory, use
   // the POSIX rules, so that existing files are still found.
   return { ...lenient, ...(await probeNameRules(root).catch(() => ({}))) }

@@ -31,7 +31,7 @@ const WINDOWS_RULES = { ...POSIX_RULES, hasWindowsRestrictions: true, toComparis
 
 function pathsUnderWindowsRules(...paths: string[][]): string[] {
   return sanitizedFilePaths(metadataWithFilePaths('t', ...paths), WINDOWS_RULES).map((path) =>
-    path.slice(1).join('/'),
+    path.slice('t/'.length),
   )
 }
 
@@ -51,7 +51,7 @@ test('file names stay unchanged on a POSIX file system unless they exceed its le
   const root = createTempDir()
   const found = sanitizedFilePaths(contents, await detectFileNameRules(root, pathsAsInTorrent(contents)))
   assert.deepEqual(
-    found.map((path) => path.slice(1).join('/')),
+    found.map((path) => path.slice('t/'.length)),
     [...paths, `${'x'.repeat(251)}.mkv`],
   )
   assert.deepEqual(readdirSync(root), [])
@@ -114,17 +114,13 @@ test('random names never produce a duplicate path or escape the directory, on PO
     const paths = Array.from({ length: 1 + random.below(6) }, () =>
       Array.from({ length: 1 + random.below(4) }, name),
     )
-    const found = sanitizedFilePaths(metadataWithFilePaths(name(), ...paths), WINDOWS_RULES).map((path) =>
-      path.join('/'),
-    )
+    const found = sanitizedFilePaths(metadataWithFilePaths(name(), ...paths), WINDOWS_RULES)
     for (const path of found)
       for (const { resolve, sep } of [posix, win32]) {
         const root = resolve(sep, 'root')
         assert.ok(resolve(root, path).startsWith(root + sep), JSON.stringify([paths, path]))
       }
-    const actual = sanitizedFilePaths(metadataWithFilePaths(name(), ...paths), POSIX_RULES).map((path) =>
-      path.join('/'),
-    )
+    const actual = sanitizedFilePaths(metadataWithFilePaths(name(), ...paths), POSIX_RULES)
     for (const path of actual) assert.equal(posix.resolve('/root', path), `/root/${path}`)
     assert.equal(new Set(actual).size, actual.length)
     const keys = found.map((path) => path.normalize('NFKC').toLowerCase())
@@ -154,5 +150,5 @@ test('keeps the files of a torrent with path traversal inside its directory', as
   await store.close()
   await disk.close()
   assert.deepEqual([readdirSync(top), readdirSync(join(top, 'a/b'))], [['a'], ['downloads']])
-  for (const path of sanitizedFilePaths(contents, POSIX_RULES)) assert.ok(existsSync(join(folder, ...path)))
+  for (const path of sanitizedFilePaths(contents, POSIX_RULES)) assert.ok(existsSync(join(folder, path)))
 })

@@ -6,6 +6,7 @@
 // - the target file system may need more changes (`FileNameRules`);
 // - if two files get the same path, the later one is numbered: `a (2).txt`.
 
+import { sep } from 'node:path'
 import type { ContentLayout } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 
@@ -65,22 +66,34 @@ export function pathAsInTorrent(
   return layout === 'subfolder' ? [splitExtension(name)[0], ...path] : path
 }
 
-export function pathsAsInTorrent(contents: Contents, layout?: ContentLayout): (readonly string[])[] {
-  return contents.files.map((_, file) => pathAsInTorrent(contents, file, layout))
+/** Returns each file's `pathAsInTorrent`. Each iteration computes them anew, to save memory. */
+export function pathsAsInTorrent(contents: Contents): Iterable<readonly string[]> {
+  return { [Symbol.iterator]: () => contents.files.keys().map((file) => pathAsInTorrent(contents, file)) }
 }
 
-/** Returns the components of each file's path below the download directory, in the torrent's order. */
+/** Returns each file's path below the download directory, in the torrent's order. */
 export function sanitizedFilePaths(
   contents: Contents,
   rules: FileNameRules,
   layout?: ContentLayout,
-): string[][] {
-  return uniquePaths(pathsAsInTorrent(contents, layout), rules, (name) => sanitizeFileName(name, rules))
+): string[] {
+  const assignPath = pathAssigner(rules, sanitizeFileName)
+  return contents.files.map((_, file) => assignPath(pathAsInTorrent(contents, file, layout)).join(sep))
 }
 
-/** Adapts paths that exist on one file system to the rules of another. */
-export function adaptPathsToRules(paths: readonly (readonly string[])[], rules: FileNameRules): string[][] {
-  return uniquePaths(paths, rules, (name) => adaptNameToRules(name, rules))
+/** Adapts paths that exist on one file system, given as components, to the rules of another. */
+export function adaptPathsToRules(paths: readonly (readonly string[])[], rules: FileNameRules): string[] {
+  const assignPath = pathAssigner(rules, adaptNameToRules)
+  return paths.map((path) => assignPath(path).join(sep))
+}
+
+/** True if `adaptPathsToRules` would change none of the paths. */
+export function pathsMeetRules(paths: Iterable<readonly string[]>, rules: FileNameRules): boolean {
+  const assignPath = pathAssigner(rules, adaptNameToRules)
+  return Iterator.from(paths).every((path) => {
+    const adapted = assignPath(path)
+    return path.every((name, i) => name === adapted[i])
+  })
 }
 
 /** Returns a name that stays inside its directory and that the file system accepts. */
@@ -150,14 +163,15 @@ function newDirectoryNode(path: readonly string[], pathBytes: number): Directory
 }
 
 /**
- * Sanitizes each path component and merges directories with equal names. Other duplicate names get a suffix
- * such as ` (2)`.
+ * Returns a function that gives one file after another a unique path. It cleans each component and merges
+ * directories with equal names. Other duplicate names get a suffix such as ` (2)`.
  */
-function uniquePaths(
-  paths: readonly (readonly string[])[],
-  { toComparisonKey, maxDirectoryPathBytes }: FileNameRules,
-  clean: (name: string) => string,
-): string[][] {
+function pathAssigner(
+  rules: FileNameRules,
+  cleanName: typeof sanitizeFileName,
+): (path: readonly string[]) => string[] {
+  const { toComparisonKey, maxDirectoryPathBytes } = rules
+  const clean = (name: string): string => cleanName(name, rules)
   const claim = ({ usedNames, lastSuffixNumberByName }: DirectoryNode, name: string): string => {
     const key = toComparisonKey(name)
     let free = name
@@ -180,7 +194,7 @@ function uniquePaths(
   const top = newDirectoryNode([], 0)
   // Most files are in the same directory as the previous one.
   let [previous, directory] = [[''] as readonly string[], top]
-  return paths.map((path) => {
+  return (path) => {
     if (
       path.length !== previous.length ||
       path.some((name, i) => name !== previous[i] && i < path.length - 1)
@@ -188,5 +202,5 @@ function uniquePaths(
       directory = path.slice(0, -1).map(clean).reduce(enter, top)
     previous = path
     return [...directory.path, claim(directory, clean(path.at(-1)!))]
-  })
+  }
 }

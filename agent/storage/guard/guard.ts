@@ -3,6 +3,7 @@
 
 import { constants } from 'node:fs'
 import { dirname } from 'node:path'
+import { totalBytesOf } from '@skep/native/multi-buffer.ts'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { type FileHandle, open } from '../fs/calls.ts'
@@ -46,8 +47,6 @@ export type GuardedWrite = {
   writeToFile(file: FileHandle): Promise<void>
 }
 
-type NewFileWrite = FileWrite & { readonly file: number }
-
 let lastGuardId = 0
 const checkedAtMsByHandle = new WeakMap<FileHandle, number>()
 
@@ -74,6 +73,8 @@ export class FileGuard {
   private readonly copyAbortController = new AbortController()
   /** Orders the operations on each file. The kernel serializes writes to one file anyway. */
   private readonly operationQueues = new TaskQueues<number>()
+  /** The files of each running `writeNewFiles`. Other operations on them wait for it. */
+  private readonly runningBatches = new Map<Promise<unknown>, ReadonlySet<number>>()
   private readonly burstTimers = new Map<number, NodeJS.Timeout>()
   private nextFileToScan = 0
 
@@ -128,6 +129,7 @@ export class FileGuard {
    */
   write(file: number, write: GuardedWrite): Promise<void> {
     return this.operationQueues.run(file, async () => {
+      await this.batchOf(file)?.catch(() => {})
       if (!this.burstTimers.has(file) && !(await this.prepareWriteBurst(file, write))) return
       try {
         if (this.isPieceVerifiedByOtherTorrent(file, write.piece)) return
@@ -147,57 +149,65 @@ export class FileGuard {
    * Creates and writes many files with one write of the ledger, and returns the files that it has written.
    * The caller must pass the others to `write`, which handles existing files, conflicts and errors.
    */
-  async writeNewFiles(writes: readonly NewFileWrite[], pool: HashPool): Promise<Set<number>> {
+  async writeNewFiles(
+    files: readonly number[],
+    writeOf: (file: number) => FileWrite,
+    pool: HashPool,
+  ): Promise<number[]> {
     const { ledger, registry } = this
-    const batch = writes.filter(
-      ({ file }) =>
+    const batch = files.filter(
+      (file) =>
         this.knownStats[file] === null &&
         ledger.files[file]!.role !== 'published' &&
-        !this.operationQueues.pending.has(file),
+        !this.operationQueues.pending.has(file) &&
+        !this.batchOf(file),
     )
-    if (batch.length === 0 || !ledger.hasFinalPaths || registry.mayOthersCreateFilesOf(ledger))
-      return new Set()
-    const written = this.createAndWriteFiles(batch, pool)
-    const { pending } = this.operationQueues
-    const release = (): void => {
-      for (const { file } of batch) if (pending.get(file) === done) pending.delete(file)
-    }
-    // One entry serves the queues of all files, because a promise for each would cost as much as its write.
-    const done = written.then(release, release)
-    for (const { file } of batch) pending.set(file, done)
-    return await written
+    if (batch.length === 0 || !ledger.hasFinalPaths || registry.mayOthersCreateFilesOf(ledger)) return []
+    const written = this.createAndWriteFiles(batch, writeOf, pool)
+    this.runningBatches.set(written, new Set(batch))
+    return await written.finally(() => this.runningBatches.delete(written))
   }
 
-  private async createAndWriteFiles(writes: readonly NewFileWrite[], pool: HashPool): Promise<Set<number>> {
+  /** Returns the running batch that creates a file, if any. */
+  private batchOf(file: number): Promise<unknown> | undefined {
+    for (const [batch, files] of this.runningBatches) if (files.has(file)) return batch
+  }
+
+  private async createAndWriteFiles(
+    files: readonly number[],
+    writeOf: (file: number) => FileWrite,
+    pool: HashPool,
+  ): Promise<number[]> {
     const { ledger } = this
-    const written = new Set<number>()
+    const written: number[] = []
     if (!(await this.isDownloadDirPresent())) return written
-    for (const group of Map.groupBy(writes, ({ file }) => dirname(ledger.files[file]!.path)).values())
-      if (!(await this.pathManager.tryCreateDirectories(ledger.files[group[0]!.file]!))) return written
+    for (const group of Map.groupBy(files, (file) => dirname(ledger.files[file]!.path)).values())
+      if (!(await this.pathManager.tryCreateDirectories(ledger.files[group[0]!]!))) return written
     const states = await pool.runFileTask(
       'create',
-      writes.map(({ file }) => ledger.pathOf(file)),
+      files.map((file) => ledger.pathOf(file)),
     )
-    const created = writes.filter(
-      ({ file }, i) => !(states[i] instanceof Error) && this.recordNewFile(file, states[i]!),
+    const created = files.filter(
+      (file, i) => !(states[i] instanceof Error) && this.recordNewFile(file, states[i]!),
     )
     try {
-      for (const { file } of created) ledger.writes.filesBeingWritten.add(file)
+      for (const file of created) ledger.writes.filesBeingWritten.add(file)
       await ledger.writePendingChanges()
       const results = await pool.runFileTask(
         'write',
-        created.map(({ file }) => ledger.pathOf(file)),
-        created.map(({ file }) => this.knownStats[file]!),
-        created,
+        created.map((file) => ledger.pathOf(file)),
+        created.map((file) => this.knownStats[file]!),
+        (i) => writeOf(created[i]!),
       )
-      for (const [i, { file, at, bytes }] of created.entries()) {
+      for (const [i, file] of created.entries()) {
         const now = results[i]!
         if (now instanceof Error) continue
         this.recordStatAfterWrite(file, now)
-        if (Number(now.sizeBytes) === at + bytes.length) written.add(file)
+        const { at, views } = writeOf(file)
+        if (Number(now.sizeBytes) === at + totalBytesOf(views)) written.push(file)
       }
     } finally {
-      for (const { file } of created) ledger.writes.filesBeingWritten.delete(file)
+      for (const file of created) ledger.writes.filesBeingWritten.delete(file)
     }
     return written
   }
@@ -205,7 +215,9 @@ export class FileGuard {
   /** Waits for the queued writes of the given files, then records their new size and timestamps. */
   async waitForWrites(isWanted: (file: number) => boolean = () => true): Promise<void> {
     const files = [...this.operationQueues.pending.keys(), ...this.burstTimers.keys()].filter(isWanted)
+    const batches = [...this.runningBatches].filter(([, batched]) => batched.values().some(isWanted))
     await Promise.all(files.map((file) => this.operationQueues.run(file, () => this.endWriteBurst(file))))
+    await Promise.allSettled(batches.map(([batch]) => batch))
   }
 
   /** True if another program has changed or removed the file. A file that is being written is not checked. */
@@ -363,14 +375,14 @@ export class FileGuard {
   }
 
   private recordNewFile(file: number, now: FileState): true {
-    this.ledger.updateFileRecord(file, { role: 'created', id: now.fileId, dirty: true })
+    this.ledger.recordCreatedFile(file, now.fileId)
     this.recordStatAfterWrite(file, now)
     return true
   }
 
   private recordStatAfterWrite(file: number, now: FileState): void {
     this.knownStats[file] = now
-    this.ledger.writes.statAfterLastWriteByFile.set(file, now)
+    this.ledger.writes.statAfterLastWriteByFile[file] = now
   }
 
   /**

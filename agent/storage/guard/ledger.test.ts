@@ -58,7 +58,7 @@ test('loads every ledger as it was saved', async (t) => {
         ledger.recordCreatedDirectory(directory)
         await ledger.recordWrite(piece)
         if (forgets === 0) ledger.forgetDirectory(ledger.directories.values().next().value!)
-        if (forgets === 1) ledger.forgetWrites()
+        if (forgets === 1) await ledger.forgetWrites()
         await ledger.writePendingChanges()
         const loaded = new OwnershipLedger(TEST_TORRENT_METADATA, saved)
         await loaded.load()

@@ -10,6 +10,7 @@ import { intern } from '@skep/runtime/intern.ts'
 import type { ContentFile, Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { SavedTorrent } from '../database/database.ts'
 import type { Change } from '../database/table.ts'
+import { FileIndexSet } from '../fs/file-index-set.ts'
 import type { FileStatSnapshot } from '../fs/file-state.ts'
 import { ignoreDiskFull } from '../fs/free-space.ts'
 import { ledgerPartKey, put } from '../schema/keys.ts'
@@ -34,6 +35,7 @@ export function fullPath({ root, path }: FileLocation): string {
 }
 
 const ENTRIES_PER_PART = 32
+const MAX_CLEANED_FILES_PER_WRITE = 128 * ENTRIES_PER_PART
 
 /** Writes are recorded once per region of the torrent, so that a fast download needs few transactions. */
 const REGION_BYTES = 16 * 1024 * 1024
@@ -45,15 +47,19 @@ class WriteHistory {
   /** True while the latest write of a new region has failed. */
   hasUnsavedRegions = false
   /** Files that this process is writing right now. */
-  readonly filesBeingWritten = new Set<number>()
+  readonly filesBeingWritten = new FileIndexSet()
   /** The state of writable files after this process last wrote or inspected them. */
-  readonly statAfterLastWriteByFile = new Map<number, FileStatSnapshot>()
+  readonly statAfterLastWriteByFile: (FileStatSnapshot | undefined)[]
   /**
    * Files whose ownership another torrent has transferred to this one since its files were last checked.
    */
   readonly inherited = new Map<number, FileStatSnapshot>()
   /** Torrents with the same data that have written to the same files in this process. */
   readonly ledgersSharingFiles = new Set<OwnershipLedger>()
+
+  constructor(fileCount: number) {
+    this.statAfterLastWriteByFile = new Array(fileCount)
+  }
 }
 
 /** The part of a torrent's metadata that is always in memory. */
@@ -128,7 +134,7 @@ export class OwnershipLedger {
 
   /** Created on first use, because its empty collections would be a tenth of a dormant torrent's memory. */
   get writes(): WriteHistory {
-    return (this.writeHistory ??= new WriteHistory())
+    return (this.writeHistory ??= new WriteHistory(this.partsFileIndex + 1))
   }
 
   /** Index of the parts file, which holds the bytes of skipped files that share a piece with wanted ones. */
@@ -168,8 +174,10 @@ export class OwnershipLedger {
   setTentativePaths(root: string, paths: readonly string[], role: OwnershipRole): void {
     const hash = (this.contents.infoHashV1 ?? this.contents.infoHashV2)!.toHex().slice(0, 40)
     this.root = root
-    this.files = paths.map((path) => ({ root, path, role }))
-    this.files.push({ root, path: join(PARTS_DIR_NAME, hash), role: 'none' })
+    // A field that is added later takes more memory.
+    this.files = paths
+      .map((path): FileRecord => ({ root, path, role, id: undefined, dirty: undefined }))
+      .concat({ root, path: join(PARTS_DIR_NAME, hash), role: 'none' })
   }
 
   /** Updates a file's record in memory, and queues the change for the next write. */
@@ -179,6 +187,11 @@ export class OwnershipLedger {
     const record = { ...before, ...change }
     this.files[file] = record
     this.markChanged(file)
+  }
+
+  /** Records a file that the agent has just created. */
+  recordCreatedFile(file: number, id: string): void {
+    this.updateInPlace(file, { role: 'created', id, dirty: true })
   }
 
   recordCreatedDirectory(directory: string): void {
@@ -198,11 +211,23 @@ export class OwnershipLedger {
     this.changedParts = null
   }
 
-  /** Records that the resume data covers all writes so far. */
-  forgetWrites(): void {
-    for (const file of this.files.keys()) this.updateFileRecord(file, { dirty: undefined })
-    if (this.writes.writtenRegions.size > 0) this.changedParts = null
-    this.writes.writtenRegions.clear()
+  /**
+   * Records that the resume data covers all writes so far, and syncs the ledger. A large one is written in
+   * steps, to bound the memory.
+   */
+  async forgetWrites(): Promise<void> {
+    for (let file = 0, cleanedCount = 0; file < this.files.length; file++) {
+      if (!this.files[file]!.dirty) continue
+      this.updateInPlace(file, { dirty: undefined })
+      if (++cleanedCount % MAX_CLEANED_FILES_PER_WRITE === 0)
+        await this.writePendingChanges().catch(ignoreDiskFull)
+    }
+    const { writtenRegions } = this.writes
+    // Only a write of the whole ledger deletes the parts that held nothing but regions.
+    if (writtenRegions.size > this.files.length) this.changedParts = null
+    for (let index = 0; index < writtenRegions.size; index++) this.markChanged(index)
+    writtenRegions.clear()
+    await this.writeAndFsyncChanges()
   }
 
   regionOf(piece: number): number {
@@ -265,6 +290,12 @@ export class OwnershipLedger {
       this.writeHistory?.writtenRegions.size ?? 0,
     ]
     return Math.ceil(Math.max(...sizes) / ENTRIES_PER_PART)
+  }
+
+  /** For the changes that a download makes to every file. New records would triple the ledger's memory. */
+  private updateInPlace(file: number, change: Partial<FileRecord>): void {
+    Object.assign(this.files[file]!, change)
+    this.markChanged(file)
   }
 
   private markChanged(index: number): void {

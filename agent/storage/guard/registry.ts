@@ -223,7 +223,7 @@ function wasLastChangedByOwnWrite(
   file: number,
   now: FileState,
 ): boolean {
-  const stamp = statAfterLastWriteByFile.get(file)
+  const stamp = statAfterLastWriteByFile[file]
   return (
     filesBeingWritten.has(file) ||
     (stamp !== undefined && (isFileStatUnchanged(stamp, now) || stamp.ctimeNs > now.ctimeNs))
@@ -231,7 +231,8 @@ function wasLastChangedByOwnWrite(
 }
 
 export function firstPathComponent(path: string): string {
-  return path.split(sep, 1)[0]!
+  const end = path.indexOf(sep)
+  return end < 0 ? path : path.slice(0, end)
 }
 
 /**

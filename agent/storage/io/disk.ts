@@ -30,6 +30,11 @@ const DEFAULT_MAX_OPEN_FILES = 128
  * Maximum memory, in 64 KiB chunks, that is budgeted for one piece. Larger pieces are written as they arrive.
  */
 const MAX_BUDGET_CHUNKS_PER_PIECE = 64
+/**
+ * This many files in a piece count as one more chunk. Tiny files are slow to create, so further pieces would
+ * only wait in memory.
+ */
+const FILES_PER_BUDGET_CHUNK = 16
 /** Fraction of the memory that incoming blocks may use. */
 const INCOMING_MEMORY_FRACTION = 0.75
 /**
@@ -42,6 +47,8 @@ const MIN_CONCURRENT_PIECES = 2
 export type MemoryConsumer = {
   /** Piece length, which determines the memory that a partial piece needs. */
   readonly pieceLengthBytes: number
+  /** The average number of files in a piece. */
+  readonly filesPerPiece: number
   readonly slab: MemorySlab
   /** Sets the maximum number of pieces that the torrent may download at once. */
   setMaxPartialPieces(pieces: number): void
@@ -111,7 +118,11 @@ export class SharedDiskResources {
     const chunks = Math.floor((slab.chunksCount * INCOMING_MEMORY_FRACTION) / this.downloadingConsumers.size)
     this.hashBatcher.maxBatchBytes = (chunks * CHUNK_BYTES) / 2
     for (const consumer of this.downloadingConsumers) {
-      const needs = Math.min(MAX_BUDGET_CHUNKS_PER_PIECE, Math.ceil(consumer.pieceLengthBytes / CHUNK_BYTES))
+      const fileChunks = Math.floor(consumer.filesPerPiece / FILES_PER_BUDGET_CHUNK)
+      const needs = Math.min(
+        MAX_BUDGET_CHUNKS_PER_PIECE,
+        Math.ceil(consumer.pieceLengthBytes / CHUNK_BYTES) + fileChunks,
+      )
       consumer.setMaxPartialPieces(Math.max(MIN_CONCURRENT_PIECES, Math.floor(chunks / needs)))
     }
   }

@@ -4,11 +4,14 @@
 
 import type { FileHandle } from 'node:fs/promises'
 import { totalBytesOf } from '@skep/native/multi-buffer.ts'
-import { mapConcurrently } from '@skep/runtime/concurrency.ts'
+import { limitConcurrency, mapConcurrently } from '@skep/runtime/concurrency.ts'
 import { IS_WINDOWS } from '@skep/runtime/platform.ts'
+import { fileAt } from '@skep/wire/bittorrent/contents.ts'
 import { syncPath } from '../fs/calls.ts'
+import { FileIndexSet } from '../fs/file-index-set.ts'
 import { errnoError, type FileState, unpackFileState } from '../fs/file-state.ts'
 import type { FileLayout, FileRange } from '../fs/layout.ts'
+import { PerDisk } from '../fs/mount-points.ts'
 import type { Preallocate } from '../fs/preallocate.ts'
 import { trySyncFileSystem } from '../fs/sync.ts'
 import { FileChangedError } from '../guard/errors.ts'
@@ -20,6 +23,10 @@ import type { HashPool } from './hashing/pool.ts'
 const MIN_FILES_FOR_BATCHES = 100
 /** Larger files are written one by one, and can be preallocated. */
 const MAX_BATCHED_FILE_BYTES = 256 * 1024
+const MAX_FILES_PER_BATCH = 300
+
+/** Limits the files in the running batches, because each needs several kilobytes until it is written. */
+const batchedFiles = new PerDisk(() => limitConcurrency(2 * MAX_FILES_PER_BATCH))
 
 export type FileSetResources = {
   readonly hashPool: HashPool
@@ -32,7 +39,7 @@ export class TorrentFileSet {
   /** Skipped files that are not created. Their bytes in downloaded pieces go to the separate parts file. */
   readonly skippedFiles: Set<number>
   /** Files that were written since they were last synced. The caller that syncs them removes them. */
-  readonly recentlyWrittenFiles = new Set<number>()
+  readonly recentlyWrittenFiles = new FileIndexSet()
   private readonly resources: FileSetResources
   private readonly preallocatedFiles = new Set<number>()
   private readonly hashedInodes = new Map<number, bigint>()
@@ -62,10 +69,9 @@ export class TorrentFileSet {
     const piece = Math.floor(offsetBytes / this.layout.contents.pieceLengthBytes)
     this.activeWriteCount++
     try {
-      const ranges = this.layout.splitRangeByFile(offsetBytes, totalBytesOf(views))
       await this.fileGuard.ledger.recordWrite(piece)
-      const written = await this.writeSmallFiles(ranges, views)
-      for (const range of ranges) {
+      const written = await this.writeSmallFiles(offsetBytes, views)
+      for (const range of this.layout.splitRangeByFile(offsetBytes, totalBytesOf(views))) {
         const { file, offsetInStorageFile } = this.storageLocationOfRange(range)
         if (written?.has(file)) this.recentlyWrittenFiles.add(file)
         else await this.writeFile(file, offsetInStorageFile, sliceViews(views, range), piece)
@@ -75,20 +81,41 @@ export class TorrentFileSet {
     }
   }
 
-  /** In a torrent with many files, writes the new small ones as one batch, and returns them. */
-  private writeSmallFiles(ranges: readonly FileRange[], views: readonly Uint8Array[]) {
-    const { files } = this.layout.contents
-    const writes = (files.length < MIN_FILES_FOR_BATCHES ? [] : ranges)
-      .filter(
-        ({ fileIndex }) =>
-          files[fileIndex]!.lengthBytes <= MAX_BATCHED_FILE_BYTES && !this.skippedFiles.has(fileIndex),
-      )
-      .map((range) => ({
-        file: range.fileIndex,
-        at: range.offsetInFile,
-        bytes: Buffer.concat(sliceViews(views, range)),
-      }))
-    return writes.length === 0 ? null : this.fileGuard.writeNewFiles(writes, this.resources.hashPool)
+  /** In a torrent with many files, writes the new small ones of a range in batches, and returns them. */
+  private async writeSmallFiles(
+    offsetBytes: number,
+    views: readonly Uint8Array[],
+  ): Promise<Set<number> | null> {
+    const { contents } = this.layout
+    if (contents.files.length < MIN_FILES_FOR_BATCHES) return null
+    const written: number[][] = []
+    const lastFile = fileAt(contents, offsetBytes + totalBytesOf(views) - 1)
+    for (let file = fileAt(contents, offsetBytes); file <= lastFile; ) {
+      const batch: number[] = []
+      for (; file <= lastFile && batch.length < MAX_FILES_PER_BATCH; file++)
+        if (this.isBatched(file)) batch.push(file)
+      if (batch.length === 0) break
+      const limit = batchedFiles.of(this.fileGuard.ledger.root)
+      written.push(await limit(() => this.writeBatch(batch, offsetBytes, views), batch.length))
+    }
+    return new Set(written.flat())
+  }
+
+  private isBatched(file: number): boolean {
+    const { lengthBytes, padding } = this.layout.contents.files[file]!
+    return (
+      lengthBytes > 0 && lengthBytes <= MAX_BATCHED_FILE_BYTES && !padding && !this.skippedFiles.has(file)
+    )
+  }
+
+  /** Writes the bytes that `files` have in the range at `offsetBytes`. Returns the written files. */
+  private writeBatch(files: readonly number[], offsetBytes: number, views: readonly Uint8Array[]) {
+    const lengthBytes = totalBytesOf(views)
+    const writeOf = (file: number) => {
+      const range = this.layout.partInFile(file, offsetBytes, lengthBytes)
+      return { at: range.offsetInFile, views: sliceViews(views, range) }
+    }
+    return this.fileGuard.writeNewFiles(files, writeOf, this.resources.hashPool)
   }
 
   /** Writes to one file. If `views` is empty, it only creates the file. */

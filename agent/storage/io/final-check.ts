@@ -8,9 +8,11 @@
 import type { FileHandle } from 'node:fs/promises'
 import { setImmediate as turn } from 'node:timers/promises'
 import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
+import { FileIndexSet } from '../fs/file-index-set.ts'
 import { hasSameSizeAndMtime } from '../fs/file-state.ts'
 import { type HashPiecesOptions, hashPieces } from './check.ts'
 import type { PieceVerifier } from './digest.ts'
+import { MAX_JOB_FILES } from './hashing/pool.ts'
 
 /** Delay before a changed or missing file is checked again, in case its disk was only briefly unmounted. */
 const CHANGED_FILE_RETRY_DELAY_MS = 1000
@@ -32,19 +34,19 @@ export type CompletedFileCheckOptions = Pick<HashPiecesOptions, 'fileSet' | 'has
 
 export class CompletedFileCheck {
   /** Completely downloaded files that have not been verified on disk yet. */
-  readonly unverifiedFiles: Set<number>
+  readonly unverifiedFiles: FileIndexSet
   /** Progress of hashing the completed files from disk, from 0 to 1. */
   progressFraction = 0
   private readonly options: CompletedFileCheckOptions
   /** Number of missing pieces per file. Computed on first use. */
   private missingPiecesByFile: Int32Array | null = null
   /** The files being verified, except those in which a piece has become missing since the check started. */
-  private filesBeingVerified = new Set<number>()
+  private filesBeingVerified = new FileIndexSet()
   private runningCheck: Promise<void> | null = null
 
   constructor(options: CompletedFileCheckOptions, unverified: ReadonlySet<number>) {
     this.options = options
-    this.unverifiedFiles = new Set(unverified)
+    this.unverifiedFiles = new FileIndexSet(unverified)
     if (this.unverifiedFiles.size > 0) this.startCheckIfIdle()
   }
 
@@ -102,8 +104,8 @@ export class CompletedFileCheck {
     while (this.unverifiedFiles.size > 0) {
       // Yield first, so that small files completed by the same piece are checked together.
       await turn()
-      this.filesBeingVerified = new Set(this.unverifiedFiles)
-      const completeFiles = [...this.filesBeingVerified].sort((a, b) => a - b)
+      const completeFiles = this.unverifiedFiles.toArray()
+      this.filesBeingVerified = new FileIndexSet(completeFiles)
       let changed = await this.syncFiles(completeFiles).then(
         () => this.firstChangedFile(completeFiles),
         () => completeFiles[0]!,
@@ -117,7 +119,7 @@ export class CompletedFileCheck {
         continue
       }
       for (const piece of failedPieces) onHashFailure(piece)
-      for (const file of this.filesBeingVerified) {
+      for (const file of this.filesBeingVerified.toArray()) {
         this.unverifiedFiles.delete(file)
         fileSet.recentlyWrittenFiles.delete(file)
       }
@@ -155,11 +157,15 @@ export class CompletedFileCheck {
   /** Returns the first file that has the wrong length or has changed, or null. */
   private async firstChangedFile(files: readonly number[]): Promise<number | null> {
     const { fileGuard, layout } = this.options.fileSet
-    const stats = await this.options.hashPool.statFiles(files.map((file) => fileGuard.ledger.pathOf(file)))
-    for (const [i, file] of files.entries()) {
-      const known = fileGuard.knownStats[file]!
-      if (Number(known?.sizeBytes) !== layout.contents.files[file]!.lengthBytes) return file
-      if (!hasSameSizeAndMtime(known, stats[i]!) && (await fileGuard.wasChangedExternally(file))) return file
+    for (let at = 0; at < files.length; at += MAX_JOB_FILES) {
+      const part = files.slice(at, at + MAX_JOB_FILES)
+      const stats = await this.options.hashPool.statFiles(part.map((file) => fileGuard.ledger.pathOf(file)))
+      for (const [i, file] of part.entries()) {
+        const known = fileGuard.knownStats[file]!
+        if (Number(known?.sizeBytes) !== layout.contents.files[file]!.lengthBytes) return file
+        if (!hasSameSizeAndMtime(known, stats[i]!) && (await fileGuard.wasChangedExternally(file)))
+          return file
+      }
     }
     return null
   }

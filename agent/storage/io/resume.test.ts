@@ -7,6 +7,7 @@ import { crc32 } from 'node:zlib'
 import { Random } from '@skep/testing/sim/random.ts'
 import fc from 'fast-check'
 import { FileStatSnapshot, fileStateFromStats, isFileStatUnchanged, packFileStats } from '../fs/file-state.ts'
+import { withoutFileStats } from '../schema/resume.ts'
 import { TEST_TORRENT_METADATA } from '../sim/restarts.ts'
 import { decodeResumeData, encodeResumeData, type ResumeData } from './resume.ts'
 
@@ -27,6 +28,15 @@ test('round-trips resume data', () => {
   const packed = (data: ResumeData) => ({ ...data, fileStats: packFileStats(data.fileStats) })
   const bytes = encodeResumeData(TEST_TORRENT_METADATA, SAMPLE_RESUME_DATA)
   assert.deepEqual(packed(decodeResumeData(TEST_TORRENT_METADATA, bytes)!), packed(SAMPLE_RESUME_DATA))
+})
+
+test('compresses the metadata of many files, and can restore or drop it', () => {
+  const contents = { ...TEST_TORRENT_METADATA, files: Array(9999).fill(TEST_TORRENT_METADATA.files[0]) }
+  const fileStats = Array.from({ length: 10_000 }, (_, i) => sampleFileStat(BigInt(i)))
+  const bytes = encodeResumeData(contents, { ...SAMPLE_RESUME_DATA, fileStats })
+  assert.ok(bytes.length < 100_000)
+  assert.deepEqual(packFileStats(decodeResumeData(contents, bytes)!.fileStats), packFileStats(fileStats))
+  assert.ok(decodeResumeData(contents, withoutFileStats(bytes)!)!.fileStats.every((stat) => stat === null))
 })
 
 test('a file is unchanged after its metadata was stored, whatever `stat` reports', () => {

@@ -5,7 +5,7 @@ import { type Bencode, type Encodable, encode } from '@skep/wire/bittorrent/benc
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { isValidBitfield } from '../../torrent/state/bitfield.ts'
 import { FileStatSnapshot, WORDS_PER_FILE } from '../fs/file-state.ts'
-import { decodeDictionary, withHeader } from '../schema/resume.ts'
+import { decodeDictionary, statsEntryOf, statsOf, withHeader } from '../schema/resume.ts'
 
 export type ResumeData = {
   /** Bitfield of the verified pieces, high bit first (BEP 3). */
@@ -39,8 +39,10 @@ export function encodeResumeData(contents: Contents, state: ResumeData): Uint8Ar
     torrent: concatInfoHashes(contents),
     have: state.have,
     partial: [...state.partial].map(([piece, blocks]): Encodable => [piece, blocks]),
-    stats: encodeFileStats(state.fileStats),
-    links: new Uint8Array(state.fileStats.map((stat) => Number(stat?.hardLinkCount ?? 1))),
+    ...statsEntryOf(encodeFileStats(state.fileStats)),
+    links: new Uint8Array(state.fileStats.length).map((_, i) =>
+      Number(state.fileStats[i]?.hardLinkCount ?? 1),
+    ),
     skipped: [...state.skippedFiles],
     unverified: [...state.unverifiedFiles],
     doubt: state.doubtProgress && [state.doubtProgress.fingerprint, state.doubtProgress.pieces],
@@ -54,7 +56,7 @@ export function decodeResumeData(contents: Contents, bytes: Uint8Array): ResumeD
   if (state === null) return null
   const [torrent, have] = [state.get('torrent'), state.get('have')]
   // Resume data without `stats` has the keys `marks`, `aside` and `unproven` instead.
-  const stats = state.get('stats') ?? state.get('marks')
+  const stats = statsOf(state)
   if (!(torrent instanceof Uint8Array) || !concatInfoHashes(contents).equals(torrent)) return null
   if (!(have instanceof Uint8Array) || !isValidBitfield(have, contents.piecesCount)) return null
   if (!(stats instanceof Uint8Array) || stats.length !== (contents.files.length + 1) * STORED_FILE_STAT_BYTES)

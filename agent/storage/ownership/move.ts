@@ -106,9 +106,7 @@ export async function moveFiles(
     }
     await recoverInterruptedTransfers(ledger)
     const current = ledger.files.map(({ path }) => path.split(sep))
-    let paths = adaptPathsToRules(current, await detectFileNameRules(root, current)).map((path) =>
-      path.join(sep),
-    )
+    let paths = adaptPathsToRules(current, await detectFileNameRules(root, current))
     registry.reserveMoveTargets(ledger, root, paths)
     // Moves to one directory run one at a time, so that each sees which names the others have taken. A move
     // from an unresponsive disk must not block those from other disks.

@@ -2,7 +2,7 @@
 // file name wherever an existing file must not be changed.
 
 import { constants } from 'node:fs'
-import { join, sep } from 'node:path'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ContentLayout, Problem } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
@@ -162,7 +162,8 @@ export async function hasTopLevelName(
   paths: readonly string[],
   test: (path: string) => Promise<boolean>,
 ): Promise<boolean> {
-  for (const name of new Set(paths.map(firstPathComponent))) if (await test(join(root, name))) return true
+  for (const name of new Set(paths.values().map(firstPathComponent)))
+    if (await test(join(root, name))) return true
   return false
 }
 
@@ -178,9 +179,8 @@ export async function preferredFilePaths(
 ): Promise<string[]> {
   // Published files already have their names, and a probe would write to the user's directory.
   const rules = await detectFileNameRules(root, published ? [] : pathsAsInTorrent(contents))
-  return sanitizedFilePaths(contents, rules, contentLayout).map(
-    (path, file) => customPaths?.[file] ?? path.join(sep),
-  )
+  const paths = sanitizedFilePaths(contents, rules, contentLayout)
+  return customPaths ? paths.map((path, file) => customPaths[file] ?? path) : paths
 }
 
 /**
@@ -279,7 +279,10 @@ function throwIfFilesAreUnusable(
   { published, rehashAllFiles, isFileWanted }: PrepareFilesOptions,
 ): void {
   const filesWithVerdict = (wanted: string): number[] =>
-    [...verdicts.keys()].filter((file) => verdicts[file] === wanted)
+    verdicts
+      .keys()
+      .filter((file) => verdicts[file] === wanted)
+      .toArray()
   const describe = (files: readonly number[]): string =>
     ledger.pathOf(files[0]!) + (files.length > 1 ? ` and ${files.length - 1} more` : '')
   const unavailable = (

@@ -4,22 +4,29 @@
 //  0       8     "skepres1"
 //  8       4     CRC-32 of the rest
 // 12             bencoded dictionary: torrent, have, partial, stats, links, skipped, unverified,
-//                and optionally doubt
+//                and optionally doubt. With many files, `deflated` (RFC 1951) replaces `stats`.
 
-import { crc32 } from 'node:zlib'
+import { crc32, deflateRawSync, inflateRawSync } from 'node:zlib'
 import { type Bencode, decode, encode } from '@skep/wire/bittorrent/bencode.ts'
 
 const MAGIC = Buffer.from('skepres1')
 const HEADER_BYTES = MAGIC.length + 4
+/** Each save copies the resume data several times on its way to the disk, so large metadata is compressed. */
+const MAX_PLAIN_STATS_BYTES = 256 * 1024
 const BENCODE_LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
 
 /** Returns resume data with which all files are hashed, and lost ones count as missing, or null. */
 export function withoutFileStats(bytes: Uint8Array): Uint8Array | null {
   const state = decodeDictionary(bytes)
-  const stats = state?.get('stats') ?? state?.get('marks')
+  const stats = state && statsOf(state)
   if (!(stats instanceof Uint8Array)) return null
   return withHeader(
-    encode({ ...Object.fromEntries(state!), stats: new Uint8Array(stats.length), doubt: undefined }),
+    encode({
+      ...Object.fromEntries(state!),
+      stats: new Uint8Array(stats.length),
+      deflated: undefined,
+      doubt: undefined,
+    }),
   )
 }
 
@@ -38,4 +45,20 @@ export function decodeDictionary(bytes: Uint8Array): ReadonlyMap<string, Bencode
   if (all.readUInt32BE(MAGIC.length) !== crc32(body)) return null
   const decoded = decode(body, BENCODE_LIMITS)
   return decoded.ok && decoded.value instanceof Map ? decoded.value : null
+}
+
+/** Returns the dictionary entry for the encoded metadata of the files. */
+export function statsEntryOf(stats: Uint8Array) {
+  return stats.length > MAX_PLAIN_STATS_BYTES ? { deflated: deflateRawSync(stats, { level: 1 }) } : { stats }
+}
+
+/** Returns the encoded metadata of the files, or undefined if it is missing or invalid. */
+export function statsOf(state: ReadonlyMap<string, Bencode>): Bencode | undefined {
+  const deflated = state.get('deflated')
+  if (!(deflated instanceof Uint8Array)) return state.get('stats') ?? state.get('marks')
+  try {
+    return inflateRawSync(deflated, { maxOutputLength: BENCODE_LIMITS.bytes })
+  } catch {
+    return undefined
+  }
 }

@@ -31,8 +31,8 @@ export type BencodeLimits = {
    */
   readonly lenient?: boolean
   /**
-   * The items of a list under this key are checked, except for duplicate keys, but stay encoded. Decoded all
-   * at once, they can take 15 times the memory of their input.
+   * The items of a list under this key are checked, except for duplicate keys, but stay encoded as one
+   * string for `decodeItems`. Decoded all at once, they can take 15 times the memory of their input.
    */
   readonly encodedItemsKey?: string
 }
@@ -95,6 +95,14 @@ export function decodeMembers(
   return decodeWith(bytes, limits, (reader) => reader.readMembers())
 }
 
+/** Yields the items of a list that `encodedItemsKey` has left encoded. They are decoded leniently. */
+export function* decodeItems([bytes]: readonly Bencode[]): Generator<Bencode> {
+  if (!(bytes instanceof Uint8Array)) return
+  // The first pass has checked the syntax and the limits.
+  const reader = new Reader(bytes, { depth: Infinity, bytes: Infinity, values: Infinity, lenient: true })
+  while (reader.at < bytes.length) yield reader.value(0)
+}
+
 function decodeWith<T>(
   bytes: Uint8Array,
   limits: BencodeLimits,
@@ -149,13 +157,11 @@ class Reader {
 
   private readList(depth: number, key: string): Bencode[] {
     const list: Bencode[] = []
-    while (this.bytes[this.at] !== END_MARKER) {
+    if (key === this.limits.encodedItemsKey) {
       const start = this.at
-      if (key === this.limits.encodedItemsKey) {
-        this.skipValue(depth)
-        list.push(this.bytes.subarray(start, this.at))
-      } else list.push(this.value(depth))
-    }
+      while (this.bytes[this.at] !== END_MARKER) this.skipValue(depth)
+      if (this.at > start) list.push(this.bytes.subarray(start, this.at))
+    } else while (this.bytes[this.at] !== END_MARKER) list.push(this.value(depth))
     this.at++
     return list
   }
@@ -351,7 +357,7 @@ class Writer {
 
   private reserve(length: number): void {
     if (this.at + length <= this.bytes.length) return
-    const larger = new Uint8Array(Math.max(this.bytes.length * 2, this.at + length))
+    const larger = new Uint8Array(2 * (this.at + length))
     larger.set(this.bytes)
     this.bytes = larger
   }

@@ -2,7 +2,14 @@
 // pieces and mapped to files. Accepts what libtorrent, Transmission or aria2 accept, if all data can be
 // verified.
 
-import { type Bencode, type BencodeLimits, decode, describeError, quoteForError } from './bencode.ts'
+import {
+  type Bencode,
+  type BencodeLimits,
+  decode,
+  decodeItems,
+  describeError,
+  quoteForError,
+} from './bencode.ts'
 import {
   type Dictionary,
   InvalidTorrentError,
@@ -251,9 +258,7 @@ function filesOfList(info: Dictionary, name: string, pathOf: NameDecoder['filePa
     throw invalidFieldError('info.files', list, 'a list')
   }
   let offsetBytes = 0
-  return list.map((encoded, index) => {
-    const decoded = decode(encoded as Uint8Array, METAINFO_LIMITS)
-    const entry = decoded.ok ? decoded.value : undefined
+  return Array.from(decodeItems(list), (entry, index) => {
     const field = `info.files[${index}]`
     if (!isDictionary(entry)) throw invalidFieldError(field, entry, 'a dictionary')
     // A padding file's own path is ignored.

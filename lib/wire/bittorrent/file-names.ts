@@ -45,6 +45,7 @@ export type NameDecoder = {
  */
 export function nameDecoderFor(encoding: string): NameDecoder {
   let other: TextDecoder | null | undefined
+  let previousPath: readonly string[] = []
   const textOf = (bytes: Uint8Array): string => {
     const text = decodeStrictly(strictUtf8Decoder, bytes)
     if (text !== undefined) return text
@@ -63,7 +64,12 @@ export function nameDecoderFor(encoding: string): NameDecoder {
       const invalidIndex = path.findIndex((component) => !(component instanceof Uint8Array))
       if (invalidIndex >= 0)
         throw invalidFieldError(`${field}.path[${invalidIndex}]`, path[invalidIndex], 'a string')
-      const components = path.filter(isNonEmptyString).map(textOf)
+      // Most files are in the same directory as the previous one, and can share its strings.
+      const components = path.filter(isNonEmptyString).map((bytes, i) => {
+        const name = textOf(bytes)
+        return name === previousPath[i] ? previousPath[i] : name
+      })
+      previousPath = components
       return components.length > 0 ? components : [UNNAMED_FILE]
     },
     treeKey: (key) =>

@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { availableParallelism } from 'node:os'
 import { setImmediate } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
-import { type ConcurrencyLimit, limitConcurrency } from '@skep/runtime/concurrency.ts'
+import { awaitOrTimeOut, type ConcurrencyLimit, limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import {
   type FileState,
@@ -15,13 +15,14 @@ import {
   statRegularFiles,
   unpackFileState,
 } from '../../fs/file-state.ts'
-import type { FileJob, runFileJob } from '../../fs/file-tasks.ts'
+import { type FileJob, type FileWrite, packFileJob, pathsOf, type runFileJob } from '../../fs/file-tasks.ts'
 import { PerDisk } from '../../fs/mount-points.ts'
 import { type HashJob, type Job, type runHashJob, runJobs } from './job.ts'
 
 const MAX_THREADS = Math.min(16, availableParallelism())
 /** Idle time after which a thread exits. Each thread uses several megabytes. */
 const THREAD_IDLE_TIMEOUT_MS = 3000
+const SLOW_BATCH_MS = 1000
 
 /** The size of a job or batch: large enough to amortize its message, and small enough to cancel quickly. */
 export const MAX_JOB_FILES = 1000
@@ -38,12 +39,14 @@ type Queue = { readonly limit: ConcurrencyLimit; last: Batch | null }
 export class HashPool {
   /** Maximum number of concurrent batches that read or write files on one disk. */
   readonly maxThreads = MAX_THREADS
-  private readonly queues = new PerDisk(newQueue)
-  /** A waking torrent must not wait until other torrents have been hashed. */
-  private readonly statQueues = new PerDisk(newQueue)
+  private readonly queues = new PerDisk((): Queue => ({ limit: limitConcurrency(MAX_THREADS), last: null }))
+  /** For `stat` and small writes. A waking torrent must not wait until other torrents have been hashed. */
+  private readonly quickQueues = new PerDisk((): Queue => ({ limit: oneThreadUnlessSlow(), last: null }))
   /** The threads without a job, and the timers that stop them. */
   private readonly idleThreads = new Map<Worker, NodeJS.Timeout>()
   private readonly batches = new Set<Promise<unknown>>()
+  /** Shared with the threads and reused. Copies would pile up on both sides until a garbage collection. */
+  private spareWriteBuffers: ArrayBufferLike[] = []
   private isClosed = false
 
   /** Hashes files. Rejects if the pool is closed. */
@@ -59,19 +62,23 @@ export class HashPool {
     task: FileJob['task'],
     paths: readonly string[],
     before: readonly (FileStatSnapshot | null)[] = [],
-    writes: FileJob['writes'] = [],
+    writeOf?: (index: number) => FileWrite,
   ) {
     const results: (FileState | null | Error)[] = []
     for (let at = 0; at < paths.length; at += MAX_JOB_FILES) {
-      const part = <T>(all: readonly T[]) => all.slice(at, at + MAX_JOB_FILES)
-      const job = { task, paths: part(paths), before: packFileStats(part(before)), writes: part(writes) }
-      const queue = (task === 'stat' ? this.statQueues : this.queues).of(job.paths.find(Boolean) ?? '')
+      const part = paths.slice(at, at + MAX_JOB_FILES)
+      const writes = () => (writeOf ? part.map((_, i) => writeOf(at + i)) : [])
+      const job = packFileJob(task, part, before.slice(at, at + MAX_JOB_FILES), writes(), (bytes) =>
+        writeOf ? this.takeWriteBuffer(bytes) : new ArrayBuffer(bytes),
+      )
+      const queue = (task === 'delete' ? this.queues : this.quickQueues).of(part.find(Boolean) ?? '')
       const { after, errors } = await this.run<ReturnType<typeof runFileJob>>(
         job,
         queue,
-        job.paths.length / MAX_JOB_FILES,
+        part.length / MAX_JOB_FILES,
       )
-      for (const i of job.paths.keys()) results.push(errors[i] ?? unpackFileState(after, i))
+      if (writeOf) this.spareWriteBuffers.push(job.bytes.buffer)
+      for (const i of part.keys()) results.push(errors[i] ?? unpackFileState(after, i))
     }
     return results
   }
@@ -91,6 +98,11 @@ export class HashPool {
     await Promise.all([...this.idleThreads.keys()].map((thread) => this.stopThread(thread)))
   }
 
+  private takeWriteBuffer(bytes: number): ArrayBufferLike {
+    const spare = this.spareWriteBuffers.pop()
+    return spare && spare.byteLength >= bytes ? spare : new SharedArrayBuffer(2 * bytes)
+  }
+
   private async run<T>(job: Job, queue: Queue, fill: number): Promise<T> {
     if (queue.last === null || queue.last.fill + fill > 1) {
       const results = queue.limit(async () => {
@@ -108,10 +120,10 @@ export class HashPool {
 
   private async runBatch({ jobs, fill }: Batch): Promise<unknown[]> {
     const isSmall = jobs.length < MIN_JOBS_FOR_THREAD && fill * MAX_JOB_FILES < MIN_FILES_FOR_THREAD
-    if (isSmall && (jobs[0] as FileJob).task === 'stat')
+    if (isSmall && jobs.every((job) => 'task' in job && job.task === 'stat'))
       return await Promise.all(
-        (jobs as FileJob[]).map(async ({ paths }) => ({
-          after: packFileStats(await statRegularFiles(paths)),
+        (jobs as FileJob[]).map(async (job) => ({
+          after: packFileStats(await statRegularFiles([...pathsOf(job)])),
           errors: [],
         })),
       )
@@ -133,6 +145,7 @@ export class HashPool {
 
   /** Asks a thread to exit. Terminating a thread while it loads native code would crash the process. */
   private async stopThread(thread: Worker): Promise<void> {
+    this.spareWriteBuffers = []
     this.send(thread, null)
     await once(thread, 'exit')
   }
@@ -145,6 +158,11 @@ export class HashPool {
   }
 }
 
-function newQueue(): Queue {
-  return { limit: limitConcurrency(MAX_THREADS), last: null }
+/** Runs one batch at a time, which saves the memory of further threads, but lets others pass a slow one. */
+function oneThreadUnlessSlow(): ConcurrencyLimit {
+  const [turns, threads] = [limitConcurrency(1), limitConcurrency(MAX_THREADS)]
+  return (task) =>
+    new Promise((resolve, reject) => {
+      void turns(() => awaitOrTimeOut(SLOW_BATCH_MS, threads(task).then(resolve, reject)))
+    })
 }
