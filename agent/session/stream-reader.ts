@@ -36,7 +36,7 @@ export function streamableFileOf(
   const at = indexes[file]
   if (typeof at !== 'number') return null
   const { offsetBytes, lengthBytes, path } = contents.files[at]!
-  const have = swarm.bitfieldWhenStopped
+  const have = swarm.run?.torrent.have ?? swarm.bitfieldWhenStopped
   const hasData = have ? new FileLayout(contents).hasAnyPieceOfFile(at, have) : record.completedAt !== null
   const { problem, unavailableFiles } = torrent.lifecycle.failure ?? {}
   const { ledger } = torrent.fileManager!

@@ -323,8 +323,13 @@ export class TorrentFiles {
    */
   async listFileKeys(targets: readonly MoveTarget[]): Promise<Set<string>> {
     const { ledger, outline } = this
-    const { folder } = this.owner.record
-    const roots = [folder, this.destination, ...targets.flatMap((to) => ('folder' in to ? to.folder : []))]
+    const { folder, previousFolders } = this.owner.record
+    const roots = [
+      folder,
+      ...previousFolders,
+      this.destination,
+      ...targets.flatMap((to) => ('folder' in to ? to.folder : [])),
+    ]
     const paths = ledger.hasFinalPaths ? this.relativePaths : await this.preferredPathsIn(folder)
     const renames: Map<number, string>[] = []
     for (const to of targets)

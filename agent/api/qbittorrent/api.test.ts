@@ -418,3 +418,25 @@ test('adds the files of one request in their order and in one transaction, despi
   )
   assert.equal(adds.length, 1)
 })
+
+test('changes the category, the tags or the limits of many torrents in one transaction', async (t) => {
+  const { status } = await startApi(t)
+  await status('torrents/add', { urls: [...'12345'].map(magnet).join('\n'), stopped: 'true', tags: 'old' })
+  await status('torrents/createCategory', { category: 'new' })
+  const { mock } = t.mock.method(DatabaseThread.prototype, 'call')
+  for (const [endpoint, fields] of Object.entries({
+    setCategory: { category: 'new' },
+    removeCategories: { categories: 'new' },
+    removeTags: { tags: 'old' },
+    setUploadLimit: { limit: '50000' },
+    setShareLimits: { ratioLimit: '2', seedingTimeLimit: '-2', inactiveSeedingTimeLimit: '-2' },
+  })) {
+    mock.resetCalls()
+    assert.equal(await status(`torrents/${endpoint}`, { hashes: 'all', ...fields }), 200)
+    const commits = mock.calls.filter(
+      ({ arguments: [method, changes] }) =>
+        method === 'commit' && (changes as Change[]).some(([key]) => /^record\/(\d)\1+$/.test(key)),
+    )
+    assert.equal(commits.length, 1, endpoint)
+  }
+})

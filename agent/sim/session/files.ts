@@ -82,8 +82,8 @@ export class SimulatedFiles {
   }
 
   async listFileKeys(targets: readonly MoveTarget[]): Promise<Set<string>> {
-    const { folder, name, customPaths } = this.owner.record
-    const roots = [this.entry?.root ?? folder, folder, this.destination]
+    const { folder, name, customPaths, previousFolders } = this.owner.record
+    const roots = [folder, ...previousFolders, this.destination]
     const names = [this.entry?.path ?? customPaths[0] ?? name]
     for (const to of targets)
       if ('folder' in to) roots.push(to.folder)

@@ -12,6 +12,12 @@ test('no seed violates a rule', async () => {
     assert.equal((await simulateSession(seed)).violation, null, `seed ${seed}`)
 })
 
+for (const [seed, behavior] of [
+  [354, 'a complete torrent streams while it waits for the state'],
+  [2983, 'a deletion keeps the file of a torrent whose move fails meanwhile'],
+] as const)
+  test(behavior, async () => assert.equal((await simulateSession(seed)).violation, null))
+
 test('a seed determines its run', async () => {
   assert.deepEqual((await simulateSession(7)).trace, (await simulateSession(7)).trace)
 })
