@@ -6,6 +6,7 @@ import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { AddResult, AgentRow, KeptFile, Removed, TorrentRow } from '@skep/wire/agent/control.ts'
 import { MAX_LABELS_PER_TORRENT } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
+import { isStateError } from '../storage/database/errors.ts'
 import { exists } from '../storage/fs/file-state.ts'
 import { fullPath } from '../storage/guard/ledger.ts'
 import { encodeResumeData } from '../storage/io/resume.ts'
@@ -115,6 +116,8 @@ export class Session {
         this.torrents.set(record.infoHash, entry)
       } catch (error) {
         await entry?.stopPermanently()
+        // Without this torrent, others could take its files for unused.
+        if (isStateError(error)) throw error
         log.error({ torrent: record.name, reason: (error as Error).message }, 'cannot load a torrent')
       }
     }

@@ -254,7 +254,7 @@ test('`resume` finishes a move that `pause` has interrupted', async (t) => {
   await session.pause([handle])
   await handle.updateRecord({ folder: join(folder, 'new'), previousFolders: [folder] })
   await session.resume([handle])
-  await handle.whenIdle()
+  await until('the move ends', TIMEOUT_MS, () => handle.record.previousFolders.length === 0)
   assert.deepEqual(await readFile(join(folder, 'new/film')), data)
 })
 

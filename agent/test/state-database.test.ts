@@ -5,6 +5,7 @@ import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { formatAgentSummary } from '../commands/format.ts'
+import { StateDatabase } from '../storage/database/database.ts'
 import type { Change } from '../storage/database/table.ts'
 import { Table } from '../storage/database/table.ts'
 import { DatabaseThread } from '../storage/database/thread-client.ts'
@@ -213,4 +214,45 @@ test('an add is one transaction, and so is the plan of a move', async (t) => {
   assert.match(firstWith(/record\//), /metainfo\//)
   await f.move(torrent, 'new')
   assert.match(firstWith(/"previousFolders":\["/), /"transfer"/)
+})
+
+test('a download waits while nothing can be saved, and all but refused changes are saved afterward', async (t) => {
+  const write = t.mock.method(StateDatabase.prototype, 'write')
+  const [f, torrent, refused] = [await Fixture.startWithFiles(t), singleFileTorrent(), twoFileTorrent()]
+  await f.addAndCheck(torrent)
+  const database = write.mock.calls[0]!.this as StateDatabase
+  await database.copy()
+  await database.release()
+  fs.renameSync(f.statePath, `${f.statePath}.away`)
+  await assert.rejects(f.addAndCheck(refused), /cannot save the state/)
+  await assert.rejects(f.client.request({ command: 'settings', up: 1_000_000 }), /cannot save the state/)
+  await f.connectSeeder(torrent)
+  await f.waitForState(torrent, ({ problem }) => problem !== null)
+  assert.match((await f.client.request({ command: 'list' })).agent.warning!, /cannot save the state/)
+  fs.renameSync(`${f.statePath}.away`, f.statePath)
+  await f.assertComplete(torrent)
+  await f.restartAgent()
+  const { agent, torrents } = await f.client.request({ command: 'list' })
+  assert.deepEqual([agent.upLimit, agent.warning, torrents.length], [1_000_000, undefined, 1])
+  assert.equal((await f.removeWithData(torrent)).deleted, 1)
+})
+
+test('resume data that is damaged while the agent runs does not let it overwrite an edit', async (t) => {
+  const write = t.mock.method(StateDatabase.prototype, 'write')
+  const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+  await f.addAndDownload(torrent)
+  await f.runAndWaitForCheck('pause', torrent)
+  const database = write.mock.calls[0]!.this as StateDatabase
+  await database.copy()
+  await database.release()
+  fs.writeFileSync(
+    f.statePath,
+    fs.readFileSync(f.statePath, 'latin1').replaceAll('skepres1', 'skepres0'),
+    'latin1',
+  )
+  const userData = { 'film.mkv': copyWithUserEdit(torrent.data) }
+  f.writeFiles(userData)
+  assert.equal((await f.runAndWaitForCheck('resume', torrent)).problemCode, 'conflict')
+  assert.match((await f.client.request({ command: 'list' })).agent.warning!, /resume\/\w+ .* is damaged/)
+  f.assertExactFiles(userData)
 })

@@ -13,10 +13,6 @@ export type CommitNumbers = {
 
 const FILE_BYTES = 48
 
-export function commitFileOf(path: string): string {
-  return `${path}.commit`
-}
-
 /** Returns the numbers for the database at `path`. They are 0 if the file is missing or damaged. */
 export function readCommitFile(path: string): CommitNumbers {
   const text = existsSync(commitFileOf(path)) ? readFileSync(commitFileOf(path), 'latin1') : ''
@@ -39,4 +35,8 @@ export function writeCommitFile(path: string, numbers: CommitNumbers): void {
 function encode({ synced, checkpointed }: CommitNumbers): string {
   const text = `${synced} ${checkpointed}`
   return `${text} ${crc32(text)}`.padEnd(FILE_BYTES)
+}
+
+function commitFileOf(path: string): string {
+  return `${path}.commit`
 }

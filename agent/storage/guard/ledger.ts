@@ -22,7 +22,7 @@ import {
   withoutOwnership,
 } from '../schema/ledger.ts'
 
-export { isWritableRole, type OwnershipRole, type PendingFileTransfer } from '../schema/ledger.ts'
+export { isWritableRole, type OwnershipRole } from '../schema/ledger.ts'
 
 /** A file's location: the download directory (`root`) and the path relative to it. */
 export type FileLocation = { readonly root: string; readonly path: string }

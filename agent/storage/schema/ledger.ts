@@ -42,7 +42,6 @@ const PendingFileTransfer = v.object({
     }),
   ),
 })
-export type PendingFileTransfer = v.InferOutput<typeof PendingFileTransfer>
 
 const StoredFileRecord = v.object({
   /** The download directory that `path` is relative to. Omitted if it equals the ledger's `root`. */
