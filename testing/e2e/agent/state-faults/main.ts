@@ -4,10 +4,10 @@
 // The agents inherit the cache, so that they need not compile their preloaded module at each start.
 import '@skep/runtime/startup/compile-cache.ts'
 import { execFileSync } from 'node:child_process'
-import { writeFileSync } from 'node:fs'
+import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { integerArgumentParser } from '@skep/runtime/command.ts'
-import { hasProgram } from '@skep/testing/harness/processes.ts'
+import { hasProgram, logTail } from '@skep/testing/harness/processes.ts'
 import { THIS_TREE, treeAt } from '@skep/testing/harness/release.ts'
 import {
   nameListParser,
@@ -40,7 +40,7 @@ type Scenario = {
   name: string
   replay: string
   hasRealTimers: boolean
-  run(f: Fixture, trace: string[]): Promise<void>
+  run(f: Fixture, trace: (step: string) => void): Promise<void>
 }
 
 const command = suiteCommand(
@@ -99,16 +99,18 @@ await runSuite<Options>(command, {
     const treeFlag = options.tree === undefined ? '' : ` --tree ${tree.root}`
     await forEachConcurrent(listScenarios(options), options.jobs, ({ name, run, replay, hasRealTimers }) => {
       const home = join(suite.folder, name.replaceAll(' ', '-'))
-      const trace: string[] = []
+      const steps = join(home, 'steps')
+      const trace = (step: string): void =>
+        appendFileSync(steps, `${new Date().toISOString().slice(11, -1)} ${step}\n`)
       return suite.scenario(
         name,
         async () => {
           await using fixture = await Fixture.open({ home, tree, hasRealTimers })
-          await run(fixture, trace).finally(() => writeFileSync(join(home, 'steps'), `${trace.join('\n')}\n`))
+          await run(fixture, trace)
         },
         () =>
-          [...trace.slice(-PRINTED_STEPS), `replay: ${command.name()} ${replay}${treeFlag}`]
-            .join('\n')
+          `${logTail(steps, PRINTED_STEPS)}\nreplay: ${command.name()} ${replay}${treeFlag}`
+            .trim()
             .replace(/^/gm, '    '),
       )
     })

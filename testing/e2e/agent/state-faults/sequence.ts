@@ -35,7 +35,7 @@ const ALLOWS_WRITES: readonly DiskFault[] = [...PREVENTS_READS, 'full disk', 're
 export class Sequence {
   private readonly f: Fixture
   private readonly model: Model
-  private readonly trace: string[]
+  private readonly trace: (step: string) => void
   private random: Random
   private isHealthy = true
   /** The agent's warning after its last start, which is about earlier damage. */
@@ -44,8 +44,7 @@ export class Sequence {
   private copied: Torrent[] = []
   private backup = { bytes: Buffer.alloc(0), torrents: [] as Torrent[] }
 
-  /** Appends a line to `trace` for each step. */
-  constructor(fixture: Fixture, seed: number, trace: string[]) {
+  constructor(fixture: Fixture, seed: number, trace: (step: string) => void) {
     this.f = fixture
     this.model = new Model(fixture)
     this.random = new Random(seed)
@@ -101,7 +100,7 @@ export class Sequence {
     if (random.chance(0.6)) await this.restart('SIGTERM')
     const [seeds, endsWithKill] = [model.seeds.slice(0, 2), random.chance(0.3)]
     const countStops = await f.watchStops(seeds)
-    this.trace.push(`fault: ${name}`)
+    this.trace(`fault: ${name}`)
     const fault = await DISK_FAULTS[name](f)
     this.isHealthy = false
     const commands = this.sendBatch(
@@ -116,7 +115,7 @@ export class Sequence {
       else await Promise.all(pieces)
       await f.assertLive()
       await sleep(random.below(1500))
-      this.trace.push(endsWithKill ? 'SIGKILL, and the fault ends' : 'the fault ends')
+      this.trace(endsWithKill ? 'SIGKILL, and the fault ends' : 'the fault ends')
       if (endsWithKill) f.agent.program.kill('SIGKILL')
       await fault.end()
     }
@@ -129,7 +128,7 @@ export class Sequence {
   }
 
   private async killDuringCommands(): Promise<void> {
-    this.trace.push('fault: a kill during commands')
+    this.trace('fault: a kill during commands')
     this.isHealthy = false
     await Promise.all([
       this.sendBatch(this.model.listed),
@@ -144,7 +143,7 @@ export class Sequence {
     const { f } = this
     const read = this.random.between(1, 20)
     await this.stop(signal)
-    this.trace.push(`fault: read ${read} of a start fails`)
+    this.trace(`fault: read ${read} of a start fails`)
     await f
       .start([
         ...straceCommand(f, READS, `error=EIO:when=${read}`),
@@ -163,7 +162,7 @@ export class Sequence {
     await this.stop(signal)
     const key = damageRow(this.f.database, random, (keys) => random.pick(keys))
     const torrent = model.torrents.find(({ infoHash }) => key.includes(infoHash))
-    this.trace.push(
+    this.trace(
       `fault: a flipped bit in the row ${torrent ? key.replace(torrent.infoHash, torrent.name) : key}`,
     )
     if (torrent === undefined) model.allowRollbackOfAgent()
@@ -174,7 +173,7 @@ export class Sequence {
   /** The agent may lose something only if it says so. */
   private async damageFile(signal: Signal, suffix: string): Promise<void> {
     await this.stop(signal)
-    this.trace.push(`fault: flipped ${flipBit(this.f.database + suffix, this.random)} of state.db${suffix}`)
+    this.trace(`fault: flipped ${flipBit(this.f.database + suffix, this.random)} of state.db${suffix}`)
     if (suffix === '.copy') this.copied = []
     // The end of the log may not have been synced, so its loss looks like a power failure.
     if (suffix === '-wal')
@@ -186,7 +185,7 @@ export class Sequence {
 
   private async restoreBackup(): Promise<void> {
     await this.stop('SIGTERM')
-    this.trace.push('fault: state.db is replaced by its backup')
+    this.trace('fault: state.db is replaced by its backup')
     fs.writeFileSync(this.f.database, this.backup.bytes)
     await this.start(() => this.allowRollback(this.backup.torrents))
   }
@@ -204,7 +203,7 @@ export class Sequence {
       ...model.seeds.map((seed) => this.sendToTorrent('create a link', seed)),
     ])
     await this.stop('SIGTERM')
-    this.trace.push('backup')
+    this.trace('backup')
     const bytes = fs.readFileSync(f.database)
     await f.restartWithNewCopy()
     await model.check(true)
@@ -214,21 +213,21 @@ export class Sequence {
 
   private async restart(signal: Signal): Promise<void> {
     await this.stop(signal)
-    await this.start((warning) => assert.fail(`the agent warns without damage: ${warning}`))
+    await this.start((warning) =>
+      assert.ok(warning === this.warningAtStart, 'the agent warns without damage'),
+    )
   }
 
   private stop(signal: Signal): Promise<void> {
-    this.trace.push(signal)
+    this.trace(signal)
     return this.f.stop(signal)
   }
 
-  private async start(onNewWarning: (warning: string) => void): Promise<void> {
+  private async start(onWarning: (warning: string) => void): Promise<void> {
     await this.f.start()
     const warning = await this.f.warning()
-    if (warning !== this.warningAtStart) {
-      this.trace.push(`  warning: ${warning}`)
-      onNewWarning(warning)
-    }
+    if (warning !== this.warningAtStart) this.trace(`  warning: ${warning}`)
+    if (warning !== '') onWarning(warning)
     this.warningAtStart = warning
     await this.model.check(true)
     this.copied = this.copied.filter(({ row }) => row !== undefined)
@@ -274,9 +273,9 @@ export class Sequence {
     mayBeRefused: boolean,
   ): Promise<void> {
     const { f, model, isHealthy } = this
-    const line = this.trace.push(`  ${label}`) - 1
+    this.trace(`  ${label}`)
     await command({ f, model, isHealthy, random: this.random.fork() }).catch((error: Error) => {
-      this.trace[line] += ` -> ${error.message}`
+      this.trace(`  ${label} -> ${error.message}`)
       const isRefusal = /^impossible:|closed the connection|^fetch failed|^terminated/.test(error.message)
       if (!isRefusal || (isHealthy && !mayBeRefused)) throw error
     })
