@@ -109,7 +109,7 @@ export function damageRow(database: string, random: Random, choose: (keys: strin
 /** Flips a bit of a file, and says which. It prefers the headers of pages and used bytes to empty space. */
 export function flipBit(path: string, random: Random): string {
   const bytes = fs.existsSync(path) ? fs.readFileSync(path) : Buffer.alloc(0)
-  if (bytes.length === 0) return 'nothing'
+  if (bytes.length === 0) return 'empty'
   const isCandidate = random.pick<(at: number) => boolean>([
     (at) => at % PAGE_BYTES < 32,
     (at) => bytes[at] !== 0,
@@ -118,5 +118,10 @@ export function flipBit(path: string, random: Random): string {
   const [at, bit] = [random.pick([0, ...bytes.keys().filter(isCandidate)]), random.below(8)]
   bytes[at]! ^= 1 << bit
   fs.writeFileSync(path, bytes)
-  return `bit ${bit} of byte ${at}`
+  return `flipped bit ${bit} of byte ${at}`
+}
+
+export function deleteFile(path: string): string {
+  fs.rmSync(path, { force: true })
+  return 'deleted'
 }

@@ -183,7 +183,7 @@ export function hasIntactFile({ row, data }: Torrent): boolean {
 
 function isSettled({ row, mayAsk, withheldBytes }: Torrent): boolean {
   if (row === undefined) return true
-  if (row.state === 'checking' || row.isDoubted) return false
+  if (row.state === 'checking') return false
   if (row.problem !== null)
     return mayAsk && (row.problemCode === 'conflict' || row.problemCode === 'missing-files')
   if (row.state === 'seeding' || row.state === 'paused') return true

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { ProgramEnded } from '@skep/testing/harness/processes.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { AGENT_COMMANDS, type Context, TORRENT_COMMANDS } from './commands.ts'
-import { DISK_FAULTS, damageRow, flipBit, READS, straceCommand } from './faults.ts'
+import { DISK_FAULTS, damageRow, deleteFile, flipBit, READS, straceCommand } from './faults.ts'
 import type { Fixture, Signal } from './fixture.ts'
 import { Model, type Torrent } from './model.ts'
 
@@ -26,6 +26,8 @@ export const FAULT_NAMES = [
   'damaged log',
   'damaged other file',
   'older database',
+  'missing file',
+  'damaged row while running',
 ] as const
 /** A dormant seed cannot load its metadata during these faults. */
 const PREVENTS_READS: readonly DiskFault[] = ['failing reads', 'intermittent errors']
@@ -80,6 +82,8 @@ export class Sequence {
         return this.startWithReadError(signal)
       case 'damaged row':
         return this.damageRow(signal)
+      case 'damaged row while running':
+        return this.damageRowWhileRunning(signal)
       case 'damaged database':
         return this.damageFile(signal, '')
       case 'damaged log':
@@ -87,7 +91,9 @@ export class Sequence {
       case 'damaged other file':
         return this.damageFile(signal, this.random.pick(['.copy', '.commit']))
       case 'older database':
-        return this.restoreBackup()
+        return this.restoreBackup(signal)
+      case 'missing file':
+        return this.damageFile(signal, this.random.pick(['', '-wal', '.copy', '.commit']), deleteFile)
       default:
         return this.withDiskFault(name)
     }
@@ -158,8 +164,28 @@ export class Sequence {
   }
 
   private async damageRow(signal: Signal): Promise<void> {
-    const { model, random } = this
     await this.stop(signal)
+    this.flipBitInRow()
+    await this.start(() => {})
+  }
+
+  private async damageRowWhileRunning(signal: Signal): Promise<void> {
+    const { f, model } = this
+    await this.restart('SIGTERM')
+    const { seeds } = model
+    // Waits until the agent has closed its database.
+    await DISK_FAULTS['write lock'](f).then((lock) => lock.end())
+    const damaged = this.flipBitInRow()
+    if (damaged && seeds.includes(damaged)) await f.leech(damaged).catch(() => {})
+    await Promise.all(seeds.map((seed) => seed !== damaged && f.leech(seed)))
+    await this.sendBatch(model.listed.filter((torrent) => torrent !== damaged))
+    await this.stop(signal)
+    await this.start(() => {})
+  }
+
+  /** Returns the torrent of the damaged row, if it has one. */
+  private flipBitInRow(): Torrent | undefined {
+    const { model, random } = this
     const key = damageRow(this.f.database, random, (keys) => random.pick(keys))
     const torrent = model.torrents.find(({ infoHash }) => key.includes(infoHash))
     this.trace(
@@ -167,27 +193,29 @@ export class Sequence {
     )
     if (torrent === undefined) model.allowRollbackOfAgent()
     else if (torrent.row) model.allowRollback(torrent, !this.copied.includes(torrent))
-    await this.start(() => {})
+    return torrent
   }
 
-  /** The agent may lose something only if it says so. */
-  private async damageFile(signal: Signal, suffix: string): Promise<void> {
+  /** The agent may lose something only if it says so. `damage` returns what it has done. */
+  private async damageFile(signal: Signal, suffix: string, damage = flipBit): Promise<void> {
+    const { f, model } = this
     await this.stop(signal)
-    this.trace(`fault: flipped ${flipBit(this.f.database + suffix, this.random)} of state.db${suffix}`)
+    this.trace(`fault: state.db${suffix}: ${damage(f.database + suffix, this.random)}`)
     if (suffix === '.copy') this.copied = []
     // The end of the log may not have been synced, so its loss looks like a power failure.
     if (suffix === '-wal')
-      for (const torrent of this.model.torrents) torrent.stored = { downloadedBytes: 0, uploadedBytes: 0 }
+      for (const torrent of model.torrents) torrent.stored = { downloadedBytes: 0, uploadedBytes: 0 }
     await this.start(() => {
-      if (suffix !== '.copy') this.allowRollback(suffix === '.commit' ? this.model.listed : this.copied)
+      if (suffix !== '.copy') this.allowRollback(suffix === '.commit' ? model.listed : this.copied)
     })
   }
 
-  private async restoreBackup(): Promise<void> {
-    await this.stop('SIGTERM')
+  /** After a kill, the log of the newer database remains. SQLite then mixes the pages of both. */
+  private async restoreBackup(signal: Signal): Promise<void> {
+    await this.stop(signal)
     this.trace('fault: state.db is replaced by its backup')
     fs.writeFileSync(this.f.database, this.backup.bytes)
-    await this.start(() => this.allowRollback(this.backup.torrents))
+    await this.start(() => this.allowRollback(signal === 'SIGKILL' ? this.copied : this.backup.torrents))
   }
 
   private allowRollback(survivors: readonly Torrent[]): void {
