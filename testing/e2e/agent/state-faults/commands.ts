@@ -85,8 +85,11 @@ export const TORRENT_COMMANDS = {
     const { url } = await f.request({ command: 'link', torrent: t.infoHash, enabled: true })
     if (!t.links.has(url!)) t.links.set(url!, new Expected(true))
   },
-  'revoke the link': ({ f }, t) =>
-    endLinks(t, f.request({ command: 'link', torrent: t.infoHash, enabled: false })),
+  'revoke the link'({ f, isHealthy }, t) {
+    const revoke = () => f.request({ command: 'link', torrent: t.infoHash, enabled: false })
+    // A second attempt must not succeed merely because the first has changed the agent's memory.
+    return endLinks(t, isHealthy ? revoke() : revoke().catch(revoke))
+  },
   async remove(context, t) {
     const path = hasIntactFile(t) ? t.row!.path : null
     await remove(context, t, false)

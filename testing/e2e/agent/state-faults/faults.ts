@@ -58,11 +58,11 @@ export async function inject(f: Fixture, calls: string, effect: string, paths?: 
       strace.waitFor(what, () => pattern.exec(strace.text()) ?? undefined),
     )
   const end = async (): Promise<void> => {
-    // Only a regular exit completes an injected error, but it would wait for a held call of a killed agent.
-    strace.child.kill(effect === HOLD ? 'SIGKILL' : 'SIGTERM')
+    // After SIGTERM, strace can wait forever for a thread of a killed agent.
+    strace.child.kill('SIGKILL')
     await f.wait('strace exits', strace.ended)
   }
-  f.cleanups.defer(() => void strace.child.kill('SIGKILL'))
+  f.cleanups.defer(end)
   await waitFor('attaching strace', /attached/)
   return { end, whenHit: () => waitFor(`a call of ${calls}`, /\w\(\d/) }
 }

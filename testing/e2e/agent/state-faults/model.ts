@@ -34,13 +34,13 @@ export class Expected<T> {
     this.values = null
   }
 
-  /** Throws if `value` is not allowed. A value that the agent has loaded from its disk must stay. */
-  check(what: string, value: T, isLoaded: boolean): void {
+  /** Throws if `value` is not allowed. The agent shows no problem, so it must also have saved the value. */
+  check(what: string, value: T): void {
     assert.ok(
       this.values?.includes(value) ?? true,
       `${what} is ${value}, but must be one of ${JSON.stringify(this.values)}`,
     )
-    if (isLoaded) this.values = [value]
+    this.values = [value]
   }
 }
 
@@ -114,36 +114,35 @@ export class Model {
     for (const { isPaired } of this.devices) isPaired.allow(false)
   }
 
-  /** Waits until no torrent has work left, and checks all expectations. `isLoaded` is true after a start. */
-  async check(isLoaded = false): Promise<void> {
+  /** Waits until no torrent has work left, and checks all expectations. */
+  async check(): Promise<void> {
     const { f } = this
     await this.settle()
     this.userFiles.check(() => true)
-    this.upLimit.check("the agent's limit", (await f.request({ command: 'list' })).agent.upLimit, isLoaded)
-    for (const torrent of this.torrents) await this.checkTorrent(torrent, isLoaded)
+    this.upLimit.check("the agent's limit", (await f.request({ command: 'list' })).agent.upLimit)
+    for (const torrent of this.torrents) await this.checkTorrent(torrent)
     for (const { name, token, isPaired } of this.devices) {
       const client = await AgentClient.connectWithToken(HOST, f.agent.controlPort, token).catch(() => null)
       const list = await client?.list().catch(() => undefined)
       client?.close()
-      isPaired.check(`isPaired of ${name}`, list !== undefined, isLoaded)
+      isPaired.check(`isPaired of ${name}`, list !== undefined)
     }
   }
 
-  private async checkTorrent(torrent: Torrent, isLoaded: boolean): Promise<void> {
+  private async checkTorrent(torrent: Torrent): Promise<void> {
     const { name, row, settings, stored } = torrent
-    torrent.exists.check(`the existence of ${name}`, row !== undefined, isLoaded)
+    torrent.exists.check(`the existence of ${name}`, row !== undefined)
     const link = row && (await this.f.request({ command: 'link', torrent: torrent.infoHash }))
     for (const [url, isValid] of torrent.links) {
       // The link of a paused torrent is valid but not served.
       const works = url === link?.url || (await this.f.isLinkServed(url))
-      isValid.check(`the validity of a link to ${name}`, works, isLoaded)
+      isValid.check(`the validity of a link to ${name}`, works)
     }
     if (row === undefined) return
-    if (row.state !== 'failed')
-      settings.isPaused.check(`isPaused of ${name}`, row.state === 'paused', isLoaded)
-    settings.upLimit.check(`the limit of ${name}`, row.upLimit, isLoaded)
-    settings.category.check(`the category of ${name}`, row.category, isLoaded)
-    settings.folder.check(`the folder of ${name}`, row.folder, isLoaded)
+    if (row.state !== 'failed') settings.isPaused.check(`isPaused of ${name}`, row.state === 'paused')
+    settings.upLimit.check(`the limit of ${name}`, row.upLimit)
+    settings.category.check(`the category of ${name}`, row.category)
+    settings.folder.check(`the folder of ${name}`, row.folder)
     const storedNow = this.f.storedCounters(torrent)
     for (const counter of COUNTERS) {
       assert.ok(

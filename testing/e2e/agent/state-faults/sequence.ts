@@ -147,12 +147,13 @@ export class Sequence {
   /** The start may fail, but it must not take the error for damage. */
   private async startWithReadError(signal: Signal): Promise<void> {
     const { f } = this
-    const read = this.random.between(1, 20)
+    const first = this.random.between(1, 40)
+    const reads = `${first}..${first + this.random.pick([0, 2, 1000])}`
     await this.stop(signal)
-    this.trace(`fault: read ${read} of a start fails`)
+    this.trace(`fault: the reads ${reads} of a start fail`)
     await f
       .start([
-        ...straceCommand(f, READS, `error=EIO:when=${read}`),
+        ...straceCommand(f, READS, `error=EIO:when=${reads}`),
         '--daemonize',
         '--seccomp-bpf',
         '--status=failed',
@@ -234,7 +235,7 @@ export class Sequence {
     this.trace('backup')
     const bytes = fs.readFileSync(f.database)
     await f.restartWithNewCopy()
-    await model.check(true)
+    await model.check()
     this.backup = { bytes, torrents: model.listed }
     this.copied = model.listed
   }
@@ -248,6 +249,7 @@ export class Sequence {
 
   private stop(signal: Signal): Promise<void> {
     this.trace(signal)
+    this.copied = this.copied.filter(({ row }) => row !== undefined)
     return this.f.stop(signal)
   }
 
@@ -257,8 +259,7 @@ export class Sequence {
     if (warning !== this.warningAtStart) this.trace(`  warning: ${warning}`)
     if (warning !== '') onWarning(warning)
     this.warningAtStart = warning
-    await this.model.check(true)
-    this.copied = this.copied.filter(({ row }) => row !== undefined)
+    await this.model.check()
   }
 
   /** Sends one command for each torrent and some for the agent, all at once. */
