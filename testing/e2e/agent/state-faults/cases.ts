@@ -110,7 +110,11 @@ export const CASES: Record<string, (f: Fixture) => Promise<void>> = {
     await f.add(film)
     await f.connectSeeder(film)
     const extraMs = f.options.hasRealTimers ? 5 * 60_000 : 0
-    await f.until('the counters are saved', () => f.storedCounters(film).downloadedBytes >= bytes, extraMs)
+    await f.until(
+      'the counters are saved',
+      () => (f.storedCounters().get(film.infoHash)?.downloadedBytes ?? 0) >= bytes,
+      extraMs,
+    )
     await f.request({ command: 'limit', torrents: [film.infoHash], up: 1e9 })
     await f.stop('SIGKILL')
     await f.start()

@@ -7,7 +7,7 @@ import * as fs from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { type FakeTracker, startFakeTracker } from '@skep/agent/discovery/trackers/sim/tracker.ts'
-import { readStateText } from '@skep/agent/storage/sim/state.ts'
+import { captureState } from '@skep/agent/storage/sim/state.ts'
 import { mountExt4 } from '@skep/agent/test/disks.case.ts'
 import { PIECE_BYTES, Seeder, type TestTorrent, testTorrent } from '@skep/agent/test/seeder.case.ts'
 import { type RunningAgent, startAgent } from '@skep/testing/harness/agent.ts'
@@ -28,6 +28,7 @@ export const HOST = '127.0.0.1'
 /** Only a failing test waits this long. */
 const TIMEOUT_MS = 55_000
 
+export type Counters = Pick<TorrentRow, 'downloadedBytes' | 'uploadedBytes'>
 export type Signal = 'SIGTERM' | 'SIGKILL'
 /** With `hasRealTimers`, the agent saves its counters at its usual interval. */
 export type FixtureOptions = { readonly home: string; readonly tree: Tree; readonly hasRealTimers: boolean }
@@ -190,17 +191,18 @@ export class Fixture implements AsyncDisposable {
     return () => count() - before
   }
 
-  /** Returns the counters that the database holds for a torrent, or less if a write disturbs the read. */
-  storedCounters({ infoHash }: TestTorrent): { downloadedBytes: number; uploadedBytes: number } {
-    const none = { downloadedBytes: 0, uploadedBytes: 0 }
+  /** Returns the counters in the database by info-hash. A concurrent write can make them older or missing. */
+  storedCounters(): Map<string, Counters> {
+    const counters = new Map<string, Counters>()
     try {
-      // Release 0.7.0 has them in the record.
-      const text =
-        readStateText(this.database, `progress/${infoHash}`) ||
-        readStateText(this.database, `record/${infoHash}`)
-      return { ...none, ...JSON.parse(text) }
+      // Release 0.7.0 has them in the records.
+      for (const [key, value] of captureState(this.database, '')) {
+        const stored = value && /^(progress|record)\//.test(key) && JSON.parse(Buffer.from(value).toString())
+        if (stored && 'downloadedBytes' in stored) counters.set(key.split('/')[1]!, stored)
+      }
     } catch {
-      return none
+      // The files were copied during a checkpoint.
     }
+    return counters
   }
 }

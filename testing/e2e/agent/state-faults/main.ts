@@ -25,7 +25,7 @@ import { Fixture } from './fixture.ts'
 import { FAULT_NAMES, type FaultName, Sequence } from './sequence.ts'
 
 const PACKAGES_BY_PROGRAM = { strace: 'strace', chattr: 'e2fsprogs' }
-const PRINTED_STEPS = 14
+const PRINTED_STEPS = 8
 
 type Options = {
   seed: number

@@ -6,7 +6,7 @@ import type { TestTorrent } from '@skep/agent/test/seeder.case.ts'
 import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { UserFiles } from '../crash/ownership/user-files.ts'
-import { type Fixture, HOST } from './fixture.ts'
+import { type Counters, type Fixture, HOST } from './fixture.ts'
 
 const COUNTERS = ['downloadedBytes', 'uploadedBytes'] as const
 
@@ -120,7 +120,8 @@ export class Model {
     await this.settle()
     this.userFiles.check(() => true)
     this.upLimit.check("the agent's limit", (await f.request({ command: 'list' })).agent.upLimit)
-    for (const torrent of this.torrents) await this.checkTorrent(torrent)
+    const counters = f.storedCounters()
+    for (const torrent of this.torrents) await this.checkTorrent(torrent, counters.get(torrent.infoHash))
     for (const { name, token, isPaired } of this.devices) {
       const client = await AgentClient.connectWithToken(HOST, f.agent.controlPort, token).catch(() => null)
       const list = await client?.list().catch(() => undefined)
@@ -129,7 +130,7 @@ export class Model {
     }
   }
 
-  private async checkTorrent(torrent: Torrent): Promise<void> {
+  private async checkTorrent(torrent: Torrent, storedNow: Counters | undefined): Promise<void> {
     const { name, row, settings, stored } = torrent
     torrent.exists.check(`the existence of ${name}`, row !== undefined)
     const link = row && (await this.f.request({ command: 'link', torrent: torrent.infoHash }))
@@ -143,13 +144,12 @@ export class Model {
     settings.upLimit.check(`the limit of ${name}`, row.upLimit)
     settings.category.check(`the category of ${name}`, row.category)
     settings.folder.check(`the folder of ${name}`, row.folder)
-    const storedNow = this.f.storedCounters(torrent)
     for (const counter of COUNTERS) {
       assert.ok(
         row[counter] >= stored[counter],
         `${counter} of ${name} fell from ${stored[counter]} to ${row[counter]}`,
       )
-      stored[counter] = Math.max(stored[counter], storedNow[counter])
+      stored[counter] = Math.max(stored[counter], storedNow?.[counter] ?? 0)
     }
     if (row.state !== 'seeding') return
     assert.ok(torrent.mayAsk || hasIntactFile(torrent), `${name} is seeding without its data`)

@@ -12,7 +12,7 @@ import { Model, type Torrent } from './model.ts'
 
 const ROUNDS = 6
 const BATCHES_PER_ROUND = 2
-const MIN_SEEDS = 3
+const MIN_SEEDS = 10
 
 type DiskFault = keyof typeof DISK_FAULTS
 export type FaultName = (typeof FAULT_NAMES)[number]
@@ -229,7 +229,7 @@ export class Sequence {
     const { f, model } = this
     await Promise.all([
       this.sendToAgent('pair a device'),
-      ...model.seeds.map((seed) => this.sendToTorrent('create a link', seed)),
+      ...model.seeds.slice(0, MIN_SEEDS / 2).map((seed) => this.sendToTorrent('create a link', seed)),
     ])
     await this.stop('SIGTERM')
     this.trace('backup')
