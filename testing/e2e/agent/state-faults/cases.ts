@@ -77,7 +77,7 @@ export const CASES: Record<string, (f: Fixture) => Promise<void>> = {
   async 'dormant seeds are served when the disk turns read-only'(f) {
     const seeds = await createDormantSeeds(f, 5)
     const countStops = await f.watchStops(seeds)
-    await f.until('the agent closes its database', () => !fs.existsSync(`${f.database}-wal`))
+    await waitUntilDatabaseIsClosed(f)
     turnReadOnly(f)
     const results = await Promise.allSettled(seeds.map((seed) => f.leech(seed)))
     const served = results.filter(({ status }) => status === 'fulfilled').length
@@ -101,6 +101,20 @@ export const CASES: Record<string, (f: Fixture) => Promise<void>> = {
       for (const result of [livez, piece]) if (result.status === 'rejected') throw result.reason
     }
     await Promise.all([saved, serve().finally(syncs.end)])
+  },
+
+  async 'intermittent read errors do not count as damage'(f) {
+    // With this many, a row is several pages away from the root of its table.
+    const seeds = await createDormantSeeds(f, 16)
+    await waitUntilDatabaseIsClosed(f)
+    for (let period = 3; period <= 6; period++) {
+      const reads = await inject(f, READS, `error=EIO:when=1+${period}`)
+      for (const { infoHash } of seeds.splice(0, 4))
+        await f.request({ command: 'export', torrent: infoHash }).catch(() => {})
+      await reads.end()
+      assert.doesNotMatch(await f.warning(), /is damaged/)
+    }
+    await f.until('the problem is no longer shown', async () => (await f.warning()) === '')
   },
 
   async 'a command does not reset the stored counters'(f) {
@@ -137,6 +151,11 @@ async function createDormantSeeds(f: Fixture, length: number): Promise<TestTorre
   await f.restartWithNewCopy()
   for (const seed of seeds) await f.waitForState(seed, 'seeding')
   return seeds
+}
+
+/** The agent then has none of its pages in memory. */
+async function waitUntilDatabaseIsClosed(f: Fixture): Promise<void> {
+  await f.until('the agent closes its database', () => !fs.existsSync(`${f.database}-wal`))
 }
 
 function startWithDamagedRecord(f: Fixture, { infoHash }: TestTorrent): Promise<void> {

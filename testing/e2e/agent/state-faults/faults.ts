@@ -39,7 +39,9 @@ export function straceCommand(
   effect: string,
   paths?: readonly string[],
 ): string[] {
-  const traced = paths ?? ['', '-wal', '.spare', '.commit', '.copy'].map((suffix) => f.database + suffix)
+  const traced =
+    paths ??
+    ['', '-wal', '.spare', '.commit', '.copy', '.part', '.salvage'].map((suffix) => f.database + suffix)
   return [
     'strace',
     '-f',

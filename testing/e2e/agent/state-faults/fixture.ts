@@ -21,7 +21,7 @@ import {
 } from '@skep/testing/harness/peers/connection.ts'
 import { freePort } from '@skep/testing/harness/ports.ts'
 import type { Tree } from '@skep/testing/harness/release.ts'
-import { type Poll, withTimeout } from '@skep/testing/harness/wait.ts'
+import { forEachConcurrent, type Poll, withTimeout } from '@skep/testing/harness/wait.ts'
 import type { AgentRequest, TorrentRow, TorrentState } from '@skep/wire/agent/control.ts'
 
 export const HOST = '127.0.0.1'
@@ -157,6 +157,11 @@ export class Fixture implements AsyncDisposable {
     })
     const piece = await this.wait(`${name} is served`, promise).finally(() => socket.destroy())
     assert.ok(piece.equals(data.subarray(0, PIECE_BYTES)), `${name} is served with wrong data`)
+  }
+
+  /** The agent limits the concurrent handshakes of one address. */
+  leechAll(seeds: readonly TestTorrent[]): Promise<void> {
+    return forEachConcurrent(seeds, 8, (seed) => this.leech(seed))
   }
 
   async isLinkServed(url: string): Promise<boolean> {

@@ -20,7 +20,7 @@ export type FaultName = (typeof FAULT_NAMES)[number]
 export const FAULT_NAMES = [
   ...(Object.keys(DISK_FAULTS) as DiskFault[]),
   'kill',
-  'read error at start',
+  'disturbed start',
   'damaged row',
   'damaged database',
   'damaged log',
@@ -66,7 +66,7 @@ export class Sequence {
       if (makesBackup) await this.backUp()
       for (let i = 0; i < BATCHES_PER_ROUND; i++) await this.sendBatch(model.listed).then(() => model.check())
       await this.applyFault(fault, signal)
-      await Promise.all(model.seeds.map((seed) => this.f.leech(seed)))
+      await this.f.leechAll(model.seeds)
     }
     // Shows what the agent has stored, and which files it owns.
     await this.restart('SIGKILL')
@@ -78,8 +78,10 @@ export class Sequence {
     switch (name) {
       case 'kill':
         return this.killDuringCommands()
-      case 'read error at start':
-        return this.startWithReadError(signal)
+      case 'disturbed start':
+        return this.stop(signal)
+          .then(() => this.disturbStart())
+          .then(() => this.restart('SIGKILL'))
       case 'damaged row':
         return this.damageRow(signal)
       case 'damaged row while running':
@@ -144,30 +146,25 @@ export class Sequence {
     await this.restart('SIGKILL')
   }
 
-  /** The start may fail, but it must not take the error for damage. */
-  private async startWithReadError(signal: Signal): Promise<void> {
-    const { f } = this
-    const first = this.random.between(1, 40)
-    const reads = `${first}..${first + this.random.pick([0, 2, 1000])}`
-    await this.stop(signal)
-    this.trace(`fault: the reads ${reads} of a start fail`)
-    await f
-      .start([
-        ...straceCommand(f, READS, `error=EIO:when=${reads}`),
-        '--daemonize',
-        '--seccomp-bpf',
-        '--status=failed',
-      ])
-      .catch((error) => {
-        if (!(error instanceof ProgramEnded)) throw error
-      })
-    await this.restart('SIGKILL')
+  /** Starts the agent with failing reads, or kills it at one of its changes to the files. */
+  private async disturbStart(): Promise<void> {
+    const { f, random } = this
+    const first = random.between(1, 60)
+    const [calls, effect] = random.pick([
+      [READS, `error=EIO:when=${first}..${first + random.pick([0, 2, 1000])}`],
+      [random.pick(['/^rename', '/^unlink', 'fsync']), `signal=KILL:when=${random.between(1, 3)}`],
+    ] as const)
+    this.trace(`fault: a start with ${calls}:${effect}`)
+    await f.start([...straceCommand(f, calls, effect), '--daemonize', '--status=failed']).catch((error) => {
+      if (!(error instanceof ProgramEnded)) throw error
+    })
+    await f.stop('SIGKILL')
   }
 
   private async damageRow(signal: Signal): Promise<void> {
     await this.stop(signal)
     this.flipBitInRow()
-    await this.start(() => {})
+    await this.startAfterDamage()
   }
 
   private async damageRowWhileRunning(signal: Signal): Promise<void> {
@@ -178,10 +175,10 @@ export class Sequence {
     await DISK_FAULTS['write lock'](f).then((lock) => lock.end())
     const damaged = this.flipBitInRow()
     if (damaged && seeds.includes(damaged)) await f.leech(damaged).catch(() => {})
-    await Promise.all(seeds.map((seed) => seed !== damaged && f.leech(seed)))
+    await f.leechAll(seeds.filter((seed) => seed !== damaged))
     await this.sendBatch(model.listed.filter((torrent) => torrent !== damaged))
     await this.stop(signal)
-    await this.start(() => {})
+    await this.startAfterDamage()
   }
 
   /** Returns the torrent of the damaged row, if it has one. */
@@ -206,7 +203,7 @@ export class Sequence {
     // The end of the log may not have been synced, so its loss looks like a power failure.
     if (suffix === '-wal')
       for (const torrent of model.torrents) torrent.stored = { downloadedBytes: 0, uploadedBytes: 0 }
-    await this.start(() => {
+    await this.startAfterDamage(() => {
       if (suffix !== '.copy') this.allowRollback(suffix === '.commit' ? model.listed : this.copied)
     })
   }
@@ -216,7 +213,9 @@ export class Sequence {
     await this.stop(signal)
     this.trace('fault: state.db is replaced by its backup')
     fs.writeFileSync(this.f.database, this.backup.bytes)
-    await this.start(() => this.allowRollback(signal === 'SIGKILL' ? this.copied : this.backup.torrents))
+    await this.startAfterDamage(() =>
+      this.allowRollback(signal === 'SIGKILL' ? this.copied : this.backup.torrents),
+    )
   }
 
   private allowRollback(survivors: readonly Torrent[]): void {
@@ -251,6 +250,11 @@ export class Sequence {
     this.trace(signal)
     this.copied = this.copied.filter(({ row }) => row !== undefined)
     return this.f.stop(signal)
+  }
+
+  private async startAfterDamage(onWarning = (): void => {}): Promise<void> {
+    if (this.random.chance(0.3)) await this.disturbStart()
+    await this.start(onWarning)
   }
 
   private async start(onWarning: (warning: string) => void): Promise<void> {
