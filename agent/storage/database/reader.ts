@@ -3,7 +3,8 @@
 import { existsSync } from 'node:fs'
 import { type Access, copyPathOf, isDamage, type StoredRow, Table } from './table.ts'
 
-const READS_TO_CONFIRM_DAMAGE = 3
+const CONNECTIONS_TO_CONFIRM_DAMAGE = 3
+const MAX_READS_PER_CONNECTION = 10
 
 /** Opens the database on demand. Throws SQLite's errors. */
 export class Reader {
@@ -18,12 +19,12 @@ export class Reader {
   get(access: Access, key: string): Uint8Array | null | undefined {
     for (let attempts = 1; ; attempts++)
       try {
-        return this.withTable(access, (table) => table.get(key))
+        return this.withTable(access, (table) => getWithRetries(table, key))
       } catch (error) {
         if (!isDamage(error)) throw error
         // SQLite reports some read errors as damage. This throws unless the rest of the file is readable.
         this.withTable(access, (table) => table.exec('SELECT 1 FROM sqlite_schema'))
-        if (attempts === READS_TO_CONFIRM_DAMAGE) return null
+        if (attempts === CONNECTIONS_TO_CONFIRM_DAMAGE) return null
       }
   }
 
@@ -54,4 +55,14 @@ export class Reader {
       throw error
     }
   }
+}
+
+/** The connection keeps the pages that it has read, so each attempt gets further if only some reads fail. */
+function getWithRetries(table: Table, key: string): Uint8Array | null | undefined {
+  for (let attempts = 1; ; attempts++)
+    try {
+      return table.get(key)
+    } catch (error) {
+      if (!isDamage(error) || attempts === MAX_READS_PER_CONNECTION) throw error
+    }
 }
