@@ -40,6 +40,7 @@ export function joinRecord(
   const record: Record<string, unknown> = { ...RECORD_DEFAULTS }
   for (const key in record) {
     const value = progress[key] ?? fields[key] ?? record[key]
+    if (value === record[key] || (Array.isArray(value) && value.length === 0)) continue
     record[key] = value instanceof Object || key === 'folder' ? intern(value) : value
   }
   return record as TorrentRecord

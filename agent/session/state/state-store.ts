@@ -21,9 +21,11 @@ import { saveChanges } from './save.ts'
 
 /** How long the files of a removed, unfinished download are remembered: 90 days. */
 const LEFTOVER_MAX_AGE_MS = 90 * 86_400_000
+const CONVERSIONS_PER_SYNC = 250
 
 type ByteCounts = { readonly downloadedBytes: number; readonly uploadedBytes: number }
 type LoadedTorrent = { readonly record: TorrentRecord; readonly outline: DormantOutline | undefined }
+type CombinedTorrent = LoadedTorrent & { readonly linkSecret: string | null }
 
 /** Its writes reject with an `impossible` error. The database then retries them. */
 export class TorrentRecordStore {
@@ -54,13 +56,18 @@ export class TorrentRecordStore {
       (progress, infoHash) => void progressByInfoHash.set(infoHash, progress),
     )
     const found: LoadedTorrent[] = []
+    const combined: CombinedTorrent[] = []
     await database.forEach('record', (stored, infoHash) => {
       const isCombined = isCombinedRecord(stored)
       const progress = progressByInfoHash.get(infoHash) ?? (isCombined ? stored : undefined)
       const torrent = { record: joinRecord(stored, progress), outline: progress?.outline }
       found.push(torrent)
-      if (isCombined) this.splitCombinedRecord(torrent, stored.linkSecret)
+      if (isCombined) combined.push({ ...torrent, linkSecret: stored.linkSecret })
     })
+    while (combined.length > 0)
+      await Promise.all(
+        combined.splice(0, CONVERSIONS_PER_SYNC).map((each) => this.splitCombinedRecord(each)),
+      )
     this.earlierBytes =
       (await database.get('totals')) ??
       found.reduce((sum, { record }) => addBytes(sum, record), this.earlierBytes)
@@ -146,8 +153,9 @@ export class TorrentRecordStore {
   }
 
   /** Saves a record of release 0.7.0 under its three keys, in one transaction. */
-  private splitCombinedRecord({ record, outline }: LoadedTorrent, linkSecret: string | null): void {
-    void Promise.allSettled([
+  private async splitCombinedRecord({ record, outline, linkSecret }: CombinedTorrent): Promise<void> {
+    // The agent must start on a full disk. The database retries the changes.
+    await Promise.allSettled([
       this.save(record),
       this.saveProgress(record.infoHash, record, outline),
       linkSecret && this.links.set(record.infoHash, linkSecret),

@@ -81,8 +81,7 @@ function commitNumberIfIntact(path: string): number | null {
     if (format > FORMAT && format === table.pragma('application_id'))
       throw new UsageError(`cannot open ${path}: a newer release has written it; upgrade Skep`)
     table.verifyStructure()
-    for (const page of table.pages()) if (!page.every(isValidRow)) return null
-    return table.commitNumber
+    return table.everyRow(isValidRow) ? table.commitNumber : null
   } catch (error) {
     if (isDamage(error)) return null
     throw error

@@ -131,6 +131,15 @@ export class Table implements Disposable {
     }
   }
 
+  /** True if all checksums hold and all rows are valid. Unlike `pages`, it reads the file in order. */
+  everyRow(isValid: (row: Row) => boolean): boolean {
+    for (const stored of this.query(`SELECT ${STORED_COLUMNS} FROM state`)) {
+      const value = verifiedValueOf(stored)
+      if (value === null || !isValid([stored[0] as string, value])) return false
+    }
+    return true
+  }
+
   /** Throws if SQLite's own structures are damaged. The file must be writable. */
   verifyStructure(): void {
     const result = this.pragma('integrity_check(1)')
