@@ -108,7 +108,7 @@ export const CASES: Record<string, (f: Fixture) => Promise<void>> = {
     const seeds = await createDormantSeeds(f, 16)
     await waitUntilDatabaseIsClosed(f)
     for (let period = 3; period <= 6; period++) {
-      const reads = await inject(f, READS, `error=EIO:when=1+${period}`)
+      const reads = await inject(f, READS, `error=EIO:when=1+${period}`, [f.database])
       for (const { infoHash } of seeds.splice(0, 4))
         await f.request({ command: 'export', torrent: infoHash }).catch(() => {})
       await reads.end()

@@ -24,10 +24,7 @@ export const DISK_FAULTS = {
   'failing reads': (f) => inject(f, READS, 'error=EIO'),
   'intermittent errors': (f) => inject(f, `${READS},${SYNCS},pwrite64`, 'error=EIO:when=2+5'),
   'read-only files': makeImmutable,
-  'full disk': (f) => {
-    f.disk.fill()
-    return { end: f.disk.free }
-  },
+  'full disk': fill,
   'read lock': (f) => lock(f, 'BEGIN; SELECT count(*) FROM state'),
   'write lock': (f) => lock(f, 'BEGIN EXCLUSIVE'),
 } satisfies Record<string, (f: Fixture) => Fault | Promise<Fault>>
@@ -81,6 +78,18 @@ function makeImmutable({ dataDir }: Fixture): Fault {
   // The directory is first, so that no file disappears from it meanwhile.
   execFileSync('chattr', ['-R', '+i', dataDir])
   return { end: () => execFileSync('find', [dataDir, '-depth', '-exec', 'chattr', '-i', '{}', '+']) }
+}
+
+function fill(f: Fixture): Promise<Fault> {
+  return f.until('filling the disk', () => {
+    try {
+      f.disk.fill()
+      return { end: f.disk.free }
+    } catch {
+      // The agent has freed some space meanwhile.
+      return undefined
+    }
+  })
 }
 
 /** Holds a transaction, as a backup program or the sqlite3 shell does, as soon as the agent allows it. */

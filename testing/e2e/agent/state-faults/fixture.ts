@@ -54,16 +54,17 @@ export class Fixture implements AsyncDisposable {
   static async open(options: FixtureOptions): Promise<Fixture> {
     const fixture = new Fixture(options, await Seeder.open(), await startFakeTracker(), await freePort())
     await fixture.start()
+    fixture.cleanups.defer(async () => {
+      await fixture.stop('SIGKILL')
+      fs.cpSync(fixture.dataDir, join(options.home, 'data'), { recursive: true })
+    })
     await fixture.waitForCopy()
     return fixture
   }
 
-  /** Leaves a copy of the data directory beside the log. */
   async [Symbol.asyncDispose](): Promise<void> {
-    this.agent.program.kill('SIGKILL')
     this.seeder.close()
     await this.tracker.close()
-    fs.cpSync(this.dataDir, join(this.options.home, 'data'), { recursive: true })
     await this.cleanups.disposeAsync()
   }
 

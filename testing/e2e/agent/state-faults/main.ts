@@ -48,7 +48,7 @@ const command = suiteCommand(
   "Test that a fault in the agent's state costs only what it touches.",
 )
   .addOption(seedOption())
-  .option('--seeds <n>', 'Number of random sequences, from --seed on.', integerArgumentParser(0, 100_000), 6)
+  .option('--seeds <n>', 'Number of random sequences, from --seed on.', integerArgumentParser(0, 400), 6)
   .option(
     '--faults <list>',
     `Faults of the sequences. Default: ${FAULT_NAMES.join()}.`,

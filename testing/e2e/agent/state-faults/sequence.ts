@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { ProgramEnded } from '@skep/testing/harness/processes.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { AGENT_COMMANDS, type Context, TORRENT_COMMANDS } from './commands.ts'
-import { DISK_FAULTS, damageRow, deleteFile, flipBit, READS, straceCommand } from './faults.ts'
+import { DISK_FAULTS, damageRow, deleteFile, flipBit, HOLD, inject, READS, straceCommand } from './faults.ts'
 import type { Fixture, Signal } from './fixture.ts'
 import { Model, type Torrent } from './model.ts'
 
@@ -20,6 +20,7 @@ export type FaultName = (typeof FAULT_NAMES)[number]
 export const FAULT_NAMES = [
   ...(Object.keys(DISK_FAULTS) as DiskFault[]),
   'kill',
+  'interrupted repair',
   'disturbed start',
   'damaged row',
   'damaged database',
@@ -78,6 +79,8 @@ export class Sequence {
     switch (name) {
       case 'kill':
         return this.killDuringCommands()
+      case 'interrupted repair':
+        return this.interruptRepair()
       case 'disturbed start':
         return this.stop(signal)
           .then(() => this.disturbStart())
@@ -144,6 +147,22 @@ export class Sequence {
     ])
     this.isHealthy = true
     await this.restart('SIGKILL')
+  }
+
+  /** Holds the check of a repair until a pause or a kill interrupts it, and then edits the file. */
+  private async interruptRepair(): Promise<void> {
+    const { f, model, random } = this
+    const [[seed], pauses] = [model.seeds, random.chance(0.7)]
+    if (seed === undefined) return
+    this.trace(`fault: slow reads of ${seed.name}`)
+    const reads = await inject(f, READS, HOLD, [seed.row!.path!])
+    await this.sendToTorrent('verify --overwrite', seed)
+    await reads.whenHit()
+    if (pauses) await Promise.all([this.sendToTorrent('pause', seed), f.rows().then(reads.end)])
+    else await Promise.all([this.stop('SIGKILL'), reads.end()])
+    await this.sendToTorrent('edit', seed)
+    await (pauses ? this.sendToTorrent('resume', seed) : f.start())
+    await model.check()
   }
 
   /** Starts the agent with failing reads, or kills it at one of its changes to the files. */
