@@ -3,7 +3,6 @@
 
 import { join, sep } from 'node:path'
 import { crc32 } from 'node:zlib'
-import { mapConcurrently } from '@skep/runtime/concurrency.ts'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
@@ -17,6 +16,7 @@ import {
   hasSameSizeAndMtime,
   isFileStatUnchanged,
   statRegularFile,
+  statRegularFiles,
 } from '../storage/fs/file-state.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { foldCase, POSIX_RULES, pathAsInTorrent, sanitizeFileName } from '../storage/fs/names.ts'
@@ -335,18 +335,22 @@ export class TorrentFiles {
     for (const to of targets)
       if ('name' in to) renames.push(await validatedNewPaths(folder, paths, to).catch(() => new Map()))
     const keys = new Set<string>()
-    await mapConcurrently([...outline.files.keys()], async (file) => {
-      const { padding, lengthBytes } = outline.files[file]!
-      if (padding) return
-      const names = [paths[file]!, ...renames.flatMap((renamed) => renamed.get(file) ?? [])]
-      const locations = new Set(roots.flatMap((root) => names.map((name) => join(root, name))))
-      if (ledger.files[file]) locations.add(ledger.pathOf(file))
-      for (const path of locations) {
-        keys.add(`${lengthBytes} ${foldCase(path).replaceAll(NUMBER_SUFFIXES, '')}`)
-        const state = await statRegularFile(path)
-        if (state !== null) keys.add(`${state.device}:${state.inode}`)
+    // Each directory is looked up alone, because the pool has a queue for each disk.
+    for (const root of new Set(roots.concat(ledger.files.map(({ root }) => root)))) {
+      const locations: string[] = []
+      for (const [file, { padding, lengthBytes }] of outline.files.entries()) {
+        const names = [paths[file], ledger.files[file]?.path, ...renames.map((renamed) => renamed.get(file))]
+        for (const name of new Set(names)) {
+          if (padding || name === undefined) continue
+          const path = join(root, name)
+          locations.push(path)
+          keys.add(`${lengthBytes} ${foldCase(path).replaceAll(NUMBER_SUFFIXES, '')}`)
+        }
       }
-    })
+      // A claim cannot fail, not even if the pool is closed.
+      const states = await this.disk.hashPool.statFiles(locations).catch(() => statRegularFiles(locations))
+      for (const state of states) if (state !== null) keys.add(`${state.device}:${state.inode}`)
+    }
     return keys
   }
 
