@@ -44,7 +44,7 @@ async function scanOnce(torrents: readonly TorrentHandle[], signal: AbortSignal)
 export async function scanFilesForChanges(torrent: TorrentHandle, limit: number): Promise<number> {
   const { swarm, lifecycle, context } = torrent
   const waitsForState = lifecycle.failure?.isStateFault || lifecycle.finalMoveFailure?.isStateFault
-  if (waitsForState && context.recordStore.database.problem === null)
+  if (waitsForState && !context.recordStore.database.isFailingFor(torrent.record.infoHash))
     torrent.send({ kind: 'state recovered', isVerifying: torrent.record.verifying })
   if (swarm.phase === 'running') return await swarm.run!.scanForChangedFiles(limit)
   // A suspended run keeps its last disk error, which says nothing about the check that is under way.

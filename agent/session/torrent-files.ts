@@ -133,7 +133,7 @@ export class TorrentFiles {
       const { message } = cause as Error
       const reason = isStateError(cause)
         ? message
-        : `cannot read the stored .torrent file: ${message}. Remove and add the torrent again`
+        : `cannot read the stored .torrent file: ${message}. Restart the agent to repair its state, or remove and add the torrent again`
       throw new CommandError('impossible', reason, { cause })
     }
   }

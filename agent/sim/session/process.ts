@@ -121,9 +121,7 @@ export class SimulatedProcess {
       updateAllTimeBytes: nothing,
       database: {
         write: () => write(nothing, true),
-        get problem() {
-          return world.stateOf('/data') === 'failing' ? 'disk I/O error' : null
-        },
+        isFailingFor: () => world.stateOf('/data') === 'failing',
       },
       loadKeptFiles: () => [],
       loadAll: () =>

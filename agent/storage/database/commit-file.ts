@@ -3,6 +3,7 @@
 
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { crc32 } from 'node:zlib'
+import { Table } from './table.ts'
 
 export type CommitNumbers = {
   /** The last transaction that was synced. */
@@ -30,6 +31,22 @@ export function writeCommitFile(path: string, numbers: CommitNumbers): void {
   } catch {
     // The transaction is saved, and the next one writes the file again.
   }
+}
+
+/** Returns the number of the last transaction without the log, or null if it is unknown. */
+export function commitNumberInMainFile(path: string): number | null {
+  try {
+    using table = new Table(path, 'immutable')
+    return table.commitNumber
+  } catch {
+    return null
+  }
+}
+
+/** True if the main file lacks a transaction that was moved into it. */
+export function isMainFileOlder(path: string, checkpointed: number): boolean {
+  // Damage or an interrupted checkpoint can hide the row, which then reads as 0.
+  return (commitNumberInMainFile(path) || checkpointed) < checkpointed
 }
 
 function encode({ synced, checkpointed }: CommitNumbers): string {

@@ -72,6 +72,11 @@ export class StateDatabase {
     return this.health.problem
   }
 
+  /** True if the problem concerns this torrent. A malformed page blocks only the saves of its own rows. */
+  isFailingFor(infoHash: string): boolean {
+    return this.unreadableKey !== undefined || (this.problem !== null && this.unsaved.has(infoHash))
+  }
+
   /** Moves the reads to their thread, and starts to copy the database from time to time. */
   finishStartup(): void {
     this.reader.runsInline = false

@@ -36,8 +36,13 @@ export class Reader {
   /** Returns a value from the database's copy, or null if it is missing or damaged there. */
   getFromCopy(key: string): Uint8Array | null {
     if (!existsSync(copyPathOf(this.path))) return null
-    using copy = new Table(copyPathOf(this.path), 'immutable')
-    return copy.get(key) ?? null
+    try {
+      using copy = new Table(copyPathOf(this.path), 'immutable')
+      return getWithRetries(copy, key) ?? null
+    } catch (error) {
+      if (isDamage(error)) return null
+      throw error
+    }
   }
 
   close(): void {

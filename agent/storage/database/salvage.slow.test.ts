@@ -159,3 +159,88 @@ test('takes neither a lock nor a damaged commit file for damage of the database'
   await createOrSalvage(path)
   assert.deepEqual(readRows(path), rows)
 })
+
+test('does not apply the log to a compacted backup of the same transaction, such as the copy', async () => {
+  const path = await createState()
+  {
+    using table = new Table(path)
+    table.exec(`VACUUM INTO '${path}.vacuumed'`)
+  }
+  const database = await openTestDatabase(path)
+  await database.copy()
+  await database.write([[`link/${FIRST}`, null]])
+  const crashed = ['vacuumed', 'copy'].map((suffix) => {
+    const each = join(createTempDir(), 'state.db')
+    fs.cpSync(dirname(path), dirname(each), { recursive: true })
+    fs.renameSync(`${each}.${suffix}`, each)
+    return each
+  })
+  await database.close()
+  for (const each of crashed) {
+    await createOrSalvage(each)
+    assert.ok(!fs.existsSync(`${each}.damaged`))
+    assertKeepsTorrentsWithoutClaims(readRows(each))
+  }
+})
+
+test('uses a current copy in place of the database without any loss', async () => {
+  const path = await createState()
+  const rows = readRows(path)
+  const database = await openTestDatabase(path)
+  await database.copy()
+  await database.close()
+  fs.copyFileSync(`${path}.copy`, path)
+  await createOrSalvage(path)
+  await write(path, [['agent-id', 'writable']])
+  assert.deepEqual(changedSubjects(rows, readRows(path)), ['agent-id'])
+})
+
+test('notices an older database that overwrites the open one', async () => {
+  for (const writesAfterward of [false, true]) {
+    const path = await createState()
+    const older = fs.readFileSync(path)
+    await write(path, [[`link/${HASHES[10]}`, null]])
+    const database = await openTestDatabase(path)
+    await database.write([['settings', '{}']])
+    fs.writeFileSync(path, older)
+    if (writesAfterward) await assert.rejects(database.write([['settings', '{}']]), /restart the agent/)
+    await database.close()
+    await createOrSalvage(path)
+    assertKeepsTorrentsWithoutClaims(readRows(path))
+  }
+})
+
+test('keeps the log if the main file hides the number of its last transaction', async () => {
+  const path = await createState()
+  const database = await openTestDatabase(path)
+  await database.write([['agent-id', 'latest']])
+  const crashed = join(createTempDir(), 'state.db')
+  fs.cpSync(dirname(path), dirname(crashed), { recursive: true })
+  await database.close()
+  fs.writeFileSync(crashed, fs.readFileSync(crashed, 'latin1').replaceAll('commit', 'commiu'), 'latin1')
+  await createOrSalvage(crashed)
+  assert.deepEqual(readRows(crashed), readRows(path))
+})
+
+test('pauses a torrent whose .torrent file is lost, because it may be private', async () => {
+  const path = await createState()
+  fs.rmSync(`${path}.copy`)
+  replaceInFile(path, `metainfo of ${SECOND}`)
+  await createOrSalvage(path)
+  assert.match(readRows(path)[`record/${SECOND}`]!, /"paused":true/)
+})
+
+test('a malformed page holds back only its own torrents, even if the copy is damaged too', async (t) => {
+  const path = await createState()
+  const key = `progress/${HASHES[10]}` as const
+  const bytes = fs.readFileSync(path)
+  const at = bytes.indexOf(`metainfo of ${HASHES[10]}`)
+  fs.writeFileSync(path, bytes.fill(0, at - (at % PAGE_BYTES), at))
+  fs.writeFileSync(`${path}.copy`, 'garbage'.repeat(1000))
+  const database = await openTestDatabase(path)
+  t.after(() => database.close())
+  assert.equal(await database.get(key), null)
+  await assert.rejects(database.write([[key, '{}']]), /restart the agent/)
+  await database.write([[`progress/${FIRST}`, '{}']])
+  assert.deepEqual([database.isFailingFor(HASHES[10]!), database.isFailingFor(FIRST!)], [true, false])
+})

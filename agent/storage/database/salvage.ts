@@ -3,7 +3,18 @@
 //
 // The new database replaces the old one in one rename, so an interrupted salvage starts over.
 
-import { copyFileSync, existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  closeSync,
+  copyFileSync,
+  existsSync,
+  openSync,
+  readFileSync,
+  readSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { UsageError } from '@skep/runtime/command.ts'
 import {
   afterRollback,
@@ -16,13 +27,15 @@ import {
   subjectOf,
   type ValueOf,
 } from '../schema/keys.ts'
-import { readCommitFile, writeCommitFile } from './commit-file.ts'
+import { commitNumberInMainFile, isMainFileOlder, readCommitFile, writeCommitFile } from './commit-file.ts'
 import { type Losses, scanCopyForLosses, scanRows } from './scan.ts'
 import { copyPathOf, createDatabase, FORMAT, isDamage, isLogEmpty, PAGE_BYTES, Table } from './table.ts'
 import { Writer } from './writer.ts'
 
 /** The offset of the number of pages in SQLite's header. If that is 0, SQLite uses the size of the file. */
 const PAGE_COUNT_OFFSET = 28
+/** This byte of the header is 2 in a database that uses a log, and otherwise 1. */
+const WRITE_VERSION_OFFSET = 18
 const MAX_NAMES_IN_MESSAGE = 10
 
 /** What a salvage has found and done. */
@@ -47,7 +60,7 @@ export async function createOrSalvage(path: string): Promise<readonly string[]> 
   if (isNew) await createDatabase(path, () => {})
   const expected = Math.max(synced, commitNumberInMainFile(copyPathOf(path)) ?? 0)
   // SQLite would apply the log of a newer database to a file from a backup, and mix the pages of both.
-  if (!isLogEmpty(path) && (commitNumberInMainFile(path) ?? checkpointed) < checkpointed) {
+  if (!isLogEmpty(path) && (isMainFileOlder(path, checkpointed) || isCompactedBackup(path))) {
     rmSync(`${path}.spare`, { force: true })
     renameSync(`${path}-wal`, `${path}.unused-wal`)
   }
@@ -59,14 +72,17 @@ export async function createOrSalvage(path: string): Promise<readonly string[]> 
   return affected
 }
 
-/** Returns the number of the last transaction without the log, or null if it is unknown. */
-function commitNumberInMainFile(path: string): number | null {
+/** True for the database's copy, and for the result of `VACUUM INTO`. Their rows are on other pages. */
+function isCompactedBackup(path: string): boolean {
+  if (!existsSync(path)) return false
+  const version = Buffer.alloc(1)
+  const fd = openSync(path, 'r')
   try {
-    using table = new Table(path, 'immutable')
-    return table.commitNumber
-  } catch {
-    return null
+    readSync(fd, version, { position: WRITE_VERSION_OFFSET })
+  } finally {
+    closeSync(fd)
   }
+  return version[0] === 1
 }
 
 /**
@@ -108,6 +124,8 @@ async function rebuild(path: string, expectedCommit: number, isDamaged: boolean)
     applyRollbackRules(table, (key) => isOutdated || hasUnreadablePages || subjects.has(subjectOf(key)))
     for (const key of lostKeys.union(restoredKeys))
       if (key.startsWith('record/')) reconcileRecord(table, subjectOf(key))
+    for (const key of lostKeys.difference(restoredKeys))
+      if (key.startsWith('metainfo/')) pauseTorrent(table, subjectOf(key))
     for (const key of damagedKeys) if (key !== 'commit') affected.push(describeRow(table, key))
     const copiedAt = restoredKeys.size > 0 ? statSync(copyPathOf(path)).mtime : null
     const message = summarize({ isDamaged, isOutdated, hasUnreadablePages, copiedAt, affected })
@@ -166,6 +184,12 @@ function reconcileRecord(table: Table, infoHash: string): void {
   // The torrent may have moved since the copy.
   else if (ledger !== null && ledger.root !== record.folder)
     table.commit([put(`record/${infoHash}`, { ...record, folder: ledger.root, finalFolder: null })])
+}
+
+/** Without its .torrent file, a private torrent would look for peers in the DHT, like a magnet link. */
+function pauseTorrent(table: Table, infoHash: string): void {
+  const record = valueIn(table, `record/${infoHash}`)
+  if (record !== null) table.commit([put(`record/${infoHash}`, { ...record, paused: true })])
 }
 
 function valueIn<K extends Key>(table: Table, key: K): ValueOf<K> | null {

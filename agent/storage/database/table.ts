@@ -47,10 +47,11 @@ const MAX_BYTES_PER_READ = 256 * 1024
 const AT_OR_BELOW = `key >= ?1 AND key < ?1 || '0'`
 const READ_ONE = `SELECT ${STORED_COLUMNS} FROM state WHERE key = ?`
 const READ_BETWEEN = `SELECT ${STORED_COLUMNS} FROM state WHERE key > ? AND key < ? ORDER BY key`
+const COPY_SUFFIX = '.copy'
 const AFTER_ALL_KEYS = '\u{10ffff}'
 
 export function copyPathOf(path: string): string {
-  return `${path}.copy`
+  return path + COPY_SUFFIX
 }
 
 /** True if the database at `path` has all its transactions in its main file. */
@@ -198,7 +199,8 @@ export async function createDatabase(path: string, fill: (table: Table) => unkno
       using table = new Table(part)
       table.exec(`PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF; ${SET_FORMAT}; ${SCHEMA}`)
       await fill(table)
-      table.exec('PRAGMA journal_mode = WAL')
+      // If a user puts the copy in the database's place, its mode shows that the log is not its own.
+      if (!path.endsWith(COPY_SUFFIX)) table.exec('PRAGMA journal_mode = WAL')
     }
     await syncPath(part)
     // SQLite would apply the log of an earlier database to the new one.

@@ -21,6 +21,10 @@ export class UnsavedChanges {
     return subject
   }
 
+  has(subject: string): boolean {
+    return this.bySubject.has(subject)
+  }
+
   /** Returns the new value of a key, null if the key is to be deleted, or undefined if it has no change. */
   valueOf(key: string): Change[1] | undefined {
     return this.bySubject.get(subjectOf(key))?.get(key)?.[1]

@@ -14,7 +14,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
-import { type CommitNumbers, readCommitFile, writeCommitFile } from './commit-file.ts'
+import { type CommitNumbers, isMainFileOlder, readCommitFile, writeCommitFile } from './commit-file.ts'
 import { scanCopyForLosses, scanRows } from './scan.ts'
 import {
   type Change,
@@ -34,6 +34,7 @@ const RESERVE_STEP_BYTES = 256 * 1024
 const COMMITS_PER_RESERVE_CHECK = 16
 const SQLITE_BUSY = 5
 const SQLITE_FULL = 13
+const REPLACED_MESSAGE = 'an older database has replaced it; restart the agent'
 
 export type WriteOptions = {
   /** If false, the changes survive a crash of the process at once, and a power failure a second later. */
@@ -65,6 +66,8 @@ export class Writer {
   /** The numbers in the commit file. They are unknown until `open` is called. */
   private numbers: CommitNumbers | undefined
   private hasFailed = false
+  /** The size and ctime of the main file when it was last found to be current. */
+  private mainFileStamp = ''
 
   constructor(path: string) {
     this.path = path
@@ -103,8 +106,7 @@ export class Writer {
         PRAGMA wal_autocheckpoint = ${MAX_RESERVE_BYTES / 2 / PAGE_BYTES}`)
       const numbers = readCommitFile(this.path)
       // Writing to an older database would hide the rollback from the next start.
-      if ((this.table.commitNumber || numbers.synced) < numbers.synced)
-        throw new Error('an older database has replaced it; restart the agent')
+      if ((this.table.commitNumber || numbers.synced) < numbers.synced) throw new Error(REPLACED_MESSAGE)
       this.numbers = numbers
     } catch (error) {
       this.close()
@@ -161,6 +163,7 @@ export class Writer {
    * Moves the log into the main file. If that fails, as on a full disk, it throws, and the log stays valid.
    */
   checkpoint(mode: 'TRUNCATE' | 'RESTART' = 'TRUNCATE'): void {
+    this.requireCurrentMainFile()
     if (this.table.pragma(`wal_checkpoint(${mode})`) !== 0) throw new Error('the log is in use')
     attempt(() => this.recordSync(this.lastCommitNumber, true))
   }
@@ -174,6 +177,7 @@ export class Writer {
 
   private commitOnce(changes: readonly Change[], isDurable: boolean): void {
     this.open()
+    this.requireCurrentMainFile()
     const { table } = this
     table.exec(`PRAGMA synchronous = ${isDurable ? 'FULL' : 'NORMAL'}`)
     if (table.pragma('application_id') !== FORMAT) table.exec(SET_FORMAT)
@@ -194,6 +198,22 @@ export class Writer {
     if (this.numbers === undefined) return
     this.numbers = { synced: number, checkpointed: isCheckpointed ? number : this.numbers.checkpointed }
     writeCommitFile(this.path, this.numbers)
+  }
+
+  /**
+   * Throws if a backup has replaced the open file. SQLite still moves the log into it, and thereby the latest
+   * number. The commit file therefore gets a higher one, so that the next start sees the rollback.
+   */
+  private requireCurrentMainFile(): void {
+    const stats = statSync(this.path, { throwIfNoEntry: false })
+    const stamp = `${stats?.size} ${stats?.ctimeMs}`
+    if (this.numbers === undefined || stamp === this.mainFileStamp) return
+    if (isMainFileOlder(this.path, this.numbers.checkpointed)) {
+      this.recordSync(Math.max(this.lastCommitNumber, this.numbers.synced) + 1, false)
+      this.numbers = undefined
+      throw new Error(REPLACED_MESSAGE)
+    }
+    this.mainFileStamp = stamp
   }
 
   /** SQLite silently opens a file that is not writable for reading, and never tries to write again. */
