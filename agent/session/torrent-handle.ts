@@ -359,7 +359,11 @@ export class TorrentHandle {
       const deletion = deleteData ? await files?.deleteDataFiles(includeAdopted).catch(failed) : null
       const leftover = deleteData ? null : await files?.encodeLeftover().catch(() => null)
       await files?.releaseOwnership()
-      await this.context.recordStore.delete(this.record.infoHash, leftover ?? null)
+      await this.context.recordStore.delete(this.record.infoHash, leftover ?? null).catch((cause: Error) => {
+        const outcome = `the torrent was removed${deletion?.error ? ', but not all of its files' : ''}`
+        const message = `${outcome}. It returns if the agent stops now: ${cause.message}`
+        throw new CommandError('impossible', message, { cause })
+      })
       return deletion ?? null
     }
     void this.stopPermanently()

@@ -252,13 +252,17 @@ export class TorrentStore implements MemoryConsumer {
    * partly applied.
    */
   async setSkippedFiles(files: ReadonlySet<number>): Promise<void> {
+    const { skippedFiles, fileGuard } = this.fileSet
+    const earlierCount = skippedFiles.size
     const restored = await this.fileSet.setSkippedFiles(
       files,
       (piece) => this.hasPiece(piece) || this.pieceBuffers.isInProgress(piece),
     )
+    const hasUnusedPartsFile = skippedFiles.size === 0 && fileGuard.knownStats.at(-1) !== null
+    // A seed sets the same files each time that it opens, and must not depend on the disk of the state.
+    if (restored.length === 0 && skippedFiles.size === earlierCount && !hasUnusedPartsFile) return
     await this.saveResumeData()
-    if (this.fileSet.skippedFiles.size === 0)
-      await this.fileSet.withWritesPaused(() => this.fileSet.fileGuard.deletePartsFile())
+    if (skippedFiles.size === 0) await this.fileSet.withWritesPaused(() => fileGuard.deletePartsFile())
     this.completedFileCheck.onFilesUnskipped(restored)
   }
 

@@ -15,6 +15,7 @@ import { decodeResumeData, encodeResumeData, type ResumeData } from './io/resume
 import { openFileSet, type TorrentFilesContext } from './ownership/inspect.ts'
 import {
   checkFilesAndResolvePaths,
+  hasAllWantedFiles,
   needsV2HashesToCheckFiles,
   type PrepareFilesOptions,
 } from './ownership/place.ts'
@@ -215,7 +216,7 @@ export async function openStore(
     knownStats.every((stamp, file) => stamp === resumeData.fileStats[file] || doubtedFiles.has(file))
   // If this save fails, the next start only has to hash the files again.
   const saving = isCurrent ? null : store.saveResumeData().catch(() => {})
-  const isKnownSeed = resumeData !== null && store.missingPieceCount === 0
+  const isKnownSeed = resumeData !== null && hasAllWantedFiles(data, inspection, options)
   if (!isKnownSeed) await saving
   return store
 }

@@ -216,13 +216,23 @@ test('an add is one transaction, and so is the plan of a move', async (t) => {
   assert.match(firstWith(/"previousFolders":\["/), /"transfer"/)
 })
 
-test('a download waits while nothing can be saved, and all but refused changes are saved afterward', async (t) => {
+/** Starts an agent. `closeDatabase` makes the copy and closes the files, as an idle agent does. */
+async function startAgent(t: TestContext) {
   const write = t.mock.method(StateDatabase.prototype, 'write')
-  const [f, torrent, refused] = [await Fixture.startWithFiles(t), singleFileTorrent(), twoFileTorrent()]
+  const f = await Fixture.startWithFiles(t)
+  const closeDatabase = async (): Promise<void> => {
+    const database = write.mock.calls[0]!.this as StateDatabase
+    await database.copy()
+    await database.release()
+  }
+  return { f, closeDatabase }
+}
+
+test('a download waits while nothing can be saved, and all but refused changes are saved afterward', async (t) => {
+  const { f, closeDatabase } = await startAgent(t)
+  const [torrent, refused] = [singleFileTorrent(), twoFileTorrent()]
   await f.addAndCheck(torrent)
-  const database = write.mock.calls[0]!.this as StateDatabase
-  await database.copy()
-  await database.release()
+  await closeDatabase()
   fs.renameSync(f.statePath, `${f.statePath}.away`)
   await assert.rejects(f.addAndCheck(refused), /cannot save the state/)
   await assert.rejects(f.client.request({ command: 'settings', up: 1_000_000 }), /cannot save the state/)
@@ -238,13 +248,10 @@ test('a download waits while nothing can be saved, and all but refused changes a
 })
 
 test('resume data that is damaged while the agent runs does not let it overwrite an edit', async (t) => {
-  const write = t.mock.method(StateDatabase.prototype, 'write')
-  const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+  const [{ f, closeDatabase }, torrent] = [await startAgent(t), singleFileTorrent()]
   await f.addAndDownload(torrent)
   await f.runAndWaitForCheck('pause', torrent)
-  const database = write.mock.calls[0]!.this as StateDatabase
-  await database.copy()
-  await database.release()
+  await closeDatabase()
   fs.writeFileSync(
     f.statePath,
     fs.readFileSync(f.statePath, 'latin1').replaceAll('skepres1', 'skepres0'),
@@ -255,4 +262,45 @@ test('resume data that is damaged while the agent runs does not let it overwrite
   assert.equal((await f.runAndWaitForCheck('resume', torrent)).problemCode, 'conflict')
   assert.match((await f.client.request({ command: 'list' })).agent.warning!, /resume\/\w+ .* is damaged/)
   f.assertExactFiles(userData)
+})
+
+for (const priority of ['skip', 'high'] as const)
+  test(`a seed with the file priority ${priority} seeds after a check and a move that cannot be saved`, async (t) => {
+    const [{ f, closeDatabase }, torrent] = [await startAgent(t), twoFileTorrent()]
+    const torrents = [torrent.infoHash]
+    await f.addAndCheck(torrent)
+    await f.client.request({
+      command: 'prioritize',
+      torrent: torrent.infoHash,
+      files: [{ file: 1, priority }],
+    })
+    await f.connectSeeder(torrent)
+    await f.waitForState(torrent, ({ state }) => state === 'seeding')
+    await f.runAndWaitForCheck('pause', torrent)
+    await closeDatabase()
+    // SQLite cannot create its log.
+    fs.mkdirSync(`${f.statePath}-wal`)
+    fs.utimesSync(f.downloadPath('album/one.flac'), 1, 1)
+    for (const command of ['verify', 'resume'] as const)
+      await assert.rejects(f.client.request({ command, torrents }), /cannot save the state/)
+    // A pinned peer keeps the torrent from becoming dormant.
+    const peers = [{ peer: '127.0.0.1:1', priority: 'pin' as const }]
+    await assert.rejects(f.client.request({ command: 'prioritize', torrent: torrent.infoHash, peers }))
+    // A move responds only after the files are open again.
+    await assert.rejects(f.move(torrent, 'new'), /cannot save the state/)
+    const { state, problem } = await f.waitUntilChecked(torrent)
+    assert.deepEqual([state, problem], ['seeding', null])
+  })
+
+test('a removal says that it has kept the files if the state is unreadable', async (t) => {
+  const [{ f, closeDatabase }, torrent] = [await startAgent(t), singleFileTorrent()]
+  await f.addAndDownload(torrent)
+  await f.runAndWaitForCheck('pause', torrent)
+  await closeDatabase()
+  fs.rmSync(f.statePath)
+  await assert.rejects(
+    f.removeWithData(torrent),
+    /was removed, but not all of its files.*cannot save the state/,
+  )
+  f.assertExactFiles(fileContentsByPath(torrent))
 })

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ContentLayout, Problem } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import { clearBit, countSetBits, hasBit } from '../../torrent/state/bitfield.ts'
+import { clearBit, hasBit } from '../../torrent/state/bitfield.ts'
 import {
   directoryIdOf,
   errnoError,
@@ -98,7 +98,7 @@ export async function checkFilesAndResolvePaths(
       differs: (mustAsk && verdict === 'conflict' && !!found.fileStats[file]) || undefined,
     })
   // A seed writes to no file, so it does not depend on the disk of the state.
-  const isSeed = ledger.hasFinalPaths && countSetBits(inspection.have) === data.layout.contents.piecesCount
+  const isSeed = ledger.hasFinalPaths && hasAllWantedFiles(data, inspection, options)
   const saveLedger = async () => (isSeed ? ledger.writeInBackground() : await ledger.writeUnlessDiskFull())
   recordOwnershipInLedger(data, inspection)
   await saveLedger()
@@ -118,6 +118,17 @@ export async function checkFilesAndResolvePaths(
   }
   await saveLedger()
   return { ...inspection, fileStats }
+}
+
+/** True if the torrent only seeds: all files that are not skipped are complete. */
+export function hasAllWantedFiles(
+  { layout }: TorrentFilesContext,
+  { have }: FileInspectionResult,
+  { isFileWanted }: PrepareFilesOptions,
+): boolean {
+  return layout.contents.files.every(
+    ({ padding }, file) => padding || isFileWanted?.(file) === false || layout.hasAllPiecesOfFile(file, have),
+  )
 }
 
 /**
