@@ -249,7 +249,7 @@ export class Dataset {
     await this.files.createDirectories()
     const known = (await Promise.all(this.completeVersions.map(storedFilesOf))).flat()
     const folder = await this.files.prepareVersion(infoHash, torrent.file!.contents, known, this.claimSpace)
-    await session.add(torrent, { folder, overwrite: true, datasetRole: 'version' })
+    await session.add(torrent, { folder, datasetRole: 'version' })
   }
 
   /** Deletes the versions that are no longer needed and saves the state, if that has changed. */

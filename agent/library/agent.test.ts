@@ -66,6 +66,19 @@ test('shares a directory without writing beside it, and downloads it with progre
   assert.deepEqual(changeTimes(), before)
 })
 
+test('a pause withdraws a repair that still waits for the metadata', async (t) => {
+  const { album, dir } = await makeFiles(t)
+  await using sender = await startAgent()
+  await using receiver = await startAgent()
+  const shared = await sender.share(album)
+  cpSync(album, join(dir, 'album'), { recursive: true })
+  const torrent = await receiver.add(shared.magnet, { dir, onConflict: 'repair' })
+  await torrent.pause()
+  writeFileSync(join(dir, 'album/a.bin'), 'user edit', { flag: 'r+' })
+  await torrent.resume()
+  await assert.rejects(torrent.done(), { code: 'conflict' })
+})
+
 test('downloads only the selected files, and nothing if none is selected', async (t) => {
   const { album, dir } = await makeFiles(t)
   await using sender = await startAgent()

@@ -155,9 +155,10 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     return this.#select({ ...(this.#pendingSelections > 0 && this.#choices), select })
   }
 
-  /** Leaves the swarm and closes the files. */
+  /** Leaves the swarm and closes the files. It withdraws an `onConflict` whose check has not finished. */
   pause(): Promise<void> {
     this.#isPaused = true
+    this.#takeConflictChoice()
     return this.#run((torrents) => this.#handlers.pause({ torrents }))
   }
 
@@ -231,13 +232,21 @@ export class Torrent extends EventEmitter<TorrentEvents> {
         })
         this.#hasSelectedFiles = files.some(({ priority }) => priority !== 'skip')
         await handle.setPriorities({ files: files.filter(({ priority, was }) => priority !== was) })
-        if (choices.onConflict) await handle.requestRecheck(choices.onConflict)
+        const onConflict = this.#takeConflictChoice()
+        if (onConflict) await handle.requestRecheck(onConflict)
         if (handle.record.paused) await this.#resumeIfWanted()
       })
     } finally {
       this.#pendingSelections--
       handle.onReconciled!()
     }
+  }
+
+  /** Returns the choice and forgets it, because it applies to one check. */
+  #takeConflictChoice(): ConflictChoice | undefined {
+    const { onConflict, ...others } = this.#choices
+    this.#choices = others
+    return onConflict
   }
 
   async #resumeIfWanted(): Promise<void> {

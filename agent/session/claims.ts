@@ -24,14 +24,22 @@ export class FileClaims {
   // Concurrent claims share their work. Otherwise each pair of torrents would cost disk accesses.
   private readonly listing = new Map<Claimant, Promise<Set<string>>>()
   private readonly settling = new Map<Claimant, Promise<void>>()
+  /** The pending claims of torrents that are in the middle of a move. */
+  private readonly resuming = new Map<Claimant, Promise<() => void>>()
 
   constructor(torrents: ReadonlyMap<string, Claimant>) {
     this.torrents = torrents
   }
 
   /** Resolves, with the function that releases the claim, once the torrent may move or delete its files. */
-  async acquire(torrent: Claimant, isForDeletion: boolean): Promise<() => void> {
-    const { latestClaims, listing, settling } = this
+  acquire(torrent: Claimant, isForDeletion: boolean): Promise<() => void> {
+    const claim = () => this.waitForTurn(torrent, isForDeletion)
+    const resumesMove = !isForDeletion && torrent.record.previousFolders.length > 0
+    return resumesMove ? share(this.resuming, torrent, claim) : claim()
+  }
+
+  private async waitForTurn(torrent: Claimant, isForDeletion: boolean): Promise<() => void> {
+    const { latestClaims, listing, settling, resuming } = this
     const others = this.unsettledTorrentsBeside(torrent)
     const keysOfOthers: Set<string>[] = []
     for (const other of others) keysOfOthers.push(await share(listing, other, () => fileKeysOf(other)))
@@ -41,6 +49,8 @@ export class FileClaims {
       await (isForDeletion
         ? share(settling, other, () => settleFiles(other, true))
         : settleFiles(other, false))
+      // An interrupted move claims first. Two of them must not wait for each other.
+      if (!resuming.has(torrent)) await resuming.get(other)
     }
     const earlier = new Set(keys.values().map((key) => latestClaims.get(key)))
     const { promise, resolve } = Promise.withResolvers<void>()

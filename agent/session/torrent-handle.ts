@@ -384,7 +384,7 @@ export class TorrentHandle {
         `cannot overwrite the files of ${this.record.name}: published files are read-only`,
       )
     this.send({ kind: 'verify', onConflict })
-    await this.updateRecord({ verifying: true })
+    await this.updateRecord({ verifying: true, ...(onConflict === 'keep-both' && { overwrite: false }) })
   }
 
   /**

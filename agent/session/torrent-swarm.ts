@@ -388,6 +388,8 @@ export class TorrentSwarm {
       folder: record.folder,
       // No user decides for a dataset.
       onConflict: isInDataset ? 'keep-both' : options.onConflict,
+      // An unfinished version replaces the copies of its predecessor's files, also after an interruption.
+      ...(record.datasetRole === 'version' && record.completedAt === null && { overwrite: true }),
       filePriorities: numericFilePriorities(contents, record.files),
       pieceLayers: contents.pieceLayers,
       webSeeds: {

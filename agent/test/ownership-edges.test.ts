@@ -6,6 +6,7 @@ import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { TorrentRun } from '../engine/torrent-loop.ts'
@@ -344,6 +345,27 @@ describe('files shared between torrents or found on disk', CONCURRENT_TEST_OPTIO
       assert.deepEqual(await f.assertComplete(moved), ['film.mkv'])
       await f.assertComplete(other)
     })
+
+  test('a deletion keeps the file that the unfinished move of another torrent will use', async (t) => {
+    const [f, removed] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    const moved = makeCrossSeedTorrent(removed)
+    await f.addAndDownload(removed)
+    await f.addAndDownload(moved, { folder: f.downloadPath('old') })
+    await f.stopAgent()
+    fs.rmSync(f.downloadPath('old/film.mkv'))
+    f.editStoredRecord(removed, { removing: true })
+    f.editStoredRecord(moved, { folder: f.downloadDir, previousFolders: [f.downloadPath('old')] })
+    // The move needs longer than the deletion to find out what it must claim.
+    const { listFileKeys } = TorrentFiles.prototype
+    let listings = 0
+    t.mock.method(TorrentFiles.prototype, 'listFileKeys', async function (this: TorrentFiles) {
+      if (this.saved.infoHash === moved.infoHash && listings++ === 0) await sleep(300)
+      return await listFileKeys.call(this, [])
+    })
+    await f.restartAgent()
+    assert.equal((await f.waitUntilChecked(moved)).problem, null)
+    await f.assertComplete(moved)
+  })
 
   test('remove --data keeps an incomplete file that two paused torrents share if the user has edited it', async (t) => {
     const [f, first] = [await Fixture.startWithFiles(t), singleFileTorrent()]

@@ -13,6 +13,7 @@ import { startFakeTracker } from '../discovery/trackers/sim/tracker.ts'
 import { scanFilesForChanges } from '../session/file-scan.ts'
 import { TorrentFiles } from '../session/torrent-files.ts'
 import { TorrentSwarm } from '../session/torrent-swarm.ts'
+import { awaitFileClock } from '../storage/fs/file-state.ts'
 import { CONCURRENT_TEST_OPTIONS, copyWithUserEdit, Fixture, twoFileTorrent } from './ownership.case.ts'
 import { PIECE_BYTES, pieceHashes, type TestTorrent, testTorrent } from './seeder.case.ts'
 
@@ -297,6 +298,55 @@ describe('the permission to overwrite', () => {
         if (ending === 'restart') await f.restartAgent()
         assert.equal((await f.runAndWaitForCheck('resume', torrent)).hasConflict, true)
       })
+
+  for (const moment of ['while it runs', 'after a pause', 'after a crash'])
+    test(`does not cover an edit of a half-repaired file ${moment}`, async (t) => {
+      const torrent = film()
+      const lastPiece = 9 * PIECE_BYTES
+      const halfRepaired = copyWithUserEdit(torrent.data, lastPiece)
+      const f = await Fixture.startWithFiles(t, { 'film.mkv': copyWithUserEdit(halfRepaired) })
+      await f.addAndCheck(torrent)
+      await f.resolveConflict(torrent, 'overwrite')
+      await f.fetchFromSeeder(torrent, 9)
+      if (moment === 'after a pause') await f.runAndWaitForCheck('pause', torrent)
+      if (moment === 'after a crash') {
+        const restoreState = f.captureState()
+        await f.stopAgent()
+        restoreState()
+      }
+      const edited = copyWithUserEdit(halfRepaired, lastPiece + 100)
+      await awaitFileClock()
+      f.writeFiles({ 'film.mkv': edited })
+      if (moment === 'after a crash') await f.restartAgent()
+      await f.runAndWaitForCheck('resume', torrent)
+      await f.connectSeeder(torrent)
+      await f.waitForState(torrent, ({ state }) => state === 'failed' || state === 'seeding')
+      f.assertExactFiles({ 'film.mkv': edited })
+      await f.resolveConflict(torrent, 'overwrite')
+      await f.fetchFromSeeder(torrent)
+      f.assertExactFiles({ 'film.mkv': torrent.data })
+    })
+
+  test('of `add` gives way to a later choice to keep both', async (t) => {
+    const torrent = film()
+    const edited = copyWithUserEdit(torrent.data)
+    const f = await Fixture.startWithFiles(t, { 'film.mkv': edited })
+    await f.addAndCheck(torrent, { overwrite: true, start: 'paused' })
+    await f.client.request({ command: 'verify', torrents: [torrent.infoHash], keepBoth: true })
+    await f.runAndWaitForCheck('resume', torrent)
+    await f.fetchFromSeeder(torrent)
+    f.assertExactFiles({ 'film.mkv': edited, 'film (2).mkv': torrent.data })
+  })
+
+  test('lasts for a dataset until its version is complete', async (t) => {
+    const torrent = film()
+    const f = await Fixture.startWithFiles(t, { 'film.mkv': copyWithUserEdit(torrent.data) })
+    await f.addAndCheck(torrent, { start: 'paused' })
+    await f.stopAgent()
+    f.editStoredRecord(torrent, { datasetRole: 'version', paused: false })
+    await f.restartAgent()
+    assert.equal((await f.waitUntilChecked(torrent)).path, f.downloadPath('film.mkv'))
+  })
 
   test('does not follow a torrent to another directory', async (t) => {
     const torrent = film()

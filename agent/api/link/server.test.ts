@@ -22,6 +22,7 @@ import { type TestContext, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
 import { sortByReach } from '../../handlers/link.ts'
 import { Uploads } from '../../handlers/upload.ts'
+import { TorrentHandle } from '../../session/torrent-handle.ts'
 import type { AgentConfig } from '../../startup/options.ts'
 import {
   isSeeding,
@@ -176,6 +177,32 @@ test('a link survives a restart, and ends when it is revoked or its torrent is p
     await client.request({ command, torrents: [torrent] })
     assert.equal(await status(next), expected, command)
   }
+})
+
+test('a visitor whose link is replaced while the metadata is read does not get the new link', async (t) => {
+  const { url, link } = await share(t)
+  async function slowRead(this: TorrentHandle) {
+    await link(false)
+    await link(true)
+    return await this.fileManager!.readContents()
+  }
+  t.mock.method(TorrentHandle.prototype, 'readContents', slowRead, { times: 1 })
+  assert.equal((await fetch(url)).status, 404)
+})
+
+test('a visitor that leaves while the metadata is read is no recipient', async (t) => {
+  const { url, link } = await share(t)
+  const read = Promise.withResolvers<void>()
+  async function slowRead(this: TorrentHandle) {
+    socket.resetAndDestroy()
+    await fetch(`${url}wrong`)
+    read.resolve()
+    return await this.fileManager!.readContents()
+  }
+  t.mock.method(TorrentHandle.prototype, 'readContents', slowRead, { times: 1 })
+  const socket = request(url, `${new URL(url).pathname}/1/a.jpg`)
+  await read.promise
+  await until('nobody receives', 30_000, async () => (await link()).receiving.length === 0)
 })
 
 test('limits the downloads of an address and their rate, and a revocation ends them', async (t) => {

@@ -29,6 +29,7 @@ const MAX_CONNECTIONS_PER_ADDRESS = 16
 const IDLE_TIMEOUT_MS = 120_000
 const RATE_LIMIT_WAIT_MS = 20
 const LINK_PATH = /^\/([\w-]{22})(?:\/(zip|\d+)(?:\/[^/?]*)?)?\/?(?:\?(.*))?$/
+const LINK_ENDED = 'This link is wrong or has ended. Ask for a new one.'
 
 /** A request with a valid secret. `signal` aborts when its connection closes. */
 type Visit = {
@@ -52,8 +53,7 @@ export function serveShortLinks(session: Session): void {
         .setHeader('connection', 'close')
         .setHeader('referrer-policy', 'no-referrer')
         .setHeader('x-content-type-options', 'nosniff')
-      if (torrent === null)
-        return sendError(response, 404, 'This link is wrong or has ended. Ask for a new one.')
+      if (torrent === null) return sendError(response, 404, LINK_ENDED)
       if ([...admitted].filter((other) => other.address === address).length >= MAX_CONNECTIONS_PER_ADDRESS)
         return sendError(
           response,
@@ -84,6 +84,8 @@ export function serveShortLinks(session: Session): void {
 async function respond(visit: Visit, item: string | undefined, query: URLSearchParams): Promise<unknown> {
   const { torrent, response, signal } = visit
   const contents = await torrent.readContents()
+  if (signal.aborted) return
+  if (!visit.mayContinue()) return sendError(response, 404, LINK_ENDED)
   const indexes = nonPadFileIndexes(contents)
   let totalBytes = 0
   const files = indexes.map((at) => {

@@ -112,10 +112,11 @@ function holdsOnlyOwnWrites(facts: FileOwnershipFacts, isCopy: boolean): boolean
       !evidence.hasDataFromOtherProgram
     )
   // A crash, a remount or new permissions changed the file's metadata. The agent still owns the file, unless
-  // verified pieces were damaged or, without `--overwrite`, it holds another program's data.
+  // verified pieces were damaged or it holds another program's data. `--overwrite` covers such data only
+  // while it cannot be a later edit.
   return (
     evidence.verifiedPieceLoss !== 'proven' &&
-    (record.role === 'overwrite' || !evidence.hasDataFromOtherProgram)
+    ((record.role === 'overwrite' && untouched) || !evidence.hasDataFromOtherProgram)
   )
 }
 
