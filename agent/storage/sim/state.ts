@@ -1,6 +1,6 @@
 // Test helpers that read and edit a state database, to build the state that a crash could have left.
 
-import { copyFileSync, existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { StateDatabase } from '../database/database.ts'
@@ -16,7 +16,8 @@ export async function openTestDatabase(path: string): Promise<StateDatabase> {
 export function copyDatabase(from: string, to: string): void {
   for (const suffix of ['', '-wal'])
     try {
-      copyFileSync(from + suffix, to + suffix)
+      // `copyFileSync` never returns if the source shrinks meanwhile, as the log does at a checkpoint.
+      writeFileSync(to + suffix, readFileSync(from + suffix))
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'ENOENT' || suffix === '') throw error
     }

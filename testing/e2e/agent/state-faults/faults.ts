@@ -13,6 +13,8 @@ export const READS = 'read,pread64,preadv'
 /** Delays a system call for longer than any test runs. The call continues when strace detaches. */
 export const HOLD = 'delay_enter=1000s'
 const PAGE_BYTES = 4096
+/** The agent closes its database when it is idle, and each seed that becomes dormant postpones that. */
+const EXTRA_LOCK_WAIT_MS = 120_000
 
 export type Fault = { end(): unknown }
 
@@ -94,16 +96,20 @@ function fill(f: Fixture): Promise<Fault> {
 
 /** Holds a transaction, as a backup program or the sqlite3 shell does, as soon as the agent allows it. */
 function lock(f: Fixture, sql: string): Promise<Fault> {
-  return f.until('locking the database', () => {
-    const sqlite = new DatabaseSync(f.database)
-    try {
-      sqlite.exec(sql)
-      return { end: () => sqlite.close() }
-    } catch {
-      sqlite.close()
-      return undefined
-    }
-  })
+  return f.until(
+    'locking the database',
+    () => {
+      const sqlite = new DatabaseSync(f.database)
+      try {
+        sqlite.exec(sql)
+        return { end: () => sqlite.close() }
+      } catch {
+        sqlite.close()
+        return undefined
+      }
+    },
+    EXTRA_LOCK_WAIT_MS,
+  )
 }
 
 /** Flips a bit in the value of the row that `choose` picks, and returns its key. */
