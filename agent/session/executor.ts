@@ -250,7 +250,8 @@ export class TorrentExecutor {
         await model.updateRecordQuietly({ folder: finalFolder, finalFolder: null })
       await this.swarm.openFiles({ ...controls, rehashAllFiles: verifying, onConflict, overwrite })
       // A v2 torrent has checked nothing yet if it waits for its piece hashes.
-      if (overwrite && !files.ledger.hasFinalPaths && !controls.signal!.aborted)
+      const isWithdrawn = controls.signal!.aborted || this.isRelocating
+      if (overwrite && !files.ledger.hasFinalPaths && !isWithdrawn)
         await model.updateRecordQuietly({ overwrite })
     } catch (error) {
       if (!files.ledger.hasFinalPaths) files.ledger.files = []

@@ -22,6 +22,7 @@ import type { AllowedPaths } from './state/allowed-paths.ts'
 import { CommandError, UnknownTorrentError } from './state/command-error.ts'
 import { agentStoppingError } from './state/errors.ts'
 import { mergeNewTrackers, mergeNewWebSeeds, RECORD_DEFAULTS, type TorrentRecord } from './state/record.ts'
+import { throwAsUnsaved } from './state/save.ts'
 import type { SettingsStore, SettingsUpdate } from './state/settings.ts'
 import { type ActiveRateLimits, activeLimitsAt } from './state/speed-schedule.ts'
 import { summarizeKeptFiles } from './status.ts'
@@ -408,7 +409,7 @@ export class Session {
       for (const entry of this.torrents.values()) entry.onChange()
     if (changed.queue !== undefined) this.scheduler.applyQueue()
     this.tick()
-    await saved
+    await saved.catch(throwAsUnsaved)
   }
 
   private tick(): void {

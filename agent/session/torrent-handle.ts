@@ -36,6 +36,7 @@ import {
   withPeerSettings,
 } from './state/priorities.ts'
 import type { DormantOutline, PeerSettings, TorrentRecord } from './state/record.ts'
+import { throwAsUnsaved } from './state/save.ts'
 import {
   awaitsFinalMove,
   currentProblemOf,
@@ -298,7 +299,7 @@ export class TorrentHandle {
 
   /** See `TorrentModel.updateRecord`. */
   updateRecord(changed: RecordChange): Promise<void> {
-    return this.model.updateRecord(changed)
+    return this.model.updateRecord(changed).catch(throwAsUnsaved)
   }
 
   /** Stores the queue's decision. Returns true if the torrent must start or stop as a result. */

@@ -235,7 +235,10 @@ test('a download waits while nothing can be saved, and all but refused changes a
   await closeDatabase()
   fs.renameSync(f.statePath, `${f.statePath}.away`)
   await assert.rejects(f.addAndCheck(refused), /cannot save the state/)
-  await assert.rejects(f.client.request({ command: 'settings', up: 1_000_000 }), /cannot save the state/)
+  await assert.rejects(
+    f.client.request({ command: 'settings', up: 1_000_000 }),
+    /cannot save the state.*The change applies now/,
+  )
   await f.connectSeeder(torrent)
   await f.waitForState(torrent, ({ problem }) => problem !== null)
   assert.match((await f.client.request({ command: 'list' })).agent.warning!, /cannot save the state/)

@@ -202,7 +202,7 @@ test('a visitor that leaves while the metadata is read is no recipient', async (
   t.mock.method(TorrentHandle.prototype, 'readContents', slowRead, { times: 1 })
   const socket = request(url, `${new URL(url).pathname}/1/a.jpg`)
   await read.promise
-  await until('nobody receives', 30_000, async () => (await link()).receiving.length === 0)
+  await until('no client receives', 30_000, async () => (await link()).receiving.length === 0)
 })
 
 test('limits the downloads of an address and their rate, and a revocation ends them', async (t) => {

@@ -15,3 +15,9 @@ export function saveChanges(
     throw new CommandError('impossible', cause.message, { cause })
   })
 }
+
+/** Rethrows the error of a failed save, for a command that does not undo its change. */
+export function throwAsUnsaved(error: Error): never {
+  const message = `${error.message}. The change applies now, and is saved when the fault ends`
+  throw new CommandError('impossible', message, { cause: error.cause })
+}

@@ -66,7 +66,7 @@ export function pathAsInTorrent(
   return layout === 'subfolder' ? [splitExtension(name)[0], ...path] : path
 }
 
-/** Returns each file's `pathAsInTorrent`. Each iteration computes them anew, to save memory. */
+/** Returns each file's `pathAsInTorrent`. Each iteration computes them again, to save memory. */
 export function pathsAsInTorrent(contents: Contents): Iterable<readonly string[]> {
   return { [Symbol.iterator]: () => contents.files.keys().map((file) => pathAsInTorrent(contents, file)) }
 }
