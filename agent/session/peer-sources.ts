@@ -114,8 +114,8 @@ export class ActiveDiscovery {
   private: boolean
   private readonly context: SessionContext
   private readonly owner: DiscoveredTorrent
-  /** The record at the `started` announce. Trackers get the bytes that were transferred since. */
-  private readonly recordAtStart: TorrentRecord
+  /** The counters at the `started` announce. Trackers get the bytes that were transferred since. */
+  private readonly totalsAtStart: DiscoveredTorrent['transferTotals']
   readonly announcer: TorrentAnnouncer
   private dhtTorrents: readonly ScheduledTorrent[] = []
   /** Announce tiers of the clusters discovered on the local network. */
@@ -130,7 +130,8 @@ export class ActiveDiscovery {
     this.owner = owner
     this.swarms = swarmsOf(owner)
     this.private = owner.isPrivate
-    this.recordAtStart = owner.record
+    const { uploadedBytes, verifiedBytes } = owner.record
+    this.totalsAtStart = { uploadedBytes, verifiedBytes }
     this.announcer = context.trackerClient.addTorrent(this)
     this.subscribe()
   }
@@ -257,8 +258,8 @@ export class ActiveDiscovery {
   stats(): AnnounceStats {
     const { transferTotals: totals, leftBytes, isPartialSeed, peerCount } = this.owner
     return {
-      uploaded: totals.uploadedBytes - this.recordAtStart.uploadedBytes,
-      downloaded: totals.verifiedBytes - this.recordAtStart.verifiedBytes,
+      uploaded: totals.uploadedBytes - this.totalsAtStart.uploadedBytes,
+      downloaded: totals.verifiedBytes - this.totalsAtStart.verifiedBytes,
       left: leftBytes ?? BYTES_LEFT_IF_SIZE_UNKNOWN,
       isPartialSeed,
       // A seeder asks for peers too, because it must dial the leechers that came first or cannot reach it.

@@ -1,13 +1,14 @@
 // The set of all torrents, and the global settings. Changes are saved before they are acknowledged, so they
 // survive restarts and crashes. Per-torrent state is in torrent-handle.ts.
 
-import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
+import { awaitOrTimeOut, limitConcurrencyUnlessSlow } from '@skep/runtime/concurrency.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import type { AddResult, AgentRow, KeptFile, Removed, TorrentRow } from '@skep/wire/agent/control.ts'
 import { MAX_LABELS_PER_TORRENT } from '@skep/wire/agent/control-fields.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { isStateError } from '../storage/database/errors.ts'
 import { exists } from '../storage/fs/file-state.ts'
+import { PerDisk } from '../storage/fs/mount-points.ts'
 import { fullPath } from '../storage/guard/ledger.ts'
 import { encodeResumeData } from '../storage/io/resume.ts'
 import { fillLedgerWithImportedFiles, type ImportedFiles } from '../storage/ownership/import.ts'
@@ -21,7 +22,13 @@ import { initialFilePriorities, isUnlistedLink, readStoredMetadata, type Torrent
 import type { AllowedPaths } from './state/allowed-paths.ts'
 import { CommandError, UnknownTorrentError } from './state/command-error.ts'
 import { agentStoppingError } from './state/errors.ts'
-import { mergeNewTrackers, mergeNewWebSeeds, RECORD_DEFAULTS, type TorrentRecord } from './state/record.ts'
+import {
+  joinRecord,
+  mergeNewTrackers,
+  mergeNewWebSeeds,
+  RECORD_DEFAULTS,
+  type TorrentRecord,
+} from './state/record.ts'
 import { throwAsUnsaved } from './state/save.ts'
 import type { SettingsStore, SettingsUpdate } from './state/settings.ts'
 import { type ActiveRateLimits, activeLimitsAt } from './state/speed-schedule.ts'
@@ -41,6 +48,14 @@ const MAX_STOP_WAIT_MS = 3000
 const MAX_START_WAIT_MS = 100
 /** Complete torrents start in batches of this size, because they rarely need more than a `stat`. */
 const SEEDS_PER_BATCH = 32
+/** New torrents take turns on each disk, because a check needs ten times the memory of a dormant torrent. */
+const MAX_STARTING_TORRENTS = 50
+const MAX_TURN_MS = 1000
+/** `add` waits for the turn, which slows a program that adds a library, but must not make it time out. */
+const MAX_WAIT_FOR_TURN_MS = 5000
+/** The whole library is saved or stopped in batches of this size. */
+const TORRENTS_PER_BATCH = 250
+const MAX_BATCH_WAIT_MS = 50
 const MAX_TORRENTS = 100_000
 
 /** The fields of a new torrent's record that differ from the defaults. `folder` is its destination. */
@@ -69,6 +84,9 @@ export class Session {
   private activeRateLimits: ActiveRateLimits
   /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
   private readonly pendingRemovals = new Map<string, Promise<unknown>>()
+  private readonly newTorrentTurns = new PerDisk(() =>
+    limitConcurrencyUnlessSlow(MAX_STARTING_TORRENTS, MAX_TURN_MS),
+  )
   private readonly intervalTimers: NodeJS.Timeout[] = []
   private readonly fileScan = new AbortController()
 
@@ -157,7 +175,7 @@ export class Session {
 
   private async saveProgress(): Promise<void> {
     const inSwarm = this.torrents.values().filter(({ swarm }) => swarm.run !== null || swarm.isDormant)
-    await Promise.all(inSwarm.map(({ swarm }) => swarm.saveProgress()))
+    await forEachInBatches(inSwarm, ({ swarm }) => swarm.saveProgress())
   }
 
   /**
@@ -170,8 +188,7 @@ export class Session {
     while (this.pendingRemovals.has(infoHash)) await this.pendingRemovals.get(infoHash)
     if (this.indexes.isStopped) throw agentStoppingError()
     const folder = options.incompleteDir ?? fields.folder
-    const record: TorrentRecord = {
-      ...RECORD_DEFAULTS,
+    const record = joinRecord({
       infoHash,
       infoHashV2: infoHashV2?.toHex() ?? null,
       name: name || infoHash,
@@ -187,7 +204,7 @@ export class Session {
       finalFolder: folder === fields.folder ? null : fields.folder,
       // A .torrent file has its metadata from the start.
       ...(fields.untilMetadata && file !== null && { paused: true }),
-    }
+    } satisfies Partial<TorrentRecord>)
     const [known, ...duplicates] = this.findByInfoHashes(found)
     if (known !== undefined) return await this.mergeIntoExisting(known, duplicates, found, record, options)
     if (this.torrents.size >= MAX_TORRENTS)
@@ -208,14 +225,25 @@ export class Session {
     // The ledger of an import is in the same transaction, so `saved` reports its failure too.
     entry.fileManager?.ledger.writePendingChanges().catch(() => {})
     // A torrent that starts before it is saved could leave files without an owner after a crash.
+    const started = saved.then(() => this.waitForTurnToStart(entry))
     entry.reconcile(
-      saved.then(
+      started.then(
         () => this.scheduler.applyQueue([entry]),
         () => void this.remove([entry], false).catch(() => {}),
       ),
     )
-    await saved
+    await started
     return { infoHash, name, known: false }
+  }
+
+  /** The turn lasts until the torrent has nothing more to do, which usually follows its first check. */
+  private waitForTurnToStart(entry: TorrentHandle): Promise<void> {
+    const turn = Promise.withResolvers<void>()
+    void this.newTorrentTurns.of(entry.record.folder)(() => {
+      turn.resolve()
+      return entry.whenIdle()
+    })
+    return awaitOrTimeOut(MAX_WAIT_FOR_TURN_MS, turn.promise)
   }
 
   /** Returns the existing torrents that match either info-hash of the source, those with metadata first. */
@@ -453,10 +481,23 @@ export class Session {
       this.saveProgress(),
       awaitOrTimeOut(MAX_STOP_WAIT_MS, Promise.all(stopAll(this.indexes.awake))),
     ])
-    await Promise.all(stopAll(this.torrents.values()))
+    await forEachInBatches(this.torrents.values(), (entry) => entry.stopPermanently())
     await Promise.all(this.pendingRemovals.values())
     this.countAllTimeBytes()
   }
+}
+
+/** Runs `work` for all torrents, a batch at a time to bound the memory. A slow batch lets the next start. */
+async function forEachInBatches(
+  entries: Iterable<TorrentHandle>,
+  work: (entry: TorrentHandle) => Promise<void>,
+): Promise<void> {
+  const all = [...entries]
+  const limit = limitConcurrencyUnlessSlow(1, MAX_BATCH_WAIT_MS)
+  const batches: Promise<unknown>[] = []
+  for (let at = 0; at < all.length; at += TORRENTS_PER_BATCH)
+    batches.push(limit(() => Promise.all(all.slice(at, at + TORRENTS_PER_BATCH).map(work))))
+  await Promise.all(batches)
 }
 
 /** Combines the results of several deletions. */

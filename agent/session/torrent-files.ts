@@ -38,6 +38,8 @@ import { hasTopLevelName, preferredFilePaths } from '../storage/ownership/place.
 import { deleteFiles, type FileDeletionResult } from '../storage/ownership/remove.ts'
 import { deleteNumberedFiles, replaceExistingFiles } from '../storage/ownership/replace.ts'
 import {
+  adoptIfComplete,
+  type FirstCheck,
   loadResumeData,
   loadTorrentFilesContext,
   type StoreOptions,
@@ -188,6 +190,18 @@ export class TorrentFiles {
       verifyLazily: this.verifyLazily,
       isFileWanted: (file) => record.files[file] !== 'skip',
     }
+  }
+
+  /** Runs `adoptIfComplete` for a new torrent that could become dormant. Returns undefined for others. */
+  async adoptIfComplete(options: StoreOptions): Promise<FirstCheck | 'adopted' | undefined> {
+    const { contents, ledger } = this
+    if (
+      ledger.hasFinalPaths ||
+      contents.pieceHashes === null ||
+      contents.files.length > MAX_FILES_OF_DORMANT_TORRENT
+    )
+      return
+    return await adoptIfComplete(contents, this.owner.record.folder, this.disk, options)
   }
 
   /** True if files wait for the user to choose a repair or a copy. */

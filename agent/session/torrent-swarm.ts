@@ -7,6 +7,7 @@ import { DormantTorrent } from '../engine/dormant-torrent.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { InspectOptions } from '../storage/ownership/inspect.ts'
+import type { StoreOptions } from '../storage/store.ts'
 import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
 import { type MetadataHost, setMetadata } from './metadata.ts'
 import {
@@ -375,21 +376,36 @@ export class TorrentSwarm {
     const isInDataset = record.datasetRole !== null
     this.hashingStartedAtMs = null
     this.selection = record.files
-    const run = await context.peerManager.openTorrent({
+    const checkOptions: StoreOptions = {
       ...storeOptions,
       ...options,
+      hashingStartedAtMs,
+      // No user decides for a dataset.
+      onConflict: isInDataset ? 'keep-both' : options.onConflict,
+      // An unfinished version replaces the copies of its predecessor's files, also after an interruption.
+      ...(record.datasetRole === 'version' && record.completedAt === null && { overwrite: true }),
+      onFileNameConflict: (from, to) => {
+        const message = `${from} is taken by other data and was left as it is; the torrent uses ${to}`
+        eventLog.add('conflict', message)
+        this.host.onChange()
+        context.log.warn({ torrent: record.name }, message)
+      },
+    }
+    const firstCheck = this.mayStartDormant ? await model.files!.adoptIfComplete(checkOptions) : undefined
+    if (firstCheck === 'adopted') {
+      addDhtNodes(context, contents)
+      return void model.updateRecordQuietly({ completedEvent: 'done', completedAt: context.now() })
+    }
+    const run = await context.peerManager.openTorrent({
+      ...checkOptions,
+      firstCheck,
       contents,
       suspended,
-      hashingStartedAtMs,
       infoHashes: this.infoHashes,
       admitsPeer: (address) => this.admitsPeer(address),
       isUnlisted: this.isUnlisted,
       magnet: this.metadataDownload,
       folder: record.folder,
-      // No user decides for a dataset.
-      onConflict: isInDataset ? 'keep-both' : options.onConflict,
-      // An unfinished version replaces the copies of its predecessor's files, also after an interruption.
-      ...(record.datasetRole === 'version' && record.completedAt === null && { overwrite: true }),
       filePriorities: numericFilePriorities(contents, record.files),
       pieceLayers: contents.pieceLayers,
       webSeeds: {
@@ -410,12 +426,6 @@ export class TorrentSwarm {
         logEvent: eventLog.add.bind(eventLog),
         onPieceLayers: (pieceLayers) => this.savePieceLayers({ ...contents, pieceLayers }),
       },
-      onFileNameConflict: (from, to) => {
-        const message = `${from} is taken by other data and was left as it is; the torrent uses ${to}`
-        eventLog.add('conflict', message)
-        this.host.onChange()
-        context.log.warn({ torrent: record.name }, message)
-      },
     })
     this.stopMetadataDownload()
     this.dormant = null
@@ -432,6 +442,18 @@ export class TorrentSwarm {
     // Announce `completed` only for data that was downloaded, not for files that already existed.
     this.wasFoundComplete = hasAllPieces && this.record.completedEvent === 'waiting'
     if (this.wasFoundComplete) void model.updateRecordQuietly({ completedEvent: 'done' })
+  }
+
+  /** True if complete files would need no run. The planner then treats the torrent like a saved seed. */
+  private get mayStartDormant(): boolean {
+    const { completedEvent, datasetRole, finalFolder } = this.record
+    return (
+      this.phase === 'stopped' &&
+      this.model.shouldRun &&
+      completedEvent === 'waiting' &&
+      datasetRole === null &&
+      finalFolder === null
+    )
   }
 
   /** Saves the piece layers of a v2 torrent. They complete the .torrent file for restarts and exports. */

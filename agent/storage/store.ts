@@ -12,7 +12,7 @@ import { isWritableRole, OwnershipLedger } from './guard/ledger.ts'
 import { createPieceVerifier } from './io/digest.ts'
 import type { SharedDiskResources } from './io/disk.ts'
 import { decodeResumeData, encodeResumeData, type ResumeData } from './io/resume.ts'
-import { openFileSet, type TorrentFilesContext } from './ownership/inspect.ts'
+import { type FileInspectionResult, openFileSet, type TorrentFilesContext } from './ownership/inspect.ts'
 import {
   checkFilesAndResolvePaths,
   hasAllWantedFiles,
@@ -40,7 +40,14 @@ export type TorrentFilesOptions = {
   readonly signal?: AbortSignal
 }
 
-export type StoreOptions = TorrentFilesOptions & PrepareFilesOptions
+/** A finished check of a new torrent's files. */
+export type FirstCheck = { readonly data: TorrentFilesContext; readonly inspection: FileInspectionResult }
+
+export type StoreOptions = TorrentFilesOptions &
+  PrepareFilesOptions & {
+    /** The result of `adoptIfComplete`, so that the files are not checked twice. */
+    readonly firstCheck?: FirstCheck | undefined
+  }
 
 /**
  * Rethrows an error unless it is due to a read-only location, where a torrent can be seeded without creating
@@ -141,6 +148,31 @@ async function maySkipInspection(
 }
 
 /**
+ * Checks the files of a new v1 or hybrid torrent. If they all exist and are complete, it saves the resume
+ * data and returns `adopted`, without the cost of a store. Rejects like `openStore`.
+ */
+export async function adoptIfComplete(
+  contents: Contents,
+  root: string,
+  disk: SharedDiskResources,
+  options: StoreOptions,
+): Promise<FirstCheck | 'adopted'> {
+  const data = await loadTorrentFilesContext(contents, disk, options)
+  const inspection = await checkFilesAndResolvePaths(data, root, options)
+  const { have, partial, fileStats } = inspection
+  const isAdopted = contents.files.every(
+    ({ padding }, file) => padding || data.ledger.files[file]!.role === 'adopted',
+  )
+  if (!isAdopted || countSetBits(have) < contents.piecesCount) return { data, inspection }
+  // The database retries a failed save, and reads see the value meanwhile.
+  data
+    .saveResumeData({ have, partial, fileStats, skippedFiles: new Set(), unverifiedFiles: new Set() })
+    .catch(() => {})
+  data.ledger.releaseUnusedHistory()
+  return 'adopted'
+}
+
+/**
  * Opens the torrent's files below the directory `root`. Calls `events.setMaxPartialPieces` before it
  * resolves. Rejects with `DataUnavailableError` if files are missing or published files have changed.
  */
@@ -151,7 +183,7 @@ export async function openStore(
   events: StoreEvents,
   options: StoreOptions = {},
 ): Promise<TorrentStore> {
-  const data = await loadTorrentFilesContext(contents, disk, options)
+  const data = options.firstCheck?.data ?? (await loadTorrentFilesContext(contents, disk, options))
   const { ledger, verifier, resumeData } = data
   const resumeWriter = options.saved ? data.saveResumeData : null
   const noPieces = (): Uint8Array => new Uint8Array(bitfieldByteLength(contents.piecesCount))
@@ -179,7 +211,7 @@ export async function openStore(
     const files = await open(resumeData!.fileStats)
     return new TorrentStore(files, { ...resumeData!, ...unhashed }, disk, events, resumeWriter)
   }
-  const inspection = await checkFilesAndResolvePaths(data, root, options)
+  const inspection = options.firstCheck?.inspection ?? (await checkFilesAndResolvePaths(data, root, options))
   const { fileStats, have, doubtedFiles } = inspection
   // An unchanged file keeps its saved metadata. Otherwise a new hard link would alter the ctime and link
   // count that later checks compare with.

@@ -34,7 +34,11 @@ async function startDormantSeed(
   await writeFile(join(folder, 'film'), torrent.data)
   const first = await startTestSession(dir)
   await first.session.add(source, { folder })
-  await until('the torrent is dormant', TIMEOUT_MS, () => first.session.indexes.awake.size === 0)
+  await until(
+    'the torrent is dormant',
+    TIMEOUT_MS,
+    () => first.session.requireTorrent(torrent.infoHash).swarm.isDormant,
+  )
   await first.stop()
   await beforeRestart(join(folder, 'film'))
   const { session } = await startTestSession(dir, config)
@@ -66,6 +70,26 @@ function endpointOf({ session }: { session: Session }) {
     port: session.context.peerManager.listenPort,
   }
 }
+
+test('new torrents with complete files become dormant without a run', async (t) => {
+  const dir = await makeTempDir(t)
+  const folder = join(dir, 'files')
+  await mkdir(folder)
+  const torrents = Array.from({ length: 60 }, (_, i) => testTorrent(`${i}`, randomBytes(100)))
+  for (const [i, { data }] of torrents.entries()) if (i > 0) await writeFile(join(folder, `${i}`), data)
+  const { session } = await startTestSession(dir)
+  const { mock } = t.mock.method(session.context.peerManager, 'openTorrent')
+  await Promise.all(
+    torrents.map(({ torrentFileBytes }) => session.add(readTorrent(torrentFileBytes), { folder })),
+  )
+  const handles = [...session.torrents.values()]
+  for (const handle of handles) await handle.whenIdle()
+  assert.deepEqual(
+    handles.map(({ swarm }) => swarm.phase),
+    ['running', ...Array(59).fill('dormant')],
+  )
+  assert.equal(mock.callCount(), 1)
+})
 
 for (const [name, encryption, seedDials] of [
   ['a handshake', 'allow', false],
@@ -290,8 +314,12 @@ async function startLibrary(t: TestContext, count: number) {
   return { ...started, dir, folder }
 }
 
-function untilAllAreDormant({ indexes }: Session) {
-  return until('all torrents are dormant', TIMEOUT_MS, () => indexes.awake.size === 0)
+function untilAllAreDormant({ indexes, torrents }: Session) {
+  return until(
+    'all torrents are dormant',
+    TIMEOUT_MS,
+    () => indexes.awake.size === 0 && torrents.values().every(({ work }) => !work.isBusy),
+  )
 }
 
 for (const version of ['v2', 'hybrid'] as const)

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { limitConcurrency, shareCalls } from './concurrency.ts'
+import { limitConcurrency, limitConcurrencyUnlessSlow, shareCalls } from './concurrency.ts'
 
 test('a task that takes many slots delays the others, which then start together and in order', async () => {
   const limit = limitConcurrency(4)
@@ -22,6 +22,16 @@ test('a task that takes many slots delays the others, which then start together 
   assert.deepEqual(started, ['a', 'b', 'c'])
   rest.resolve()
   await all
+})
+
+test('a task that never ends gives up its slot, and a failure reaches its caller', async () => {
+  const limit = limitConcurrencyUnlessSlow(1, 1)
+  void limit(() => new Promise(() => {}))
+  await assert.rejects(
+    limit(() => Promise.reject(new Error('failed'))),
+    /failed/,
+  )
+  assert.equal(await limit(async () => 'done'), 'done')
 })
 
 test('equal calls share work that has not started, and never work that has', async () => {

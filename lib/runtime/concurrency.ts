@@ -26,6 +26,15 @@ export function limitConcurrency(max: number): ConcurrencyLimit {
   }
 }
 
+/** Like `limitConcurrency`, but a task that runs for over `maxTurnMs` continues without its slot. */
+export function limitConcurrencyUnlessSlow(max: number, maxTurnMs: number): ConcurrencyLimit {
+  const limit = limitConcurrency(max)
+  return (task, slots) =>
+    new Promise((resolve, reject) => {
+      void limit(() => awaitOrTimeOut(maxTurnMs, Promise.try(task).then(resolve, reject)), slots)
+    })
+}
+
 /** Maximum number of concurrent calls of `mapConcurrently`. It suits file system calls. */
 const CONCURRENT_CALLS = 16
 
@@ -45,13 +54,15 @@ export async function mapConcurrently<T, R>(items: readonly T[], work: (item: T)
  * That call starts after all of them, so no caller gets an outdated result. They continue in their order.
  */
 export function shareCalls<A extends unknown[], R>(work: (...args: A) => Promise<R>): typeof work {
-  const waiting = new Map<string, Promise<R>>()
-  return (...args) =>
-    waiting.getOrInsertComputed(JSON.stringify(args), async (key) => {
+  let waiting: Map<string, Promise<R>> | undefined
+  return (...args) => {
+    const calls = (waiting ??= new Map())
+    return calls.getOrInsertComputed(JSON.stringify(args), async () => {
       await setImmediate()
-      waiting.delete(key)
+      if (waiting === calls) waiting = undefined
       return await work(...args)
     })
+  }
 }
 
 /** One queue of tasks per key. */

@@ -412,10 +412,12 @@ function parseAddOptions(backend: Backend, form: Form) {
 }
 
 /** Adds files and links. As in qBittorrent, the response is `Ok.` if at least one of them is new. */
+/** Limits how many .torrent files of one request are parsed and wait in memory. */
+const FILES_PER_TRANSACTION = 50
+
 async function addTorrents(backend: Backend, form: Form): Promise<ApiResponse> {
   const options = parseAddOptions(backend, form)
   const [down, up] = [toRateLimit(form.number('dlLimit') ?? 0), toRateLimit(form.number('upLimit') ?? 0)]
-  const files = form.files.map((bytes) => ({ kind: 'torrent', torrent: bytes.toString('base64') }) as const)
   const links = form.list('urls', '\n').map(sourceOfLink)
   let [addedCount, failure] = [0, null as Error | null]
   const add = async (source: Fields<'add'>['source']): Promise<void> => {
@@ -433,7 +435,10 @@ async function addTorrents(backend: Backend, form: Form): Promise<ApiResponse> {
     }
   }
   // Concurrent commands share their path checks and one transaction, and keep their order.
-  await Promise.all(files.map(add))
+  for (let at = 0; at < form.files.length; at += FILES_PER_TRANSACTION) {
+    const files = form.files.slice(at, at + FILES_PER_TRANSACTION)
+    await Promise.all(files.map((bytes) => add({ kind: 'torrent', torrent: bytes.toString('base64') })))
+  }
   for (const link of links) await add(link)
   if (addedCount === 0 && failure !== null) throw failure
   return text(addedCount > 0 ? 'Ok.' : 'Fails.')

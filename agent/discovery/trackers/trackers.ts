@@ -296,15 +296,15 @@ export class TorrentAnnouncer {
       const others = tiers.trackers
         .filter(({ state, url }) => state !== 'unusable' && !contacted.some((other) => other.url === url))
         .map(({ url }) => url)
-      return contacted.map((tracker) => ({ tracker, done: this.announceStopped(tracker, others, stats) }))
+      return contacted.map((tracker) => ({
+        tracker,
+        graceEndMs:
+          performance.now() + (tracker.mayListThisPeer ? STOPPED_ANNOUNCE_TIMEOUT_MS : UNRESPONSIVE_AFTER_MS),
+        done: this.announceStopped(tracker, others, stats),
+      }))
     })
     // If the torrent restarts, its announces to every tracker wait briefly for these `stopped` announces,
     // because any tracker may be a replica with the same swarm.
-    const grace = Promise.all(
-      stops.map(({ tracker, done }) =>
-        awaitOrTimeOut(tracker.mayListThisPeer ? STOPPED_ANNOUNCE_TIMEOUT_MS : UNRESPONSIVE_AFTER_MS, done),
-      ),
-    )
     const stoppingSession: StoppingAnnounceSession = {
       completedAckedUrls: this.completedAckedUrls,
       onTorrentRestarted: () => {
@@ -313,7 +313,8 @@ export class TorrentAnnouncer {
       waitUntilSafeToAnnounce: async (url) => {
         const isSame = (other: { readonly url: string }): boolean =>
           trackerOrigin(other.url) === trackerOrigin(url)
-        await Promise.all([grace, ...stops.filter(({ tracker }) => isSame(tracker)).map(({ done }) => done)])
+        for (const { tracker, graceEndMs, done } of stops)
+          await (isSame(tracker) ? done : awaitOrTimeOut(Math.max(0, graceEndMs - performance.now()), done))
         await Promise.all(
           this.inFlightAnnounces.filter(isSame).map(({ allRequestsEnded }) => allRequestsEnded),
         )
@@ -322,7 +323,7 @@ export class TorrentAnnouncer {
     const remove = this.context.stoppingSessions.add(this.options.infoHashes, stoppingSession)
     for (const exchange of this.inFlightAnnounces)
       if (!stops.some(({ tracker }) => tracker.url === exchange.url)) exchange.cancelRequests()
-    await Promise.all(stops.map(({ done }) => done))
+    for (const { done } of stops) await done
     void Promise.all(this.inFlightAnnounces.map(({ allRequestsEnded }) => allRequestsEnded))
       .then(remove)
       .then(() => this.context.torrents.delete(this))

@@ -136,6 +136,9 @@ export class SimulatedFiles {
     return this.entry ? bitfieldOf(this.entry.pieces) : null
   }
 
+  /** In the model, each first check starts a run. */
+  async adoptIfComplete(): Promise<void> {}
+
   async folderToCheck(): Promise<string> {
     const { folder, finalFolder } = this.owner.record
     return finalFolder && !this.entry && (await this.isNameTakenIn(finalFolder)) ? finalFolder : folder

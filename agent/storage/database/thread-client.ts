@@ -2,6 +2,7 @@
 
 import { once } from 'node:events'
 import { Worker } from 'node:worker_threads'
+import { renewIfSmall } from '@skep/runtime/turnover.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import { errnoError } from '../fs/file-state.ts'
 import { Reader } from './reader.ts'
@@ -20,7 +21,7 @@ export class DatabaseThread<Role extends keyof Roles> {
   runsInline = false
   private readonly data: ThreadData
   private readonly inline: Reader | Writer
-  private readonly callsById = new Map<number, Call>()
+  private callsById = new Map<number, Call>()
   private worker: Promise<Worker | null> | undefined
   private watchdog: NodeJS.Timeout | undefined
   private silentSeconds = 0
@@ -94,6 +95,7 @@ export class DatabaseThread<Role extends keyof Roles> {
   private onReply({ id, result, error }: Reply): void {
     const call = this.callsById.get(id)
     this.callsById.delete(id)
+    if (this.callsById.size === 0) this.callsById = renewIfSmall(this.callsById)
     this.silentSeconds = 0
     if (error) call?.reject(Object.assign(new Error(error.message), error))
     else call?.resolve(result)

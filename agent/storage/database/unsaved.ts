@@ -1,6 +1,7 @@
 // The changes that are not in the database yet: at most one for each key. They are grouped by subject, which
 // is a torrent or a key of the agent. A subject's changes are saved together, and independently of others.
 
+import { renewIfSmall } from '@skep/runtime/turnover.ts'
 import { subjectOf } from '../schema/keys.ts'
 import type { Change } from './table.ts'
 
@@ -8,7 +9,7 @@ import type { Change } from './table.ts'
 const MAX_BATCH_BYTES = 1024 * 1024
 
 export class UnsavedChanges {
-  private readonly bySubject = new Map<string, Map<string, Change>>()
+  private bySubject = new Map<string, Map<string, Change>>()
 
   /** Adds a change in place of those that it makes obsolete, and returns its subject. */
   add(change: Change): string {
@@ -62,6 +63,7 @@ export class UnsavedChanges {
       if (changes?.get(key) === change) changes.delete(key)
       if (changes?.size === 0) this.bySubject.delete(subject)
     }
+    this.bySubject = renewIfSmall(this.bySubject)
   }
 }
 

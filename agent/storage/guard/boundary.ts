@@ -158,15 +158,15 @@ export class WriteBoundary {
 
   /** True if `path` is, or contains, a directory that is reserved for the agent's own state. */
   async containsAgentDataDir(path: string): Promise<boolean> {
+    // Torrents that start together share these calls only if they come first.
+    const ancestors = await Promise.all(this.agentDataDirs.map((directory) => ancestorIdsOf(directory)))
     const id = await directoryIdOf(path)
-    if (id === null) return false
-    for (const directory of this.agentDataDirs) if ((await ancestorIdsOf(directory)).includes(id)) return true
-    return false
+    return id !== null && ancestors.flat().includes(id)
   }
 }
 
 async function directoryIdsOf(paths: readonly string[]): Promise<string[]> {
-  return (await Promise.all(paths.map(directoryIdOf))).filter((id) => id !== null)
+  return (await Promise.all(paths.map((path) => directoryIdOf(path)))).filter((id) => id !== null)
 }
 
 /** Returns `DEVICE INODE` of each existing directory on the path after resolving links, innermost first. */

@@ -184,7 +184,9 @@ export class OwnershipLedger {
   updateFileRecord(file: number, change: Partial<FileRecord>): void {
     const before = this.files[file]!
     if ((Object.keys(change) as (keyof FileRecord)[]).every((key) => before[key] === change[key])) return
-    const record = { ...before, ...change }
+    // A field takes memory even if it is undefined.
+    const fields = Object.entries(change).filter(([key, value]) => value !== undefined || key in before)
+    const record = { ...before, ...Object.fromEntries(fields) }
     this.files[file] = record
     this.markChanged(file)
   }
@@ -228,6 +230,12 @@ export class OwnershipLedger {
     for (let index = 0; index < writtenRegions.size; index++) this.markChanged(index)
     writtenRegions.clear()
     await this.writeAndFsyncChanges()
+  }
+
+  /** Frees the write history of a new torrent that has adopted all of its files, and so has written none. */
+  releaseUnusedHistory(): void {
+    if (this.writeHistory?.inherited.size === 0 && this.writeHistory.ledgersSharingFiles.size === 0)
+      this.writeHistory = undefined
   }
 
   regionOf(piece: number): number {

@@ -6,7 +6,11 @@ import { once } from 'node:events'
 import { availableParallelism } from 'node:os'
 import { setImmediate } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
-import { awaitOrTimeOut, type ConcurrencyLimit, limitConcurrency } from '@skep/runtime/concurrency.ts'
+import {
+  type ConcurrencyLimit,
+  limitConcurrency,
+  limitConcurrencyUnlessSlow,
+} from '@skep/runtime/concurrency.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import {
   type FileState,
@@ -22,6 +26,7 @@ import { type HashJob, type Job, type runHashJob, runJobs } from './job.ts'
 const MAX_THREADS = Math.min(16, availableParallelism())
 /** Idle time after which a thread exits. Each thread uses several megabytes. */
 const THREAD_IDLE_TIMEOUT_MS = 3000
+const MAX_QUICK_HASH_BYTES = 256 * 1024
 const SLOW_BATCH_MS = 1000
 
 /** The size of a job or batch: large enough to amortize its message, and small enough to cancel quickly. */
@@ -40,7 +45,7 @@ export class HashPool {
   /** Maximum number of concurrent batches that read or write files on one disk. */
   readonly maxThreads = MAX_THREADS
   private readonly queues = new PerDisk((): Queue => ({ limit: limitConcurrency(MAX_THREADS), last: null }))
-  /** For `stat` and small writes. A waking torrent must not wait until other torrents have been hashed. */
+  /** For `stat` and small files. A waking torrent must not wait until large torrents have been hashed. */
   private readonly quickQueues = new PerDisk((): Queue => ({ limit: oneThreadUnlessSlow(), last: null }))
   /** The threads without a job, and the timers that stop them. */
   private readonly idleThreads = new Map<Worker, NodeJS.Timeout>()
@@ -53,7 +58,8 @@ export class HashPool {
   hash(job: HashJob): Promise<ReturnType<typeof runHashJob>> {
     const { inputRanges } = job
     const bytes = inputRanges.reduce((sum, { lengthBytes }) => sum + lengthBytes, 0)
-    const queue = this.queues.of(inputRanges.find(({ path }) => path)?.path ?? '')
+    const queues = bytes <= MAX_QUICK_HASH_BYTES ? this.quickQueues : this.queues
+    const queue = queues.of(inputRanges.find(({ path }) => path)?.path ?? '')
     return this.run(job, queue, bytes / MAX_JOB_BYTES + inputRanges.length / MAX_JOB_FILES)
   }
 
@@ -120,7 +126,7 @@ export class HashPool {
 
   private async runBatch({ jobs, fill }: Batch): Promise<unknown[]> {
     const isSmall = jobs.length < MIN_JOBS_FOR_THREAD && fill * MAX_JOB_FILES < MIN_FILES_FOR_THREAD
-    if (isSmall && jobs.every((job) => 'task' in job && job.task === 'stat'))
+    if (isSmall && this.idleThreads.size === 0 && jobs.every((job) => 'task' in job && job.task === 'stat'))
       return await Promise.all(
         (jobs as FileJob[]).map(async (job) => ({
           after: packFileStats(await statRegularFiles([...pathsOf(job)])),
@@ -133,8 +139,9 @@ export class HashPool {
   }
 
   private async runInThread(jobs: Job[]): Promise<unknown[]> {
-    const [thread = new Worker(new URL('./thread.ts', import.meta.url), WORKER_FLAGS)] =
-      this.idleThreads.keys()
+    // The thread that worked last takes the job, so that surplus threads stay idle and exit.
+    const thread =
+      [...this.idleThreads.keys()].at(-1) ?? new Worker(new URL('./thread.ts', import.meta.url), WORKER_FLAGS)
     this.send(thread, jobs)
     // An error ends the thread, so it does not become idle again.
     const [result] = await once(thread, 'message')
@@ -160,9 +167,6 @@ export class HashPool {
 
 /** Runs one batch at a time, which saves the memory of further threads, but lets others pass a slow one. */
 function oneThreadUnlessSlow(): ConcurrencyLimit {
-  const [turns, threads] = [limitConcurrency(1), limitConcurrency(MAX_THREADS)]
-  return (task) =>
-    new Promise((resolve, reject) => {
-      void turns(() => awaitOrTimeOut(SLOW_BATCH_MS, threads(task).then(resolve, reject)))
-    })
+  const [turns, threads] = [limitConcurrencyUnlessSlow(1, SLOW_BATCH_MS), limitConcurrency(MAX_THREADS)]
+  return (task) => turns(() => threads(task))
 }
