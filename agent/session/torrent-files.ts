@@ -232,6 +232,7 @@ export class TorrentFiles {
 
   /** Returns the bitfield of verified pieces from the resume data, or null if there is no resume data. */
   async loadSavedBitfield(): Promise<Uint8Array | null> {
+    if (!this.ledger.hasFinalPaths) return null
     return (await loadResumeData(await this.loadContents(), this.saved))?.have ?? null
   }
 

@@ -411,10 +411,10 @@ function parseAddOptions(backend: Backend, form: Form) {
   } as const
 }
 
-/** Adds files and links. As in qBittorrent, the response is `Ok.` if at least one of them is new. */
 /** Limits how many .torrent files of one request are parsed and wait in memory. */
 const FILES_PER_TRANSACTION = 50
 
+/** Adds files and links. As in qBittorrent, the response is `Ok.` if at least one of them is new. */
 async function addTorrents(backend: Backend, form: Form): Promise<ApiResponse> {
   const options = parseAddOptions(backend, form)
   const [down, up] = [toRateLimit(form.number('dlLimit') ?? 0), toRateLimit(form.number('upLimit') ?? 0)]
