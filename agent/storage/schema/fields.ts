@@ -12,7 +12,3 @@ export function orNull<S extends v.GenericSchema>(schema: S) {
 export function list<S extends v.GenericSchema>(item: S) {
   return v.optional(v.pipe(v.array(item), v.readonly()), [])
 }
-
-export function dictionary<S extends v.GenericSchema>(value: S) {
-  return v.optional(v.pipe(v.record(v.string(), value), v.readonly()), {})
-}

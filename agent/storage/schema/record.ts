@@ -8,7 +8,7 @@ import {
 } from '@skep/wire/agent/control-fields.ts'
 import * as v from 'valibot'
 import { withoutDeletion } from './agent.ts'
-import { counter, dictionary, flag, list, orNull } from './fields.ts'
+import { counter, flag, list, orNull } from './fields.ts'
 
 /**
  * The file or directory in --publish-dir that a torrent was created from. `fingerprint` covers the
@@ -182,4 +182,9 @@ export function withoutPendingWork(record: StoredRecord): StoredRecord {
 /** Without its outline, a torrent checks its files at its next start. */
 export function withoutOutline({ outline: _, ...progress }: StoredProgress): StoredProgress {
   return progress
+}
+
+/** The compiler cannot write a declaration for its return type, so it must not be exported. */
+function dictionary<S extends v.GenericSchema>(value: S) {
+  return v.optional(v.pipe(v.record(v.string(), value), v.readonly()), {})
 }
