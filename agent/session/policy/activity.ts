@@ -32,6 +32,7 @@ export class TorrentActivity {
   private downloadedBytes: number
   private uploadedBytes: number
   private sampledAtMs: number | null = null
+  private wasDiscoverable = true
 
   constructor(record: SavedTimes & TransferTotals) {
     this.seedingSeconds = record.seedingSeconds
@@ -51,6 +52,7 @@ export class TorrentActivity {
     const gapMs = nowMs - (this.sampledAtMs ?? nowMs)
     const isClockJump = gapMs < 0 || gapMs > MAX_SAMPLE_GAP_MS + intervalMs
     this.sampledAtMs = nowMs
+    this.wasDiscoverable = isDiscoverable
     if (isClockJump && this.seedingSince !== null) this.seedingSince += gapMs
     const hasSwitched = isSeeding !== (sinceBefore !== null)
     if (hasSwitched) {
@@ -76,9 +78,10 @@ export class TorrentActivity {
     this.nonIdleSeconds = seedingSecondsOf(this, nowMs)
   }
 
-  /** Returns the seeding time since the last transfer, without outages. */
+  /** Returns the seeding time since the last transfer, without outages. An outage lasts until a sample. */
   idleSeconds(nowMs: number): number {
-    return seedingSecondsOf(this, nowMs) - this.nonIdleSeconds
+    const untilMs = this.wasDiscoverable ? nowMs : this.sampledAtMs!
+    return Math.max(0, seedingSecondsOf(this, untilMs) - this.nonIdleSeconds)
   }
 
   fieldsToSave(nowMs: number): SavedTimes {

@@ -63,6 +63,9 @@ test('the idle time stands still while peers cannot find the torrent', () => {
   for (const [i, isDiscoverable] of [true, true, false, false, true].entries())
     activity.update(i * 10_000, { ...seeding, isDiscoverable })
   assert.equal(activity.idleSeconds(40_000), 20)
+  activity.update(50_999, { ...seeding, isDiscoverable: false })
+  for (const beforeNextSampleMs of [51_000, 70_000])
+    assert.equal(activity.idleSeconds(beforeNextSampleMs), 20)
 })
 
 test('edits trackers by the URL that is announced to, and keeps the tier of a replacement', () => {
