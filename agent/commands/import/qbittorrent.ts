@@ -2,7 +2,16 @@
 // a .torrent file without trackers. They are stored in the directory BT_backup or in the database
 // torrents.db.
 
-import { copyFileSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
+import {
+  copyFileSync,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, dirname, isAbsolute, join, sep } from 'node:path'
 import type { FilePriority } from '@skep/wire/agent/control.ts'
@@ -163,7 +172,9 @@ function listDatabase(path: string, folders: Folders): Profile['torrents'] {
   try {
     const suffixes = existsSync(`${path}-wal`) ? ['', '-wal'] : ['']
     const savedAtMs = Math.max(...suffixes.map((suffix) => statSync(path + suffix).mtimeMs))
-    for (const suffix of suffixes) copyFileSync(path + suffix, join(copy, `db${suffix}`))
+    copyFileSync(path, join(copy, 'db'))
+    // A running qBittorrent may truncate its log, and `copyFileSync` needs a source of constant size.
+    if (suffixes.includes('-wal')) writeFileSync(join(copy, 'db-wal'), readFileSync(`${path}-wal`))
     using database = new (process.getBuiltinModule('node:sqlite').DatabaseSync)(join(copy, 'db'))
     const toBencode = (value: unknown): Bencode =>
       typeof value === 'string' ? Buffer.from(value) : ((value as Bencode | null) ?? [])
