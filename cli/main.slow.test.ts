@@ -16,7 +16,7 @@ import {
   INFO_HASH_HEX,
   spawnSkep,
   startServingTracker,
-} from '@skep/tracker/test/process.case.ts'
+} from '@skep/tracker/test/fixtures/process.ts'
 
 /** Runs skep until it exits. */
 function runSkepToExit(

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ReconcilePlan } from './api/steps.ts'
-import { createDemoCluster, createTestContext } from './controller/context.case.ts'
+import { createDemoCluster, createTestContext } from './controller/fixtures/context.ts'
 import { reconcileCluster } from './controller/reconcile.ts'
 import { createWorkQueue } from './kube/queue.ts'
 import type { WatchCache } from './kube/watch.ts'

@@ -52,7 +52,7 @@ const sourceFiles = projectFiles(['**/*.{ts,tsx}', 'docs/.vitepress/**/*.ts'])
 
 /** The imports between our own files, including type imports. Imports by test files are left out. */
 const importEdges = sourceFiles
-  .filter(({ path }) => !/\.(test|case|kube|spec)\.tsx?$/.test(path))
+  .filter(({ path }) => !/\.(test|kube|spec)\.tsx?$|\/(fixtures|test)\//.test(path))
   .flatMap(({ path: from }) => importsOf(from).map(({ target: to }) => ({ from, to })))
   .filter(({ to }) => existsSync(join(ROOT, to)))
 
@@ -61,7 +61,7 @@ function workspaceOf(path: string): string {
 }
 
 function isProduct(path: string): boolean {
-  return !/\.(test|case)\.ts$|(^|\/)(testing|test|tools|sim|e2e|bench)\//.test(path)
+  return !/\.test\.ts$|(^|\/)(fixtures|testing|test|tools|sim|e2e|bench)\//.test(path)
 }
 
 const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]) => boolean> = {
@@ -72,6 +72,8 @@ const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]
     /^(agent|load|operator|tracker)\//.test(to) &&
     workspaceOf(to) !== workspaceOf(from) &&
     !/^(load\/bench|load\/k6\/runner|pwa\/e2e)\//.test(from),
+  'product code imports no test code': ({ from, to }) =>
+    isProduct(from) && /\.test\.ts$|\/(fixtures|test)\//.test(to),
   'only the entry points import cli/': ({ from, to }) =>
     to.startsWith('cli/') && !from.startsWith('cli/') && from !== 'skep.ts',
   'pure code imports only pure code': ({ from, to }) =>

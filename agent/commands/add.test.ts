@@ -10,7 +10,7 @@ import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { FAILURE, OK, USAGE } from '@skep/runtime/exit-codes.ts'
 import { createInvocation } from '@skep/runtime/subcommand.ts'
-import { makeTempDir, startTestAgent } from '../test/running-agent.case.ts'
+import { makeTempDir, startTestAgent } from '../test/fixtures/running-agent.ts'
 import { ADD_PUBLISH_EXPORT_COMMANDS } from './add.ts'
 import type { AgentClient } from './connection.ts'
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createInvocation } from '@skep/runtime/subcommand.ts'
-import { Fixture, singleFileTorrent } from '../test/ownership.case.ts'
+import { Fixture, singleFileTorrent } from '../test/fixtures/ownership.ts'
 import { SUBCOMMANDS } from './commands.ts'
 
 test('queue, goal, skip, category, trackers and passkey change one value and keep the others', async (t) => {

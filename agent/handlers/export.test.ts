@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { AgentClient } from '../commands/connection.ts'
 import { readTorrent } from '../session/sources.ts'
-import { makeTempDir, startTestAgent } from '../test/running-agent.case.ts'
+import { makeTempDir, startTestAgent } from '../test/fixtures/running-agent.ts'
 
 const PASSKEY = 'Zq7secretkey'
 const TRACKER_HOST_PORT = '127.0.0.1:1'

@@ -21,8 +21,8 @@ import { SkepError } from '@skep/runtime/library-error.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { decodeAnnounceReply, percentEncode } from '@skep/wire/tracker/http-tracker.ts'
 import { readTorrent, requireMagnet } from '../session/sources.ts'
-import { mountExt4, NEEDS_ROOT } from '../test/disks.case.ts'
-import { makeTempDir, startTestAgent } from '../test/running-agent.case.ts'
+import { mountExt4, NEEDS_ROOT } from '../test/fixtures/disks.ts'
+import { makeTempDir, startTestAgent } from '../test/fixtures/running-agent.ts'
 import { Agent, type AgentOptions } from './agent.ts'
 
 const LOCAL = { listenHost: '127.0.0.1', dht: 'off', lsd: false, portMapping: false } as const

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { type TestContext, test } from 'node:test'
 import { newAddressPolicy } from '../network/address-policy.ts'
-import { makeTempDir } from '../test/running-agent.case.ts'
+import { makeTempDir } from '../test/fixtures/running-agent.ts'
 import { OriginClient } from './client.ts'
 import { Download, type OriginFile, probe } from './download.ts'
 

@@ -15,8 +15,8 @@ import { DatasetAccess } from '../discovery/dataset-access.ts'
 import { newAddressPolicy } from '../network/address-policy.ts'
 import { DIRECT_NETWORK } from '../network/network.ts'
 import { HashPool } from '../storage/io/hashing/pool.ts'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../test/running-agent.case.ts'
-import { newFetch, sourceOf, startOrigin } from './fetch.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../test/fixtures/running-agent.ts'
+import { newFetch, sourceOf, startOrigin } from './fixtures/fetch.ts'
 import { downloadForPublishing } from './publish.ts'
 
 const BYTES = randomBytes(200_000)

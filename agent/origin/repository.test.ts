@@ -10,8 +10,8 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import { HUB_COMMIT, serveHubRepository } from '@skep/testing/origin.ts'
-import { makeTempDir, startTestAgent } from '../test/running-agent.case.ts'
-import { newFetch, readTree, sourceOf, startOrigin } from './fetch.case.ts'
+import { makeTempDir, startTestAgent } from '../test/fixtures/running-agent.ts'
+import { newFetch, readTree, sourceOf, startOrigin } from './fixtures/fetch.ts'
 import { matchesPattern } from './listing.ts'
 
 const FILES = {

@@ -14,8 +14,8 @@ import { freePort } from '@skep/testing/harness/ports.ts'
 import { runProgram, startProgram } from '@skep/testing/harness/processes.ts'
 import { installCondaProgram } from '@skep/testing/tools/conda.ts'
 import { AwsClient } from 'aws4fetch'
-import { makeTempDir, startTestAgent } from '../test/running-agent.case.ts'
-import { newFetch, readTree } from './fetch.case.ts'
+import { makeTempDir, startTestAgent } from '../test/fixtures/running-agent.ts'
+import { newFetch, readTree } from './fixtures/fetch.ts'
 
 /** Garage accepts only keys of this form. */
 const ACCESS_KEY = { accessKeyId: `GK${'1a'.repeat(12)}`, secretAccessKey: '2b'.repeat(32) }

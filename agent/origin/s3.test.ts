@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { entityTagOf } from '@skep/testing/origin.ts'
-import { newFetch, startOrigin } from './fetch.case.ts'
+import { newFetch, startOrigin } from './fixtures/fetch.ts'
 import { encodePath } from './listing.ts'
 
 /** Serves `objects` without checking `If-Match`. `list` updates the listing, which ignores the prefix. */

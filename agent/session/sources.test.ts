@@ -14,7 +14,7 @@ import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import type { AgentClient } from '../commands/connection.ts'
 import { DIRECT_NETWORK } from '../network/network.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../test/running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../test/fixtures/running-agent.ts'
 import { peersInMagnetLink, readTorrent, resolveTorrentSource } from './sources.ts'
 
 const FILE_CONTENT = randomBytes(1000)

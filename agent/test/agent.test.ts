@@ -9,7 +9,7 @@ import { mkdir, readdir, readFile, watch as watchFiles, writeFile } from 'node:f
 import { request } from 'node:http'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './fixtures/running-agent.ts'
 
 /** Resolves on the next file system event for `name` in the directory `path`. */
 async function waitForFileEvent(path: string, name: string): Promise<void> {

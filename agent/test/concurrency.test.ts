@@ -6,7 +6,7 @@ import { mkdir, rename, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { StateDatabase } from '../storage/database/database.ts'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './fixtures/running-agent.ts'
 
 test('responds to each of several concurrent rate limit changes and applies the last one', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))

@@ -15,7 +15,7 @@ import { Dht } from '../discovery/dht/dht.ts'
 import { startFakeTracker } from '../discovery/trackers/sim/tracker.ts'
 import { DIRECT_NETWORK } from '../network/network.ts'
 import { UdpPort } from '../network/udp-port.ts'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './fixtures/running-agent.ts'
 
 const LOOPBACK_ADDRESS = '127.0.0.1'
 

@@ -14,15 +14,15 @@ import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { listMountPoints } from '../storage/fs/mount-points.ts'
 import { detectFileNameRules } from '../storage/fs/name-rules.ts'
 import { HashPool } from '../storage/io/hashing/pool.ts'
-import { mountExt4, mountMergerfs, NEEDS_MERGERFS, NEEDS_ROOT } from './disks.case.ts'
+import { mountExt4, mountMergerfs, NEEDS_MERGERFS, NEEDS_ROOT } from './fixtures/disks.ts'
 import {
   Fixture,
   fileContentsByPath,
   manyFilesTorrent,
   singleFileTorrent,
   twoFileTorrent,
-} from './ownership.case.ts'
-import { testTorrent } from './seeder.case.ts'
+} from './fixtures/ownership.ts'
+import { testTorrent } from './fixtures/seeder.ts'
 
 function isDiskFull({ problem, problemCode }: TorrentRow): boolean {
   return problemCode === 'ENOSPC' && /^the disk is full/.test(problem ?? '')

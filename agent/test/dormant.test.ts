@@ -15,9 +15,9 @@ import { TorrentHandle } from '../session/torrent-handle.ts'
 import { TorrentSwarm } from '../session/torrent-swarm.ts'
 import type { AgentConfig } from '../startup/options.ts'
 import { copyDatabase, editState } from '../storage/sim/state.ts'
-import { copyWithUserEdit, Fixture } from './ownership.case.ts'
-import { isSeeding, makeTempDir, startTestAgent, startTestSession } from './running-agent.case.ts'
-import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
+import { copyWithUserEdit, Fixture } from './fixtures/ownership.ts'
+import { isSeeding, makeTempDir, startTestAgent, startTestSession } from './fixtures/running-agent.ts'
+import { PIECE_BYTES, testTorrent } from './fixtures/seeder.ts'
 
 const TIMEOUT_MS = 20_000
 

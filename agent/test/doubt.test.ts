@@ -7,9 +7,9 @@ import * as fs from 'node:fs'
 import { describe, type TestContext, test } from 'node:test'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { formatTorrentTable } from '../commands/format.ts'
-import { changeVisibly } from './nas/helpers.case.ts'
-import { CONCURRENT_TEST_OPTIONS, copyWithUserEdit, Fixture } from './ownership.case.ts'
-import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
+import { CONCURRENT_TEST_OPTIONS, copyWithUserEdit, Fixture } from './fixtures/ownership.ts'
+import { PIECE_BYTES, testTorrent } from './fixtures/seeder.ts'
+import { changeVisibly } from './nas/helpers.ts'
 
 const EDITED_PIECE = 30
 

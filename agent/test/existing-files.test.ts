@@ -12,8 +12,8 @@ import {
   fileContentsByPath,
   singleFileTorrent,
   twoFileTorrent,
-} from './ownership.case.ts'
-import { PIECE_BYTES, type TestTorrent, testTorrent } from './seeder.case.ts'
+} from './fixtures/ownership.ts'
+import { PIECE_BYTES, type TestTorrent, testTorrent } from './fixtures/seeder.ts'
 
 function torrentWithPaths(name: string, paths: readonly string[]): TestTorrent {
   return testTorrent(name, Object.fromEntries(paths.map((path) => [path, randomBytes(9000)])))

@@ -17,7 +17,7 @@ import { dirname, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import type { ImportedTorrent } from '@skep/wire/agent/import.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './fixtures/running-agent.ts'
 
 const PIECE_BYTES = 16_384
 const DATA = Buffer.alloc(2 * PIECE_BYTES, 'data')

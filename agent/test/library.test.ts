@@ -24,8 +24,8 @@ import {
   makeCrossSeedTorrent,
   singleFileTorrent,
   twoFileTorrent,
-} from './ownership.case.ts'
-import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
+} from './fixtures/ownership.ts'
+import { PIECE_BYTES, testTorrent } from './fixtures/seeder.ts'
 
 const QUEUE = { maxDownloads: 1, maxSeeds: null, stalledAfterSeconds: 3600 }
 const NO_GOAL = { ratio: null, seedingSeconds: null, idleSeconds: null, action: 'stop', up: 2048 } as const

@@ -16,7 +16,7 @@ import { readTorrent } from '../session/sources.ts'
 import { POSIX_RULES, sanitizedFilePaths } from '../storage/fs/names.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
 import { writeState } from '../storage/sim/state.ts'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './fixtures/running-agent.ts'
 
 const FILE_CONTENT = Buffer.from('hello')
 const INFO_DICTIONARY = {

@@ -13,7 +13,7 @@ import { decodeExtendedHandshake } from '@skep/wire/bittorrent/extensions.ts'
 import { decodeLocalAnnounce, LSD_GROUP_4, LSD_PORT } from '@skep/wire/bittorrent/lsd.ts'
 import { encodeHandshake, HANDSHAKE_BYTES, MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import { listNetworkInterfaces } from '../discovery/local/multicast-sockets.ts'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './fixtures/running-agent.ts'
 
 /** Listen on all interfaces, because LSD announces can come from any of this machine's addresses. */
 const LISTEN_ON_ALL_INTERFACES = { lsd: true, listenHost: '0.0.0.0' }

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
 import { FileGuard } from '../storage/guard/guard.ts'
-import { mountExt4, NEEDS_ROOT } from './disks.case.ts'
+import { mountExt4, NEEDS_ROOT } from './fixtures/disks.ts'
 import {
   assertReportedKeptFiles,
   copyWithUserEdit,
@@ -16,7 +16,7 @@ import {
   fileContentsByPath,
   makeCrossSeedTorrent,
   manyFilesTorrent,
-} from './ownership.case.ts'
+} from './fixtures/ownership.ts'
 
 const USER_DATA = Buffer.from('a file of the user')
 

@@ -7,7 +7,7 @@ import { existsSync } from 'node:fs'
 import { mkdir, rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './fixtures/running-agent.ts'
 
 test('a torrent waits for its missing directory while a torrent in another directory keeps seeding', async (t) => {
   const baseDir = await makeTempDir(t)

@@ -16,7 +16,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './fixtures/running-agent.ts'
 
 const SECOND_FILE_SYSTEM_DIR = '/dev/shm'
 const hasSecondFileSystem =

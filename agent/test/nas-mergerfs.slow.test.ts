@@ -7,16 +7,16 @@ import { linkSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'no
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
-import { crossSeed } from './nas/deleting.case.ts'
-import { CONFIG, deleteWithFiles } from './nas/helpers.case.ts'
-import { testNasCases } from './nas.case.ts'
 import {
   copyWithUserEdit,
   Fixture,
   fileContentsByPath,
   singleFileTorrent,
   twoFileTorrent,
-} from './ownership.case.ts'
+} from './fixtures/ownership.ts'
+import { testNasCases } from './nas/all.ts'
+import { crossSeed } from './nas/deleting.ts'
+import { CONFIG, deleteWithFiles } from './nas/helpers.ts'
 
 const skip =
   process.getuid?.() !== 0

@@ -20,8 +20,8 @@ import {
   fileContentsByPath,
   singleFileTorrent,
   twoFileTorrent,
-} from './ownership.case.ts'
-import { PIECE_BYTES, pieceHashes, type TestTorrent, testTorrent } from './seeder.case.ts'
+} from './fixtures/ownership.ts'
+import { PIECE_BYTES, pieceHashes, type TestTorrent, testTorrent } from './fixtures/seeder.ts'
 
 const TIMEOUT_MS = 60_000
 

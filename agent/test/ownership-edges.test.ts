@@ -23,8 +23,8 @@ import {
   makeCrossSeedTorrent,
   singleFileTorrent,
   twoFileTorrent,
-} from './ownership.case.ts'
-import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
+} from './fixtures/ownership.ts'
+import { PIECE_BYTES, testTorrent } from './fixtures/seeder.ts'
 
 describe('hard links and symlinks', CONCURRENT_TEST_OPTIONS, () => {
   test('add --overwrite does not change a file that has a second hard link', async (t) => {

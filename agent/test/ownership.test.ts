@@ -17,8 +17,8 @@ import {
   SKIP_WITHOUT_SECOND_FS,
   singleFileTorrent,
   twoFileTorrent,
-} from './ownership.case.ts'
-import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
+} from './fixtures/ownership.ts'
+import { PIECE_BYTES, testTorrent } from './fixtures/seeder.ts'
 
 const USER_BYTES = randomBytes(100_000)
 

@@ -11,8 +11,8 @@ import {
   fileContentsByPath,
   singleFileTorrent,
   twoFileTorrent,
-} from './ownership.case.ts'
-import { type TestTorrent, testTorrent } from './seeder.case.ts'
+} from './fixtures/ownership.ts'
+import { type TestTorrent, testTorrent } from './fixtures/seeder.ts'
 
 function renameFolder(f: Fixture, { infoHash }: TestTorrent, name: string) {
   return f.client.request({ command: 'rename', torrent: infoHash, file: 0, depth: 1, name })

@@ -12,7 +12,7 @@ import { notificationForEvent } from '../api/push/events.ts'
 import type { AllowedPaths } from '../session/state/allowed-paths.ts'
 import { SettingsStore } from '../session/state/settings.ts'
 import { openTestDatabase } from '../storage/sim/state.ts'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './fixtures/running-agent.ts'
 
 const SEEDING_TORRENT_ROW: TorrentRow = {
   infoHash: 'a'.repeat(40),

@@ -17,8 +17,8 @@ import {
   fileContentsByPath,
   singleFileTorrent,
   twoFileTorrent,
-} from './ownership.case.ts'
-import { assertSurvivesCrashAtEachStep } from './state-crashes.case.ts'
+} from './fixtures/ownership.ts'
+import { assertSurvivesCrashAtEachStep } from './fixtures/state-crashes.ts'
 
 const DAMAGES: Record<string, (path: string) => void> = {
   'is overwritten': (path) => fs.writeFileSync(path, Buffer.alloc(20_000, 'garbage')),

@@ -12,7 +12,7 @@ import { type TestContext, test } from 'node:test'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { startFakeTracker } from '../discovery/trackers/sim/tracker.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './fixtures/running-agent.ts'
 
 test('announces `completed` once after a download, and never for data that already existed', async (t) => {
   const tracker = await startFakeTracker()

@@ -14,8 +14,8 @@ import { scanFilesForChanges } from '../session/file-scan.ts'
 import { TorrentFiles } from '../session/torrent-files.ts'
 import { TorrentSwarm } from '../session/torrent-swarm.ts'
 import { awaitFileClock } from '../storage/fs/file-state.ts'
-import { CONCURRENT_TEST_OPTIONS, copyWithUserEdit, Fixture, twoFileTorrent } from './ownership.case.ts'
-import { PIECE_BYTES, pieceHashes, type TestTorrent, testTorrent } from './seeder.case.ts'
+import { CONCURRENT_TEST_OPTIONS, copyWithUserEdit, Fixture, twoFileTorrent } from './fixtures/ownership.ts'
+import { PIECE_BYTES, pieceHashes, type TestTorrent, testTorrent } from './fixtures/seeder.ts'
 
 const TIMEOUT_MS = 30_000
 

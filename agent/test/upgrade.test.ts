@@ -17,8 +17,8 @@ import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import { Table } from '../storage/database/table.ts'
 import { editState, readStateText } from '../storage/sim/state.ts'
-import { assertReportedKeptFiles, CONCURRENT_TEST_OPTIONS, Fixture } from './ownership.case.ts'
-import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
+import { assertReportedKeptFiles, CONCURRENT_TEST_OPTIONS, Fixture } from './fixtures/ownership.ts'
+import { PIECE_BYTES, testTorrent } from './fixtures/seeder.ts'
 
 const ALBUM = testTorrent('album', {
   'one.flac': Buffer.alloc(20_000, 'one'),

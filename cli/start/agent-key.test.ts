@@ -5,7 +5,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { startControlApiFixture } from '@skep/tracker/admin/control/fixture.case.ts'
+import { startControlApiFixture } from '@skep/tracker/admin/control/fixtures/fixture.ts'
 import { deriveControlApiToken, readOrGenerateNetworkKey } from '@skep/tracker/admin/keys/network-key.ts'
 import { ensureAgentKeyFile } from './agent-key.ts'
 

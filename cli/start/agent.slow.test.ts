@@ -12,7 +12,7 @@ import {
   httpGet,
   LOCAL_FLAGS_WITH_JSON_LOGS,
   spawnSkep,
-} from '@skep/tracker/test/process.case.ts'
+} from '@skep/tracker/test/fixtures/process.ts'
 
 test('skep start runs an agent on a free port if the default is taken, and restarts a crashed agent with backoff', async (t) => {
   const dataDir = createTempDir(t)

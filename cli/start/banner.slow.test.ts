@@ -12,7 +12,7 @@ import {
   httpGet,
   LOCAL_FLAGS_WITH_JSON_LOGS,
   spawnSkep,
-} from '@skep/tracker/test/process.case.ts'
+} from '@skep/tracker/test/fixtures/process.ts'
 import { clusterBanner } from './banner.ts'
 
 test('with private IPs disallowed, skep start marks its private announce URLs and warns when it rejects an announce', async (t) => {

@@ -20,7 +20,7 @@ import {
   ctl as ctlHere,
   LOCAL_FLAGS_WITH_JSON_LOGS,
   spawnSkep,
-} from '@skep/tracker/test/process.case.ts'
+} from '@skep/tracker/test/fixtures/process.ts'
 import { addReplicasFlag, countOf } from './cluster.ts'
 import { replicaLaunchPlans } from './cluster-plan.ts'
 

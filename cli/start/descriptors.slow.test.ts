@@ -5,7 +5,7 @@ import { execFileSync } from 'node:child_process'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '@skep/testing/harness/wait.ts'
-import { createMachine, SKIP } from './machine.case.ts'
+import { createMachine, SKIP } from './fixtures/machine.ts'
 
 /** Longer than the intervals at which the servers read their memory use and the network interfaces. */
 const SHORTAGE_MS = 12_000

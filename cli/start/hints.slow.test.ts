@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
-import { createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from '@skep/tracker/test/process.case.ts'
+import { createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from '@skep/tracker/test/fixtures/process.ts'
 
 const AGENT_FLAGS = ['--agent-listen-port=0', '--agent-control-port=0']
 const AGENT_VARIABLES = {

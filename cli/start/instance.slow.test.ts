@@ -5,7 +5,7 @@ import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
-import { createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from '@skep/tracker/test/process.case.ts'
+import { createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from '@skep/tracker/test/fixtures/process.ts'
 
 function createUser(t: TestContext) {
   const home = createTempDir(t)

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createMachine, SKIP, TRACKER_URL } from './machine.case.ts'
+import { createMachine, SKIP, TRACKER_URL } from './fixtures/machine.ts'
 
 function find(pattern: RegExp, text: string): string {
   assert.match(text, pattern)

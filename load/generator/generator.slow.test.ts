@@ -3,10 +3,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { type Misbehavior, openTracker } from './fixtures/reference-tracker.ts'
 import { Generator } from './generator.ts'
 import { measureWorkload } from './measure.ts'
 import { buildModel } from './model.ts'
-import { type Misbehavior, openTracker } from './reference-tracker.case.ts'
 import type { Workload } from './sender.ts'
 import { defaultSources, openSources, type Target } from './target.ts'
 import { FAULT_KINDS, type ViolationKind, type ViolationTally } from './verify.ts'

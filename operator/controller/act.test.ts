@@ -13,7 +13,7 @@ import {
   createRunningDemoPods,
   createTestContext,
   type TestContext,
-} from './context.case.ts'
+} from './fixtures/context.ts'
 import { observeCluster } from './observe.ts'
 
 async function observeAndExecuteStep(

@@ -9,7 +9,7 @@ import type { TrackerBackup } from '../api/types.ts'
 import { backupFileName, backupsNewestFirst } from '../jobs/backup.ts'
 import { runPurgeJob } from '../jobs/purge.ts'
 import { reconcileBackup } from './backup.ts'
-import { createDemoCluster, createTestContext, type TestContext } from './context.case.ts'
+import { createDemoCluster, createTestContext, type TestContext } from './fixtures/context.ts'
 
 function createTrackerBackup({ apiServer }: TestContext, spec: Partial<TrackerBackup['spec']> = {}): void {
   apiServer.create({

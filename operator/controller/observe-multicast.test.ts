@@ -6,7 +6,7 @@ import type { KubeObject, ObjectOfKind } from '../api/clients.ts'
 import type { ObservedMulticast, ObservedStatefulSet } from '../api/observed.ts'
 import type { TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
 import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
-import { createTestContext, type TestContext } from './context.case.ts'
+import { createTestContext, type TestContext } from './fixtures/context.ts'
 import { observeMulticast } from './observe-multicast.ts'
 import { toObservedPod } from './observe-objects.ts'
 

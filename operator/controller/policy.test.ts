@@ -12,7 +12,7 @@ import {
   createRunningDemoPods,
   createTestContext,
   type TestContext,
-} from './context.case.ts'
+} from './fixtures/context.ts'
 import { disableOrphanedLists, reconcilePolicy } from './policy.ts'
 import { buildDesiredAccessList } from './policy-list.ts'
 

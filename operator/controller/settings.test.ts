@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { AccessListClient, ManagedSettings, ObservedAccessList } from './access-lists.ts'
-import { createDemoCluster, createRunningDemoPods, createTestContext } from './context.case.ts'
+import { createDemoCluster, createRunningDemoPods, createTestContext } from './fixtures/context.ts'
 import { syncSettings } from './settings.ts'
 
 function fakeLeaderSettingsClient() {

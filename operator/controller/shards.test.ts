@@ -7,8 +7,8 @@ import { healthOf } from '@skep/wire/tracker/health.ts'
 import type { ReplicaControlApi } from '../api/clients.ts'
 import type { ListedShard } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { observedClusterFromCase, parseCaseLinesByKeyword } from '../plan/case-format.case.ts'
-import { createDemoCluster, createTestContext, type TestContext } from './context.case.ts'
+import { observedClusterFromCase, parseCaseLinesByKeyword } from '../plan/fixtures/case-format.ts'
+import { createDemoCluster, createTestContext, type TestContext } from './fixtures/context.ts'
 import { reconcileCluster } from './reconcile.ts'
 
 function clusterIdOf(shard: number): string {

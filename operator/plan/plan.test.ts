@@ -12,7 +12,7 @@ import {
   formatPlan,
   observedClusterFromCase,
   parseCaseLinesByKeyword,
-} from './case-format.case.ts'
+} from './fixtures/case-format.ts'
 import { planReconcile } from './plan.ts'
 
 const TESTDATA_FOLDER = join(import.meta.dirname, 'testdata')

@@ -4,7 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ObservedCluster, ObservedService } from '../api/observed.ts'
 import { readBootstrapConfig } from '../resources/config.ts'
-import { CASE_START_EPOCH_MS, observedClusterFromCase, parseCaseLinesByKeyword } from './case-format.case.ts'
+import {
+  CASE_START_EPOCH_MS,
+  observedClusterFromCase,
+  parseCaseLinesByKeyword,
+} from './fixtures/case-format.ts'
 import { planReconcile } from './plan.ts'
 
 const HEALTHY = ['pods 0:ready 1:ready 2:ready', 'raft 0:voter,leader 1:voter 2:voter']

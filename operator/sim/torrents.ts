@@ -9,7 +9,7 @@ import type { AgentRequest } from '@skep/wire/agent/control.ts'
 import type { DatasetFetchRow, DatasetRow, DatasetSpec } from '@skep/wire/agent/datasets.ts'
 import type { TorrentStatus } from '../api/types.ts'
 import { AgentClient } from '../torrents/agent-client.ts'
-import { InMemoryCluster } from '../torrents/in-memory-api.case.ts'
+import { InMemoryCluster } from '../torrents/fixtures/in-memory-api.ts'
 
 const STEP_MS = 4000
 const [FAULT_STEPS, CHURN_STEPS] = [150, 120]

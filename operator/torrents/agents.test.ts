@@ -9,7 +9,7 @@ import { until } from '@skep/testing/harness/wait.ts'
 import { WebSocketServer } from 'ws'
 import type { KubeObject } from '../api/clients.ts'
 import { observeAgents, type TorrentsApi } from './agents.ts'
-import { InMemoryCluster } from './in-memory-api.case.ts'
+import { InMemoryCluster } from './fixtures/in-memory-api.ts'
 
 test('only the assigned operator creates the token for the agents of a new cluster', async () => {
   const labels = { 'skep.dev/cluster': 'skep' }

@@ -38,7 +38,7 @@ import { HUB_COMMIT, Origin, serveHubRepository } from '@skep/testing/origin.ts'
 import { datasetSwarmId } from '@skep/wire/crypto/dataset-swarm.ts'
 import type { Torrent, TorrentStatus } from '../api/types.ts'
 import { TAKEOVER_DELAY_MS } from '../plan/torrents/publisher.ts'
-import { AGENTS_TOKEN, InMemoryCluster } from './in-memory-api.case.ts'
+import { AGENTS_TOKEN, InMemoryCluster } from './fixtures/in-memory-api.ts'
 
 const TIMEOUT_MS = 90_000
 const folder = mkdtempSync(join(tmpdir(), 'skep-torrents-'))

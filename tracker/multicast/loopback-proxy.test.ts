@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeRequest } from '@skep/wire/tracker/udp-tracker.case.ts'
+import { decodeRequest } from '@skep/wire/tracker/fixtures/udp-tracker.ts'
 import {
   decodeUdpResponse,
   EVENT_STARTED,

@@ -11,8 +11,8 @@ import { Store } from '../swarm/table/store.ts'
 import { APPLIED } from '../threads/outcome.ts'
 import { monotonicMs } from '../threads/state.ts'
 import { openBackup } from './backup-file.ts'
-import { countSeeders } from './front-end.case.ts'
-import { addPeersAndAssertApplied, type TestReplica, withTestCluster } from './group.case.ts'
+import { countSeeders } from './fixtures/front-end.ts'
+import { addPeersAndAssertApplied, type TestReplica, withTestCluster } from './fixtures/group.ts'
 
 test('three replicas bootstrap a cluster, each serves its own clients, and leadership transfers on request', () =>
   withTestCluster(4, async (group, dir) => {

@@ -7,13 +7,13 @@ import { cp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { COPY } from '@skep/runtime/exit-codes.ts'
-import { countSeeders } from './front-end.case.ts'
+import { countSeeders } from './fixtures/front-end.ts'
 import {
   addPeersAndAssertApplied,
   type TestCluster,
   type TestReplica,
   withTestCluster,
-} from './group.case.ts'
+} from './fixtures/group.ts'
 import { ReplicaFailed } from './handle.ts'
 
 const KEEPALIVE_OPTIONS = { keepaliveMs: 1000 }

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { APPLIED, REFUSED } from '../threads/outcome.ts'
-import { countSeeders, startTestReplica } from './front-end.case.ts'
+import { countSeeders, startTestReplica } from './fixtures/front-end.ts'
 
 /** Mounts a 4 MiB tmpfs. Returns null if mounting is not permitted. */
 function mountSmallDisk(): { dir: string; remove(): void } | null {

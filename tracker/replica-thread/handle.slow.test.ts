@@ -15,7 +15,7 @@ import {
   SWARM_TABLE_MEMORY_BYTES,
   startTestReplica,
   withTempDirectory,
-} from './front-end.case.ts'
+} from './fixtures/front-end.ts'
 import { ReplicaFailed } from './handle.ts'
 import type { ReplicaOptions } from './messages.ts'
 

@@ -5,7 +5,7 @@ import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
-import { withTempDirectory } from './front-end.case.ts'
+import { withTempDirectory } from './fixtures/front-end.ts'
 
 /**
  * Runs the child process and kills it after `lines` rounds. Returns the number of peers that it found at
@@ -15,7 +15,7 @@ async function runUntilKilled(
   dir: string,
   lines: number,
 ): Promise<{ peersFoundAtStartup: number; peersAcknowledged: number }> {
-  const child = spawn(process.execPath, [join(import.meta.dirname, 'kill.case.ts'), dir], {
+  const child = spawn(process.execPath, [join(import.meta.dirname, 'fixtures/kill.ts'), dir], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })
   let peersFoundAtStartup = -1

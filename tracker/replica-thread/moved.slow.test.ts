@@ -7,7 +7,7 @@ import { freePort } from '@skep/testing/harness/ports.ts'
 import { DEFAULT_SETTINGS } from '../swarm/table/settings.ts'
 import { APPLIED } from '../threads/outcome.ts'
 import { allocateSharedStateBuffer } from '../threads/state.ts'
-import { FakeFrontEnd, SWARM_TABLE_MEMORY_BYTES, withTempDirectory } from './front-end.case.ts'
+import { FakeFrontEnd, SWARM_TABLE_MEMORY_BYTES, withTempDirectory } from './fixtures/front-end.ts'
 import { openReplica, type ReplicaHandle } from './handle.ts'
 
 type TestReplica = {

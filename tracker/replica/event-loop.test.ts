@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runEventLoop } from './event-loop.ts'
-import { makeEntries } from './log/log.case.ts'
+import { makeEntries } from './log/fixtures/log.ts'
+import { memoryDisk } from './log/fixtures/memory.ts'
 import { LogWriteFailed } from './log/log.ts'
-import { memoryDisk } from './log/memory.case.ts'
 import { openLog } from './log/store.ts'
 import { ITERATION_AWAITS_WRITE, ITERATION_DID_WORK, ITERATION_IDLE } from './ready-loop/replica.ts'
 

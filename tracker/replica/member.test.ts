@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Cluster } from './cluster.case.ts'
+import { Cluster } from './fixtures/cluster.ts'
 import { BATCH_REJECT_FRAME, RAFT_MESSAGE_FRAME } from './transport/frames/frame.ts'
 
 const THREE_MEMBER_IDS = [11, 12, 13]

@@ -3,7 +3,7 @@
 // order or after its deadline. The first violation is recorded, and the caller decides when to stop.
 
 import { Announcer } from '../swarm/queries/announce.ts'
-import { tableChecksum } from '../swarm/snapshot/snapshot.case.ts'
+import { tableChecksum } from '../swarm/snapshot/fixtures/snapshot.ts'
 import { usedBytesPerBuffer } from '../swarm/snapshot/snapshot.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from '../swarm/table/change.ts'
 import { BUFFER_NAMES, type Store } from '../swarm/table/store.ts'

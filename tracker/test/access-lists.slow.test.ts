@@ -26,7 +26,7 @@ import {
   LOCAL_FLAGS_WITH_JSON_LOGS,
   spawnSkep,
   startServingTracker,
-} from './process.case.ts'
+} from './fixtures/process.ts'
 
 const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no FIFOs' } : {}
 const NEEDS_FUSE =

@@ -9,7 +9,7 @@ import { setTimeout } from 'node:timers/promises'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { EVENT_STARTED } from '@skep/wire/tracker/udp-tracker.ts'
-import { announcePath, createTempDir, startServingTracker } from './process.case.ts'
+import { announcePath, createTempDir, startServingTracker } from './fixtures/process.ts'
 
 const TIMEOUT_MS = 90_000
 const JOIN_COUNT = 600

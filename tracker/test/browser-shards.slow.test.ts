@@ -6,8 +6,8 @@ import { after, before, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { Cell } from './conformance/cell.case.ts'
-import { Deployment, PAST_DEADLINE_MS, WAIT_MS } from './conformance/deployment.case.ts'
+import { Cell } from './conformance/cell.ts'
+import { Deployment, PAST_DEADLINE_MS, WAIT_MS } from './conformance/deployment.ts'
 
 const deployment = new Deployment()
 before(() => deployment.start(async ({ cluster }) => void cluster.watchHealth()))

@@ -12,7 +12,13 @@ import { connect as connectTls } from 'node:tls'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { announcePath, createTempDir, ctl, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from './process.case.ts'
+import {
+  announcePath,
+  createTempDir,
+  ctl,
+  LOCAL_FLAGS_WITH_JSON_LOGS,
+  spawnSkep,
+} from './fixtures/process.ts'
 
 const WAIT_MS = 60_000
 const OPEN_FILE_LIMIT = 200

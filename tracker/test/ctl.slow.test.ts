@@ -10,7 +10,7 @@ import { httpGet } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { loadSubcommands } from '../commands/ctl/main.ts'
-import { type TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './shard-counts.case.ts'
+import { type TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './fixtures/shard-counts.ts'
 
 const FAILURE = /failure reason/
 

@@ -22,7 +22,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { estimateEntropyBits, MIN_KEY_ENTROPY_BITS } from '../admin/keys/key-warnings.ts'
-import { createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep, startServingTracker } from './process.case.ts'
+import {
+  createTempDir,
+  LOCAL_FLAGS_WITH_JSON_LOGS,
+  spawnSkep,
+  startServingTracker,
+} from './fixtures/process.ts'
 
 const isWindows = process.platform === 'win32'
 const isRoot = process.getuid?.() === 0

@@ -12,7 +12,7 @@ import {
   type SkepProcess,
   spawnSkep,
   startServingTracker,
-} from './process.case.ts'
+} from './fixtures/process.ts'
 
 const LINUX_ONLY = existsSync('/proc/self/status') ? {} : { skip: 'linux: needs /proc' }
 /** SIGHUP's bit in the caught-signals mask. Skep installs that handler last, and Node installs none. */

@@ -6,7 +6,7 @@ import { cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
-import { TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './shard-counts.case.ts'
+import { TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './fixtures/shard-counts.ts'
 
 const MB = 1_000_000
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { freePorts } from '@skep/testing/harness/ports.ts'
-import { announcePath, createTempDir, startServingTracker } from './process.case.ts'
+import { announcePath, createTempDir, startServingTracker } from './fixtures/process.ts'
 
 test('a single tracker becomes shard 0 with the options that skep ctl shards add names', async (t) => {
   const [dir, [port0, port1]] = [createTempDir(t), await freePorts(2)]

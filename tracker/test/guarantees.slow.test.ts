@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Role } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { type TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './shard-counts.case.ts'
+import { type TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './fixtures/shard-counts.ts'
 
 function portsIn(response: string): number[] {
   return Array.from(response.matchAll(/4:porti(\d+)e/g), ([, port]) => Number(port)).sort((a, b) => a - b)

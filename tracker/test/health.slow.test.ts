@@ -23,7 +23,7 @@ import { THIS_TREE, treeAt } from '@skep/testing/harness/release.ts'
 import { httpGet, trackerStats } from '@skep/testing/harness/tracker.ts'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { forEachConcurrent, until, withTimeout } from '@skep/testing/harness/wait.ts'
-import { announcePath, ctl } from './process.case.ts'
+import { announcePath, ctl } from './fixtures/process.ts'
 
 const TREE = process.env.HEALTH_TREE ? treeAt(process.env.HEALTH_TREE) : THIS_TREE
 /** Generous, because processes are slow on a busy machine. */

@@ -9,7 +9,7 @@ import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { runProgram } from '@skep/testing/harness/processes.ts'
 import { Listeners } from '../frontend/http/listeners.ts'
 import { startTracker } from '../library.ts'
-import { createTempDir } from './process.case.ts'
+import { createTempDir } from './fixtures/process.ts'
 
 for (const [scenario, name, left = ''] of [
   ['two', 'two trackers run in one process and serve the typed clients'],
@@ -20,7 +20,7 @@ for (const [scenario, name, left = ''] of [
   test(name!, async (t) => {
     const folder = createTempDir(t)
     const { code, out, err } = await runProgram(
-      [process.execPath, join(import.meta.dirname, 'library.case.ts'), scenario!],
+      [process.execPath, join(import.meta.dirname, 'fixtures/library.ts'), scenario!],
       { env: bareEnvironment({ TMPDIR: folder, XDG_STATE_HOME: folder }), timeoutMs: 90_000 },
     )
     assert.deepEqual({ code, out, err }, { code: 0, out: `left: ${left}\n`, err: '' })

@@ -11,7 +11,7 @@ import {
   ctl as ctlHere,
   startServingTracker,
   startTrackerUntilLogged,
-} from './process.case.ts'
+} from './fixtures/process.ts'
 
 test('before bootstrap a replica is live but not ready, and names the members it waits for', async (t) => {
   const dir = createTempDir(t)

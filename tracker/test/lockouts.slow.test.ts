@@ -12,7 +12,7 @@ import { startAgent } from '@skep/testing/harness/agent.ts'
 import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 import { WebSocket } from 'ws'
-import { createTempDir, httpGet, startServingTracker } from './process.case.ts'
+import { createTempDir, httpGet, startServingTracker } from './fixtures/process.ts'
 
 const HOST = '127.0.0.1'
 /** A second loopback address, for resources that are shared between addresses. */

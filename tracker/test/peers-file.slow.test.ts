@@ -15,7 +15,7 @@ import {
   LOCAL_FLAGS_WITH_JSON_LOGS,
   type SkepProcess,
   spawnSkep,
-} from './process.case.ts'
+} from './fixtures/process.ts'
 
 type MemberJson = { readonly name: string; readonly number: number; readonly connection: string }
 type RejectedConnectionJson = {

@@ -19,7 +19,7 @@ import {
   type LogLine,
   spawnSkep,
   startServingTracker,
-} from './process.case.ts'
+} from './fixtures/process.ts'
 
 const POSIX_ONLY =
   process.platform === 'win32' ? { skip: 'posix: Windows has neither FIFOs nor SIGUSR1' } : {}

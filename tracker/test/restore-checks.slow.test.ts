@@ -11,14 +11,14 @@ import { until } from '@skep/testing/harness/wait.ts'
 import { BackupCoverage } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { watchHybridMoves } from '../commands/ctl/shard-leaders.ts'
 import { encodeBackup } from '../replica-thread/backup-file.ts'
-import { backupOf } from '../swarm/backup/backup.case.ts'
-import { bootstrappedTable } from '../swarm/bootstrap.case.ts'
+import { backupOf } from '../swarm/backup/fixtures/backup.ts'
 import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
+import { bootstrappedTable } from '../swarm/fixtures/bootstrap.ts'
 import { restoreChunksOf } from '../swarm/snapshot/restore-chunks.ts'
 import { KIND_PUT_PEER } from '../swarm/table/change.ts'
 import { tableLimitsForMemory } from '../swarm/table/layout.ts'
-import { createTempDir, ctl as runCtl, startServingTracker } from './process.case.ts'
-import { TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './shard-counts.case.ts'
+import { createTempDir, ctl as runCtl, startServingTracker } from './fixtures/process.ts'
+import { TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './fixtures/shard-counts.ts'
 
 /** Returns a table of 256 MiB with this number of torrents, each with one peer. */
 function tableOf(torrents: number) {

@@ -10,8 +10,8 @@ import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { clusterClient } from '../admin/client/client.ts'
 import { openBackup } from '../replica-thread/backup-file.ts'
-import { bootstrappedTable } from '../swarm/bootstrap.case.ts'
 import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
+import { bootstrappedTable } from '../swarm/fixtures/bootstrap.ts'
 import { restoreDifference } from '../swarm/snapshot/difference.ts'
 import { restoreChunksOf } from '../swarm/snapshot/restore-chunks.ts'
 import { KIND_PUT_PEER, SEEDER_FLAG } from '../swarm/table/change.ts'
@@ -26,7 +26,7 @@ import {
   LOCAL_FLAGS_WITH_JSON_LOGS,
   spawnSkep,
   startServingTracker,
-} from './process.case.ts'
+} from './fixtures/process.ts'
 
 const OTHER_INFO_HASH_HEX = 'f'.repeat(40)
 

@@ -11,7 +11,7 @@ import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { announcePath, ctl, httpGet, startServingTracker } from './process.case.ts'
+import { announcePath, ctl, httpGet, startServingTracker } from './fixtures/process.ts'
 
 const WAIT_MS = 60_000
 /** More than fit into one request or one log entry. */

@@ -5,8 +5,8 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { httpGet } from './process.case.ts'
-import { type TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './shard-counts.case.ts'
+import { httpGet } from './fixtures/process.ts'
+import { type TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './fixtures/shard-counts.ts'
 
 async function statsOf({ httpPort }: Replica) {
   return JSON.parse((await httpGet(httpPort, '/stats')).text)

@@ -16,7 +16,7 @@ import {
   LOCAL_FLAGS_WITH_JSON_LOGS,
   spawnSkep,
   startServingTracker,
-} from './process.case.ts'
+} from './fixtures/process.ts'
 
 test('a replica stopped with --standby can be reconfigured and restarts with its swarms', async (t) => {
   const dataDir = createTempDir(t)

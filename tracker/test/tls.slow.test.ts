@@ -12,7 +12,7 @@ import { test } from 'node:test'
 import { connect } from 'node:tls'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import { WebSocket } from 'ws'
-import { announcePath, createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from './process.case.ts'
+import { announcePath, createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from './fixtures/process.ts'
 
 const RENEWAL_COUNT = 50
 const certificateAuthority = createCertificateAuthority('Test', 2)

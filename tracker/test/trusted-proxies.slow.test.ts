@@ -7,7 +7,7 @@ import { connect } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
-import { externalIpText } from '@skep/wire/tracker/http-tracker.case.ts'
+import { externalIpText } from '@skep/wire/tracker/fixtures/http-tracker.ts'
 import { strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import {
   announcePath,
@@ -15,7 +15,7 @@ import {
   LOCAL_FLAGS_WITH_JSON_LOGS,
   spawnSkep,
   startServingTracker,
-} from './process.case.ts'
+} from './fixtures/process.ts'
 
 const TIMEOUT_MS = 60_000
 

@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
+import type { ConsumerThreadOptions } from './fixtures/ring-thread.ts'
 import { APPLIED, OutcomeRing, REFUSED } from './outcome.ts'
 import { allocateFrontEndRings } from './producer.ts'
 import {
@@ -13,7 +14,6 @@ import {
   WORDS_PER_CHANGE_RECORD,
   WordRing,
 } from './ring.ts'
-import type { ConsumerThreadOptions } from './ring-thread.case.ts'
 import {
   allocateSharedStateBuffer,
   SERVING,
@@ -37,7 +37,7 @@ test('change records and refreshes reach a second thread, which reports a result
     expectedRefreshWordCount: WORD_COUNT,
     checksumBuffer,
   }
-  const thread = new Worker(new URL('./ring-thread.case.ts', import.meta.url), { workerData: options })
+  const thread = new Worker(new URL('./fixtures/ring-thread.ts', import.meta.url), { workerData: options })
   let over = false
   const ended = new Promise<number>((resolve) => {
     thread.once('exit', (code) => {

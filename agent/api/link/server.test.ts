@@ -30,7 +30,7 @@ import {
   startTestAgent,
   startTestSession,
   waitForTorrent,
-} from '../../test/running-agent.case.ts'
+} from '../../test/fixtures/running-agent.ts'
 import { renderPage } from './page.ts'
 
 const FILES = {

@@ -6,7 +6,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
-import { makeTempDir } from '../../test/running-agent.case.ts'
+import { makeTempDir } from '../../test/fixtures/running-agent.ts'
 import { createZip } from './zip.ts'
 
 async function* readByte() {

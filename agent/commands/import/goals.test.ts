@@ -7,7 +7,7 @@ import { DatabaseSync } from 'node:sqlite'
 import { test } from 'node:test'
 import { createInvocation } from '@skep/runtime/subcommand.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
-import { makeTempDir, startTestAgent } from '../../test/running-agent.case.ts'
+import { makeTempDir, startTestAgent } from '../../test/fixtures/running-agent.ts'
 import { runImportCommand } from '../import.ts'
 import { toCamelCase } from './qbittorrent-goals.ts'
 

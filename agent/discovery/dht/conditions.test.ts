@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeDht, encodeDhtResponse } from '@skep/wire/bittorrent/dht.ts'
-import { followTorrents, MINUTE_MS, runPeerSearch, SimulatedNetwork } from './network.case.ts'
+import { followTorrents, MINUTE_MS, runPeerSearch, SimulatedNetwork } from './fixtures/network.ts'
 import { compareDistance } from './node-id.ts'
 import { endpointKey, K } from './table.ts'
 

@@ -1,7 +1,7 @@
 // Tests the DHT in a network large enough for errors of individual nodes to accumulate.
 
 import { test } from 'node:test'
-import { assertPeersFoundUnderAttack } from './network.case.ts'
+import { assertPeersFoundUnderAttack } from './fixtures/network.ts'
 
 for (const seed of [1, 2])
   test(`peers find each other among 200 nodes with churn and 80 Sybil nodes (seed ${seed})`, () =>

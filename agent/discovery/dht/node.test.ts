@@ -5,7 +5,12 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { decode, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { decodeDht, type Endpoint, encodeDhtResponse } from '@skep/wire/bittorrent/dht.ts'
-import { assertPeersFoundUnderAttack, MINUTE_MS, runPeerSearch, SimulatedNetwork } from './network.case.ts'
+import {
+  assertPeersFoundUnderAttack,
+  MINUTE_MS,
+  runPeerSearch,
+  SimulatedNetwork,
+} from './fixtures/network.ts'
 import { DhtProtocolNode } from './node.ts'
 import { deriveBep42NodeId } from './node-id.ts'
 import { endpointKey, K } from './table.ts'

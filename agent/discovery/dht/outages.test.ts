@@ -1,15 +1,15 @@
-// Tests the DHT's invariants (outages.case.ts) in chosen and in random scenarios. `DHT_SEEDS=500` runs more
+// Tests the DHT's invariants (fixtures/outages.ts) in chosen and in random scenarios. `DHT_SEEDS=500` runs more
 // random ones.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { MINUTE_MS } from './network.case.ts'
+import { MINUTE_MS } from './fixtures/network.ts'
 import {
   assertSurvivesOutage,
   countAnnouncesWhileFlapping,
   randomScenario,
   type Scenario,
-} from './outages.case.ts'
+} from './fixtures/outages.ts'
 
 const SHORT_OUTAGE: Scenario = {
   seed: 1,

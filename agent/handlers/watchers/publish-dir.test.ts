@@ -10,7 +10,7 @@ import { type TestContext, test } from 'node:test'
 import { openLogger } from '@skep/runtime/log.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { editState } from '../../storage/sim/state.ts'
-import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../../test/running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../../test/fixtures/running-agent.ts'
 import { type PublishDirWatcherOptions, watchPublishFolder } from './publish-dir.ts'
 
 /** Starts the publisher on an empty directory. The test triggers each scan. */

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { mkdir, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { makeTempDir, startTestAgent, waitForTorrent } from '../../test/running-agent.case.ts'
+import { makeTempDir, startTestAgent, waitForTorrent } from '../../test/fixtures/running-agent.ts'
 
 function makeMagnetLink(name: string): string {
   return `magnet:?xt=urn:btih:${name.repeat(40)}&dn=${name}`

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { StateDatabase } from '../../storage/database/database.ts'
 import { openTestDatabase } from '../../storage/sim/state.ts'
-import { makeTempDir } from '../../test/running-agent.case.ts'
+import { makeTempDir } from '../../test/fixtures/running-agent.ts'
 import { RECORD_DEFAULTS, type TorrentRecord } from './record.ts'
 import { TorrentRecordStore } from './state-store.ts'
 

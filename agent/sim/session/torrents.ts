@@ -1,7 +1,7 @@
 // The torrents of the session simulator. Three have the same file, and all but one have the same length.
 
 import { readTorrent } from '../../session/sources.ts'
-import { PIECE_BYTES, testTorrent } from '../../test/seeder.case.ts'
+import { PIECE_BYTES, testTorrent } from '../../test/fixtures/seeder.ts'
 import { PIECES } from './world.ts'
 
 export { PIECE_BYTES }

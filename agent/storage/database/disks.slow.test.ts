@@ -7,7 +7,7 @@ import { copyFileSync, mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { type TestContext, test } from 'node:test'
-import { mountExt4, mountMergerfs, NEEDS_MERGERFS, NEEDS_ROOT } from '../../test/disks.case.ts'
+import { mountExt4, mountMergerfs, NEEDS_MERGERFS, NEEDS_ROOT } from '../../test/fixtures/disks.ts'
 import { openTestDatabase, readStateText } from '../sim/state.ts'
 import { createTempDir } from '../sim/torrent.ts'
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { formatIPv6, parseIPv6 } from '../net/ip.ts'
-import { encodeFailureReply, encodeScrapeReply, externalIpText } from './http-tracker.case.ts'
+import { encodeFailureReply, encodeScrapeReply, externalIpText } from './fixtures/http-tracker.ts'
 import {
   type AnnounceReply,
   announceQuery,

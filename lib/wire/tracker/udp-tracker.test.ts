@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { decodePeers, encodePeers } from '../bittorrent/compact.ts'
 import { formatIPv6, parseIPv4, parseIPv6 } from '../net/ip.ts'
-import { decodeOptions, decodeRequest } from './udp-tracker.case.ts'
+import { decodeOptions, decodeRequest } from './fixtures/udp-tracker.ts'
 import {
   decodeUdpResponse,
   encodeRequest,

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { ANNOUNCE, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
-import { type Misbehavior, openTracker } from '../../generator/reference-tracker.case.ts'
+import { type Misbehavior, openTracker } from '../../generator/fixtures/reference-tracker.ts'
 import type { Request, Result } from '../scripts/messages.ts'
 import { infoHashText } from './peers.ts'
 import { type Bridge, openBridge } from './server.ts'

@@ -12,7 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
-import { openTracker } from '../../generator/reference-tracker.case.ts'
+import { openTracker } from '../../generator/fixtures/reference-tracker.ts'
 import { bridgeAddress } from '../bridge/command.ts'
 import { type Bridge, openBridge } from '../bridge/server.ts'
 

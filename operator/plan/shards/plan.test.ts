@@ -7,7 +7,11 @@ import type { ListedShard, ObservedCluster, ObservedShard, ObservedSharding } fr
 import type { TrackerCluster, TrackerClusterSpec } from '../../api/types.ts'
 import { validateCluster } from '../../api/validate.ts'
 import { buildShardCluster, shardSpecOf } from '../../resources/shard.ts'
-import { CASE_START_EPOCH_MS, observedClusterFromCase, parseCaseLinesByKeyword } from '../case-format.case.ts'
+import {
+  CASE_START_EPOCH_MS,
+  observedClusterFromCase,
+  parseCaseLinesByKeyword,
+} from '../fixtures/case-format.ts'
 import { planReconcile } from '../plan.ts'
 
 const HEALTHY = 'spec replicas=3\npods 0:ready 1:ready 2:ready\nraft 0:voter,leader 1:voter 2:voter'

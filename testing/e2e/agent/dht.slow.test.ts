@@ -11,7 +11,7 @@ import {
   makeTempDir,
   startTestAgent,
   waitForTorrent as untilRow,
-} from '@skep/agent/test/running-agent.case.ts'
+} from '@skep/agent/test/fixtures/running-agent.ts'
 import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import { freePort } from '@skep/testing/harness/ports.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'

@@ -13,8 +13,8 @@ import {
   makeCrossSeedTorrent,
   singleFileTorrent,
   twoFileTorrent,
-} from '@skep/agent/test/ownership.case.ts'
-import { testTorrent } from '@skep/agent/test/seeder.case.ts'
+} from '@skep/agent/test/fixtures/ownership.ts'
+import { testTorrent } from '@skep/agent/test/fixtures/seeder.ts'
 import { startAgent } from '@skep/testing/harness/agent.ts'
 
 const LINUX_ONLY = { skip: process.platform !== 'linux' && 'linux: the test runs only on Linux' }

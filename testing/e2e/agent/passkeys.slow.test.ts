@@ -10,7 +10,7 @@ import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { AGENT_TIMEOUT_MS, setUp, trackersOf, waitUntilSeeding } from './local.case.ts'
+import { AGENT_TIMEOUT_MS, setUp, trackersOf, waitUntilSeeding } from './fixtures/local.ts'
 
 test('an agent with a valid client key or passkey is served, and any other gets the reason for its rejection', async (t) => {
   const { folder, started, start } = setUp(t)

@@ -9,7 +9,7 @@ import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { scrapeQuery } from '@skep/wire/tracker/http-tracker.ts'
-import { AGENT_TIMEOUT_MS, setUp, trackersOf, waitUntilSeeding } from './local.case.ts'
+import { AGENT_TIMEOUT_MS, setUp, trackersOf, waitUntilSeeding } from './fixtures/local.ts'
 
 const HOST = '127.0.0.1'
 const CONTENT_BYTES = 1 << 20

@@ -11,7 +11,7 @@ import {
   SHARD_RESPONSES_FRAME,
   writeHeader,
 } from '@skep/tracker/replica/transport/frames/frame.ts'
-import { ForwarderFixture, TIMEOUT_MS } from '@skep/tracker/shard/forward/forwarder.case.ts'
+import { ForwarderFixture, TIMEOUT_MS } from '@skep/tracker/shard/forward/fixtures/forwarder.ts'
 import { REQUEST_ATTEMPT, REQUEST_ID } from '@skep/tracker/shard/forward/records.ts'
 import { ShardConnection, wordsOf } from '@skep/tracker/shard/transport/connection.ts'
 import { mutateBytes } from './targets/mutate.ts'

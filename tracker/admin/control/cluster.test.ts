@@ -16,8 +16,8 @@ import {
   State,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { ShardChannels } from '../../shard/transport/channels.ts'
-import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
 import { bootstrapEntry } from '../../swarm/entries/entry.ts'
+import { bootstrappedTable } from '../../swarm/fixtures/bootstrap.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { ALLOW_LIST } from '../../swarm/table/access.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
@@ -30,7 +30,7 @@ import { clusterClient } from '../client/client.ts'
 import { deriveControlApiToken } from '../keys/network-key.ts'
 import { createClusterStateEditor, type ProposeEntry } from './changes.ts'
 import { clusterServiceRoutes } from './cluster.ts'
-import { ALWAYS_RUNNING_REPLICA_STUBS } from './fixture.case.ts'
+import { ALWAYS_RUNNING_REPLICA_STUBS } from './fixtures/fixture.ts'
 import { startControlServer } from './server.ts'
 import { createShardOperations } from './shards.ts'
 

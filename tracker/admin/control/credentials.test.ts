@@ -12,7 +12,7 @@ import {
   TokenRole,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { CTRL_SIGNING_KEYS_OFFSET } from '../../swarm/table/layout.ts'
-import { ROOT_TOKEN, startControlApiFixture } from './fixture.case.ts'
+import { ROOT_TOKEN, startControlApiFixture } from './fixtures/fixture.ts'
 
 const INFO_HASH = Buffer.alloc(20, 7)
 

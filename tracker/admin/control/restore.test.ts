@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { TestSite } from '../../swarm/accounting/site.case.ts'
-import { backupOf } from '../../swarm/backup/backup.case.ts'
+import { TestSite } from '../../swarm/accounting/fixtures/site.ts'
+import { backupOf } from '../../swarm/backup/fixtures/backup.ts'
 import { CREDENTIAL_NAME_OFFSET, encodeName } from '../../swarm/credentials/credentials.ts'
 import { toBytes } from '../../swarm/slots/commands.ts'
 import { ACCOUNTS_CHUNK_MARKER } from '../../swarm/snapshot/restore-chunks.ts'

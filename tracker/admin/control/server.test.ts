@@ -11,7 +11,7 @@ import { INVALID_TOKEN_BURST } from '../auth/token-rate-limit.ts'
 import { TokenAuthenticator } from '../auth/tokens.ts'
 import { clusterClient } from '../client/client.ts'
 import { clusterServiceRoutes } from './cluster.ts'
-import { ALWAYS_RUNNING_REPLICA_STUBS } from './fixture.case.ts'
+import { ALWAYS_RUNNING_REPLICA_STUBS } from './fixtures/fixture.ts'
 import { startControlServer } from './server.ts'
 
 const ROOT_TOKEN = 'a-token-of-the-owner'

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { formatNetwork, parseNetwork } from '@skep/wire/net/network.ts'
 import { AccessList, AccessOperation, Action } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { formatTopTable } from '../../commands/ctl/top.ts'
-import { startControlApiFixture } from './fixture.case.ts'
+import { startControlApiFixture } from './fixtures/fixture.ts'
 
 test('Top reports the busiest clients by network', async (t) => {
   const response = await (await startControlApiFixture(t)).root.top({})

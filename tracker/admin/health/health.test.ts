@@ -7,7 +7,7 @@ import { connect, createServer, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { Worker } from 'node:worker_threads'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
-import { get } from '../../frontend/http/client.case.ts'
+import { get } from '../../frontend/http/fixtures/client.ts'
 import { startHealthServer } from './health.ts'
 
 const probes = {

@@ -4,8 +4,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import type { ListQuery, SortOrder } from './order.ts'
-import { InvalidPageTokenError, Paginator } from './pages.ts'
 import {
   applySwarmOperations,
   formatSwarmRow,
@@ -14,7 +12,9 @@ import {
   SwarmModel,
   swarmOperationArbitrary,
   testInfoHash,
-} from './swarm-model.case.ts'
+} from './fixtures/swarm-model.ts'
+import type { ListQuery, SortOrder } from './order.ts'
+import { InvalidPageTokenError, Paginator } from './pages.ts'
 
 const PROPERTY_TEST_OPTIONS = { numRuns: 30 }
 

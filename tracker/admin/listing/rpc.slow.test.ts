@@ -10,15 +10,15 @@ import {
   ListSwarmsRequest_Order as Order,
   type WatchSwarmsResponse,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { twentyBytesFilledWith, waitUntil } from '../../frontend/http/client.case.ts'
-import type { LocalReplicaOptions } from '../../frontend/http/local-replica.case.ts'
+import { twentyBytesFilledWith, waitUntil } from '../../frontend/http/fixtures/client.ts'
+import type { LocalReplicaOptions } from '../../frontend/http/fixtures/local-replica.ts'
 import {
   READ_TOKEN_HEADERS,
   RPC_TRANSPORTS,
   rpcErrorOf,
   setUpService,
   WRITE_TOKEN_HEADERS,
-} from '../../frontend/rpc/service.case.ts'
+} from '../../frontend/rpc/fixtures/service.ts'
 import { encodePublicationRecord } from '../../swarm/table/publications.ts'
 import { ListingThread } from './start.ts'
 

@@ -12,7 +12,7 @@ import {
   SwarmModel,
   swarmOperationArbitrary,
   testInfoHash,
-} from './swarm-model.case.ts'
+} from './fixtures/swarm-model.ts'
 import { AllSwarmsWatch, SelectedSwarmsWatch, type WatchUpdate } from './watch.ts'
 
 const PROPERTY_TEST_OPTIONS = { numRuns: 60 }

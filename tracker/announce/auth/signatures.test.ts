@@ -13,9 +13,9 @@ import {
 } from '@skep/wire/crypto/signing.ts'
 import { percentEncode, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { ANNOUNCE_BYTES, decodeUdpResponse, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
-import { get, setUp } from '../../frontend/http/client.case.ts'
-import { LocalReplica } from '../../frontend/http/local-replica.case.ts'
-import { createPacketFixture } from '../../frontend/udp/packet-bench.case.ts'
+import { get, setUp } from '../../frontend/http/fixtures/client.ts'
+import { LocalReplica } from '../../frontend/http/fixtures/local-replica.ts'
+import { createPacketFixture } from '../../frontend/udp/fixtures/packet-bench.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import {
   CredentialLookup,

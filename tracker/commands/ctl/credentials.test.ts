@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { Role } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixture.case.ts'
+import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixtures/fixture.ts'
 import { ctlCommand } from './main.ts'
 
 const servingState = { udpPort: 6969, httpPort: 8168 }

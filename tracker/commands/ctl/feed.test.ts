@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixture.case.ts'
+import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixtures/fixture.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
-import { MB, TestSite } from '../../swarm/accounting/site.case.ts'
+import { MB, TestSite } from '../../swarm/accounting/fixtures/site.ts'
 import { shardEntry } from '../../swarm/slots/commands.ts'
 import { CTRL_BOOTSTRAP_OFFSET } from '../../swarm/table/layout.ts'
 import { ctlCommand } from './main.ts'

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect } from 'node:http2'
 import { test } from 'node:test'
-import { get, setUp, testAnnounceQuery, waitUntil } from './client.case.ts'
+import { get, setUp, testAnnounceQuery, waitUntil } from './fixtures/client.ts'
 
 const ALLOW_ORIGIN = 'access-control-allow-origin'
 const SCRAPE = `/scrape?info_hash=${'a'.repeat(20)}`

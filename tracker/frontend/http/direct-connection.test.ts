@@ -8,8 +8,8 @@ import { connect, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { disableNativeCalls } from '@skep/testing/native.ts'
 import { APPLIED } from '../../threads/outcome.ts'
-import * as http from './client.case.ts'
 import type { ConnectionOwner } from './connection-owner.ts'
+import * as http from './fixtures/client.ts'
 
 const { announce, peerPorts, sendRaw, statusCodesIn, waitUntil } = http
 const CLOSE = 'Connection: close\r\n'

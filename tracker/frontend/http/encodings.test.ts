@@ -7,14 +7,14 @@ import { Code, ConnectError, createClient } from '@connectrpc/connect'
 import { createGrpcTransport } from '@connectrpc/connect-node'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { externalIpText } from '@skep/wire/tracker/http-tracker.case.ts'
+import { externalIpText } from '@skep/wire/tracker/fixtures/http-tracker.ts'
 import {
   percentEncode,
   scrapeQuery,
   strictAnnounceReply,
   strictScrapeReply,
 } from '@skep/wire/tracker/http-tracker.ts'
-import { announceCount } from '../../announce/counts.case.ts'
+import { announceCount } from '../../announce/fixtures/counts.ts'
 import { accessListChangeEntry, deniedNetworksChangeEntry } from '../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
@@ -27,7 +27,7 @@ import {
   setUp,
   twentyBytesFilledWith,
   waitUntil,
-} from './client.case.ts'
+} from './fixtures/client.ts'
 
 type AnnounceParams = {
   readonly infoHash: Uint8Array<ArrayBuffer>

@@ -12,7 +12,7 @@ import {
   AnnounceResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { APPLIED } from '../../threads/outcome.ts'
-import { announce, get, setUp, twentyBytesFilledWith, waitUntil } from './client.case.ts'
+import { announce, get, setUp, twentyBytesFilledWith, waitUntil } from './fixtures/client.ts'
 
 const HTTP2_SESSION_COUNT = 40
 const STREAMS_PER_SESSION = 100

@@ -6,11 +6,11 @@ import { once } from 'node:events'
 import { Agent, get as httpGet } from 'node:http'
 import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
-import { externalIpText } from '@skep/wire/tracker/http-tracker.case.ts'
+import { externalIpText } from '@skep/wire/tracker/fixtures/http-tracker.ts'
 import { strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
-import { announceCount } from '../../announce/counts.case.ts'
-import { trust } from '../../threads/trusted-proxies.case.ts'
-import { announce, get, scrape, setUp, testAnnounceQuery, twentyBytesFilledWith } from './client.case.ts'
+import { announceCount } from '../../announce/fixtures/counts.ts'
+import { trust } from '../../threads/fixtures/trusted-proxies.ts'
+import { announce, get, scrape, setUp, testAnnounceQuery, twentyBytesFilledWith } from './fixtures/client.ts'
 
 const { port, frontEnd: front } = await setUp(null, { trustedProxies: ['127.0.0.0/8', '10.0.0.0/8'] })
 

@@ -17,7 +17,7 @@ import {
   testAnnounceQuery,
   twentyBytesFilledWith,
   waitUntil,
-} from './client.case.ts'
+} from './fixtures/client.ts'
 
 const sharedSetup = await setUp(null)
 

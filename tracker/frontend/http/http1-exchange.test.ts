@@ -6,8 +6,9 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { announceCount } from '../../announce/counts.case.ts'
 import { ANNOUNCE_REQUEST } from '../../announce/counts.ts'
+import { announceCount } from '../../announce/fixtures/counts.ts'
+import { FastPathParser } from './fast-path.ts'
 import {
   bufferedBytesOf,
   checkTimeoutsAsIfElapsed,
@@ -18,8 +19,7 @@ import {
   testAnnounceQuery,
   twentyBytesFilledWith,
   waitUntil,
-} from './client.case.ts'
-import { FastPathParser } from './fast-path.ts'
+} from './fixtures/client.ts'
 import { Http1Exchange } from './http1-exchange.ts'
 import { headerValue } from './request/messages.ts'
 

@@ -13,7 +13,7 @@ import {
   testAnnounceQuery,
   twentyBytesFilledWith,
   waitUntil,
-} from './client.case.ts'
+} from './fixtures/client.ts'
 
 async function send(session: ClientHttp2Session, path: string, method = 'GET') {
   const stream = session.request({ ':method': method, ':path': path })

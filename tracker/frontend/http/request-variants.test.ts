@@ -6,8 +6,8 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { scrapeQuery } from '@skep/wire/tracker/http-tracker.ts'
-import { announceCount } from '../../announce/counts.case.ts'
-import { setUp, testAnnounceQuery, twentyBytesFilledWith } from './client.case.ts'
+import { announceCount } from '../../announce/fixtures/counts.ts'
+import { setUp, testAnnounceQuery, twentyBytesFilledWith } from './fixtures/client.ts'
 
 const { port, frontEnd: front, replica } = await setUp(null, { trustedProxies: ['127.0.0.2'] })
 

@@ -6,14 +6,14 @@ import { connect } from 'node:net'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { disableNativeCalls } from '@skep/testing/native.ts'
-import { externalIpText } from '@skep/wire/tracker/http-tracker.case.ts'
+import { externalIpText } from '@skep/wire/tracker/fixtures/http-tracker.ts'
 import {
   type AnnounceReply,
   type FailureReply,
   scrapeQuery,
   strictAnnounceReply,
 } from '@skep/wire/tracker/http-tracker.ts'
-import { announceCount } from '../../announce/counts.case.ts'
+import { announceCount } from '../../announce/fixtures/counts.ts'
 import { accessListChangeEntry } from '../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import { TORRENT_SEQLOCK_OFFSET } from '../../swarm/table/layout.ts'
@@ -29,7 +29,7 @@ import {
   testAnnounceQuery,
   twentyBytesFilledWith,
   waitUntil,
-} from './client.case.ts'
+} from './fixtures/client.ts'
 
 // The `bencode` npm package has no type declarations, so its type is written out here.
 const referenceBencode: { decode(bytes: Uint8Array): Record<string, unknown> } = (

@@ -10,10 +10,10 @@ import { type TestContext, test } from 'node:test'
 import { type ConnectionOptions, createSecureContext, type TLSSocket, connect as tlsConnect } from 'node:tls'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
-import { externalIpText } from '@skep/wire/tracker/http-tracker.case.ts'
+import { externalIpText } from '@skep/wire/tracker/fixtures/http-tracker.ts'
 import { strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { WebSocket } from 'ws'
-import { announceCount } from '../../announce/counts.case.ts'
+import { announceCount } from '../../announce/fixtures/counts.ts'
 import {
   announce,
   get,
@@ -24,7 +24,7 @@ import {
   statusCodesIn,
   testAnnounceQuery,
   waitUntil,
-} from './client.case.ts'
+} from './fixtures/client.ts'
 import type { TlsOptions } from './server.ts'
 
 const certificateAuthority = createCertificateAuthority('Test', 2)

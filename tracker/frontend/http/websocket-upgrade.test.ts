@@ -13,7 +13,7 @@ import {
   sendRaw,
   setUp,
   waitUntil,
-} from './client.case.ts'
+} from './fixtures/client.ts'
 import { addressText } from './request/address.ts'
 import type { WebSocketWorkBudget } from './websocket-upgrade.ts'
 

@@ -5,14 +5,14 @@ import { test } from 'node:test'
 import { accessListChangeEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import { COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
-import { twentyBytesFilledWith } from '../http/client.case.ts'
+import { twentyBytesFilledWith } from '../http/fixtures/client.ts'
 import {
   READ_TOKEN_HEADERS,
   RPC_TRANSPORTS,
   rpcErrorOf,
   setUpService,
   WRITE_TOKEN_HEADERS,
-} from './service.case.ts'
+} from './fixtures/service.ts'
 
 for (const variant of Object.keys(RPC_TRANSPORTS)) {
   test(`${variant}: a torrent keeps its first published metadata unless a write token replaces it, and the publisher becomes a seeder`, async (t) => {

@@ -20,7 +20,7 @@ import {
   statusCodesIn,
   twentyBytesFilledWith,
   waitUntil,
-} from '../http/client.case.ts'
+} from '../http/fixtures/client.ts'
 
 const {
   port,

@@ -13,7 +13,7 @@ import {
   encodeRequest,
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { announceCount } from '../../announce/counts.case.ts'
+import { announceCount } from '../../announce/fixtures/counts.ts'
 import {
   CONNECTION_ID_KEY_STATE_WORDS,
   CONNECTION_ID_WINDOW_MS,
@@ -23,8 +23,8 @@ import { CTRL_CONNECTION_ID_KEYS_OFFSET, TORRENT_SEQLOCK_OFFSET } from '../../sw
 import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { allocateFrontEndRings } from '../../threads/producer.ts'
-import { LocalReplica } from './local-replica.case.ts'
-import { createPacketFixture } from './packet-bench.case.ts'
+import { LocalReplica } from './fixtures/local-replica.ts'
+import { createPacketFixture } from './fixtures/packet-bench.ts'
 import { SWARM_READ_CONFLICTS } from './socket/counters.ts'
 import { Inbox, Outbox } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { FakeClientFeed, LedgerMachine } from '../ledger.case.ts'
+import { FakeClientFeed, LedgerMachine } from '../fixtures/ledger.ts'
 import { BatchForwarder } from './forward.ts'
 
 test('a member reports a duplicate process if the log has a batch with its ID from neither it nor an earlier start', () => {

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { FakeClientFeed, LedgerMachine } from '../ledger.case.ts'
+import { FakeClientFeed, LedgerMachine } from '../fixtures/ledger.ts'
 import { packEpochAndNumber } from './batches.ts'
 import { BatchForwarder } from './forward.ts'
 import { LeaderBatcher } from './leader.ts'

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { describeLog, makeEntries, registerLogTests, SINGLE_VOTER_CONF_STATE } from './log.case.ts'
+import { describeLog, makeEntries, registerLogTests, SINGLE_VOTER_CONF_STATE } from './fixtures/log.ts'
+import { memoryDisk } from './fixtures/memory.ts'
 import { LogDamaged } from './log.ts'
-import { memoryDisk } from './memory.case.ts'
 import { openLog } from './store.ts'
 
 registerLogTests('memory', async () => {

@@ -11,7 +11,7 @@ import {
   rejectionIfNotMember,
 } from '../directory/directory.ts'
 import { decodeMembershipResponse, encodeMembershipResponse } from './bootstrap/messages.ts'
-import { identityOf, TestCluster, type TestNode } from './group.case.ts'
+import { identityOf, TestCluster, type TestNode } from './fixtures/group.ts'
 import { leaveCluster } from './leave.ts'
 
 const FIRST_MEMBER = { name: 'r0', id: 1, address: 'r0:1' }

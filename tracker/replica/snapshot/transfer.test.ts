@@ -7,10 +7,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { runReplicaUntilIdle, startReplica } from '../counter.case.ts'
+import { runReplicaUntilIdle, startReplica } from '../fixtures/counter.ts'
+import { memoryDisk } from '../log/fixtures/memory.ts'
 import { levelDbDisk } from '../log/leveldb.ts'
 import type { LogStore } from '../log/log.ts'
-import { memoryDisk } from '../log/memory.case.ts'
 import { openLog } from '../log/store.ts'
 import {
   encodeMsgSnap,
@@ -23,7 +23,7 @@ import {
   SMALL_PART_BYTES,
   type TransferFixture,
   writeSnapshotToLog,
-} from './transfer.case.ts'
+} from './fixtures/transfer.ts'
 import {
   decodeStreamHeader,
   packChunksIntoParts,

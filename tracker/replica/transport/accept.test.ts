@@ -11,6 +11,16 @@ import { MSG_APP } from '@skep/raft/message.ts'
 import { encodeJson } from '@skep/wire/json.ts'
 import { redialBackoffMs } from './backoff.ts'
 import {
+  CLUSTER_ID,
+  NETWORK_KEY,
+  networkKeysOf,
+  OTHER_NETWORK_KEY,
+  openRawConnection,
+  raftMessageOf,
+  type TestMember,
+  withMembers,
+} from './fixtures/tcp.ts'
+import {
   HELLO_FRAME,
   PING_FRAME,
   PONG_FRAME,
@@ -21,16 +31,6 @@ import {
 import type { Hello } from './frames/frame-body.ts'
 import { APPENDS_CHANNEL, CONTROL_CHANNEL } from './frames/types.ts'
 import { derivePsk, NetworkKeys, pskClientOptions } from './psk.ts'
-import {
-  CLUSTER_ID,
-  NETWORK_KEY,
-  networkKeysOf,
-  OTHER_NETWORK_KEY,
-  openRawConnection,
-  raftMessageOf,
-  type TestMember,
-  withMembers,
-} from './tcp.case.ts'
 
 function setDialTarget(a: TestMember, b: TestMember, change = {}): void {
   a.transport.setPeers([{ ...b.peer, ...change }])

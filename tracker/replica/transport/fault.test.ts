@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
-import { raftMessageOf, type TestMember, withMembers } from './tcp.case.ts'
+import { raftMessageOf, type TestMember, withMembers } from './fixtures/tcp.ts'
 
 function injectPartition(m: TestMember, member: number, direction: 'in' | 'out' | 'both', ms: number): void {
   assert.equal(m.transport.setFault(member, { cut: direction, untilMs: performance.now() + ms }), true)

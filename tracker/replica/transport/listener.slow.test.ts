@@ -7,8 +7,8 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test } from 'node:test'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
 import { Random } from '@skep/testing/sim/random.ts'
+import { NETWORK_KEY, OTHER_NETWORK_KEY, type TestMember, withMembers } from './fixtures/tcp.ts'
 import { derivePsk, NetworkKeys, pskClientOptions } from './psk.ts'
-import { NETWORK_KEY, OTHER_NETWORK_KEY, type TestMember, withMembers } from './tcp.case.ts'
 
 /** Keeps a fixed number of connections open from `localAddress`, reopening each one that is closed. */
 function floodWithConnections(port: number, localAddress: string, count: number) {

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MSG_HEARTBEAT } from '@skep/raft/message.ts'
+import { raftMessageOf, type TestMember, withMembers } from './fixtures/tcp.ts'
 import type { StreamSink } from './frames/types.ts'
 import { StreamFailed } from './frames/types.ts'
-import { raftMessageOf, type TestMember, withMembers } from './tcp.case.ts'
 
 function decodeText(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString()

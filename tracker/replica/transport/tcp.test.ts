@@ -6,6 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { createServer as createTlsServer } from 'node:tls'
 import { MSG_APP, MSG_HEARTBEAT, MSG_VOTE } from '@skep/raft/message.ts'
+import { NETWORK_KEY, networkKeysOf, raftMessageOf, TestMember, withMembers } from './fixtures/tcp.ts'
 import { TimestampEchoes } from './frames/echo.ts'
 import {
   HEADER_BYTES,
@@ -16,7 +17,6 @@ import {
 } from './frames/frame.ts'
 import { BATCH_SEND_QUEUE_LIMIT_BYTES } from './peer.ts'
 import { pskServerOptions } from './psk.ts'
-import { NETWORK_KEY, networkKeysOf, raftMessageOf, TestMember, withMembers } from './tcp.case.ts'
 
 test('delivers Raft messages, batches and batch rejections to their recipients, in order per connection', () =>
   withMembers([{}, {}, {}], async (a, b, c) => {

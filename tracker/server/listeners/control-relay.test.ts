@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixture.case.ts'
+import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixtures/fixture.ts'
 import { parseAddress } from '../../frontend/http/request/address.ts'
 import type { RpcRequest } from '../../frontend/http/request/messages.ts'
 import { ControlRelay } from './control-relay.ts'

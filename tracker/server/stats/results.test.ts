@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { sumRequestCounts } from '../../announce/counts.ts'
 import { sumCounters } from '../../frontend/udp/socket/counters.ts'
 import type { ReplicaStatus } from '../../replica-thread/status.ts'
-import { TestSite } from '../../swarm/accounting/site.case.ts'
+import { TestSite } from '../../swarm/accounting/fixtures/site.ts'
 import { addCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { ResultMeter } from './results.ts'
 

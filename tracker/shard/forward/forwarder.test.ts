@@ -7,7 +7,7 @@ import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentia
 import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { CHANGE_ADDRESS_OFFSET } from '../../swarm/table/change.ts'
-import { CLOCK_OFFSET_MS, ForwarderFixture, SHARD_COUNT, TIMEOUT_MS } from './forwarder.case.ts'
+import { CLOCK_OFFSET_MS, ForwarderFixture, SHARD_COUNT, TIMEOUT_MS } from './fixtures/forwarder.ts'
 import { QUEUE_ENTRIES } from './queue.ts'
 import * as records from './records.ts'
 

@@ -6,7 +6,7 @@
 // Both sides must also agree with what the clients did, because they could be wrong in the same way.
 
 import assert from 'node:assert/strict'
-import { backupOf } from '../../swarm/backup/backup.case.ts'
+import { backupOf } from '../../swarm/backup/fixtures/backup.ts'
 import { revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import * as entries from '../../swarm/entries/entry.ts'

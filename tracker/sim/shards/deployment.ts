@@ -16,7 +16,7 @@ import {
 } from '../../shard/control/calls.ts'
 import { CONFIG_LEASE_MS } from '../../shard/control/config-sync.ts'
 import { ShardController } from '../../shard/control/controller.ts'
-import { SMALL_LIMITS } from '../../swarm/accounting/site.case.ts'
+import { SMALL_LIMITS } from '../../swarm/accounting/fixtures/site.ts'
 import { clearCredentialIndexes } from '../../swarm/credentials/record-writer.ts'
 import {
   BatchWriter,

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bootstrappedStore, SMALL_LIMITS, TestSite } from '../../swarm/accounting/site.case.ts'
+import { bootstrappedStore, SMALL_LIMITS, TestSite } from '../../swarm/accounting/fixtures/site.ts'
 import { shardEntry } from '../../swarm/slots/commands.ts'
 import { exportSlots, importChunk } from '../../swarm/slots/slot-data.ts'
-import { Scenario } from './scenario.case.ts'
+import { Scenario } from './fixtures/scenario.ts'
 
 test('credits a client whose peer has come from a shard without peer details', () => {
   const [from, to] = [false, true].map(

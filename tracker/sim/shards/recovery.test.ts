@@ -11,7 +11,7 @@ import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
 import { hasSettled } from './checkers.ts'
 import type { SimShard } from './deployment.ts'
-import { Scenario } from './scenario.case.ts'
+import { Scenario } from './fixtures/scenario.ts'
 import { addPasskeyEntry, changeRecordOf } from './workload.ts'
 
 /** Adds shard 1, cuts it off, and recovers shard 0 to the time before shard 1 registered. */

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { readLiveTable } from '../../replica-thread/backup.ts'
-import { backupOf, bytesOfBackup, mergedBackupOf, restoredTable } from '../../swarm/backup/backup.case.ts'
+import { backupOf, bytesOfBackup, mergedBackupOf, restoredTable } from '../../swarm/backup/fixtures/backup.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import * as credentialEntries from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
@@ -20,7 +20,7 @@ import { encodePublicationRecord } from '../../swarm/table/publications.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { hasSettled } from './checkers.ts'
 import type { SimShard } from './deployment.ts'
-import { Scenario } from './scenario.case.ts'
+import { Scenario } from './fixtures/scenario.ts'
 
 test('a swarm that spans chunks moves with its peers, ages, downloads and publication', async () => {
   const scenario = new Scenario()

@@ -4,12 +4,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { backupOf, restoredTable } from '../backup/backup.case.ts'
+import { backupOf, restoredTable } from '../backup/fixtures/backup.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../credentials/credential-entry.ts'
 import { findCredentialByName } from '../credentials/credentials.ts'
 import { BatchWriter, batchEntry, bootstrapEntry, hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { tableChecksum } from '../snapshot/snapshot.case.ts'
+import { tableChecksum } from '../snapshot/fixtures/snapshot.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import {
   CHANGE_PASSKEY_OFFSET,

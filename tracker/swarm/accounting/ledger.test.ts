@@ -3,15 +3,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { backupOf, restoredTable } from '../backup/backup.case.ts'
+import { backupOf, restoredTable } from '../backup/fixtures/backup.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../credentials/credential-entry.ts'
 import { hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
-import { tableChecksum } from '../snapshot/snapshot.case.ts'
+import { tableChecksum } from '../snapshot/fixtures/snapshot.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { allocateTableBuffers, maxTrafficAccounts, tableLimitsForMemory } from '../table/layout.ts'
 import { Store } from '../table/store.ts'
 import { TransferFeed } from './feed.ts'
-import { bootstrappedStore, MB, SMALL_LIMITS, type TestAnnounce, TestSite } from './site.case.ts'
+import { bootstrappedStore, MB, SMALL_LIMITS, type TestAnnounce, TestSite } from './fixtures/site.ts'
 
 const START = { event: 'started' } as const
 

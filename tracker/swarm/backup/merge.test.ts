@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { MB, TestSite } from '../accounting/site.case.ts'
-import { bootstrappedTable } from '../bootstrap.case.ts'
+import { MB, TestSite } from '../accounting/fixtures/site.ts'
 import { findCredentialByName, readSigningKeys } from '../credentials/credentials.ts'
+import { bootstrappedTable } from '../fixtures/bootstrap.ts'
 import { importChunk } from '../slots/slot-data.ts'
 import { RestoreChunkValidator } from '../snapshot/restore-chunks.ts'
 import * as layout from '../table/layout.ts'
-import { type Backup, backupOf, bytesOfBackup, mergedBackupOf, restoredTable } from './backup.case.ts'
+import { type Backup, backupOf, bytesOfBackup, mergedBackupOf, restoredTable } from './fixtures/backup.ts'
 
 /** Returns the backup of a table for 1,024 torrents. Each of its torrents has a peer at each address. */
 function backupWith(firstTorrent: number, count: number, addresses: number[], downloads: number): Backup {

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bootstrappedTable } from '../bootstrap.case.ts'
+import { bootstrappedTable } from '../fixtures/bootstrap.ts'
 import { Announcer } from '../queries/announce.ts'
 import {
   CHANGE_ADDRESS_OFFSET,

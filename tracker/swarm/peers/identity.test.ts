@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { hashPeerId, identityTagForPasskey } from '../accounting/accounts.ts'
-import { bootstrappedStore, SMALL_LIMITS, TestSite } from '../accounting/site.case.ts'
+import { bootstrappedStore, SMALL_LIMITS, TestSite } from '../accounting/fixtures/site.ts'
 import { findCredentialByName } from '../credentials/credentials.ts'
 
 test("another user's announce with a colliding tag neither replaces nor removes a peer", () => {

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bootstrappedTable } from '../bootstrap.case.ts'
+import { bootstrappedTable } from '../fixtures/bootstrap.ts'
 import { ANNOUNCE_NO_UPDATE, ANNOUNCE_RENEWS_TIMESTAMP, Announcer } from '../queries/announce.ts'
 import { copyRecordToLogFormat, KIND_PUT_PEER } from '../table/change.ts'
 import {

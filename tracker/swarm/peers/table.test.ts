@@ -8,7 +8,7 @@ import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { Announcer } from '../queries/announce.ts'
 import { SwarmReferenceModel } from '../reference-model.ts'
-import { tableChecksum } from '../snapshot/snapshot.case.ts'
+import { tableChecksum } from '../snapshot/fixtures/snapshot.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import {
   COMPLETED_EVENT_FLAG,

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bootstrappedTable } from '../bootstrap.case.ts'
+import { bootstrappedTable } from '../fixtures/bootstrap.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { CTRL_INDEX_LOG2_SIZE_OFFSET, tableLimitsForMemory } from '../table/layout.ts'
 import { retiredIndexMemory } from './torrent-index.ts'

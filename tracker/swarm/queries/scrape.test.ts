@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bootstrappedTable } from '../bootstrap.case.ts'
+import { bootstrappedTable } from '../fixtures/bootstrap.ts'
 import {
   CHANGE_ADDRESS_OFFSET,
   CHANGE_IDENTITY_TAG_OFFSET,

@@ -38,8 +38,8 @@ import {
 import { encodePublicationRecord } from '../table/publications.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
+import { tableChecksum } from './fixtures/snapshot.ts'
 import { compareHashes, RestoreChunkValidator, restoreChunksOf } from './restore-chunks.ts'
-import { tableChecksum } from './snapshot.case.ts'
 
 const LIMITS = tableLimitsForMemory(24 << 20, false)
 const LIMITS_WITH_DETAILS = tableLimitsForMemory(24 << 20, true)

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { backupOf, bytesOfBackup, restoredTable } from '../backup/backup.case.ts'
+import { backupOf, bytesOfBackup, restoredTable } from '../backup/fixtures/backup.ts'
 import {
   accessListChangeEntry,
   BatchWriter,

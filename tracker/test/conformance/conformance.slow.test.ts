@@ -5,12 +5,12 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
-import { ACCESS_RULES, issuePasskeys } from './access-rules.case.ts'
-import { type Action, Cell, type ProtocolName, type Rule } from './cell.case.ts'
-import { Deployment } from './deployment.case.ts'
-import { FAULT_RULES, MULTICAST_NOT_FORWARDED, ROUTING_RULE } from './fault-rules.case.ts'
-import { PROTOCOLS } from './protocols.case.ts'
-import { SWARM_RULES } from './swarm-rules.case.ts'
+import { ACCESS_RULES, issuePasskeys } from './access-rules.ts'
+import { type Action, Cell, type ProtocolName, type Rule } from './cell.ts'
+import { Deployment } from './deployment.ts'
+import { FAULT_RULES, MULTICAST_NOT_FORWARDED, ROUTING_RULE } from './fault-rules.ts'
+import { PROTOCOLS } from './protocols.ts'
+import { SWARM_RULES } from './swarm-rules.ts'
 
 const RULES = [ROUTING_RULE, ...SWARM_RULES, ...ACCESS_RULES, ...FAULT_RULES]
 const PROTOCOL_NAMES = Object.keys(PROTOCOLS) as ProtocolName[]

@@ -18,9 +18,9 @@ import { ShardLinks } from '../../shard/transport/links.ts'
 import { SHARD_ENTRY_KIND } from '../../swarm/entries/entry.ts'
 import { decodeShardEntry, type ShardCommand, shardEntry } from '../../swarm/slots/commands.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { Deployment, WAIT_MS } from './deployment.case.ts'
-import { unpackFixture } from './fixture.case.ts'
-import { type Message, readFrames, readMessages } from './messages.case.ts'
+import { Deployment, WAIT_MS } from './deployment.ts'
+import { unpackFixture } from './fixture.ts'
+import { type Message, readFrames, readMessages } from './messages.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: the messages are malformed on purpose
 type Json = any

@@ -1,6 +1,6 @@
 // Tests this tree against what release 0.6.0 wrote and sent (docs/development/testing.md, "Upgrades").
 //
-// testdata/0.6.0.tar.zst is the output of record.case.ts, run in a checkout of 0.6.0. It has the data
+// testdata/0.6.0.tar.zst is the output of record.ts, run in a checkout of 0.6.0. It has the data
 // directories of a standalone tracker and of two shards, each with a snapshot and later log entries. It also
 // has backups, the frames that the replicas sent, and the responses and tables that 0.6.0 produced from those
 // directories. The standalone tracker was restored from a backup with an unsalted passkey. Never record the
@@ -23,15 +23,15 @@ import * as bodies from '../../replica/transport/frames/frame-body.ts'
 import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
 import { encodeBackup, writeBackup } from '../../replica-thread/backup-file.ts'
 import { callSchema, responseSchemaOf, type ShardMethod } from '../../shard/control/calls.ts'
-import { bootstrappedStore } from '../../swarm/accounting/site.case.ts'
-import { backupOf } from '../../swarm/backup/backup.case.ts'
+import { bootstrappedStore } from '../../swarm/accounting/fixtures/site.ts'
+import { backupOf } from '../../swarm/backup/fixtures/backup.ts'
 import { assertForeignEntry } from '../../swarm/slots/foreign-entry.ts'
-import { createTempDir, ctl, spawnSkep } from '../process.case.ts'
-import { Deployment } from './deployment.case.ts'
-import { unpackFixture } from './fixture.case.ts'
-import { findUnmatched, parseHeader, readFrames, readMessages } from './messages.case.ts'
-import { readEntryTypes, replayLog } from './replay.case.ts'
-import { announce, observe, runCluster, runSingle } from './scenario.case.ts'
+import { createTempDir, ctl, spawnSkep } from '../fixtures/process.ts'
+import { Deployment } from './deployment.ts'
+import { unpackFixture } from './fixture.ts'
+import { findUnmatched, parseHeader, readFrames, readMessages } from './messages.ts'
+import { readEntryTypes, replayLog } from './replay.ts'
+import { announce, observe, runCluster, runSingle } from './scenario.ts'
 
 const UNSALTED_PASSKEY = 'AAEAAJrdwzRXiThcqk1UtE4VbgI'
 /** The labels of the messages that only some runs have: refreshes, probes, retries and temporary failures. */

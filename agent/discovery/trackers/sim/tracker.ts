@@ -5,9 +5,9 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { encodeScrapeReply } from '@skep/wire/tracker/http-tracker.case.ts'
+import { encodeScrapeReply } from '@skep/wire/tracker/fixtures/http-tracker.ts'
+import { decodeRequest } from '@skep/wire/tracker/fixtures/udp-tracker.ts'
 import { encodeAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
-import { decodeRequest } from '@skep/wire/tracker/udp-tracker.case.ts'
 import { type AnnounceRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 
 export type RecordedAnnounce = {

@@ -2,7 +2,7 @@
 
 import { existsSync, readdirSync } from 'node:fs'
 import { join, relative } from 'node:path'
-import { Seeder, type TestTorrent } from '@skep/agent/test/seeder.case.ts'
+import { Seeder, type TestTorrent } from '@skep/agent/test/fixtures/seeder.ts'
 import { type ComparisonOptions, compareWithQbittorrent, type Observe, pick } from './compare.ts'
 import { type ApiServer, type Fields, type Json, TIMEOUT_MS } from './servers.ts'
 

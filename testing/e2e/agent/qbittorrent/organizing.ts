@@ -3,7 +3,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
-import { testTorrent } from '@skep/agent/test/seeder.case.ts'
+import { testTorrent } from '@skep/agent/test/fixtures/seeder.ts'
 import { compareLibraries, type Library } from './library.ts'
 
 const DATA = randomBytes(90_000)

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
-import { PIECE_BYTES } from '@skep/agent/test/seeder.case.ts'
+import { PIECE_BYTES } from '@skep/agent/test/fixtures/seeder.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { PAIRING_PATH } from '@skep/wire/agent/pairing.ts'
 import { type Fixture, HOST } from './fixture.ts'

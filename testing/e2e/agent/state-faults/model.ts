@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import * as fs from 'node:fs'
-import type { TestTorrent } from '@skep/agent/test/seeder.case.ts'
+import type { TestTorrent } from '@skep/agent/test/fixtures/seeder.ts'
 import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { UserFiles } from '../crash/ownership/user-files.ts'

@@ -4,8 +4,13 @@
 import assert from 'node:assert/strict'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { BackupDamaged, encodeBackup, openBackup } from '@skep/tracker/replica-thread/backup-file.ts'
-import { TestSite } from '@skep/tracker/swarm/accounting/site.case.ts'
-import { type Backup, backupOf, mergedBackupOf, streamOf } from '@skep/tracker/swarm/backup/backup.case.ts'
+import { TestSite } from '@skep/tracker/swarm/accounting/fixtures/site.ts'
+import {
+  type Backup,
+  backupOf,
+  mergedBackupOf,
+  streamOf,
+} from '@skep/tracker/swarm/backup/fixtures/backup.ts'
 import { emptyClusterFor, importBackup } from '@skep/tracker/swarm/backup/import.ts'
 import { RECORD_KINDS } from '@skep/tracker/swarm/backup/records.ts'
 import { accessListChangeEntry, hybridPairsEntry } from '@skep/tracker/swarm/entries/entry.ts'

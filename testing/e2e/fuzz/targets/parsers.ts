@@ -13,7 +13,7 @@ import { clientAddressOf, parseAddress } from '@skep/tracker/frontend/http/reque
 import {
   checkResponseToFuzzedDatagram,
   createFuzzFixture,
-} from '@skep/tracker/frontend/udp/packet-bench.case.ts'
+} from '@skep/tracker/frontend/udp/fixtures/packet-bench.ts'
 import { parsePeersFile } from '@skep/tracker/server/startup/peers-file.ts'
 import { type Bencode, decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { decodePeers } from '@skep/wire/bittorrent/compact.ts'
@@ -21,14 +21,14 @@ import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { parseNetworks } from '@skep/wire/net/network.ts'
 import { NetworkSet } from '@skep/wire/net/network-set.ts'
 import { mappedAddress, ProxyHeader, writeProxyV2, writeSpp } from '@skep/wire/net/proxy-header.ts'
-import { encodeScrapeReply } from '@skep/wire/tracker/http-tracker.case.ts'
+import { encodeScrapeReply } from '@skep/wire/tracker/fixtures/http-tracker.ts'
+import { decodeRequest } from '@skep/wire/tracker/fixtures/udp-tracker.ts'
 import {
   announceQuery,
   decodeAnnounceReply,
   decodeScrapeReply,
   encodeAnnounceReply,
 } from '@skep/wire/tracker/http-tracker.ts'
-import { decodeRequest } from '@skep/wire/tracker/udp-tracker.case.ts'
 import { decodeUdpResponse, encodeUdpResponse, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { mutateBytes, mutateLatin1, mutateText, randomBytes, validRequests } from './mutate.ts'
 

@@ -2,13 +2,13 @@
 // a table whose own chunks are valid.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import { bootstrappedTable } from '@skep/tracker/swarm/bootstrap.case.ts'
 import {
   BatchWriter,
   batchEntry,
   replaceSwarmsEntry,
   restoreChunkEntry,
 } from '@skep/tracker/swarm/entries/entry.ts'
+import { bootstrappedTable } from '@skep/tracker/swarm/fixtures/bootstrap.ts'
 import { RestoreChunkValidator, restoreChunksOf } from '@skep/tracker/swarm/snapshot/restore-chunks.ts'
 import { IPV6_FLAG, KIND_PUT_PEER, SEEDER_FLAG } from '@skep/tracker/swarm/table/change.ts'
 import { tableLimitsForMemory } from '@skep/tracker/swarm/table/layout.ts'

@@ -3,8 +3,8 @@
 
 import { create, fromBinary, fromJsonString, toBinary } from '@bufbuild/protobuf'
 import type { Random } from '@skep/testing/sim/random.ts'
+import { formatSwarmRow, SwarmModel } from '@skep/tracker/admin/listing/fixtures/swarm-model.ts'
 import { InvalidPageTokenError, Paginator } from '@skep/tracker/admin/listing/pages.ts'
-import { formatSwarmRow, SwarmModel } from '@skep/tracker/admin/listing/swarm-model.case.ts'
 import { Http1Exchange } from '@skep/tracker/frontend/http/http1-exchange.ts'
 import { MAX_RPC_BODY_BYTES } from '@skep/tracker/frontend/http/request/messages.ts'
 import { compileValidator } from '@skep/tracker/frontend/rpc/validation.ts'

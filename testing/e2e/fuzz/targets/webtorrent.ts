@@ -3,7 +3,7 @@
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import { PresentedCredential } from '@skep/tracker/announce/auth/presented-credential.ts'
-import { LocalReplica, MEMBER_ID } from '@skep/tracker/frontend/http/local-replica.case.ts'
+import { LocalReplica, MEMBER_ID } from '@skep/tracker/frontend/http/fixtures/local-replica.ts'
 import { createWebCounts } from '@skep/tracker/frontend/ws/connection/counters.ts'
 import {
   type Client,

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import { encodePeers } from '@skep/wire/bittorrent/compact.ts'
 import { formatIPv6, parseIPv6 } from '@skep/wire/net/ip.ts'
-import { encodeFailureReply, encodeScrapeReply } from '@skep/wire/tracker/http-tracker.case.ts'
+import { encodeFailureReply, encodeScrapeReply } from '@skep/wire/tracker/fixtures/http-tracker.ts'
 import {
   type AnnounceReply,
   encodeAnnounceReply,

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { trust } from '../../../threads/trusted-proxies.case.ts'
+import { trust } from '../../../threads/fixtures/trusted-proxies.ts'
 import { parseAddress } from './address.ts'
 import { ForwardingWarnings } from './forwarding-warnings.ts'
 

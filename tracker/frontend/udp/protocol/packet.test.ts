@@ -11,20 +11,20 @@ import {
   encodeRequest,
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { announceCount, requestCountsOf } from '../../../announce/counts.case.ts'
+import { announceCount, requestCountsOf } from '../../../announce/fixtures/counts.ts'
 import type { OutcomeName } from '../../../announce/outcomes.ts'
 import { accessListChangeEntry } from '../../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../../swarm/table/access.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
 import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../../threads/outcome.ts'
 import { allocateFrontEndRings } from '../../../threads/producer.ts'
-import { LocalReplica } from '../local-replica.case.ts'
+import { LocalReplica } from '../fixtures/local-replica.ts'
 import {
   checkResponseToFuzzedDatagram,
   createFuzzFixture,
   createPacketFixture,
   type PacketHandlerFixture,
-} from '../packet-bench.case.ts'
+} from '../fixtures/packet-bench.ts'
 import { UDP_COUNTER_NAMES, type UdpCounter } from '../socket/counters.ts'
 
 function addressBytes(text: string): Uint8Array {

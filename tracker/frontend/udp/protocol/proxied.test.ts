@@ -4,8 +4,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import { trust } from '../../../threads/fixtures/trusted-proxies.ts'
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../../threads/state.ts'
-import { trust } from '../../../threads/trusted-proxies.case.ts'
 import {
   connectionIdOf,
   connectRequest,
@@ -19,7 +19,7 @@ import {
   withProxyV2Header,
   withProxyV2LocalHeader,
   withSppHeader,
-} from '../proxied-worker.case.ts'
+} from '../fixtures/proxied-worker.ts'
 
 test('treats a client behind a proxy like a direct client with its own address', () => {
   const w = createProxiedWorker()

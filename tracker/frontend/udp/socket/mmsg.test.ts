@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { hasNativeCalls } from '@skep/native/koffi.ts'
 import { AF_INET } from '@skep/native/sockaddr.ts'
-import { registerProxyPortTests } from '../protocol/proxied.case.ts'
+import { registerProxyPortTests } from '../protocol/fixtures/proxied.ts'
+import { registerSocketTests } from './fixtures/socket.ts'
 import { openUdp } from './mmsg.ts'
-import { registerSocketTests } from './socket.case.ts'
 
 const skip = hasNativeCalls() ? false : 'ffi: recvmmsg and sendmmsg are unavailable'
 

@@ -8,7 +8,7 @@ import {
   networkKeysOf,
   OTHER_NETWORK_KEY,
   withMembers,
-} from '../../transport/tcp.case.ts'
+} from '../../transport/fixtures/tcp.ts'
 import { queryIdentity, queryReplica, ReplicaQueryFailed } from './probe.ts'
 
 function queryOptionsWithKeys(...keys: string[]) {

@@ -4,7 +4,7 @@
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Seeder } from '@skep/agent/test/seeder.case.ts'
+import { Seeder } from '@skep/agent/test/fixtures/seeder.ts'
 import { print } from '@skep/testing/harness/suite.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { Host } from './host.ts'

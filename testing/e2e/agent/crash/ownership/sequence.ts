@@ -13,7 +13,7 @@ import {
   type Seeder,
   type TestTorrent,
   testTorrent,
-} from '@skep/agent/test/seeder.case.ts'
+} from '@skep/agent/test/fixtures/seeder.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Bencode, decode } from '@skep/wire/bittorrent/bencode.ts'

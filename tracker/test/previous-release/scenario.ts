@@ -1,0 +1,256 @@
+// What the recorded release did to fill its data directories, and what both releases do after they open them.
+// Changing a function here requires a new recording (record.ts).
+
+import { createHash } from 'node:crypto'
+import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { until } from '@skep/testing/harness/wait.ts'
+import { WebSocket } from 'ws'
+import { announcePath } from '../fixtures/process.ts'
+import { type Deployment, type ReplicaName, WAIT_MS } from './deployment.ts'
+
+/** The secrets that one call of `populate` created. */
+export type Secrets = { issued: string; imported: string; revoked: string; token: string }
+/** Responses by request, without the values that differ between runs. */
+export type Observed = Record<string, unknown>
+
+function hashOf(name: string): string {
+  return createHash('sha1').update(name).digest('hex')
+}
+
+function base64Of(hex: string): string {
+  return Buffer.from(hex, 'hex').toString('base64')
+}
+
+/** There are enough torrents for both shards to have some. */
+function torrentsOf(round: number): string[] {
+  return [...'abcdef'].map((letter) => hashOf(`${letter}${round}`))
+}
+
+function hybridOf(round: number): string[] {
+  return [hashOf(`v1 ${round}`), hashOf(`v2 ${round}`)]
+}
+
+function peerIdOf(port: number): string {
+  return `-TS0000-${String(port).padStart(12, '0')}`
+}
+
+type Announce = { port: number; passkey: string; event?: string; left?: number; up?: number; from?: string }
+
+/**
+ * Announces over HTTP until the tracker accepts it or rejects it for good. Returns a summary of the response.
+ */
+export function announce(
+  d: Deployment,
+  name: ReplicaName,
+  infoHash: string,
+  peer: Announce,
+): Promise<string> {
+  const { port, passkey, event = '', left = 0, up = 0, from = '8.8.8.8' } = peer
+  const query = `left=${left}&event=${event}&compact=0&numwant=200&key=${port}&downloaded=0&uploaded=${up}`
+  const path = `/t/${passkey}${announcePath(port, '', infoHash).replace(/left=.*/, query)}`
+  return until(`a response to ${path}`, WAIT_MS, async () => {
+    const response = await fetch(d.url(name, path), { headers: { 'x-forwarded-for': from } })
+    const text = Buffer.from(await response.arrayBuffer()).toString('latin1')
+    if (response.status === 503) return false
+    const fields = text.match(/(complete|incomplete|downloaded|port)i\d+|-TS0000-\d{12}|failure reason.*/g)
+    return (fields ?? [String(response.status)]).sort().join(' ')
+  })
+}
+
+async function callTrackerApi<T>(
+  d: Deployment,
+  name: ReplicaName,
+  method: string,
+  request: object,
+): Promise<T> {
+  const response = await fetch(d.url(name, `/skep.tracker.v1.Tracker/${method}`), {
+    method: 'POST',
+    headers: {
+      'content-type': 'application/json',
+      authorization: `Bearer ${d.token}`,
+      'x-forwarded-for': '8.8.8.8',
+    },
+    body: JSON.stringify(request),
+  })
+  if (!response.ok) throw new Error(`${method}: ${await response.text()}`)
+  return (await response.json()) as T
+}
+
+/** Commits most kinds of log entries. Each round uses its own torrents, credentials and list entries. */
+export async function populate(d: Deployment, name: ReplicaName, round: number): Promise<Secrets> {
+  const add = async (line: string) => JSON.parse(await d.ctl(name, `${line}${round} --json`))
+  await d.ctl(name, `settings set passkeys=optional interval=${20 + round}m`)
+  const secrets = {
+    issued: (await add('passkeys add issued')).passkey,
+    revoked: (await add('passkeys add revoked')).passkey,
+    imported: hashOf(`passkey ${round}`).slice(0, 32),
+    token: (await add('token add token')).token,
+  }
+  await add('keys add key')
+  const csv = join(d.folder, 'import.csv')
+  writeFileSync(csv, `imported${round},${secrets.imported}\n`)
+  await d.ctl(name, `passkeys import ${csv}`)
+  await d.ctl(name, `passkeys revoke revoked${round}`)
+  await d.ctl(name, `hybrids add ${hybridOf(round).join(':')}${'0'.repeat(24)}`)
+  await d.ctl(
+    name,
+    `access allow add ${[...torrentsOf(round), ...hybridOf(round)].join(' ')} ${hashOf(`denied ${round}`)}`,
+  )
+  await d.ctl(name, `access deny add ${hashOf(`denied ${round}`)}`)
+  await d.ctl(name, `access networks add 9.9.${round}.0/24`)
+  await announceAll(d, name, round, secrets)
+  return secrets
+}
+
+async function announceAll(d: Deployment, name: ReplicaName, round: number, { issued, imported }: Secrets) {
+  const seeder = { port: 7001, passkey: issued }
+  const leecher = { port: 7002, passkey: imported, left: 5 }
+  const peers: Announce[] = [
+    { ...seeder, event: 'started', left: 5 },
+    { ...seeder, event: 'completed', up: 1000 },
+    { ...leecher, event: 'started' },
+    // The same client over IPv6, a refresh, and a client that leaves.
+    { ...leecher, from: '2001:4860::1' },
+    leecher,
+    { ...leecher, port: 7003, event: 'started' },
+    { ...leecher, port: 7003, event: 'stopped', up: 30 },
+  ]
+  for (const infoHash of [...torrentsOf(round), ...hybridOf(round)]) {
+    for (const peer of peers) await announce(d, name, infoHash, peer)
+    const publisher = { peerId: btoa(peerIdOf(7001)), port: 7001, key: 0x7001, passkey: issued }
+    await callTrackerApi(d, name, 'Publish', {
+      ...publisher,
+      infoHash: base64Of(infoHash),
+      name: infoHash,
+      sizeBytes: 5,
+    })
+  }
+}
+
+/**
+ * Announces a browser at each of the replicas to the torrents of round 0. Each browser after the first sends
+ * an offer to the first one. Then they all disconnect.
+ */
+export async function announceOverWebSocket(d: Deployment, ...names: ReplicaName[]): Promise<void> {
+  const headers = { 'x-forwarded-for': '8.8.8.8' }
+  const sockets = names.map(
+    (name) => new WebSocket(d.url(name, '/announce').replace('http', 'ws'), { headers }),
+  )
+  const signal = AbortSignal.timeout(WAIT_MS)
+  await Promise.all(sockets.map((socket) => once(socket, 'open', { signal })))
+  const offers = [{ offer: { type: 'offer', sdp: 'x' }, offer_id: 'x'.repeat(20) }]
+  for (const hex of torrentsOf(0))
+    for (const [i, socket] of sockets.entries()) {
+      const fields = {
+        action: 'announce',
+        peer_id: peerIdOf(i),
+        event: 'started',
+        left: 5,
+        offers: i > 0 ? offers : [],
+      }
+      socket.send(JSON.stringify({ ...fields, info_hash: Buffer.from(hex, 'hex').toString('latin1') }))
+      await Promise.all([socket, sockets[0]!].map((each) => once(each, 'message', { signal })))
+    }
+  for (const socket of sockets) socket.close()
+  await Promise.all(sockets.map((socket) => once(socket, 'close', { signal })))
+}
+
+/** Reads the first message of WatchSwarms. The request is an empty message in a Connect envelope. */
+async function watchSwarms(d: Deployment, name: ReplicaName): Promise<void> {
+  const { body } = await fetch(d.url(name, '/skep.tracker.v1.Tracker/WatchSwarms'), {
+    method: 'POST',
+    headers: {
+      'content-type': 'application/connect+json',
+      authorization: `Bearer ${d.token}`,
+      'x-forwarded-for': '8.8.8.8',
+    },
+    body: '\0\0\0\0\x02{}',
+  })
+  for await (const _ of body!) return
+}
+
+/** Returns what a replica serves of the data of `populate`. The seeders first report `up` uploaded bytes. */
+export async function observe(d: Deployment, name: ReplicaName, rounds: readonly Secrets[], up: number) {
+  const observed: Observed = {}
+  for (const [round, { issued, imported, revoked, token }] of rounds.entries()) {
+    const seeder = { port: 7001, passkey: issued, up }
+    const first = torrentsOf(round)[0]!
+    // A front end loads the denied networks periodically. This probe changes nothing either way.
+    await until('the network is denied', WAIT_MS, async () =>
+      /network/.test(
+        await announce(d, name, first, { port: 7001, passkey: revoked, from: `9.9.${round}.9` }),
+      ),
+    )
+    const probes: Record<string, [string, Announce]> = {
+      imported: [first, { port: 7002, passkey: imported, left: 5 }],
+      revoked: [first, { ...seeder, passkey: revoked }],
+      denied: [hashOf(`denied ${round}`), seeder],
+      'not allowed': [hashOf('other'), seeder],
+      'denied network': [first, { ...seeder, from: `9.9.${round}.9` }],
+    }
+    for (const infoHash of [...torrentsOf(round), ...hybridOf(round)]) probes[infoHash] = [infoHash, seeder]
+    for (const [label, probe] of Object.entries(probes))
+      observed[`${label} ${round}`] = await announce(d, name, ...probe)
+    observed[`token ${round}`] = await d.control(name, 'GetSettings', {}, token)
+  }
+  const rowsOf = (rows: Observed[], ...keys: string[]) =>
+    rows.map((row) => keys.map((key) => row[key] ?? 0).join()).sort()
+  const list = async (method: string, key: string) =>
+    (await d.control<Record<string, Observed[]>>(name, method))[key]!
+  observed.passkeys = rowsOf(await list('ListPasskeys', 'passkeys'), 'name', 'peers', 'uploadedBytes')
+  observed.tokens = rowsOf(await list('ListTokens', 'tokens'), 'name', 'role')
+  observed.keys = rowsOf(await list('ListKeys', 'keys'), 'name')
+  for (const each of ['allow', 'deny', 'networks'])
+    observed[each] = (await d.ctl(name, `access ${each} list`)).match(/^[0-9a-f./]{10,}$/gm)?.sort()
+  return observed
+}
+
+/** Opens the standalone tracker's data directory. */
+export async function runSingle(d: Deployment, rounds: readonly Secrets[]): Promise<Observed> {
+  await d.start(['single'])
+  return { ...(await observe(d, 'single', rounds, 1500)), swarms: await listSwarms(d, 'single') }
+}
+
+async function listSwarms(d: Deployment, name: ReplicaName): Promise<string[]> {
+  const { swarms } = await callTrackerApi<{ swarms: Observed[] }>(d, name, 'ListSwarms', { pageSize: 100 })
+  return swarms
+    .map(
+      ({ infoHash, publication, completed }) => `${infoHash} ${(publication as Observed)?.name} ${completed}`,
+    )
+    .sort()
+}
+
+/**
+ * Opens the data directories of both shards, and causes most kinds of messages between replicas: it restarts
+ * each replica in turn, adds and removes a member, uses the services between shards, and removes shard 1.
+ */
+export async function runCluster(d: Deployment, recorded: readonly Secrets[]): Promise<Observed> {
+  await d.start(['r0', 'r1', 'r2', 's1'])
+  await d.waitForPreferredLeader()
+  const observed: Observed = {
+    opened: await observe(d, 'r0', recorded, 1500),
+    swarms: await listSwarms(d, 'r0'),
+  }
+  const rounds = [...recorded, await populate(d, 'r0', recorded.length)]
+  for (const name of ['r0', 'r1', 'r2'] as const) {
+    await d.stop(name)
+    await d.start([name])
+    await d.waitForPreferredLeader()
+  }
+  observed.restarted = await observe(d, 's1', rounds, 2000)
+  await d.ctl('r2', 'snapshot take')
+  await d.start(['r3'])
+  observed.joined = await observe(d, 'r3', rounds, 2500)
+  await d.ctl('r3', 'stop --purge')
+  await d.stop('r3')
+  await d.ctl('r0', 'passkeys feed')
+  await (await fetch(d.url('r0', '/scrape'))).arrayBuffer()
+  await announceOverWebSocket(d, 'r0', 'r1')
+  await watchSwarms(d, 'r0')
+  await d.ctl('s1', 'shards list')
+  await d.ctl('s1', 'shards remove 1 --wait')
+  observed.merged = await observe(d, 'r1', rounds, 3000)
+  return observed
+}
