@@ -1,10 +1,13 @@
 // Reports tests that cannot run on this machine. On a developer's machine they are skipped with a message.
 // With CI=true they fail, so that CI cannot pass without having tested anything.
 //
-// Suites call `reportMissingPrerequisite`. A node:test test sets `skip` to a message of the form `NAME:
-// reason`, and run.ts passes it to `reportMissingPrerequisite`.
+// A test sets `skip` to a message of the form `NAME: reason`, and the runner passes it to
+// `reportMissingPrerequisite`.
 
 import { appendFileSync } from 'node:fs'
+
+/** The exit code with which a whole suite tells the runner that it is skipped, as in Automake. */
+export const EXIT_CODE_SKIPPED = 77
 
 /** The only prerequisites that may be missing with CI=true, each with the reason why CI cannot provide it. */
 const OPTIONAL_IN_CI: Readonly<Record<string, string>> = {

@@ -21,21 +21,21 @@ export type Import = {
   /** A path relative to `ROOT` for the project's own files, and otherwise the name of the module. */
   readonly target: string
   readonly isRelative: boolean
-  readonly kind: 'static' | 'dynamic' | 'type'
+  readonly kind: 'static' | 'dynamic' | 'type' | 'worker'
 }
 
 const IMPORT_PATTERN =
-  /^\s*(?:import|export)\s+(type\s)?(?:[^'"]*?\sfrom\s+)?'([^']+)'|\bimport\(\s*'([^']+)'/gm
+  /^\s*(?:import|export)\s+(type\s)?(?:[^'"]*?\sfrom\s+)?'([^']+)'|\bimport\(\s*'([^']+)'|\bnew Worker\(new URL\('([^']+)'/gm
 const importsByPath = new Map<string, Import[]>()
 
 /** Returns the imports of the file at `path`, which is relative to `ROOT`. */
 export function importsOf(path: string): Import[] {
   return importsByPath.getOrInsertComputed(path, () =>
     [...readFileSync(resolve(ROOT, path), 'utf8').matchAll(IMPORT_PATTERN)].map(
-      ([, type, name, dynamic]) => ({
-        target: resolveImport(name ?? dynamic!, path),
-        isRelative: (name ?? dynamic!).startsWith('.'),
-        kind: type ? 'type' : dynamic ? 'dynamic' : 'static',
+      ([, type, name, dynamic, worker]) => ({
+        target: resolveImport(name ?? dynamic ?? worker!, path),
+        isRelative: (name ?? dynamic ?? worker!).startsWith('.'),
+        kind: type ? 'type' : dynamic ? 'dynamic' : worker ? 'worker' : 'static',
       }),
     ),
   )

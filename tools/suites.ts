@@ -1,5 +1,5 @@
 // The suites behind `npm run e2e`, `sim`, `bench` and `generate`. The first argument names the suite, and the
-// suite receives the other arguments.
+// suite receives the other arguments. The test runner starts the end-to-end suites.
 
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
@@ -36,10 +36,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
       'The artifacts of a release, installed and started without privileges',
       'testing/e2e/release/main.ts',
     ],
-    services: [
-      'The tracker API from Node.js, Python and a browser',
-      '--disable-warning=ExperimentalWarning testing/e2e/tracker/services/main.ts',
-    ],
+    services: ['The tracker API from Node.js, Python and a browser', 'testing/e2e/tracker/services/main.ts'],
     shards: [
       'Adding and removing shards under load, and every front end across shards',
       'testing/e2e/cluster/shards/main.ts',
@@ -95,7 +92,7 @@ function main([script = '', name = '', ...args]: string[]): number {
   Object.assign(process.env, NO_REGISTRY)
   const [, ...commands] = suites[name]!
   for (const command of commands) {
-    const argv = [...command.split(' '), ...args]
+    const argv = [...(script === 'e2e' ? ['testing/run.ts'] : []), ...command.split(' '), ...args]
     // Replace this process if possible, so that signals reach the suite.
     if (commands.length === 1 && process.platform !== 'win32')
       process.execve!(process.execPath, [process.execPath, ...argv], process.env)

@@ -2,12 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Suite } from '@skep/testing/harness/suite.ts'
 import { Bench } from './runner.ts'
 
 /** Compares subjects that return the given values in turn, and fail at a null. Returns the report. */
 async function compare(values: Record<string, (number | null)[]>): Promise<string> {
-  const bench = new Bench(new Suite('', false), { rivals: ['rival'] }, 3)
+  const bench = new Bench({ folder: '', isolated: false }, { rivals: ['rival'] }, 3)
   const subjects = Object.keys(values).map((name) => ({ name }))
   await bench.compare('table', subjects, async ({ name }) => ({
     speed: values[name]!.shift() ?? assert.fail('wrong response'),

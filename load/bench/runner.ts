@@ -9,11 +9,11 @@ import { InvalidArgumentError, integerArgumentParser } from '@skep/runtime/comma
 import { runIpCommand } from '@skep/testing/harness/network.ts'
 import { THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
 import {
+  enterSuite,
   nameListParser,
   print,
-  runSuite,
-  type Suite,
-  type SuiteDefinition,
+  type Sandbox,
+  type SuiteNeeds,
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
 import { describeMachine, Report, type Sample } from './report.ts'
@@ -57,7 +57,7 @@ export type Scenario = {
   run(bench: Bench): Promise<unknown>
 }
 
-type BenchSuite = Pick<SuiteDefinition<Options>, 'namespaces'> & {
+type BenchSuite = Pick<SuiteNeeds<Options>, 'namespaces'> & {
   readonly description: string
   readonly scenarios: readonly Scenario[]
   readonly parameters: readonly Parameter[]
@@ -69,13 +69,13 @@ export type Checkout = { readonly name: string; readonly tree: Tree }
 /** The run of one scenario. What it defers is released when the scenario ends. */
 export class Bench extends AsyncDisposableStack {
   readonly report = new Report()
-  readonly suite: Suite
+  readonly suite: Sandbox
   readonly options: Options
   readonly rounds: number
   /** This checkout, and then the one from `--beside`. */
   readonly checkouts: Checkout[] = [{ name: SKEP, tree: THIS_TREE }]
 
-  constructor(suite: Suite, options: Options, rounds = DEFAULT_ROUNDS) {
+  constructor(suite: Sandbox, options: Options, rounds = DEFAULT_ROUNDS) {
     super()
     this.suite = suite
     this.options = options
@@ -135,7 +135,7 @@ export class Bench extends AsyncDisposableStack {
 }
 
 /** Runs a suite with the arguments of this process, and exits. */
-export function runBenchmarks(name: string, definition: BenchSuite): Promise<never> {
+export async function runBenchmarks(name: string, definition: BenchSuite): Promise<never> {
   const { description, scenarios, parameters, rivals = [] } = definition
   const parseNames = nameListParser([...new Set(scenarios.flatMap((each) => [groupOf(each), each.name]))])
   const list = scenarios.map((each) => `  ${each.name.padEnd(26)}${each.description}`)
@@ -168,28 +168,34 @@ export function runBenchmarks(name: string, definition: BenchSuite): Promise<nev
         (names.includes(groupOf(each)) && !(quick && each.whenQuick === 'omitted')),
     )
   }
-  return runSuite<Options>(command, {
+  const { options, ...suite } = await enterSuite<Options>(command, {
     ...definition,
     async prepare(options) {
       for (const prepare of new Set(select(options).map((each) => each.prepare))) await prepare?.(options)
     },
-    async run(suite, options) {
-      if (suite.isolated) runIpCommand('link', 'set', 'lo', 'up')
-      print(describeMachine())
-      const run = (each: Scenario) => suite.scenario(each.name, () => runScenario(name, each, suite, options))
-      const concurrent: Scenario[] = []
-      for (const scenario of select(options))
-        if (options.quick && scenario.whenQuick === 'concurrent') concurrent.push(scenario)
-        else await run(scenario)
-      await Promise.all(concurrent.map(run))
-    },
   })
+  if (suite.isolated) runIpCommand('link', 'set', 'lo', 'up')
+  print(describeMachine())
+  const selected = select(options)
+  let failedCount = 0
+  const run = (each: Scenario) =>
+    runScenario(name, each, suite, options).catch(({ message }: Error) => {
+      failedCount++
+      print(`FAILED  ${each.name}: ${message}`)
+    })
+  const concurrent: Scenario[] = []
+  for (const scenario of selected)
+    if (options.quick && scenario.whenQuick === 'concurrent') concurrent.push(scenario)
+    else await run(scenario)
+  await Promise.all(concurrent.map(run))
+  print(`${name}: ${selected.length - failedCount} passed, ${failedCount} failed`)
+  process.exit(failedCount === 0 && selected.length > 0 ? 0 : 1)
 }
 
 async function runScenario(
   suiteName: string,
   scenario: Scenario,
-  suite: Suite,
+  suite: Sandbox,
   options: Options,
 ): Promise<void> {
   await using bench = new Bench(suite, options, scenario.rounds)

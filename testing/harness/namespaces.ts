@@ -13,10 +13,10 @@ export function canCreateNamespaces(): boolean {
 }
 
 /**
- * Runs `program` with Node.js in new network, PID and mount namespaces. However it ends, the kernel kills its
+ * Runs Node.js with `args` in new network, PID and mount namespaces. However it ends, the kernel kills its
  * descendants and removes its mounts. Returns its exit code, or 130 if this process received a signal.
  */
-export async function runInNamespaces(program: string, args: readonly string[]): Promise<number> {
+export async function runInNamespaces(args: readonly string[]): Promise<number> {
   const namespaceFlags = [
     '--net',
     '--mount',
@@ -37,7 +37,6 @@ export async function runInNamespaces(program: string, args: readonly string[]):
     'unshare',
     ...namespaceFlags,
     process.execPath,
-    program,
     ...args,
   ]
   const child = spawn(command[0]!, command.slice(1), { stdio: 'inherit' })

@@ -1,5 +1,5 @@
-// The runner for end-to-end suites. It parses the command line, provides a temporary directory and network
-// namespaces, runs and reports scenarios, and exits. A run in which nothing passed is a failure.
+// The surroundings of an end-to-end suite or a benchmark: its command line, its temporary directory and its
+// network namespaces.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -12,15 +12,18 @@ import {
   newCommand,
 } from '@skep/runtime/command.ts'
 import { parseArgsOrExitCode } from '@skep/runtime/errors.ts'
-import { reportMissingPrerequisite } from '../prerequisites.ts'
+import { EXIT_CODE_SKIPPED, reportMissingPrerequisite } from '../prerequisites.ts'
 import { canCreateNamespaces, runInNamespaces } from './namespaces.ts'
 import { exitOnSignals } from './processes.ts'
 
 /** Exit code of a run that was interrupted by a signal. */
 const EXIT_CODE_INTERRUPTED = 130
 
+const IS_UNDER_TEST_RUNNER = process.env.NODE_TEST_CONTEXT !== undefined
+
+/** Prints a line of progress. Under the test runner, standard output carries the events of node:test. */
 export function print(line: string): void {
-  process.stdout.write(`${line}\n`)
+  process[IS_UNDER_TEST_RUNNER ? 'stderr' : 'stdout'].write(`${line}\n`)
 }
 
 /** Returns the command `npm run e2e -- NAME` with the options that every suite has. */
@@ -55,62 +58,14 @@ export function nameListParser(names: readonly string[]) {
   }
 }
 
-/** Returns an option parser for a text that occurs in at least one of `names`. */
-export function nameSubstringParser(names: readonly string[]) {
-  return (text: string): string => {
-    if (names.some((name) => name.includes(text))) return text
-    throw new InvalidArgumentError(`No name contains "${text}"`)
-  }
-}
-
-/** The state of one run. */
-export class Suite {
+export type Sandbox = {
   /** Temporary directory. It is kept after a failure or with `--keep`. */
   readonly folder: string
   /** True if this process has its own network, PID and mount namespaces. */
   readonly isolated: boolean
-  readonly passed: string[] = []
-  readonly failed: string[] = []
-
-  constructor(folder: string, isolated: boolean) {
-    this.folder = folder
-    this.isolated = isolated
-  }
-
-  pass(name: string, detail = ''): void {
-    this.passed.push(name)
-    print(`ok      ${name}${detail}`)
-  }
-
-  fail(name: string, reason: string): void {
-    this.failed.push(name)
-    print(`FAILED  ${name}: ${reason}`)
-  }
-
-  /**
-   * Runs and reports one scenario, and returns true if it passed. If `run` resolves to a string, that is
-   * printed. After a failure, `diagnose` returns more text for the report.
-   */
-  async scenario(
-    name: string,
-    run: () => Promise<unknown>,
-    diagnose?: (error: Error) => string | Promise<string>,
-  ): Promise<boolean> {
-    const startMs = performance.now()
-    try {
-      const summary = await run()
-      const seconds = ((performance.now() - startMs) / 1000).toFixed(1)
-      this.pass(name, `${typeof summary === 'string' ? `: ${summary}` : ''} (${seconds} s)`)
-      return true
-    } catch (error) {
-      const details = diagnose === undefined ? '' : `\n${await diagnose(error as Error)}`
-      this.fail(name, (error as Error).message + details)
-      return false
-    }
-  }
 }
 
-export type SuiteDefinition<Options> = {
+export type SuiteNeeds<Options> = {
   /**
    * Runs the suite in its own namespaces, which needs Linux and root. Without them, a `required` suite is
    * skipped, and a `preferred` suite runs on loopback. A `preferred` suite also has the option `--loopback`.
@@ -118,64 +73,51 @@ export type SuiteDefinition<Options> = {
   readonly namespaces?: 'required' | 'preferred'
   /** Installs tools. It runs first, outside the namespaces, where registries are reachable. */
   prepare?(options: Options): Promise<unknown>
-  /**
-   * Runs the scenarios. Returns `'skipped'` after calling `reportMissingPrerequisite`, if nothing can run on
-   * this machine.
-   */
-  run(suite: Suite, options: Options): Promise<unknown>
 }
 
 type CommonOptions = { folder: string; keep?: true; inside?: string; loopback?: true; seed?: number }
 
-/** Runs a suite with the arguments of this process, and exits. */
-export async function runSuite<Options>(
+/** Ends a suite of which nothing can run on this machine. Throws like `reportMissingPrerequisite`. */
+export function skipSuite(prerequisite: string, reason: string): never {
+  reportMissingPrerequisite(prerequisite, reason)
+  process.exit(IS_UNDER_TEST_RUNNER ? EXIT_CODE_SKIPPED : 0)
+}
+
+/**
+ * Parses the arguments of this process, and returns the suite's options and sandbox. Call it before the first
+ * test is declared. To enter namespaces, it runs the program again in them, and returns only there.
+ */
+export async function enterSuite<Options>(
   command: Command,
-  definition: SuiteDefinition<Options>,
-): Promise<never> {
-  if (definition.namespaces === 'preferred') command.option('--loopback', 'Run on loopback even as root.')
+  { namespaces, prepare }: SuiteNeeds<Options> = {},
+): Promise<Sandbox & { readonly options: Options & CommonOptions }> {
+  if (namespaces === 'preferred') command.option('--loopback', 'Run on loopback even as root.')
   const usage = parseArgsOrExitCode(command, process.argv.slice(2))
   if (usage !== null) process.exit(usage)
   exitOnSignals()
   const options = command.opts<Options & CommonOptions>()
-  const name = command.name().split(' ').at(-1)!
-  if (options.inside !== undefined)
-    process.exit(await runAndReport(name, definition, options, options.inside))
+  if (options.inside !== undefined) return { folder: options.inside, isolated: true, options }
 
-  const isolate = definition.namespaces !== undefined && options.loopback !== true && canCreateNamespaces()
-  if (definition.namespaces !== undefined && options.loopback !== true && !isolate) {
-    const what = definition.namespaces === 'required' ? 'needs' : 'runs only its loopback part without'
-    reportMissingPrerequisite('root', `the ${name} suite ${what} Linux network namespaces`)
-    if (definition.namespaces === 'required') process.exit(0)
+  const name = command.name().split(' ').at(-1)!
+  const wantsNamespaces = namespaces !== undefined && options.loopback !== true
+  const isolates = wantsNamespaces && canCreateNamespaces()
+  if (wantsNamespaces && !isolates) {
+    if (namespaces === 'required') skipSuite('root', `the ${name} suite needs Linux network namespaces`)
+    reportMissingPrerequisite(
+      'root',
+      `the ${name} suite runs only its loopback part without network namespaces`,
+    )
   }
-  await definition.prepare?.(options)
+  await prepare?.(options)
+  const seedFlags = options.seed === undefined ? [] : ['--seed', String(options.seed)]
+  if (seedFlags.length > 0) print(`to repeat this run, add ${seedFlags.join(' ')}`)
   const folder = mkdtempSync(join(options.folder, `skep-${name}-`))
   process.on('exit', (code) => {
-    if (options.keep === true || (code !== 0 && code !== EXIT_CODE_INTERRUPTED))
-      print(`data and logs: ${folder}`)
+    const hasFailed = ![0, EXIT_CODE_SKIPPED, EXIT_CODE_INTERRUPTED].includes(code)
+    if (options.keep || hasFailed) print(`data and logs: ${folder}`)
     else rmSync(folder, { recursive: true, force: true, maxRetries: 3 })
   })
-  if (!isolate) process.exit(await runAndReport(name, definition, options, folder))
-  process.exit(await runInNamespaces(process.argv[1]!, [...process.argv.slice(2), '--inside', folder]))
-}
-
-async function runAndReport<Options>(
-  name: string,
-  { run }: SuiteDefinition<Options>,
-  options: Options & CommonOptions,
-  folder: string,
-): Promise<number> {
-  const suite = new Suite(folder, options.inside !== undefined)
-  const { passed, failed } = suite
-  if (options.seed !== undefined) print(`seed ${options.seed}`)
-  const result = await run(suite, options).catch((error: Error) =>
-    suite.fail(name, error.stack ?? String(error)),
-  )
-  if (result === 'skipped' && failed.length === 0) return 0
-  if (passed.length + failed.length === 0) suite.fail(name, 'no scenario ran')
-  for (const scenario of failed) print(`failed: ${scenario}`)
-  if (failed.length > 0 && options.seed !== undefined) print(`to repeat this run, add --seed ${options.seed}`)
-  print(
-    `${name}: ${passed.length} passed, ${failed.length} failed, ${(performance.now() / 60_000).toFixed(1)} min`,
-  )
-  return failed.length === 0 ? 0 : 1
+  if (!isolates) return { folder, isolated: false, options }
+  const nodeArgs = [...process.execArgv, ...process.argv.slice(1), ...seedFlags, '--inside', folder]
+  process.exit(await runInNamespaces(nodeArgs))
 }

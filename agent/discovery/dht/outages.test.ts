@@ -1,5 +1,5 @@
-// Tests the DHT's invariants (fixtures/outages.ts) in chosen and in random scenarios. `DHT_SEEDS=500` runs more
-// random ones.
+// Tests the DHT's invariants (fixtures/outages.ts) in chosen and in random scenarios. `DHT_SEEDS=500` runs
+// more random ones.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -5,9 +5,11 @@
 
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { test } from 'node:test'
 import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
-import { nameSubstringParser, print, runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { onFailure, summarize } from '@skep/testing/harness/scenarios.ts'
+import { enterSuite, print, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
 import { installClients } from '../clients/drivers/install.ts'
 import { startClientTracker } from '../clients/drivers/pairs.ts'
@@ -20,17 +22,12 @@ import { scenariosWith } from './scenarios.ts'
 const HOST_COUNT = 5
 const ALL_SCENARIOS = scenariosWith([...CLIENTS, ...MORE_CLIENTS])
 
-type Options = { only?: string; quick?: true; keep?: true; install: boolean }
+type Options = { quick?: true; install: boolean }
 
 const command = suiteCommand(
   'agent',
   'Test the agent against third-party clients and a real tracker. Needs Linux and root.',
 )
-  .option(
-    '--only <text>',
-    'Run only the scenarios whose name contains this text.',
-    nameSubstringParser(ALL_SCENARIOS.map(({ name }) => name)),
-  )
   .option('--quick', 'Run only the fast scenarios.')
   .option('--no-install', 'Do not install missing clients.')
   .option('--list', 'Print the names of all scenarios.')
@@ -39,7 +36,7 @@ const command = suiteCommand(
     process.exit(0)
   })
 
-await runSuite<Options>(command, {
+const { folder, options } = await enterSuite<Options>(command, {
   namespaces: 'required',
   async prepare({ install, quick }) {
     if (install && !quick) await installDante()
@@ -47,23 +44,22 @@ await runSuite<Options>(command, {
     if (install && !hasProgram('nft')) installPackages(['nftables'], print)
     if (install && !quick) await installMoreClients()
   },
-  async run(suite, { only = '', quick, keep }) {
-    const clients = [...availableClients(), ...availableMoreClients()]
-    const hasLibtorrent = clients.some(({ name }) => name === 'libtorrent')
-    const scenarios = scenariosWith(clients).filter(
-      (one) => one.name.includes(only) && (!quick || one.quick) && (hasLibtorrent || !one.libtorrent),
-    )
-    const { hosts } = await setUpTestNetwork(true, HOST_COUNT)
-    await startClientTracker(suite.folder)
-    for (const [i, { name, run }] of scenarios.entries()) {
-      const fixture = new Fixture(join(suite.folder, String(i)), hosts, 1000 * (i + 1))
-      const passed = await suite.scenario(
-        name,
-        () => run(fixture),
-        () => fixture.logTails(),
-      )
-      await fixture.stopAll()
-      if (passed && !keep) rmSync(fixture.folder, { recursive: true, force: true })
-    }
-  },
 })
+const clients = [...availableClients(), ...availableMoreClients()]
+const hasLibtorrent = clients.some(({ name }) => name === 'libtorrent')
+const scenarios = scenariosWith(clients).filter(
+  (one) => (!options.quick || one.quick) && (hasLibtorrent || !one.libtorrent),
+)
+const { hosts } = await setUpTestNetwork(true, HOST_COUNT)
+await startClientTracker(folder)
+
+for (const [i, { name, run }] of scenarios.entries())
+  test(name, async (t) => {
+    const fixture = new Fixture(join(folder, String(i)), hosts, 1000 * (i + 1))
+    onFailure(t, () => fixture.logTails())
+    t.after(async () => {
+      await fixture.stopAll()
+      if (t.passed && !options.keep) rmSync(fixture.folder, { recursive: true, force: true })
+    })
+    summarize(t, await run(fixture))
+  })

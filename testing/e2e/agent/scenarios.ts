@@ -1,4 +1,4 @@
-// Lists the scenarios of `npm run e2e -- agent` in execution order. Each has a name that `--only` can select.
+// Lists the scenarios of `npm run e2e -- agent` in execution order.
 
 import { CLIENTS, type Client } from '../clients/drivers/programs.ts'
 import { interopScenarios } from './clients.ts'

@@ -4,10 +4,12 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
+import { before, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { dropTrafficTo, type Host } from '@skep/testing/harness/network.ts'
 import { logTail, type Program } from '@skep/testing/harness/processes.ts'
+import { failFast } from '@skep/testing/harness/scenarios.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -15,7 +17,7 @@ import { percentEncode, strictAnnounceReply } from '@skep/wire/tracker/http-trac
 import type { ClientGroup } from './drivers/group.ts'
 import { HTTP_PORT, hasContent, UDP_PORT } from './drivers/pairs.ts'
 import type { Client } from './drivers/programs.ts'
-import { type Part, withCluster } from './part.ts'
+import { type Part, useCluster } from './part.ts'
 import { announcePath, probeAnnounce } from './probe.ts'
 
 const REPLICA_COUNT = 3
@@ -46,27 +48,18 @@ type Swarm = {
 
 const FAULT_ROUNDS = ['leader killed', 'one replica cut off', 'disks full'] as const
 
-function roundTestName(round: string): string {
-  return `cluster, ${round}`
-}
-
-export function clusterRounds(only: string | undefined): readonly string[] {
-  return FAULT_ROUNDS.filter((round) => roundTestName(round).includes(only ?? ''))
-}
-
-/**
- * Runs the selected rounds until one fails. The cluster has the default interval, because several clients
- * never announce more often than every five minutes anyway.
- */
-export function runClusterRounds(part: Part): Promise<void> {
-  return withCluster(part, REPLICA_COUNT, {}, async (replicas, group) => {
-    const run = new ClusterRun(part, replicas.watchHealth(), group)
-    await run.startSeeders()
-    for (const round of clusterRounds(part.only))
-      if (
-        !(await part.suite.scenario(roundTestName(round), async () => (await run.runRound(round)).join(', ')))
-      )
-        break
+/** The cluster has the default interval, because several clients announce at most every five minutes. */
+export function testClusterFaults(part: Part): void {
+  describe('cluster', { concurrency: 1 }, () => {
+    const { replicas, group } = useCluster(part, REPLICA_COUNT, {})
+    const run = new ClusterRun(part, replicas, group)
+    before(async () => {
+      replicas.watchHealth()
+      await run.startSeeders()
+    })
+    failFast()
+    for (const round of FAULT_ROUNDS)
+      test(round, async (t) => t.diagnostic((await run.runRound(round)).join(', ')))
   })
 }
 

@@ -4,13 +4,14 @@
 
 import { createSocket } from 'node:dgram'
 import { join } from 'node:path'
+import { before, describe, test } from 'node:test'
 import { type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
 import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { runSkep, skepCommand } from '@skep/testing/harness/skep.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
 import { encodeDiscovered } from '@skep/wire/tracker/discovery.ts'
 import { SHORT_INTERVAL_FLAGS, transfer } from './drivers/pairs.ts'
-import { type Part, withCluster } from './part.ts'
+import { type Part, useCluster } from './part.ts'
 
 const REPLICA_COUNT = 2
 const REPLICA_OPTIONS = {
@@ -18,8 +19,6 @@ const REPLICA_OPTIONS = {
   extraFlags: ['--allow-private-ips=auto', ...SHORT_INTERVAL_FLAGS],
 }
 const READY_TIMEOUT_MS = 60_000
-/** Prefix of every test name, so that `--only near` selects them all. */
-const TEST_NAME_PREFIX = 'near: '
 const DISCOVERY_ONLY_GROUP = '239.255.255.1'
 /** The clients that drop a response to a multicast request. */
 const PROXIED_CLIENTS = ['aria2', 'libtorrent']
@@ -35,18 +34,14 @@ const CLIENT_PAIRS = [
 
 export const LAN_HOST_COUNT = REPLICA_COUNT + 1 + 2 * CLIENT_PAIRS.length
 
-/** Returns true if `only` selects any of these tests. */
-export function wantsLanTests(only: string | undefined): boolean {
-  return only === undefined || only.startsWith(TEST_NAME_PREFIX.trim()) || TEST_NAME_PREFIX.startsWith(only)
-}
-
 type StartProxy = (host: Host, port: number, ...flags: string[]) => Promise<unknown>
 
-export function runLanTests(part: Part): Promise<void> {
-  return withCluster(part, REPLICA_COUNT, REPLICA_OPTIONS, async (replicas, { programs }) => {
-    const { suite, clients, folder, only = '' } = part
+export function testLan(part: Part): void {
+  describe('LAN', { concurrency: true }, () => {
+    const { replicas, group } = useCluster(part, REPLICA_COUNT, REPLICA_OPTIONS)
+    const { programs } = group
+    const { clients, folder } = part
     const [proxyHost, ...hosts] = part.hosts.slice(REPLICA_COUNT)
-    const replica = replicas.all[0]!
     const startMulticast = (host: Host, ...flags: string[]): Program => {
       const command = skepCommand(['multicast', '--interface=eth0', ...flags], { commandPrefix: host.enter })
       programs.push(startProgram(command, { log: join(folder, `multicast-${programs.length}.log`) }))
@@ -57,19 +52,19 @@ export function runLanTests(part: Part): Promise<void> {
         /announce URL/,
         READY_TIMEOUT_MS,
       )
-    for (const { name, host, address, controlPort } of replicas.all) {
-      const flags = [`--network-key-file=${replicas.keyFile}`, `--control=${address}:${controlPort}`]
-      const sidecar = startMulticast(host, ...flags, `--health-host=${address}`)
-      await sidecar.until(`the sidecar of ${name} is ready`, READY_TIMEOUT_MS, () =>
-        httpGet(`http://${address}:8170/readyz`),
-      )
-    }
-    const scenario = (name: string, run: () => Promise<void>) =>
-      (TEST_NAME_PREFIX + name).includes(only) && suite.scenario(TEST_NAME_PREFIX + name, run)
-    const transfers = CLIENT_PAIRS.map((names, i) => {
+    before(async () => {
+      for (const { name, host, address, controlPort } of replicas.all) {
+        const flags = [`--network-key-file=${replicas.keyFile}`, `--control=${address}:${controlPort}`]
+        const sidecar = startMulticast(host, ...flags, `--health-host=${address}`)
+        await sidecar.until(`the sidecar of ${name} is ready`, READY_TIMEOUT_MS, () =>
+          httpGet(`http://${address}:8170/readyz`),
+        )
+      }
+    })
+    for (const [i, names] of CLIENT_PAIRS.entries()) {
       const pair = names.flatMap((name) => clients.filter((client) => client.name === name))
-      if (pair.length < 2) return undefined
-      return scenario(names.join(' -> '), async () => {
+      if (pair.length < 2) continue
+      test(names.join(' -> '), async () => {
         const sides = pair.map(async (client) => {
           const host = hosts.shift()!
           if (!PROXIED_CLIENTS.includes(client.name))
@@ -78,13 +73,10 @@ export function runLanTests(part: Part): Promise<void> {
           // libtorrent contacts a loopback tracker only if it listens on all addresses.
           return { client, host: { ...host, address4: '0.0.0.0' }, url: 'udp://127.0.0.1:6969/announce' }
         })
-        await transfer(await Promise.all(sides), i, folder, replica.address)
+        await transfer(await Promise.all(sides), i, folder, replicas.all[0]!.address)
       })
-    })
-    await Promise.all([
-      ...transfers,
-      scenario('loopback proxy for clients', () => testProxies(proxyHost!, replica.host, startProxy)),
-    ])
+    }
+    test('loopback proxy for clients', () => testProxies(proxyHost!, replicas.all[0]!.host, startProxy))
   })
 }
 

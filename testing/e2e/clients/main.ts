@@ -4,18 +4,18 @@
 import { spawnSync } from 'node:child_process'
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { after, before, describe, test } from 'node:test'
 import { type Host, HUB_IPV6_ADDRESS, loopback, setUpTestNetwork } from '@skep/testing/harness/network.ts'
 import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
-import { print, runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { onFailure, summarize } from '@skep/testing/harness/scenarios.ts'
+import { enterSuite, print, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
-import { forEachConcurrent } from '@skep/testing/harness/wait.ts'
-import { clusterRounds, hostsNeeded, runClusterRounds } from './cluster.ts'
+import { hostsNeeded, testClusterFaults } from './cluster.ts'
 import { installClients } from './drivers/install.ts'
 import {
   HTTP_PORT,
   IPV6_TRACKER_HOSTNAME,
-  type PairRun,
   pairName,
   planPairs,
   runPair,
@@ -23,23 +23,22 @@ import {
   UDP_PORT,
 } from './drivers/pairs.ts'
 import { availableClients } from './drivers/programs.ts'
-import { LAN_HOST_COUNT, runLanTests, wantsLanTests } from './lan.ts'
-import { matrixHostCount, runMatrix } from './matrix.ts'
-import type { Part } from './part.ts'
-import { passkeyHostCount, runPasskeyTests, wantsPasskeyTests } from './passkeys.ts'
-import { installProxies, PROXY_HOST_COUNT, runProxyTests, wantsProxyTests } from './proxies.ts'
+import { LAN_HOST_COUNT, testLan } from './lan.ts'
+import { MATRIX_HOST_COUNT, testFailureMatrix } from './matrix.ts'
+import { borrowHostPair, type Part } from './part.ts'
+import { passkeyHostCount, testPasskeys } from './passkeys.ts'
+import { installProxies, PROXY_HOST_COUNT, testReverseProxies } from './proxies.ts'
 
 const EXTERNAL_TRACKER_TIMEOUT_MS = 120_000
 /** Number of client pairs that run concurrently. The clients are mostly idle. */
 const CONCURRENT_PAIRS = 4
 
-type Options = { only?: string; tracker?: string; keep?: true; install: boolean }
+type Options = { tracker?: string; install: boolean }
 
 const command = suiteCommand(
   'clients',
   'Test the tracker with aria2, Transmission, qBittorrent, rtorrent and libtorrent. The cluster, failure, passkey, proxy and LAN tests need root.',
 )
-  .option('--only <text>', 'Run only the scenarios whose name contains this text.')
   .option('--no-install', 'Do not install missing clients.')
   .option('--tracker <command>', 'Test another tracker on UDP port 6969, for comparison.')
 
@@ -72,68 +71,66 @@ function addTrackerHostName(path: string): void {
   if (done.status !== 0) throw new Error(`mount: ${done.stderr.trim()}`)
 }
 
-/** Runs client pairs against one tracker. Each concurrent worker has a seeder host and a downloader host. */
-async function runPairs(
-  suite: Suite,
-  runs: readonly PairRun[],
-  options: Options,
-  hosts: readonly Host[],
-): Promise<void> {
-  const tracker = await openTracker(options.tracker, suite.folder)
-  await forEachConcurrent([...runs.entries()], CONCURRENT_PAIRS, async ([i, run], worker) => {
-    const transfer = () => runPair(run, i, suite.folder, hosts.slice(2 * worker, 2 * worker + 2))
-    if ((await suite.scenario(pairName(run), transfer, () => describeTracker(tracker))) && !options.keep)
-      rmSync(join(suite.folder, `run-${i}`), { recursive: true, force: true })
-  })
-  await tracker.stop()
-}
-
-/** Runs each part on its own hosts. The failure matrix mostly waits, so it runs alongside everything else. */
-async function run(suite: Suite, options: Options): Promise<void> {
-  const { folder, isolated } = suite
-  const { only } = options
-  const clients = availableClients()
-  const runs = planPairs(clients, isolated).filter((run) => pairName(run).includes(only ?? ''))
-  const ours = isolated && options.tracker === undefined
-  const counts = [
-    2 * CONCURRENT_PAIRS,
-    ours ? matrixHostCount(only) : 0,
-    ours && clusterRounds(only).length > 0 ? hostsNeeded(clients.length) : 0,
-    ours && wantsPasskeyTests(only) ? passkeyHostCount(clients.length) : 0,
-    ours && wantsLanTests(only) ? LAN_HOST_COUNT : 0,
-    ours && wantsProxyTests(only) ? PROXY_HOST_COUNT : 0,
-  ]
-  const total = counts.reduce((sum, count) => sum + count)
-  const hosts = isolated ? (await setUpTestNetwork(true, total)).hosts : Array<Host>(total).fill(loopback)
-  const [pairs, matrix, cluster, passkeys, lan, proxies] = counts.map((count) => hosts.splice(0, count))
-  if (isolated) addTrackerHostName(join(folder, 'hosts'))
-  const runPart = async (name: string, test: (part: Part) => Promise<void>, hosts: Host[] = []) => {
-    if (hosts.length === 0) return
-    await test({ suite, clients, only, hosts, folder: join(folder, name) }).catch((error: Error) =>
-      suite.fail(`${name}, setup`, error.stack!),
-    )
-  }
-  const failures = runPart('failures', runMatrix, matrix)
-  // Finish the pairs before starting more parts: two slow cores cannot start two dozen trackers in time.
-  if (runs.length > 0) await runPairs(suite, runs, options, pairs!)
-  await runPart('proxies', runProxyTests, proxies)
-  await Promise.all([
-    failures,
-    runPart('cluster', runClusterRounds, cluster),
-    runPart('passkeys', runPasskeyTests, passkeys),
-    runPart('lan', runLanTests, lan),
-  ])
-  for (const { name, unsupportedTransports, ignoresPeersOver } of clients)
-    for (const [transport, reason] of Object.entries({ ...unsupportedTransports, ...ignoresPeersOver }))
-      print(`unsupported: ${name} ${transport}: ${reason}`)
-}
-
-await runSuite<Options>(command, {
+const { folder, isolated, options } = await enterSuite<Options>(command, {
   namespaces: 'preferred',
   async prepare({ install }) {
     if (!install) return
     await installClients(print)
-    await installProxies(print)
+    await installProxies()
   },
-  run,
 })
+const clients = availableClients()
+for (const { name, unsupportedTransports, ignoresPeersOver } of clients)
+  for (const [transport, reason] of Object.entries({ ...unsupportedTransports, ...ignoresPeersOver }))
+    print(`unsupported: ${name} ${transport}: ${reason}`)
+
+const hostCounts = {
+  pairs: 2 * CONCURRENT_PAIRS,
+  failures: MATRIX_HOST_COUNT,
+  cluster: hostsNeeded(clients.length),
+  passkeys: passkeyHostCount(clients.length),
+  lan: LAN_HOST_COUNT,
+  proxies: PROXY_HOST_COUNT,
+}
+const total = Object.values(hostCounts).reduce((sum, count) => sum + count)
+const hosts = isolated ? (await setUpTestNetwork(true, total)).hosts : Array<Host>(total).fill(loopback)
+if (isolated) addTrackerHostName(join(folder, 'hosts'))
+
+/** Returns a part with hosts of its own. */
+function newPart(name: keyof typeof hostCounts): Part {
+  return { clients, hosts: hosts.splice(0, hostCounts[name]), folder: join(folder, name) }
+}
+
+function testPairs(): void {
+  describe('pairs', { concurrency: CONCURRENT_PAIRS }, () => {
+    const freeHosts = hosts.splice(0, hostCounts.pairs)
+    let tracker: Program
+    before(async () => {
+      tracker = await openTracker(options.tracker, folder)
+    })
+    after(() => tracker.stop())
+    for (const [i, run] of planPairs(clients, isolated).entries())
+      test(pairName(run), async (t) => {
+        onFailure(t, () => describeTracker(tracker))
+        summarize(t, await runPair(run, i, folder, borrowHostPair(t, freeHosts)))
+        if (!options.keep) rmSync(join(folder, `run-${i}`), { recursive: true, force: true })
+      })
+  })
+}
+
+if (!isolated || options.tracker !== undefined) testPairs()
+else
+  describe('clients', { concurrency: true }, () => {
+    // These parts take turns, because two slow cores cannot start two dozen trackers in time.
+    describe('transfers', { concurrency: 1 }, () => {
+      testPairs()
+      testReverseProxies(newPart('proxies'))
+      describe('with replicas', { concurrency: true }, () => {
+        testClusterFaults(newPart('cluster'))
+        testPasskeys(newPart('passkeys'))
+        testLan(newPart('lan'))
+      })
+    })
+    // The matrix mostly waits.
+    testFailureMatrix(newPart('failures'))
+  })

@@ -5,9 +5,11 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
+import { after, before, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
+import { assertNoFaults } from '@skep/testing/harness/scenarios.ts'
 import { print } from '@skep/testing/harness/suite.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
@@ -64,40 +66,29 @@ type MatrixCell = {
   readonly torrent: string
 }
 
-function failureTestName({ name }: Failure): string {
-  return `failure, ${name}`
-}
+export const MATRIX_HOST_COUNT = FAILURES.reduce(
+  (total, { name }) => total + hostCountFor(name),
+  CLIENTS.length,
+)
 
-function selectFailures(only: string | undefined): readonly Failure[] {
-  return FAILURES.filter((failure) => failureTestName(failure).includes(only ?? ''))
-}
-
-/** Returns the number of hosts that the matrix needs, or 0 if `only` selects no failure. */
-export function matrixHostCount(only: string | undefined): number {
-  const failures = selectFailures(only)
-  const trackers = failures.reduce((total, { name }) => total + hostCountFor(name), 0)
-  return failures.length === 0 ? 0 : trackers + CLIENTS.length
-}
-
-/** Runs the matrix, prints the result table and reports one outcome per failure. */
-export async function runMatrix(options: Part): Promise<void> {
-  const { folder, suite } = options
-  mkdirSync(folder)
-  const clients = CLIENTS.filter(({ name }) => options.clients.some((client) => client.name === name))
-  const run = new MatrixRun(options, clients)
-  try {
-    await run.begin()
-    const rows = await Promise.all(run.failures.map((failure) => run.runFailure(failure)))
-    for (const line of formatResultTable(clients, rows.flat())) print(line)
-    for (const [i, failure] of run.failures.entries()) {
-      const wrong = rows[i]!.filter(({ fault }) => fault !== undefined)
-      const said = wrong.map(({ cell, fault }) => `  ${cell.client.name} over ${cell.transport}: ${fault}`)
-      if (wrong.length === 0) suite.pass(failureTestName(failure))
-      else suite.fail(failureTestName(failure), said.join('\n'))
-    }
-  } finally {
-    await run.end()
-  }
+/** Declares one test per failure, and prints a table of their results. */
+export function testFailureMatrix(part: Part): void {
+  describe('failure', { concurrency: true }, () => {
+    const clients = CLIENTS.filter(({ name }) => part.clients.some((client) => client.name === name))
+    const run = new MatrixRun(part, clients)
+    const rows: CellResult[][] = []
+    before(() => run.begin())
+    after(async () => {
+      for (const line of formatResultTable(clients, rows.flat())) print(line)
+      await run.end()
+    })
+    for (const [i, failure] of FAILURES.entries())
+      test(failure.name, async () => {
+        rows[i] = await run.runFailure(failure)
+        const wrong = rows[i].filter(({ fault }) => fault !== undefined)
+        assertNoFaults(wrong.map(({ cell, fault }) => `${cell.client.name} over ${cell.transport}: ${fault}`))
+      })
+  })
 }
 
 /** A client's announce status. `lateSeconds` is the maximum age of the retry schedule when it was read. */
@@ -105,7 +96,6 @@ type ObservedStatus = AnnounceStatus & { readonly lateSeconds: number }
 type CellResult = { readonly cell: MatrixCell; readonly summary: string; readonly fault: string | undefined }
 
 class MatrixRun {
-  readonly failures: readonly Failure[]
   private readonly options: Part
   private readonly clients: readonly ClientDriver[]
   private readonly cells: MatrixCell[] = []
@@ -121,14 +111,14 @@ class MatrixRun {
   constructor(options: Part, clients: readonly ClientDriver[]) {
     this.options = options
     this.clients = clients
-    this.failures = selectFailures(options.only)
   }
 
   /** Puts every tracker into its failure state, then starts the clients. */
   async begin(): Promise<void> {
     const { hosts, folder } = this.options
+    mkdirSync(folder)
     let taken = this.clients.length
-    const placed = this.failures.map((failure) => {
+    const placed = FAILURES.map((failure) => {
       const own = hosts.slice(taken, taken + hostCountFor(failure.name))
       taken += own.length
       return { failure, own }

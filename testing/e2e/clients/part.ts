@@ -1,37 +1,36 @@
 // What each part of the suite receives, and the cluster that most parts start.
 
+import { after, before, type TestContext } from 'node:test'
 import { type LaunchOptions, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
-import type { Suite } from '@skep/testing/harness/suite.ts'
 import { ClientGroup } from './drivers/group.ts'
 import type { Client } from './drivers/programs.ts'
 
 export type Part = {
-  readonly suite: Suite
   /** The installed clients. */
   readonly clients: readonly Client[]
   readonly hosts: readonly Host[]
   readonly folder: string
-  readonly only: string | undefined
 }
 
-/**
- * Runs `test` with a cluster on the part's first `count` hosts. Stops the cluster and the group afterwards.
- */
-export async function withCluster(
-  { folder, hosts }: Part,
-  count: number,
-  options: LaunchOptions,
-  test: (replicas: Replicas, group: ClientGroup) => Promise<void>,
-): Promise<void> {
+/** Returns a cluster on the part's first `count` hosts, which runs during the enclosing `describe`. */
+export function useCluster({ folder, hosts }: Part, count: number, options: LaunchOptions) {
   const replicas = Object.assign(new Replicas(folder, hosts.slice(0, count), false, []), options)
   const group = new ClientGroup()
-  try {
+  before(async () => {
     replicas.bootstrap(count)
     await replicas.waitUntilServing()
-    await test(replicas, group)
-  } finally {
+  })
+  after(async () => {
     await group.stopAll()
     await replicas.killAll()
-  }
+  })
+  return { replicas, group }
+}
+
+/** Takes a seeder's and a downloader's host out of `freeHosts` until the test ends. */
+export function borrowHostPair(t: TestContext, freeHosts: Host[]): Host[] {
+  const pair = freeHosts.splice(0, 2)
+  t.after(() => freeHosts.push(...pair))
+  return pair
 }

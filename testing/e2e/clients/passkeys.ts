@@ -5,6 +5,7 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
+import { describe, test } from 'node:test'
 import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail, type Program } from '@skep/testing/harness/processes.ts'
@@ -15,7 +16,7 @@ import { percentEncode, strictAnnounceReply, strictScrapeReply } from '@skep/wir
 import type { ClientGroup } from './drivers/group.ts'
 import { HTTP_PORT, hasContent, UDP_PORT } from './drivers/pairs.ts'
 import type { Client } from './drivers/programs.ts'
-import { type Part, withCluster } from './part.ts'
+import { type Part, useCluster } from './part.ts'
 import { announcePath } from './probe.ts'
 
 const REPLICA_COUNT = 3
@@ -27,27 +28,17 @@ const SCRAPE_PASSKEY_NAME = 'watcher'
 /** Clients that send URL data (BEP 41). The others cannot send a passkey over UDP. */
 const BEP_41_CLIENTS = ['qbittorrent', 'libtorrent']
 
-const TEST_NAMES = ['passkeys, clients', 'passkeys, revoked'] as const
-
-export function wantsPasskeyTests(only: string | undefined): boolean {
-  return TEST_NAMES.some((name) => name.includes(only ?? ''))
-}
-
 export function passkeyHostCount(clients: number): number {
   return REPLICA_COUNT + 2 * clients
 }
 
-export function runPasskeyTests(part: Part): Promise<void> {
-  return withCluster(
-    part,
-    REPLICA_COUNT,
-    { extraFlags: ['--passkeys=required'] },
-    async (replicas, group) => {
-      const run = new PasskeyRun(part, replicas, group)
-      await part.suite.scenario(TEST_NAMES[0], () => run.checkClients())
-      await part.suite.scenario(TEST_NAMES[1], () => run.checkRevocation())
-    },
-  )
+export function testPasskeys(part: Part): void {
+  describe('passkeys', { concurrency: 1 }, () => {
+    const { replicas, group } = useCluster(part, REPLICA_COUNT, { extraFlags: ['--passkeys=required'] })
+    const run = new PasskeyRun(part, replicas, group)
+    test('each client needs one', async (t) => t.diagnostic(await run.checkClients()))
+    test('every replica rejects a revoked one', async (t) => t.diagnostic(await run.checkRevocation()))
+  })
 }
 
 type Swarm = {

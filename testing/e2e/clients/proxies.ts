@@ -10,13 +10,14 @@ import { get as getHttp, type IncomingMessage } from 'node:http'
 import { get as getHttps } from 'node:https'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
+import { after, before, describe, test } from 'node:test'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import { type Host, HUB_IPV4_ADDRESS, HUB_IPV6_ADDRESS } from '@skep/testing/harness/network.ts'
 import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
+import { setupTest } from '@skep/testing/harness/scenarios.ts'
+import { print } from '@skep/testing/harness/suite.ts'
 import { httpGet, startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { UdpClient } from '@skep/testing/harness/udp-client.ts'
-import { forEachConcurrent } from '@skep/testing/harness/wait.ts'
-import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { cacheFolder } from '@skep/testing/tools/cache.ts'
 import { aptGet, unpackDebianPackages } from '@skep/testing/tools/packages.ts'
 import { externalIpText } from '@skep/wire/tracker/fixtures/http-tracker.ts'
@@ -25,9 +26,8 @@ import { encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import { WebSocket } from 'ws'
 import { HTTP_PORT, SHORT_INTERVAL_FLAGS, transfer, UDP_PORT } from './drivers/pairs.ts'
 import type { Client } from './drivers/programs.ts'
-import type { Part } from './part.ts'
+import { borrowHostPair, type Part } from './part.ts'
 
-const TEST_NAME_PREFIX = 'proxy: '
 const TIMEOUT_MS = 60_000
 const CONCURRENT_DOWNLOADS = 3
 const CONTENT_BYTES = 1 << 20
@@ -40,15 +40,10 @@ const CDN_RANGES = Array.from(
 
 export const PROXY_HOST_COUNT = 3 + 2 * CONCURRENT_DOWNLOADS
 
-/** Returns true if `only` selects any of these tests. */
-export function wantsProxyTests(only = ''): boolean {
-  return only.startsWith(TEST_NAME_PREFIX.trim()) || TEST_NAME_PREFIX.startsWith(only)
-}
-
 const PROGRAMS_FOLDER = join(cacheFolder(), 'proxies')
 
 /** Unpacks nginx, HAProxy and the libraries that this machine lacks. Installing them would start services. */
-export async function installProxies(print: (line: string) => void): Promise<void> {
+export async function installProxies(): Promise<void> {
   if (existsSync(PROGRAMS_FOLDER)) return
   const packages = ['nginx', 'libnginx-mod-stream', 'haproxy']
   const plan = () => aptGet(['install', '--simulate', '--no-install-recommends', ...packages])
@@ -65,15 +60,9 @@ export async function installProxies(print: (line: string) => void): Promise<voi
   }
 }
 
-export async function runProxyTests(part: Part): Promise<void> {
-  if (!existsSync(PROGRAMS_FOLDER))
-    return reportMissingPrerequisite('proxies', 'nginx and HAProxy need Debian')
-  const programs: Program[] = []
-  try {
-    await runScenarios(part, await startServers(part, PROGRAMS_FOLDER, programs))
-  } finally {
-    await Promise.all(programs.map((program) => program.stop()))
-  }
+export function testReverseProxies(part: Part): void {
+  const skip = !existsSync(PROGRAMS_FOLDER) && 'proxies: nginx and HAProxy need Debian'
+  describe('proxy', { skip }, () => declareTests(part))
 }
 
 type Servers = Awaited<ReturnType<typeof startServers>>
@@ -158,9 +147,6 @@ async function startServers({ folder, hosts }: Part, root: string, programs: Pro
       request(`https://${host.address4}/scrape`, ca).catch(() => undefined),
     )
   return {
-    nginx,
-    haproxy,
-    edge,
     ca,
     caFile: write('ca.pem', ca),
     cdnFile,
@@ -168,27 +154,29 @@ async function startServers({ folder, hosts }: Part, root: string, programs: Pro
   }
 }
 
-async function runScenarios(
-  { suite, clients, hosts, folder, only = '' }: Part,
-  servers: Servers,
-): Promise<void> {
-  const { nginx, haproxy, edge, ca, caFile, cdnFile, trackerBehindNginx } = servers
-  const scenario = async (name: string, run: () => Promise<unknown>) =>
-    (TEST_NAME_PREFIX + name).includes(only) && suite.scenario(TEST_NAME_PREFIX + name, run)
+function declareTests(part: Part): void {
+  const { clients, folder } = part
+  const [nginx, haproxy, edge, ...freeHosts] = part.hosts as [Host, Host, Host, ...Host[]]
+  const programs: Program[] = []
+  let servers: Servers
+  before(async () => {
+    servers = await startServers(part, PROGRAMS_FOLDER, programs)
+  })
+  after(() => Promise.all(programs.map((program) => program.stop())))
+
   const cdn = `https://${edge.address4}`
-  await scenario("a CDN's ranges are reloaded", async () => {
+  const trustCdn = setupTest("a CDN's ranges are reloaded", async () => {
+    const { ca, cdnFile, trackerBehindNginx } = servers
     assert.equal(await externalIpAt(cdn, ca), edge.address4)
     writeFileSync(cdnFile, `${CDN_RANGES}${edge.address4}\n`)
     trackerBehindNginx.kill('SIGHUP')
     await trackerBehindNginx.waitForLog(/"entries":4001/, TIMEOUT_MS)
     assert.equal(await externalIpAt(cdn, ca), HUB_IPV4_ADDRESS)
   })
-  writeFileSync(cdnFile, `${CDN_RANGES}${edge.address4}\n`)
   for (const [name, host] of Object.entries({ nginx, HAProxy: haproxy }))
-    await scenario(`${name} passes IPv6 and WebSockets, hides pages and reuses connections`, () =>
-      testHttpProxy(host, ca),
-    )
-  await scenario('nginx for UDP passes IPv6 and no forged header', () => testUdpProxy(nginx))
+    test(`${name} passes IPv6 and WebSockets, hides pages and reuses connections`, async (t) =>
+      t.diagnostic(await testHttpProxy(host, servers.ca)))
+  test('nginx for UDP passes IPv6 and no forged header', () => testUdpProxy(nginx))
 
   const pair = ['libtorrent', 'aria2'].flatMap((name) => clients.filter((client) => client.name === name))
   const setups = [
@@ -200,21 +188,19 @@ async function runScenarios(
     ['an HTTP proxy and a TCP balancer', `http://${edge.address4}:8082`, haproxy],
   ] as const
   if (pair.length < 2) return
-  await forEachConcurrent(
-    [...setups.entries()],
-    CONCURRENT_DOWNLOADS,
-    async ([i, [name, origin, tracker]], worker) => {
-      const sides = pair.map((client, side) => ({
-        client: trustingCa(client, caFile),
-        host: hosts[3 + 2 * worker + side]!,
-        url: `${origin}/announce`,
-      }))
-      await scenario(`libtorrent -> aria2 through ${name}`, async () => {
+  describe('libtorrent -> aria2', { concurrency: CONCURRENT_DOWNLOADS }, () => {
+    for (const [i, [name, origin, tracker]] of setups.entries())
+      test(`through ${name}`, async (t) => {
+        if (origin === cdn) await trustCdn()
+        const sides = borrowHostPair(t, freeHosts).map((host, side) => ({
+          client: trustingCa(pair[side]!, servers.caFile),
+          host,
+          url: `${origin}/announce`,
+        }))
         await transfer(sides, i, folder, tracker.address4, CONTENT_BYTES)
-        if (origin.startsWith('http')) assert.equal(await externalIpAt(origin, ca), HUB_IPV4_ADDRESS)
+        if (origin.startsWith('http')) assert.equal(await externalIpAt(origin, servers.ca), HUB_IPV4_ADDRESS)
       })
-    },
-  )
+  })
 }
 
 async function testHttpProxy({ address4, address6 }: Host, ca: string): Promise<string> {

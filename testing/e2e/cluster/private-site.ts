@@ -5,10 +5,12 @@
 import assert from 'node:assert/strict'
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { after, before, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import { NO_TIMEOUT, setupTest, summarize } from '@skep/testing/harness/scenarios.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
-import { print, type Suite } from '@skep/testing/harness/suite.ts'
+import { print } from '@skep/testing/harness/suite.ts'
 import { httpGet, trackerStats } from '@skep/testing/harness/tracker.ts'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -277,8 +279,7 @@ async function restoreScheduledBackup(cluster: Replicas, folder: string): Promis
   }
 }
 
-export async function runPrivateSiteScenarios(suite: Suite, seed: number, minutes: number): Promise<void> {
-  const folder = join(suite.folder, 'site')
+export async function testPrivateSite(folder: string, seed: number, minutes: number): Promise<void> {
   mkdirSync(join(folder, 'backups'), { recursive: true })
   const cluster = await Replicas.startLocal(folder, 3, {
     extraFlags: [
@@ -291,16 +292,18 @@ export async function runPrivateSiteScenarios(suite: Suite, seed: number, minute
     ],
   })
   cluster.watchHealth()
-  try {
-    await suite.scenario('passkey import', () => importUsers(cluster, folder))
-    if (suite.failed.length > 0) return
-    await suite.scenario(`accounting under kills and freezes, seed ${seed}`, () =>
-      runUnderFaults(cluster, new Random(seed), minutes),
-    )
-    await suite.scenario('skep swarms register of a hybrid torrent', () => publishHybrid(cluster, folder))
-    await suite.scenario('--backup-credentials', () => restoreScheduledBackup(cluster, folder))
-  } finally {
+  after(async () => {
     for (const { program } of cluster.all) program.kill('SIGCONT')
     await cluster.stop()
-  }
+  })
+  const imported = setupTest('passkey import', () => importUsers(cluster, folder))
+  describe('with imported passkeys', () => {
+    before(imported)
+    test(`accounting under kills and freezes, seed ${seed}`, NO_TIMEOUT, async (t) =>
+      summarize(t, await runUnderFaults(cluster, new Random(seed), minutes)),
+    )
+    test('skep swarms register of a hybrid torrent', async (t) =>
+      summarize(t, await publishHybrid(cluster, folder)))
+    test('--backup-credentials', async (t) => summarize(t, await restoreScheduledBackup(cluster, folder)))
+  })
 }

@@ -6,9 +6,10 @@ import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { test } from 'node:test'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
-import type { Suite } from '@skep/testing/harness/suite.ts'
+import { summarize } from '@skep/testing/harness/scenarios.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
@@ -124,11 +125,9 @@ async function runSeedbox(folder: string, seedboxCase: SeedboxCase): Promise<str
   }
 }
 
-/** Runs the scenario over UDP and HTTP, with and without a passkey. */
-export async function runSeedboxScenarios(suite: Suite): Promise<void> {
+/** Declares the scenario over UDP and HTTP, with and without a passkey. */
+export function testSeedbox(folder: string): void {
   for (const [i, seedboxCase] of CASES.entries())
-    await suite.scenario(
-      `seedbox, ${seedboxCase.transport}${seedboxCase.usesPasskey ? ', passkey' : ''}`,
-      () => runSeedbox(join(suite.folder, `seedbox-${i}`), seedboxCase),
-    )
+    test(`seedbox, ${seedboxCase.transport}${seedboxCase.usesPasskey ? ', passkey' : ''}`, async (t) =>
+      summarize(t, await runSeedbox(join(folder, `seedbox-${i}`), seedboxCase)))
 }

@@ -5,8 +5,10 @@ import assert from 'node:assert/strict'
 import { hash, randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { logTail, startProgram } from '@skep/testing/harness/processes.ts'
-import { runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { after, describe, test } from 'node:test'
+import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
+import { onFailure, setupTest, summarize } from '@skep/testing/harness/scenarios.ts'
+import { enterSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { ROOT } from '../../../tools/release/version.ts'
 import { installDocker, sh, startDocker, TIMEOUT_MS } from './docker.ts'
@@ -40,10 +42,10 @@ async function waitForOutput(line: string, expected: RegExp): Promise<RegExpExec
  * Publishes a new file on agent-0, and waits until agent-1 has it. Only a tracker can tell agent-1 of its
  * peer. `adapt` changes each documented command.
  */
-async function transfer(suite: Suite, name: string, adapt = (line: string) => line): Promise<void> {
+async function transfer(name: string, adapt = (line: string) => line): Promise<void> {
   const bytes = randomBytes(3_000_000)
-  writeFileSync(join(suite.folder, name), bytes)
-  await sh(adapt(documented('cp film.mkv').replace('film.mkv', join(suite.folder, name))))
+  writeFileSync(join(folder, name), bytes)
+  await sh(adapt(documented('cp film.mkv').replace('film.mkv', join(folder, name))))
   const published = await sh(adapt(documented('agent publish').replace('film.mkv', name)))
   const magnet = /^magnet:.*/m.exec(published)![0].replace(/&x\.pe=[^&]*/g, '')
   await sh(adapt(documented('agent add').replace('magnet:?xt=...', magnet)))
@@ -57,39 +59,41 @@ async function waitForCluster(status: string): Promise<number> {
   return Number(/\br(\d)\b.*voter, leader/.exec(text)![1])
 }
 
-async function testCompose(suite: Suite): Promise<void> {
-  const log = join(suite.folder, 'compose.log')
-  const up = startProgram(documented('up --build').split(' '), { log, cwd: ROOT })
-  const scenario = (name: string, run: () => Promise<unknown>) =>
-    suite.scenario(name, run, () => logTail(log, 20))
+function testCompose(): void {
+  const log = join(folder, 'compose.log')
   const status = documented('exec tracker-0 node skep.ts ctl status')
-  const isUp = await scenario('`up --build` starts three replicas and two agents', async () => {
+  let up: Program
+  const started = setupTest('`up --build` starts three replicas and two agents', async () => {
+    up = startProgram(documented('up --build').split(' '), { log, cwd: ROOT })
     await up.waitForLog(/agent-1-1 +\|/, TIMEOUT_MS)
-    await waitForCluster(status)
+    return await waitForCluster(status)
   })
-  if (!isUp) return
-  await scenario('agents reach the URLs of `ctl status`, but not the network of the replicas', async () => {
+  const scenario = (name: string, run: (firstLeader: number) => Promise<unknown>) =>
+    test(name, async (t) => {
+      onFailure(t, () => logTail(log, 20))
+      summarize(t, await run(await started()))
+    })
+  scenario('agents reach the URLs of `ctl status`, but not the network of the replicas', async () => {
     const urls = (await sh(status)).match(/\w+:\/\/\S+\/announce/g)!
     const lookUp = (host: string) => sh(`${COMPOSE} exec agent-0 getent hosts ${host}`)
     for (const host of new Set(urls.map((url) => new URL(url).hostname))) await lookUp(host)
     await assert.rejects(lookUp('replica-0'))
     return urls.join(' ')
   })
-  await scenario('one agent downloads a file from the other', () => transfer(suite, 'film.mkv'))
+  scenario('one agent downloads a file from the other', () => transfer('film.mkv'))
   // The agents may be using any replica, so each is killed once.
-  const leader = await waitForCluster(status)
-  for (const tracker of new Set([TRACKERS[leader]!, ...TRACKERS]))
-    await scenario(
-      `announces go on after ${tracker === TRACKERS[leader] ? 'the leader ' : ''}${tracker} is killed`,
-      async () => {
-        await sh(`${COMPOSE} kill ${tracker}`)
-        await transfer(suite, `without-${tracker}`)
-        await sh(`${COMPOSE} start ${tracker}`)
-        await waitForCluster(status.replace('tracker-0', tracker))
-      },
-    )
-  await sh(`${COMPOSE} down --volumes`)
-  await up.stop()
+  for (const [i, victim] of ['the leader', 'a second replica', 'the third replica'].entries())
+    scenario(`announces go on after ${victim} is killed`, async (firstLeader) => {
+      const tracker = TRACKERS[(firstLeader + i) % TRACKERS.length]!
+      await sh(`${COMPOSE} kill ${tracker}`)
+      await transfer(`without-${tracker}`)
+      await sh(`${COMPOSE} start ${tracker}`)
+      await waitForCluster(status.replace('tracker-0', tracker))
+    })
+  after(async () => {
+    await sh(`${COMPOSE} down --volumes`)
+    await up.stop()
+  })
 }
 
 async function testContainer(): Promise<void> {
@@ -100,7 +104,7 @@ async function testContainer(): Promise<void> {
   assert.equal(await sh("docker inspect --format '{{.State.ExitCode}}' skep"), '0\n')
 }
 
-async function testSwarm(suite: Suite): Promise<void> {
+async function testSwarm(): Promise<void> {
   const image = 'registry.example/skep:TAG'
   await sh(`docker swarm init --advertise-addr eth0; docker tag localhost/skep:dev ${image}`)
   await sh(documented('secret create'))
@@ -115,19 +119,16 @@ async function testSwarm(suite: Suite): Promise<void> {
   // Swarm starts the services in any order.
   for (const agent of ['agent-0', 'agent-1'])
     await waitForOutput(inStack(`${COMPOSE} exec ${agent} node skep.ts agent list --json`), /\[\]/)
-  await transfer(suite, 'stack.mkv', inStack)
+  await transfer('stack.mkv', inStack)
 }
 
-await runSuite(
+const { folder } = await enterSuite(
   suiteCommand('compose', "Run the Docker guide's commands on a Docker daemon. Needs Debian and root."),
-  {
-    namespaces: 'required',
-    prepare: installDocker,
-    async run(suite) {
-      await using _ = await startDocker(suite.folder)
-      await testCompose(suite)
-      await suite.scenario('one container serves, and stops cleanly', testContainer)
-      await suite.scenario('the stack transfers a file on a Swarm of one node', () => testSwarm(suite))
-    },
-  },
+  { namespaces: 'required', prepare: installDocker },
 )
+const docker = await startDocker(folder)
+after(() => docker[Symbol.asyncDispose]())
+
+describe('Compose', testCompose)
+test('one container serves, and stops cleanly', testContainer)
+test('the stack transfers a file on a Swarm of one node', testSwarm)

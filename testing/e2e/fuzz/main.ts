@@ -2,17 +2,19 @@
 // the UDP packet handler, and finally a real tracker process over a socket. The run fails on an exception,
 // memory growth, log flooding or bad input that is not counted.
 
+import assert from 'node:assert/strict'
+import { after, before, describe, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { integerArgumentParser } from '@skep/runtime/command.ts'
+import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
+import { assertNoFaults, NO_TIMEOUT } from '@skep/testing/harness/scenarios.ts'
 import {
-  nameSubstringParser,
+  enterSuite,
   numberRangeParser,
   print,
-  runSuite,
-  type Suite,
   seedOption,
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
@@ -54,7 +56,7 @@ const MAX_HEAP_GROWTH_BYTES = 32 << 20
  */
 const PARSER_TIME_SHARE = 0.65
 const PACKET_SHARE = 0.85
-/** Minimum time for the packet handler and for the socket test. */
+/** Minimum time for each of the three phases. */
 const MIN_PHASE_MS = 5000
 /** Number of cases that a target runs before the next target's turn. */
 const CASES_PER_TURN = 512
@@ -69,69 +71,64 @@ setFlagsFromString('--expose-gc')
 process.removeAllListeners('warning')
 const collectGarbage = runInNewContext('gc') as () => void
 
-function heapBytesAfterGc(): number {
+async function heapBytesAfterGc(): Promise<number> {
+  collectGarbage()
+  // node:test forgets the collected promises only in a later turn.
+  await setImmediate()
   collectGarbage()
   return process.memoryUsage().heapUsed
 }
 
-/** Runs one target and tracks its progress. */
-class TargetRunner {
-  readonly target: FuzzTarget
-  private readonly random: Random
-  cases = 0
-  milliseconds = 0
-  /** The first failure, with its input. */
-  failure: string | null = null
-
-  constructor(target: FuzzTarget, seed: number) {
-    this.target = target
-    this.random = new Random(seed)
-  }
-
-  /** Runs one slice of cases, up to `maxCases` in total. Stops at the first failure. */
-  async run(maxCases: number): Promise<void> {
-    const { target, random } = this
-    const begin = performance.now()
+/** Runs the cases with the numbers from `first` to `end` - 1. An error shows the input. */
+async function runCases(target: FuzzTarget, random: Random, first: number, end: number): Promise<void> {
+  for (let i = first; i < end; i++)
     try {
-      for (const end = Math.min(maxCases, this.cases + CASES_PER_TURN); this.cases < end; this.cases++)
-        await target.run(random)
-    } catch (error) {
+      const result = target.run(random)
+      if (result !== undefined) await result
+    } catch (cause) {
       const { last } = target
-      const shown = typeof last === 'string' ? JSON.stringify(last) : Buffer.from(last).toString('hex')
-      this.failure = `case ${this.cases}: ${(error as Error).stack}\nby ${shown}`
+      const input = typeof last === 'string' ? JSON.stringify(last) : Buffer.from(last).toString('hex')
+      throw new Error(`case ${i} with the input ${input}`, { cause })
     }
-    this.milliseconds += performance.now() - begin
-  }
 }
 
-/** Runs the targets round-robin until each has run `maxCases` cases or `endMs` is reached. */
-async function runTargetsRoundRobin(
-  suite: Suite,
-  runners: readonly TargetRunner[],
+/** Declares a test per target. They take turns, until each has run `maxCases` cases or the time is up. */
+function testTargets(
+  name: string,
+  targets: readonly FuzzTarget[],
   maxCases: number,
-  endMs: number,
-): Promise<void> {
-  let [turns, warm, lastProgressMs] = [0, 0, performance.now()]
-  const isActive = (one: TargetRunner): boolean => one.failure === null && one.cases < maxCases
-  // Every target gets its first turn, however slow the machine is.
-  const hasTime = (): boolean => turns === 0 || performance.now() < endMs
-  while (runners.some(isActive) && hasTime()) {
-    for (const one of runners) if (isActive(one) && hasTime()) await one.run(maxCases)
-    // The callbacks that the cases have deferred must run. Otherwise they would count as a leak.
-    await setImmediate()
-    if (++turns === WARMUP_TURNS) warm = heapBytesAfterGc()
-    if (performance.now() < lastProgressMs + PROGRESS_INTERVAL_MS) continue
-    lastProgressMs = performance.now()
-    process.stdout.write(`  so far ${Math.min(maxCases, turns * CASES_PER_TURN)} cases each\n`)
-  }
-  const grown = warm === 0 ? 0 : heapBytesAfterGc() - warm
-  for (const { target, cases, milliseconds, failure } of runners) {
-    const rate = ((cases / Math.max(1, milliseconds)) * 1000).toFixed(0)
-    if (failure === null) suite.pass(target.name, `: ${cases} cases, ${rate}/s`)
-    else suite.fail(target.name, failure)
-  }
-  if (runners.some(isActive)) print(`  the time limit was reached before ${maxCases} cases`)
-  if (grown > MAX_HEAP_GROWTH_BYTES) suite.fail('memory', `the heap grew by ${grown} bytes`)
+  timeShare: number,
+): void {
+  describe(name, { concurrency: true }, () => {
+    let [endMs, lastProgressMs] = [0, 0]
+    let warmBytes: Promise<number> | undefined
+    before(() => {
+      lastProgressMs = performance.now()
+      endMs = Math.max(startMs + totalMs * timeShare, performance.now() + MIN_PHASE_MS)
+    })
+    for (const [i, target] of targets.entries())
+      test(target.name, NO_TIMEOUT, async (t) => {
+        const random = new Random(options.seed + i)
+        let cases = 0
+        // Every target gets its first turn, however slow the machine is.
+        do {
+          const end = Math.min(maxCases, cases + CASES_PER_TURN)
+          await oneAtATime(() => runCases(target, random, cases, end))
+          cases = end
+          // The callbacks that the cases have deferred must run. Otherwise they would count as a leak.
+          await setImmediate()
+          if (cases === WARMUP_TURNS * CASES_PER_TURN) await (warmBytes ??= heapBytesAfterGc())
+          if (performance.now() < lastProgressMs + PROGRESS_INTERVAL_MS) continue
+          lastProgressMs = performance.now()
+          print(`so far ${cases} cases each`)
+        } while (cases < maxCases && performance.now() < endMs)
+        t.diagnostic(`${cases} of ${maxCases} cases`)
+      })
+    after(async () => {
+      const grown = warmBytes === undefined ? 0 : (await heapBytesAfterGc()) - (await warmBytes)
+      assert.ok(grown <= MAX_HEAP_GROWTH_BYTES, `the heap grew by ${grown} bytes`)
+    })
+  })
 }
 
 const PACKET_TARGET = packetTarget()
@@ -160,13 +157,8 @@ const PARSER_TARGETS: FuzzTarget[] = [
   ...originTargets(),
 ]
 
-type Options = { minutes?: number; each?: number; datagrams: number; seed: number; only?: string[] }
+type Options = { minutes?: number; each?: number; datagrams: number; seed: number }
 
-const parseTargetName = nameSubstringParser([
-  ...PARSER_TARGETS.map(({ name }) => name),
-  PACKET_TARGET.name,
-  'socket',
-])
 const command = suiteCommand('fuzz', 'Fuzz every parser, the UDP packet handler and a real tracker process.')
   .option(
     '--minutes <n>',
@@ -184,46 +176,31 @@ const command = suiteCommand('fuzz', 'Fuzz every parser, the UDP packet handler 
     integerArgumentParser(1),
     10_000_000,
   )
-  .option(
-    '--only <text>',
-    'Run only the targets whose name contains this text. "socket" is the real process. Repeatable.',
-    (text, earlier: string[] = []) => [...earlier, parseTargetName(text)],
-  )
   .addOption(seedOption())
 
-await runSuite<Options>(command, {
-  async run(suite, { seed, datagrams, only = [''], ...options }) {
-    Error.stackTraceLimit = MAX_STACK_FRAMES
-    const minutes = options.minutes ?? (options.each === undefined ? 5 : MAX_MINUTES)
-    const [begin, totalMs] = [performance.now(), minutes * 60_000]
-    const wanted = (name: string): boolean => only.some((text) => name.includes(text))
-    const runners = (targets: readonly FuzzTarget[]): TargetRunner[] =>
-      targets
-        .map((target, i) => new TargetRunner(target, seed + i))
-        .filter(({ target }) => wanted(target.name))
-    // The parsers get all the time if the packet target is not selected.
-    const share = wanted(PACKET_TARGET.name) ? PARSER_TIME_SHARE : 1
-    await runTargetsRoundRobin(
-      suite,
-      runners(PARSER_TARGETS),
-      options.each ?? Math.ceil(minutes * CASES_PER_MINUTE),
-      begin + totalMs * share,
-    )
-    const packetEndMs = Math.max(begin + totalMs * PACKET_SHARE, performance.now() + MIN_PHASE_MS)
-    await runTargetsRoundRobin(suite, runners([PACKET_TARGET]), datagrams, packetEndMs)
-    if (!wanted('socket')) return
-    await suite.scenario('socket', async () => {
-      const [udp, http] = (await freePorts(2)) as [number, number]
-      const socketMs = Math.max(MIN_PHASE_MS, totalMs * (1 - PACKET_SHARE))
-      const { sent, seen, faults } = await fuzzSocket(
-        suite.folder,
-        { udp, http },
-        new Random(seed + 1000),
-        socketMs,
-      )
-      for (const line of seen) print(`  ${line}`)
-      if (faults.length > 0) throw new Error(faults.join('\n'))
-      return `${sent} datagrams to a real process`
-    })
-  },
+const { folder, options } = await enterSuite<Options>(command)
+Error.stackTraceLimit = MAX_STACK_FRAMES
+const minutes = options.minutes ?? (options.each === undefined ? 5 : MAX_MINUTES)
+const [startMs, totalMs] = [performance.now(), minutes * 60_000]
+const oneAtATime = limitConcurrency(1)
+
+testTargets(
+  'parsers',
+  PARSER_TARGETS,
+  options.each ?? Math.ceil(minutes * CASES_PER_MINUTE),
+  PARSER_TIME_SHARE,
+)
+testTargets('handlers', [PACKET_TARGET], options.datagrams, PACKET_SHARE)
+
+test('socket', NO_TIMEOUT, async (t) => {
+  const [udp, http] = (await freePorts(2)) as [number, number]
+  const socketMs = Math.max(MIN_PHASE_MS, totalMs * (1 - PACKET_SHARE))
+  const { sent, seen, faults } = await fuzzSocket(
+    folder,
+    { udp, http },
+    new Random(options.seed + 1000),
+    socketMs,
+  )
+  for (const line of [`${sent} datagrams to a real process`, ...seen]) t.diagnostic(line)
+  assertNoFaults(faults)
 })

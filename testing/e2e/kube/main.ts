@@ -4,21 +4,21 @@
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { after, before, describe, type TestContext, test } from 'node:test'
+import { inspect } from 'node:util'
 import { formatTable } from '@skep/load/stats/table.ts'
 import { integerArgumentParser } from '@skep/runtime/command.ts'
+import { HAS_NAME_PATTERN, onFailure } from '@skep/testing/harness/scenarios.ts'
 import {
-  nameListParser,
+  enterSuite,
   numberRangeParser,
   print,
-  runSuite,
-  type Suite,
   seedOption,
+  skipSuite,
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
-import { withTimeout } from '@skep/testing/harness/wait.ts'
-import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { openTarget, type Target } from './cluster/target.ts'
+import { openTarget } from './cluster/target.ts'
 import { writeDiagnostics } from './diagnostics.ts'
 import { addressesScenario } from './scenarios/addresses.ts'
 import { agentsScenario, pairingScenario } from './scenarios/agents.ts'
@@ -134,7 +134,6 @@ const EVENT_TABLE_HEADER = [
 
 type Options = {
   full?: true
-  only?: string[]
   seed: number
   nodes: number
   timeoutFactor: number
@@ -144,115 +143,80 @@ type Options = {
   image?: string
   nextImage?: string
 }
-type ScenarioResult = { scenario: string; outcome: 'passed' | 'failed' | 'skipped' }
 
-const SCENARIO_NAMES = SCENARIOS.map(({ name }) => name)
 const command = suiteCommand(
   'kube',
   'Test the operator, chart and image on a local test cluster (needs Linux, root and micromamba), or on the cluster in KUBECONFIG. --keep leaves the test cluster running.',
 )
   .option('--full', 'Also run the long and repetitive scenarios.')
-  .option(
-    '--only <names>',
-    `Run only these scenarios: ${SCENARIO_NAMES.join(', ')}.`,
-    nameListParser(SCENARIO_NAMES),
-  )
   .option('--nodes <n>', 'Number of nodes in the test cluster.', integerArgumentParser(1, 9), 3)
   .option('--state <directory>', 'Use the test cluster that --keep left, and leave it running.')
   .option('--timeout-factor <n>', 'Multiply all timeouts, for a busy machine.', numberRangeParser(1, 20), 1)
   .option('--image <repository:tag>', 'Image that an external cluster can pull. kind does not need it.')
   .option('--next-image <repository:tag>', 'Second image for rollouts on an external cluster.')
-  .option('--json <file>', 'Write the results and events to this file.')
+  .option('--json <file>', 'Write the measured events to this file.')
   .addOption(seedOption())
 
-/**
- * Adds `create` to the selection unless every selected scenario installs its own cluster
- * (`installsOwnCluster`).
- */
-function withCreateScenario(chosen: readonly Scenario[]): readonly Scenario[] {
-  const needed = chosen.some(({ installsOwnCluster }) => installsOwnCluster !== true)
-  return SCENARIOS.filter((one) => chosen.includes(one) || (one === createScenario && needed))
+const { folder, options } = await enterSuite<Options>(command)
+const { seed, nodes, state, image, nextImage } = options
+const keep = options.keep === true || state !== undefined
+setTimeoutFactor(options.timeoutFactor)
+let context: ScenarioContext
+let creation: Promise<void> | undefined
+
+async function openCluster(): Promise<void> {
+  const target = await openTarget({ nodes, keep, state, image, nextImage, print })
+  if ('missing' in target) skipSuite('kubernetes', target.missing)
+  context = { target, random: new Random(seed), print, rows: [], externalClients: undefined, scenario: '' }
 }
 
-/** Runs one scenario. On failure it dumps diagnostics and gives the cluster time to recover. */
-async function runScenario(suite: Suite, scenario: Scenario, context: ScenarioContext): Promise<boolean> {
-  const { name } = scenario
-  context.scenario = name
-  print(`--- ${name}: ${scenario.what}`)
-  const run = async (): Promise<void> => {
-    await withTimeout('the scenario', scaledTimeout(scenario.minutes) * 60_000, scenario.run(context))
-    await scenario.end?.(context)
-  }
-  const passed = await suite.scenario(name, run, async (error) => {
-    const report = await context.externalClients?.report().catch(() => undefined)
-    return `see ${await writeDiagnostics(context.target, join(suite.folder, name), error.stack ?? error.message, report)}`
-  })
-  if (passed) return true
-  if (scenario.end !== undefined) await scenario.end(context).catch((error: Error) => print(error.message))
-  else if (context.externalClients !== undefined) await waitUntilHealthy(context, 3, 60).catch(() => {})
-  return false
-}
-
-/** Returns true, and prints the reason, if the scenario cannot run. */
-function skipIfUnsupported(suite: Suite, scenario: Scenario, target: Target, keep: boolean): boolean {
-  const { name } = scenario
-  if (suite.failed.includes(createScenario.name)) print(`skipped ${name}: the cluster could not be created`)
-  else if (scenario === uninstallScenario && keep) print(`skipped ${name}: the cluster is kept`)
-  else if (scenario.needsTestCluster && target.lab === undefined)
-    reportMissingPrerequisite('test-cluster', `${name} needs control of the nodes`)
-  else return false
-  return true
-}
-
-async function run(suite: Suite, options: Options): Promise<'skipped' | undefined> {
-  const { only, full, seed, nodes, state, image, nextImage } = options
-  setTimeoutFactor(options.timeoutFactor)
-  const keep = options.keep === true || state !== undefined
-  let chosen = SCENARIOS.filter(({ name, inDefaultTier }) => only?.includes(name) ?? (full || inDefaultTier))
-  const omitted = SCENARIOS.filter((one) => !chosen.includes(one)).map(({ name }) => name)
-  // .ci/run copies this line to its summary.
-  if (only === undefined && !full) print(`only with --full: scenarios ${omitted.join(', ')}`)
-  const upgrades = chosen.some((one) => UPGRADE_SCENARIOS.includes(one))
-  if (upgrades && image !== undefined) {
-    reportMissingPrerequisite('release-image', 'upgrades run only on the test cluster and on kind')
-    chosen = chosen.filter((one) => !UPGRADE_SCENARIOS.includes(one))
-  }
-  const target = await openTarget({ nodes, keep, state, image, nextImage, upgrades, print })
-  if ('missing' in target) {
-    reportMissingPrerequisite('kubernetes', target.missing)
-    return 'skipped'
-  }
-  const rows: EventRow[] = []
-  const context: ScenarioContext = {
-    target,
-    random: new Random(seed),
-    print,
-    rows,
-    externalClients: undefined,
-    scenario: '',
-  }
-  const results: ScenarioResult[] = []
-  for (const scenario of withCreateScenario(chosen)) {
-    const passed = skipIfUnsupported(suite, scenario, target, keep)
-      ? undefined
-      : await runScenario(suite, scenario, context)
-    results.push({
-      scenario: scenario.name,
-      outcome: passed === undefined ? 'skipped' : passed ? 'passed' : 'failed',
-    })
-  }
-  context.externalClients?.stop()
+async function closeCluster(): Promise<void> {
+  const { externalClients, rows, target } = context
+  externalClients?.stop()
   printEvents(rows)
-  if (options.json !== undefined)
-    writeFileSync(options.json, JSON.stringify({ seed, results, rows }, null, 2))
+  if (options.json !== undefined) writeFileSync(options.json, JSON.stringify({ seed, rows }, null, 2))
   if (keep && target.lab !== undefined) {
     const [script] = target.lab.inside
     print(
       `left running: export BIN=${target.lab.env.BIN} STATE=${target.lab.state}; ${script} exec kubectl get tc -A; ${script} down`,
     )
   } else await target.lab?.down()
-  return undefined
 }
+
+async function runScenario(t: TestContext, scenario: Scenario): Promise<void> {
+  if (scenario.needsTestCluster && context.target.lab === undefined)
+    return t.skip('test-cluster: needs control of the nodes')
+  if (UPGRADE_SCENARIOS.includes(scenario) && image !== undefined)
+    return t.skip('release-image: upgrades run only on the test cluster and on kind')
+  context.scenario = scenario.name
+  print(`--- ${scenario.name}`)
+  onFailure(t, () => diagnoseAndRecover(scenario, t.error))
+  // A name filter may have left out the scenario that creates the shared cluster.
+  if (!scenario.installsOwnCluster) await (creation ??= createScenario.run(context))
+  if (scenario !== createScenario) await scenario.run(context)
+  await scenario.end?.(context)
+}
+
+/** Writes diagnostics, and gives the cluster time to recover for the next scenario. */
+async function diagnoseAndRecover({ name, end }: Scenario, error: unknown): Promise<string> {
+  const report = await context.externalClients?.report().catch(() => undefined)
+  const path = await writeDiagnostics(context.target, join(folder, name), inspect(error), report)
+  if (end !== undefined) await end(context).catch(({ message }: Error) => print(message))
+  else if (context.externalClients !== undefined) await waitUntilHealthy(context, 3, 60).catch(() => {})
+  return `see ${path}`
+}
+
+describe('kube', () => {
+  before(openCluster)
+  after(closeCluster)
+  for (const scenario of SCENARIOS) {
+    const { name, what, minutes, inDefaultTier } = scenario
+    if (scenario === uninstallScenario && keep) continue
+    const timeout = scaledTimeout(minutes + (HAS_NAME_PATTERN ? createScenario.minutes : 0)) * 60_000
+    if (inDefaultTier || options.full || HAS_NAME_PATTERN)
+      test(`${name}: ${what}`, { timeout }, (t) => runScenario(t, scenario))
+  }
+})
 
 function printEvents(rows: readonly EventRow[]): void {
   const cells = rows.map(({ scenario, event, durationMs, longestGapMs, maxLatencyMs, unanswered, note }) => [
@@ -265,5 +229,3 @@ function printEvents(rows: readonly EventRow[]): void {
   const align = EVENT_TABLE_HEADER.map((_, i) => (i >= 2 && i <= 5 ? 'right' : 'left'))
   if (rows.length > 0) print(`\n${formatTable(EVENT_TABLE_HEADER, cells, align)}\n`)
 }
-
-await runSuite<Options>(command, { run })

@@ -14,10 +14,11 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { join, resolve } from 'node:path'
+import { test } from 'node:test'
 import { canCreateNamespaces } from '@skep/testing/harness/namespaces.ts'
 import { hasProgram, runProgram } from '@skep/testing/harness/processes.ts'
-import { print, runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
-import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
+import { HAS_NAME_PATTERN, setupTest, summarize } from '@skep/testing/harness/scenarios.ts'
+import { enterSuite, print, skipSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { requireKubeTools } from '@skep/testing/tools/kube.ts'
 import { installPackages, unpackNpmPackage } from '@skep/testing/tools/packages.ts'
 import { renderChart } from '../../../tools/chart/manifests.ts'
@@ -241,32 +242,33 @@ async function testCharts(all: Installations): Promise<void> {
     }
 }
 
-async function testRelease(suite: Suite, options: { dist?: string; full?: true }): Promise<unknown> {
-  if (!canCreateNamespaces()) {
-    reportMissingPrerequisite('root', 'the release suite needs Linux namespaces')
-    return 'skipped'
-  }
-  chmodSync(suite.folder, 0o755)
-  const all = new Installations(suite.folder)
-  const isBuilt = await suite.scenario('the checksums match the artifacts', async () => {
-    if (options.dist === undefined) await buildRelease(all.dist)
-    else cpSync(resolve(options.dist), all.dist, { recursive: true })
-    const checked = await run(['sha256sum', '--check', 'SHA256SUMS'], all.dist)
-    assert.equal(checked.match(/: OK$/gm)?.length, 6)
-  })
-  if (!isBuilt) return
-  await suite.scenario('the archive runs from a read-only directory', () => testArchive(all))
-  await suite.scenario('the package runs after npm install --global', () => testGlobalInstall(all))
-  await suite.scenario('the package runs with npx', () => testNpx(all))
-  await suite.scenario("the library's examples compile and run in an empty project", () => testLibrary(all))
-  await suite.scenario('the image runs with a read-only root', () => testImage(all))
-  if (options.full) await suite.scenario("the Dockerfile's image builds and runs", () => testDockerfile(all))
-  return suite.scenario('the packaged charts render as their sources do', () => testCharts(all))
-}
-
-await runSuite(
+const { folder, options } = await enterSuite<{ dist?: string; full?: true }>(
   suiteCommand('release', 'Build the release, then install and start each artifact. Needs Linux and root.')
     .option('--dist <folder>', 'Test the artifacts that npm run release has written to this folder.')
     .option('--full', 'Also build the Dockerfile with buildah.'),
-  { run: testRelease },
 )
+if (!canCreateNamespaces()) skipSuite('root', 'the release suite needs Linux namespaces')
+chmodSync(folder, 0o755)
+const all = new Installations(folder)
+
+const built = setupTest('the checksums match the artifacts', async () => {
+  if (options.dist === undefined) await buildRelease(all.dist)
+  else cpSync(resolve(options.dist), all.dist, { recursive: true })
+  const checked = await run(['sha256sum', '--check', 'SHA256SUMS'], all.dist)
+  assert.equal(checked.match(/: OK$/gm)?.length, 6)
+})
+
+function testArtifact(name: string, check: (all: Installations) => Promise<unknown>): void {
+  test(name, async (t) => {
+    await built()
+    summarize(t, await check(all))
+  })
+}
+
+testArtifact('the archive runs from a read-only directory', testArchive)
+testArtifact('the package runs after npm install --global', testGlobalInstall)
+testArtifact('the package runs with npx', testNpx)
+testArtifact("the library's examples compile and run in an empty project", testLibrary)
+testArtifact('the image runs with a read-only root', testImage)
+if (options.full || HAS_NAME_PATTERN) testArtifact("the Dockerfile's image builds and runs", testDockerfile)
+testArtifact('the packaged charts render as their sources do', testCharts)

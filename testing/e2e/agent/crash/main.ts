@@ -3,12 +3,14 @@
 // agents counts the bytes, so the test does not rely on their own statistics.
 
 import { join } from 'node:path'
+import { test } from 'node:test'
 import { median } from '@skep/load/bench/statistics.ts'
 import { integerArgumentParser } from '@skep/runtime/command.ts'
 import { type RunningAgent, startAgent } from '@skep/testing/harness/agent.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
-import { runSuite, seedOption, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { NO_TIMEOUT, onFailure, summarize } from '@skep/testing/harness/scenarios.ts'
+import { enterSuite, print, seedOption, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { makeContent, sha256Of, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
@@ -98,8 +100,7 @@ async function download({ rounds, megabytes, seed }: Options, folder: string): P
     await agent.program.stop()
     lostBytes += unread + tap.bytes - sent
     agent = await start()
-    if ((kills + 1) % 10 === 0)
-      process.stdout.write(`${kills + 1} kills: ${(tap.bytes / 1e6).toFixed(0)} MB sent\n`)
+    if ((kills + 1) % 10 === 0) print(`${kills + 1} kills: ${(tap.bytes / 1e6).toFixed(0)} MB sent`)
   }
   await agent.client.request({ command: 'settings', down: null })
   await until('the download completes', END_MS, () => isSeeding(agent))
@@ -118,13 +119,14 @@ async function download({ rounds, megabytes, seed }: Options, folder: string): P
   )
 }
 
-await runSuite<Options>(command, {
-  run(suite, options) {
-    const { folder } = suite
-    const { model, seed } = options
-    if (model !== undefined) return suite.scenario('file ownership', () => runModel(model, seed, folder))
-    const logs = () =>
-      ['killed', 'sender'].map((name) => `${name}:\n${logTail(join(folder, name, 'log'))}`).join('\n')
-    return suite.scenario('download', () => download(options, folder), logs)
-  },
-})
+const { folder, options } = await enterSuite<Options>(command)
+const { model, seed } = options
+
+if (model !== undefined)
+  test('file ownership', NO_TIMEOUT, async (t) => summarize(t, await runModel(model, seed, folder)))
+else
+  test('download', NO_TIMEOUT, async (t) => {
+    for (const name of ['killed', 'sender'])
+      onFailure(t, () => `${name}:\n${logTail(join(folder, name, 'log'))}`)
+    t.diagnostic(await download(options, folder))
+  })

@@ -4,13 +4,15 @@
 
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { after, test } from 'node:test'
 import { skepClient } from '@skep/load/bench/agent/clients.ts'
 import { makeContent } from '@skep/load/bench/agent/content.ts'
 import { BENCH_ADDRESS, makeNetwork } from '@skep/load/bench/agent/network.ts'
 import { openTracker } from '@skep/load/bench/agent/tracker.ts'
 import { formatFixed, formatTable } from '@skep/load/stats/table.ts'
 import { integerArgumentParser } from '@skep/runtime/command.ts'
-import { nameListParser, print, runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { setupTest } from '@skep/testing/harness/scenarios.ts'
+import { enterSuite, print, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { PATH_TRAVERSAL_TRIAL_NAME, pathTraversalTrial } from './path-traversal.ts'
 import { HOSTILE_BEHAVIORS, type Trial, trialWithHonestPeer, trialWithoutHonestPeer } from './trials.ts'
 
@@ -24,18 +26,13 @@ const METADATA_BEHAVIORS = ['garbage', 'garbage-64', 'unasked'] as const
 
 const ALL_TRIAL_NAMES = [...HOSTILE_BEHAVIORS, PATH_TRAVERSAL_TRIAL_NAME]
 
-type Options = { only?: readonly string[]; quick?: true; size: number }
+type Options = { quick?: true; size: number }
 
 const command = suiteCommand(
   'hostile',
   'Test the agent against malicious peers. Needs Linux and root.',
   TMPFS_DIR,
 )
-  .option(
-    '--only <behaviors>',
-    `Test only these: ${ALL_TRIAL_NAMES.join(', ')}.`,
-    nameListParser(ALL_TRIAL_NAMES),
-  )
   .option('--quick', `Test only ${QUICK_BEHAVIORS.join(', ')}.`)
   .option(
     '--size <MiB>',
@@ -76,45 +73,46 @@ const TABLE_HEADER = [
   'behavior',
 ]
 
-async function run(suite: Suite, { only, quick, size }: Options): Promise<void> {
-  makeNetwork()
-  const ours = skepClient({ name: 'skep' })
-  const folder = suite.folder
-  const trials: Trial[] = []
-  const tracker = await openTracker(BENCH_ADDRESS)
-  try {
-    let port = FIRST_PORT
-    const context = { folder, tracker, nextPort: () => port++ }
-    mkdirSync(join(folder, 'content'))
-    const content = makeContent(join(folder, 'content'), 'file.bin', size * 2 ** 20, PIECE_BYTES, tracker.url)
-    const note = (trial: Trial): Trial => {
-      if (trial.failed === undefined) suite.pass(trial.behavior, `: ${trial.does}`)
-      else suite.fail(trial.behavior, trial.failed)
-      trials.push(trial)
-      return trial
-    }
-    const { transfer } = note(await trialWithHonestPeer(context, ours, content, undefined))
-    const behaviors = only ?? (quick === true ? QUICK_BEHAVIORS : ALL_TRIAL_NAMES)
-    for (const way of behaviors)
-      note(
-        way === PATH_TRAVERSAL_TRIAL_NAME
-          ? await pathTraversalTrial(context, ours)
-          : await trialWithHonestPeer(context, ours, content, way, transfer),
-      )
-    for (const way of METADATA_BEHAVIORS.filter((one) => behaviors.includes(one)))
-      note(await trialWithoutHonestPeer(context, ours, content, way))
-  } finally {
-    tracker.close()
-    // The content is in memory by default, so do not keep it after a failure.
-    rmSync(join(folder, 'content'), { recursive: true, force: true })
-  }
-  print(
-    `\n${formatTable(
-      TABLE_HEADER,
-      trials.map(formatTrialRow),
-      TABLE_HEADER.map((_, i) => (i > 0 && i < 6 ? 'right' : 'left')),
-    )}\n`,
-  )
+const { folder, options } = await enterSuite<Options>(command, { namespaces: 'required' })
+makeNetwork()
+const ours = skepClient({ name: 'skep' })
+const tracker = await openTracker(BENCH_ADDRESS)
+let port = FIRST_PORT
+const context = { folder, tracker, nextPort: () => port++ }
+const contentDir = join(folder, 'content')
+mkdirSync(contentDir)
+const content = makeContent(contentDir, 'file.bin', options.size * 2 ** 20, PIECE_BYTES, tracker.url)
+const behaviors: readonly string[] = options.quick ? QUICK_BEHAVIORS : ALL_TRIAL_NAMES
+const trials: Trial[] = []
+
+function check(trial: Trial): void {
+  trials.push(trial)
+  if (trial.failed !== undefined) throw new Error(trial.failed)
 }
 
-await runSuite<Options>(command, { namespaces: 'required', run })
+const honestTransfer = setupTest('one honest peer', async () => {
+  const trial = await trialWithHonestPeer(context, ours, content, undefined)
+  check(trial)
+  return trial.transfer
+})
+
+for (const behavior of behaviors)
+  test(behavior, async () =>
+    check(
+      behavior === PATH_TRAVERSAL_TRIAL_NAME
+        ? await pathTraversalTrial(context, ours)
+        : await trialWithHonestPeer(context, ours, content, behavior, await honestTransfer()),
+    ),
+  )
+
+for (const behavior of METADATA_BEHAVIORS.filter((one) => behaviors.includes(one)))
+  test(`${behavior} without an honest peer`, async () =>
+    check(await trialWithoutHonestPeer(context, ours, content, behavior)))
+
+after(() => {
+  tracker.close()
+  // The content is in memory by default, so do not keep it after a failure.
+  rmSync(contentDir, { recursive: true, force: true })
+  const align = TABLE_HEADER.map((_, i) => (i > 0 && i < 6 ? 'right' : 'left'))
+  print(`\n${formatTable(TABLE_HEADER, trials.map(formatTrialRow), align)}\n`)
+})

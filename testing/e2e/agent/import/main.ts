@@ -4,12 +4,13 @@ import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import { cpSync, existsSync, readdirSync, readFileSync, renameSync, rmSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
+import { after, describe, test } from 'node:test'
 import { startFakeTracker } from '@skep/agent/discovery/trackers/sim/tracker.ts'
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { type RunningAgent, startAgent } from '@skep/testing/harness/agent.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
-import { nameListParser, print, runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
-import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
+import { HAS_NAME_PATTERN, summarize } from '@skep/testing/harness/scenarios.ts'
+import { enterSuite, print, skipSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type OtherClient, openQbittorrent, openTransmission, waitForFileList } from './clients.ts'
@@ -265,40 +266,28 @@ const SCENARIOS: Record<string, (scene: Scene) => Promise<unknown>> = {
     importChangedNames(scene, await openTransmission(join(scene.home, 'client'))),
   sqlite: (scene) => importSeedingLibrary(scene, 3, 'Session\\ResumeDataStorageType=SQLite'),
   large: (scene) => importSeedingLibrary(scene, LARGE_LIBRARY_TORRENTS),
-  // Debian's unstable suite changes daily, so these two run only if `--only` names them.
+  // Debian's unstable suite changes daily, so these two run only if a name pattern selects them.
   newest: ({ home, files, announce }) => importGoals(home, files, announce, 'Legacy'),
   'newest-sqlite': ({ home, files, announce }) => importGoals(home, files, announce, 'SQLite'),
 }
-const NAMES = Object.keys(SCENARIOS)
 
-const command = suiteCommand('import', 'Imports the libraries of qBittorrent and Transmission.')
-  .option('--full', `Also import a library of ${LARGE_LIBRARY_TORRENTS} torrents.`)
-  .option('--only <names>', `Scenarios to run: ${NAMES.join(', ')}.`, nameListParser(NAMES))
+const command = suiteCommand('import', 'Imports the libraries of qBittorrent and Transmission.').option(
+  '--full',
+  `Also import a library of ${LARGE_LIBRARY_TORRENTS} torrents.`,
+)
 
-await runSuite<{ full?: true; only?: string[] }>(command, {
-  async prepare() {
-    if (!PROGRAMS.every(hasProgram)) installPackages(PROGRAMS, print)
-  },
-  async run(
-    suite,
-    { full, only = NAMES.filter((name) => !name.startsWith('newest') && (full || name !== 'large')) },
-  ) {
-    if (!PROGRAMS.every(hasProgram)) {
-      reportMissingPrerequisite(
-        PROGRAMS.find((program) => !hasProgram(program))!,
-        'install the Debian package',
-      )
-      return 'skipped'
-    }
-    const tracker = await startFakeTracker()
-    // The scenarios mostly wait for the other clients, so they run concurrently.
-    const run = (name: string): Promise<boolean> => {
-      const home = join(suite.folder, name)
-      return suite.scenario(name, () =>
-        SCENARIOS[name]!({ home, files: join(home, 'files'), announce: tracker.httpUrl }),
-      )
-    }
-    await Promise.all(only.map(run))
-    return await tracker.close()
-  },
+const { folder, options } = await enterSuite<{ full?: true }>(command)
+if (!PROGRAMS.every(hasProgram)) installPackages(PROGRAMS, print)
+for (const program of PROGRAMS) if (!hasProgram(program)) skipSuite(program, 'install the Debian package')
+const tracker = await startFakeTracker()
+after(() => tracker.close())
+
+// The scenarios mostly wait for the other clients.
+describe('import', { concurrency: true }, () => {
+  for (const [name, run] of Object.entries(SCENARIOS))
+    if (HAS_NAME_PATTERN || (name === 'large' ? options.full : !name.startsWith('newest')))
+      test(name, async (t) => {
+        const home = join(folder, name)
+        summarize(t, await run({ home, files: join(home, 'files'), announce: tracker.httpUrl }))
+      })
 })

@@ -6,14 +6,16 @@ import { randomBytes } from 'node:crypto'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
+import { test } from 'node:test'
 import type { AgentConfig } from '@skep/agent/startup/options.ts'
 import { startTestAgent } from '@skep/agent/test/fixtures/running-agent.ts'
 import { startAgent } from '@skep/testing/harness/agent.ts'
 import { runIpCommand } from '@skep/testing/harness/network.ts'
 import { hasProgram, logTail, runProgram, spawnProgram } from '@skep/testing/harness/processes.ts'
 import { installMiniupnpd, type MiniupnpdOptions, startMiniupnpd } from '@skep/testing/harness/router.ts'
+import { onFailure, summarize } from '@skep/testing/harness/scenarios.ts'
 import { runSkep, skepCommand } from '@skep/testing/harness/skep.ts'
-import { nameSubstringParser, print, runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { enterSuite, print, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { httpGet, startTracker } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
@@ -256,34 +258,25 @@ const SCENARIOS: Readonly<Record<string, (f: Fixture) => Promise<void>>> = {
   ...SCRIPTED_SCENARIOS,
 }
 
-const command = suiteCommand(
-  'port-mapping',
-  'Test port mapping against miniupnpd. Needs Debian and root.',
-).option(
-  '--only <text>',
-  'Run only the scenarios whose name contains this text.',
-  nameSubstringParser(Object.keys(SCENARIOS)),
-)
+const command = suiteCommand('port-mapping', 'Test port mapping against miniupnpd. Needs Debian and root.')
 
-await runSuite<{ only?: string }>(command, {
+const { folder } = await enterSuite(command, {
   namespaces: 'required',
   async prepare() {
     // The package nftables also provides the libraries that miniupnpd needs.
     if (!hasProgram('nft')) installPackages(['nftables'], print)
     await installMiniupnpd()
   },
-  async run(suite, { only = '' }) {
-    const network = await buildHomeNetwork()
-    for (const [i, [name, run]] of Object.entries(SCENARIOS).entries()) {
-      if (!name.includes(only)) continue
-      const fixture = new Fixture(network, join(suite.folder, String(i)))
-      mkdirSync(fixture.folder)
-      await suite.scenario(
-        name,
-        () => run(fixture),
-        () => logTail(join(fixture.folder, 'miniupnpd.log'), 15),
-      )
-      for (const cleanUp of fixture.cleanups.reverse()) await cleanUp()
-    }
-  },
 })
+const network = await buildHomeNetwork()
+
+for (const [i, [name, run]] of Object.entries(SCENARIOS).entries())
+  test(name, async (t) => {
+    const fixture = new Fixture(network, join(folder, String(i)))
+    mkdirSync(fixture.folder)
+    onFailure(t, () => logTail(join(fixture.folder, 'miniupnpd.log'), 15))
+    t.after(async () => {
+      for (const cleanUp of fixture.cleanups.reverse()) await cleanUp()
+    })
+    summarize(t, await run(fixture))
+  })

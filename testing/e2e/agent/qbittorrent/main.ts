@@ -2,11 +2,12 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
+import { after, before, describe, test } from 'node:test'
 import { startFakeTracker } from '@skep/agent/discovery/trackers/sim/tracker.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
-import { nameListParser, print, runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { HAS_NAME_PATTERN, summarize } from '@skep/testing/harness/scenarios.ts'
+import { enterSuite, print, skipSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
-import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
 import { CONSUMERS } from './consumers.ts'
 import { compareCpu } from './cpu.ts'
@@ -28,46 +29,42 @@ const COMPARISONS = {
   imported: compareImported,
   cpu: compareCpu,
 }
-const SCENARIO_NAMES = [...Object.keys(COMPARISONS), ...Object.keys(CONSUMERS)]
+const DEFAULT_COMPARISONS = ['sonarr', 'organizing']
 
-async function runConsumers(suite: Suite, names: readonly string[]): Promise<void> {
-  const tracker = await startFakeTracker()
-  const server = await startSkep(join(suite.folder, 'agent'), { tracker: tracker.httpUrl })
-  await server.logIn()
-  for (const [i, name] of names.entries()) {
-    const [home, fileName] = [join(suite.folder, `consumer-${i}`), `episode-${i}.mkv`]
-    const torrentPath = join(home, 'episode.torrent')
-    mkdirSync(home)
-    const content = await makeContent(join(server.downloads, fileName), fileName, 100_000, i + 1)
-    writeTorrent(torrentPath, content, [tracker.httpUrl])
-    await suite.scenario(name, () =>
-      CONSUMERS[name]!({ server, home, torrentPath, hash: content.infoHash.toHex() }),
-    )
-  }
-  await server.program.stop()
-  await tracker.close()
-}
+const command = suiteCommand('qbittorrent', "Tests the agent's qBittorrent Web API.").option(
+  '--full',
+  'Also run qBittorrent 5.1, the real tools and the CPU comparison. They need Python and micromamba.',
+)
 
-const command = suiteCommand('qbittorrent', "Tests the agent's qBittorrent Web API.")
-  .option(
-    '--full',
-    'Also run qBittorrent 5.1, the real tools and the CPU comparison. They need Python and micromamba.',
-  )
-  .option('--only <names>', `Scenarios to run: ${SCENARIO_NAMES.join(', ')}.`, nameListParser(SCENARIO_NAMES))
+const { folder, options } = await enterSuite<{ full?: true }>(command)
+if (!hasProgram('qbittorrent-nox')) installPackages(['qbittorrent-nox'], print)
+if (!hasProgram('qbittorrent-nox')) skipSuite('qbittorrent-nox', 'install the Debian package')
+const offersAll = options.full || HAS_NAME_PATTERN
 
-await runSuite<{ full?: true; only?: string[] }>(command, {
-  async prepare() {
-    if (!hasProgram('qbittorrent-nox')) installPackages(['qbittorrent-nox'], print)
-  },
-  async run(suite, { full, only }) {
-    if (!hasProgram('qbittorrent-nox')) {
-      reportMissingPrerequisite('qbittorrent-nox', 'install the Debian package')
-      return 'skipped'
-    }
-    const names = only ?? (full ? SCENARIO_NAMES : ['sonarr', 'organizing'])
-    for (const [name, compare] of Object.entries(COMPARISONS))
-      if (names.includes(name)) await suite.scenario(name, () => compare(join(suite.folder, name)))
-    const consumers = names.filter((name) => name in CONSUMERS)
-    return consumers.length === 0 ? undefined : await runConsumers(suite, consumers)
-  },
-})
+for (const [name, compare] of Object.entries(COMPARISONS))
+  if (offersAll || DEFAULT_COMPARISONS.includes(name))
+    test(name, async (t) => summarize(t, await compare(join(folder, name))))
+
+if (offersAll)
+  describe('tools', () => {
+    let tracker: Awaited<ReturnType<typeof startFakeTracker>>
+    let server: Awaited<ReturnType<typeof startSkep>>
+    before(async () => {
+      tracker = await startFakeTracker()
+      server = await startSkep(join(folder, 'agent'), { tracker: tracker.httpUrl })
+      await server.logIn()
+    })
+    after(async () => {
+      await server.program.stop()
+      await tracker.close()
+    })
+    for (const [i, [name, run]] of Object.entries(CONSUMERS).entries())
+      test(name, async (t) => {
+        const [home, fileName] = [join(folder, `consumer-${i}`), `episode-${i}.mkv`]
+        const torrentPath = join(home, 'episode.torrent')
+        mkdirSync(home)
+        const content = await makeContent(join(server.downloads, fileName), fileName, 100_000, i + 1)
+        writeTorrent(torrentPath, content, [tracker.httpUrl])
+        summarize(t, await run({ server, home, torrentPath, hash: content.infoHash.toHex() }))
+      })
+  })

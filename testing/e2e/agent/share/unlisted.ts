@@ -5,9 +5,10 @@ import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { TestContext } from 'node:test'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { spawnProgram, type WatchedProcess } from '@skep/testing/harness/processes.ts'
-import { print, type Suite } from '@skep/testing/harness/suite.ts'
+import { print } from '@skep/testing/harness/suite.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { percentEncode } from '@skep/wire/tracker/http-tracker.ts'
 
@@ -16,14 +17,14 @@ const LISTED_HASH = 'c3'.repeat(20)
 
 /** An agent on `recipient` uses a DHT node on `bystander`, and the tracker that runs on `tracker`. */
 export async function checkUnlisted(
-  suite: Suite,
+  t: TestContext,
+  folder: string,
   skep: (host: Host, ...args: string[]) => WatchedProcess,
   sender: Host,
   recipient: Host,
   bystander: Host,
   tracker: Host,
 ): Promise<void> {
-  const { folder } = suite
   const run = async (host: Host, ...args: string[]): Promise<string> => {
     const { code, out, err } = await skep(host, ...args).ended
     assert.equal(code, 0, err)
@@ -47,7 +48,7 @@ export async function checkUnlisted(
   await run(recipient, 'download', magnet, '-o', 'by-magnet')
   const url = /^http:.*/m.exec(share.text())?.[0] ?? magnet
   await run(recipient, 'download', url, '-o', 'by-url')
-  await suite.scenario('a default share and skep download send packets only to each other', async () => {
+  await t.test('a default share and skep download send packets only to each other', async () => {
     assert.ok(has(between, infoHash), 'the capture misses the transfer')
     assert.ok(!has(`not (${between})`, infoHash), 'the info-hash is outside their connections')
     const sources = [sender, recipient].flatMap(({ address4, address6 }) => [address4, address6]).join(' or ')
@@ -55,7 +56,7 @@ export async function checkUnlisted(
     assert.ok(!read(between, '-w', '-').includes('ut_pexi2'), 'they offer PEX')
   })
 
-  await suite.scenario('an agent that opens the short link tells no DHT, LSD or tracker', async () => {
+  await t.test('an agent that opens the short link tells no DHT, LSD or tracker', async () => {
     const startAgent = async (host: Host, ...flags: string[]) => {
       const dataDir = `--data-dir=agent-${host.address4}`
       const agent = skep(

@@ -1,24 +1,22 @@
 // Entry point of `npm run e2e -- state-faults`. Runs the fixed cases and the seeded sequences, each with an
 // agent of its own.
 
-// The agents inherit the cache, so that they need not compile their preloaded module at each start.
-import '@skep/runtime/startup/compile-cache.ts'
 import { execFileSync } from 'node:child_process'
 import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { describe, test } from 'node:test'
 import { integerArgumentParser } from '@skep/runtime/command.ts'
 import { hasProgram, logTail } from '@skep/testing/harness/processes.ts'
 import { THIS_TREE, treeAt } from '@skep/testing/harness/release.ts'
+import { onFailure } from '@skep/testing/harness/scenarios.ts'
 import {
+  enterSuite,
   nameListParser,
-  nameSubstringParser,
   print,
-  runSuite,
   seedOption,
+  skipSuite,
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
-import { forEachConcurrent } from '@skep/testing/harness/wait.ts'
-import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
 import { CASES } from './cases.ts'
 import { Fixture } from './fixture.ts'
@@ -32,7 +30,6 @@ type Options = {
   seeds: number
   jobs: number
   faults?: FaultName[]
-  only?: string
   tree?: string
   realTimers?: true
 }
@@ -55,11 +52,6 @@ const command = suiteCommand(
     nameListParser(FAULT_NAMES),
   )
   .option('--jobs <n>', 'Number of agents that run at once.', integerArgumentParser(1, 64), 4)
-  .option(
-    '--only <text>',
-    'Part of the names of the scenarios to run.',
-    nameSubstringParser([...Object.keys(CASES), 'sequence']),
-  )
   .option('--tree <directory>', 'Installed checkout whose agent is tested. Default: this one.')
   .option('--real-timers', 'Let the fixed cases wait five minutes for the periodic save of the counters.')
 
@@ -67,52 +59,44 @@ function missingPackages(): string[] {
   return Object.entries(PACKAGES_BY_PROGRAM).flatMap(([program, name]) => (hasProgram(program) ? [] : [name]))
 }
 
-function listScenarios({ seed: first, seeds, faults, only = '', realTimers }: Options): Scenario[] {
+function listScenarios({ seed: first, seeds, faults, realTimers }: Options): Scenario[] {
   const scenarios: Scenario[] = Object.entries(CASES).map(([name, run]) => ({
     name,
     run,
-    replay: `--only '${name}'`,
+    replay: `--test-name-pattern '${name}'`,
     hasRealTimers: realTimers === true,
   }))
   for (let seed = first; seed < first + seeds; seed++)
     scenarios.push({
       name: `sequence of seed ${seed}`,
       run: (fixture, trace) => new Sequence(fixture, seed, trace).run(faults ?? FAULT_NAMES),
-      replay: `--only sequence --seeds 1 --seed ${seed}${faults ? ` --faults '${faults.join()}'` : ''}`,
+      replay: `--test-name-pattern sequence --seeds 1 --seed ${seed}${faults ? ` --faults '${faults.join()}'` : ''}`,
       // Frequent saves could hide a change that the agent has failed to save.
       hasRealTimers: seed % 3 === 0,
     })
-  return scenarios.filter(({ name }) => name.includes(only))
+  return scenarios
 }
 
-await runSuite<Options>(command, {
+const { folder, options } = await enterSuite<Options>(command, {
   namespaces: 'required',
   prepare: async () => installPackages(missingPackages(), print),
-  async run(suite, options) {
-    const [missing] = missingPackages()
-    if (missing !== undefined) {
-      reportMissingPrerequisite(missing, 'not installed')
-      return 'skipped'
-    }
-    execFileSync('ip', ['link', 'set', 'lo', 'up'])
-    const tree = options.tree === undefined ? THIS_TREE : treeAt(options.tree)
-    const treeFlag = options.tree === undefined ? '' : ` --tree ${tree.root}`
-    await forEachConcurrent(listScenarios(options), options.jobs, ({ name, run, replay, hasRealTimers }) => {
-      const home = join(suite.folder, name.replaceAll(' ', '-'))
+})
+for (const name of missingPackages()) skipSuite(name, 'not installed')
+execFileSync('ip', ['link', 'set', 'lo', 'up'])
+const tree = options.tree === undefined ? THIS_TREE : treeAt(options.tree)
+const treeFlag = options.tree === undefined ? '' : ` --tree ${tree.root}`
+
+describe('state-faults', { concurrency: options.jobs }, () => {
+  for (const { name, run, replay, hasRealTimers } of listScenarios(options))
+    test(name, async (t) => {
+      const home = join(folder, name.replaceAll(' ', '-'))
       const steps = join(home, 'steps')
-      const trace = (step: string): void =>
-        appendFileSync(steps, `${new Date().toISOString().slice(11, -1)} ${step}\n`)
-      return suite.scenario(
-        name,
-        async () => {
-          await using fixture = await Fixture.open({ home, tree, hasRealTimers })
-          await run(fixture, trace)
-        },
-        () =>
-          `${logTail(steps, PRINTED_STEPS)}\nreplay: ${command.name()} ${replay}${treeFlag}`
-            .trim()
-            .replace(/^/gm, '    '),
+      onFailure(t, () =>
+        `${logTail(steps, PRINTED_STEPS)}\nreplay: ${command.name()} ${replay}${treeFlag}`.trim(),
+      )
+      await using fixture = await Fixture.open({ home, tree, hasRealTimers })
+      await run(fixture, (step) =>
+        appendFileSync(steps, `${new Date().toISOString().slice(11, -1)} ${step}\n`),
       )
     })
-  },
 })

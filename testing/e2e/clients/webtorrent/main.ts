@@ -3,14 +3,16 @@
 // cluster is their only peer source, and the test network is isolated.
 
 import { spawnSync } from 'node:child_process'
+import { after, test } from 'node:test'
 import { findChromium } from '@skep/testing/harness/chromium.ts'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { buildNetwork } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
-import { runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { onFailure } from '@skep/testing/harness/scenarios.ts'
+import { enterSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
-import { until, withTimeout } from '@skep/testing/harness/wait.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import {
@@ -103,7 +105,7 @@ const command = suiteCommand(
   'Test a cluster with WebTorrent clients in Node.js and Chromium. Needs Linux and root.',
 )
 
-await runSuite(command, {
+const { folder } = await enterSuite(command, {
   namespaces: 'required',
   async prepare() {
     await webTorrentPackages()
@@ -113,24 +115,24 @@ await runSuite(command, {
       reportMissingPrerequisite('chromium', (error as Error).message)
     }
   },
-  async run(suite) {
-    const packages = await webTorrentPackages()
-    const replicas = new Replicas(suite.folder, await buildNetwork(['r0', 'r1', 'r2']), false, [])
-    replicas.watchHealth()
-    // Chromium exposes only the address of the default route to pages, so add one.
-    spawnSync('ip', ['route', 'add', 'default', 'dev', 'hub'])
-    replicas.bootstrap(3)
-    const pages = process.env.SKEP_E2E_CHROMIUM === undefined ? undefined : await launchChromium(packages)
-    const node = await startNodePeer(packages, suite.folder)
-    await replicas.waitUntilServing()
-    const diagnose = async () => (await Promise.all(replicas.all.map(describeReplica))).join('\n')
-    for (const { name, run } of buildSteps(replicas, packages, node, pages))
-      await suite.scenario(
-        name,
-        async () => void (await withTimeout('the scenario', STEP_TIMEOUT_MS, run())),
-        diagnose,
-      )
-    await pages?.close()
-    await replicas.killAll()
-  },
+})
+const packages = await webTorrentPackages()
+const replicas = new Replicas(folder, await buildNetwork(['r0', 'r1', 'r2']), false, [])
+replicas.watchHealth()
+// Chromium exposes only the address of the default route to pages, so add one.
+spawnSync('ip', ['route', 'add', 'default', 'dev', 'hub'])
+replicas.bootstrap(3)
+const pages = process.env.SKEP_E2E_CHROMIUM === undefined ? undefined : await launchChromium(packages)
+const node = await startNodePeer(packages, folder)
+await replicas.waitUntilServing()
+
+for (const { name, run } of buildSteps(replicas, packages, node, pages))
+  test(name, { timeout: STEP_TIMEOUT_MS }, async (t) => {
+    for (const replica of replicas.all) onFailure(t, () => describeReplica(replica))
+    await run()
+  })
+
+after(async () => {
+  await pages?.close()
+  await replicas.killAll()
 })

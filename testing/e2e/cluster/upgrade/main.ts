@@ -2,10 +2,18 @@
 // to next-release.ts, one replica at a time and under client load. It tests rollback for as long as that is
 // supported.
 
+import { test } from 'node:test'
 import { formatTable } from '@skep/load/stats/table.ts'
 import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
 import { THIS_TREE, treeAt } from '@skep/testing/harness/release.ts'
-import { numberRangeParser, print, runSuite, seedOption, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { assertNoFaults } from '@skep/testing/harness/scenarios.ts'
+import {
+  enterSuite,
+  numberRangeParser,
+  print,
+  seedOption,
+  suiteCommand,
+} from '@skep/testing/harness/suite.ts'
 import { installNextRelease } from './next-release.ts'
 import { runUpgrade } from './steps.ts'
 
@@ -22,29 +30,26 @@ const command = suiteCommand('upgrade', 'Test a rolling upgrade and rollback und
   .option('--from <dir>', 'Installed checkout or unpacked archive of the older release. Default: this tree.')
   .addOption(seedOption())
 
-await runSuite<Options>(command, {
-  namespaces: 'preferred',
-  async run(suite, { seed, rate, from, keep }) {
-    const { rows, faults, notes } = await runUpgrade({
-      ...(await setUpTestNetwork(suite.isolated, 3 + SPARE_HOST_COUNT, SOURCE_ADDRESS_COUNT)),
-      older: from === undefined ? THIS_TREE : treeAt(from),
-      newer: await installNextRelease(suite.folder),
-      seed,
-      rate,
-      folder: suite.folder,
-      onLoopback: !suite.isolated,
-      keep: keep === true,
-      print,
-    })
-    const cells = rows.map(
-      ({ description, durationMs, longestGapMs, maxLatencyMs, responses, unanswered }) => [
-        description,
-        (durationMs / 1000).toFixed(1),
-        ...[longestGapMs, maxLatencyMs, responses, unanswered].map((n) => n.toFixed(0)),
-      ],
-    )
-    print(`\n${formatTable(TABLE_HEADER, cells)}\n\n${notes.join('\n')}`)
-    if (faults.length > 0) suite.fail('upgrade', faults.join('\n'))
-    else suite.pass('upgrade', `: ${rows.length} steps`)
-  },
+const { folder, isolated, options } = await enterSuite<Options>(command, { namespaces: 'preferred' })
+
+test('upgrade', async () => {
+  const { seed, rate, from, keep } = options
+  const { rows, faults, notes } = await runUpgrade({
+    ...(await setUpTestNetwork(isolated, 3 + SPARE_HOST_COUNT, SOURCE_ADDRESS_COUNT)),
+    older: from === undefined ? THIS_TREE : treeAt(from),
+    newer: await installNextRelease(folder),
+    seed,
+    rate,
+    folder,
+    onLoopback: !isolated,
+    keep: keep === true,
+    print,
+  })
+  const cells = rows.map(({ description, durationMs, longestGapMs, maxLatencyMs, responses, unanswered }) => [
+    description,
+    (durationMs / 1000).toFixed(1),
+    ...[longestGapMs, maxLatencyMs, responses, unanswered].map((n) => n.toFixed(0)),
+  ])
+  print(`\n${formatTable(TABLE_HEADER, cells)}\n\n${notes.join('\n')}`)
+  assertNoFaults(faults)
 })

@@ -46,8 +46,6 @@ export type TargetOptions = {
   /** For an external cluster: an image that it can pull, as repository:tag. */
   readonly image: string | undefined
   readonly nextImage: string | undefined
-  /** True if an upgrade scenario runs. */
-  readonly upgrades: boolean
   readonly print: (line: string) => void
 }
 
@@ -92,9 +90,7 @@ async function openLab(options: TargetOptions): Promise<Target | { missing: stri
     options.state === undefined
       ? await startLab(built.folder, { nodes: options.nodes, keep: options.keep, print })
       : labAt(options.state, built.folder, options.nodes)
-  const images = await buildAndLoadImages(options, lab.state, (archive) =>
-    lab.changeNodeState('load', archive),
-  )
+  const images = await buildAndLoadImages(lab.state, (archive) => lab.changeNodeState('load', archive))
   print('images are on all nodes')
   const env = withTempHelmHome(lab.env)
   return {
@@ -162,7 +158,7 @@ async function externalImages(options: TargetOptions, env: NodeJS.ProcessEnv): P
   if (name === undefined) return undefined
   const folder = mkdtempSync(join(tmpdir(), 'skep-kind-'))
   try {
-    return await buildAndLoadImages(options, folder, async (archive) => {
+    return await buildAndLoadImages(folder, async (archive) => {
       const load = ['kind', 'load', 'image-archive', archive, '--name', name]
       const done = await runProgram(load, { env, timeoutMs: IMAGE_IMPORT_TIMEOUT_MS })
       if (done.code !== 0) throw new Error(`kind load image-archive: ${done.err}`)
@@ -172,12 +168,8 @@ async function externalImages(options: TargetOptions, env: NodeJS.ProcessEnv): P
   }
 }
 
-/** Builds and loads this tree's images and, if requested, the image of the next release. */
-async function buildAndLoadImages(
-  { upgrades }: TargetOptions,
-  folder: string,
-  load: (archive: string) => Promise<void>,
-): Promise<Images> {
+/** Builds and loads this tree's images and the image of the next release. */
+async function buildAndLoadImages(folder: string, load: (archive: string) => Promise<void>): Promise<Images> {
   const add = async (version: string, bundle?: ImageOptions['bundle']): Promise<string> => {
     const output = join(folder, `${version}.tar`)
     await buildImage({ output, name: `${IMAGE_REPOSITORY}:${version}`, version, bundle })
@@ -189,7 +181,7 @@ async function buildAndLoadImages(
     repository: IMAGE_REPOSITORY,
     tag: await add(THIS_TREE.version),
     next: await add(NEXT_PATCH_VERSION),
-    ...(upgrades && { nextRelease: await add(NEXT_RELEASE_VERSION, buildNextReleaseBundle()) }),
+    nextRelease: await add(NEXT_RELEASE_VERSION, buildNextReleaseBundle()),
   }
 }
 

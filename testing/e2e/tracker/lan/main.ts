@@ -5,12 +5,14 @@
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { after, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { buildNetwork, connectHost, disconnectHost, type Host } from '@skep/testing/harness/network.ts'
 import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
+import { failFast, setupTest, summarize } from '@skep/testing/harness/scenarios.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
-import { runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { enterSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { startTracker } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { type GroupClientProcess, type GroupReport, startGroupClient } from './multicast-client.ts'
@@ -203,7 +205,6 @@ async function waitForResponse(client: GroupClientProcess, accept: (by: string) 
 
 /** The checks in execution order. Each may return a measurement to print. */
 const CHECKS: readonly (readonly [string, (lan: LanFixture) => Promise<string | undefined>])[] = [
-  ['skep discover finds the cluster, with the URLs of every replica', checkDiscovery],
   [
     'a multicast request gets exactly one response, over IPv4 and IPv6',
     async (lan) => void (await lan.checkFaultFree()),
@@ -342,16 +343,18 @@ const command = suiteCommand(
   'Test multicast discovery and failover on a local network. Needs Linux and root.',
 )
 
-await runSuite(command, {
-  namespaces: 'required',
-  async run(suite) {
-    const lan = new LanFixture(
-      suite.folder,
-      await buildNetwork(['client', 'wrong-key', 'host 0', 'host 1', 'host 2']),
-    )
-    lan.start()
-    // Each check needs the healthy cluster that the previous one leaves.
-    for (const [name, check] of CHECKS) if (!(await suite.scenario(name, () => check(lan)))) break
-    await lan.stop()
-  },
-})
+const { folder } = await enterSuite(command, { namespaces: 'required' })
+const lan = new LanFixture(folder, await buildNetwork(['client', 'wrong-key', 'host 0', 'host 1', 'host 2']))
+lan.start()
+after(() => lan.stop())
+
+// Each check needs a healthy cluster, and leaves one.
+failFast()
+const discovered = setupTest('skep discover finds the cluster, with the URLs of every replica', () =>
+  checkDiscovery(lan),
+)
+for (const [name, check] of CHECKS)
+  test(name, async (t) => {
+    await discovered()
+    summarize(t, await check(lan))
+  })

@@ -1,10 +1,10 @@
 // Tests `skep swarms` against a real tracker. Its unit tests cover the behavior that needs no tracker.
 
 import { join } from 'node:path'
+import type { TestContext } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { spawnProgram, type WatchedProcess } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
-import { runStep, type StepResult } from './conformance.ts'
 import type { RunningTracker } from './trackers.ts'
 
 const TORRENT_PATH = join(import.meta.dirname, '../../../../lib/wire/testdata/metainfo/hybrid.torrent')
@@ -117,8 +117,6 @@ const STEPS: readonly (readonly [string, TestStep])[] = [
   ],
 ]
 
-export async function testCommands(served: RunningTracker): Promise<StepResult[]> {
-  const steps: StepResult[] = []
-  for (const [name, run] of STEPS) steps.push(await runStep(name, () => run(served)))
-  return steps
+export async function testCommands(t: TestContext, served: RunningTracker): Promise<void> {
+  for (const [name, run] of STEPS) await t.test(name, () => run(served))
 }

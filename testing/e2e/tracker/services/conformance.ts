@@ -160,7 +160,8 @@ const testDeadlines: TestStep = async (context) => {
   assertEqual(Code[(await expectRejection(context, waits())).code], 'DeadlineExceeded')
 }
 
-const STEPS: readonly (readonly [string, TestStep])[] = [
+/** Later steps depend on earlier ones. */
+export const STEPS: readonly (readonly [string, TestStep])[] = [
   ['publishes, and the first registration wins', testPublish],
   ['announces, completes, scrapes and stops', testAnnounce],
   ['gets an error that names the invalid field', testInvalidArguments],
@@ -170,7 +171,7 @@ const STEPS: readonly (readonly [string, TestStep])[] = [
   ['gets an error when its deadline passes', testDeadlines],
 ]
 
-/** Runs all steps in order. Later steps depend on earlier ones. */
+/** Runs all steps in a browser, which has no node:test. @public */
 export async function runConformanceSteps(context: StepContext): Promise<StepResult[]> {
   const steps: StepResult[] = []
   for (const [name, run] of STEPS) steps.push(await runStep(name, () => run(context)))
@@ -178,7 +179,7 @@ export async function runConformanceSteps(context: StepContext): Promise<StepRes
 }
 
 /** Runs one step and returns its result. A rejection becomes the step's failure. */
-export function runStep(name: string, run: () => Promise<unknown>): Promise<StepResult> {
+function runStep(name: string, run: () => Promise<unknown>): Promise<StepResult> {
   return run().then(
     () => ({ name, failure: null }),
     (error: unknown) => ({ name, failure: String(error) }),

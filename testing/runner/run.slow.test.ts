@@ -6,13 +6,13 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import { bareEnvironment } from './harness/environment.ts'
+import { bareEnvironment } from '../harness/environment.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'skep-runner-'))
 after(() => rmSync(folder, { recursive: true }))
 
 function runPath(path: string, env: Record<string, string> = {}, ...flags: string[]) {
-  const args = [join(import.meta.dirname, 'run.ts'), path, ...flags]
+  const args = [join(import.meta.dirname, '../run.ts'), path, ...flags]
   return spawnSync(process.execPath, args, { encoding: 'utf8', env: bareEnvironment(env) })
 }
 
@@ -57,9 +57,9 @@ for (const [what, source, message] of [
     assert.equal(status, 1)
   })
 
-test('prints only failures and totals, unless --verbose is given', () => {
+test('prints only progress, failures and totals, unless --verbose is given', () => {
   const passing = "test('passes', () => console.log('detail'))"
-  assert.match(runSource(passing).stdout, /^tests: 1 passed.*\n$/)
+  assert.match(runSource(passing).stdout, /^(0 of 1 files.*\n)+tests: 1 passed.*\n$/)
   assert.match(runSource(passing, {}, '--verbose').stdout, /✔ passes/)
   assert.match(runSource("test('fails', () => { throw new Error('why') })").stdout, /✖ fails.*Error: why/s)
   assert.match(runSource("import 'not-installed'").stdout, /Cannot find package 'not-installed'/)

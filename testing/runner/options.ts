@@ -1,0 +1,68 @@
+// The command line of the test runner.
+
+import { parseArgs } from 'node:util'
+
+export const HELP = `Usage: npm test -- [FILE or FOLDER...] [OPTIONS]
+
+Runs the *.test.ts files, and prints the progress, the failures and the totals. FILE can be any test of the
+project. The main.ts of an end-to-end suite must come first, and also takes the options of that suite.
+
+  --slow                      Run the *.slow.test.ts files instead.
+  --changed[=REVISION]        Run only the files that import a file which differs from REVISION (default: HEAD).
+  --exclude GLOB              Leave out the matching files. Repeatable.
+  --test-name-pattern REGEXP  Run only the tests with a matching name. Repeatable.
+  --test-skip-pattern REGEXP  Leave out the tests with a matching name. Repeatable.
+  --test-timeout MS           Fail a test after this time, unless it has a timeout of its own.
+  --junit FILE                Also write a JUnit report.
+  -v, --verbose               Print every test, with its duration and output.
+  -h, --help                  Show this help.
+
+REWRITE=1 updates the expected output of data-driven cases. With CI=true, a skipped test fails.
+Exit codes: 0 passed, 1 failed or nothing selected, 64 wrong usage.`
+
+const OPTIONS = {
+  slow: { type: 'boolean' },
+  changed: { type: 'string' },
+  exclude: { type: 'string', multiple: true },
+  'test-name-pattern': { type: 'string', multiple: true },
+  'test-skip-pattern': { type: 'string', multiple: true },
+  'test-timeout': { type: 'string' },
+  junit: { type: 'string' },
+  verbose: { type: 'boolean', short: 'v' },
+  help: { type: 'boolean', short: 'h' },
+} as const
+
+export type RunnerOptions = ReturnType<typeof parseRunnerOptions>
+
+/**
+ * Parses the arguments, and throws for wrong ones. For a suite, `suiteArgs` has those that it does not know.
+ */
+export function parseRunnerOptions(given: readonly string[], isSuite: boolean) {
+  const args = given.map((arg) => (arg === '--changed' ? '--changed=HEAD' : arg))
+  const { tokens } = parseArgs({ args, options: OPTIONS, strict: false, tokens: true })
+  const foreign = tokens.filter((token) => isSuite && !(token.kind === 'option' && token.name in OPTIONS))
+  const isForeign = (i: number): boolean => foreign.some(({ index }) => index === i)
+  const { values, positionals } = parseArgs({
+    args: args.filter((_, i) => !isForeign(i)),
+    options: OPTIONS,
+    allowPositionals: true,
+  })
+  const {
+    'test-name-pattern': namePatterns = [],
+    'test-skip-pattern': skipPatterns = [],
+    'test-timeout': timeout,
+    ...others
+  } = values
+  if (timeout !== undefined && !/^[1-9]\d{0,8}$/.test(timeout))
+    throw new Error(`--test-timeout is "${timeout}", but must be from 1 to 999999999 milliseconds`)
+  // This throws for an invalid pattern.
+  for (const pattern of [...namePatterns, ...skipPatterns]) RegExp(pattern)
+  return {
+    ...others,
+    namePatterns,
+    skipPatterns,
+    timeoutMs: timeout === undefined ? undefined : Number(timeout),
+    paths: positionals,
+    suiteArgs: args.filter((_, i) => isForeign(i)),
+  }
+}

@@ -1,0 +1,88 @@
+// Combines the events of several test processes into one report, with the reporters of node:test.
+
+import { createWriteStream, mkdirSync } from 'node:fs'
+import { dirname } from 'node:path'
+import { Readable } from 'node:stream'
+import { finished, pipeline } from 'node:stream/promises'
+import { junit, spec, type TestEvent } from 'node:test/reporters'
+import { reportMissingPrerequisite } from '../prerequisites.ts'
+
+const OUTPUT_EVENTS = ['test:stdout', 'test:stderr', 'test:diagnostic']
+
+/** Writes to standard output, in place of the progress line. */
+export function print(text: string): void {
+  if (process.stdout.isTTY) process.stdout.clearLine(1)
+  process.stdout.write(text)
+}
+
+export class Report {
+  readonly totals = { passed: 0, failed: 0, skipped: 0 }
+  /** The skip messages, in the form `PREREQUISITE: reason`, with the number of tests for each. */
+  private readonly skipCountsByReason = new Map<string, number>()
+  private readonly eventsByProcess: TestEvent[][] = []
+  private readonly specReporter = new spec().on('data', (text) => print(String(text)))
+
+  /**
+   * Counts and prints the events of one process. `all` prints them when the process has ended, so that they
+   * do not mix with those of others. `failures` prints each failure, after the output so far.
+   */
+  async add(source: AsyncIterable<TestEvent>, shown: 'live' | 'all' | 'failures'): Promise<void> {
+    const [events, output]: [TestEvent[], TestEvent[]] = [[], []]
+    this.eventsByProcess.push(events)
+    for await (const event of source) {
+      events.push(event)
+      this.count(event)
+      if (shown === 'live') this.show([event])
+      else if (OUTPUT_EVENTS.includes(event.type)) output.push(event)
+      else if (shown === 'failures' && event.type === 'test:fail') this.show([...output.splice(0), event])
+    }
+    if (shown === 'all') this.show(events)
+  }
+
+  /** Reports a failure that belongs to no test. */
+  fail(message: string, count = 1): void {
+    print(`✖ ${message}\n`)
+    this.totals.failed += count
+  }
+
+  /** Prints the details of the failures, the skips and the totals, and writes the JUnit report. */
+  async finish(junitPath: string | undefined): Promise<void> {
+    await finished(this.specReporter.end())
+    for (const [message, count] of this.skipCountsByReason) this.reportSkips(message, count)
+    if (this.totals.passed + this.totals.failed + this.totals.skipped === 0) this.fail('no test was selected')
+    const { passed, failed, skipped } = this.totals
+    print(
+      `tests: ${passed} passed, ${failed} failed, ${skipped} skipped in ${process.uptime().toFixed(0)} s\n`,
+    )
+    if (junitPath === undefined) return
+    mkdirSync(dirname(junitPath), { recursive: true })
+    await pipeline(Readable.from(this.eventsByProcess.flat()).compose(junit), createWriteStream(junitPath))
+  }
+
+  private show(events: readonly TestEvent[]): void {
+    for (const event of events) this.specReporter.write(event)
+  }
+
+  private count({ type, data }: TestEvent): void {
+    if (type === 'test:fail') {
+      const { failureType } = data.details.error as { failureType?: string }
+      if (failureType !== 'subtestsFailed') this.totals.failed++
+    } else if (type === 'test:pass') {
+      const skip = data.skip ?? data.todo
+      if (skip !== undefined && skip !== false) {
+        const message = typeof skip === 'string' ? skip : `no reason given by "${data.name}"`
+        this.skipCountsByReason.set(message, (this.skipCountsByReason.get(message) ?? 0) + 1)
+      } else if (data.details.type !== 'suite') this.totals.passed++
+    }
+  }
+
+  private reportSkips(message: string, count: number): void {
+    const [, name = 'prerequisite', reason = message] = /^([\w-]+): (.*)$/s.exec(message) ?? []
+    try {
+      reportMissingPrerequisite(name, `${reason} (${count} ${count === 1 ? 'test' : 'tests'})`)
+      this.totals.skipped += count
+    } catch (error) {
+      this.fail((error as Error).message, count)
+    }
+  }
+}
