@@ -92,7 +92,7 @@ function main([script = '', name = '', ...args]: string[]): number {
   Object.assign(process.env, NO_REGISTRY)
   const [, ...commands] = suites[name]!
   for (const command of commands) {
-    const argv = [...(script === 'e2e' ? ['testing/run.ts'] : []), ...command.split(' '), ...args]
+    const argv = [...(script === 'e2e' ? ['testing/runner/main.ts'] : []), ...command.split(' '), ...args]
     // Replace this process if possible, so that signals reach the suite.
     if (commands.length === 1 && process.platform !== 'win32')
       process.execve!(process.execPath, [process.execPath, ...argv], process.env)

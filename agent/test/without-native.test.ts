@@ -1,4 +1,5 @@
-// Tests the agent's fallbacks and errors on a system without native calls. utp.test.ts covers its UDP port.
+// Tests the agent's fallbacks and errors on a system without native calls. utp.slow.test.ts covers its UDP
+// port.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'

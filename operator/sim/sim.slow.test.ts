@@ -1,4 +1,4 @@
-// Runs more seeds and crash points than sim.test.ts. `npm run sim -- operator` runs thousands.
+// Runs some seeds and crash points. `npm run sim -- operator` runs thousands.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -17,15 +17,15 @@ for (const [seed, what] of [
     assert.equal((await runSimulation({ seed })).invariantViolation, null, reproCommand(seed))
   })
 
-test('simulations with seeds 3 to 12 violate no invariant, reach the spec and then make no more API writes', async () => {
-  for (let seed = 3; seed <= 12; seed++) {
+test('simulations with seeds 1 to 12 violate no invariant, reach the spec and then make no more API writes', async () => {
+  for (let seed = 1; seed <= 12; seed++) {
     const { invariantViolation } = await runSimulation({ seed })
     assert.equal(invariantViolation, null, `seed ${seed}: ${invariantViolation}\n${reproCommand(seed)}`)
   }
 })
 
 test('scaling, upgrade, key rotation and hibernation survive an operator crash before or after a sample of its API writes', async () => {
-  for (let at = 20; ; at += 41) {
+  for (let at = 1; ; at += 41) {
     const o = await runSimulation({
       seed: 1,
       disableRandomFaults: true,

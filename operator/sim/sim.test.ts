@@ -1,55 +1,21 @@
-// Runs a few simulation seeds and crash points, and checks that each invariant can fail.
+// Runs a few seeds of the Torrent simulator, and checks that each invariant can fail.
 // `npm run sim -- operator` runs thousands of seeds.
 
 import assert from 'node:assert/strict'
 import { before, test } from 'node:test'
 import type { KubeObject } from '../api/clients.ts'
-import {
-  LIFECYCLE_DURATION_SECONDS,
-  LIFECYCLE_SPEC_CHANGES,
-  runSimulation,
-  Simulation,
-} from './simulation.ts'
+import { runSimulation, Simulation } from './simulation.ts'
 import { simulateTorrent } from './torrents.ts'
 
 const SEED_COUNT = 2
-/**
- * The test crashes the operator at every Nth crash point. Each write has a crash point before and after it.
- */
-const CRASH_POINT_STRIDE = 200
 
 function reproCommand(seed: number): string {
   return `npm run sim -- operator --seeds 1 --from ${seed} --trace`
 }
 
-test(`${SEED_COUNT} random simulations violate no invariant, reach the spec and then make no more API writes`, async () => {
-  for (let seed = 1; seed <= SEED_COUNT; seed++) {
-    const { invariantViolation } = await runSimulation({ seed })
-    assert.equal(invariantViolation, null, `seed ${seed}: ${invariantViolation}\n${reproCommand(seed)}`)
-  }
-})
-
 test('a Torrent keeps its content and becomes Ready while nodes die, join and fill up', async () => {
   for (let seed = 1; seed <= SEED_COUNT; seed++)
     assert.equal(await simulateTorrent(seed), null, `${reproCommand(seed)} --torrents`)
-})
-
-test('scaling, upgrade, key rotation and hibernation survive an operator crash before or after sampled writes', async () => {
-  for (let at = 1; ; at += CRASH_POINT_STRIDE) {
-    const o = await runSimulation({
-      seed: 1,
-      disableRandomFaults: true,
-      operatorCrashPointNumber: at,
-      scriptedSpecChanges: LIFECYCLE_SPEC_CHANGES,
-      faultPhaseSeconds: LIFECYCLE_DURATION_SECONDS,
-    })
-    assert.equal(
-      o.invariantViolation,
-      null,
-      `operator crash at crash point ${at} violated an invariant: ${o.invariantViolation}\nnpm run sim -- operator --crashes`,
-    )
-    if (o.operatorCrashCount === 0) break
-  }
 })
 
 test('two simulations with the same random seed produce the same trace', async () => {

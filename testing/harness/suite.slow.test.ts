@@ -18,7 +18,7 @@ const ready = setupTest('setup', async () => 'ready')
 test('bad', (t) => { onFailure(t, () => 'clue'); throw new Error('boom') })
 test('good', async (t) => { onFailure(t, () => 'needless'); t.diagnostic(await ready()) })
 test('endless', () => new Promise(() => {}))`
-const RUNNER = join(import.meta.dirname, '../run.ts')
+const RUNNER = join(import.meta.dirname, '../runner/main.ts')
 const GOOD = ['--test-name-pattern', 'good']
 
 /** Runs the sample suite. The empty PATH hides `unshare`, so namespaces are unavailable even for root. */

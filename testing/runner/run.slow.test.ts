@@ -12,7 +12,7 @@ const folder = mkdtempSync(join(tmpdir(), 'skep-runner-'))
 after(() => rmSync(folder, { recursive: true }))
 
 function runPath(path: string, env: Record<string, string> = {}, ...flags: string[]) {
-  const args = [join(import.meta.dirname, '../run.ts'), path, ...flags]
+  const args = [join(import.meta.dirname, './main.ts'), path, ...flags]
   return spawnSync(process.execPath, args, { encoding: 'utf8', env: bareEnvironment(env) })
 }
 

@@ -1,7 +1,7 @@
 // Tests that an import from qBittorrent 5.3 keeps "all limits", and never shortens seeding by a guess.
 
 import assert from 'node:assert/strict'
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { test } from 'node:test'
@@ -58,27 +58,37 @@ const CASES: readonly (readonly [Levels, goal: object])[] = [
   [{ global: { ShareLimitAction: 'EnableSuperSeeding' } }, NO_LIMITS],
 ]
 
-for (const storage of ['BT_backup', 'torrents.db'])
-  for (const [levels, goal] of CASES)
-    test(`${goal === NO_LIMITS ? 'sets no' : 'keeps the'} limits with ${JSON.stringify(levels)} in ${storage}`, async (t) => {
-      const base = await makeTempDir(t)
-      const { client } = await startTestAgent(base)
-      writeProfile(base, storage, levels)
-      const runImport = async (): Promise<string> => {
-        let warnings = ''
-        const writeStderr = (text: string): void => {
-          warnings += text
-        }
-        const invocation = createInvocation({}, { environment: {}, writeStdout() {}, writeStderr })
-        assert.equal(await runImportCommand({ client, ...invocation, interruptSignal: t.signal }, base), 0)
-        return warnings
-      }
-      const warnings = await runImport()
-      const { torrents } = await client.request({ command: 'list' })
-      assert.deepEqual(torrents[0]!.goal, goal)
-      assert.match(warnings, goal === NO_LIMITS ? /^skep: episode: it seeds without limits/ : /^$/)
-      assert.equal(await runImport(), '', 'a second import changes nothing, so it has nothing to report')
-    })
+test('an import from qBittorrent', async (parent) => {
+  const home = await makeTempDir(parent)
+  const { client } = await startTestAgent(home)
+  for (const storage of ['BT_backup', 'torrents.db'])
+    for (const [levels, goal] of CASES)
+      await parent.test(
+        `${goal === NO_LIMITS ? 'sets no' : 'keeps the'} limits with ${JSON.stringify(levels)} in ${storage}`,
+        async (t) => {
+          const base = mkdtempSync(join(home, 'profile-'))
+          t.after(() => client.request({ command: 'remove', torrents: [ID] }))
+          writeProfile(base, storage, levels)
+          const runImport = async (): Promise<string> => {
+            let warnings = ''
+            const writeStderr = (text: string): void => {
+              warnings += text
+            }
+            const invocation = createInvocation({}, { environment: {}, writeStdout() {}, writeStderr })
+            assert.equal(
+              await runImportCommand({ client, ...invocation, interruptSignal: t.signal }, base),
+              0,
+            )
+            return warnings
+          }
+          const warnings = await runImport()
+          const { torrents } = await client.request({ command: 'list' })
+          assert.deepEqual(torrents[0]!.goal, goal)
+          assert.match(warnings, goal === NO_LIMITS ? /^skep: episode: it seeds without limits/ : /^$/)
+          assert.equal(await runImport(), '', 'a second import changes nothing, so it has nothing to report')
+        },
+      )
+})
 
 /** Writes a profile with one magnet link that has a ratio limit of 1 and a time limit of one week. */
 function writeProfile(dir: string, storage: string, { torrent, category, parent, global }: Levels): void {
@@ -94,7 +104,7 @@ function writeProfile(dir: string, storage: string, { torrent, category, parent,
     join(dir, 'categories.json'),
     JSON.stringify({ tv: settingsOf(parent), 'tv/hd': settingsOf(category) }),
   )
-  const resume = { 'info-hash': Uint8Array.fromHex(ID), name: 'episode', save_path: join(dir, 'files') }
+  const resume = { 'info-hash': Uint8Array.fromHex(ID), name: 'episode', save_path: join(dir, '../files') }
   const own: Settings = {
     category: 'tv/hd',
     ratio_limit: 1000,

@@ -1,5 +1,5 @@
 // What happens to a library on a NAS: tools change the files' metadata, link to them and delete torrents.
-// nas.test.ts runs these cases on the local file system, and nas-mergerfs.slow.test.ts on mergerfs.
+// nas.slow.test.ts runs these cases on the local file system, and nas-mergerfs.slow.test.ts on mergerfs.
 
 import { describe } from 'node:test'
 import { CONCURRENT_TEST_OPTIONS, Fixture } from '../fixtures/ownership.ts'

@@ -6,7 +6,7 @@ import { hash } from 'node:crypto'
 import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
+import { describe, type TestContext, test } from 'node:test'
 import { openLogger } from '@skep/runtime/log.ts'
 import { watchAccessFile } from './file.ts'
 import { INFO_HASH_ENTRY_TYPE, parseAccessList, readInfoHash } from './info-hash-list.ts'
@@ -81,144 +81,147 @@ function denyListPath(folder: string): string {
   return join(folder, 'deny.txt')
 }
 
-test('commits the access list at startup and on change, but not when only comments or order change', async (t) => {
-  const w = await createWatcherFixture(t, denyListPath, (folder) =>
-    writeFileSync(denyListPath(folder), `# mine\n${HASH_A}\n`),
-  )
-  const file = await w.start()
-  assert.deepEqual(w.commits, [HASH_A])
-  writeFileSync(denyListPath(w.folder), `${HASH_B}\n${HASH_A} # the second\n`)
-  await w.next()
-  assert.equal(w.commits.at(-1), HASH_A + HASH_B)
-  writeFileSync(denyListPath(w.folder), `# nothing new\n${HASH_A.toUpperCase()}\n\n${HASH_B}\n`)
-  await file.checkNow()
-  assert.equal(w.commits.length, 2)
-})
-
-test('rejects a file with invalid lines entirely and logs the line numbers once', async (t) => {
-  const w = await createWatcherFixture(t, denyListPath, (folder) =>
-    writeFileSync(denyListPath(folder), `${HASH_A}\n`),
-  )
-  const file = await w.start()
-  writeFileSync(denyListPath(w.folder), `${HASH_A}\nnot a hash\n${HASH_B}x\n`)
-  await file.checkNow()
-  await file.checkNow()
-  assert.deepEqual(w.commits, [HASH_A])
-  const errors = w.lines.filter((line) => line.includes('not an info_hash'))
-  assert.equal(errors.length, 1)
-  assert.match(errors[0]!, /line 2: "not a hash".*line 3/)
-})
-
-test('keeps the current list when the file is deleted', async (t) => {
-  const w = await createWatcherFixture(t, denyListPath, (folder) =>
-    writeFileSync(denyListPath(folder), HASH_A),
-  )
-  const file = await w.start()
-  rmSync(denyListPath(w.folder))
-  await file.checkNow()
-  assert.deepEqual(w.commits, [HASH_A])
-  assert.ok(w.lines.some((line) => line.includes('no such file')))
-  writeFileSync(denyListPath(w.folder), HASH_B)
-  assert.equal(await w.next(), HASH_B)
-})
-
-test('keeps the list when the file is truncated to zero bytes, and clears it when the file has only a comment', async (t) => {
-  const w = await createWatcherFixture(t, denyListPath, (folder) =>
-    writeFileSync(denyListPath(folder), HASH_A),
-  )
-  const file = await w.start()
-  writeFileSync(denyListPath(w.folder), '')
-  await file.checkNow()
-  assert.deepEqual(w.commits, [HASH_A])
-  assert.match(
-    file.loadError(),
-    /--deny-list .*deny.txt: the file is empty, but the active list has 1 entry;/,
-  )
-  writeFileSync(denyListPath(w.folder), '# no entries\n')
-  await file.checkNow()
-  assert.deepEqual([w.commits, file.loadError()], [[HASH_A, ''], ''])
-})
-
-test('rejects pipes, devices, directories and oversized files without blocking', POSIX_ONLY, async (t) => {
-  const w = await createWatcherFixture(t, denyListPath, (folder) =>
-    writeFileSync(denyListPath(folder), HASH_A),
-  )
-  const file = await w.start()
-  for (const [make, error] of [
-    [() => execFileSync('mkfifo', [denyListPath(w.folder)]), /it is a named pipe, not a regular file/],
-    [() => symlinkSync('/dev/zero', denyListPath(w.folder)), /it is a device/],
-    [() => mkdirSync(denyListPath(w.folder)), /it is a directory/],
-    [
-      () => truncateSync(createEmptyFile(denyListPath(w.folder)), 2 ** 40),
-      /has 1099511627776 bytes; the limit is/,
-    ],
-  ] as const) {
-    rmSync(denyListPath(w.folder), { recursive: true })
-    make()
+// These tests mostly wait for their files to settle.
+describe('a watched list', { concurrency: true }, () => {
+  test('commits the access list at startup and on change, but not when only comments or order change', async (t) => {
+    const w = await createWatcherFixture(t, denyListPath, (folder) =>
+      writeFileSync(denyListPath(folder), `# mine\n${HASH_A}\n`),
+    )
+    const file = await w.start()
+    assert.deepEqual(w.commits, [HASH_A])
+    writeFileSync(denyListPath(w.folder), `${HASH_B}\n${HASH_A} # the second\n`)
+    await w.next()
+    assert.equal(w.commits.at(-1), HASH_A + HASH_B)
+    writeFileSync(denyListPath(w.folder), `# nothing new\n${HASH_A.toUpperCase()}\n\n${HASH_B}\n`)
     await file.checkNow()
-    assert.match(file.loadError(), error)
-  }
-  assert.deepEqual(w.commits, [HASH_A])
-})
-
-test('detects a file that is replaced by a rename, without waiting for the next poll', async (t) => {
-  const w = await createWatcherFixture(t, denyListPath, (folder) =>
-    writeFileSync(denyListPath(folder), HASH_A),
-  )
-  await w.start()
-  writeFileSync(join(w.folder, 'new'), HASH_B)
-  const next = w.next()
-  renameSync(join(w.folder, 'new'), denyListPath(w.folder))
-  assert.equal(await next, HASH_B)
-})
-
-test('detects a symlink swap, as in a Kubernetes ConfigMap volume update', async (t) => {
-  const linked = (folder: string): string => join(folder, 'volume', 'deny.txt')
-  const version = (folder: string, name: string, text: string): void => {
-    mkdirSync(join(folder, 'volume', name), { recursive: true })
-    writeFileSync(join(folder, 'volume', name, 'deny.txt'), text)
-    symlinkSync(name, join(folder, 'volume', '..data_tmp'))
-    renameSync(join(folder, 'volume', '..data_tmp'), join(folder, 'volume', '..data'))
-  }
-  const w = await createWatcherFixture(t, linked, (folder) => {
-    version(folder, '..1', HASH_A)
-    symlinkSync('..data/deny.txt', linked(folder))
+    assert.equal(w.commits.length, 2)
   })
-  await w.start()
-  for (const [name, hash] of [
-    ['..2', HASH_B],
-    ['..3', HASH_A],
-  ] as const) {
+
+  test('rejects a file with invalid lines entirely and logs the line numbers once', async (t) => {
+    const w = await createWatcherFixture(t, denyListPath, (folder) =>
+      writeFileSync(denyListPath(folder), `${HASH_A}\n`),
+    )
+    const file = await w.start()
+    writeFileSync(denyListPath(w.folder), `${HASH_A}\nnot a hash\n${HASH_B}x\n`)
+    await file.checkNow()
+    await file.checkNow()
+    assert.deepEqual(w.commits, [HASH_A])
+    const errors = w.lines.filter((line) => line.includes('not an info_hash'))
+    assert.equal(errors.length, 1)
+    assert.match(errors[0]!, /line 2: "not a hash".*line 3/)
+  })
+
+  test('keeps the current list when the file is deleted', async (t) => {
+    const w = await createWatcherFixture(t, denyListPath, (folder) =>
+      writeFileSync(denyListPath(folder), HASH_A),
+    )
+    const file = await w.start()
+    rmSync(denyListPath(w.folder))
+    await file.checkNow()
+    assert.deepEqual(w.commits, [HASH_A])
+    assert.ok(w.lines.some((line) => line.includes('no such file')))
+    writeFileSync(denyListPath(w.folder), HASH_B)
+    assert.equal(await w.next(), HASH_B)
+  })
+
+  test('keeps the list when the file is truncated to zero bytes, and clears it when the file has only a comment', async (t) => {
+    const w = await createWatcherFixture(t, denyListPath, (folder) =>
+      writeFileSync(denyListPath(folder), HASH_A),
+    )
+    const file = await w.start()
+    writeFileSync(denyListPath(w.folder), '')
+    await file.checkNow()
+    assert.deepEqual(w.commits, [HASH_A])
+    assert.match(
+      file.loadError(),
+      /--deny-list .*deny.txt: the file is empty, but the active list has 1 entry;/,
+    )
+    writeFileSync(denyListPath(w.folder), '# no entries\n')
+    await file.checkNow()
+    assert.deepEqual([w.commits, file.loadError()], [[HASH_A, ''], ''])
+  })
+
+  test('rejects pipes, devices, directories and oversized files without blocking', POSIX_ONLY, async (t) => {
+    const w = await createWatcherFixture(t, denyListPath, (folder) =>
+      writeFileSync(denyListPath(folder), HASH_A),
+    )
+    const file = await w.start()
+    for (const [make, error] of [
+      [() => execFileSync('mkfifo', [denyListPath(w.folder)]), /it is a named pipe, not a regular file/],
+      [() => symlinkSync('/dev/zero', denyListPath(w.folder)), /it is a device/],
+      [() => mkdirSync(denyListPath(w.folder)), /it is a directory/],
+      [
+        () => truncateSync(createEmptyFile(denyListPath(w.folder)), 2 ** 40),
+        /has 1099511627776 bytes; the limit is/,
+      ],
+    ] as const) {
+      rmSync(denyListPath(w.folder), { recursive: true })
+      make()
+      await file.checkNow()
+      assert.match(file.loadError(), error)
+    }
+    assert.deepEqual(w.commits, [HASH_A])
+  })
+
+  test('detects a file that is replaced by a rename, without waiting for the next poll', async (t) => {
+    const w = await createWatcherFixture(t, denyListPath, (folder) =>
+      writeFileSync(denyListPath(folder), HASH_A),
+    )
+    await w.start()
+    writeFileSync(join(w.folder, 'new'), HASH_B)
     const next = w.next()
-    version(w.folder, name, hash)
-    rmSync(join(w.folder, 'volume', `..${Number(name.slice(2)) - 1}`), { recursive: true })
-    assert.equal(await next, hash)
-  }
-})
+    renameSync(join(w.folder, 'new'), denyListPath(w.folder))
+    assert.equal(await next, HASH_B)
+  })
 
-test('after a restart, commits the file only if its content or the cluster ID changed', async (t) => {
-  const w = await createWatcherFixture(t, denyListPath, (folder) =>
-    writeFileSync(denyListPath(folder), HASH_A),
-  )
-  await (await w.start()).stop()
-  await (await w.start()).stop()
-  assert.deepEqual(w.commits, [HASH_A])
-  writeFileSync(denyListPath(w.folder), HASH_B)
-  await (await w.start()).stop()
-  assert.deepEqual(w.commits, [HASH_A, HASH_B])
-  await w.start('cluster-2')
-  assert.deepEqual(w.commits, [HASH_A, HASH_B, HASH_B])
-})
+  test('detects a symlink swap, as in a Kubernetes ConfigMap volume update', async (t) => {
+    const linked = (folder: string): string => join(folder, 'volume', 'deny.txt')
+    const version = (folder: string, name: string, text: string): void => {
+      mkdirSync(join(folder, 'volume', name), { recursive: true })
+      writeFileSync(join(folder, 'volume', name, 'deny.txt'), text)
+      symlinkSync(name, join(folder, 'volume', '..data_tmp'))
+      renameSync(join(folder, 'volume', '..data_tmp'), join(folder, 'volume', '..data'))
+    }
+    const w = await createWatcherFixture(t, linked, (folder) => {
+      version(folder, '..1', HASH_A)
+      symlinkSync('..data/deny.txt', linked(folder))
+    })
+    await w.start()
+    for (const [name, hash] of [
+      ['..2', HASH_B],
+      ['..3', HASH_A],
+    ] as const) {
+      const next = w.next()
+      version(w.folder, name, hash)
+      rmSync(join(w.folder, 'volume', `..${Number(name.slice(2)) - 1}`), { recursive: true })
+      assert.equal(await next, hash)
+    }
+  })
 
-test('retries a failed commit at the next check', async (t) => {
-  const w = await createWatcherFixture(t, denyListPath, (folder) =>
-    writeFileSync(denyListPath(folder), HASH_A),
-  )
-  w.failNextCommit()
-  const file = await w.start()
-  await file.checkNow()
-  assert.deepEqual(w.commits, [HASH_A])
-  assert.ok(w.lines.some((line) => line.includes('no leader; retrying')))
+  test('after a restart, commits the file only if its content or the cluster ID changed', async (t) => {
+    const w = await createWatcherFixture(t, denyListPath, (folder) =>
+      writeFileSync(denyListPath(folder), HASH_A),
+    )
+    await (await w.start()).stop()
+    await (await w.start()).stop()
+    assert.deepEqual(w.commits, [HASH_A])
+    writeFileSync(denyListPath(w.folder), HASH_B)
+    await (await w.start()).stop()
+    assert.deepEqual(w.commits, [HASH_A, HASH_B])
+    await w.start('cluster-2')
+    assert.deepEqual(w.commits, [HASH_A, HASH_B, HASH_B])
+  })
+
+  test('retries a failed commit at the next check', async (t) => {
+    const w = await createWatcherFixture(t, denyListPath, (folder) =>
+      writeFileSync(denyListPath(folder), HASH_A),
+    )
+    w.failNextCommit()
+    const file = await w.start()
+    await file.checkNow()
+    assert.deepEqual(w.commits, [HASH_A])
+    assert.ok(w.lines.some((line) => line.includes('no leader; retrying')))
+  })
 })
 
 test('parses info_hashes as hex, base32 or magnet links and rejects other text', () => {

@@ -1,5 +1,5 @@
 // Tests the leader's handling of batches from removed members, and piggybacking. The rest is covered by
-// member.test.ts.
+// member.slow.test.ts.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -1,5 +1,4 @@
-// Runs more seeds than sim.test.ts, and the seeds that once found bugs. Use `npm run sim -- tracker --seeds
-// 2000` for more. A failure prints its replay command.
+// Runs some seeds of the simulator, and those that once found bugs. A failure prints its replay command.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -25,9 +24,9 @@ async function runSeedRange(first: number, last: number, members: number, ticks:
 }
 
 test('three members keep all invariants under faults and recover afterwards', () =>
-  runSeedRange(25, 60, 3, 30))
+  runSeedRange(1, 60, 3, 30))
 
-test('five members keep all invariants under faults and recover afterwards', () => runSeedRange(7, 16, 5, 25))
+test('five members keep all invariants under faults and recover afterwards', () => runSeedRange(1, 16, 5, 25))
 
 test('a healthy majority keeps serving joins while the other members are sick', async () => {
   // The first ten seeds once found bugs: stale offers to lead, expired leases, flapping, a damaged log, a
@@ -42,4 +41,21 @@ test('the regression seeds in testdata/seeds.txt pass', async () => {
     const [seed, members, ticks, faults] = line.split(/\s+/)
     await runOneSeed(Number(seed), Number(members), Number(ticks), parseFaultsOption(faults))
   }
+})
+
+test('a seed always produces the same trace, and another seed a different one', async () => {
+  const hash = async (seed: number): Promise<number> =>
+    (
+      await runSimulation({
+        seed,
+        memberCount: 3,
+        faultPeriodTicks: 40,
+        injectedBug: null,
+        faults: null,
+        printTraceLine: null,
+      })
+    ).traceHash
+  const [first, other, again] = [await hash(7), await hash(8), await hash(7)]
+  assert.equal(first, again)
+  assert.notEqual(first, other)
 })

@@ -1,5 +1,5 @@
 // Tests byte accounting, peer limits and revocation through the state machine, with sequences of announces
-// that real clients produce. sessions.test.ts tests the accounting model with random sequences.
+// that real clients produce. sessions.slow.test.ts tests the accounting model with random sequences.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -6,13 +6,13 @@ import { availableParallelism } from 'node:os'
 import { join, matchesGlob, relative, resolve } from 'node:path'
 import { run } from 'node:test'
 import type { TestEvent } from 'node:test/reporters'
-import { forEachConcurrent } from './harness/wait.ts'
-import { EXIT_CODE_SKIPPED } from './prerequisites.ts'
-import { ROOT } from './project-files.ts'
-import { NO_REGISTRY } from './registry.ts'
-import { HELP, parseRunnerOptions, type RunnerOptions } from './runner/options.ts'
-import { print, Report } from './runner/report.ts'
-import { changedFiles, groupByProcess, isAffected, testFilesAt } from './runner/selection.ts'
+import { forEachConcurrent } from '../harness/wait.ts'
+import { EXIT_CODE_SKIPPED } from '../prerequisites.ts'
+import { ROOT } from '../project-files.ts'
+import { NO_REGISTRY } from '../registry.ts'
+import { HELP, parseRunnerOptions, type RunnerOptions } from './options.ts'
+import { print, Report } from './report.ts'
+import { changedFiles, groupByProcess, isAffected, testFilesAt } from './selection.ts'
 
 const EXIT_CODE_USAGE = 64
 const EXIT_CODE_INTERRUPTED = 130
@@ -90,7 +90,7 @@ async function* runProcess(files: readonly string[]): AsyncIterable<TestEvent> {
       execArgv: ['--test', '--test-isolation=none'],
       // The tests allocate thousands of large swarm tables and write little of each. Without a fixed
       // threshold, glibc serves them from its heap and zero-fills them, which makes over 10 GB resident.
-      env: { ...process.env, MALLOC_MMAP_THRESHOLD_: '131072' },
+      env: { ...process.env, MALLOC_MMAP_THRESHOLD_: String(2 ** 20) },
     }),
     cwd: ROOT,
     timeout: timeoutMs,
@@ -100,7 +100,7 @@ async function* runProcess(files: readonly string[]): AsyncIterable<TestEvent> {
     forceExit: isSuite,
     signal: AbortSignal.any([hang.signal, interruption.signal]),
   })
-  let hasResult = false
+  let summaryCount = 0
   for await (const event of events) {
     idleTimer?.refresh()
     const { type, data } = event
@@ -108,7 +108,7 @@ async function* runProcess(files: readonly string[]): AsyncIterable<TestEvent> {
     // The suite has printed the reason.
     if (exitCode === EXIT_CODE_SKIPPED) await exit(0)
     if (exitCode === EXIT_CODE_USAGE) await exit(exitCode)
-    hasResult ||= type === 'test:fail' || (type === 'test:summary' && data.file !== undefined)
+    if (type === 'test:summary') summaryCount++
     const isTotal = type === 'test:summary' || (type === 'test:diagnostic' && data.file === undefined)
     // node:test reports a file without tests as one passed test with the name of the file.
     const isEmptyFile = (type === 'test:start' || type === 'test:pass') && files.includes(data.name)
@@ -117,7 +117,8 @@ async function* runProcess(files: readonly string[]): AsyncIterable<TestEvent> {
       report.fail(`${data.name} has no tests`)
   }
   clearTimeout(idleTimer)
-  if (!hasResult && report.totals.failed === 0)
+  // The process sends a summary after its last test, and the run adds its own.
+  if (summaryCount < 2 && report.totals.failed === 0)
     report.fail(
       `the process of ${files[0]} exited before all its tests had run; look for a call of process.exit`,
     )

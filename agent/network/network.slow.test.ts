@@ -45,8 +45,8 @@ test('only agent/network opens sockets to other machines', () => {
     cwd: root,
     exclude: [
       'network/{bound-interface,dns,native-udp,network,pending-socket,socks,udp-port}.ts',
-      '**/sim',
-      '**/*.{test,case}.ts',
+      '**/{fixtures,sim,test}',
+      '**/*.test.ts',
     ],
   })
   assert.deepEqual(files.filter((file) => opensSockets.test(readFileSync(join(root, file), 'utf8'))).sort(), [
