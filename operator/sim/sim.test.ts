@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { before, test } from 'node:test'
 import type { KubeObject } from '../api/clients.ts'
-import { runSimulation, Simulation } from './simulation.ts'
+import { LIFECYCLE_SPEC_CHANGES, runSimulation, Simulation } from './simulation.ts'
 import { simulateTorrent } from './torrents.ts'
 
 const SEED_COUNT = 2

@@ -156,7 +156,7 @@ const INSTALLED_VALUES = { 'cluster.tls.mode': 'optional' }
 export const pairingScenario: Scenario = {
   name: 'pairing',
   what: 'one web UI pairs with two agents through their Services, and lists the torrents of both',
-  inDefaultTier: true,
+  inDefaultTier: false,
   needsTestCluster: true,
   minutes: 5,
   async run(context) {

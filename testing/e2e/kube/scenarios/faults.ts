@@ -186,7 +186,7 @@ const PARTITION_OBSERVATION_MS = 12_500
 export const partitionScenario: Scenario = {
   name: 'cut',
   what: "the leader's node is partitioned: the leader stops responding, and another replica is elected",
-  inDefaultTier: true,
+  inDefaultTier: false,
   needsTestCluster: true,
   minutes: 5,
   async run(context) {
@@ -355,7 +355,7 @@ export const operatorFailureScenario: Scenario = {
 export const keyRotationScenario: Scenario = {
   name: 'key',
   what: 'the network key is rotated, and both keys are valid during the rotation',
-  inDefaultTier: true,
+  inDefaultTier: false,
   minutes: 8,
   async run(context) {
     const rotation = `e2e-${context.random.below(1 << 30)}`

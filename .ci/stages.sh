@@ -1,0 +1,101 @@
+# Runs the stages that ./run lists, and prints a summary.
+
+# A missing prerequisite fails its stage, unless testing/prerequisites.ts lists it as optional.
+export CI=true
+
+stages=()
+waiting_stages=()
+declare -A default_command full_command
+
+stage() {
+  stages+=("$1")
+  default_command[$1]=$2
+  full_command[$1]=${3:-$2}
+}
+
+waiting_stage() {
+  stage "$@"
+  waiting_stages+=("$1")
+}
+
+usage() {
+  echo "Usage: .ci/run [--full] [STAGE...]"
+  echo "Runs all stages, or only the named ones. --full selects the long version of each stage."
+  echo "Stages: ${stages[*]}" | fold -s -w 100
+}
+
+minutes_since() { awk "BEGIN { printf \"%.1f\", ($SECONDS - $1) / 60 }"; }
+
+# Prints the failed tests from a stage's log, or else the last lines that look like errors.
+errors_in() {
+  sed -n '/failing tests:/,$p' "$1" | grep -av '^ *at ' | grep -a . | sed -n 1,25p | grep -a . ||
+    grep -aE '^\s*(✖|✘|not ok|FOUND|FAILED|error)|Error:|[1-9][0-9]* failed' "$1" | tail -n 12
+}
+
+run_stage() {
+  local name=$1 command=${default_command[$1]} limit=30m started=$SECONDS result=ok
+  if [[ $tier == full || -z $command ]]; then command=${full_command[$name]} limit=240m; fi
+  echo "=== $name: $command"
+  # `timeout` has a process group of its own, so an interruption must be passed on to it.
+  timeout --verbose --kill-after 30s $limit bash -o pipefail -c "{ $command; } 2>&1 | tee '$logs/$name.log'" &
+  if ! wait $!; then
+    result=FAILED
+    errors_in "$logs/$name.log" | cut -c1-300 | sed "s/^/$name: /" >>"$logs/errors" || true
+  fi
+  printf '%-6s  %4s min  %s\n' $result "$(minutes_since $started)" "$name" | tee -a "$logs/results"
+}
+
+stop_jobs() { kill $(jobs -p) 2>/dev/null || true; }
+
+run_default_tier() {
+  for name in "${stages[@]}"; do
+    if [[ $name == "${waiting_stages[0]}" ]]; then
+      (
+        trap stop_jobs EXIT
+        for name in "${waiting_stages[@]}"; do run_stage "$name"; done
+      ) >"$logs/waiting" 2>&1 &
+    elif [[ -n ${default_command[$name]} && " ${waiting_stages[*]} " != *" $name "* ]]; then
+      run_stage "$name"
+    fi
+  done
+  wait
+  cat "$logs/waiting"
+}
+
+main() {
+  local tier=default selected=() passed
+  for argument in "$@"; do
+    case $argument in
+      --full) tier=full ;;
+      --help | -h) usage && exit 0 ;;
+      *)
+        if [[ -z $argument || -z ${full_command[$argument]:-} ]]; then
+          { echo "unknown stage \"$argument\"" && usage; } >&2
+          exit 64
+        fi
+        selected+=("$argument")
+        ;;
+    esac
+  done
+  logs=$(mktemp -d)
+  export CI_SKIP_LOG=$logs/skipped
+  touch "$logs"/{errors,results,skipped}
+  trap 'stop_jobs; rm -rf "$logs"' EXIT
+
+  if [[ ${#selected[@]} -eq 0 && $tier == default ]]; then
+    for name in "${stages[@]}"; do [[ -z ${default_command[$name]} ]] || selected+=("$name"); done
+    run_default_tier
+  else
+    selected=("${selected[@]:-${stages[@]}}")
+    for name in "${selected[@]}"; do run_stage "$name"; done
+  fi
+
+  echo
+  cat "$logs/results"
+  echo "Skipped: $(sort -u "$logs/skipped" | grep . || echo nothing)"
+  cat "$logs/errors"
+  passed=$(grep -c ^ok "$logs/results" || true)
+  echo "$tier tier, ${#selected[@]} of ${#stages[@]} stages: $(minutes_since 0) min"
+  echo "stages: $passed passed, $((${#selected[@]} - passed)) failed"
+  [[ $passed -eq ${#selected[@]} ]]
+}

@@ -1,0 +1,30 @@
+# Installs the tools that some stages need. Sourced by ./run.
+
+# Installs the programs that the slow tests need. If one cannot be installed, its tests fail and name it.
+install_test_tools() {
+  if ! command -v mktorrent >/dev/null || ! command -v mergerfs >/dev/null || ! command -v unzip >/dev/null; then
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends mktorrent mergerfs e2fsprogs unzip
+  fi
+  # Any recent Go downloads the exact version that lib/raft/core/go.mod names.
+  if ! command -v go >/dev/null; then
+    local prefix=$PWD/node_modules/.cache/go
+    micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge go
+    PATH=$prefix/bin:$PATH
+  fi
+  npm run k6 -- --get
+}
+
+# For building rqbit, which no package index has as a program.
+install_rust() {
+  if ! pkg-config --exists openssl || ! command -v cc >/dev/null; then
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends gcc libc6-dev libssl-dev pkg-config
+  fi
+  if ! command -v cargo >/dev/null; then
+    local prefix=$PWD/node_modules/.cache/rust
+    micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge rust
+    PATH=$PATH:$prefix/bin
+  fi
+}
+export -f install_test_tools install_rust
