@@ -188,6 +188,18 @@ for (const [rule, violation] of [
     )
   })
 
+// A suite exits as soon as the tests declared so far have ended.
+test('no suite has a top-level await after its first test', () => {
+  const lateAwait = /^(const \w+ = | {2})?(test|describe|setupTest)\([\s\S]*^(const .*)?await /m
+  const suites = sourceFiles.filter(({ path }) => /^testing\/e2e\/.*main\.ts$/.test(path))
+  assert.deepEqual(
+    suites
+      .filter(({ text }) => lateAwait.test(text.slice(text.indexOf('await enterSuite'))))
+      .map(({ path }) => path),
+    [],
+  )
+})
+
 /** The files that must read the text of an error, each with its sender, which gives no code. */
 const READERS_OF_ERROR_TEXT = {
   'agent/discovery/trackers/udp-requests.ts': 'a UDP tracker (BEP 15)',

@@ -1,7 +1,7 @@
 // Helpers for the node:test tests of the end-to-end suites.
 
 import assert from 'node:assert/strict'
-import { afterEach, beforeEach, type TestContext, type TestOptions, test } from 'node:test'
+import { after, afterEach, beforeEach, type TestContext, type TestOptions, test } from 'node:test'
 
 /** True if the run selects tests by name. A suite then also offers the scenarios of its full tier. */
 export const HAS_NAME_PATTERN = process.execArgv.some((flag) => flag.startsWith('--test-name-pattern'))
@@ -43,6 +43,16 @@ export function failFast(): void {
   afterEach((t) => {
     if (!(t as TestContext).passed) failedName ??= t.name
   })
+}
+
+/** Like a top-level `after`, but a failure also sets the exit code, so that the suite keeps its logs. */
+export function afterSuite(end: () => unknown): void {
+  after(() =>
+    Promise.try(end).catch((error) => {
+      process.exitCode = 1
+      throw error
+    }),
+  )
 }
 
 /** Fails with one line for each fault. */

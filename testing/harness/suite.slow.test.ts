@@ -9,14 +9,17 @@ import { bareEnvironment } from './environment.ts'
 import { runProgram } from './processes.ts'
 
 const SAMPLE_SUITE_SOURCE = `
-import { test } from 'node:test'
-import { onFailure, setupTest } from '${import.meta.resolve('./scenarios.ts')}'
+import { after, describe, test } from 'node:test'
+import { afterSuite, onFailure, setupTest } from '${import.meta.resolve('./scenarios.ts')}'
 import { enterSuite, suiteCommand } from '${import.meta.resolve('./suite.ts')}'
 await enterSuite(suiteCommand('sample', ''), { namespaces: process.env.NAMESPACES })
 setInterval(() => {}, 1000)
 const ready = setupTest('setup', async () => 'ready')
 test('bad', (t) => { onFailure(t, () => 'clue'); throw new Error('boom') })
 test('good', async (t) => { onFailure(t, () => 'needless'); t.diagnostic(await ready()) })
+describe('hooked', () => { test('a', () => {}); after(() => { throw new Error('leak') }) })
+test('exits', () => process.exit(0))
+afterSuite(() => { if (process.env.VERDICT) throw new Error(process.env.VERDICT) })
 test('endless', () => new Promise(() => {}))`
 const RUNNER = join(import.meta.dirname, '../runner/main.ts')
 const GOOD = ['--test-name-pattern', 'good']
@@ -57,15 +60,19 @@ test('missing namespaces skip a suite, but fail it with CI=true', async (t) => {
     assert.equal((await runSampleSuite(t, GOOD, { NAMESPACES, CI: 'true' })).code, 1)
 })
 
-test('a scenario times out, and the JUnit report says so', async (t) => {
-  using reports = mkdtempDisposableSync(join(tmpdir(), 'skep-junit-'))
-  const path = join(reports.path, 'new/report.xml')
-  const { code } = await runSampleSuite(t, [
-    '--test-name-pattern=endless',
-    '--test-timeout=1',
-    '--junit',
-    path,
-  ])
-  assert.equal(code, 1)
-  assert.match(readFileSync(path, 'utf8'), /<testcase name="endless".*timed out after 1ms/s)
+test('a failure after the last scenario fails the run and keeps the directory', async (t) => {
+  const { code, kept } = await runSampleSuite(t, GOOD, { VERDICT: 'wrong health' })
+  assert.deepEqual([code, kept], [1, true])
 })
+
+for (const [args, message] of [
+  [['endless', '--test-timeout=1'], 'timed out after 1ms'],
+  [['hooked'], 'leak'],
+  [['exits'], 'exited before'],
+] as const)
+  test(`the JUnit report has the failure "${message}"`, async (t) => {
+    using reports = mkdtempDisposableSync(join(tmpdir(), 'skep-junit-'))
+    const path = join(reports.path, 'new/report.xml')
+    assert.equal((await runSampleSuite(t, ['--junit', path, '--test-name-pattern', ...args])).code, 1)
+    assert.match(readFileSync(path, 'utf8'), new RegExp(`<failure .*${message}`, 's'))
+  })

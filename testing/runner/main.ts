@@ -50,7 +50,7 @@ function runNode(nodeArgs: readonly string[], env: NodeJS.ProcessEnv = {}): numb
 /** Runs tests of the web UI, with Playwright's names for the options. Returns the exit code. */
 function runPlaywright({ namePatterns, skipPatterns, timeoutMs, junit, suiteArgs }: RunnerOptions): number {
   const flags = [
-    firstPath.endsWith('.spec.ts') && firstPath,
+    !firstPath.endsWith('main.ts') && firstPath,
     namePatterns.length > 0 && `--grep=${namePatterns.join('|')}`,
     skipPatterns.length > 0 && `--grep-invert=${skipPatterns.join('|')}`,
     timeoutMs !== undefined && `--timeout=${timeoutMs}`,
@@ -67,7 +67,9 @@ function selectFiles({ paths, slow = false, changed: revision, exclude = [] }: R
     if (files.length === 0) report.fail(`no test files match ${path}`)
     return files
   })
-  const files = [...new Set(found)].filter((file) => !exclude.some((glob) => matchesGlob(file, glob)))
+  const files = [...new Set(found)].filter(
+    (file) => !exclude.some((glob) => matchesGlob(file, relative(ROOT, resolve(ROOT, glob)))),
+  )
   if (revision === undefined) return files
   const changed = exitOnUsageError(() => changedFiles(revision))
   const affected = files.filter((file) => isAffected(file, changed))
@@ -101,6 +103,7 @@ async function* runProcess(files: readonly string[]): AsyncIterable<TestEvent> {
     signal: AbortSignal.any([hang.signal, interruption.signal]),
   })
   let summaryCount = 0
+  let hasFailed = false
   for await (const event of events) {
     idleTimer?.refresh()
     const { type, data } = event
@@ -109,16 +112,19 @@ async function* runProcess(files: readonly string[]): AsyncIterable<TestEvent> {
     if (exitCode === EXIT_CODE_SKIPPED) await exit(0)
     if (exitCode === EXIT_CODE_USAGE) await exit(exitCode)
     if (type === 'test:summary') summaryCount++
+    hasFailed ||= type === 'test:fail'
     const isTotal = type === 'test:summary' || (type === 'test:diagnostic' && data.file === undefined)
     // node:test reports a file without tests as one passed test with the name of the file.
     const isEmptyFile = (type === 'test:start' || type === 'test:pass') && files.includes(data.name)
     if (!isTotal && !isEmptyFile) yield event
-    else if (type === 'test:pass' && namePatterns.length + skipPatterns.length === 0)
-      report.fail(`${data.name} has no tests`)
+    else if (type === 'test:pass' && namePatterns.length + skipPatterns.length === 0) {
+      report.fail(`${data.name} has no tests, or its process has exited early`)
+      hasFailed = true
+    }
   }
   clearTimeout(idleTimer)
   // The process sends a summary after its last test, and the run adds its own.
-  if (summaryCount < 2 && report.totals.failed === 0)
+  if (summaryCount < 2 && !hasFailed)
     report.fail(
       `the process of ${files[0]} exited before all its tests had run; look for a call of process.exit`,
     )
@@ -158,7 +164,7 @@ if (options.help) {
 if (isPlaywright) await exit(runPlaywright(options))
 // node:test adds listeners for each process.
 process.setMaxListeners(0)
-for (const signal of ['SIGINT', 'SIGTERM'])
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'])
   process.on(signal, () => {
     interruption.abort()
     process.exit(EXIT_CODE_INTERRUPTED)

@@ -5,7 +5,7 @@ import { parseArgs } from 'node:util'
 export const HELP = `Usage: npm test -- [FILE or FOLDER...] [OPTIONS]
 
 Runs the *.test.ts files, and prints the progress, the failures and the totals. FILE can be any test of the
-project. The main.ts of an end-to-end suite must come first, and also takes the options of that suite.
+project. A suite's main.ts or a .spec.ts must come first, and also takes the options of its suite.
 
   --slow                      Run the *.slow.test.ts files instead.
   --changed[=REVISION]        Run only the files that import a file which differs from REVISION (default: HEAD).

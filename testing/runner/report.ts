@@ -30,8 +30,9 @@ export class Report {
     const [events, output]: [TestEvent[], TestEvent[]] = [[], []]
     this.eventsByProcess.push(events)
     for await (const event of source) {
+      // The number of a test's subtests comes directly before its result.
+      this.count(event, events.at(-1)?.type === 'test:plan')
       events.push(event)
-      this.count(event)
       if (shown === 'live') this.show([event])
       else if (OUTPUT_EVENTS.includes(event.type)) output.push(event)
       else if (shown === 'failures' && event.type === 'test:fail') this.show([...output.splice(0), event])
@@ -43,6 +44,7 @@ export class Report {
   fail(message: string, count = 1): void {
     print(`✖ ${message}\n`)
     this.totals.failed += count
+    this.addToJunit('test runner', new Error(message))
   }
 
   /** Prints the details of the failures, the skips and the totals, and writes the JUnit report. */
@@ -59,14 +61,25 @@ export class Report {
     await pipeline(Readable.from(this.eventsByProcess.flat()).compose(junit), createWriteStream(junitPath))
   }
 
+  /** The JUnit reporter shows only the failures of tests without subtests, so this adds such a test. */
+  private addToJunit(name: string, error: Error): void {
+    const data = { name, nesting: 0, details: { duration_ms: 0, error } }
+    this.eventsByProcess.push([
+      { type: 'test:start', data },
+      { type: 'test:fail', data },
+    ] as TestEvent[])
+  }
+
   private show(events: readonly TestEvent[]): void {
     for (const event of events) this.specReporter.write(event)
   }
 
-  private count({ type, data }: TestEvent): void {
+  private count({ type, data }: TestEvent, hasSubtests: boolean): void {
     if (type === 'test:fail') {
       const { failureType } = data.details.error as { failureType?: string }
-      if (failureType !== 'subtestsFailed') this.totals.failed++
+      if (failureType === 'subtestsFailed') return
+      this.totals.failed++
+      if (hasSubtests) this.addToJunit(data.name, data.details.error)
     } else if (type === 'test:pass') {
       const skip = data.skip ?? data.todo
       if (skip !== undefined && skip !== false) {

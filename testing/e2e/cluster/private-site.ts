@@ -5,10 +5,10 @@
 import assert from 'node:assert/strict'
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { after, before, describe, test } from 'node:test'
+import { before, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
-import { NO_TIMEOUT, setupTest, summarize } from '@skep/testing/harness/scenarios.ts'
+import { afterSuite, NO_TIMEOUT, setupTest, summarize } from '@skep/testing/harness/scenarios.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { print } from '@skep/testing/harness/suite.ts'
 import { httpGet, trackerStats } from '@skep/testing/harness/tracker.ts'
@@ -292,7 +292,7 @@ export async function testPrivateSite(folder: string, seed: number, minutes: num
     ],
   })
   cluster.watchHealth()
-  after(async () => {
+  afterSuite(async () => {
     for (const { program } of cluster.all) program.kill('SIGCONT')
     await cluster.stop()
   })

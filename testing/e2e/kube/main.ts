@@ -2,6 +2,7 @@
 // External clients keep announcing while the scenarios take away pods, nodes, networks, disks and the
 // operator.
 
+import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, type TestContext, test } from 'node:test'
@@ -162,7 +163,7 @@ const { seed, nodes, state, image, nextImage } = options
 const keep = options.keep === true || state !== undefined
 setTimeoutFactor(options.timeoutFactor)
 let context: ScenarioContext
-let creation: Promise<void> | undefined
+let sharedCluster: 'none' | 'incomplete' | 'created' = 'none'
 
 async function openCluster(): Promise<void> {
   const target = await openTarget({ nodes, keep, state, image, nextImage, print })
@@ -188,11 +189,16 @@ async function runScenario(t: TestContext, scenario: Scenario): Promise<void> {
     return t.skip('test-cluster: needs control of the nodes')
   if (UPGRADE_SCENARIOS.includes(scenario) && image !== undefined)
     return t.skip('release-image: upgrades run only on the test cluster and on kind')
+  assert.notEqual(sharedCluster, 'incomplete', 'the cluster could not be created')
   context.scenario = scenario.name
   print(`--- ${scenario.name}`)
   onFailure(t, () => diagnoseAndRecover(scenario, t.error))
   // A name filter may have left out the scenario that creates the shared cluster.
-  if (!scenario.installsOwnCluster) await (creation ??= createScenario.run(context))
+  if (!scenario.installsOwnCluster && sharedCluster === 'none') {
+    sharedCluster = 'incomplete'
+    await createScenario.run(context)
+    sharedCluster = 'created'
+  }
   if (scenario !== createScenario) await scenario.run(context)
   await scenario.end?.(context)
 }
@@ -208,7 +214,7 @@ async function diagnoseAndRecover({ name, end }: Scenario, error: unknown): Prom
 
 describe('kube', () => {
   before(openCluster)
-  after(closeCluster)
+  after(() => context && closeCluster())
   for (const scenario of SCENARIOS) {
     const { name, what, minutes, inDefaultTier } = scenario
     if (scenario === uninstallScenario && keep) continue

@@ -266,17 +266,16 @@ const SCENARIOS: Record<string, (scene: Scene) => Promise<unknown>> = {
     importChangedNames(scene, await openTransmission(join(scene.home, 'client'))),
   sqlite: (scene) => importSeedingLibrary(scene, 3, 'Session\\ResumeDataStorageType=SQLite'),
   large: (scene) => importSeedingLibrary(scene, LARGE_LIBRARY_TORRENTS),
-  // Debian's unstable suite changes daily, so these two run only if a name pattern selects them.
+  // Debian's unstable suite changes daily, so these two run only if `--unstable` is given.
   newest: ({ home, files, announce }) => importGoals(home, files, announce, 'Legacy'),
   'newest-sqlite': ({ home, files, announce }) => importGoals(home, files, announce, 'SQLite'),
 }
 
-const command = suiteCommand('import', 'Imports the libraries of qBittorrent and Transmission.').option(
-  '--full',
-  `Also import a library of ${LARGE_LIBRARY_TORRENTS} torrents.`,
-)
+const command = suiteCommand('import', 'Imports the libraries of qBittorrent and Transmission.')
+  .option('--full', `Also import a library of ${LARGE_LIBRARY_TORRENTS} torrents.`)
+  .option('--unstable', "Also import from the qBittorrent of Debian's unstable suite.")
 
-const { folder, options } = await enterSuite<{ full?: true }>(command)
+const { folder, options } = await enterSuite<{ full?: true; unstable?: true }>(command)
 if (!PROGRAMS.every(hasProgram)) installPackages(PROGRAMS, print)
 for (const program of PROGRAMS) if (!hasProgram(program)) skipSuite(program, 'install the Debian package')
 const tracker = await startFakeTracker()
@@ -285,7 +284,7 @@ after(() => tracker.close())
 // The scenarios mostly wait for the other clients.
 describe('import', { concurrency: true }, () => {
   for (const [name, run] of Object.entries(SCENARIOS))
-    if (HAS_NAME_PATTERN || (name === 'large' ? options.full : !name.startsWith('newest')))
+    if (name.startsWith('newest') ? options.unstable : name !== 'large' || options.full || HAS_NAME_PATTERN)
       test(name, async (t) => {
         const home = join(folder, name)
         summarize(t, await run({ home, files: join(home, 'files'), announce: tracker.httpUrl }))

@@ -3,12 +3,12 @@
 // cluster is their only peer source, and the test network is isolated.
 
 import { spawnSync } from 'node:child_process'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { findChromium } from '@skep/testing/harness/chromium.ts'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { buildNetwork } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
-import { onFailure } from '@skep/testing/harness/scenarios.ts'
+import { afterSuite, onFailure } from '@skep/testing/harness/scenarios.ts'
 import { enterSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
@@ -132,7 +132,7 @@ for (const { name, run } of buildSteps(replicas, packages, node, pages))
     await run()
   })
 
-after(async () => {
+afterSuite(async () => {
   await pages?.close()
   await replicas.killAll()
 })

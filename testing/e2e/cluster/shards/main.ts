@@ -2,10 +2,10 @@
 // shrinks to two, under checked load and with killed leaders. In between, every front end is checked across
 // shards, also while a shard has no quorum.
 
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { integerArgumentParser } from '@skep/runtime/command.ts'
 import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
-import { HAS_NAME_PATTERN, setupTest, summarize } from '@skep/testing/harness/scenarios.ts'
+import { afterSuite, HAS_NAME_PATTERN, setupTest, summarize } from '@skep/testing/harness/scenarios.ts'
 import { enterSuite, print, seedOption, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { installClients } from '../../clients/drivers/install.ts'
 import { availableClients } from '../../clients/drivers/programs.ts'
@@ -36,7 +36,7 @@ const extraFlags = [
 const cluster = new ShardedCluster(folder, { extraFlags }).watchHealth()
 const resharding = new Resharding(cluster, options.seed, options.rate)
 await Promise.all([cluster.startShard(0, 3), resharding.open()])
-after(async () => {
+afterSuite(async () => {
   resharding.close(folder)
   await cluster.stop()
 })

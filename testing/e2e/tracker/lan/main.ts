@@ -5,12 +5,12 @@
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { buildNetwork, connectHost, disconnectHost, type Host } from '@skep/testing/harness/network.ts'
 import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
-import { failFast, setupTest, summarize } from '@skep/testing/harness/scenarios.ts'
+import { afterSuite, failFast, setupTest, summarize } from '@skep/testing/harness/scenarios.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { enterSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { startTracker } from '@skep/testing/harness/tracker.ts'
@@ -346,7 +346,7 @@ const command = suiteCommand(
 const { folder } = await enterSuite(command, { namespaces: 'required' })
 const lan = new LanFixture(folder, await buildNetwork(['client', 'wrong-key', 'host 0', 'host 1', 'host 2']))
 lan.start()
-after(() => lan.stop())
+afterSuite(() => lan.stop())
 
 // Each check needs a healthy cluster, and leaves one.
 failFast()
