@@ -52,7 +52,10 @@ type Announce = {
 /**
  * Sends one announce, over UDP for even user numbers and over HTTP for odd ones. True if it is acknowledged.
  */
-async function tryAnnounce(replica: Replica, announce: Announce): Promise<boolean> {
+async function tryAnnounce(
+  replica: Pick<Replica, 'httpPort' | 'udpPort'>,
+  announce: Announce,
+): Promise<boolean> {
   const { user, infoHash, event, downloaded, uploaded, left } = announce
   const [peerId, port, key] = [hashFromNumber(user), 7000 + user, 1 + user]
   const path = `/announce?t=${rowOf(user).passkey}`
@@ -291,14 +294,18 @@ export async function testPrivateSite(folder: string, seed: number, minutes: num
       '--backup-credentials=on',
     ],
   })
-  cluster.watchHealth()
   afterSuite(async () => {
     for (const { program } of cluster.all) program.kill('SIGCONT')
     await cluster.stop()
   })
   const imported = setupTest('passkey import', () => importUsers(cluster, folder))
   describe('with imported passkeys', () => {
-    before(imported)
+    before(async () => {
+      await imported()
+      // The default probe has no passkey, so it would succeed nowhere.
+      const probe = { user: 0, infoHash: hashFromNumber(2 ** 30), downloaded: 0, uploaded: 0, left: 1 }
+      cluster.watchHealth((replica) => tryAnnounce(replica, { ...probe, event: 'stopped' }))
+    })
     test(`accounting under kills and freezes, seed ${seed}`, NO_TIMEOUT, async (t) =>
       summarize(t, await runUnderFaults(cluster, new Random(seed), minutes)),
     )

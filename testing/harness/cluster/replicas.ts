@@ -12,7 +12,7 @@ import { THIS_TREE, type Tree } from '../release.ts'
 import { callControl, startTracker, trackerStats, waitForTrackerReady, writeNetworkKey } from '../tracker.ts'
 import { until } from '../wait.ts'
 import type { ReplicaEndpoint } from './client.ts'
-import { assertHonestHealth, HealthWatcher } from './health.ts'
+import { assertHonestHealth, HealthWatcher, type ProbingClient } from './health.ts'
 
 const DEFAULT_PORTS = {
   udpPort: 6969,
@@ -231,8 +231,8 @@ export class Replicas {
   /**
    * Compares the displayed health with what probing clients get. `stop` and `killAll` throw if they differ.
    */
-  watchHealth(): this {
-    this.healthWatcher = new HealthWatcher(() => this.all)
+  watchHealth(client?: ProbingClient): this {
+    this.healthWatcher = new HealthWatcher(() => this.all, client)
     return this
   }
 
