@@ -34,7 +34,7 @@ for (const [name, mode] of [
   })
 
 test("files that root creates in a service's data directory get the directory's owner", {
-  skip: process.getuid?.() !== 0 && 'only root can change owners',
+  skip: process.getuid?.() !== 0 && 'root: only root can change owners',
 }, (t) => {
   const path = mkdtempSync(join(tmpdir(), 'skep-data-dir-'))
   t.after(() => rmSync(path, { recursive: true }))

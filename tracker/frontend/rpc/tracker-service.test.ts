@@ -231,11 +231,16 @@ test('returns unavailable if a commit is rejected and deadline_exceeded if its r
   replica.commitResultToReport = 1
 })
 
-test('a client deadline ends the call, but the change may still be applied', async () => {
+test('a client deadline ends the call, but the change may still be applied', async (t) => {
   replica.commitResultToReport = null
   const client = createClient(Tracker, TRANSPORTS['gRPC over HTTP/2']!)
   const fields = { infoHash: twentyBytesFilledWith(5), peerId: twentyBytesFilledWith(7), port: 7007 }
-  await assert.rejects(client.announce(fields, { timeoutMs: 50 }), { code: Code.DeadlineExceeded })
+  t.mock.timers.enable({ apis: ['setTimeout'] })
+  const call = client.announce(fields, { timeoutMs: 50 })
+  await waitUntil(() => front.counters().pendingNow === 1)
+  t.mock.timers.tick(50)
+  await assert.rejects(call, { code: Code.DeadlineExceeded })
+  t.mock.timers.reset()
   replica.commitResultToReport = 1
   replica.applyQueuedChanges()
   await waitUntil(() => front.counters().pendingNow === 0)
