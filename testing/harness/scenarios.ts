@@ -1,7 +1,7 @@
 // Helpers for the node:test tests of the end-to-end suites.
 
 import assert from 'node:assert/strict'
-import { after, afterEach, beforeEach, type TestContext, type TestOptions, test } from 'node:test'
+import { after, afterEach, beforeEach, type TestContext, test } from 'node:test'
 
 /** True if the run selects tests by name. A suite then also offers the scenarios of its full tier. */
 export const HAS_NAME_PATTERN = process.execArgv.some((flag) => flag.startsWith('--test-name-pattern'))
@@ -25,14 +25,10 @@ export function onFailure(t: TestContext, diagnose: () => string | Promise<strin
  * Declares a test on which others build. They await the returned function, which does the test's work if a
  * name filter has left it out, and rejects if it has failed.
  */
-export function setupTest<T>(
-  name: string,
-  run: () => Promise<T>,
-  options: TestOptions = {},
-): () => Promise<T> {
+export function setupTest<T>(name: string, run: () => Promise<T>): () => Promise<T> {
   let result: Promise<T> | undefined
   const runOnce = (): Promise<T> => (result ??= run())
-  test(name, options, async (t) => summarize(t, await runOnce()))
+  test(name, async (t) => summarize(t, await runOnce()))
   return runOnce
 }
 

@@ -74,7 +74,8 @@ function selectFiles({ paths, slow = false, changed: revision, exclude = [] }: R
   const changed = exitOnUsageError(() => changedFiles(revision))
   const affected = files.filter((file) => isAffected(file, changed))
   if (affected.length > 0 || report.totals.failed > 0) return affected
-  print(`no test imports a file that differs from ${revision}\n`)
+  const hint = slow ? '' : '; add --slow for the slow tests'
+  print(`no selected test imports a file that differs from ${revision}${hint}\n`)
   process.exit(0)
 }
 
@@ -91,7 +92,7 @@ async function* runProcess(files: readonly string[]): AsyncIterable<TestEvent> {
     ...(files.length > 1 && {
       execArgv: ['--test', '--test-isolation=none'],
       // The tests allocate thousands of large swarm tables and write little of each. Without a fixed
-      // threshold, glibc serves them from its heap and zero-fills them, which makes over 10 GB resident.
+      // threshold, glibc serves them from its heap and zero-fills them, which makes them resident.
       env: { ...process.env, MALLOC_MMAP_THRESHOLD_: String(2 ** 20) },
     }),
     cwd: ROOT,

@@ -78,7 +78,7 @@ export class TorrentActivity {
     this.nonIdleSeconds = seedingSecondsOf(this, nowMs)
   }
 
-  /** Returns the seeding time since the last transfer, without outages. An outage lasts until a sample. */
+  /** Returns the seeding time since the last transfer, without outages. Only `update` ends an outage. */
   idleSeconds(nowMs: number): number {
     const untilMs = this.wasDiscoverable ? nowMs : this.sampledAtMs!
     return Math.max(0, seedingSecondsOf(this, untilMs) - this.nonIdleSeconds)
