@@ -577,8 +577,8 @@ const SPEC_FIELDS_SCHEMA = v.object({
   memory: fieldWithCrdDefault(
     byteQuantityAtLeast('spec.memory', '16Mi', '512Mi'),
     '512Mi',
-    "Memory for each replica's swarm table, as a quantity such as 512Mi. Immutable after the cluster " +
-      'has bootstrapped.',
+    "Memory for each replica's swarm table, as a quantity such as 512Mi. A larger value restarts the " +
+      'pods one by one, and then the table grows. The table cannot shrink.',
   ),
   allowPrivate: fieldWithCrdDefault(
     v.picklist(['auto', 'on', 'off']),

@@ -157,6 +157,10 @@ export const CLUSTER_STATUS_SCHEMA = v.object({
     'Desired number of replicas. With autoscaling, the operator chooses it.',
   ),
   selector: optionalField(STRING_SCHEMA, 'Label selector for the pods. Used by the scale subresource.'),
+  memory: optionalField(
+    STRING_SCHEMA,
+    'The spec.memory that gives the current capacity of the swarm table. With shards, it is the largest.',
+  ),
   announcesPerSecond: optionalField(v.number(), 'Recent announces per second, summed over all replicas.'),
   torrents: optionalField(INT64_SCHEMA, 'Number of torrents in the swarm table.'),
   peers: optionalField(INT64_SCHEMA, 'Number of peers in the swarm table.'),

@@ -289,6 +289,10 @@ export type ReplicaStatusReport = {
   readonly peerCount: number
   /** Fraction of the swarm table's capacity in use, from 0 to 1. */
   readonly swarmTableUsedFraction: number
+  /** The `--memory` that gives the table's capacity. Absent or 0 during startup, and from older releases. */
+  readonly tableMemoryBytes?: number
+  /** Why the table has not yet grown to the larger `--memory` of some replica. */
+  readonly growthPendingReason?: string
   readonly isDiskFull: boolean
   /** Why the replica fails requests (`ReplicaState.fault`). Absent or '' if it fails none. */
   readonly fault?: string

@@ -56,9 +56,10 @@ const CLUSTER_SCHEMA = withCelRules(
     message: 'metadata.name must be lower-case letters, digits and hyphens, and begin with a letter',
   },
   {
-    rule: `!(${IS_BOOTSTRAPPED_CEL}) || quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) == 0`,
+    // A raise can be taken back until the table has grown, for example if no node has room for the pods.
+    rule: `!(${IS_BOOTSTRAPPED_CEL}) || quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) >= 0 || (has(oldSelf.status.memory) && quantity(self.spec.memory).compareTo(quantity(oldSelf.status.memory)) >= 0)`,
     message:
-      'spec.memory is immutable after the cluster has bootstrapped: back up, and restore into a new cluster',
+      'spec.memory cannot be less than status.memory: to shrink the table, restore a backup into a new cluster',
     fieldPath: '.spec.memory',
   },
   {

@@ -265,6 +265,8 @@ function toStatusReport(s: StatusResponse): ReplicaStatusReport {
     peerCount: bigintToNumber(table?.peers),
     swarmTableUsedFraction: swarmTableUtilizationOf(table),
     fault: raft?.members.find((m) => m.self)?.fault ?? '',
+    tableMemoryBytes: bigintToNumber(table?.memoryBytes),
+    growthPendingReason: table?.growthPendingReason ?? '',
     isDiskFull: disk?.full ?? false,
     ...(s.shard === undefined ? {} : { shard: s.shard }),
     certificate: s.certificate

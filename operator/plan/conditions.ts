@@ -8,6 +8,7 @@ import type { Condition, ConditionType, MemberStatusEntry, TrackerClusterStatus 
 import { type ConditionState, conditionState, nextCondition } from '../api/types.ts'
 import { formatRfc3339, parseTimestampMs } from '../api/units.ts'
 import { externalAnnounceUrls } from './announce-urls.ts'
+import { tableMemoryOf } from './capacity.ts'
 import { certificatesReadyCondition } from './certificates.ts'
 import { type ClusterHealth, clusterHealthOf } from './health.ts'
 import { servicesReadyCondition } from './infrastructure.ts'
@@ -376,6 +377,7 @@ export function computeClusterStatus(
       leader?.statusReport.torrentCount ?? before.torrents ?? 0,
     ),
     peers: roundOrKeepPreviousValue(before.peers, leader?.statusReport.peerCount ?? before.peers ?? 0),
+    memory: tableMemoryOf(v),
     version,
     announceURLs: announceURLs.length === 0 ? undefined : announceURLs,
     operator: before.operator,

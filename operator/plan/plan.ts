@@ -7,6 +7,7 @@ import type { ObservedCluster } from '../api/observed.ts'
 import type { PlannedKubeEvent, ReconcilePlan } from '../api/steps.ts'
 import type { Condition, LastOperatorStep } from '../api/types.ts'
 import { formatRfc3339, largestOddAtMost, nonCryptoHashHex, parseTimestampMs } from '../api/units.ts'
+import { growthEventsOf, waitForGrowth } from './capacity.ts'
 import { waitForCertificate } from './certificates.ts'
 import { computeClusterConditions, computeClusterStatus } from './conditions.ts'
 import { keyRotationWaitReason, planNextKeyRotationStep, waitIfNetworkKeyMissing } from './keys.ts'
@@ -86,6 +87,7 @@ const PLANNER_CHECKS_BY_PRIORITY: readonly ((v: PlannerView) => PlannerDecision 
   lifecycle.planVolumeExpansion,
   waitForPodsOrKeyRotation,
   planShards,
+  waitForGrowth,
 ]
 
 /** Base delay before retrying a step that had no effect. It doubles with each repetition. */
@@ -234,7 +236,7 @@ function kubeEventsToRecord(
   again: boolean,
   conditions: readonly Condition[],
 ): PlannedKubeEvent[] {
-  const events: PlannedKubeEvent[] = []
+  const events = growthEventsOf(v)
   if (decision.step.kind !== 'none' && !again)
     events.push({ type: 'Normal', reason: decision.reason, message: decision.message })
   if (v.desiredScale.autoscaleChangeReason !== '')

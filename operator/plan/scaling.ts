@@ -59,7 +59,7 @@ export function computeDesiredScale(
   const share = Math.max(0, ...reports.map((r) => r.swarmTableUsedFraction))
   const tableFullWarning =
     share * 100 > a.memoryPercent
-      ? `the swarm table is ${Math.round(share * 20) * 5}% full: every replica holds the whole table, so add memory instead of replicas`
+      ? `the swarm table is ${Math.round(share * 20) * 5}% full: every replica holds the whole table, so raise spec.memory instead of adding replicas`
       : ''
   const load = reports.reduce((sum, r) => sum + r.announcesPerSecond, 0)
   // The load of unreachable replicas is unknown, so scale down only if all replicas have reported.

@@ -72,3 +72,16 @@ test('a cluster of a release before 0.6.0 is left unchanged, and Degraded gives 
     /before 0\.6\.0.*backup.*upgrades\.md/,
   )
 })
+
+test('a cluster is progressing until its table has grown to spec.memory, and then gets an event', () => {
+  const waiting = planReconcile(observe('spec memory=1G', 'tableMiB 512'), CASE_START_EPOCH_MS)
+  assert.deepEqual([waiting.reason, waiting.status.memory], ['Growing', '512Mi'])
+  const observed = observe('spec memory=1G', 'tableMiB 953')
+  const trackerCluster = { ...observed.trackerCluster, status: waiting.status }
+  const { reason, status, events } = planReconcile({ ...observed, trackerCluster }, CASE_START_EPOCH_MS)
+  assert.deepEqual([reason, status.memory], ['Reconciled', '953Mi'])
+  assert.deepEqual(
+    events.map(({ message }) => message),
+    ['the swarm table grew from 512Mi to 953Mi'],
+  )
+})

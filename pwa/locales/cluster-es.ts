@@ -141,10 +141,12 @@ export const clusterEs: ClusterMessages = {
       disk_stalled: (names) => `las escrituras en el disco están bloqueadas en ${names}`,
       commits_stalled: (names) => `los cambios no se confirman a tiempo en ${names}`,
       disk_slow: (names) => `el disco es demasiado lento en ${names}`,
-      table_full: (names) => `no se guardan los pares nuevos: la tabla de enjambres está llena en ${names}`,
+      table_full: (names) =>
+        `no se guardan los pares nuevos: la tabla de enjambres está llena en ${names}; aumenta --memory en cada réplica`,
       http_full: (names) => `se rechazan conexiones: el puerto HTTP está lleno en ${names}`,
       webtorrent_full: (names) => `se rechazan navegadores nuevos: demasiados pares WebTorrent en ${names}`,
-      accounting_full: (names) => `el tráfico no se acredita: las tablas de cuentas están llenas en ${names}`,
+      accounting_full: (names) =>
+        `el tráfico no se acredita: las tablas de cuentas están llenas en ${names}; aumenta --memory en cada réplica`,
       overloaded: (names) => `se descartan solicitudes por una inundación o sobrecarga en ${names}`,
       requests_failing: (names) => `han fallado solicitudes en los últimos 10 s en ${names}`,
     },

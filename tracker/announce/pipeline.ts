@@ -98,7 +98,7 @@ export class AnnouncePipeline {
     this.lonelyPeers = new LonelyPeerIntervals(options.servingState, seed)
     this.deniedNetworks = options.deniedNetworks ?? null
     this.controlWords = store.controlWords
-    this.storesPeerDetails = store.buffers.limits.details
+    this.storesPeerDetails = store.limits.details
     this.jitterState = ~seed | 1
   }
 

@@ -123,7 +123,7 @@ const CLUSTER_OPTIONS = optionGroup('Cluster settings (applied at bootstrap)', {
     type: byteSizeOption(16 * MIB, 1024 * GIB),
     default: 512 * MIB,
     description:
-      'Maximum size of the swarm table, fixed at bootstrap. Memory is used only as the table fills.',
+      'Maximum size of the swarm table. Memory is used only as the table fills. The table grows once all replicas run with a larger value, and never shrinks.',
   },
   peerDetails: {
     type: SWITCH,

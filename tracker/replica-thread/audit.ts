@@ -22,6 +22,10 @@ export async function recordAuditEvent(
     addLocalAuditEvent(member, record)
 }
 
-export function addLocalAuditEvent({ term, events }: MemberWithEventLog, { atMs, detail }: AuditEvent): void {
-  events.add(atMs - Date.now() + monotonicMs(), 'audit', term, 0, detail)
+export function addLocalAuditEvent(
+  { term, events }: MemberWithEventLog,
+  { atMs, detail }: AuditEvent,
+  kind: EventKind = 'audit',
+): void {
+  events.add(atMs - Date.now() + monotonicMs(), kind, term, 0, detail)
 }

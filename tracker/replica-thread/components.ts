@@ -32,6 +32,7 @@ import { DELAY_FACTORS } from '../threads/batch-delay.ts'
 import type { FrontEndRingBuffers } from '../threads/producer.ts'
 import { SharedReplicaState } from '../threads/state.ts'
 import { addLocalAuditEvent } from './audit.ts'
+import { withGrownSize } from './capacity.ts'
 import { type PendingRingBatch, RingFeed } from './feed.ts'
 import type { Network } from './network.ts'
 import { MemberRoster } from './roster.ts'
@@ -85,7 +86,10 @@ export async function createComponents(
 ) {
   const { options, clock, log, identity, network } = opened
   const bootstrapRecord = identity.bootstrapRecord as BootstrapRecord
-  const swarmTable = new Store(allocateTableBuffers(bootstrapRecord.limits, process.arch === 'x64'))
+  const reservedMiB = Math.floor(options.memoryBytes / 2 ** 20)
+  const swarmTable = new Store(
+    allocateTableBuffers(bootstrapRecord.limits, process.arch === 'x64', reservedMiB),
+  )
   let wasBootstrapped = false
   const isBootstrapped = (): boolean => (wasBootstrapped ||= clusterIdOf(swarmTable) !== '')
   // `swarm`, `feed` and `member` refer to each other, but only in callbacks that run after all three exist.
@@ -98,6 +102,8 @@ export async function createComponents(
         member.forwarder.onBatchApplied(from, incarnation, number)
       },
       onAuditEvent: (note) => addLocalAuditEvent(member, note),
+      onGrown: ({ atMs, memoryMiB }) =>
+        addLocalAuditEvent(member, { atMs, detail: `the table grew to ${memoryMiB}MiB` }, 'capacity raised'),
     },
     () => changeFeed.notifyFrontEnds(),
     (index) => log.readEntries(index, index + 1, 0)?.[0]?.data ?? null,
@@ -259,6 +265,7 @@ function createStatusReports(
         clock.now() - startedAtMs >= (options.raiseClusterVersionAfterMs ?? MIN_UPTIME_FOR_CLUSTER_UPGRADE_MS)
           ? maxClusterVersion
           : 0,
+      offeredMiB: options.offeredMiB ?? 0,
       number: options.id ?? 0,
       observedAddresses: (network?.changedMemberAddresses() ?? []).slice(0, MAX_ADDRESSES_PER_REPORT),
       incarnations: incarnations.incarnationsToReport(log.lastSyncedWriteBatch),
@@ -270,6 +277,7 @@ function createMembershipController(parts: MemberComponents): MembershipControll
   const { identity, clock, swarmTable, member, statusReports } = parts
   return new MembershipController({
     identity,
+    bootstrapRecord: () => withGrownSize(identity.bootstrapRecord, swarmTable),
     clusterView: () => buildClusterView(parts),
     clusterVersion: () => swarmTable.clusterVersion,
     proposeConfChange: (change) => member.proposeConfChange(change),

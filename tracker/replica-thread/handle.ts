@@ -96,6 +96,7 @@ export async function openReplica({
   const pending = new Map<number, PendingCommand>()
   let count = 0
   let stopping = false
+  let isOpen = false
   let failure: ReplicaFailed | null = null
   const lastMessageByKind = new Map<ReplicaThreadEvent['kind'], string>()
   const failed = Promise.withResolvers<ReplicaFailed>()
@@ -136,7 +137,11 @@ export async function openReplica({
   signal?.addEventListener('abort', stopEarly)
   networkKeyUpdates?.subscribe((now) => post({ kind: 'keys', keys: now }))
   seedAddressUpdates?.subscribe((now) => post({ kind: 'seedAddresses', seedAddresses: now }))
-  worker.on('error', (error: Error) => fail(new ReplicaFailed('bug', error.message, error.stack)))
+  worker.on('error', (error: NodeJS.ErrnoException) => {
+    // If the OS refuses a buffer of the table, Node.js ends the thread instead of throwing in it.
+    if (!isOpen && error.code === 'ERR_WORKER_OUT_OF_MEMORY') fail(reservationFailure(options.memoryBytes))
+    else fail(new ReplicaFailed('bug', error.message, error.stack))
+  })
   worker.on('exit', (code) => {
     if (code !== OK || !stopping)
       fail(new ReplicaFailed('bug', `the replica thread exited unexpectedly (exit code ${code})`))
@@ -144,6 +149,7 @@ export async function openReplica({
   })
   // Node.js unloads an addon with the last thread that has loaded it. LevelDB's own thread would then crash.
   const [swarmTableBuffers] = await Promise.all([opened.promise, import('../replica/log/leveldb.ts')])
+  isOpen = true
   useHugePages(swarmTableBuffers, ended.promise)
   return {
     swarmTableBuffers,
@@ -170,6 +176,13 @@ export async function openReplica({
       await ended.promise
     },
   }
+}
+
+function reservationFailure(memoryBytes: number): ReplicaFailed {
+  return new ReplicaFailed(
+    'refused',
+    `cannot reserve --memory ${Math.floor(memoryBytes / 2 ** 20)}MiB: use a lower value, or give this process more memory. No data was lost`,
+  )
 }
 
 function remoteOver(send: Send): Remote {

@@ -4,11 +4,12 @@
 import { releaseZeroPages } from '@skep/native/memory.ts'
 import { IncarnationRejected } from '../replica/directory/incarnations.ts'
 import { runEventLoop } from '../replica/event-loop.ts'
-import { encodeIdentity } from '../replica/membership/bootstrap/decide.ts'
+import { encodeIdentity, type Identity } from '../replica/membership/bootstrap/decide.ts'
 import { retiredIndexMemory } from '../swarm/peers/torrent-index.ts'
 import { ShardRoutes } from '../swarm/slots/ring/routes.ts'
 import { SERVING, STOPPING, WAITING_FOR_LEADER_OR_LEASE } from '../threads/state.ts'
 import { BackupStreams } from './backup.ts'
+import { withGrownSize } from './capacity.ts'
 import { createCommands, runCommand } from './commands.ts'
 import { createComponents, type ReplicaComponents, routeNetworkEvents } from './components.ts'
 import { transferLeadershipForDrain } from './drain.ts'
@@ -61,8 +62,8 @@ export class MainLoop implements MainLoopState {
   /** The reason why another member rejects this process as a stale or duplicate copy, or ''. */
   private copyRejectionReason = ''
   private hasEmittedServingEvent = false
-  /** The cluster version stored in the data directory's identity record. */
-  private storedClusterVersion: number
+  /** The data directory's identity record. */
+  private storedIdentity: Identity
   private releasedIndexBytes = MIN_MEMORY_RELEASE_BYTES - 1
   private commitTimeoutCheck: unknown
   private nextCommitTimeoutCheckAtMs = Number.NEGATIVE_INFINITY
@@ -71,7 +72,7 @@ export class MainLoop implements MainLoopState {
 
   constructor(parts: ReplicaComponents, sleeper: Sleeper) {
     this.components = parts
-    this.storedClusterVersion = parts.identity.version
+    this.storedIdentity = parts.identity
     this.sleeper = sleeper
     this.shardRoutes = new ShardRoutes(parts.swarmTable)
     this.backups = new BackupStreams(parts)
@@ -254,16 +255,27 @@ export class MainLoop implements MainLoopState {
   }
 
   private flushLogAndReleaseMemory(): void {
-    const { log, swarmTable, identity } = this.components
+    const { log } = this.components
     this.scheduleLogFlush()
     this.releaseUnusedIndexMemory()
     if (log.writeFailure !== null) return
     void log.flush().catch(() => {})
-    if (swarmTable.clusterVersion <= this.storedClusterVersion) return
-    // Record the new cluster version, so that older program versions reject this data directory.
-    this.storedClusterVersion = swarmTable.clusterVersion
-    void log.setIdentity(encodeIdentity({ ...identity, version: swarmTable.clusterVersion })).catch(() => {
-      this.storedClusterVersion = 0
+    this.updateStoredIdentity()
+  }
+
+  /**
+   * Records a new cluster version or table size, so that an older release or a lower `--memory` rejects this
+   * data directory.
+   */
+  private updateStoredIdentity(): void {
+    const { log, swarmTable } = this.components
+    const stored = this.storedIdentity
+    const version = Math.max(stored.version, swarmTable.clusterVersion)
+    const bootstrapRecord = withGrownSize(stored.bootstrapRecord, swarmTable)
+    if (version === stored.version && bootstrapRecord === stored.bootstrapRecord) return
+    this.storedIdentity = { ...stored, version, bootstrapRecord }
+    void log.setIdentity(encodeIdentity(this.storedIdentity)).catch(() => {
+      this.storedIdentity = stored
     })
   }
 }

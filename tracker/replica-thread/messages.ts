@@ -17,6 +17,8 @@ export type ReplicaOptions = Pick<
   > & {
     /** Bootstrap settings for a new cluster. An existing cluster uses those in its log. */
     readonly bootstrapSettings: Settings
+    /** The size in MiB to which the replica agrees to grow the table. It is at most `memoryBytes`. */
+    readonly offeredMiB?: number
     /** Table capacities for a new cluster. By default they follow from `memoryBytes`. */
     readonly bootstrapLimits?: TableLimits
     readonly servingStateBuffer: SharedArrayBuffer

@@ -9,7 +9,8 @@ import { Bootstrap, BootstrapStopped } from '../replica/membership/bootstrap/flo
 import { NetworkKeys } from '../replica/transport/psk.ts'
 import { toWords } from '../swarm/slots/commands.ts'
 import { type BootstrapRecord, bootstrapRecordSchema } from '../swarm/table/bootstrap-record.ts'
-import { memoryForTableLimits, type TableLimits, tableLimitsForMemory } from '../swarm/table/layout.ts'
+import { tableLimitsForMemory } from '../swarm/table/layout.ts'
+import { findCapacityError } from './capacity.ts'
 import type { ReplicaHost } from './host.ts'
 import type { ReplicaOptions } from './messages.ts'
 import { Network } from './network.ts'
@@ -96,7 +97,7 @@ function createBootstrap(
     },
     findIncompatibility: (record) =>
       v.is(bootstrapRecordSchema, record)
-        ? (findShardMismatch(record, shard) ?? findCapacityError(record.limits, memoryBytes))
+        ? (findShardMismatch(record, shard) ?? findCapacityError(record, memoryBytes))
         : "the cluster's bootstrap record is malformed: check that its members run a compatible release",
     restore: options.restoreFrom
       ? createRestoreStep(options.restoreFrom, options, log, (message) =>
@@ -113,19 +114,4 @@ function findShardMismatch({ shard = 0 }: BootstrapRecord, ownShard: number): st
   return shard === ownShard
     ? null
     : `this cluster is shard ${shard}, but --shard is ${ownShard}: use --shard ${shard}, or start a new cluster in an empty data directory`
-}
-
-/**
- * Returns an error message if `--memory` is too small for the cluster's bootstrap limits, or null. All
- * members apply the same entries, so all need that capacity.
- */
-function findCapacityError(required: TableLimits, memoryBytes: number): string | null {
-  const available = tableLimitsForMemory(memoryBytes, required.details)
-  for (const name of ['torrents', 'pages4', 'pages6'] as const)
-    if (available[name] < required[name])
-      return (
-        `this cluster was bootstrapped with capacity for ${required.torrents} torrents and ${required.pages4 * 64} IPv4 peers; ` +
-        `--memory ${Math.floor(memoryBytes / 2 ** 20)}MiB is too small: use at least ${Math.ceil(memoryForTableLimits(required) / 2 ** 20)}MiB, or restore a backup into a new cluster`
-      )
-  return null
 }

@@ -33,6 +33,8 @@ const reportSchema = v.object({
   wallClockMs: v.optional(count, 0),
   /** The cluster version that this member currently agrees to upgrade to, or 0 for none. */
   agreedUpgradeVersion: count,
+  /** The `--memory` in MiB to which this member agrees to grow the table. Older releases send none. */
+  offeredMiB: v.optional(integer(0, 2 ** 20), 0),
   /** The member number configured with `--id`, or 0 for none. */
   number: integer(0, MAX_MEMBER_NUMBER),
   /** Members that the sender has seen at an address other than the one that the cluster has recorded. */

@@ -7,6 +7,7 @@ import { numberTakenMessage } from '../replica/membership/renumber.ts'
 import type { ShardController } from '../shard/control/controller.ts'
 import { SERVING } from '../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
+import { nextGrowth } from './capacity.ts'
 import type { ReplicaComponents } from './components.ts'
 
 /** A member that has missed this many milliseconds of status reports counts as unreachable. */
@@ -34,6 +35,7 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
   // A full disk rejects changes instead of keeping them waiting.
   const msSince = (atMs: number): number => (servingState.diskFull ? 0 : Math.max(0, nowMs - atMs))
   const diskWaitMs = msSince(member.diskStallHandler.writeTimer.startedAtMs)
+  const members = memberStatusesOf(parts, diskError, nowMs)
   return {
     id: identity.memberId,
     name: identity.name,
@@ -42,7 +44,7 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
     term: replica.status.term,
     /** The leader's member ID, or 0 if it is unknown. */
     leaderId: replica.status.leader,
-    members: memberStatusesOf(parts, diskError, nowMs),
+    members,
     /** The wall clocks of the other shards' leaders. Only a leader knows them. */
     shardClocks: (shardNode?.routes.shards() ?? []).map(({ id }) => ({
       name: `shard ${id}`,
@@ -50,6 +52,7 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
     })),
     clusterVersion: parts.swarmTable.clusterVersion,
     nextClusterVersionUpgrade: nextClusterVersionUpgrade(parts, nowMs),
+    nextGrowth: nextGrowth(parts.swarmTable.capacity.memoryMiB, parts.swarmTable.clusterVersion, members),
     isJointConfiguration,
     /** True while a membership change is in progress, either joint or requested on this replica. */
     isMembershipChanging: isJointConfiguration || membershipController.isMembershipChanging,
@@ -218,6 +221,7 @@ export function memberStatusesOf(parts: ReplicaComponents, diskError: string, no
        */
       appliedIndex: report?.applied ?? null,
       softwareVersion: report?.version ?? '',
+      offeredMiB: report?.offeredMiB ?? 0,
       diskUsageBytes: report?.diskBytes ?? null,
       controlAddress: report?.control ?? '',
       draining: report?.draining ?? false,

@@ -15,6 +15,7 @@ import { DataDirectoryTooNewError } from '../replica/membership/bootstrap/decide
 import { BootstrapError, BootstrapStopped } from '../replica/membership/bootstrap/flow.ts'
 import { queryReplica } from '../replica/membership/bootstrap/probe.ts'
 import { TcpTransport } from '../replica/transport/tcp.ts'
+import { MemoryTooSmall } from '../swarm/table/capacity.ts'
 import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
 import { type DataDirError, toDataDirError } from './data-dir.ts'
 import { systemClock } from './host.ts'
@@ -66,6 +67,7 @@ function failureKindOf(error: unknown): ReplicaFailureKind {
   if (
     error instanceof BootstrapError ||
     error instanceof DataDirectoryTooNewError ||
+    error instanceof MemoryTooSmall ||
     error instanceof ClusterVersionUnsupported
   )
     return 'refused'

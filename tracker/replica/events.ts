@@ -11,6 +11,7 @@ export type EventKind =
   | 'transfer'
   | 'transfer failed'
   | 'members changed'
+  | 'capacity raised'
   | 'removed'
   | 'snapshot sent'
   | 'snapshot installed'

@@ -5,6 +5,7 @@ import { closeSync } from 'node:fs'
 import { networkInterfaces, totalmem } from 'node:os'
 import type { Source } from '@skep/runtime/options/layers.ts'
 import { formatBytes, formatEndpoint } from '@skep/runtime/options/values.ts'
+import { largestFittingMemoryMiB } from '../config/memory.ts'
 import type { ConfigKey, TrackerConfig } from '../config/options.ts'
 import { OPTIONS } from '../config/options.ts'
 import { advertisedReplicaAddressOf, isMultiReplica } from '../config/validation.ts'
@@ -238,7 +239,7 @@ export function bootstrapSettingsOf(config: TrackerConfig) {
 
 /**
  * Returns warnings about options that differ from the replicated settings, which take precedence, and about a
- * memory limit above the machine's RAM.
+ * `--memory` that does not fit the machine.
  */
 export function clusterSettingWarnings(
   config: TrackerConfig,
@@ -253,9 +254,17 @@ export function clusterSettingWarnings(
       warnings.push(
         `--${OPTIONS[key].flag} is ${wanted[key]}, but the cluster setting ${active[key]} takes precedence; change it with skep ctl settings set`,
       )
-  if (sources.get('peerDetails') !== 'default' && config.peerDetails !== store.buffers.limits.details)
+  if (sources.get('peerDetails') !== 'default' && config.peerDetails !== store.limits.details)
     warnings.push('--peer-details is ignored, because it differs from the value that was fixed at bootstrap')
-  if (config.memoryBytes > totalmem())
+  const fittingMiB = largestFittingMemoryMiB()
+  if (
+    sources.get('memoryBytes') !== 'default' &&
+    Math.floor(config.memoryBytes / 2 ** 20) > Math.max(fittingMiB, store.capacity.memoryMiB)
+  )
+    warnings.push(
+      `the table cannot grow to --memory ${formatBytes(config.memoryBytes)}: the machine or its cgroup has room for ${fittingMiB}MiB; lower the value or add memory`,
+    )
+  else if (config.memoryBytes > totalmem())
     warnings.push(
       `--memory ${formatBytes(config.memoryBytes)} is more than the machine has (${formatBytes(totalmem())})`,
     )

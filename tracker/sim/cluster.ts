@@ -71,6 +71,8 @@ export class Cluster {
   readonly sharedPasskey = new SimulatedPasskey()
   /** If true, nodes that are due for a version upgrade wait before they restart. */
   postponeUpgrades = false
+  /** The `--memory` of the processes that start from now on. */
+  private memoryMiB = 1
   private readonly options: ClusterOptions
   private readonly settings: Settings
   /** The shared Raft core, wrapped to record this run's groups in `raftGroupHandles`. */
@@ -171,6 +173,13 @@ export class Cluster {
     this.nodes.push(node)
     if (node.upgradeAtMs > 0) this.clock.after(node.upgradeAtMs, () => this.restartNodeForUpgrade(nodeNumber))
     return node
+  }
+
+  /** Restarts every node within a second, with a larger `--memory`. */
+  raiseMemory(): void {
+    this.memoryMiB++
+    for (const number of this.survivingOriginalNodeNumbers())
+      this.clock.after(this.random.below(1000), () => this.restartNodeForUpgrade(number))
   }
 
   private restartNodeForUpgrade(number: number): void {
@@ -357,6 +366,8 @@ export class Cluster {
           initialMembers: node.joinsExistingCluster ? [] : this.initialMembers,
           joinAddresses: node.joinsExistingCluster ? this.memberAddressesExcept(nodeNumber) : null,
         }),
+        memoryBytes: this.memoryMiB * 2 ** 20,
+        offeredMiB: this.memoryMiB,
         bootstrapSettings: this.settings,
         servingStateBuffer,
         frontEndRingBuffers: [udpRings, browserRings],

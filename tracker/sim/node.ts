@@ -82,7 +82,6 @@ export function replicaOptionsOf(
     name,
     id: joinsExistingCluster ? null : (REQUESTED_ID_BY_NAME[name] ?? null),
     dataDir: '',
-    memoryBytes: 2 ** 20,
     peerDetails: false,
     bootstrapLimits: TABLE_LIMITS,
     snapshotLogBytes,

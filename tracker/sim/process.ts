@@ -14,7 +14,7 @@ import type { ReplicaCommand, ReplicaThreadEvent } from '../replica-thread/messa
 import { startReplica } from '../replica-thread/startup.ts'
 import { collectReplicaStatus } from '../replica-thread/status.ts'
 import { type ResultCounters, ResultMeter } from '../server/stats/results.ts'
-import { clusterVersionEntry } from '../swarm/entries/entry.ts'
+import { clusterVersionEntry, growthEntry } from '../swarm/entries/entry.ts'
 import { plantBugInComponents, plantBugInHost, plantBugInLog } from './canaries.ts'
 import { callAfter, replaceMethod } from './env/patch.ts'
 import { MEMBERSHIP_CHANGE_KINDS } from './env/trace.ts'
@@ -30,6 +30,8 @@ export class SimulatedProcess {
   transport: SimulatedTransport | null = null
   /** True while a graceful stop is in progress. */
   isStopping = false
+  /** True while this member waits for the commit of a growth that it has proposed. */
+  isProposingGrowth = false
   private readonly environment: NodeEnvironment
   /** Null until the main loop runs. */
   private components: ReplicaComponents | null = null
@@ -273,11 +275,21 @@ export class SimulatedProcess {
     }, LEADER_TASK_INTERVAL_MS)
   }
 
-  /** Raises the cluster version as server/stats/tick.ts does, and runs the administrator's tasks. */
+  /** Raises the version and the capacity as server/stats/tick.ts does, and runs the administrator's tasks. */
   private async runLeaderTasks(): Promise<void> {
     const { random, recordTraceEvent, backupRestores, sharedPasskey, injectedBug } = this.environment
     const propose = async (entry: Uint8Array) => this.call('propose', entry)
     const { targetVersion } = (await this.call('status')).nextClusterVersionUpgrade
+    const { nextGrowth } = this.transport!.withConnectionStates(() =>
+      collectReplicaStatus(this.components!, this.loop!),
+    )
+    if (nextGrowth.targetMiB > 0) {
+      recordTraceEvent('grow', nextGrowth.targetMiB)
+      this.isProposingGrowth = true
+      void propose(growthEntry({ memoryMiB: nextGrowth.targetMiB, atMs: 0 })).then(
+        () => (this.isProposingGrowth = false),
+      )
+    }
     if (targetVersion > 0) {
       recordTraceEvent('raise', targetVersion)
       void propose(clusterVersionEntry(targetVersion))

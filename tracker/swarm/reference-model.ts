@@ -11,12 +11,14 @@ export type ModelPeer = {
   timeBucket: number
   /** The peer_id if the table stores details, otherwise ''. */
   readonly peerId: string
+  /** True if it joined as a seeder and has not announced `completed`. Only a table with details knows. */
+  readonly isUncounted?: boolean
 }
 /**
  * A WebSocket peer. `ownerReplicas` holds the replica processes that have a socket of it, as
  * `member/incarnation`.
  */
-type ModelBrowser = { seeder: boolean; readonly ownerReplicas: Set<string> }
+type ModelBrowser = { seeder: boolean; readonly isUncounted: boolean; readonly ownerReplicas: Set<string> }
 export type ModelSwarm = {
   readonly peers: Map<string, ModelPeer>
   readonly browsers: Map<string, ModelBrowser>
@@ -55,8 +57,7 @@ export class SwarmReferenceModel {
   ): void {
     const swarm = this.getOrCreateSwarm(hash)
     const old = swarm.peers.get(address)
-    let known = old !== undefined
-    let wasSeeder = old?.seeder ?? false
+    let previous = old
     const sameTag = old !== undefined && old.identityTag === tag
     let own = tag
     if (tag !== 0 && !sameTag)
@@ -65,15 +66,16 @@ export class SwarmReferenceModel {
           if (!this.isSameClient(peer, address, peerId)) own = 0
           else {
             swarm.peers.delete(key)
-            if (!known) wasSeeder = peer.seeder
-            known = true
+            previous ??= peer
           }
         }
     const otherFamily =
       own === 0
         ? undefined
         : [...swarm.peers.values()].find((p) => p.identityTag === own && p.isIpv6 !== isIpv6)
-    if (seeder && !wasSeeder && (known || event) && otherFamily?.seeder !== true) swarm.completed++
+    const mayComplete = seeder && ![previous, otherFamily].some((peer) => peer?.seeder && !peer.isUncounted)
+    const completes = mayComplete && (event || previous?.seeder === false)
+    if (completes) swarm.completed++
     swarm.peers.delete(address)
     swarm.peers.set(address, {
       address,
@@ -82,6 +84,7 @@ export class SwarmReferenceModel {
       identityTag: own,
       timeBucket: this.timeBucket,
       peerId,
+      isUncounted: mayComplete && !completes && peerId !== '',
     })
   }
 
@@ -93,11 +96,24 @@ export class SwarmReferenceModel {
     return created
   }
 
-  putBrowser(hash: string, peerId: string, seeder: boolean, event: boolean, owner: string): void {
+  putBrowser(
+    hash: string,
+    peerId: string,
+    seeder: boolean,
+    event: boolean,
+    owner: string,
+    hasDetails: boolean,
+  ): void {
     const swarm = this.getOrCreateSwarm(hash)
     const old = swarm.browsers.get(peerId)
-    if (seeder && old?.seeder !== true && (old !== undefined || event)) swarm.completed++
-    swarm.browsers.set(peerId, { seeder, ownerReplicas: new Set([...(old?.ownerReplicas ?? []), owner]) })
+    const mayComplete = seeder && (old?.seeder !== true || old.isUncounted)
+    const completes = mayComplete && (event || old?.seeder === false)
+    if (completes) swarm.completed++
+    swarm.browsers.set(peerId, {
+      seeder,
+      isUncounted: mayComplete && !completes && hasDetails,
+      ownerReplicas: new Set([...(old?.ownerReplicas ?? []), owner]),
+    })
   }
 
   disconnectBrowserFromReplica(hash: string, peerId: string, owner: string): void {

@@ -533,8 +533,8 @@ spec:
                       message: spec.keepalive must be a duration from 50ms to 1m
                   default: 1s
                 memory:
-                  description: Memory for each replica's swarm table, as a quantity such as 512Mi. Immutable after the cluster
-                    has bootstrapped. Defaults to 512Mi.
+                  description: Memory for each replica's swarm table, as a quantity such as 512Mi. A larger value restarts the
+                    pods one by one, and then the table grows. The table cannot shrink. Defaults to 512Mi.
                   type: string
                   pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$
                   maxLength: 32
@@ -944,6 +944,10 @@ spec:
                 selector:
                   description: Label selector for the pods. Used by the scale subresource.
                   type: string
+                memory:
+                  description: The spec.memory that gives the current capacity of the swarm table. With shards, it is the
+                    largest.
+                  type: string
                 announcesPerSecond:
                   description: Recent announces per second, summed over all replicas.
                   type: number
@@ -1204,8 +1208,10 @@ spec:
             - rule: self.metadata.name.matches('^[a-z]([a-z0-9-]*[a-z0-9])?$')
               message: metadata.name must be lower-case letters, digits and hyphens, and begin with a letter
             - rule: "!(has(oldSelf.status) && has(oldSelf.status.clusterID)) ||
-                quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) == 0"
-              message: "spec.memory is immutable after the cluster has bootstrapped: back up, and restore into a new
+                quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) >= 0 ||
+                (has(oldSelf.status.memory) &&
+                quantity(self.spec.memory).compareTo(quantity(oldSelf.status.memory)) >= 0)"
+              message: "spec.memory cannot be less than status.memory: to shrink the table, restore a backup into a new
                 cluster"
               fieldPath: .spec.memory
             - rule: "!(has(oldSelf.status) && has(oldSelf.status.clusterID)) ||

@@ -105,7 +105,7 @@ groups:
           severity: warning
         annotations:
           summary: The swarm table of {{ or $labels.pod $labels.instance }} is {{ $value | humanizePercentage }} full
-          description: When the table is full, new peers get a response but are not stored. Its capacity is fixed at bootstrap, so back up and restore into a cluster with a larger spec.memory.
+          description: When the table is full, new peers get a response but are not stored. Raise spec.memory, or restart the replicas one by one with a larger --memory.
           runbook: docs/kubernetes/runbooks.md#skeptablealmostfull
       - alert: SkepTorrentsUnseeded
         expr: min by (job, namespace, skep_cluster) (min_over_time(skep_torrents_unseeded[5m])) > max by (job, namespace, skep_cluster) (max_over_time(skep_torrents_unseeded[1d] offset 1h))

@@ -27,10 +27,12 @@ const FAULT_MESSAGES = {
   disk_stalled: (names: string) => `writes to the disk are stalled on ${names}`,
   commits_stalled: (names: string) => `changes are not committed in time on ${names}`,
   disk_slow: (names: string) => `the disk is too slow on ${names}`,
-  table_full: (names: string) => `new peers are not stored: the swarm table is full on ${names}`,
+  table_full: (names: string) =>
+    `new peers are not stored: the swarm table is full on ${names}; raise --memory on every replica`,
   http_full: (names: string) => `connections are refused: the HTTP port is full on ${names}`,
   webtorrent_full: (names: string) => `new browsers are refused: too many WebTorrent peers on ${names}`,
-  accounting_full: (names: string) => `traffic is not credited: the accounting tables are full on ${names}`,
+  accounting_full: (names: string) =>
+    `traffic is not credited: the accounting tables are full on ${names}; raise --memory on every replica`,
   overloaded: (names: string) => `requests are dropped because of a flood or overload on ${names}`,
   requests_failing: (names: string) => `requests have failed in the last 10 s on ${names}`,
 }

@@ -2,12 +2,13 @@
 
 import { runBenchmarks } from '../runner.ts'
 import { FAULT_SCENARIOS } from './faults.ts'
+import { GROWTH_SCENARIO } from './growth.ts'
 import { REPLICATION_SCENARIOS } from './replication.ts'
 import { SHARD_SCENARIOS } from './shards.ts'
 
 await runBenchmarks('cluster', {
   description: 'Measure replication, faults and shards, with all replicas on this machine.',
-  scenarios: [...REPLICATION_SCENARIOS, ...FAULT_SCENARIOS, ...SHARD_SCENARIOS],
+  scenarios: [...REPLICATION_SCENARIOS, ...FAULT_SCENARIOS, GROWTH_SCENARIO, ...SHARD_SCENARIOS],
   parameters: ['replicas', 'peers', 'rate', 'seconds', 'keepalive'],
   namespaces: 'preferred',
 })

@@ -1,6 +1,6 @@
 // Seeded fault injection for cluster tests: kill, pause, partition, full disk, lost disk, rolling restart,
-// leadership transfer and member replacement. At most a minority of replicas is affected at once, except when
-// all are killed and restarted with their data.
+// growth, leadership transfer and member replacement. At most a minority of replicas is affected at once,
+// except when all are killed and restarted with their data.
 
 import type { ClusterClient } from '@skep/testing/harness/cluster/client.ts'
 import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
@@ -35,6 +35,8 @@ type FaultKind = {
 type TargetPicker = { take(leader: boolean): Replica | undefined; readonly leader: Replica | undefined }
 
 const TIMEOUT_MS = 120_000
+/** A table does not grow beyond the memory of the machine. */
+const MAX_MEMORY_MIB = 1024
 const JOIN_TIMEOUT_MS = 180_000
 /**
  * Time after lease expiry in which a partitioned replica may still send responses that it had already
@@ -204,6 +206,36 @@ function rollingRestartFault(context: FaultContext): Fault {
   }
 }
 
+/** Restarts all replicas with twice the `--memory`, and kills one at about the time when the table grows. */
+function growthFault(context: FaultContext): Fault {
+  const { replicas, random } = context
+  const [rollingRestart, target, killAfterMs] = [
+    rollingRestartFault(context),
+    random.pick(replicas.all),
+    random.below(1000),
+  ]
+  let memoryMiB = 0
+  return {
+    text: `rolling restart with more --memory, then kill -9 ${target.name}`,
+    holdMs: killAfterMs,
+    begin: async () => {
+      const bytes = await until(
+        'the capacity',
+        TIMEOUT_MS,
+        async () => (await replicas.status(target))?.table?.memoryBytes,
+      )
+      memoryMiB = Math.min(MAX_MEMORY_MIB, (2 * Number(bytes)) / 2 ** 20)
+      replicas.setMemory(memoryMiB)
+      await rollingRestart.begin()
+    },
+    end: async () => {
+      await replicas.kill(target)
+      target.restart()
+      await replicas.waitForCapacity(memoryMiB)
+    },
+  }
+}
+
 function leadershipTransferFault(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const { replicas } = context
   const to = pick.take(false)
@@ -270,6 +302,7 @@ export const FAULT_KINDS: Readonly<Record<string, FaultKind>> = {
   lost: { weight: 2, exclusive: true, create: lostDiskFault },
   all: { weight: 1, exclusive: true, create: killAllFault },
   rolling: { weight: 1, exclusive: true, create: rollingRestartFault },
+  grow: { weight: 1, exclusive: true, create: growthFault },
   transfer: { weight: 2, exclusive: true, create: leadershipTransferFault },
   members: { weight: 2, exclusive: true, create: joinAndRemoveFault },
 }

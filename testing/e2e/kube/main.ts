@@ -60,7 +60,7 @@ import {
 } from './scenarios/faults.ts'
 import { guidesScenario, readReplicasScenario, restoreScenario, samplesScenario } from './scenarios/guides.ts'
 import { helm3Scenario, helm4Scenario } from './scenarios/helm.ts'
-import { autoscaleScenario, createScenario, scaleScenario } from './scenarios/lifecycle.ts'
+import { autoscaleScenario, createScenario, growthScenario, scaleScenario } from './scenarios/lifecycle.ts'
 import { multicastScenario } from './scenarios/multicast.ts'
 import { optionalReplicasScenario, outagesScenario, storageScenario } from './scenarios/placement.ts'
 import { platformScenario } from './scenarios/platform.ts'
@@ -117,6 +117,7 @@ const SCENARIOS: readonly Scenario[] = [
   backupScenario,
   quorumScenario,
   lostShardScenario,
+  growthScenario,
   uninstallScenario,
 ]
 

@@ -68,6 +68,11 @@ export type Replica = ReplicaSlot & {
 export type Status = {
   readonly name: string
   readonly state: string
+  readonly table?: {
+    readonly peers?: string
+    readonly memoryBytes?: string
+    readonly growthPendingReason?: string
+  }
   /** Absent until the replica belongs to a cluster. */
   readonly raft?: {
     readonly memberId: string
@@ -376,6 +381,29 @@ export class Replicas {
     await until('all replicas serve under one leader', timeoutMs, () => {
       assertNoneExited(this)
       return this.areAllServing()
+    })
+  }
+
+  /** Sets the `--memory` of every replica that is started from now on. */
+  setMemory(memoryMiB: number): void {
+    this.extraFlags = [...this.extraFlags, `--memory=${memoryMiB}MiB`]
+  }
+
+  /** Restarts the replicas one by one, and waits until all serve after each. */
+  async restartInTurn(some: readonly Replica[] = this.all): Promise<void> {
+    for (const replica of some) {
+      await this.stopCleanly(replica)
+      replica.restart()
+      await this.waitUntilServing()
+    }
+  }
+
+  /** Waits until the table of every replica has the capacity of this `--memory`. */
+  async waitForCapacity(memoryMiB: number): Promise<void> {
+    await until(`the table grows to ${memoryMiB} MiB`, STABILIZE_TIMEOUT_MS, async () => {
+      assertNoneExited(this)
+      const all = await Promise.all(this.all.map((replica) => this.status(replica)))
+      return all.every((status) => Number(status?.table?.memoryBytes) === memoryMiB * 2 ** 20)
     })
   }
 

@@ -194,7 +194,7 @@ function compareAccessList(store: Store, list: access.AccessList, hashes: Int32A
 /** Checks that this many entries fit into the allow and deny lists of every shard. */
 function checkAccessCapacity(store: Store, count: number): AdminChangeResult {
   const shards = new ShardRoutes(store).shards()
-  const limit = Math.min(store.buffers.limits.access, ...shards.map((shard) => shard.accessCapacity))
+  const limit = Math.min(store.limits.access, ...shards.map((shard) => shard.accessCapacity))
   if (count <= limit) return { kind: 'done' }
   return {
     kind: 'full',

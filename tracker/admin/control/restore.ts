@@ -205,7 +205,7 @@ class RestoreOperation {
     if (shortfall !== '')
       return {
         kind: 'full',
-        reason: `the table has no room for ${shortfall} of the backup; nothing was replaced. Add a shard, or restore into a new cluster with more --memory`,
+        reason: `the table has no room for ${shortfall} of the backup; nothing was replaced. Add a shard, or restart the replicas with a larger --memory`,
       }
     if (request.dryRun)
       try {

@@ -78,6 +78,14 @@ export function formatStatusTable(
       ? []
       : [['passkeys', PASSKEY_MODE_DESCRIPTIONS[passkeys] ?? '?']]),
     ['disk', `${formatSize(disk?.freeBytes ?? 0n)} free${disk?.full ? ', FULL: changes are rejected' : ''}`],
+    ...(swarm?.memoryBytes
+      ? [
+          [
+            'capacity',
+            `--memory ${swarm.memoryBytes >> 20n}MiB${swarm.growthPendingReason && `; raise pending: ${swarm.growthPendingReason}`}`,
+          ],
+        ]
+      : []),
     ['torrents', share(swarm?.torrents, swarm?.torrentsCapacity)],
     [
       'peers',

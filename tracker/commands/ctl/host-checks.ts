@@ -6,6 +6,7 @@ import { open, rm } from 'node:fs/promises'
 import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { formatBytes } from '@skep/runtime/options/values.ts'
+import { PROCESS_MEMORY_OVERHEAD_BYTES } from '../../config/memory.ts'
 import {
   type DoctorFinding,
   failureFinding,
@@ -15,8 +16,6 @@ import {
   warningFinding,
 } from './check-result.ts'
 
-/** Memory that a replica needs in addition to the swarm table. */
-const PROCESS_MEMORY_OVERHEAD_BYTES = 256 * 1024 ** 2
 /**
  * Minimum conntrack table size. It covers a busy tracker's clients during the lifetime of an entry: 30 s for
  * UDP, and up to 120 s for TCP.

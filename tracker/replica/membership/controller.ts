@@ -17,6 +17,8 @@ const RECONCILE_INTERVAL_MS = 1000
 
 export type MembershipControllerOptions = {
   readonly identity: Identity
+  /** Returns the bootstrap record that a joining replica gets. */
+  readonly bootstrapRecord: () => unknown
   readonly clusterView: () => ClusterView
   /** Returns the cluster version as applied on this member. */
   readonly clusterVersion: () => number
@@ -119,12 +121,13 @@ export class MembershipController {
   }
 
   private async respondToQuery(query: MembershipQuery): Promise<MembershipResponse> {
-    const { clusterId, memberId: id, name, bootstrapRecord } = this.options.identity
+    const { clusterId, memberId: id, name } = this.options.identity
     if (query.kind === 'state' || query.kind === 'propose') return { kind: 'member', name, clusterId, id }
     if (query.clusterId !== clusterId)
       return { kind: 'rejected', message: `"${name}" belongs to cluster ${clusterId}`, final: true }
     const { members } = this.options.clusterView().directory
-    if (query.kind === 'get record') return { kind: 'record', clusterId, bootstrapRecord, members }
+    if (query.kind === 'get record')
+      return { kind: 'record', clusterId, bootstrapRecord: this.options.bootstrapRecord(), members }
     if (query.kind === 'join' && query.maxClusterVersion < this.options.clusterVersion())
       return {
         kind: 'rejected',

@@ -2,6 +2,7 @@
 // control API report what startup is waiting for. There is no timeout, but a stop request aborts the wait.
 
 import type { AccessFileWatchers } from '../../admin/access/lists.ts'
+import { offeredMemoryMiB } from '../../config/memory.ts'
 import { isMultiReplica } from '../../config/validation.ts'
 import { openReplica, ReplicaFailed, type ReplicaHandle } from '../../replica-thread/handle.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
@@ -41,6 +42,10 @@ export async function startMember(
     ...config,
     ...forReplicaThread,
     requestTimeoutMs: requestTimeoutMsOf(config),
+    offeredMiB: offeredMemoryMiB(
+      config.memoryBytes,
+      base.overridableConfig.sources.get('memoryBytes') === 'default',
+    ),
     softwareVersion: version,
     controlAddress: advertisedControlAddressOf(config, controlListener.server.port),
     onStatusMessage,

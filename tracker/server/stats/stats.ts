@@ -26,7 +26,7 @@ import { PASSKEYS_OFF, passkeyMode } from '../../swarm/credentials/credentials.t
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { settingsConflictOf } from '../../swarm/slots/ring/topology.ts'
 import { usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
-import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
+import { bufferSizesOf, UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
 import { monotonicMs, SERVING, type SharedReplicaState, STARTING, STOPPING } from '../../threads/state.ts'
 import type { PeriodicBackups } from '../backups/periodic.ts'
@@ -237,8 +237,10 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       peersIpv4Capacity: BigInt(table.ipv4PeerCapacity),
       peersIpv6Capacity: BigInt(table.ipv6PeerCapacity),
       bytesInUse: BigInt(table.bytesInUse),
-      peerDetails: store.buffers.limits.details,
+      peerDetails: store.limits.details,
       capacityBytes: BigInt(tableCapacityBytes(store)),
+      memoryBytes: BigInt(store.capacity.memoryMiB * 2 ** 20),
+      growthPendingReason: status.nextGrowth.pendingReason,
     },
     disk: {
       logBytes: BigInt(status.logBytes),
@@ -309,7 +311,7 @@ function transferMessageOf(t: TransferStatus): MessageInitShape<typeof TransferS
 }
 
 function tableStatsOf({ store, peerTotals }: StatsSources) {
-  const { limits } = store.buffers
+  const { limits } = store
   return {
     torrentCount: store.torrentCount,
     /** Number of torrents that had leechers but no seeder in the last table scan. */
@@ -403,7 +405,7 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus & { silentMs: n
   ] as const)
     if (used > capacity * 0.95)
       warnings.push(
-        `the swarm table is nearly full: ${used} of ${capacity} ${label}; migrate to a cluster with more --memory`,
+        `the swarm table is nearly full: ${used} of ${capacity} ${label}; restart the replicas one by one with a larger --memory`,
       )
   return warnings
 }
@@ -420,11 +422,12 @@ function protobufServingStateOf(state: number): State {
  */
 export function tableCapacityBytes(store: Store): number {
   const used = usedBytesPerBuffer(store)
+  const sizes = bufferSizesOf(store.limits)
   const notFilledByClients: (typeof BUFFER_NAMES)[number][] = ['credentialRecords', 'hybridPairs']
   if (passkeyMode(store) === PASSKEYS_OFF)
     notFilledByClients.push('trafficAccounts', 'transferSessions', 'transferFeed')
   return BUFFER_NAMES.reduce(
-    (sum, name, i) => sum + (notFilledByClients.includes(name) ? used[i]! : store.buffers[name].byteLength),
+    (sum, name, i) => sum + (notFilledByClients.includes(name) ? used[i]! : sizes[name]),
     0,
   )
 }

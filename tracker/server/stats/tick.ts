@@ -1,7 +1,7 @@
 // The main thread's once-per-second tick, and the readiness and liveness state. It adapts the announce
 // interval, advances the peer count scan, measures what clients get, records the history and checks that the
 // replica thread responds. On the leader it also rotates the connection ID key and raises the cluster
-// version.
+// version and the capacity.
 
 import { randomBytes } from 'node:crypto'
 import { statfs } from 'node:fs/promises'
@@ -12,7 +12,7 @@ import { totalOf } from '../../announce/counts.ts'
 import { SHORT_INTERVAL_LOAD_FRACTION } from '../../announce/ratelimit/lonely-peers.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
-import { clusterVersionEntry, connectionIdKeyEntry } from '../../swarm/entries/entry.ts'
+import { clusterVersionEntry, connectionIdKeyEntry, growthEntry } from '../../swarm/entries/entry.ts'
 import { toWords } from '../../swarm/slots/commands.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../../swarm/table/layout.ts'
@@ -215,6 +215,12 @@ export function startTicker(sources: StatsSources) {
       const key = toWords(randomBytes(8))
       proposeAndLog(connectionIdKeyEntry([key[0]!, key[1]!]), 'connection ID key rotated')
     }
+    const memoryMiB = status.nextGrowth.targetMiB
+    if (memoryMiB > 0)
+      proposeAndLog(
+        growthEntry({ memoryMiB, atMs: Date.now() }),
+        `capacity raised: every replica now needs --memory ${memoryMiB}MiB`,
+      )
     // A higher cluster version enables newer log formats.
     const to = status.nextClusterVersionUpgrade.targetVersion
     if (to > 0)

@@ -194,7 +194,7 @@ export class ShardController {
     const { outgoing } = node.routes.state()
     if (outgoing !== null) await node.commit({ action: 'abort', attempt: outgoing.attempt })
     if (error instanceof TargetFull) {
-      const reason = `${error.message}; add a shard, or use shards with more --memory`
+      const reason = `${error.message}; add a shard, or restart the shard with more --memory`
       await node.callLeader(CONFIG_SHARD, 'admin', { action: 'cancel', reason }).catch(() => {})
     }
     throw error

@@ -299,7 +299,7 @@ export function assertPlanFits(
         throw new ShardRequestError(
           'full',
           `shard ${to} would hold ${total} ${name}, but a migration may fill it only up to ${limit}; ` +
-            'add a shard, or use shards with more --memory',
+            'add a shard, or restart the shard with more --memory',
         )
     }
 }

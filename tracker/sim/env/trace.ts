@@ -52,6 +52,7 @@ const EVENT_FORMATTERS = {
   broken: (to: number, channel: number) => `connection ${channel} to ${memberLabel(to)} broke`,
   connected: (to: number, channel: number) => `connection ${channel} to ${memberLabel(to)} reestablished`,
   change: (what: number) => `receives the membership request "${MEMBERSHIP_CHANGE_KINDS[what]}"`,
+  grow: (memoryMiB: number) => `proposes to grow the table to ${memoryMiB} MiB`,
   raise: (clusterVersion: number) => `proposes cluster version ${clusterVersion}`,
   imported: () => 'acknowledges a passkey import',
   restore: (chunks: number) => `restores a backup of ${chunks} torrents`,

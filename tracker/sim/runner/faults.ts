@@ -32,6 +32,7 @@ const FAULT_WEIGHTS = {
   interrupt: 3,
   midChange: 3,
   doubleElection: 2,
+  grow: 1,
   restore: 2,
   rollBack: 2,
   duplicate: 2,
@@ -71,7 +72,7 @@ const ISOLATION_TO_REPLACE_LEADER_MS = 2400
 const LONG_FREEZE_RANGE_MS = [4000, 9000] as const
 /**
  * Duration of the `doubleElection` fault: long enough for two elections, and for the wait between them during
- * which restarted members do not vote.
+ * which restarted members do not vote. The `grow` fault lasts as long, to cover its restarts.
  */
 const DOUBLE_ELECTION_FAULT_DURATION_MS = 6500
 
@@ -176,7 +177,7 @@ export class FaultInjector {
         : this.randomFaultDurationMs()
     // The `doubleElection` and `earlyVote` faults have two phases, so they must last until the second.
     const ms =
-      kind === 'doubleElection'
+      kind === 'doubleElection' || kind === 'grow'
         ? DOUBLE_ELECTION_FAULT_DURATION_MS
         : kind === 'earlyVote'
           ? 2 * EARLY_VOTE_FAULT_PHASE_GAP_MS + durationMs
@@ -248,6 +249,13 @@ export class FaultInjector {
         return this.provokeVoteAfterRestart(leader)
       case 'doubleElection':
         return this.provokeDoubleElection(leader)
+      case 'grow':
+        cluster.raiseMemory()
+        return this.startFaultWhen(
+          () => cluster.nodes.some(({ member }) => member?.isProposingGrowth),
+          () => (random.chance(0.5) ? this.crashNodes([one], 'power') : this.forceLeaderChange()),
+          10 * MAX_FAULT_CONDITION_POLLS,
+        )
       case 'interrupt':
         return this.startFaultWhen(
           () => cluster.countPendingCommits() > 0,

@@ -201,6 +201,7 @@ const SUMMARY_LABEL_BY_EVENT: readonly (readonly [EventKind, string])[] = [
   ['installed', 'installed snapshots'],
   ['members', 'observed membership changes'],
   ['raise', 'cluster version upgrades'],
+  ['grow', 'proposed growths'],
   ['imported', 'passkey imports'],
   ['broken', 'broken connections'],
   ['lost', 'lost messages'],

@@ -49,7 +49,7 @@ const spareTables: StoreBuffers[] = []
 const batchWriter = new BatchWriter(4096)
 
 function tableWith(limits: TableLimits): StoreBuffers {
-  const spare = spareTables.findLastIndex((table) => table.limits.details === limits.details)
+  const spare = spareTables.findLastIndex((table) => table.bootstrapLimits.details === limits.details)
   return spare < 0 ? allocateTableBuffers(limits, true) : spareTables.splice(spare, 1)[0]!
 }
 

@@ -138,7 +138,7 @@ test('a shard that is ahead of shard 0, as after a rollback of its data, takes t
   await scenario.add(1)
   const [first, second] = scenario.shards as [SimShard, SimShard]
   const { store } = second.learner
-  const lost = new EntryApplier(new Store(allocateTableBuffers(store.buffers.limits, true)), {
+  const lost = new EntryApplier(new Store(allocateTableBuffers(store.limits, true)), {
     onChangesApplied() {},
     onBatch() {},
   })

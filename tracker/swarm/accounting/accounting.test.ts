@@ -152,7 +152,7 @@ class AccountingHarness {
 
   /** Replaces the table with one that is restored from its snapshot, as a new cluster member would do. */
   continueFromSnapshot(): void {
-    const next = new Store(allocateTableBuffers(this.store.buffers.limits, true))
+    const next = new Store(allocateTableBuffers(this.store.limits, true))
     const restorer = new SnapshotRestorer(next)
     for (const chunk of takeSnapshot(this.store).chunks()) restorer.addChunk(chunk)
     restorer.finish()

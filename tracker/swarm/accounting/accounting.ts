@@ -35,6 +35,8 @@ import {
   CTRL_ACCOUNTS_OFFSET,
   CTRL_REVOCATION_BACKLOG_OFFSET,
   firstAccountOffset,
+  maxTrafficAccounts,
+  type TableLimits,
 } from '../table/layout.ts'
 import { bufferIndexOf, NEARLY_FULL_FRACTION, type Store } from '../table/store.ts'
 import {
@@ -58,6 +60,7 @@ import {
   readUploadedBytes,
 } from './accounts.ts'
 import { TransferFeed } from './feed.ts'
+import { growChains } from './grow-chains.ts'
 import { HybridPairs } from './hybrid-pairs.ts'
 import {
   type InfoHashFilter,
@@ -369,12 +372,7 @@ export class Accounting extends Accounts {
       A[a + ACCOUNT_PASSKEY_OFFSET]!,
       A[a + ACCOUNT_PEER_ID_HASH_OFFSET]!,
     )
-    const head = this.hashChainHeadOffset(
-      A,
-      a + ACCOUNT_INFO_HASH_OFFSET,
-      A[a + ACCOUNT_PASSKEY_OFFSET]!,
-      A[a + ACCOUNT_CHAIN_KEY_OFFSET]!,
-    )
+    const head = this.headOffsetOfAccount(a)
     this.copyWordsBeforeWrite(head, 1)
     A[a] = A[head]!
     A[head] = this.accountNumberOf(a)
@@ -399,12 +397,7 @@ export class Accounting extends Accounts {
     const A = this.accountWords
     const c = this.store.controlWords
     const number = this.accountNumberOf(a)
-    let from = this.hashChainHeadOffset(
-      A,
-      a + ACCOUNT_INFO_HASH_OFFSET,
-      A[a + ACCOUNT_PASSKEY_OFFSET]!,
-      A[a + ACCOUNT_CHAIN_KEY_OFFSET]!,
-    )
+    let from = this.headOffsetOfAccount(a)
     while (A[from] !== number) from = this.nextAccountOffsetInChain(from)
     this.copyWordsBeforeWrite(from, 1)
     this.copyAccountBeforeWrite(a)
@@ -495,6 +488,32 @@ export class Accounting extends Accounts {
   deleteAccounts(first: number, end: number, isSelected: InfoHashFilter): void {
     for (let number = first; number < Math.min(end, this.accountHighWaterMark); number++)
       if (this.exportAccount(number, isSelected) !== null) this.closeAccount(this.accountOffsetOf(number + 1))
+  }
+
+  /** Converts the accounts from the layout for `oldLimits` to the current one. */
+  growAccountsFrom(oldLimits: TableLimits): void {
+    const chainCount = maxTrafficAccounts(oldLimits)
+    growChains(
+      {
+        words: this.accountWords,
+        recordWords: ACCOUNT_WORDS,
+        highWaterMark: this.accountHighWaterMark,
+        headOffsetOf: (a) => this.headOffsetOfAccount(a),
+        copyBeforeWrite: (from, count) => this.copyWordsBeforeWrite(from, count),
+      },
+      { chainCount, firstRecordOffset: firstAccountOffset(chainCount) },
+      firstAccountOffset(this.hashChainCount),
+    )
+  }
+
+  private headOffsetOfAccount(a: number): number {
+    const A = this.accountWords
+    return this.hashChainHeadOffset(
+      A,
+      a + ACCOUNT_INFO_HASH_OFFSET,
+      A[a + ACCOUNT_PASSKEY_OFFSET]!,
+      A[a + ACCOUNT_CHAIN_KEY_OFFSET]!,
+    )
   }
 
   private accountNumberOf(a: number): number {

@@ -59,13 +59,15 @@ const MAX_HASH_CHAIN_STEPS = 4096
 export class Accounts {
   protected readonly store: Store
   protected readonly accountWords: Int32Array<SharedArrayBuffer>
-  protected readonly hashChainCount: number
   private readonly hashInputScratch = new Int32Array(7)
 
   constructor(store: Store) {
     this.store = store
     this.accountWords = new Int32Array(store.buffers.trafficAccounts)
-    this.hashChainCount = maxTrafficAccounts(store.buffers.limits)
+  }
+
+  protected get hashChainCount(): number {
+    return maxTrafficAccounts(this.store.limits)
   }
 
   /**

@@ -18,8 +18,10 @@
 import {
   CTRL_FEED_LENGTH_AT_LOSS_OFFSET,
   CTRL_FEED_LOSSES_OFFSET,
+  CTRL_FEED_START_OFFSET,
   CTRL_TRANSFER_FEED_LENGTH_OFFSET,
   TRANSFER_FEED_RECORD_WORDS as RECORD_WORDS,
+  type TableLimits,
   transferFeedCapacity,
 } from '../table/layout.ts'
 import { bufferIndexOf, type Store } from '../table/store.ts'
@@ -55,15 +57,17 @@ export type Transfer = {
 
 export class TransferFeed {
   private readonly store: Store
-  private readonly capacity: number
   private readonly ring: Int32Array<SharedArrayBuffer>
   private readonly record = new Int32Array(RECORD_WORDS)
   private readonly recordAsFloat64 = new Float64Array(this.record.buffer)
 
   constructor(store: Store) {
     this.store = store
-    this.capacity = transferFeedCapacity(store.buffers.limits)
     this.ring = new Int32Array(store.buffers.transferFeed)
+  }
+
+  private get capacity(): number {
+    return transferFeedCapacity(this.store.limits)
   }
 
   /** Number of records ever appended, which is the sequence number of the next one. */
@@ -73,7 +77,7 @@ export class TransferFeed {
 
   /** Sequence number of the oldest retained record. */
   get oldestSequence(): number {
-    return Math.max(0, this.length - this.capacity)
+    return Math.max(this.length - this.capacity, this.store.controlAsFloat64[CTRL_FEED_START_OFFSET / 2]!)
   }
 
   /** Rises with each forced recovery and forced removal of a shard, which may have lost records. */
@@ -92,6 +96,21 @@ export class TransferFeed {
   recordLoss(minNumber = 0): void {
     this.store.controlAsFloat64[CTRL_FEED_LENGTH_AT_LOSS_OFFSET / 2] = this.length
     this.store.controlWords[CTRL_FEED_LOSSES_OFFSET] = Math.max(this.lossNumber + 1, minNumber)
+  }
+
+  /**
+   * Copies the retained records to their places in the larger ring of `newLimits`. Each new place is the old
+   * one or lies beyond the old ring, so readers and a running snapshot are not disturbed. Replica thread
+   * only.
+   */
+  prepareGrowth(newLimits: TableLimits): void {
+    const { oldestSequence, length, capacity } = this
+    const newCapacity = transferFeedCapacity(newLimits)
+    for (let sequence = oldestSequence; sequence < length; sequence++) {
+      const at = (sequence % capacity) * RECORD_WORDS
+      this.ring.copyWithin((sequence % newCapacity) * RECORD_WORDS, at, at + RECORD_WORDS)
+    }
+    this.store.controlAsFloat64[CTRL_FEED_START_OFFSET / 2] = oldestSequence
   }
 
   /** Appends a record. `name` has eight words and `infoHash` five. Replica thread only. */

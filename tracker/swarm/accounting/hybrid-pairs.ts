@@ -7,6 +7,7 @@
 
 import {
   CTRL_CONFIG_VERSION_OFFSET,
+  CTRL_GROWTH_SEQLOCK_OFFSET,
   CTRL_HYBRID_PAGE_VERSIONS_OFFSET,
   hybridPairTableLayout,
 } from '../table/layout.ts'
@@ -25,16 +26,24 @@ export class HybridPairs {
 
   constructor(store: Store) {
     this.store = store
-    this.table = new RecordTable(store, hybridPairTableLayout(store.buffers.limits), INFO_HASH_WORDS)
+    this.table = new RecordTable(store, hybridPairTableLayout, INFO_HASH_WORDS)
   }
 
   /** Returns the v1 info_hash that is registered for the v2 info_hash at words[at], or null. */
   v1HashOf(words: Int32Array, at: number): Int32Array | null {
     if (this.table.count === 0) return null
-    const [record] = this.table.find(words, at)
-    return record === undefined
-      ? null
-      : this.table.words.subarray(record + V1_HASH_OFFSET, record + V1_HASH_OFFSET + INFO_HASH_WORDS)
+    const c = this.store.controlWords
+    // Front ends choose the shard by the result, so they wait while a growth moves the records.
+    for (;;) {
+      const sequence = Atomics.load(c, CTRL_GROWTH_SEQLOCK_OFFSET)
+      if ((sequence & 1) === 1) continue
+      const [record] = this.table.find(words, at)
+      const v1Hash =
+        record === undefined
+          ? null
+          : this.table.words.slice(record + V1_HASH_OFFSET, record + V1_HASH_OFFSET + INFO_HASH_WORDS)
+      if (Atomics.load(c, CTRL_GROWTH_SEQLOCK_OFFSET) === sequence) return v1Hash
+    }
   }
 
   /**

@@ -27,6 +27,7 @@ import {
   CTRL_SESSION_SWEEP_CURSOR_OFFSET,
   CTRL_SETTINGS_OFFSET,
   sessionTableLayout,
+  type TableLimits,
   transferFeedCapacity,
 } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
@@ -81,7 +82,7 @@ export type InfoHashFilter = (words: Int32Array, at: number) => boolean
 
 /** Returns the number of sessions, and of accounts, that fit. */
 export function usableCapacityOf(store: Store): number {
-  return accountsThatFitInMemory(store.buffers.limits, store.swarmBytesInUse)
+  return accountsThatFitInMemory(store.limits, store.swarmBytesInUse)
 }
 
 /**
@@ -101,7 +102,7 @@ export class SessionLedger {
 
   constructor(store: Store) {
     this.store = store
-    this.table = new RecordTable(store, sessionTableLayout(store.buffers.limits), SESSION_KEY_WORDS)
+    this.table = new RecordTable(store, sessionTableLayout, SESSION_KEY_WORDS)
     this.floats = new Float64Array(store.buffers.transferSessions)
   }
 
@@ -238,6 +239,30 @@ export class SessionLedger {
     }
   }
 
+  /** Converts the sessions and the extra words from the layout for `oldLimits` to the current one. */
+  growFrom(oldLimits: TableLimits): void {
+    const { table } = this
+    const { words, highWaterMark } = table
+    const { capacity } = table.layout
+    const old = sessionTableLayout(oldLimits).capacity
+    const [forgottenCount, hasForgotten] = words.subarray(4 * old)
+    const filters = hasForgotten ? words.slice(2 * old, 3 * old) : null
+    table.growFrom(oldLimits)
+    for (let number = 0; number < highWaterMark; number++) {
+      const passkey = words[table.offsetOf(number) + 1]!
+      if (passkey !== 0) this.adjustSessionCount(passkey, 1)
+    }
+    if (filters === null) return
+    // A larger Bloom filter uses more bits of the same hashes. Repeating the old filter therefore keeps its
+    // clients, and leaves it equally full.
+    for (let at = 0; at < capacity; at += old / 2)
+      words.set(
+        at < capacity / 2 ? filters.subarray(0, old / 2) : filters.subarray(old / 2),
+        2 * capacity + at,
+      )
+    words.set([forgottenCount! * (capacity / old), 1], 4 * capacity)
+  }
+
   private retentionSecondsOf(record: number, capacity: number): number {
     const { words, count } = this.table
     const passkeySessions = words[this.sessionCountOffsetOf(words[record + 1]!)]!
@@ -293,8 +318,7 @@ export class SessionLedger {
   /** True if the passkey has used its share of the transfer feed for this hour. Any thread may call it. */
   hasUsedFeedShare(passkey: number): boolean {
     return (
-      this.feedLinesThisHourOf(passkey) >=
-      transferFeedCapacity(this.store.buffers.limits) * MAX_SHARE_PER_PASSKEY
+      this.feedLinesThisHourOf(passkey) >= transferFeedCapacity(this.store.limits) * MAX_SHARE_PER_PASSKEY
     )
   }
 

@@ -3,8 +3,9 @@
 // records. Word 0 of a record links to the next one in its chain or in the free list (number + 1), and the
 // key follows. Several records may have the same key.
 
-import { type RecordTableLayout, recordTableWordCount } from '../table/layout.ts'
+import { type RecordTableLayout, recordTableWordCount, type TableLimits } from '../table/layout.ts'
 import { bufferIndexOf, type Store } from '../table/store.ts'
+import { growChains } from './grow-chains.ts'
 
 /** Offsets of a table's state, relative to its `controlOffset`. */
 const HIGH_WATER_OFFSET = 0
@@ -15,19 +16,28 @@ const MAX_CHAIN_STEPS = 4096
 
 export class RecordTable {
   readonly words: Int32Array<SharedArrayBuffer>
-  readonly layout: RecordTableLayout
   private readonly store: Store
   private readonly keyWords: number
   private readonly bufferIndex: number
-  private readonly firstRecordOffset: number
+  private readonly layoutOf: (limits: TableLimits) => RecordTableLayout
+  private cached: { readonly limits: TableLimits; readonly layout: RecordTableLayout } | null = null
 
-  constructor(store: Store, layout: RecordTableLayout, keyWords: number) {
+  constructor(store: Store, layoutOf: (limits: TableLimits) => RecordTableLayout, keyWords: number) {
     this.store = store
-    this.layout = layout
+    this.layoutOf = layoutOf
     this.keyWords = keyWords
-    this.words = new Int32Array(store.buffers[layout.buffer])
-    this.bufferIndex = bufferIndexOf(layout.buffer)
-    this.firstRecordOffset = recordTableWordCount(layout, 0)
+    this.words = new Int32Array(store.buffers[this.layout.buffer])
+    this.bufferIndex = bufferIndexOf(this.layout.buffer)
+  }
+
+  get layout(): RecordTableLayout {
+    const { limits } = this.store
+    if (this.cached?.limits !== limits) this.cached = { limits, layout: this.layoutOf(limits) }
+    return this.cached.layout
+  }
+
+  private get firstRecordOffset(): number {
+    return recordTableWordCount(this.layout, 0)
   }
 
   get count(): number {
@@ -108,6 +118,23 @@ export class RecordTable {
     c[layout.controlOffset + FREE_LIST_OFFSET] = number + 1
     if (content.some((word) => word !== 0)) words.set(content, this.insert(content, 0) + 1)
     c[layout.controlOffset + FREE_LIST_OFFSET] = 0
+  }
+
+  /** Converts the table from the layout for `oldLimits` to the current one. The extra words become zero. */
+  growFrom(oldLimits: TableLimits): void {
+    const { words, layout, highWaterMark } = this
+    const old = this.layoutOf(oldLimits)
+    growChains(
+      {
+        words,
+        recordWords: layout.recordWords,
+        highWaterMark,
+        headOffsetOf: (record) => this.headOffsetOf(words, record + 1),
+        copyBeforeWrite: (from, count) => this.copyBeforeWrite(from, count),
+      },
+      { chainCount: old.capacity, firstRecordOffset: recordTableWordCount(old, 0) },
+      this.firstRecordOffset,
+    )
   }
 
   /** Call before modifying words, to preserve them for a running snapshot. */

@@ -57,7 +57,7 @@ test('a backup keeps settings, lists with their revisions, and the clock', async
   site.applier.apply(settingsEntry({ intervalSeconds: 77 }))
   site.advanceSeconds(100)
   const stateOf = (table: Store) => [
-    [table.settings, table.timeMs, table.currentTimeBucket, table.buffers.limits],
+    [table.settings, table.timeMs, table.currentTimeBucket, table.limits],
     [accessListStatus(table, ALLOW_LIST), accessListStatus(table, DENY_LIST)],
     [0, 5, 14_995, 1].map((at) => isTorrentAllowed(table, hashes, at)),
     [deniedNetworksStatus(table), deniedNetworks(table)],
@@ -84,10 +84,9 @@ test('the capacity in a header gives the limits of the table, and never needs mo
 
 test('a full table is restored with its own capacity, but not with a lower one', async () => {
   const { store, apply } = bootstrappedTable(tableLimitsForMemory(2 * MIB, false))
-  for (let i = 0; i < store.buffers.limits.torrents; i++)
-    importChunk(apply.tableWriter, 'swarms', recordOf(i))
+  for (let i = 0; i < store.limits.torrents; i++) importChunk(apply.tableWriter, 'swarms', recordOf(i))
   const { header, chunks } = backupOf(store)
-  assert.equal((await restoredTable({ header, chunks })).torrentCount, store.buffers.limits.torrents)
+  assert.equal((await restoredTable({ header, chunks })).torrentCount, store.limits.torrents)
   const { table } = emptyClusterFor(header, MIB, new Int32Array(10))
   assert.equal(await importBackup(table, header, streamOf(chunks)), null)
 })

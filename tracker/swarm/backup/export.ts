@@ -31,7 +31,7 @@ const RECORDS_PER_CHUNK = 1024
 /** Returns the header of a backup that begins at the applied log index `index`. */
 export function backupHeaderOf(store: Store, index: number, hasCredentials: boolean): BackupHeader {
   const routes = new ShardRoutes(store)
-  const memoryBytes = layout.memoryForTableLimits(store.buffers.limits)
+  const memoryBytes = layout.memoryForTableLimits(store.limits)
   return {
     clusterId: store.clusterId,
     index,
@@ -45,7 +45,7 @@ export function backupHeaderOf(store: Store, index: number, hasCredentials: bool
     hasCredentials,
     settings: store.settings,
     memoryBytes,
-    peerDetails: store.buffers.limits.details,
+    peerDetails: store.limits.details,
     torrents: store.torrentCount,
     peers: store.peerCount,
     neededBytes: Math.ceil(fillOf(store) * memoryBytes),

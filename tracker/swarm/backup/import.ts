@@ -59,7 +59,7 @@ export async function importBackup(
     else if (!importRecords(table, chunk)) return null
   builder.installRestoredSwarm()
   const lostPeers = store.readCounter('peers_refused_full')
-  const isSmaller = layout.memoryForTableLimits(store.buffers.limits) < header.memoryBytes
+  const isSmaller = layout.memoryForTableLimits(store.limits) < header.memoryBytes
   if (
     store.readCounter('torrents_refused_full') + store.readCounter('publications_refused_full') > 0 ||
     (lostPeers > 0 && (isSmaller || header.isMerged)) ||
@@ -92,7 +92,7 @@ function importRecords(table: TableWriter, { kind, words }: BackupChunk): boolea
       return true
     case 'allowed':
     case 'denied': {
-      const fits = accessEntryCount(store) + words.length / 5 <= store.buffers.limits.access
+      const fits = accessEntryCount(store) + words.length / 5 <= store.limits.access
       changeAccessList(store, kind === 'allowed' ? ALLOW_LIST : DENY_LIST, 'insert', 0, words)
       return fits
     }

@@ -30,17 +30,14 @@ test('the capacity of a merged backup grows to hold all shards', async () => {
   const backup = await mergedBackupOf(...[0, 900, 1800].map((first) => backupWith(first, 900, [1], 0)))
   assertValidSwarms(backup)
   const merged = await restoredTable(backup)
-  assert.deepEqual(
-    [merged.torrentCount, merged.peerCount, merged.buffers.limits.torrents],
-    [2700, 2700, 4096],
-  )
+  assert.deepEqual([merged.torrentCount, merged.peerCount, merged.limits.torrents], [2700, 2700, 4096])
 })
 
 test('a torrent in two backups keeps the peers of both and the higher download count', async () => {
   const merged = await restoredTable(await mergedBackupOf(backupWith(0, 1, [1], 7), backupWith(0, 1, [2], 3)))
   const downloads = merged.torrentRecords[layout.TORRENT_DOWNLOAD_COUNT_OFFSET]
   assert.deepEqual(
-    [merged.torrentCount, merged.peerCount, downloads, merged.buffers.limits.torrents],
+    [merged.torrentCount, merged.peerCount, downloads, merged.limits.torrents],
     [1, 2, 7, 1024],
   )
 })

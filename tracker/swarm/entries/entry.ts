@@ -39,6 +39,7 @@ export const DENIED_NETWORKS_ENTRY_KIND = 10
 export const AUDIT_EVENT_ENTRY_KIND = 11
 export const HYBRID_PAIRS_ENTRY_KIND = 14
 export const SHARD_ENTRY_KIND = 15
+export const GROWTH_ENTRY_KIND = 16
 const ENTRY_FORMAT_VERSION = 1
 
 export const LOG_ENTRY_HEADER_WORDS = 4
@@ -210,6 +211,17 @@ export function settingsEntry(settings: Partial<Settings>): Uint8Array {
  */
 export function clusterVersionEntry(clusterVersion: number): Uint8Array {
   return jsonEntry(CLUSTER_VERSION_ENTRY_KIND, 0, { clusterVersion })
+}
+
+export type Growth = {
+  readonly memoryMiB: number
+  /** Unix time in milliseconds, by the proposer's clock, for the event log. */
+  readonly atMs: number
+}
+
+/** Returns the entry that grows the table. Propose it only when every member has reserved the memory. */
+export function growthEntry(growth: Growth): Uint8Array {
+  return jsonEntry(GROWTH_ENTRY_KIND, 0, growth)
 }
 
 /** A message for every member's event log. It does not affect the table. */

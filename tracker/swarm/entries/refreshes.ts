@@ -16,12 +16,20 @@ export function encodePeerRefresh(family: PeerSetPool, unit: number): number {
   const q = unit * family.uint16sPerUnit
   const n = family.uint16sPerKey
   const check = Math.imul(u[q]! ^ (u[q + n - 2]! << 3) ^ (u[q + n - 1]! << 1), 0x9e3779b1) >>> 26
-  const high = (check & ~family.unitNumberHighBitsMask) | (unit >>> 25)
+  const high = (check & ~highBitsMaskOf(family)) | (unit >>> 25)
   return (unit & (REFRESH_IPV6_FLAG - 1)) | (n === 3 ? 0 : REFRESH_IPV6_FLAG) | (high << 26)
 }
 
 export function peerSlotOfRefresh(family: PeerSetPool, word: number): number {
-  return (word & (REFRESH_IPV6_FLAG - 1)) | (((word >>> 26) & family.unitNumberHighBitsMask) << 25)
+  return (word & (REFRESH_IPV6_FLAG - 1)) | (((word >>> 26) & highBitsMaskOf(family)) << 25)
+}
+
+/**
+ * Returns the mask for the bits above bit 24 of a position. It is 0 unless the pool has room for more than
+ * 2^25 peers, which is 2^19 pages. If a growth changes it, refreshes that are on their way can become stale.
+ */
+function highBitsMaskOf({ pageAllocator }: PeerSetPool): number {
+  return (1 << (32 - Math.clz32((pageAllocator.maxPages - 1) >>> 19))) - 1
 }
 
 /**

@@ -19,6 +19,8 @@ import {
   CREDENTIAL_ENTRY_KIND,
   DENIED_NETWORKS_ENTRY_KIND,
   decodeJsonEntry,
+  GROWTH_ENTRY_KIND,
+  type Growth,
   HYBRID_PAIRS_ENTRY_KIND,
   isConfigEntry,
   LOG_ENTRY_HEADER_WORDS,
@@ -74,6 +76,7 @@ import { changeDeniedNetworks } from '../table/networks.ts'
 import { publicationRecordWordCount } from '../table/publications.ts'
 import { readSettings, type Settings, validateSettings, writeSettings } from '../table/settings.ts'
 import type { Store } from '../table/store.ts'
+import { growTable } from './grow.ts'
 import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
 
 /** Maximum advance of cluster time per entry, in milliseconds. */
@@ -100,6 +103,8 @@ export type ApplierEvents = {
   onBatch(member: number, incarnation: number, number: number, accepted: boolean): void
   /** Receives entries for the event log. If absent, they are dropped. */
   onAuditEvent?(note: AuditEvent): void
+  /** Called after the table has grown. */
+  onGrown?(growth: Growth): void
 }
 
 export class EntryApplier {
@@ -174,6 +179,11 @@ export class EntryApplier {
       case CLUSTER_VERSION_ENTRY_KIND:
         this.raiseClusterVersion((decodeJsonEntry(w) as { clusterVersion: number }).clusterVersion)
         break
+      case GROWTH_ENTRY_KIND: {
+        const growth = decodeJsonEntry(w) as Growth
+        if (growTable(this.tableWriter, growth.memoryMiB)) this.events.onGrown?.(growth)
+        break
+      }
       case CONNECTION_ID_KEY_ENTRY_KIND:
         this.applyConnectionIdKey((decodeJsonEntry(w) as { key: [number, number] }).key)
         break

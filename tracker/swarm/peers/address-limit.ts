@@ -13,7 +13,7 @@ const MIN_PEERS_PER_ADDRESS = 1000
 
 /** Returns the maximum number of peers per address, or Infinity while the table has enough space. */
 export function maxPeersPerAddress(store: Store): number {
-  const { limits } = store.buffers
+  const { limits } = store
   const peers = (limits.pages4 + limits.pages6) * UNITS_PER_PAGE
   const full =
     store.peers4.storedPeerOrTagCount > limits.pages4 * UNITS_PER_PAGE * NEARLY_FULL_FRACTION ||

@@ -31,6 +31,7 @@ import { hasPeerId, isOldEndpointOfClient } from './identity.ts'
 import { passkeyPeersOf } from './passkey-peers.ts'
 import { allocateOwnerBit, ownerBitOf } from './socket-owners.ts'
 import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
+import { isUncountedSeeder, markUncountedSeeder } from './uncounted-seeders.ts'
 import { clearWebPeers, hasWebPeers, putWebPeer, removeOwner, removeStoredWebPeer } from './web-peers.ts'
 
 const {
@@ -186,6 +187,8 @@ export class TableWriter {
     const family = this.loadLookupKey(record, 0)
     const set = this.peerSetOffset(v6 ? s.extensionOffsetOf(k) : k, v6, (record[0]! & SEEDER_FLAG) !== 0)
     const unit = family.findByLookupKey(v6 ? s.extensionRecords : s.torrentRecords, set)
+    // Only the previous shard knows whether a seeder is uncounted, so its details replace the new mark.
+    this.writePeerFields(family, unit, identityTagOf(family, unit), record, 0, v6 ? 5 : 2)
     family.unitUint16s[unit * family.uint16sPerUnit + family.uint16sPerKey] = s.currentTimeBucket - age
     return true
   }
@@ -210,12 +213,18 @@ export class TableWriter {
     const here = unit >= 0
     const old = here ? unit : family.findByLookupKey(set, other)
     const oldTag = old >= 0 ? identityTagOf(family, old) : 0
-    if (here && oldTag === tag) {
-      this.writePeerFields(family, unit, tag, words, at, hash)
-      return true
-    }
     let known = old >= 0
     let wasSeeder = known && here === seeder
+    let wasCounted = wasSeeder && !isUncountedSeeder(s, family, old)
+    const isCompletedEvent = (words[at]! & COMPLETED_EVENT_FLAG) !== 0
+    if (here && oldTag === tag) {
+      this.writePeerFields(family, unit, tag, words, at, hash)
+      if (seeder && !wasCounted && !this.isCountedInFamily(k, !v6, tag)) {
+        if (isCompletedEvent) this.countCompletion(k, words, at, hash)
+        else markUncountedSeeder(s, family, unit)
+      }
+      return true
+    }
     if (known) unregisterIdentityTag(this.store, k, v6, oldTag, wasSeeder, family.hashStoredKey(old))
     if (tag !== 0 && oldTag !== tag) {
       const sameTag = findPeerByTag(s, k, v6, tag)
@@ -224,8 +233,11 @@ export class TableWriter {
         tag = 0
         this.store.incrementCounter('tag_collisions')
       } else if (sameTag !== null) {
+        if (!known) {
+          wasSeeder = sameTag.seeder
+          wasCounted = wasSeeder && !isUncountedSeeder(s, family, sameTag.peerSlot)
+        }
         this.removeOldEndpoint(k, v6, family, tag, sameTag)
-        if (!known) wasSeeder = sameTag.seeder
         known = true
       }
     }
@@ -243,12 +255,21 @@ export class TableWriter {
     }
     this.writePeerFields(family, unit, tag, words, at, hash)
     const otherFamilySeeds = registerIdentityTag(this.store, k, v6, tag, seeder, family.hashStoredKey(unit))
-    // A stored leecher has become a seeder, or an unknown seeder announces `completed`.
-    if (seeder && !wasSeeder && !otherFamilySeeds && (known || (words[at]! & COMPLETED_EVENT_FLAG) !== 0))
-      this.countCompletion(k, words, at, hash)
+    if (seeder && !wasCounted && !(otherFamilySeeds && this.isCountedInFamily(k, !v6, tag))) {
+      // A stored leecher that becomes a seeder needs no event.
+      if (isCompletedEvent || (known && !wasSeeder)) this.countCompletion(k, words, at, hash)
+      else markUncountedSeeder(s, family, unit)
+    }
     if (!known) this.store.incrementCounter('joins')
     s.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET] = 0
     return true
+  }
+
+  /** True if the client with this tag is a seeder in one address family, with no completion left to count. */
+  private isCountedInFamily(k: number, v6: boolean, tag: number): boolean {
+    const s = this.store
+    const found = tag === 0 ? null : findPeerByTag(s, k, v6, tag)
+    return found?.seeder === true && !isUncountedSeeder(s, v6 ? s.peers6 : s.peers4, found.peerSlot)
   }
 
   /** Updates the `downloaded` count (BEP 48) for the change record at words[at], unless it is a repeat. */
@@ -451,7 +472,7 @@ export class TableWriter {
         s.torrentRecords[number * TORRENT_RECORD_WORDS + TORRENT_NEXT_FREE_OFFSET]!
     else {
       number = c[CTRL_TORRENT_HIGH_WATER_OFFSET]!
-      if (number >= s.buffers.limits.torrents) return -1
+      if (number >= s.limits.torrents) return -1
       c[CTRL_TORRENT_HIGH_WATER_OFFSET] = number + 1
     }
     const k = number * TORRENT_RECORD_WORDS

@@ -74,7 +74,7 @@ class WebPeerHarness {
         infoHashOf(hash),
       )
       if (leave) this.model.disconnectBrowserFromReplica(String(hash), String(id), owner)
-      else this.model.putBrowser(String(hash), String(id), seeder, event, owner)
+      else this.model.putBrowser(String(hash), String(id), seeder, event, owner, this.store.limits.details)
     }
     this.writer.beginBatch(
       MEMBER_IDS[member]!,

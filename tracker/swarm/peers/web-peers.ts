@@ -19,6 +19,7 @@ import {
   TORRENT_EMPTY_SINCE_OFFSET,
 } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
+import { isUncountedSeeder, markUncountedSeeder } from './uncounted-seeders.ts'
 
 /** Offset of the first two bytes of the peer_id in a stored WebSocket peer, in 16-bit elements. */
 const PEER_ID_PREFIX_OFFSET = 10
@@ -97,6 +98,7 @@ export function putWebPeer(
     : 0
   // If the first owner is gone, one of the remaining owners succeeds it, and not the newcomer.
   const firstOwner = owners === 0 ? owner : firstOwnerBitOf(family, old) & owners || owners & -owners
+  const mayComplete = seeder && (unit < 0 || isUncountedSeeder(store, family, unit))
   if (unit < 0) {
     unit = family.insertLookupKey(set, webPeerSetOffset(e, seeder))
     if (unit < 0) return false
@@ -107,7 +109,6 @@ export function putWebPeer(
         family.findByLookupKey(set, webPeerSetOffset(e, !seeder)),
       )
     else store.controlWords[CTRL_WEB_PEER_COUNT_OFFSET]!++
-    if (seeder && (other >= 0 || (words[at]! & COMPLETED_EVENT_FLAG) !== 0)) onCompleted()
   }
   const u = family.unitUint16s
   const q = unit * family.uint16sPerUnit
@@ -116,6 +117,10 @@ export function putWebPeer(
   u[q + PEER_ID_PREFIX_OFFSET] = words[at + 10]!
   u[q + OWNER_REPLICA_MASK_OFFSET] = owners | owner
   writePeerDetails(family, unit, words, at, firstOwner)
+  if (mayComplete) {
+    if (other >= 0 || (words[at]! & COMPLETED_EVENT_FLAG) !== 0) onCompleted()
+    else markUncountedSeeder(store, family, unit)
+  }
   if (!known) store.incrementCounter('joins')
   store.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET] = 0
   return true

@@ -1,6 +1,7 @@
 // Reads a torrent and its peers consistently, concurrently with the writer. It returns each peer's address,
 // and its details if the cluster stores them. Peers beyond a limit are only counted.
 
+import { UNCOUNTED_MARK_OFFSET } from '../peers/uncounted-seeders.ts'
 import { peerIdPrefixOf } from '../peers/web-peers.ts'
 import { PEER_DETAIL_WORDS } from '../table/change.ts'
 import { type PeerSetPool, peerSetSizeOf } from '../table/family.ts'
@@ -87,12 +88,14 @@ export class SwarmPeersReader extends SwarmRowReader {
       for (let j = 0; j < PEER_DETAIL_WORDS; j++)
         this.peerIdKeyAndTotals[this.copiedPeerCount * PEER_DETAIL_WORDS + j] =
           family.peerDetailWords[from + j]!
+      if (i >= leechers)
+        this.peerIdKeyAndTotals[this.copiedPeerCount * PEER_DETAIL_WORDS + UNCOUNTED_MARK_OFFSET] = 0
     }
   }
 
   /** Returns the peers that the last `tryReadTorrent` copied. */
   peers(): SwarmPeer[] {
-    const hasDetails = this.store.buffers.limits.details
+    const hasDetails = this.store.limits.details
     return Array.from({ length: this.copiedPeerCount }, (_, i) => {
       const kind = i < this.ipv4PeerCount ? 'v4' : i < this.ipv4AndIpv6PeerCount ? 'v6' : 'web'
       const key = new Uint8Array(

@@ -156,8 +156,8 @@ class RestorePlan {
   }
 
   get fitsInSinglePass(): boolean {
-    const { peers4, peers6, buffers } = this.table.store
-    const { pages4, pages6 } = buffers.limits
+    const { peers4, peers6, limits } = this.table.store
+    const { pages4, pages6 } = limits
     const room = (family: PeerSetPool, added: number, pages: number): boolean =>
       family.storedPeerOrTagCount + added <= pages * UNITS_PER_PAGE * MAX_FILL_FOR_ONE_PASS_RESTORE
     return room(peers4, this.addedByFamily[0]!, pages4) && room(peers6, this.addedByFamily[1]!, pages6)

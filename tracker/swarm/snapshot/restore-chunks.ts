@@ -120,7 +120,7 @@ export class RestoreChunkWriter {
 
   constructor(store: Store) {
     this.store = store
-    this.hasPeerDetails = store.buffers.limits.details
+    this.hasPeerDetails = store.limits.details
   }
 
   *writeTorrent(k: number): Generator<Int32Array<ArrayBuffer>> {

@@ -4,7 +4,7 @@
 //
 // A chunk has a five-word header: magic, buffer number (or FIRST_CHUNK_MARKER or LAST_CHUNK_MARKER), block
 // number, data length in bytes, and checksum. The data follows, padded to a multiple of 4 bytes. The
-// FIRST_CHUNK_MARKER chunk holds a JSON manifest with the limits and the used bytes per buffer. The
+// FIRST_CHUNK_MARKER chunk holds a JSON manifest with the initial limits and the used bytes per buffer. The
 // LAST_CHUNK_MARKER chunk holds the number of chunks.
 
 import { buildCredentialIndexes, clearCredentialIndexes } from '../credentials/record-writer.ts'
@@ -22,6 +22,7 @@ import {
   CTRL_DENIED_NETWORKS_OFFSET,
   CTRL_DIRECTORY_HIGH_WATER_OFFSET,
   CTRL_EXTENSION_HIGH_WATER_OFFSET,
+  CTRL_GROWN_MIB_OFFSET,
   CTRL_INDEX_LOG2_SIZE_OFFSET,
   CTRL_METADATA_HIGH_WATER_OFFSET,
   CTRL_SHARD_SEQLOCK_OFFSET,
@@ -87,9 +88,9 @@ export function encodeChunk(
   return out
 }
 
-function usedAccountBufferBytes({ controlWords, buffers }: Store): number {
+function usedAccountBufferBytes({ controlWords, limits }: Store): number {
   const top = controlWords[CTRL_ACCOUNTS_OFFSET]!
-  return top === 0 ? 0 : (firstAccountOffset(maxTrafficAccounts(buffers.limits)) + top * ACCOUNT_WORDS) * 4
+  return top === 0 ? 0 : (firstAccountOffset(maxTrafficAccounts(limits)) + top * ACCOUNT_WORDS) * 4
 }
 
 function usedRecordTableBytes({ controlWords }: Store, layout: RecordTableLayout): number {
@@ -101,7 +102,7 @@ function usedRecordTableBytes({ controlWords }: Store, layout: RecordTableLayout
 export function usedBytesPerBuffer(store: Store): number[] {
   const c = store.controlWords
   const pages = (f: { pageAllocator: { pageHighWaterMark: number } }) => f.pageAllocator.pageHighWaterMark
-  const details = store.buffers.limits.details
+  const details = store.limits.details
   const used: { readonly [name in (typeof BUFFER_NAMES)[number]]: number } = {
     controlWords: store.buffers.controlWords.byteLength,
     torrentIndex: 2 ** (c[CTRL_INDEX_LOG2_SIZE_OFFSET]! + 1) * 4,
@@ -121,8 +122,8 @@ export function usedBytesPerBuffer(store: Store): number[] {
     credentialRecords: c[CTRL_CREDENTIALS_OFFSET + 1]! * CREDENTIAL_WORDS * 4,
     trafficAccounts: usedAccountBufferBytes(store),
     deniedNetworks: c[CTRL_DENIED_NETWORKS_OFFSET + 1]! * DENIED_NETWORK_WORDS * 4,
-    transferSessions: usedRecordTableBytes(store, sessionTableLayout(store.buffers.limits)),
-    hybridPairs: usedRecordTableBytes(store, hybridPairTableLayout(store.buffers.limits)),
+    transferSessions: usedRecordTableBytes(store, sessionTableLayout(store.limits)),
+    hybridPairs: usedRecordTableBytes(store, hybridPairTableLayout(store.limits)),
     transferFeed: store.transferFeedBytes,
   }
   return BUFFER_NAMES.map((name) => used[name])
@@ -159,7 +160,7 @@ export function takeSnapshot(store: Store): {
   const used = usedBytesPerBuffer(store)
   const control = new Uint8Array(store.buffers.controlWords).slice()
   store.cow.beginSnapshot()
-  const manifest: Manifest = { version: 1, limits: store.buffers.limits, used }
+  const manifest: Manifest = { version: 1, limits: store.buffers.bootstrapLimits, used }
   const chunkBuffer = new Uint8Array(CHUNK_HEADER_BYTES + COW_BLOCK_BYTES)
   return {
     bytes: used.reduce((a, b) => a + b, 0),
@@ -265,6 +266,7 @@ export class SnapshotRestorer {
    */
   private restoreControlBlock(data: Uint8Array): void {
     const words = new Int32Array(Uint8Array.from(data).buffer)
+    this.store.capacity.assertReserved(words[CTRL_GROWN_MIB_OFFSET]!)
     const clusterVersion = words[CTRL_CLUSTER_VERSION_OFFSET]!
     words[CTRL_CLUSTER_VERSION_OFFSET] = 0
     // Front ends load the denied networks once per sequence, so it must not appear before the networks do.
@@ -276,7 +278,7 @@ export class SnapshotRestorer {
   }
 
   private checkManifestAndClearTable(manifest: Manifest): void {
-    const localLimits = this.store.buffers.limits
+    const localLimits = this.store.buffers.bootstrapLimits
     for (const [name, value] of Object.entries(manifest.limits))
       if (localLimits[name as keyof TableLimits] !== value)
         throw new SnapshotDamaged(

@@ -30,9 +30,7 @@ export class RestoreTrial {
 
   constructor(store: Store) {
     this.store = store
-    this.trialTable = new Store(
-      layout.allocateTableBuffers({ ...store.buffers.limits, details: false }, true),
-    )
+    this.trialTable = new Store(layout.allocateTableBuffers({ ...store.limits, details: false }, true))
     const { controlWords, hashing } = this.trialTable
     controlWords[layout.CTRL_INDEX_LOG2_SIZE_OFFSET] = INITIAL_INDEX_LOG2_SIZE
     controlWords.set(

@@ -126,7 +126,7 @@ export function changeAccessList(
   const isAddition = operation === 'replace' || operation === 'add' || operation === 'insert'
   const kept = accessEntryCount(store) - (operation === 'replace' ? before.entries : 0)
   if (revision !== 0 && revision <= before.revision) return
-  if (isAddition && kept + hashes.length / 5 > store.buffers.limits.access) return
+  if (isAddition && kept + hashes.length / 5 > store.limits.access) return
   Atomics.add(c, SEQLOCK_OFFSET, 1)
   if (operation === 'replace' || operation === 'off') {
     // The records that stay are not written, so other shards get only the difference.
@@ -165,14 +165,14 @@ export function* changedAccessRecords({ accessRecords }: Store, since: number, e
 export function copyAccessRecords(store: Store, payload: Int32Array): void {
   Atomics.add(store.controlWords, SEQLOCK_OFFSET, 1)
   for (let at = 0; at < payload.length; at += 1 + ACCESS_RECORD_WORDS)
-    if (payload[at]! < store.buffers.limits.access)
+    if (payload[at]! < store.limits.access)
       writeRecord(store, payload[at]!, payload, at + 1, payload[at + 1 + LISTS_OFFSET]! & BOTH_LISTS)
   Atomics.add(store.controlWords, SEQLOCK_OFFSET, 1)
 }
 
 /** Empties the index. Call it before the records are overwritten in bulk. */
 export function clearAccessIndex(store: Store): void {
-  if (accessEntryCount(store) > 0) store.accessIndex.fill(0, 0, store.buffers.limits.access)
+  if (accessEntryCount(store) > 0) store.accessIndex.fill(0, 0, chainCountOf(store))
 }
 
 /** Adds all records to the empty index. Call it after the records and the hash key were loaded in bulk. */
@@ -243,9 +243,14 @@ function listsOf(store: Store, record: number): number {
 }
 
 function headOffsetOf(store: Store, words: Int32Array, at: number): number {
-  return (store.hashInfoHash(words, at) >>> 1) % store.buffers.limits.access
+  return (store.hashInfoHash(words, at) >>> 1) % chainCountOf(store)
 }
 
 function nextOffsetOf(store: Store, record: number): number {
-  return store.buffers.limits.access + record
+  return chainCountOf(store) + record
+}
+
+/** The index fills its whole buffer, so it stays valid when the table grows. */
+function chainCountOf({ accessIndex }: Store): number {
+  return accessIndex.length >>> 1
 }

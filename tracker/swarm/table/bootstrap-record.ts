@@ -30,6 +30,11 @@ export const bootstrapRecordSchema = v.object({
   clusterVersion: integer(1, 255),
   /** The number of the shard, if the cluster was bootstrapped to join another. */
   shard: v.exactOptional(count),
+  /**
+   * The `--memory` in MiB to which the table has grown since. It is only in the copies that replicas store
+   * and send, so that a replica with less fails before it starts or joins.
+   */
+  grownMiB: v.exactOptional(count),
 })
 
 export type BootstrapRecord = Message<typeof bootstrapRecordSchema>

@@ -4,11 +4,12 @@
 //
 // Version 7 is the first. Version 8 counts a passkey's completion and its announces without `key` once,
 // accepts a passkey's peer that lost its details, moves hybrid torrents between shards, and lets a shard
-// import from several others.
+// import from several others. Version 9 lets the table grow, and counts the `completed` of a peer that
+// joined as a seeder.
 // To change a rule, raise the maximum and apply the new rule only if `store.clusterVersion` has reached it.
 
 /** The highest cluster version that this release supports. */
-export const MAX_CLUSTER_VERSION = 8
+export const MAX_CLUSTER_VERSION = 9
 
 /** The log or a snapshot needs a cluster version that this release does not support. */
 export class ClusterVersionUnsupported extends Error {

@@ -1,26 +1,27 @@
 // Allocator for the directories of the extendible hash tables that hold the peers of large swarms. It hands
 // out ranges of 2^n words from one array and keeps a free list per size.
 
+import type { TableCapacity } from './capacity.ts'
 import type { CopyOnWrite } from './cow.ts'
 import { CTRL_DIRECTORY_FREE_LISTS_OFFSET, CTRL_DIRECTORY_HIGH_WATER_OFFSET } from './layout.ts'
 
 export class DirectoryAllocator {
   readonly directoryWords: Int32Array<SharedArrayBuffer>
   private readonly controlWords: Int32Array<SharedArrayBuffer>
-  private readonly capacityWords: number
+  private readonly capacity: TableCapacity
   private readonly cow: CopyOnWrite
   private readonly cowBufferIndex: number
 
   constructor(
     words: SharedArrayBuffer,
     control: Int32Array<SharedArrayBuffer>,
-    limit: number,
+    capacity: TableCapacity,
     cow: CopyOnWrite,
     buffer: number,
   ) {
     this.directoryWords = new Int32Array(words)
     this.controlWords = control
-    this.capacityWords = limit
+    this.capacity = capacity
     this.cow = cow
     this.cowBufferIndex = buffer
   }
@@ -34,7 +35,7 @@ export class DirectoryAllocator {
       return free
     }
     const top = this.controlWords[CTRL_DIRECTORY_HIGH_WATER_OFFSET]!
-    if (top + 2 ** bits > this.capacityWords) return -1
+    if (top + 2 ** bits > this.capacity.limits.directoryWords) return -1
     this.controlWords[CTRL_DIRECTORY_HIGH_WATER_OFFSET] = top + 2 ** bits
     return top
   }

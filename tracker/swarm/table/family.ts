@@ -64,11 +64,6 @@ export class PeerSetPool {
   declare readonly unitDataView: DataView
   declare readonly peerDetailWords: Int32Array<SharedArrayBuffer>
   declare readonly pageAllocator: PageAllocator
-  /**
-   * Mask for the bits above bit 24 of a unit number (a peer's position in this pool). It is 0 unless the pool
-   * has room for more than 2^25 peers.
-   */
-  declare readonly unitNumberHighBitsMask: number
   declare readonly directory: DirectoryAllocator
   /**
    * The key (a peer's address and port, or a tag index entry) that `findByLookupKey` and `insertLookupKey`
@@ -105,8 +100,6 @@ export class PeerSetPool {
     this.unitDataView = new DataView(options.unitMemory)
     this.peerDetailWords = new Int32Array(options.peerDetailMemory ?? new SharedArrayBuffer(0))
     this.pageAllocator = options.pageAllocator
-    this.unitNumberHighBitsMask =
-      (1 << (32 - Math.clz32((options.pageAllocator.maxPages * UNITS_PER_PAGE - 1) >>> 25))) - 1
     this.directory = options.directory
     this.controlWords = options.controlWords
     this.hashing = options.hashing

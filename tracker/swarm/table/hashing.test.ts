@@ -220,13 +220,14 @@ test('finds access list entries of any pattern within a few probes', () => {
     const { store } = world
     const { accessIndex, accessRecords, buffers } = store
     for (const hash of hashes) {
-      let link = accessIndex[(store.hashInfoHash(Int32Array.from(hash), 0) >>> 1) % buffers.limits.access]!
+      let link =
+        accessIndex[(store.hashInfoHash(Int32Array.from(hash), 0) >>> 1) % buffers.bootstrapLimits.access]!
       for (
         probeCount++;
         link !== 0 && hash.some((w, j) => accessRecords[(link - 1) * 6 + j] !== w);
         probeCount++
       )
-        link = accessIndex[buffers.limits.access + link - 1]!
+        link = accessIndex[buffers.bootstrapLimits.access + link - 1]!
       assert.ok(!isTorrentAllowed(store, Int32Array.from(hash), 0))
     }
     assert.ok(probeCount / KEYS_PER_PATTERN < 2, `${name}: ${probeCount / KEYS_PER_PATTERN}`)

@@ -256,6 +256,12 @@ export const CTRL_LOST_SESSIONS_UNTIL_OFFSET = 780
  */
 export const CTRL_FEED_LOSSES_OFFSET = 781
 export const CTRL_FEED_LENGTH_AT_LOSS_OFFSET = 782
+/** Offset of the sequence number (float64) of the feed's oldest record when the table last grew. */
+export const CTRL_FEED_START_OFFSET = 784
+/** Offset of the `--memory` in MiB to which the table has grown (capacity.ts), or 0 if it never has. */
+export const CTRL_GROWN_MIB_OFFSET = 786
+/** Offset of a seqlock that is held while a growth moves the hybrid torrents. */
+export const CTRL_GROWTH_SEQLOCK_OFFSET = 787
 /** Size of the control block without the state of a shard. */
 export const CONTROL_BLOCK_WORDS = 1024
 
@@ -288,14 +294,18 @@ export const TABLE_MAGIC = 0x534b4531 // "SKE1"
 /** Length of a time bucket in milliseconds. Timestamps in the table are bucket numbers modulo 2^16. */
 export const TIME_BUCKET_MS = 16_000
 
-/** Table capacities as counts (not bytes), fixed at bootstrap. */
+/** Table capacities as counts (not bytes). */
 export type TableLimits = BootstrapRecord['limits']
 
 /** Maximum number of stored IPv4 peers, IPv6 peers or tags. */
 const MAX_PEERS_OR_TAGS_PER_POOL = 1 << 27
+const MAX_TORRENTS = 1 << 26
 
 export type StoreBuffers = {
-  readonly limits: TableLimits
+  /** The limits in the bootstrap record. `Store.limits` has the current ones. */
+  readonly bootstrapLimits: TableLimits
+  /** The `--memory` in MiB up to which the table can grow within these buffers. */
+  readonly reservedMiB: number
   /**
    * False on weakly ordered CPUs (not x64), where plain reads can be reordered around atomic ones. Readers
    * then lock the swarm.
@@ -379,6 +389,7 @@ const MEMORY_FRACTIONS_BY_TABLE_PART = [0.27, 0.43, 0.15, 0.05] as const
  * Divides `bytes` of memory into capacities: 27 % for torrents, 43 % for IPv4 peers, 15 % for IPv6 peers, 5 %
  * for publications, and the rest for extensions, directories and tags. Untouched pages cost nothing, so the
  * split only decides what fills up first. The access lists get one entry of 32 bytes per 2 KiB.
+ * The state machine calls this function when the table grows, so a change needs a new cluster version.
  */
 export function tableLimitsForMemory(bytes: number, details: boolean): TableLimits {
   const extra = details ? PEER_DETAIL_BYTES : 0
@@ -392,7 +403,7 @@ export function tableLimitsForMemory(bytes: number, details: boolean): TableLimi
       ),
     )
   return {
-    torrents: Math.max(1024, Math.min(1 << 26, Math.floor((bytes * torrents) / 80))),
+    torrents: Math.max(1024, Math.min(MAX_TORRENTS, Math.floor((bytes * torrents) / 80))),
     extensions: Math.max(256, Math.min(1 << 24, Math.floor((bytes * 0.03) / 64))),
     pages4: pages(four, 12 + extra),
     pages6: pages(six, 24 + extra),
@@ -404,12 +415,24 @@ export function tableLimitsForMemory(bytes: number, details: boolean): TableLimi
   }
 }
 
+/** Returns the limits of a table after it has grown to `memoryMiB`. With 0, they are unchanged. */
+export function grownLimits(limits: TableLimits, memoryMiB: number): TableLimits {
+  if (memoryMiB === 0) return limits
+  const { details, ...counts } = tableLimitsForMemory(memoryMiB * 2 ** 20, limits.details)
+  for (const name of Object.keys(counts) as (keyof typeof counts)[])
+    counts[name] = Math.max(counts[name]!, limits[name] ?? 0)
+  return { ...counts, details }
+}
+
 /**
  * Returns a `--memory` that gives these limits, in bytes. It is the inverse of `tableLimitsForMemory`, and
  * exact for whole MiB.
  */
-export function memoryForTableLimits({ torrents }: TableLimits): number {
-  const bytes = (torrents * 80) / MEMORY_FRACTIONS_BY_TABLE_PART[0]
+export function memoryForTableLimits({ torrents, publications }: TableLimits): number {
+  const bytes =
+    torrents === MAX_TORRENTS && publications !== undefined
+      ? (publications * 64) / MEMORY_FRACTIONS_BY_TABLE_PART[3]
+      : (torrents * 80) / MEMORY_FRACTIONS_BY_TABLE_PART[0]
   const wholeMiB = Math.ceil(bytes / 2 ** 20) * 2 ** 20
   return tableLimitsForMemory(wholeMiB, false).torrents === torrents ? wholeMiB : Math.ceil(bytes)
 }
@@ -426,7 +449,7 @@ export function publicationBlockCapacity({ publications, torrents }: TableLimits
  * is a quarter to a half of the IPv4 peer capacity. `accountsThatFitInMemory` limits how many are used.
  */
 export function maxTrafficAccounts({ pages4 }: TableLimits): number {
-  return 2 ** Math.min(22, Math.max(10, Math.floor(Math.log2((pages4 * UNITS_PER_PAGE) / 2))))
+  return 1 << Math.min(22, Math.max(10, 31 - Math.clz32((pages4 * UNITS_PER_PAGE) / 2)))
 }
 
 /**
@@ -503,40 +526,54 @@ export function accountsThatFitInMemory(limits: TableLimits, swarmBytes: number)
   return Math.min(sessions.capacity, Math.floor(freeBytes / (4 * (ACCOUNT_WORDS + sessions.recordWords))))
 }
 
-/** Allocates all buffers. The OS commits their pages only when they are first written. */
-export function allocateTableBuffers(limits: TableLimits, hasStrongMemoryOrder: boolean): StoreBuffers {
-  const shared = (bytes: number) => new SharedArrayBuffer(Math.ceil(bytes / 65536) * 65536)
+/**
+ * Allocates all buffers, with room to grow to `reservedMiB`. The OS commits their pages only when they are
+ * first written.
+ */
+export function allocateTableBuffers(
+  bootstrapLimits: TableLimits,
+  hasStrongMemoryOrder: boolean,
+  reservedMiB = 0,
+): StoreBuffers {
+  const bytesByName = bufferSizesOf(grownLimits(bootstrapLimits, reservedMiB))
+  const buffers = Object.fromEntries(
+    Object.entries(bytesByName).map(([name, bytes]) => [name, new SharedArrayBuffer(bytes)]),
+  ) as Record<keyof typeof bytesByName, SharedArrayBuffer>
+  return { bootstrapLimits, reservedMiB, hasStrongMemoryOrder, ...buffers }
+}
+
+/** Returns the size in bytes that each buffer needs for these limits. */
+export function bufferSizesOf(limits: TableLimits) {
+  const padded = (bytes: number) => Math.ceil(bytes / 65536) * 65536
   const units4 = limits.pages4 * UNITS_PER_PAGE
   const units6 = limits.pages6 * UNITS_PER_PAGE
   return {
-    limits,
-    hasStrongMemoryOrder,
-    controlWords: shared((CTRL_SHARD_SEQLOCK_OFFSET + 1) * 4),
-    torrentIndex: shared(2 ** (indexLog2SizeFor(limits.torrents) + 1) * 4),
-    torrentRecords: shared(limits.torrents * TORRENT_RECORD_WORDS * 4),
-    extensionRecords: shared(limits.extensions * TORRENT_RECORD_WORDS * 4),
-    hashDirectories: shared(limits.directoryWords * 4),
-    accessRecords: shared(limits.access * ACCESS_RECORD_WORDS * 4),
-    ipv4Peers: shared(units4 * IPV4_IPV6_TAG_UNIT_BYTES[0]),
-    ipv4PageMetadata: shared(limits.pages4 * PAGE_METADATA_WORDS * 4),
-    ipv4PeerDetails: shared(limits.details ? units4 * PEER_DETAIL_BYTES : 0),
-    ipv6Peers: shared(units6 * IPV4_IPV6_TAG_UNIT_BYTES[1]),
-    ipv6PageMetadata: shared(limits.pages6 * PAGE_METADATA_WORDS * 4),
-    ipv6PeerDetails: shared(limits.details ? units6 * PEER_DETAIL_BYTES : 0),
-    identityTags: shared(limits.pagesTags * UNITS_PER_PAGE * IPV4_IPV6_TAG_UNIT_BYTES[2]),
-    tagPageMetadata: shared(limits.pagesTags * PAGE_METADATA_WORDS * 4),
-    publicationBlocks: shared(publicationBlockCapacity(limits) * TORRENT_RECORD_WORDS * 4),
-    credentialRecords: shared(MAX_CREDENTIALS * CREDENTIAL_WORDS * 4),
-    trafficAccounts: shared(
+    controlWords: padded((CTRL_SHARD_SEQLOCK_OFFSET + 1) * 4),
+    torrentIndex: padded(2 ** (indexLog2SizeFor(limits.torrents) + 1) * 4),
+    torrentRecords: padded(limits.torrents * TORRENT_RECORD_WORDS * 4),
+    extensionRecords: padded(limits.extensions * TORRENT_RECORD_WORDS * 4),
+    hashDirectories: padded(limits.directoryWords * 4),
+    accessRecords: padded(limits.access * ACCESS_RECORD_WORDS * 4),
+    ipv4Peers: padded(units4 * IPV4_IPV6_TAG_UNIT_BYTES[0]),
+    ipv4PageMetadata: padded(limits.pages4 * PAGE_METADATA_WORDS * 4),
+    ipv4PeerDetails: padded(limits.details ? units4 * PEER_DETAIL_BYTES : 0),
+    ipv6Peers: padded(units6 * IPV4_IPV6_TAG_UNIT_BYTES[1]),
+    ipv6PageMetadata: padded(limits.pages6 * PAGE_METADATA_WORDS * 4),
+    ipv6PeerDetails: padded(limits.details ? units6 * PEER_DETAIL_BYTES : 0),
+    identityTags: padded(limits.pagesTags * UNITS_PER_PAGE * IPV4_IPV6_TAG_UNIT_BYTES[2]),
+    tagPageMetadata: padded(limits.pagesTags * PAGE_METADATA_WORDS * 4),
+    publicationBlocks: padded(publicationBlockCapacity(limits) * TORRENT_RECORD_WORDS * 4),
+    credentialRecords: padded(MAX_CREDENTIALS * CREDENTIAL_WORDS * 4),
+    trafficAccounts: padded(
       (firstAccountOffset(maxTrafficAccounts(limits)) + maxTrafficAccounts(limits) * ACCOUNT_WORDS) * 4,
     ),
-    deniedNetworks: shared(MAX_DENIED_NETWORKS * DENIED_NETWORK_WORDS * 4),
-    transferSessions: shared(recordTableWordCount(sessionTableLayout(limits)) * 4),
-    hybridPairs: shared(recordTableWordCount(hybridPairTableLayout(limits)) * 4),
-    transferFeed: shared(transferFeedCapacity(limits) * TRANSFER_FEED_RECORD_WORDS * 4),
-    countsBeforeWrite: shared(3 * 4),
-    credentialIndex: shared(2 * CREDENTIAL_INDEX_WORDS * 4),
-    accessIndex: shared(limits.access * 2 * 4),
-    slotRequests: shared(REQUEST_SAMPLES * 8 * 4),
+    deniedNetworks: padded(MAX_DENIED_NETWORKS * DENIED_NETWORK_WORDS * 4),
+    transferSessions: padded(recordTableWordCount(sessionTableLayout(limits)) * 4),
+    hybridPairs: padded(recordTableWordCount(hybridPairTableLayout(limits)) * 4),
+    transferFeed: padded(transferFeedCapacity(limits) * TRANSFER_FEED_RECORD_WORDS * 4),
+    countsBeforeWrite: padded(3 * 4),
+    credentialIndex: padded(2 * CREDENTIAL_INDEX_WORDS * 4),
+    accessIndex: padded(limits.access * 2 * 4),
+    slotRequests: padded(REQUEST_SAMPLES * 8 * 4),
   }
 }

@@ -8,6 +8,7 @@
 //   3    next page + 1 in the list of partly used or free pages
 //   4    previous page + 1
 
+import type { TableCapacity } from './capacity.ts'
 import type { CopyOnWrite } from './cow.ts'
 import * as layout from './layout.ts'
 
@@ -36,7 +37,8 @@ export class PageAllocator {
   declare readonly pageMetadata: Int32Array<SharedArrayBuffer>
   declare private readonly controlWords: Int32Array<SharedArrayBuffer>
   declare private readonly allocatorStateOffset: number
-  declare readonly maxPages: number
+  declare private readonly family: number
+  declare private readonly capacity: TableCapacity
   declare private readonly cow: CopyOnWrite
   declare private readonly cowBufferIndex: number
 
@@ -45,16 +47,22 @@ export class PageAllocator {
     words: SharedArrayBuffer,
     control: Int32Array<SharedArrayBuffer>,
     family: number,
-    limit: number,
+    capacity: TableCapacity,
     cow: CopyOnWrite,
     buffer: number,
   ) {
     this.pageMetadata = new Int32Array(words)
     this.controlWords = control
     this.allocatorStateOffset = CTRL_PEER_ALLOCATORS_OFFSET + family * ALLOCATOR_STATE_WORDS
-    this.maxPages = limit
+    this.family = family
+    this.capacity = capacity
     this.cow = cow
     this.cowBufferIndex = buffer
+  }
+
+  get maxPages(): number {
+    const { limits } = this.capacity
+    return this.family === 0 ? limits.pages4 : this.family === 1 ? limits.pages6 : limits.pagesTags
   }
 
   /** Returns the number of units (peers or tags) stored in one page of a large swarm's hash table. */

@@ -142,7 +142,7 @@ function allocateBlocks(store: Store, count: number): number[] | null {
   const c = store.controlWords
   const P = store.publicationBlocks
   const taken: number[] = []
-  const maxBlocks = publicationBlockCapacity(store.buffers.limits)
+  const maxBlocks = publicationBlockCapacity(store.limits)
   const [free, top] = [c[CTRL_METADATA_FREE_LIST_OFFSET]!, c[CTRL_METADATA_HIGH_WATER_OFFSET]!]
   while (taken.length < count) {
     let number = c[CTRL_METADATA_FREE_LIST_OFFSET]! - 1

@@ -1,6 +1,7 @@
 // One thread's view of the swarm table: typed arrays over the shared buffers, and torrent lookup. The few
 // methods that write (counters, extension records) may be called only on the replica thread.
 
+import { TableCapacity } from './capacity.ts'
 import { CopyOnWrite } from './cow.ts'
 import { DirectoryAllocator } from './directory.ts'
 import { PeerSetPool } from './family.ts'
@@ -106,6 +107,7 @@ export class Store {
   declare readonly credentialRecords: Int32Array<SharedArrayBuffer>
   declare readonly credentialIndex: Int32Array<SharedArrayBuffer>
   declare readonly countsBeforeWrite: Int32Array<SharedArrayBuffer>
+  declare readonly capacity: TableCapacity
   declare readonly cow: CopyOnWrite
   declare readonly hashing: Hashing
   declare readonly peers4: PeerSetPool
@@ -132,11 +134,11 @@ export class Store {
     this.countsBeforeWrite = new Int32Array(buffers.countsBeforeWrite)
     this.cow = new CopyOnWrite(BUFFER_NAMES.map((name) => new Uint8Array(buffers[name])))
     this.hashing = new Hashing(this.controlWords)
-    const { limits } = buffers
+    this.capacity = new TableCapacity(buffers)
     const directory = new DirectoryAllocator(
       buffers.hashDirectories,
       this.controlWords,
-      limits.directoryWords,
+      this.capacity,
       this.cow,
       bufferIndexOf('hashDirectories'),
     )
@@ -149,7 +151,6 @@ export class Store {
         keyof StoreBuffers & string,
         'ipv4PeerDetails' | 'ipv6PeerDetails' | null,
       ],
-      limit: number,
     ) =>
       new PeerSetPool({
         uint16sPerUnit,
@@ -162,7 +163,7 @@ export class Store {
           buffers[names[1]] as SharedArrayBuffer,
           this.controlWords,
           number,
-          limit,
+          this.capacity,
           this.cow,
           bufferIndexOf(names[1] as 'ipv4PageMetadata'),
         ),
@@ -173,9 +174,13 @@ export class Store {
         unitBufferIndex: bufferIndexOf(names[0] as 'ipv4Peers'),
         detailBufferIndex: names[2] === null ? -1 : bufferIndexOf(names[2]),
       })
-    this.peers4 = family(0, 6, 3, ['ipv4Peers', 'ipv4PageMetadata', 'ipv4PeerDetails'], limits.pages4)
-    this.peers6 = family(1, 12, 9, ['ipv6Peers', 'ipv6PageMetadata', 'ipv6PeerDetails'], limits.pages6)
-    this.identityTags = family(2, 4, 4, ['identityTags', 'tagPageMetadata', null], limits.pagesTags)
+    this.peers4 = family(0, 6, 3, ['ipv4Peers', 'ipv4PageMetadata', 'ipv4PeerDetails'])
+    this.peers6 = family(1, 12, 9, ['ipv6Peers', 'ipv6PageMetadata', 'ipv6PeerDetails'])
+    this.identityTags = family(2, 4, 4, ['identityTags', 'tagPageMetadata', null])
+  }
+
+  get limits(): layout.TableLimits {
+    return this.capacity.limits
   }
 
   /** Returns the hash of an info_hash, which selects its first index slot after masking. */
@@ -260,7 +265,7 @@ export class Store {
         this.extensionRecords[number * TORRENT_RECORD_WORDS + EXT_NEXT_FREE_OFFSET]!
     else {
       number = c[CTRL_EXTENSION_HIGH_WATER_OFFSET]!
-      if (number >= this.buffers.limits.extensions) return -1
+      if (number >= this.limits.extensions) return -1
       c[CTRL_EXTENSION_HIGH_WATER_OFFSET] = number + 1
     }
     this.copyExtensionBeforeWrite(number * TORRENT_RECORD_WORDS)
@@ -395,7 +400,7 @@ export class Store {
 
   /** True if there is little or no space for more torrents or peers. */
   get isNearlyFull(): boolean {
-    const { torrents, pages4, pages6 } = this.buffers.limits
+    const { torrents, pages4, pages6 } = this.limits
     const full = (used: number, capacity: number): boolean => used > capacity * NEARLY_FULL_FRACTION
     if (full(this.controlWords[CTRL_TORRENT_COUNT_OFFSET]!, torrents)) return true
     return (
@@ -413,7 +418,7 @@ export class Store {
 
   /** Approximate memory used by torrents, peers and publications, in bytes. */
   get swarmBytesInUse(): number {
-    const unit = this.buffers.limits.details ? 48 : 0
+    const unit = this.limits.details ? 48 : 0
     return (
       this.controlWords[CTRL_TORRENT_COUNT_OFFSET]! * TORRENT_RECORD_WORDS * 4 +
       2 ** this.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]! * 4 +
@@ -431,16 +436,16 @@ export class Store {
       this.controlWords[CTRL_CREDENTIALS_OFFSET + 1]! * CREDENTIAL_WORDS * 4 +
       this.controlWords[CTRL_ACCOUNTS_OFFSET]! * ACCOUNT_WORDS * 4 +
       [layout.sessionTableLayout, layout.hybridPairTableLayout]
-        .map((layoutOf) => layoutOf(this.buffers.limits))
+        .map((layoutOf) => layoutOf(this.limits))
         .reduce((sum, table) => sum + this.controlWords[table.controlOffset]! * table.recordWords * 4, 0) +
       this.transferFeedBytes
     )
   }
 
-  /** Size of the retained records of the transfer feed, in bytes. */
+  /** Size of the part of the transfer feed that may hold records, in bytes. */
   get transferFeedBytes(): number {
     const length = this.controlAsFloat64[layout.CTRL_TRANSFER_FEED_LENGTH_OFFSET / 2]!
-    const retained = Math.min(length, layout.transferFeedCapacity(this.buffers.limits))
+    const retained = Math.min(length, layout.transferFeedCapacity(this.limits))
     return retained * layout.TRANSFER_FEED_RECORD_WORDS * 4
   }
 

@@ -48,7 +48,9 @@ export type Failure = { readonly failure: string; readonly code?: number }
 /** The promises never settle if the tracker does not respond. */
 export type Connection = {
   announce(fields: Announce): Promise<Success | Failure>
-  scrape(infoHash: Announce['infoHash']): Promise<Pick<Success, 'seeders' | 'leechers'> | Failure>
+  scrape(
+    infoHash: Announce['infoHash'],
+  ): Promise<(Pick<Success, 'seeders' | 'leechers'> & { completed: number }) | Failure>
   close(): void
   /** The WebRTC offers that have arrived. */
   readonly offers?: readonly unknown[]
@@ -172,8 +174,8 @@ async function openHttp({ httpPort }: Replica, identity: Identity): Promise<Conn
       const reply = http.strictScrapeReply(body)
       if (reply.kind === 'failure') return { failure: reply.reason, code }
       assert.ok(reply.kind === 'scrape')
-      const { complete, incomplete } = reply.files.get(infoHash.toHex())!
-      return { seeders: complete, leechers: incomplete }
+      const { complete, incomplete, downloaded } = reply.files.get(infoHash.toHex())!
+      return { seeders: complete, leechers: incomplete, completed: downloaded }
     },
     close() {},
   }
@@ -188,7 +190,7 @@ async function openWebSocket({ httpPort }: Replica, identity: Identity): Promise
     'failure reason'?: string
     info_hash?: string
     interval: number
-    files: Record<string, Counts>
+    files: Record<string, Counts & { downloaded: number }>
     offer?: object
   }
   const offers: object[] = []
@@ -223,9 +225,10 @@ async function openWebSocket({ httpPort }: Replica, identity: Identity): Promise
         (message) => ({ ...countsOf(message), interval: message.interval, ports: null }),
       ),
     scrape: (infoHash) =>
-      send({ action: 'scrape', info_hash: latin1(infoHash) }, ({ files }) =>
-        countsOf(files[latin1(infoHash)]!),
-      ),
+      send({ action: 'scrape', info_hash: latin1(infoHash) }, ({ files }) => ({
+        ...countsOf(files[latin1(infoHash)]!),
+        completed: files[latin1(infoHash)]!.downloaded,
+      })),
     close: () => socket.terminate(),
   }
 }

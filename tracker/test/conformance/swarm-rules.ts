@@ -49,6 +49,18 @@ export const SWARM_RULES: readonly Rule[] = [
     },
   },
   {
+    name: 'counts a completion once after a first announce with left=0, as from a magnet link',
+    async check(cell) {
+      const client = await cell.connect()
+      await client.succeeds('committed', { event: 'started', left: 0 })
+      assert.partialDeepStrictEqual(await client.scrape(), { seeders: 1, completed: 0 })
+      for (const event of ['completed', 'completed', 'started', 'completed'] as const) {
+        await client.succeeds('committed', { event, left: 0 })
+        assert.partialDeepStrictEqual(await client.scrape(), { seeders: 1, completed: 1 })
+      }
+    },
+  },
+  {
     name: 'commits every event, but not an unchanged announce',
     async check(cell) {
       const client = await cell.connect()

@@ -1,4 +1,4 @@
-// Unpacks what the previous release wrote and sent (see upgrade.slow.test.ts).
+// Unpacks what an earlier release wrote and sent (see upgrade.slow.test.ts).
 
 import { execFileSync } from 'node:child_process'
 import * as fs from 'node:fs'
@@ -14,9 +14,9 @@ type Expected = {
   readonly digests: Record<string, string[]>
 }
 
-export function unpackFixture(t: TestContext): Expected & { readonly folder: string } {
+export function unpackFixture(t: TestContext, release = '0.6.0'): Expected & { readonly folder: string } {
   const folder = createTempDir(t)
-  const input = zstdDecompressSync(fs.readFileSync(join(import.meta.dirname, 'testdata/0.6.0.tar.zst')))
+  const input = zstdDecompressSync(fs.readFileSync(join(import.meta.dirname, `testdata/${release}.tar.zst`)))
   execFileSync('tar', ['-xf', '-', '-C', folder], { input })
   return { folder, ...JSON.parse(fs.readFileSync(join(folder, 'expected.json'), 'utf8')) }
 }

@@ -1,10 +1,10 @@
-// Tests this tree against what release 0.6.0 wrote and sent (docs/development/testing.md, "Upgrades").
+// Tests this tree against what releases 0.6.0 and 0.7.0 wrote and sent (docs/development/testing.md).
 //
 // testdata/0.6.0.tar.zst is the output of record.ts, run in a checkout of 0.6.0. It has the data
 // directories of a standalone tracker and of two shards, each with a snapshot and later log entries. It also
 // has backups, the frames that the replicas sent, and the responses and tables that 0.6.0 produced from those
 // directories. The standalone tracker was restored from a backup with an unsalted passkey. Never record the
-// file again to make a test pass.
+// file again to make a test pass. testdata/0.7.0.tar.zst is the same for 0.7.0, without that backup.
 
 import assert from 'node:assert/strict'
 import * as fs from 'node:fs'
@@ -40,20 +40,25 @@ const TIMING_DEPENDENT = [
   /^response 0a000000 (?!0[017])/,
 ]
 /**
- * What this tree sends at cluster version 7 although 0.6.0 does not, such as `hello.newKey`. Add an item only
- * if 0.6.0 ignores it and this tree works without it, and check that with `npm run e2e -- upgrade --from`.
+ * What this tree sends at a release's cluster version although the release does not, such as `hello.newKey`.
+ * Add an item only if the release ignores it and this tree works without it, and check that with
+ * `npm run e2e -- upgrade --from`.
  */
-const COMPATIBLE_ADDITIONS: readonly string[] = [
-  'keepalive.fault',
-  'keepalive.leaderRequest',
-  'keepalive.trustedIds',
-  'keepalive.wallClockMs',
-  'shard-control gossip request.body.peerDetails',
-  'shard-control gossip request.body.wallClockMs',
-  'shard-control gossip response.result.peerDetails',
-  'shard-control gossip response.result.wallClockMs',
-  'shard-control report response.result.members[].fault',
-]
+const COMPATIBLE_ADDITIONS = {
+  '0.6.0': [
+    'keepalive.fault',
+    'keepalive.leaderRequest',
+    'keepalive.offeredMiB',
+    'keepalive.trustedIds',
+    'keepalive.wallClockMs',
+    'shard-control gossip request.body.peerDetails',
+    'shard-control gossip request.body.wallClockMs',
+    'shard-control gossip response.result.peerDetails',
+    'shard-control gossip response.result.wallClockMs',
+    'shard-control report response.result.members[].fault',
+  ],
+  '0.7.0': ['keepalive.offeredMiB'],
+}
 /** The first word of the log entries that 0.6.0 applies: the kind, and the format version 1. */
 const ENTRY_TYPES = new Set([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15].map((kind) => kind | (1 << 8)))
 
@@ -68,38 +73,40 @@ test("a tracker's data directory opens and serves the same as under 0.6.0", asyn
   )
 })
 
-test('each log entry and the passing of time give the same table as under 0.6.0', async (t) => {
-  const { folder, digests } = unpackFixture(t)
-  for (const [name, expected] of Object.entries(digests)) {
-    const found = await replayLog(join(folder, name))
-    for (const [i, line] of expected.entries())
-      assert.equal(
-        found[i],
-        line,
-        `the table of ${name} differs at ${line}: a changed rule needs a new cluster version`,
-      )
-  }
-})
+for (const [release, additions] of Object.entries(COMPATIBLE_ADDITIONS)) {
+  test(`each log entry and the passing of time give the same table as under ${release}`, async (t) => {
+    const { folder, digests } = unpackFixture(t, release)
+    for (const [name, expected] of Object.entries(digests)) {
+      const found = await replayLog(join(folder, name))
+      for (const [i, line] of expected.entries())
+        assert.equal(
+          found[i],
+          line,
+          `the table of ${name} differs at ${line}: a changed rule needs a new cluster version`,
+        )
+    }
+  })
 
-test("a cluster's data directories open, and its replicas send the same messages as under 0.6.0", async (t) => {
-  const { folder, secrets, observed } = unpackFixture(t)
-  {
-    await using d = await Deployment.open(folder)
-    assert.deepEqual(await runCluster(d, secrets.cluster), observed.cluster)
-  }
-  for (const name of ['r0', 's1'])
-    assert.deepEqual((await readEntryTypes(join(folder, name))).difference(ENTRY_TYPES), new Set())
-  const recorded = readMessages(join(folder, 'sent-by-release'))
-  const sent = readMessages(join(folder, 'sent'))
-  const isCertain = (item: string): boolean => !TIMING_DEPENDENT.some((pattern) => pattern.test(item))
-  assert.deepEqual(
+  test(`a cluster's data directories open, and its replicas send the same messages as under ${release}`, async (t) => {
+    const { folder, secrets, observed } = unpackFixture(t, release)
     {
-      removed: findUnmatched(recorded, sent).filter(isCertain),
-      added: findUnmatched(sent, recorded).filter(isCertain),
-    },
-    { removed: [], added: COMPATIBLE_ADDITIONS },
-  )
-})
+      await using d = await Deployment.open(folder)
+      assert.deepEqual(await runCluster(d, secrets.cluster), observed.cluster)
+    }
+    for (const name of ['r0', 's1'])
+      assert.deepEqual((await readEntryTypes(join(folder, name))).difference(ENTRY_TYPES), new Set())
+    const recorded = readMessages(join(folder, 'sent-by-release'))
+    const sent = readMessages(join(folder, 'sent'))
+    const isCertain = (item: string): boolean => !TIMING_DEPENDENT.some((pattern) => pattern.test(item))
+    assert.deepEqual(
+      {
+        removed: findUnmatched(recorded, sent).filter(isCertain),
+        added: findUnmatched(sent, recorded).filter(isCertain),
+      },
+      { removed: [], added: additions },
+    )
+  })
+}
 
 /** Each decoder returns null if it rejects a frame's body. */
 const DECODERS: Record<number, (body: Uint8Array) => unknown> = {

@@ -29,6 +29,8 @@ const KEEPALIVE_MS = 1000
 const DRAIN_MS = 500
 /** Delay before the replicas raise the cluster version, once all of them support the new one. */
 const RAISE_VERSION_AFTER = '5s'
+/** The `--memory` of the last restarts. */
+const GROWN_MEMORY_MIB = 256
 
 export type UpgradeOptions = {
   readonly older: Tree
@@ -158,10 +160,12 @@ class UpgradeRun {
     // Finish the upgrade. Once the cluster version rises, the older version can no longer start.
     const raise = ['--raise-cluster-version-after', RAISE_VERSION_AFTER]
     replicas.flagsOf = (tree, flags) => (tree === newer ? [...flags, ...raise] : flags)
+    replicas.setMemory(GROWN_MEMORY_MIB)
     await this.restartWithVersion(returns, newer)
     for (const replica of replicas.all.filter((each) => each !== returns))
       await this.restartWithVersion(replica, newer)
     await this.runStep('the cluster version rises', () => this.waitForClusterVersion(NEXT_CLUSTER_VERSION))
+    await this.runStep('the table grows', () => replicas.waitForCapacity(GROWN_MEMORY_MIB))
     await this.assertDowngradeRejected((await this.followers())[0]!)
     await this.transferLeadership((await this.followers())[0]!)
   }

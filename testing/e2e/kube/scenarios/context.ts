@@ -34,6 +34,7 @@ export type ClusterStatus = {
   voters?: number
   desiredReplicas?: number
   announcesPerSecond?: number
+  memory?: string
   version?: string
   members?: Member[]
   conditions?: { type: string; status: string; reason?: string; message?: string }[]

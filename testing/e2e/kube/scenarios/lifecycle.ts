@@ -1,9 +1,13 @@
-// Lifecycle scenarios: install, manual scaling and autoscaling. Durations are reported but not asserted.
+// Lifecycle scenarios: install, manual scaling, autoscaling and growth. Durations are reported but not
+// asserted.
 
+import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
   CLUSTER_NAME,
+  findCondition,
   formatEventTimings,
+  getClusterStatus,
   measureEvent,
   NAMESPACE,
   RELEASE_NAME,
@@ -174,5 +178,38 @@ export const autoscaleScenario: Scenario = {
     )
     await setSpec(context, { autoscaling: null })
     await waitUntilHealthy(context, 3, 60)
+  },
+}
+
+export const growthScenario: Scenario = {
+  name: 'grow',
+  what: 'a larger spec.memory grows the table, and one that fits no node can be taken back',
+  inDefaultTier: false,
+  minutes: 8,
+  async run(context) {
+    await measureEvent(
+      context,
+      'spec.memory 128Mi -> 1000Gi -> 512Mi',
+      async () => {
+        await setSpec(context, { memory: '1000Gi' })
+        await waitFor('a pod cannot be scheduled', 90, async () => {
+          const { reason } = findCondition(await getClusterStatus(context), 'Degraded')
+          return reason === 'PodCannotStart' ? undefined : reason
+        })
+        // This is the lowest limit that the operator accepts.
+        await setSpec(context, { memory: '512Mi', resources: { limits: { memory: '768Mi' } } })
+      },
+      () => waitUntilHealthy(context, 3, 240),
+    )
+    assert.equal((await getClusterStatus(context)).memory, '512Mi')
+    const events = await context.target.kubectl([
+      '-n',
+      NAMESPACE,
+      'get',
+      'events',
+      '--field-selector=reason=CapacityRaised',
+    ])
+    assert.match(events.out, /grew from 128Mi to 512Mi/)
+    await assert.rejects(setSpec(context, { memory: '128Mi' }), /cannot be less than status.memory/)
   },
 }

@@ -301,7 +301,7 @@ export class HttpTracker {
       const peers6 = count6 === 0 ? '' : peerBytes.toString('latin1', end4, end4 + count6 * 18)
       body = compactAnnounceResponse(announcer, ip, intervals, peerBytes.toString('latin1', 0, end4), peers6)
     } else {
-      const hasStoredIds = peerIds === true && options.store.buffers.limits.details
+      const hasStoredIds = peerIds === true && options.store.limits.details
       const storedIds = hasStoredIds ? this.selectedPeerIds(count4 + count6) : null
       const ids = typeof peerIds === 'boolean' ? storedIds : peerIds
       body = nonCompactAnnounceResponse(announcer, ip, intervals, peerBytes, 0, count4, count6, ids)

@@ -1248,6 +1248,20 @@ export declare type Table = Message<"skep.cluster.v1.Table"> & {
    * @generated from field: uint64 capacity_bytes = 8;
    */
   capacityBytes: bigint;
+
+  /**
+   * The --memory that gives the current capacities. Every replica needs at least this value.
+   *
+   * @generated from field: uint64 memory_bytes = 9;
+   */
+  memoryBytes: bigint;
+
+  /**
+   * Why the table has not yet grown to the larger --memory of some replica, or empty.
+   *
+   * @generated from field: string growth_pending_reason = 10;
+   */
+  growthPendingReason: string;
 };
 
 /**
@@ -1299,6 +1313,20 @@ export declare type TableJson = {
    * @generated from field: uint64 capacity_bytes = 8;
    */
   capacityBytes?: string;
+
+  /**
+   * The --memory that gives the current capacities. Every replica needs at least this value.
+   *
+   * @generated from field: uint64 memory_bytes = 9;
+   */
+  memoryBytes?: string;
+
+  /**
+   * Why the table has not yet grown to the larger --memory of some replica, or empty.
+   *
+   * @generated from field: string growth_pending_reason = 10;
+   */
+  growthPendingReason?: string;
 };
 
 /**

@@ -1,0 +1,58 @@
+// The current limits of the table. They are replicated, because they decide which peers are stored. Each
+// replica reserves its buffers for its own `--memory`, which may be larger, so the table can grow in place.
+
+import * as layout from './layout.ts'
+
+const { CTRL_GROWN_MIB_OFFSET } = layout
+
+/** The first cluster version in which the table can grow. */
+export const MIN_CLUSTER_VERSION_FOR_GROWTH = 9
+
+/** The cluster's table is larger than this replica's `--memory`. */
+export class MemoryTooSmall extends Error {
+  override readonly name = 'MemoryTooSmall'
+  constructor(memoryMiB: number, requiredMiB: number) {
+    super(
+      `--memory ${memoryMiB}MiB is too small for the cluster's table, which cannot shrink: ` +
+        `use at least ${requiredMiB}MiB, or restore a backup into a new cluster`,
+    )
+  }
+}
+
+/** One thread's view of the limits. It notices a growth or a loaded snapshot at the next read. */
+export class TableCapacity {
+  declare private readonly buffers: layout.StoreBuffers
+  declare private readonly controlWords: Int32Array<SharedArrayBuffer>
+  declare private cachedLimits: layout.TableLimits
+  private cachedGrownMiB = 0
+
+  constructor(buffers: layout.StoreBuffers) {
+    this.buffers = buffers
+    this.controlWords = new Int32Array(buffers.controlWords)
+    this.cachedLimits = buffers.bootstrapLimits
+  }
+
+  /** The `--memory` in MiB to which the table has grown, or 0 if it never has. */
+  get grownMiB(): number {
+    return this.controlWords[CTRL_GROWN_MIB_OFFSET]!
+  }
+
+  /** The `--memory` that every member needs, in MiB. */
+  get memoryMiB(): number {
+    return this.grownMiB || Math.ceil(layout.memoryForTableLimits(this.buffers.bootstrapLimits) / 2 ** 20)
+  }
+
+  /** The current limits. It is the same object until they change. */
+  get limits(): layout.TableLimits {
+    if (this.grownMiB !== this.cachedGrownMiB) {
+      this.cachedGrownMiB = this.grownMiB
+      this.cachedLimits = layout.grownLimits(this.buffers.bootstrapLimits, this.cachedGrownMiB)
+    }
+    return this.cachedLimits
+  }
+
+  /** Throws MemoryTooSmall unless the buffers can hold a table that has grown to `grownMiB`. */
+  assertReserved(grownMiB: number): void {
+    if (grownMiB > this.buffers.reservedMiB) throw new MemoryTooSmall(this.buffers.reservedMiB, grownMiB)
+  }
+}
