@@ -3,7 +3,8 @@
 //
 //   1. If the clients of a replica have failed for 10 s, no display says "healthy". That replica does not say
 //      "all torrents are served", and neither does any other if no client has succeeded anywhere.
-//   2. If clients succeed at every replica, no display keeps reporting an outage.
+//   2. If a fifth of the clients of a replica have kept failing for 10 s, no display says "healthy".
+//   3. If clients succeed at every replica, no display keeps reporting an outage.
 //
 // A reading is judged by the requests before and after it, so a recovery or a new fault never contradicts it.
 
@@ -26,6 +27,14 @@ export type Reading = {
 /** How long clients must have failed or succeeded, and the longest pause between their requests. */
 const FAILURE = { succeeded: false, forMs: 10_000, maxGapMs: 5000 }
 const SUCCESS = { succeeded: true, forMs: 4000, maxGapMs: 1500 }
+/** This share of the requests must fail in each of these spans around a reading, so one short fault is no proof. */
+const MIN_FAILED_SHARE = 0.2
+const FAILED_SHARE_SPANS_MS = [
+  [-13_000, -10_000],
+  [-10_000, -5000],
+  [-5000, 0],
+  [0, 3000],
+] as const
 /**
  * The request that confirms a reading must follow it this closely, or a new fault could have caused its
  * result.
@@ -73,7 +82,12 @@ export class HealthChecker {
       return falseOutages >= FALSE_OUTAGE_READINGS ? 'clients succeeded at every replica' : ''
     }
     const failing = members.filter((member) => this.hasLasted(FAILURE, member, reading))
-    if (failing.length === 0) return ''
+    if (failing.length === 0) {
+      const unreliable = text === 'healthy' && members.find((member) => this.hasFailedShare(member, reading))
+      return unreliable
+        ? `at least ${100 * MIN_FAILED_SHARE} % of the clients had failed for 10 s at ${unreliable}`
+        : ''
+    }
     const isWrong =
       text === 'healthy' ||
       (text.includes('all torrents are served') &&
@@ -90,6 +104,16 @@ export class HealthChecker {
       if (probes[i]!.sentMs >= toMs) return probes[i]!.sentMs <= toMs + MAX_CONFIRMATION_DELAY_MS
     }
     return false
+  }
+
+  private hasFailedShare(replica: string, { fromMs, toMs }: Reading): boolean {
+    const probes = this.probesByReplica.get(replica) ?? []
+    const countUpTo = (ms: number): number => probes.findLastIndex(({ sentMs }) => sentMs <= ms) + 1
+    return FAILED_SHARE_SPANS_MS.every(([startMs, endMs]) => {
+      const originMs = startMs < 0 ? fromMs : toMs
+      const span = probes.slice(countUpTo(originMs + startMs), countUpTo(originMs + endMs))
+      return span.filter(({ succeeded }) => succeeded === false).length / span.length >= MIN_FAILED_SHARE
+    })
   }
 
   private hasAnySuccess({ fromMs, toMs }: Reading): boolean {

@@ -3,7 +3,7 @@
 // run ends. The caller must already be in its own namespace (see testing/harness/namespaces.ts), or the
 // machine's network would be modified.
 
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
+import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 
 /** IPv4 address of the bridge, where the tracker listens. */
@@ -135,4 +135,21 @@ export async function dropTrafficTo(host: Host, others: readonly Host[], lost: b
   child.stdin.end(`${lines.join('\n')}\n`)
   const [code] = (await once(child, 'exit')) as [number | null]
   if (lost && code !== 0) throw new Error(`cannot partition ${host.name} from the other hosts`)
+}
+
+/** Drops a share of the IPv4 packets between `host` and `others`. Returns a function that ends the loss. */
+export function losePackets(host: Host, others: readonly Host[], percent: number): () => void {
+  const nft = ({ enter }: Host, script: string) => execFileSync(enter[0]!, [...enter.slice(1), 'nft', script])
+  // Each receiver drops, because a sender would learn of a drop in its own output chain.
+  for (const receiver of [host, ...others]) {
+    const senders = (receiver === host ? others : [host]).map(({ address4 }) => address4)
+    nft(
+      receiver,
+      'add table ip loss; add chain ip loss input { type filter hook input priority 0; }; ' +
+        `add rule ip loss input ip saddr { ${senders} } numgen random mod 100 < ${percent} drop`,
+    )
+  }
+  return () => {
+    for (const receiver of [host, ...others]) nft(receiver, 'delete table ip loss')
+  }
 }

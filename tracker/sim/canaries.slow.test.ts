@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { INJECTED_BUG_DESCRIPTIONS, type InjectedBug } from './host.ts'
 import type { Fault } from './runner/faults.ts'
-import { runSimulation } from './runner/run.ts'
+import { type RunMode, runSimulation } from './runner/run.ts'
 
 const MAX_SEEDS_TO_FIND_BUG = 100
 /** The seeds that last found the rare bugs. Their search starts there instead of at 1. */
@@ -25,7 +25,7 @@ const EXPECTED_VIOLATIONS: Record<
   readonly [
     check: RegExp,
     faults?: readonly Fault[] | null,
-    run?: { faultPeriodTicks?: number; memberCount?: number; checksLiveness?: boolean },
+    run?: { faultPeriodTicks?: number; memberCount?: number; mode?: RunMode },
   ]
 > = {
   'acks-before-commit': [/its change is not in the history/],
@@ -44,7 +44,7 @@ const EXPECTED_VIOLATIONS: Record<
     ['kill', 'isolate'],
   ],
   'snapshot-not-isolated': [/tables differ|is not in the reference model|is missing|counted/],
-  'votes-after-restart': [/after a response in term|stale|two leaders/, ['earlyVote']],
+  'votes-after-restart': [/holds a lease|two leaders/, ['earlyVote']],
   'forgets-votes': [/has two leaders/, ['doubleElection']],
   'skips-entries': [/counted \d+ seeders|is missing|is not in the reference model/],
   'sends-no-snapshots': [/no progress/, ['isolate', 'members']],
@@ -56,9 +56,10 @@ const EXPECTED_VIOLATIONS: Record<
   ],
   'records-copy-address': [/at the address of a copy/, ['duplicate'], { memberCount: 5 }],
   'rejects-members': [/was notified of its removal but is still a member/],
-  'trusts-any-leader': [/no liveness/, null, { checksLiveness: true }],
-  'heartbeats-await-disk': [/flapping|no liveness/, null, { checksLiveness: true }],
-  'prefers-sick-members': [/flapping|no liveness/, null, { checksLiveness: true }],
+  'trusts-any-leader': [/no liveness/, null, { mode: 'liveness' }],
+  'heartbeats-await-disk': [/flapping|no liveness/, null, { mode: 'liveness' }],
+  'prefers-sick-members': [/flapping|no liveness/, null, { mode: 'liveness' }],
+  'hides-failed-requests': [/said "healthy".* % of the clients/, ['jumpClock'], { faultPeriodTicks: 400 }],
   'skips-event-commit': [/lost update/],
   'serves-expired-requests': [/after it arrived: a stale request/, ['pause']],
   'resends-expired-changes': [

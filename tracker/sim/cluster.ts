@@ -50,7 +50,7 @@ const CLIENT_NETWORK_CONDITIONS = { delayMs: 1, jitterMs: 4, loss: 0.01, repeat:
 const RESTART_DELAY_MS = 1000
 /** Simulation time by which all replicas have begun a rolling upgrade. */
 const UPGRADE_START_DEADLINE_MS = 7000
-const MAX_AWAITED_SYNC_MS = 2000
+export const MAX_AWAITED_SYNC_MS = 2000
 /** The shortest allowed announce interval, used in simulations in which silent peers expire. */
 const SHORT_INTERVALS = { intervalSeconds: 10, intervalMaxSeconds: 10 }
 
@@ -249,7 +249,18 @@ export class Cluster {
     await new Promise((resolve) => process.nextTick(resolve))
     const wrongHealth = this.healthDisplays.checkIfDue(this.clock.now())
     if (wrongHealth !== undefined) this.checkers.recordViolation(wrongHealth)
+    this.checkLeases()
     return more
+  }
+
+  /** Checks that no leader holds a lease once a later one has committed an entry. */
+  private checkLeases(): void {
+    const latest = this.leaderNodeNumber()
+    for (const { nodeNumber, member } of this.nodes)
+      if (nodeNumber !== latest && member?.isLeader && member.hasLease)
+        this.checkers.recordViolation(
+          `m${nodeNumber} holds a lease in term ${member.term}, although m${latest} has committed in a later term`,
+        )
   }
 
   private deliverMemberMessage(from: number, to: number, frame: Frame, member: SimulatedProcess): void {
@@ -269,6 +280,7 @@ export class Cluster {
     this.trace.recordEvent(to, 'request', client, view.getUint32(8), view.getUint32(12))
     if (view.getUint32(8) === 1) this.checkers.deadlines.recordArrival(to, view.getUint32(12))
     this.healthDisplays.onRequest(node, view, this.clock.now())
+    if (this.options.injectedBug === 'hides-failed-requests' && this.random.chance(0.5)) return
     this.runNowOrAfterResume(node, () => frontEnd.receive(datagram))
   }
 

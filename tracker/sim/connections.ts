@@ -19,8 +19,11 @@ export type NodeConnectionState = {
   readonly member: SimulatedProcess | null
 }
 
-/** A lasting fault of one direction of a link. `loses` gets the type in a message's trace fields. */
-export type LinkFault = { readonly delayMs: number; readonly loses: (messageType: number) => boolean }
+/** A fault of one direction of a link. Its functions get the type in each message's trace fields. */
+export type LinkFault = {
+  readonly delayMs?: (messageType: number) => number
+  readonly loses?: (messageType: number) => boolean
+}
 
 export type ConnectionsOptions = {
   readonly clock: VirtualClock
@@ -58,8 +61,13 @@ export class Connections {
     this.network.conditions = RELIABLE_CONDITIONS
   }
 
-  setLinkFault(from: number, to: number, fault: LinkFault): void {
-    this.faultsByLink.set(`${from} ${to}`, fault)
+  /** Gives each link the fault in place of an earlier one. Returns a function that removes it. */
+  addLinkFault(links: readonly (readonly [from: number, to: number])[], fault: LinkFault): () => void {
+    const keys = links.map((link) => link.join(' '))
+    for (const key of keys) this.faultsByLink.set(key, fault)
+    return () => {
+      for (const key of keys) if (this.faultsByLink.get(key) === fault) this.faultsByLink.delete(key)
+    }
   }
 
   /** Repairs all links. */
@@ -71,12 +79,12 @@ export class Connections {
 
   send(from: number, to: number, frame: Frame): void {
     const fault = this.faultsByLink.size === 0 ? undefined : this.faultsByLink.get(`${from} ${to}`)
-    if (fault?.loses(frame.traceFields[0])) {
+    if (fault?.loses?.(frame.traceFields[0])) {
       this.options.trace.recordEvent(from, 'lost', to, ...frame.traceFields)
       if (frame.channel !== null) this.network.break(from, to, frame.channel)
       return
     }
-    if (fault !== undefined) this.network.stallLink(from, to, fault.delayMs)
+    if (fault?.delayMs) this.network.stallLink(from, to, fault.delayMs(frame.traceFields[0]))
     const { channel } = frame
     this.nodesThatHaveSentFrames.add(from)
     if (channel === null) this.network.send(from, to, frame)

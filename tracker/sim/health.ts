@@ -42,11 +42,13 @@ export class HealthDisplays {
     const attempts = this.attemptsByRequest.get(`${nodeNumber} ${response.getUint32(4)}`) ?? []
     const action = response.getUint32(0)
     // A late response may belong to a retry, and the other errors are the client's fault.
-    for (const probe of attempts)
-      if (action === ACTION_ANNOUNCE)
-        probe.succeeded ||= nowMs - probe.sentMs < PROMPT_RESPONSE_MS || undefined
-      else if (action === ACTION_ERROR && !new TextDecoder().decode(bytes).includes('try again'))
-        probe.succeeded = undefined
+    const isJudged = action === ACTION_ANNOUNCE || action === ACTION_ERROR
+    if (!isJudged || (action === ACTION_ERROR && new TextDecoder().decode(bytes).includes('try again')))
+      return
+    // Each response answers one attempt. If that was an earlier one, the last one gets its own response.
+    const probe = attempts.pop()
+    if (probe === undefined) return
+    probe.succeeded = (action === ACTION_ANNOUNCE && nowMs - probe.sentMs < PROMPT_RESPONSE_MS) || undefined
   }
 
   /** Reads the displays if that is due. Returns the first violation among the older readings. */

@@ -37,6 +37,7 @@ export const INJECTED_BUG_DESCRIPTIONS = {
   'admits-copies': 'a member that runs from a stale or duplicate disk is admitted',
   'serves-expired-requests': 'a front end serves requests that waited past their deadline',
   'resends-expired-changes': 'a member sends changes to the leader after their deadline',
+  'hides-failed-requests': 'a front end drops half of its requests, and the health does not show it',
   'trusts-any-leader': 'followers keep a leader that does not serve them',
   'heartbeats-await-disk': 'a leader sends no heartbeats during a write',
   'prefers-sick-members': 'leadership returns to the preferred member although it is not fit to lead',

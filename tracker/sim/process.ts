@@ -80,7 +80,7 @@ export class SimulatedProcess {
     return this.components?.member.replica.isLeader ?? false
   }
   get hasLease(): boolean {
-    return this.components?.member.canServeReads(this.environment.clock.now()) ?? false
+    return this.environment.clock.now() < (this.components?.member.leaseTracker.leaseUntilMs ?? -Infinity)
   }
   get term(): number {
     return this.components?.member.replica.status.term ?? 0

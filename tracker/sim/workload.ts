@@ -102,6 +102,8 @@ export class Client implements SimulatedClient {
   successfulResponseCount = 0
   /** Time of the last response to `started`. */
   lastJoinAtMs = Number.NEGATIVE_INFINITY
+  /** Start of the first request since the last successful one, or Infinity if there is none. */
+  waitingSinceMs = Number.POSITIVE_INFINITY
   /** The only node that this client talks to, or 0 if it fails over. */
   private pinnedNodeNumber = 0
 
@@ -216,6 +218,7 @@ export class Client implements SimulatedClient {
     const hashes =
       kind === 'scrape' ? this.random.shuffle([...this.options.infoHashes]).slice(0, 2) : [this.infoHash]
     this.plannedAnnounce = planned
+    this.waitingSinceMs = Math.min(this.waitingSinceMs, this.clientEnvironment.clock.now())
     this.currentOperation = checkers.registerClientOperation({
       transactionId: makeTransactionId(this.clientNumber, ++this.requestCount),
       kind,
@@ -314,6 +317,7 @@ export class Client implements SimulatedClient {
         if (this.plannedAnnounce !== null) this.transferCounter.markLastAnnounceAcknowledged()
         this.targetNodeNumber = member
         this.successfulResponseCount++
+        this.waitingSinceMs = Number.POSITIVE_INFINITY
         if (member === this.pinnedNodeNumber && this.plannedAnnounce?.event === EVENT_STARTED)
           this.lastJoinAtMs = clientEnvironment.clock.now()
     }

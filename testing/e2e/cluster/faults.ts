@@ -6,6 +6,7 @@ import type { ClusterClient } from '@skep/testing/harness/cluster/client.ts'
 import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
+import { flappingFault, lossyFault } from './long-faults.ts'
 
 export type FaultContext = {
   readonly replicas: Replicas
@@ -30,6 +31,8 @@ type FaultKind = {
   readonly needsRoot?: boolean
   /** True if the fault is never combined with another. */
   readonly exclusive?: boolean
+  /** True if the fault takes minutes, and so runs only on request. */
+  readonly isLong?: boolean
   create(context: FaultContext, pick: TargetPicker): Fault | undefined
 }
 type TargetPicker = { take(leader: boolean): Replica | undefined; readonly leader: Replica | undefined }
@@ -299,6 +302,8 @@ export const FAULT_KINDS: Readonly<Record<string, FaultKind>> = {
   pause: { weight: 3, create: pauseFault },
   cut: { weight: 5, create: partitionFault },
   full: { weight: 2, needsRoot: true, create: fullDiskFault },
+  flapping: { weight: 1, exclusive: true, isLong: true, create: flappingFault },
+  lossy: { weight: 1, exclusive: true, isLong: true, needsRoot: true, create: lossyFault },
   lost: { weight: 2, exclusive: true, create: lostDiskFault },
   all: { weight: 1, exclusive: true, create: killAllFault },
   rolling: { weight: 1, exclusive: true, create: rollingRestartFault },

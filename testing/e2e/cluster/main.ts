@@ -34,6 +34,7 @@ const ROUNDS_PER_CLUSTER = 12
 const MAX_CLUSTER_LIFETIME_MS = 4 * 60_000
 
 const FAULT_NAMES = Object.keys(FAULT_KINDS)
+const DEFAULT_FAULT_NAMES = FAULT_NAMES.filter((name) => !FAULT_KINDS[name]!.isLong)
 
 type Options = {
   minutes: number
@@ -61,7 +62,7 @@ const command = suiteCommand(
     integerArgumentParser(1, 1000),
   )
   .option('--rate <n>', 'Requests per second to each replica.', numberRangeParser(20, 1000), 150)
-  .option('--faults <list>', 'Inject only these faults.', nameListParser(FAULT_NAMES), FAULT_NAMES)
+  .option('--faults <list>', 'Inject only these faults.', nameListParser(FAULT_NAMES), DEFAULT_FAULT_NAMES)
   .option('--keepalive <ms>', 'Half the election timeout.', numberRangeParser(100, 5000), 1000)
   .option('--seedbox', 'Instead of injecting faults, start and stop 10,000 torrents with libtorrent.')
   .option('--private-site', 'Check passkey imports, the transfer feed and backups under kills and freezes.')

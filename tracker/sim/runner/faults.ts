@@ -5,6 +5,7 @@
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { Cluster } from '../cluster.ts'
 import { DiskCopyFaults } from './copies.ts'
+import { delayFramesOfElection, LATE_FRAMES_DURATION_MS } from './late-frames.ts'
 
 /** The kinds of fault, with their relative weights. */
 const FAULT_WEIGHTS = {
@@ -29,6 +30,7 @@ const FAULT_WEIGHTS = {
   members: 2,
   transfer: 2,
   earlyVote: 2,
+  lateFrames: 3,
   interrupt: 3,
   midChange: 3,
   doubleElection: 2,
@@ -175,14 +177,13 @@ export class FaultInjector {
       : leaderReplaced
         ? ISOLATION_TO_REPLACE_LEADER_MS + this.random.below(ISOLATION_TO_REPLACE_LEADER_MS)
         : this.randomFaultDurationMs()
-    // The `doubleElection` and `earlyVote` faults have two phases, so they must last until the second.
-    const ms =
-      kind === 'doubleElection' || kind === 'grow'
-        ? DOUBLE_ELECTION_FAULT_DURATION_MS
-        : kind === 'earlyVote'
-          ? 2 * EARLY_VOTE_FAULT_PHASE_GAP_MS + durationMs
-          : durationMs
-    this.cluster.clock.after(ms, () => {
+    // These faults have two phases, so they must last until the second.
+    const phasedDurationsMs: Partial<Record<Fault, number>> = {
+      doubleElection: DOUBLE_ELECTION_FAULT_DURATION_MS,
+      earlyVote: 2 * EARLY_VOTE_FAULT_PHASE_GAP_MS + durationMs,
+      lateFrames: LATE_FRAMES_DURATION_MS,
+    }
+    this.cluster.clock.after(phasedDurationsMs[kind] ?? durationMs, () => {
       this.activeFaultCount--
       if (!this.stopped) end()
     })
@@ -247,6 +248,8 @@ export class FaultInjector {
         return null
       case 'earlyVote':
         return this.provokeVoteAfterRestart(leader)
+      case 'lateFrames':
+        return delayFramesOfElection(cluster, random, leader)
       case 'doubleElection':
         return this.provokeDoubleElection(leader)
       case 'grow':

@@ -5,7 +5,7 @@ import { parseArgs } from 'node:util'
 import type { EventKind } from '../env/trace.ts'
 import { INJECTED_BUG_DESCRIPTIONS, type InjectedBug } from '../host.ts'
 import { FAULT_KINDS, type Fault } from './faults.ts'
-import type { RunOptions, SimulationResult } from './run.ts'
+import type { RunMode, RunOptions, SimulationResult } from './run.ts'
 
 function wrapNamesForHelp(names: readonly string[]): string {
   return [names.slice(0, 11), names.slice(11)]
@@ -21,9 +21,10 @@ Runs tracker clusters in a deterministic simulation with injected faults. The se
   --from N       First seed (default: 1).
   --seed N       Run only this seed.
   --members M    Cluster size: 3, 5 or mixed, which uses 5 for every third seed (default: mixed).
-  --mode M       safety: faults come and go. liveness: faults of a minority last, and joins at the
-                 majority must succeed. mixed: liveness for every fifth seed (default: mixed).
-  --ticks N      Duration of the fault period, in ticks of 100 ms (default: 100).
+  --mode M       safety: random faults. liveness: faults of a minority last, and joins at the majority
+                 must succeed. intermittent: those faults come and go, and elections must stay rare.
+                 mixed: liveness for every fifth seed, and intermittent for every tenth (default: mixed).
+  --ticks N      Duration of the fault period, in ticks of 100 ms (default: 100; intermittent: at least 800).
   --jobs N       Number of worker processes (default: one per core).
   --hours H      Run for this many hours, starting from a seed based on the current time. Overrides --seeds.
   --canary NAME  Inject a known bug, which the checks must detect:
@@ -36,7 +37,7 @@ ${Object.entries(INJECTED_BUG_DESCRIPTIONS)
 Exit codes: 0 if all seeds passed, 1 if any seed failed, 2 for invalid options.
 `
 
-const MODES = ['safety', 'liveness', 'mixed'] as const
+const MODES = ['safety', 'liveness', 'intermittent', 'mixed'] as const
 
 export type SimOptions = {
   readonly firstSeed: number
@@ -119,7 +120,8 @@ function parseMembersOption(text: string): 3 | 5 | 'mixed' {
 
 function parseModeOption(text: string): SimOptions['mode'] {
   const mode = MODES.find((m) => m === text)
-  if (mode === undefined) throw new RangeError(`--mode must be safety, liveness or mixed, got "${text}"`)
+  if (mode === undefined)
+    throw new RangeError(`--mode must be safety, liveness, intermittent or mixed, got "${text}"`)
   return mode
 }
 
@@ -150,12 +152,17 @@ export function runOptionsForSeed(
   return {
     seed,
     memberCount: o.members === 'mixed' ? (seed % 3 === 0 ? 5 : 3) : o.members,
-    checksLiveness: o.mode === 'mixed' ? seed % 5 === 0 : o.mode === 'liveness',
+    mode: o.mode === 'mixed' ? mixedModeOf(seed) : o.mode,
     faultPeriodTicks: o.ticks,
     injectedBug: o.injectedBug,
     faults: o.faults,
     printTraceLine: null,
   }
+}
+
+function mixedModeOf(seed: number): RunMode {
+  if (seed % 5 === 0) return 'liveness'
+  return seed % 10 === 9 ? 'intermittent' : 'safety'
 }
 
 type ReplayableRunOptions = Omit<RunOptions, 'printTraceLine'>
@@ -164,7 +171,9 @@ type ReplayableRunOptions = Omit<RunOptions, 'printTraceLine'>
 export function formatReplayCommand(run: ReplayableRunOptions): string {
   return (
     `npm run sim -- tracker --seed ${run.seed} --members ${run.memberCount} ` +
-    (run.checksLiveness ? '--mode liveness' : `--mode safety --ticks ${run.faultPeriodTicks}`) +
+    (run.mode === 'liveness'
+      ? '--mode liveness'
+      : `--mode ${run.mode ?? 'safety'} --ticks ${run.faultPeriodTicks}`) +
     `${run.injectedBug === null ? '' : ` --canary ${run.injectedBug}`}` +
     `${run.faults === null ? '' : ` --faults ${run.faults.join(',')}`} --trace`
   )

@@ -11,6 +11,8 @@ import { SimulatedImport } from '../passkeys.ts'
 import { describePlan, type Fault, FaultInjector, type FaultPlan, randomFaultPlan } from './faults.ts'
 import { LivenessScenario } from './liveness.ts'
 
+export type RunMode = 'safety' | 'liveness' | 'intermittent'
+
 export type RunOptions = {
   readonly seed: number
   readonly memberCount: number
@@ -19,8 +21,8 @@ export type RunOptions = {
   readonly injectedBug: InjectedBug | null
   /** The faults to inject, or null to draw them from the seed. */
   readonly faults: readonly Fault[] | null
-  /** If true, the run has the lasting faults of liveness.ts in place of the fault period. */
-  readonly checksLiveness?: boolean
+  /** `safety`, the default, has the faults of faults.ts. The other modes have those of liveness.ts. */
+  readonly mode?: RunMode
   readonly printTraceLine: ((line: string) => void) | null
 }
 
@@ -53,6 +55,9 @@ const CONVERGENCE_RECHECK_DELAY_MS = 500
 /** A simulation phase that runs this many events is reported as a livelock. */
 const MAX_EVENTS_BEFORE_LIVELOCK = 2_000_000
 
+/** Keeps long runs affordable. */
+const LIGHT_WORKLOAD = { clientCount: 2, snapshotLogBytes: 16 * 1024 }
+
 let sharedRaftCore: { raftCore: Core; random: { unit(): number } } | null = null
 
 /**
@@ -80,7 +85,8 @@ export async function runSimulation(options: RunOptions): Promise<SimulationResu
   const random = new Random(options.seed)
   const plan = randomFaultPlan(random, options.faults)
   const silentPeersExpire = random.chance(0.2)
-  const { checksLiveness = false } = options
+  const { mode = 'safety' } = options
+  const checksLiveness = mode !== 'safety'
   const jumps = plan.enabledFaultKinds.includes('jumpClock')
   const cluster = new Cluster({
     seed: random.nextUint32(),
@@ -98,6 +104,7 @@ export async function runSimulation(options: RunOptions): Promise<SimulationResu
     diskLatency: { syncMs: random.pick([0.2, 1, 8]), syncJitterMs: random.pick([0.1, 4]) },
     // Clock jumps already use up the clock error that leases tolerate, so runs with jumps have no drift.
     maxClockDriftFraction: jumps ? 0 : random.pick([0, 0.005, 0.04]),
+    ...(mode === 'intermittent' && LIGHT_WORKLOAD),
     injectedBug: options.injectedBug,
     floodThreshold: 0,
     raftCore: await sharedRaftCoreWithRandom(random.fork()),
@@ -113,7 +120,7 @@ export async function runSimulation(options: RunOptions): Promise<SimulationResu
   if (random.chance(0.8) || checksLiveness)
     await runUntil(cluster, () => cluster.leaderNodeNumber() !== 0 || clock.now() > BOOTSTRAP_TIMEOUT_MS)
   const faultPeriod = checksLiveness
-    ? await runLastingFaults(cluster, random.fork())
+    ? await runLivenessScenario(cluster, random.fork(), options)
     : await runPassingFaults(cluster, plan, random.fork(), options.faultPeriodTicks)
   const recoveryMs = checkers.firstViolation === null ? await healAndAwaitRecovery(cluster) : 0
   cluster.destroyRaftGroups()
@@ -142,11 +149,12 @@ async function runPassingFaults(cluster: Cluster, plan: FaultPlan, random: Rando
   return { description: describePlan(plan), faultCount: faults.startedFaultCount, longestJoinGapMs: 0 }
 }
 
-async function runLastingFaults(cluster: Cluster, random: Random) {
+async function runLivenessScenario(cluster: Cluster, random: Random, { mode, faultPeriodTicks }: RunOptions) {
   const scenario = new LivenessScenario(cluster, random, (done) => runUntil(cluster, done))
-  await scenario.run()
+  if (mode === 'liveness') await scenario.runLastingFaults()
+  else await scenario.runIntermittentFaults(faultPeriodTicks * RAFT_TICK_MS)
   const { faultDescriptions: faults, longestJoinGapMs } = scenario
-  return { description: `lasting faults: ${faults.join('; ')}`, faultCount: faults.length, longestJoinGapMs }
+  return { description: `faults: ${faults.join('; ')}`, faultCount: faults.length, longestJoinGapMs }
 }
 
 /** Runs the simulation until `done` returns true or a violation is found. */

@@ -5,16 +5,16 @@ import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import type { Fault } from './faults.ts'
 import { describeFailure, parseFaultsOption } from './options.ts'
-import { runSimulation } from './run.ts'
+import { type RunMode, runSimulation } from './run.ts'
 
 async function runOneSeed(
   seed: number,
   memberCount: number,
   faultPeriodTicks: number,
   faults: readonly Fault[] | null,
-  checksLiveness = false,
+  mode: RunMode = 'safety',
 ) {
-  const options = { seed, memberCount, faultPeriodTicks, injectedBug: null, faults, checksLiveness }
+  const options = { seed, memberCount, faultPeriodTicks, injectedBug: null, faults, mode }
   const outcome = await runSimulation({ ...options, printTraceLine: null })
   assert.equal(outcome.firstViolation, null, describeFailure(options, outcome))
 }
@@ -32,7 +32,7 @@ test('a healthy majority keeps serving joins while the other members are sick', 
   // The first ten seeds once found bugs: stale offers to lead, expired leases, flapping, a damaged log, a
   // skipped transfer to the preferred leader, and a follower that never learned the current term.
   for (const seed of [15, 33, 102, 144, 265, 732, 2071, 1955, 4285, 1545, 4, 5, 17, 28, 29, 43])
-    await runOneSeed(seed, seed % 3 === 0 ? 5 : 3, 0, null, true)
+    await runOneSeed(seed, seed % 3 === 0 ? 5 : 3, 0, null, 'liveness')
 })
 
 test('the regression seeds in testdata/seeds.txt pass', async () => {
