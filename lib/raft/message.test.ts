@@ -80,6 +80,7 @@ test('messageInfo decodes the header fields of messages sent by the core', async
     commit: base,
     reject: false,
     rejectHint: 0,
+    isTransfer: false,
     entries: 1,
     entryBytes: 5,
     snapshot: null,

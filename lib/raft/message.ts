@@ -54,6 +54,8 @@ export type MessageInfo = {
   readonly commit: number
   readonly reject: boolean
   readonly rejectHint: number
+  /** True for the MsgVote of a candidate that got MsgTimeoutNow. No other MsgVote has a context. */
+  readonly isTransfer: boolean
   /** Number of entries in the message. `entryBytes` is the total size of their data. */
   readonly entries: number
   readonly entryBytes: number
@@ -135,6 +137,7 @@ export function messageInfo(bytes: Uint8Array): MessageInfo | null {
 
 function readMessage(bytes: Uint8Array): MessageInfo {
   const numbers = new Array<number>(14).fill(0)
+  let hasContext = false
   let entries = 0
   let entryBytes = 0
   let snapshot: Snapshot | null = null
@@ -144,6 +147,7 @@ function readMessage(bytes: Uint8Array): MessageInfo {
       entries++
       entryBytes += readEntryDataLength(scanNestedMessage(s))
     } else if (number === 9) snapshot = readSnapshot(scanNestedMessage(s))
+    else if (number === 12) hasContext = s.field.to > s.field.from
     else if (number < numbers.length) numbers[number] = value
   }
   return {
@@ -156,6 +160,7 @@ function readMessage(bytes: Uint8Array): MessageInfo {
     commit: numbers[8]!,
     reject: numbers[10] !== 0,
     rejectHint: numbers[11]!,
+    isTransfer: numbers[1] === MSG_VOTE && hasContext,
     entries,
     entryBytes,
     snapshot: snapshot !== null && snapshot.index > 0 ? snapshot : null,

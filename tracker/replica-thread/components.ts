@@ -257,6 +257,7 @@ function createStatusReports(
       ...member().leaderWatch.verdict,
       // The verdict is not updated during a write.
       ...(member().diskStallHandler.isStalled(clock.now()) && { leaderRequest: '' }),
+      penalties: member().transferPolicy.penalties.report(member().voterIds, clock.now()),
       version: options.softwareVersion ?? '',
       applied: member().replica.appliedIndex,
       diskBytes: log.bytes + (log.snapshot?.bytes ?? 0),
@@ -326,6 +327,7 @@ export function routeNetworkEvents(parts: ReplicaComponents, network: Network): 
       if (report !== null) {
         mergeIncarnations(parts, network, frame, report.incarnations)
         member.leaderWatch.recordReport(frame.from, frame.term, report, clock.now())
+        member.transferPolicy.penalties.merge(report.penalties, clock.now())
       }
       member.receiveFrame(frame, clock.now())
     },

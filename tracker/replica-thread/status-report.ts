@@ -47,6 +47,8 @@ const reportSchema = v.object({
   /** The sender's verdict on the leader (see leader-watch.ts). Release 0.6.0 sends none. */
   leaderRequest: v.optional(v.picklist(['', 'unserved', 'offer']), ''),
   trustedIds: v.nullish(v.array(memberId), null),
+  /** The voters that have recently caused elections (see backoff.ts). Release 0.7.0 sends none. */
+  penalties: v.optional(v.array(v.tuple([memberId, count, count])), []),
   /**
    * The current incarnation (process start) of each member as known to the sender, its own first. Arrays save
    * space, because every report lists every member.

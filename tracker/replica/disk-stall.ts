@@ -3,7 +3,7 @@
 // leader transfers leadership if the others can do better. Otherwise it keeps sending heartbeats, so that
 // reads continue and no election starts. This class also decides whether a majority can write.
 
-import type { ConfState, Status } from '@skep/raft'
+import type { ConfState, Progress, Status } from '@skep/raft'
 import { WriteTimer } from './leadership/write-time.ts'
 import type { Member } from './member.ts'
 import { TICKS_PER_HEARTBEAT } from './member-options.ts'
@@ -76,7 +76,9 @@ export class DiskStallHandler<T> {
   checkWriteTime(status: Status, nowMs: number): void {
     const { writeTimer, member } = this
     if (status.role !== 'leader' || this.isDiskFailing || this.isHung(nowMs)) return
-    const successor = writeTimer.isMuchSlowerThan(0, nowMs) ? this.pickFasterLeaderId(nowMs) : 0
+    const successor = writeTimer.isMuchSlowerThan(0, nowMs)
+      ? member.leadershipTransfers.successorForSlowDisk(nowMs)
+      : 0
     if (successor !== 0 && !member.leadershipTransfers.timeoutNowSent) {
       const reason = `log writes take ${Math.round(writeTimer.writeTimeMs(nowMs))} ms here`
       member.events.add(nowMs, 'transfer', status.term, successor, reason)
@@ -84,10 +86,10 @@ export class DiskStallHandler<T> {
     if (successor !== 0 || this.isStalled(nowMs)) this.notifyMembers(status, successor, nowMs)
   }
 
-  /** Returns a voter with a much faster disk, or 0 if commits need this disk under any leader. */
-  private pickFasterLeaderId(nowMs: number): number {
-    const { replica, peers, voterIds, options, leadershipTransfers } = this.member
-    const faster = replica.progress().filter(({ id, match, isLearner }) => {
+  /** Returns the voters with much faster disks, or none if commits need this disk under any leader. */
+  fasterMajority(progress: readonly Progress[], nowMs: number): readonly Progress[] {
+    const { replica, peers, voterIds, options } = this.member
+    const faster = progress.filter(({ id, match, isLearner }) => {
       if (isLearner || match < replica.appliedIndex) return false
       const contact = peers.wasHeardSince(id, nowMs - options.keepaliveMs) && peers.contactOf(id)
       if (!contact || contact.diskFailing) return false
@@ -97,8 +99,7 @@ export class DiskStallHandler<T> {
         contact.lastContactAtMs,
       )
     })
-    if (2 * faster.length <= voterIds.length) return 0
-    return leadershipTransfers.pickNextLeaderId(nowMs, (id) => faster.some((p) => p.id === id))
+    return 2 * faster.length > voterIds.length ? faster : []
   }
 
   /** Returns true if the Raft core has been waiting for the disk for a while. */

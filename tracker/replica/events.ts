@@ -9,6 +9,7 @@ export type EventKind =
   | 'leader lost'
   | 'unserved'
   | 'transfer'
+  | 'transfer delayed'
   | 'transfer failed'
   | 'members changed'
   | 'capacity raised'

@@ -4,7 +4,14 @@
 // outside.
 
 import type { ConfChange, ConfState, Entry, Status } from '@skep/raft'
-import { MSG_APP, MSG_HEARTBEAT, MSG_HEARTBEAT_RESP, MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
+import {
+  MSG_APP,
+  MSG_HEARTBEAT,
+  MSG_HEARTBEAT_RESP,
+  MSG_SNAP,
+  MSG_TIMEOUT_NOW,
+  messageInfo,
+} from '@skep/raft/message.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import { unpackBatchNumber, unpackRejectionEpoch } from './batches/batches.ts'
 import { BatchForwarder } from './batches/forward.ts'
@@ -24,13 +31,14 @@ import { LeaveJointGuard } from './leadership/joint-exit.ts'
 import { LeaderWatch } from './leadership/leader-watch.ts'
 import { leaseDurationMs } from './leadership/lease.ts'
 import { ReadLeaseTracker } from './leadership/leases.ts'
+import { TransferPolicy } from './leadership/transfer-policy.ts'
 import type { SnapshotRecord } from './log/log.ts'
 import { type MemberOptions, TICKS_PER_HEARTBEAT, TICKS_PER_KEEPALIVE } from './member-options.ts'
 import { MAX_EMPTY_APPEND_BYTES, OutgoingMessages } from './outgoing.ts'
 import { MemberContacts } from './peers.ts'
 import { LeadershipTransfers } from './planned-transfers.ts'
 import { ITERATION_AWAITS_WRITE, Replica } from './ready-loop/replica.ts'
-import { raftMessageType } from './transport/frames/echo.ts'
+import { isEchoedByFollower, raftMessageType } from './transport/frames/echo.ts'
 import {
   BATCH_FRAME,
   BATCH_REJECT_FRAME,
@@ -46,6 +54,7 @@ export class Member<T> {
   readonly outgoingMessages: OutgoingMessages<T> = new OutgoingMessages(this)
   readonly candidacy: Candidacy
   readonly leaderWatch: LeaderWatch
+  readonly transferPolicy: TransferPolicy
   raftStatus: Status
   /** The current time, as last passed in by the caller. The member has no clock of its own. */
   private nowMs: number
@@ -87,7 +96,8 @@ export class Member<T> {
       transport.sendKeepalive(to),
     )
     this.diskHealth = new DiskHealth(electionTicks * tickMs)
-    this.leaderWatch = new LeaderWatch(memberId, options.keepaliveMs)
+    this.transferPolicy = new TransferPolicy({ ...options, leaderPriorityOf })
+    this.leaderWatch = new LeaderWatch(memberId, options.keepaliveMs, this.transferPolicy)
     this.forwarder = this.createForwarder()
     this.batcher = this.createBatcher()
     this.replica = new Replica(
@@ -104,7 +114,13 @@ export class Member<T> {
     )
     const canVoteRightAfterStart = options.isFirstStart || this.replica.isSoleVoter
     this.candidacy = new Candidacy(
-      { memberId, tickMs, electionTicks, leaderPriorityOf, canVoteRightAfterStart },
+      {
+        memberId,
+        tickMs,
+        electionTicks,
+        leaderPriorityOf: (id) => this.transferPolicy.priorityOf(id, this.nowMs),
+        canVoteRightAfterStart,
+      },
       nowMs,
     )
     this.raftStatus = this.replica.status
@@ -135,7 +151,7 @@ export class Member<T> {
       hasUncommittedEntries: () => this.replica.status.commit < this.replica.status.lastIndex,
       sendRejection: (to, incarnation, number) =>
         options.transport.sendBatchRejection(to, incarnation, number),
-      onLeadershipChange: (isLeader, nowMs) => this.onLeadershipChange(isLeader, nowMs),
+      onLeadershipChange: (isLeader) => this.onLeadershipChange(isLeader),
       term: () => this.replica.status.term,
     })
   }
@@ -313,6 +329,7 @@ export class Member<T> {
     const type = raftMessageType(frame.body)
     const { nowMs } = this
     if (this.candidacy.ignoresAfterRestart(type, nowMs)) return false
+    if (this.candidacy.breaksPromise(type, frame.body, nowMs)) return false
     if (this.diskStallHandler.isHung(nowMs) && frame.term <= this.term) return false
     const { timeoutEndsAtMs } = this.candidacy.electionTimer
     if (this.leaderWatch.ignores(type, frame.from, frame.term, timeoutEndsAtMs, nowMs)) return false
@@ -323,6 +340,7 @@ export class Member<T> {
     if (this.duplicateOrStaleReason !== '') return false
     if (type === MSG_APP && frame.body.length >= MAX_EMPTY_APPEND_BYTES) this.hasJustReceivedEntries = true
     if (type === MSG_HEARTBEAT_RESP) this.peers.respondedAtMs.set(frame.from, nowMs)
+    if (type === MSG_TIMEOUT_NOW) this.leadershipTransfers.onTimeoutNow(frame)
     this.replica.step(frame.body, nowMs)
     if (type === MSG_HEARTBEAT && frame.term === this.raftStatus.term)
       this.diskStallHandler.respondToHeartbeat(frame.from, frame.term, nowMs)
@@ -343,6 +361,8 @@ export class Member<T> {
   private updateLeaseAndElectionTimer(frame: Frame): void {
     if (this.leaseTracker.processFrame(frame, this.raftStatus, this.replica.appliedIndex))
       this.candidacy.electionTimer.resetTimer(this.nowMs)
+    if (frame.term === this.term && isEchoedByFollower(frame))
+      this.candidacy.promiseSupport(frame.term, this.nowMs)
     this.renewLease()
   }
 
@@ -412,9 +432,8 @@ export class Member<T> {
     this.forwarder.setLeader(raftStatus.term, raftStatus.role === 'follower' ? raftStatus.leader : 0)
   }
 
-  private onLeadershipChange(isLeader: boolean, nowMs: number): void {
+  private onLeadershipChange(isLeader: boolean): void {
     this.leaveJointGuard.forgetProposal()
-    this.leadershipTransfers.onBecameLeader(isLeader ? nowMs : Number.POSITIVE_INFINITY)
     this.options.onLeadershipChange?.(isLeader)
   }
 
@@ -529,7 +548,7 @@ export class Member<T> {
   onMemberStarted(member: number, incarnation: number, nowMs: number): void {
     if (incarnation > 1) this.peers.restartedAtMs.set(member, nowMs)
     this.leaseTracker.forgetMemberTimestamps(member)
-    this.leaderWatch.forgetFailures(member)
+    this.leaderWatch.failedLeaders.delete(member)
   }
 
   /**
@@ -568,7 +587,7 @@ export class Member<T> {
     const is = this.memberIds.has(this.options.memberId)
     if (was && !is && entry !== null) this.markRemovedFromCluster(this.nowMs)
     if (is) this.isRemovedFromCluster = false
-    if (entry !== null) this.leadershipTransfers.onMembershipChange()
+    if (entry !== null) this.transferPolicy.onMembershipChange()
     this.batcher.dropBatchesOfNonMembers(this.memberIds)
     if (entry === null) this.leaveJointGuard = new LeaveJointGuard(confState, this.replica.appliedIndex)
     else this.leaveJointGuard.onConfigurationChange(confState, entry.index)

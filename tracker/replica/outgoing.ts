@@ -4,6 +4,7 @@
 
 import {
   MSG_APP,
+  MSG_PRE_VOTE,
   MSG_PRE_VOTE_RESP,
   MSG_SNAP,
   MSG_TIMEOUT_NOW,
@@ -46,6 +47,10 @@ export class OutgoingMessages<T> {
       case MSG_SNAP:
         this.sendSnapshot(to, message, nowMs)
         return
+      case MSG_PRE_VOTE:
+        // The Raft core's own timer can expire up to one tick before the promise.
+        if (member.candidacy.breaksPromise(MSG_PRE_VOTE, message, nowMs)) return
+        break
       case MSG_VOTE_RESP:
       case MSG_PRE_VOTE_RESP: {
         // The candidate still needs two writes. Fast ones end before anyone else campaigns.

@@ -1,18 +1,20 @@
-// Runs the leader's planned leadership transfers: on request, to a member that can serve more followers, to a
-// preferred member, or because an earlier TimeoutNow in this term has ended the lease. An automatically
-// chosen target must be active, nearly caught up and able to write to disk.
+// Runs the leader's planned leadership transfers: those on request, and those that
+// leadership/transfer-policy.ts decides. It also collects the facts for that policy.
 
 import type { Status } from '@skep/raft'
-import { LeadershipTransfer, pickNextLeader } from './leadership/transfer.ts'
+import { LeadershipTransfer } from './leadership/transfer.ts'
+import type { TransferDecision, TransferReason, Voter } from './leadership/transfer-policy.ts'
 import type { Member } from './member.ts'
+import type { Frame } from './transport/frames/frame.ts'
 
 /** Maximum number of entries by which an automatically chosen next leader may be behind. */
 const MAX_NEXT_LEADER_LAG_ENTRIES = 10_000
-/**
- * Number of keepalive intervals between a leader's checks for a higher-priority member to transfer leadership
- * to.
- */
-const LEADER_PRIORITY_CHECK_KEEPALIVES = 10
+const REASON_TEXTS: Record<TransferReason, string> = {
+  'slow disk': "this leader's disk is slow",
+  'lease released': 'an earlier transfer has failed',
+  'unserved follower': 'this leader does not serve a follower',
+  preference: 'a voter with a higher ID is ready to lead',
+}
 
 export class LeadershipTransfers<T> {
   private readonly member: Member<T>
@@ -23,13 +25,11 @@ export class LeadershipTransfers<T> {
   /** The target of the last transfer until the next leader is known, otherwise 0. */
   private unconfirmedTargetId = 0
   private timeoutNowSentAtMs = 0
-  private priorityCheckedAtMs = Number.POSITIVE_INFINITY
-  /**
-   * True from this member's election until the next membership change. During that time, a leader that was
-   * chosen by an administrator does not yield to a higher-priority member.
-   */
-  private hasSameMembersSinceElection = false
-  private isLeaderByRequestedTransfer = false
+  private decidedAtMs = Number.NEGATIVE_INFINITY
+  /** The last term in which the leader handed over to this member although its disk was good. */
+  private handedOverInTerm = 0
+  /** The detail of this term's last `transfer delayed` event, which is not repeated. */
+  private lastDelayText = ''
   /** True if TimeoutNow was sent in this term, so that another member may be elected before any timeout. */
   timeoutNowSent = false
 
@@ -41,30 +41,29 @@ export class LeadershipTransfers<T> {
     return this.activeTransfer !== null
   }
 
-  /**
-   * Called with the current time when this member becomes leader, and with Infinity when it stops leading.
-   */
-  onBecameLeader(nowMs: number): void {
-    this.priorityCheckedAtMs = nowMs
-    this.hasSameMembersSinceElection = true
-    this.isLeaderByRequestedTransfer = false
+  onTimeoutNow({ term, diskFailing, writeTimeMs }: Frame): void {
+    if (!diskFailing && !this.member.diskStallHandler.writeTimer.isMuchFasterThan(writeTimeMs))
+      this.handedOverInTerm = term
   }
 
-  /** Records it as a failure of the last transfer's target if another member has won the election. */
+  /** Judges the result of an election. Call it before the candidacy learns of the new leader. */
   onLeaderKnown({ leader, term }: Status, nowMs: number): void {
+    const { options, leaderWatch } = this.member
     const targetId = this.unconfirmedTargetId
-    if (leader === 0 || targetId === 0) return
-    if (leader !== targetId) this.member.leaderWatch.recordFailure(targetId, term, nowMs)
+    if (leader === 0) return
+    if (targetId !== 0 && leader !== targetId) leaderWatch.failedLeaders.add(targetId, term, nowMs)
     this.unconfirmedTargetId = 0
+    if (leader === options.memberId) this.onElected(term, nowMs)
   }
 
-  /**
-   * Called after a membership change. From then on, a leader that an administrator chose yields to a
-   * higher-priority member again.
-   */
-  onMembershipChange(): void {
-    this.hasSameMembersSinceElection = false
-    this.isLeaderByRequestedTransfer = false
+  private onElected(term: number, nowMs: number): void {
+    const { options, candidacy, leaderWatch, transferPolicy } = this.member
+    const { lastKnownLeaderId: predecessorId, lastKnownLeaderTerm: lastTerm } = candidacy
+    const offeredForIds = leaderWatch.lastOffer.term === lastTerm ? leaderWatch.lastOffer.forIds : []
+    const handover = options.isLeaderByRequestedTransfer?.() ? 'requested' : 'handed over'
+    const kind = this.handedOverInTerm === lastTerm ? handover : 'failed'
+    transferPolicy.onElected({ term, predecessorId, kind, offeredForIds }, nowMs)
+    this.lastDelayText = ''
   }
 
   /**
@@ -101,37 +100,45 @@ export class LeadershipTransfers<T> {
     })
   }
 
-  /**
-   * Returns the best member among the `wanted` ones to take over leadership, or 0 if none is eligible. One
-   * that is not fit to lead is the last choice.
-   */
+  /** Returns the best member among the `wanted` ones to take over leadership, or 0 if none is available. */
   pickNextLeaderId(nowMs: number, wanted = (_id: number) => true): number {
-    const { options, replica, peers, diskHealth, leaderPriorityOf } = this.member
-    // Raft's quorum check marks every member as inactive until its next response arrives.
-    const progress = replica.progress().map((p) => ({
-      ...p,
-      recentActive:
-        p.recentActive || nowMs < (peers.respondedAtMs.get(p.id) ?? -Infinity) + options.keepaliveMs / 2,
-    }))
-    const pick = (eligible: (id: number) => boolean): number =>
-      pickNextLeader(
-        options.memberId,
-        replica.status.lastIndex,
-        MAX_NEXT_LEADER_LAG_ENTRIES,
-        progress,
-        (id) => eligible(id) && diskHealth.canWriteToDisk(id, nowMs),
-        leaderPriorityOf,
-      )
-    return pick((id) => wanted(id) && this.isFitToLead(id, nowMs)) || pick(wanted)
+    return this.member.transferPolicy.pickNextLeaderId(
+      this.observeVoters(nowMs).filter(({ id }) => wanted(id)),
+      nowMs,
+    )
   }
 
-  /** Returns true if a member's disk is not much slower than this one's, and the voters would accept it. */
-  isFitToLead(id: number, nowMs: number): boolean {
-    const { diskStallHandler, peers, leaderWatch } = this.member
-    return (
-      diskStallHandler.writeTimer.isMatchedBy(peers.contactOf(id)?.writeTimeMs ?? 0) &&
-      leaderWatch.isTrusted(id, nowMs)
-    )
+  /** Returns the member that should take over now because this leader's disk is slow, or 0. */
+  successorForSlowDisk(nowMs: number): number {
+    const decision = this.decide(nowMs)
+    return decision.state === 'transferring' && decision.reason === 'slow disk' ? decision.targetId : 0
+  }
+
+  private observeVoters(nowMs: number): Voter[] {
+    const { options, replica, peers, diskHealth, diskStallHandler, leaderWatch } = this.member
+    const progress = replica.progress().filter(({ id, isLearner }) => id !== options.memberId && !isLearner)
+    const faster = diskStallHandler.fasterMajority(progress, nowMs)
+    return progress.map(({ id, match, recentActive }) => {
+      const silentMs = nowMs - (peers.respondedAtMs.get(id) ?? -Infinity)
+      // Raft's quorum check marks every member as inactive until its next response arrives.
+      const isAvailable =
+        (recentActive || silentMs < options.keepaliveMs / 2) &&
+        match + MAX_NEXT_LEADER_LAG_ENTRIES >= replica.status.lastIndex &&
+        diskHealth.canWriteToDisk(id, nowMs)
+      const isTrusted = leaderWatch.isTrusted(id, nowMs)
+      const request = leaderWatch.requestOf(id, replica.status.term, nowMs)
+      return {
+        id,
+        isAvailable,
+        isFit:
+          isTrusted &&
+          silentMs < options.keepaliveMs &&
+          diskStallHandler.writeTimer.isMatchedBy(peers.contactOf(id)?.writeTimeMs ?? 0),
+        isTroubled: request === 'unserved' || (isAvailable && !isTrusted),
+        hasFasterDisk: faster.some((other) => other.id === id),
+        offersToLead: request === 'offer',
+      }
+    })
   }
 
   /** Advances the transfer in progress, or starts an automatic one. `status` is the core's current status. */
@@ -166,44 +173,47 @@ export class LeadershipTransfers<T> {
       const reason = step.kind === 'failed' ? step.reason : ''
       if (reason !== '') {
         events.add(nowMs, 'transfer failed', status.term, transfer.targetId, reason)
-        this.member.leaderWatch.recordFailure(transfer.targetId, status.term, nowMs)
+        this.member.leaderWatch.failedLeaders.add(transfer.targetId, status.term, nowMs)
       }
       onFinished(reason)
     }
   }
 
   private startAutomaticTransfer(nowMs: number): void {
-    const { replica, leaderPriorityOf, options, leaderWatch, diskStallHandler } = this.member
+    const { replica, tickMs, transferPolicy, term } = this.member
     if (!replica.isLeader) return
     // A sole voter may hold a lease again after TimeoutNow, because the target of that transfer is no longer
     // a voter and cannot campaign.
-    if (this.timeoutNowSent && replica.isSoleVoter) this.timeoutNowSent = false
-    if (this.timeoutNowSent) {
-      // The target of a failed leadership transfer may still campaign at any time, so this leader can hold no
-      // lease in this term. Transfer leadership again to start a new term.
-      const to = this.pickNextLeaderId(nowMs)
-      if (to !== 0) void this.beginTransfer(to, nowMs)
-      return
-    }
-    const offers = (id: number): boolean => leaderWatch.offersToLead(id, replica.status.term, nowMs)
-    const volunteer = replica.confState.voters.some(offers) ? this.pickNextLeaderId(nowMs, offers) : 0
-    if (volunteer !== 0)
-      return void this.beginTransfer(volunteer, nowMs, 'this leader does not serve a follower')
-    if (
-      !options.preferHighest ||
-      // With slow disks everywhere, the election would cause an outage.
-      diskStallHandler.writeTimer.isMuchSlowerThan(0, nowMs) ||
-      nowMs < this.priorityCheckedAtMs + LEADER_PRIORITY_CHECK_KEEPALIVES * options.keepaliveMs
-    )
-      return
-    this.isLeaderByRequestedTransfer ||=
-      this.hasSameMembersSinceElection && options.isLeaderByRequestedTransfer?.() === true
-    if (this.isLeaderByRequestedTransfer) return
-    this.priorityCheckedAtMs = nowMs
-    // A fault that makes the voters avoid one member may affect the preferred one too.
-    if (this.pickNextLeaderId(nowMs, (id) => !leaderWatch.isTrusted(id, nowMs)) !== 0) return
-    const to = this.pickNextLeaderId(nowMs)
-    if (to !== 0 && this.isFitToLead(to, nowMs) && leaderPriorityOf(to) > leaderPriorityOf(options.memberId))
-      void this.beginTransfer(to, nowMs)
+    if (replica.isSoleVoter) this.timeoutNowSent = false
+    if (replica.isSoleVoter || (!this.timeoutNowSent && nowMs < this.decidedAtMs + tickMs)) return
+    const decision = this.decide(nowMs)
+    // disk-stall.ts leaves a slow disk, because this transfer would wait for it.
+    if (decision.state !== 'transferring' || (decision.reason === 'slow disk' && !this.timeoutNowSent)) return
+    const { targetId, reason } = decision
+    void this.beginTransfer(targetId, nowMs, REASON_TEXTS[reason]).then((error) => {
+      if (error !== '' && reason === 'preference')
+        transferPolicy.penalties.add(targetId, 'fault', term, nowMs)
+    })
+  }
+
+  /** Asks the policy, and records an event if that delays a transfer. */
+  private decide(nowMs: number): TransferDecision {
+    const { options, leaderWatch, diskStallHandler, transferPolicy, events, term } = this.member
+    const { writeTimer } = diskStallHandler
+    const slowDisk = writeTimer.writeTimeMs(nowMs) > leaderWatch.maxWaitMs(0) ? 'stalled' : 'slow'
+    this.decidedAtMs = nowMs
+    const decision = transferPolicy.decide({
+      nowMs,
+      voters: this.observeVoters(nowMs),
+      disk: writeTimer.isMuchSlowerThan(0, nowMs) ? slowDisk : 'fast',
+      hasReleasedLease: this.timeoutNowSent,
+      prefersHighest: options.preferHighest === true,
+      isRequested: options.isLeaderByRequestedTransfer?.() === true,
+    })
+    if (decision.state !== 'backing off') return decision
+    const text = `${REASON_TEXTS[decision.reason]}, but after recent elections that must last for ${decision.backoffMs / 1000} s`
+    if (text !== this.lastDelayText) events.add(nowMs, 'transfer delayed', term, decision.targetId, text)
+    this.lastDelayText = text
+    return decision
   }
 }

@@ -59,6 +59,8 @@ const EXPECTED_VIOLATIONS: Record<
   'trusts-any-leader': [/no liveness/, null, { mode: 'liveness' }],
   'heartbeats-await-disk': [/flapping|no liveness/, null, { mode: 'liveness' }],
   'prefers-sick-members': [/flapping|no liveness/, null, { mode: 'liveness' }],
+  'never-backs-off': [/flapping/, null, { mode: 'intermittent' }],
+  'breaks-lease-promise': [/holds a lease in term/, ['lateFrames']],
   'hides-failed-requests': [/said "healthy".* % of the clients/, ['jumpClock'], { faultPeriodTicks: 400 }],
   'skips-event-commit': [/lost update/],
   'serves-expired-requests': [/after it arrived: a stale request/, ['pause']],

@@ -77,7 +77,18 @@ const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents
   'resends-expired-changes': ({ member }) => (member.forwarder.timeOutChanges = () => {}),
   'trusts-any-leader': ({ member }) => (member.leaderWatch.update = () => false),
   'heartbeats-await-disk': ({ member }) => (member.diskStallHandler.checkWriteTime = () => {}),
-  'prefers-sick-members': ({ member }) => (member.leadershipTransfers.isFitToLead = () => true),
+  'prefers-sick-members': ({ member }) =>
+    replaceMethod(
+      member.transferPolicy,
+      'decide',
+      (decide) => (view) =>
+        decide({
+          ...view,
+          voters: view.voters.map((voter) => ({ ...voter, isFit: true, isTroubled: false })),
+        }),
+    ),
+  'never-backs-off': ({ member }) => (member.transferPolicy.penalties.add = () => {}),
+  'breaks-lease-promise': ({ member }) => (member.candidacy.promiseSupport = () => {}),
   'snapshot-not-isolated': ({ swarmMachine, swarmTable }) =>
     callAfter(swarmMachine, 'snapshot', () => (swarmTable.cow.isSnapshotActive = false)),
   // All members skip the same entries, so that their tables are equal but wrong.

@@ -39,6 +39,8 @@ export const INJECTED_BUG_DESCRIPTIONS = {
   'resends-expired-changes': 'a member sends changes to the leader after their deadline',
   'hides-failed-requests': 'a front end drops half of its requests, and the health does not show it',
   'trusts-any-leader': 'followers keep a leader that does not serve them',
+  'never-backs-off': 'leadership transfers take no account of earlier elections',
+  'breaks-lease-promise': 'a follower votes although it has just echoed a heartbeat',
   'heartbeats-await-disk': 'a leader sends no heartbeats during a write',
   'prefers-sick-members': 'leadership returns to the preferred member although it is not fit to lead',
 } as const

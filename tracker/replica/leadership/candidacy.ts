@@ -1,7 +1,13 @@
 // Decides when this member may vote and when it should campaign. Combines the timing rules in election.ts
-// with the member's state: the last leader, and the wait after a restart that protects that leader's lease.
+// with the member's state: the last leader, and the promise on which that leader's lease depends.
 
-import { MSG_PRE_VOTE, MSG_TIMEOUT_NOW, MSG_VOTE } from '@skep/raft/message.ts'
+import {
+  MSG_PRE_VOTE,
+  MSG_PRE_VOTE_RESP,
+  MSG_TIMEOUT_NOW,
+  MSG_VOTE,
+  messageInfo,
+} from '@skep/raft/message.ts'
 import { campaignRank, type ElectionTimeoutOptions, ElectionTimer } from './election.ts'
 
 /** After this many terms without a leader, the candidates are presumed to campaign at the same moments. */
@@ -26,8 +32,13 @@ export class Candidacy {
    * on it.
    */
   private readonly noVotingUntilMs: number
-  private lastKnownLeaderId = 0
-  private lastKnownLeaderTerm = 0
+  /**
+   * The promise to the leader of `term` to help elect no other before `untilMs`. The Raft core has a similar
+   * rule, but any message of a later term makes it forget its leader.
+   */
+  private promise = { term: 0, untilMs: Number.NEGATIVE_INFINITY }
+  lastKnownLeaderId = 0
+  lastKnownLeaderTerm = 0
   private leaderlessTerms = 0
   private term = 0
   /**
@@ -54,6 +65,21 @@ export class Candidacy {
   /** Returns the leader of the current `term`, even if it has become silent, or 0 if it was never heard. */
   leaderOf(term: number): number {
     return term === this.lastKnownLeaderTerm ? this.lastKnownLeaderId : 0
+  }
+
+  /** Makes or renews the promise. Call it on receiving a frame whose timestamp this member will echo. */
+  promiseSupport(term: number, nowMs: number): void {
+    this.promise = { term, untilMs: nowMs + this.electionTimer.timeoutMs }
+  }
+
+  /**
+   * Returns true if a message would make this member vote or campaign against its promise. The election of a
+   * transfer is exempt, because the leader has released its lease.
+   */
+  breaksPromise(type: number, message: Uint8Array, nowMs: number): boolean {
+    if (type !== MSG_VOTE && type !== MSG_PRE_VOTE && type !== MSG_PRE_VOTE_RESP) return false
+    const info = nowMs < this.promise.untilMs ? messageInfo(message) : null
+    return info !== null && info.term > this.promise.term && !info.isTransfer
   }
 
   /** Returns true if a message of this type must be ignored because the member has just restarted. */
@@ -83,7 +109,7 @@ export class Candidacy {
       leaderPriorityOf,
     })
     const atMs = this.electionTimer.nextCampaignAtMs(rank, voters.length) + (isVoteSplit ? rank * tickMs : 0)
-    return Math.max(atMs, this.noVotingUntilMs)
+    return Math.max(atMs, this.noVotingUntilMs, this.promise.untilMs)
   }
 
   /** Records a campaign. Returns true if it is the first since the last message from a leader. */

@@ -1,11 +1,11 @@
-// Tests election timing, the choice of a transfer target and the tracking of disk failures.
+// Tests election timing, the steps of a transfer and the tracking of disk failures.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { integerOption, integersOption, runCases } from '@skep/testing/datadriven.ts'
 import { DiskHealth } from './disk-health.ts'
 import { campaignRank, ElectionTimer } from './election.ts'
-import { LeadershipTransfer, pickNextLeader } from './transfer.ts'
+import { LeadershipTransfer } from './transfer.ts'
 
 test('the order and times of election campaigns match the cases in testdata/election.txt', async () => {
   let election = new ElectionTimer({ tickMs: 100, electionTicks: 20 }, 0)
@@ -85,30 +85,6 @@ function progressOf(id: number, match: number, more = {}) {
     ...more,
   }
 }
-
-test('the next leader is the highest-priority voter among those that are active, eligible and caught up', () => {
-  const all = [
-    progressOf(1, 100),
-    progressOf(2, 95),
-    progressOf(3, 50),
-    progressOf(4, 100, { isLearner: true }),
-    progressOf(5, 100, { recentActive: false }),
-    progressOf(6, 100),
-  ]
-  const choose = (eligible: (id: number) => boolean) => pickNextLeader(1, 100, 10, all, eligible, (id) => id)
-  assert.equal(
-    choose(() => true),
-    6,
-  )
-  assert.equal(
-    choose((id) => id !== 6),
-    2,
-  )
-  assert.equal(
-    choose((id) => id === 3),
-    0,
-  )
-})
 
 test('a leadership transfer waits for proposals to apply, is requested once, and times out', () => {
   const input = { nowMs: 0, isLeader: true, term: 3, appliedIndex: 9, lastIndex: 10, transferee: 0 }

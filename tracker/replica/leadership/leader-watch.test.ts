@@ -32,8 +32,9 @@ function runWithoutLease(
   changes: (nowMs: number) => Partial<LeaderWatchInput> = () => ({}),
   stepMs = 200,
   endMs = 5000,
+  offerBackoffMs = 0,
 ): LeaderWatch {
-  const watch = new LeaderWatch(SELF, 1000)
+  const watch = new LeaderWatch(SELF, 1000, { offerBackoffMs: () => offerBackoffMs })
   for (let nowMs = 0; nowMs <= endMs; nowMs += stepMs) {
     watch.recordReport(LEADER, 1, { ...SERVED, applied: 1000 }, nowMs)
     if (other !== null) watch.recordReport(FOLLOWER, 1, { ...other, applied: 0 }, nowMs)
@@ -98,17 +99,30 @@ test('a served follower offers to lead for an unserved one, unless it is drainin
   assert.deepEqual([request(false), request(true)], ['offer', ''])
 })
 
+test('an offer waits for the back-off, unless the leader commits nothing', () => {
+  const stateAt = (endMs: number, commits: boolean) =>
+    runWithoutLease(
+      UNSERVED,
+      (nowMs) => ({ leaseUntilMs: Infinity, appliedIndex: 1000 + (commits ? nowMs : 0) }),
+      200,
+      endMs,
+      60_000,
+    ).state
+  assert.deepEqual([stateAt(60_000, true), stateAt(62_000, true)], ['served', 'offering'])
+  assert.deepEqual([stateAt(2000, false), stateAt(4000, false)], ['offering', 'ignoring'])
+})
+
 test('a failed leader is trusted again after ten minutes or a restart, and a silent one at once', () => {
   const watch = runWithoutLease(SERVED)
   assert.deepEqual([watch.isTrusted(LEADER, 600_000), watch.isTrusted(LEADER, 606_000)], [false, true])
-  watch.forgetFailures(LEADER)
+  watch.failedLeaders.delete(LEADER)
   assert.ok(watch.isTrusted(LEADER, 10_000))
   assert.ok(runWithoutLease(SERVED, () => ({ isLeaderHeard: false })).isTrusted(LEADER, 10_000))
 })
 
 test('a failed member that has missed a term gets a response to its pre-vote', () => {
   const watch = runWithoutLease(SERVED, () => ({ term: 5, leaseUntilMs: Infinity }))
-  watch.recordFailure(FOLLOWER, 3, 5000)
+  watch.failedLeaders.add(FOLLOWER, 3, 5000)
   const ignoresInTerm = (term: number) => watch.ignores(MSG_PRE_VOTE, FOLLOWER, term, 7000, 5000)
   assert.deepEqual([4, 5, 6].map(ignoresInTerm), [false, true, true])
 })

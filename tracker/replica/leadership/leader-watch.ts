@@ -2,14 +2,16 @@
 // lose some messages. Raft replaces only a silent leader. The rules depend on results, not on causes
 // (docs/concepts/consistency.md#failover, "A sick leader"):
 //
-// - A follower is unserved if it has had no lease, or no commit of its oldest batch, for a while.
-// - A served follower offers to lead if an unserved one hears it. The leader then transfers leadership.
-// - If a majority is unserved, or the leader does not act on the offers, these followers ignore the leader.
-//   That is the same as a partition, so the leases end before the election.
-//   They listen again from time to time, because they may be a majority only in an outdated configuration.
-// - A leader that has failed is avoided for a time that grows with each failure.
+// - `served`: the normal state.
+// - `unserved`: the follower has had no lease, or no commit of its oldest batch, for a while.
+// - `offering`: it is served, and an unserved follower hears it. The leader then transfers leadership to it.
+// - `ignoring`: a majority is unserved, or the leader does not act on the offers. Ignoring the leader is the
+//   same as a partition, so the leases end before the election. The followers listen again from time to time,
+//   because they may be a majority only in an outdated configuration.
 
 import { MSG_APP, MSG_HEARTBEAT, MSG_PRE_VOTE } from '@skep/raft/message.ts'
+import { FailedLeaders } from './failed-leaders.ts'
+import type { TransferPolicy } from './transfer-policy.ts'
 
 /** What a member tells the others in its status report. */
 export type LeaderVerdict = {
@@ -48,104 +50,110 @@ const [IGNORE_FOR, IGNORE_PERIOD] = [8, 10]
 const REPORT_EXPIRY = 2.5
 /** A longer gap between two updates means that this member itself was stalled. */
 const MAX_UPDATE_GAP = 0.75
-/**
- * An unserved member avoids a failed leader for this long, or for the second duration if it has not been
- * served since. Both grow with each further failure.
- */
-const [FIRST_AVOIDANCE, FIRST_AVOIDANCE_IF_NEVER_SERVED] = [4, 64]
-const AVOIDANCE_GROWTH_FACTOR = 4
-/** A served member avoids a failed leader for this long, and then forgets its failures. */
-const MAX_AVOIDANCE = 600
 /** A commit may take this many writes. */
 const WRITES_PER_COMMIT = 4
 const CATCH_UP_LAG_ENTRIES = 100
 
 type Report = LeaderVerdict & { readonly applied: number }
 
+type Condition = 'judging' | 'leased' | 'served' | 'no commit' | 'wants election' | `asked by ${number}`
+
 export class LeaderWatch {
   verdict: LeaderVerdict = { leaderRequest: '', trustedIds: null }
-  /** True if the messages of the current term's leader are ignored. */
-  isIgnoringLeader = false
+  state: 'served' | 'unserved' | 'offering' | 'ignoring' = 'served'
+  /** This member's last offer to lead, with the unserved followers that it was made for. */
+  lastOffer = { term: 0, forIds: [] as readonly number[] }
+  readonly failedLeaders = new FailedLeaders()
   private readonly memberId: number
   private readonly intervalMs: number
+  private readonly policy: Pick<TransferPolicy, 'offerBackoffMs'>
   private readonly reports = new Map<number, Report & { readonly term: number; readonly atMs: number }>()
-  private readonly failures = new Map<number, { count: number; term: number; atMs: number }>()
   private last: LeaderWatchInput | null = null
-  private watchingSinceMs = 0
+  /** The time since which each of the conditions that `track` knows has held. */
+  private readonly heldSinceMs = new Map<Condition, number>()
   /** The end of the last lease that had not already expired when it arrived. */
   private leaseUntilMs = 0
-  private lastWaitedAtMs = 0
-  private lastLackedLeaseAtMs = 0
-  /** This member has been served since the failures up to this time. */
-  private lastServedAtMs = 0
-  private ignoringSinceMs = 0
-  private askedSinceMs = Number.POSITIVE_INFINITY
 
-  constructor(memberId: number, keepaliveMs: number) {
+  constructor(memberId: number, keepaliveMs: number, policy: LeaderWatch['policy']) {
     this.memberId = memberId
     this.intervalMs = Math.max(1000, keepaliveMs)
+    this.policy = policy
   }
 
   recordReport(from: number, term: number, report: Report, nowMs: number): void {
     this.reports.set(from, { ...report, term, atMs: nowMs })
   }
 
-  /** Records that `id` has failed to lead in `term`, or to take over after it. */
-  recordFailure(id: number, term: number, nowMs: number): void {
-    const earlier = this.hasFailed(id, nowMs) ? this.failures.get(id)! : { count: 0, term: 0 }
-    this.failures.set(id, { count: earlier.count + (earlier.term === term ? 0 : 1), term, atMs: nowMs })
-  }
-
-  /** Forgets the failures of a member that has restarted, which may have repaired it. */
-  forgetFailures(id: number): void {
-    this.failures.delete(id)
-  }
-
   /** Updates the verdict. Call it several times per second. Returns true if the others must be told now. */
   update(input: LeaderWatchInput): boolean {
     const { nowMs, term, leaderId, voterIds } = input
-    const { memberId, intervalMs } = this
     const heard = voterIds.filter((id) => this.reportOf(id, nowMs) !== null)
     const followers = heard.filter((id) => id !== leaderId)
-    const restarts = followers.length === 0 || !this.canJudgeLeader(input)
-    this.last = input
-    const isAsked =
-      !input.isDraining &&
-      followers.some(
-        (id) =>
-          this.requestOf(id, term, nowMs) === 'unserved' &&
-          this.reports.get(id)!.trustedIds?.includes(memberId),
-      )
-    if (restarts) this.watchingSinceMs = nowMs
-    this.askedSinceMs = isAsked && !restarts ? Math.min(this.askedSinceMs, nowMs) : Number.POSITIVE_INFINITY
-
-    if (input.leaseUntilMs > nowMs) this.leaseUntilMs = input.leaseUntilMs
-    const waitingSinceMs = Math.min(this.leaseUntilMs, input.oldestChangeAtMs)
-    if (waitingSinceMs < nowMs - intervalMs / 2) this.lastWaitedAtMs = nowMs
-    if (this.leaseUntilMs < nowMs - intervalMs / 2) this.lastLackedLeaseAtMs = nowMs
-    const servedSinceMs = nowMs - SERVED_AFTER * intervalMs
-    if (this.lastWaitedAtMs < servedSinceMs) this.lastServedAtMs = nowMs
-    // A fault that prevented leases has ended when they return, even if another one now prevents commits.
-    if (this.lastLackedLeaseAtMs < servedSinceMs)
-      this.lastServedAtMs = Math.max(this.lastServedAtMs, this.lastLackedLeaseAtMs)
-    const waitedMs = nowMs - Math.max(waitingSinceMs, this.watchingSinceMs)
+    const judgedFor = this.track('judging', followers.length > 0 && this.canJudgeLeader(input), nowMs)
+    const waitedMs = Math.min(this.measureWaitMs(input), judgedFor * this.intervalMs)
     const isUnserved = waitedMs > this.maxWaitMs(input.writeTimeMs)
-    if (isUnserved && input.isLeaderHeard) this.recordFailure(leaderId, term, nowMs)
-    const failed = voterIds.filter((id) => this.hasFailed(id, nowMs, isUnserved))
+    const offeredFor = this.updateOffer(input, judgedFor >= 0)
+    this.last = input
+
+    if (isUnserved && input.isLeaderHeard) this.failedLeaders.add(leaderId, term, nowMs)
+    const failed = voterIds.filter((id) => this.failedLeaders.has(id, nowMs, isUnserved))
     // If a majority has failed as leader, the fault is this member's own or that of all members.
     const trustedIds = 2 * failed.length > voterIds.length ? [] : heard.filter((id) => !failed.includes(id))
-    const offeredFor = (nowMs - this.askedSinceMs) / intervalMs - OFFER_AFTER
-    const leaderRequest = isUnserved ? 'unserved' : offeredFor >= 0 ? 'offer' : ''
-    const hasAlternative = isAsked || followers.some((id) => trustedIds.includes(id))
+    const hasAlternative = followers.some((id) => trustedIds.includes(id) || this.isAskedBy(id, input))
     const requestCount = 1 + followers.filter((id) => this.requestOf(id, term, nowMs) !== '').length
     const wantsElection =
       (isUnserved || offeredFor >= IGNORE_AFTER_OFFER) && hasAlternative && 2 * requestCount > voterIds.length
-    if (!wantsElection) this.ignoringSinceMs = nowMs
-    this.isIgnoringLeader =
-      wantsElection && ((nowMs - this.ignoringSinceMs) / intervalMs) % IGNORE_PERIOD < IGNORE_FOR
+    const wantedFor = this.track('wants election', wantsElection, nowMs)
+
+    if (wantsElection && wantedFor % IGNORE_PERIOD < IGNORE_FOR) this.state = 'ignoring'
+    else this.state = isUnserved ? 'unserved' : offeredFor >= 0 ? 'offering' : 'served'
+    const leaderRequest = isUnserved ? 'unserved' : offeredFor >= 0 ? 'offer' : ''
     const hasChanged = leaderRequest !== this.verdict.leaderRequest
     this.verdict = { leaderRequest, trustedIds }
     return hasChanged
+  }
+
+  /** Returns for how many intervals a condition has held without interruption, or -Infinity if it does not. */
+  private track(condition: Condition, holds: boolean, nowMs: number): number {
+    if (holds) return (nowMs - this.heldSinceMs.getOrInsert(condition, nowMs)) / this.intervalMs
+    this.heldSinceMs.delete(condition)
+    return Number.NEGATIVE_INFINITY
+  }
+
+  /** Returns how long this member has waited for a lease or a commit, and notices when a fault has ended. */
+  private measureWaitMs({ nowMs, leaseUntilMs, oldestChangeAtMs }: LeaderWatchInput): number {
+    if (leaseUntilMs > nowMs) this.leaseUntilMs = leaseUntilMs
+    const waitingSinceMs = Math.min(this.leaseUntilMs, oldestChangeAtMs)
+    // A fault that prevented leases has ended when they return, even if another one now prevents commits.
+    for (const [condition, sinceMs] of [
+      ['served', waitingSinceMs],
+      ['leased', this.leaseUntilMs],
+    ] as const)
+      if (this.track(condition, nowMs - sinceMs <= this.intervalMs / 2, nowMs) > SERVED_AFTER)
+        this.failedLeaders.onServed(condition === 'served' ? nowMs : this.heldSinceMs.get(condition)!)
+    return nowMs - waitingSinceMs
+  }
+
+  /** Returns for how many intervals this member has offered to lead, or a negative number if it does not. */
+  private updateOffer(input: LeaderWatchInput, isJudging: boolean): number {
+    const { nowMs, term, voterIds, appliedIndex } = input
+    // Even an idle leader commits once per second. One that does not serves nobody, so there is no back-off.
+    const commits = this.track('no commit', appliedIndex === this.last?.appliedIndex, nowMs) < UNSERVED_AFTER
+    const durations = voterIds.map((id) => {
+      const askedFor = this.track(`asked by ${id}`, isJudging && this.isAskedBy(id, input), nowMs)
+      return (
+        askedFor - OFFER_AFTER - (commits ? this.policy.offerBackoffMs(id, term, nowMs) / this.intervalMs : 0)
+      )
+    })
+    const forIds = voterIds.filter((_, i) => durations[i]! >= 0)
+    if (forIds.length > 0) this.lastOffer = { term, forIds }
+    return Math.max(...durations)
+  }
+
+  /** Returns true if `id` is an unserved follower that would accept this member as leader. */
+  private isAskedBy(id: number, { nowMs, term, leaderId, isDraining }: LeaderWatchInput): boolean {
+    if (isDraining || id === leaderId || this.requestOf(id, term, nowMs) !== 'unserved') return false
+    return this.reports.get(id)!.trustedIds?.includes(this.memberId) === true
   }
 
   /** Returns how long a follower waits for a lease or a commit before it is unserved. */
@@ -176,18 +184,17 @@ export class LeaderWatch {
    */
   ignores(type: number, from: number, term: number, timeoutEndsAtMs: number, nowMs: number): boolean {
     if (term < (this.last?.term ?? 0)) return false
-    if (type === MSG_PRE_VOTE) return nowMs < timeoutEndsAtMs + this.intervalMs && this.hasFailed(from, nowMs)
-    return this.isIgnoringLeader && term === this.last?.term && (type === MSG_APP || type === MSG_HEARTBEAT)
-  }
-
-  offersToLead(id: number, term: number, nowMs: number): boolean {
-    return this.requestOf(id, term, nowMs) === 'offer'
+    if (type === MSG_PRE_VOTE)
+      return nowMs < timeoutEndsAtMs + this.intervalMs && this.failedLeaders.has(from, nowMs)
+    return (
+      this.state === 'ignoring' && term === this.last?.term && (type === MSG_APP || type === MSG_HEARTBEAT)
+    )
   }
 
   /** Returns true if every voter that accepts this member as leader would also accept `id`. */
   isTrusted(id: number, nowMs: number): boolean {
     return (
-      !this.hasFailed(id, nowMs) &&
+      !this.failedLeaders.has(id, nowMs) &&
       (this.last?.voterIds ?? []).every((voter) => {
         const trustedIds = this.reportOf(voter, nowMs)?.trustedIds
         return voter === id || !trustedIds?.includes(this.memberId) || trustedIds.includes(id)
@@ -195,16 +202,8 @@ export class LeaderWatch {
     )
   }
 
-  private hasFailed(id: number, nowMs: number, isUnserved = false): boolean {
-    const failure = this.failures.get(id)
-    if (failure === undefined) return false
-    const first = failure.atMs <= this.lastServedAtMs ? FIRST_AVOIDANCE : FIRST_AVOIDANCE_IF_NEVER_SERVED
-    const backoff = isUnserved ? first * AVOIDANCE_GROWTH_FACTOR ** (failure.count - 1) : Infinity
-    return nowMs - failure.atMs < Math.min(backoff, MAX_AVOIDANCE) * this.intervalMs
-  }
-
   /** Returns a member's request to the leader of `term`, which cannot serve a member in a later term. */
-  private requestOf(id: number, term: number, nowMs: number): LeaderVerdict['leaderRequest'] {
+  requestOf(id: number, term: number, nowMs: number): LeaderVerdict['leaderRequest'] {
     const report = this.reportOf(id, nowMs)
     if (report === null || report.term < term) return ''
     return report.term === term ? report.leaderRequest : 'unserved'

@@ -61,24 +61,3 @@ export class LeadershipTransfer {
     }
   }
 }
-
-/**
- * Returns the next leader: the most preferred other voter that is active, passes `eligible` and is at most
- * `lag` entries behind. Returns 0 if there is none.
- */
-export function pickNextLeader(
-  self: number,
-  lastIndex: number,
-  lag: number,
-  progress: readonly Progress[],
-  eligible: (id: number) => boolean,
-  preference: (id: number) => number,
-): number {
-  let best = 0
-  for (const p of progress) {
-    if (p.id === self || p.isLearner || !p.recentActive || p.match + lag < lastIndex || !eligible(p.id))
-      continue
-    if (best === 0 || preference(p.id) > preference(best)) best = p.id
-  }
-  return best
-}

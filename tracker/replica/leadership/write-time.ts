@@ -34,6 +34,11 @@ export class WriteTimer {
     return ownMs > SLOW_FACTOR * otherMs + SLOW_MARGIN_MS
   }
 
+  /** Returns true if a member with `otherMs` had reason to hand leadership to this one. */
+  isMuchFasterThan(otherMs: number): boolean {
+    return otherMs >= SLOW_MARGIN_MS && !this.isMatchedBy(otherMs)
+  }
+
   /** Returns true if a member with `otherMs` is far from having to hand leadership back to this one. */
   isMatchedBy(otherMs: number): boolean {
     return otherMs < (SLOW_FACTOR * this.averageMs + SLOW_MARGIN_MS) / 2

@@ -1,7 +1,7 @@
 // Tracks which timestamps to echo to each member, and which of this member's timestamps were echoed
-// (docs/concepts/consistency.md, "Lease"). A follower echoes only appends and heartbeats, which restart its
-// election timer, because the leader's lease depends on that timer. Granting a vote restarts the timer too,
-// but does not count, because the member may still vote in a later term.
+// (docs/concepts/consistency.md, "Lease"). A follower echoes only appends and heartbeats, because the leader's lease
+// depends on the promise that it makes for them (leadership/candidacy.ts). Granting a vote does not count,
+// because the member may still vote in a later term.
 
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import { type Frame, RAFT_MESSAGE_FRAME } from './frame.ts'
@@ -41,7 +41,7 @@ export class TimestampEchoes {
     if (frame.term !== this.currentTerm) return
     if (frame.echoedLocalTimeMs > (this.echoedTimeMsByMember.get(frame.from) ?? Number.NEGATIVE_INFINITY))
       this.echoedTimeMsByMember.set(frame.from, frame.echoedLocalTimeMs)
-    if (!isLeader && !resetsElectionTimer(frame)) return
+    if (!isLeader && !isEchoedByFollower(frame)) return
     if (frame.senderTimestampUs > (this.timestampsToEchoUs.get(frame.from) ?? -1))
       this.timestampsToEchoUs.set(frame.from, frame.senderTimestampUs)
   }
@@ -58,7 +58,8 @@ export class TimestampEchoes {
   }
 }
 
-function resetsElectionTimer(frame: Frame): boolean {
+/** Returns true if a follower echoes this frame, provided that it is of the current term. */
+export function isEchoedByFollower(frame: Frame): boolean {
   if (frame.kind !== RAFT_MESSAGE_FRAME || !frame.isLeader) return false
   const type = raftMessageType(frame.body)
   // The message's term must equal the frame header's, because the Raft core resets its timer based on the
