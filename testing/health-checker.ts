@@ -27,7 +27,10 @@ export type Reading = {
 /** How long clients must have failed or succeeded, and the longest pause between their requests. */
 const FAILURE = { succeeded: false, forMs: 10_000, maxGapMs: 5000 }
 const SUCCESS = { succeeded: true, forMs: 4000, maxGapMs: 1500 }
-/** This share of the requests must fail in each of these spans around a reading, so one short fault is no proof. */
+/**
+ * This share of the requests must fail in each of these spans around a reading, so one short fault is no
+ * proof.
+ */
 const MIN_FAILED_SHARE = 0.2
 const FAILED_SHARE_SPANS_MS = [
   [-13_000, -10_000],

@@ -134,6 +134,9 @@ export const clusterEs: ClusterMessages = {
       no_quorum: (names) => `no hay quórum sin ${names}`,
       no_leader: () => 'sin líder',
       disk_full: (names) => `se rechazan los pares nuevos: el disco está lleno o falla en ${names}`,
+      draining: (names) => `en vaciado y fuera del balanceador de carga: ${names}`,
+      all_draining: () =>
+        'todas las réplicas en servicio están en vaciado, y al balanceador de carga no le queda ninguna',
       replica_down: (names) => `sin servicio: ${names}`,
       disk_failing: (names) => `el disco está lleno o falla en ${names}`,
       not_fault_tolerant: () => 'con un fallo más se pierde el quórum',

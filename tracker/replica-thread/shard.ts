@@ -31,7 +31,7 @@ export function createShardController(
     memberAddresses: () => members().map(({ address }) => address),
     memberStates: () =>
       memberStatusesOf(components, components.log.writeFailure?.message ?? '', monotonicMs()).map(
-        ({ name, address, isVoter, reachable, serving, diskFailing, fault }) => ({
+        ({ name, address, isVoter, reachable, serving, diskFailing, fault, draining }) => ({
           name,
           address,
           voter: isVoter,
@@ -39,6 +39,7 @@ export function createShardController(
           serving,
           diskFailing,
           fault,
+          draining,
         }),
       ),
     propose: async (entry) =>

@@ -1,4 +1,4 @@
-// Tests that a tracker process stays usable while its HTTP port is flooded with connections.
+// Tests that a tracker process stays usable while its HTTP or control port is flooded with connections.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -7,7 +7,7 @@ import { readdirSync, writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { duplexPair } from 'node:stream'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { connect as connectTls } from 'node:tls'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
@@ -79,7 +79,8 @@ async function clientHello(): Promise<Buffer> {
   return hello
 }
 
-test('the control API and plain announces are served during a flood of TLS handshakes', async (t) => {
+/** Starts a tracker, and floods one of its ports with TLS handshakes until the test ends. */
+async function floodTracker(t: TestContext, floodedPort: 'http' | 'control', connections: number) {
   const [dataDir, files] = [createTempDir(t), createTempDir(t)]
   const pair = createCertificateAuthority('Test', 2).issue({ names: ['127.0.0.1'], days: 1 })
   const tlsFlags = (['key', 'cert'] as const).map((part) => {
@@ -92,8 +93,8 @@ test('the control API and plain announces are served during a flood of TLS hands
     `--data-dir=${dataDir}`,
     ...tlsFlags,
   ])
-  const { http, control } = await replica.waitForLog(/^serving$/)
-  const [port, hello] = [Number(http), await clientHello()]
+  const ports = await replica.waitForLog(/^serving$/)
+  const [port, hello] = [Number(ports[floodedPort]), await clientHello()]
   let handshakes = 0
   const flood = (localAddress: string): void => {
     const socket = connect({ port, host: '127.0.0.1', localAddress }).on('error', () => {})
@@ -104,10 +105,41 @@ test('the control API and plain announces are served during a flood of TLS hands
       socket.resetAndDestroy()
     })
   }
-  for (let i = 1; i <= FLOOD_ADDRESSES; i++) flood(`127.0.1.${i}`)
-  await until('the flood is under way', WAIT_MS, () => handshakes > FLOOD_ADDRESSES)
-  const before = handshakes
+  for (let i = 0; i < connections; i++) flood(`127.0.1.${1 + (i % FLOOD_ADDRESSES)}`)
+  await until('the flood is under way', WAIT_MS, () => handshakes > connections)
+  return {
+    dataDir,
+    http: Number(ports.http),
+    control: Number(ports.control),
+    countHandshakes: () => handshakes,
+  }
+}
+
+test('the control API and plain announces are served during a flood of TLS handshakes', async (t) => {
+  const { dataDir, http, control, countHandshakes } = await floodTracker(t, 'http', FLOOD_ADDRESSES)
+  const before = countHandshakes()
   await assertControlApiResponds(dataDir, control)
-  for (let i = 1; i <= 3; i++) assert.ok(await announces(port, i))
-  assert.ok(handshakes > before, 'the flood has stopped')
+  for (let i = 1; i <= 3; i++) assert.ok(await announces(http, i))
+  assert.ok(countHandshakes() > before, 'the flood has stopped')
+})
+
+test('clients of the control port overtake a flood of TLS handshakes on it', async (t) => {
+  const connections = 3 * FLOOD_ADDRESSES
+  const { dataDir, control, countHandshakes } = await floodTracker(t, 'control', connections)
+  await assertControlApiResponds(dataDir, control)
+  const target = { host: '127.0.0.1', port: control, rejectUnauthorized: false }
+  for (const [protocol, open] of [
+    ['HTTP', () => connect(target)],
+    ['HTTPS', () => connectTls(target)],
+  ] as const) {
+    const [before, startMs, socket] = [countHandshakes(), performance.now(), open()]
+    socket.write('GET /health HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n')
+    assert.match(String(await once(socket, 'data')), /^HTTP\/1.1 200/)
+    socket.destroy()
+    const ahead = countHandshakes() - before
+    t.diagnostic(
+      `${protocol}: ${Math.round(performance.now() - startMs)} ms, ${ahead} handshakes of the flood`,
+    )
+    assert.ok(ahead < connections / 3, `${protocol} waited for ${ahead} handshakes of the flood`)
+  }
 })

@@ -8,7 +8,7 @@ import { describeHealth, healthOf, type ReplicaState, type ShardState } from './
 const UP = { voter: true, reachable: true, serving: true }
 /**
  * Replicas by letter: up, dead, waiting for a lease, full disk, learner, dead learner, leader, stalled,
- * flooded.
+ * flooded, draining.
  */
 const REPLICAS: Record<string, ReplicaState> = {
   U: UP,
@@ -19,6 +19,7 @@ const REPLICAS: Record<string, ReplicaState> = {
   l: {},
   P: { ...UP, isLeader: true },
   s: { ...UP, fault: 'commits_stalled' },
+  r: { ...UP, draining: true },
   o: { ...UP, fault: 'overloaded' },
 }
 
@@ -45,6 +46,9 @@ for (const [letters, expected] of Object.entries({
   UUf: 'degraded 0 disk_failing not_fault_tolerant',
   UUUl: 'degraded 0 replica_down',
   UUUUd: 'degraded 0 replica_down',
+  UUr: 'degraded 0 draining',
+  rrr: 'degraded 0 all_draining',
+  rrd: 'degraded 0 replica_down all_draining not_fault_tolerant',
   wwd: 'outage 1024 no_leader',
   wdd: 'outage 1024 no_quorum',
   // A leader keeps its lease for a moment after it has lost its majority.

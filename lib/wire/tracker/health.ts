@@ -11,7 +11,7 @@ export const SLOT_COUNT = 1024
 /** The fields of `ShardReplica` that matter for health. As in protobuf JSON, an absent flag is false. */
 export type ReplicaState = Partial<
   Record<'name' | 'address' | 'fault', string> &
-    Record<'voter' | 'reachable' | 'serving' | 'diskFailing' | 'isLeader', boolean>
+    Record<'voter' | 'reachable' | 'serving' | 'draining' | 'diskFailing' | 'isLeader', boolean>
 >
 
 /** The fields of `Shard` that matter for health. */
@@ -55,6 +55,10 @@ type Problem = {
   readonly replicas: readonly string[]
 }
 
+/** These causes of an outage explain its symptoms, which are then not listed. */
+const OUTAGE_CAUSES: Problem['kind'][] = ['unreachable', 'no_quorum', 'no_leader', 'disk_full']
+const OUTAGE_SYMPTOMS: Problem['kind'][] = ['commits_stalled', 'requests_failing']
+
 /** The English messages. `names` lists the affected replicas. */
 export const HEALTH_MESSAGES = {
   healthy: 'healthy',
@@ -70,6 +74,8 @@ export const HEALTH_MESSAGES = {
     no_leader: () => 'no leader',
     disk_full: (names: string) => `new peers are rejected: the disk is full or failing on ${names}`,
     replica_down: (names: string) => `not serving: ${names}`,
+    draining: (names: string) => `draining, and not ready for a load balancer: ${names}`,
+    all_draining: () => 'every replica that serves is draining, so a load balancer has none left',
     disk_failing: (names: string) => `the disk is full or failing on ${names}`,
     not_fault_tolerant: () => 'one more failure loses the quorum',
     config_behind: () => 'the latest configuration is not in effect yet',
@@ -89,6 +95,7 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
       problems.push({ kind, shard: id, replicas: affected.map(({ name, address = '' }) => name || address) })
     const down = replicas.filter(({ serving }) => !serving)
     const failing = replicas.filter(({ diskFailing }) => diskFailing)
+    const draining = replicas.filter((replica) => replica.serving && replica.draining)
     // A follower may reach only the leader. Their leases then prove that the leader reaches a majority.
     const hasQuorum =
       failing.length === 0 &&
@@ -102,6 +109,8 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
     else if (replicas.some((replica) => replica.serving && !isStalled(replica))) {
       unavailableSlots -= slots
       if (down.length > 0) add('replica_down', down)
+      if (draining.length > 0)
+        add(draining.length + down.length < replicas.length ? 'draining' : 'all_draining', draining)
       if (failing.length > 0) add('disk_failing', failing)
       // A single voter is a choice, and not a fault.
       if (
@@ -118,14 +127,13 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
     if (configBehind) add('config_behind')
   }
   const known = unavailableSlots > 0 ? 'outage' : problems.length > 0 ? 'degraded' : 'healthy'
-  // These causes of an outage explain why changes wait and requests fail.
-  const hasCause = problems.some(({ kind }) => /^(unreachable|no_|disk_full)/.test(kind))
+  const hasCause = problems.some(({ kind }) => OUTAGE_CAUSES.includes(kind))
   return {
     state: shards.length === 0 ? 'unknown' : known,
     unavailableSlots,
     isSharded: shards.length > 1,
     problems: problems.filter(
-      ({ kind }) => !(hasCause && known === 'outage' && /^(commits|requests)_/.test(kind)),
+      ({ kind }) => !(hasCause && known === 'outage' && OUTAGE_SYMPTOMS.includes(kind)),
     ),
   }
 }
@@ -147,7 +155,8 @@ export function describeHealth(
   messages = HEALTH_MESSAGES,
   format: (n: number) => string = formatNumber,
 ): [string, ...string[]] {
-  const failsRequests = state === 'degraded' && problems.some(({ kind }) => kind in FAULT_MESSAGES)
+  const failsRequests =
+    state === 'degraded' && problems.some(({ kind }) => kind in FAULT_MESSAGES || kind === 'all_draining')
   return [
     isSharded && state === 'outage'
       ? messages.slots(format(unavailableSlots), format(SLOT_COUNT))

@@ -16,11 +16,12 @@ import { pipeline } from 'node:stream'
 import { type ConnectRouter, createContextValues } from '@connectrpc/connect'
 import { connectNodeAdapter } from '@connectrpc/connect-node'
 import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
-import { HandshakeLimiter, KnownNetworks } from '@skep/runtime/limits/handshake-limits.ts'
+import { HandshakeLimiter, ipNetworkKeyOf, KnownNetworks } from '@skep/runtime/limits/handshake-limits.ts'
 import { METRICS_CONTENT_TYPE } from '@skep/runtime/prometheus.ts'
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
 import { TLS_HANDSHAKE_BYTE, TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
 import { RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
+import { httpConnectionsWithinFileLimit } from '../../threads/open-files.ts'
 import { StallDetector } from '../../threads/stall-detector.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { IDLE_SWEEP_INTERVAL_MS, PeriodicClientSweeper } from '../../threads/sweeper.ts'
@@ -35,6 +36,7 @@ import {
   createAuditInterceptor,
   createPermissionCheck,
 } from './audit.ts'
+import { HandshakePacer } from './handshake-pacer.ts'
 
 /** Limits for unauthenticated connections: total, per network, and time until the headers are complete. */
 const UNAUTHENTICATED_CONNECTION_LIMITS = {
@@ -42,6 +44,12 @@ const UNAUTHENTICATED_CONNECTION_LIMITS = {
   maxPendingPerIpNetwork: 32,
   timeoutMs: 10_000,
 }
+/**
+ * Maximum number of TLS handshakes that wait for their turn, also as a share of the HTTP port's open files.
+ */
+const [MAX_WAITING_HANDSHAKES, WAITING_HANDSHAKES_PER_HTTP_FILE] = [1024, 1 / 16]
+/** With a full backlog, the kernel drops a client's SYN, and the client waits for seconds. */
+const LISTEN_BACKLOG = 4096
 /** Maximum number of authenticated connections. */
 const MAX_AUTHENTICATED_CONNECTIONS = 64
 /** Maximum request size. */
@@ -136,7 +144,7 @@ type Connection = {
 /** Starts the server. Rejects with the error of `listen`, such as EADDRINUSE. */
 export async function startControlServer(options: ControlServerOptions): Promise<ControlServer> {
   const listener = new ControlServer(options)
-  await once(listener.server.listen(options.controlPort, options.controlHost), 'listening')
+  await once(listener.server.listen(options.controlPort, options.controlHost, LISTEN_BACKLOG), 'listening')
   listener.port = (listener.server.address() as AddressInfo).port
   return listener
 }
@@ -168,6 +176,9 @@ export class ControlServer {
       socket.destroy()
     },
     (network) => this.knownNetworks.has(network),
+  )
+  private readonly handshakes = new HandshakePacer(
+    Math.min(MAX_WAITING_HANDSHAKES, WAITING_HANDSHAKES_PER_HTTP_FILE * httpConnectionsWithinFileLimit()),
   )
   private readonly http1Server = createHttp1((request, response) =>
     this.onRequest(this.connections.get(request.socket), request, response),
@@ -239,12 +250,29 @@ export class ControlServer {
       if (first === null) return socket.destroy()
       if (this.tlsAcceptor === null || first[0] !== TLS_HANDSHAKE_BYTE)
         this.dispatchByHttpVersion(connection, socket, first)
-      else
-        this.tlsAcceptor.accept(
+      else this.scheduleHandshake(connection, first)
+    })
+  }
+
+  private scheduleHandshake(connection: Connection, hello: Buffer): void {
+    const { socket, address } = connection
+    this.unauthenticated.remove(connection)
+    this.handshakes.schedule({
+      address,
+      isKnownNetwork: this.knownNetworks.has(ipNetworkKeyOf(address)),
+      start: () => {
+        if (socket.destroyed) return
+        this.unauthenticated.add(connection, address)
+        this.tlsAcceptor!.accept(
           socket,
-          first,
-          (tlsSocket) => tlsSocket !== null && this.onSecureConnection(connection, tlsSocket),
+          hello,
+          (secured) => secured && this.onSecureConnection(connection, secured),
         )
+      },
+      evict: () => {
+        this.counters.unauthenticatedEvicted++
+        socket.destroy()
+      },
     })
   }
 

@@ -113,7 +113,9 @@ export class LeaderWatch {
     return hasChanged
   }
 
-  /** Returns for how many intervals a condition has held without interruption, or -Infinity if it does not. */
+  /**
+   * Returns for how many intervals a condition has held without interruption, or -Infinity if it does not.
+   */
   private track(condition: Condition, holds: boolean, nowMs: number): number {
     if (holds) return (nowMs - this.heldSinceMs.getOrInsert(condition, nowMs)) / this.intervalMs
     this.heldSinceMs.delete(condition)

@@ -1,6 +1,6 @@
-// Decides every leadership transfer that the cluster starts by choice. One rule keeps them rare: the reason for
-// a transfer must last without interruption for the back-off (backoff.ts) of the member that it depends on. A
-// fault that comes and goes thus soon causes no more elections, while one that stays is still acted on.
+// Decides every leadership transfer that the cluster starts by choice. One rule keeps them rare: the reason
+// for a transfer must last without interruption for the back-off (backoff.ts) of the member that it depends
+// on. A fault that comes and goes thus soon causes no more elections, while one that stays is still acted on.
 //
 // Drains, removals, requested transfers and failed disks do not ask this policy. Neither does an unserved
 // majority (leader-watch.ts).
@@ -150,14 +150,17 @@ export class TransferPolicy {
   }
 
   /**
-   * Returns how long follower `id` must be unserved in `term` before another follower offers to lead. There is no
-   * wait if the leader came into office without a fault, because that transfer is then the likely cause.
+   * Returns how long follower `id` must be unserved in `term` before another follower offers to lead. There
+   * is no wait if the leader came into office without a fault, because that transfer is then the likely
+   * cause.
    */
   offerBackoffMs(id: number, term: number, nowMs: number): number {
     return term > this.penalties.latestTerm ? 0 : this.repairBackoffMs(id, nowMs)
   }
 
-  /** Returns the best of the available voters, or 0 if there is none. One that is unfit is the last choice. */
+  /**
+   * Returns the best of the available voters, or 0 if there is none. One that is unfit is the last choice.
+   */
   pickNextLeaderId(voters: readonly Voter[], nowMs: number): number {
     const bestFirst = (a: Voter, b: Voter): number =>
       Number(b.isFit) - Number(a.isFit) || this.priorityOf(b.id, nowMs) - this.priorityOf(a.id, nowMs)

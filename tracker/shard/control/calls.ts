@@ -73,6 +73,7 @@ const replicaReportSchema = v.object({
       serving: flag,
       diskFailing: flag,
       fault: v.exactOptional(text),
+      draining: v.exactOptional(flag),
     }),
   ),
   torrents: count,

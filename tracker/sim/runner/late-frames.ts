@@ -1,5 +1,5 @@
-// The `lateFrames` fault: an election in which single frames are late, while the old leader is heard once more
-// and so renews its lease.
+// The `lateFrames` fault: an election in which single frames are late, while the old leader is heard once
+// more and so renews its lease.
 
 import { MSG_HEARTBEAT, MSG_HEARTBEAT_RESP, MSG_PRE_VOTE_RESP, MSG_VOTE } from '@skep/raft/message.ts'
 import type { Random } from '@skep/testing/sim/random.ts'

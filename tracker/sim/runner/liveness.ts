@@ -9,7 +9,10 @@ import { MemberFaults, randomSyncMs, repeat } from './member-faults.ts'
 
 /** Maximum time without a successful join at a member of the healthy majority. */
 const MAX_JOIN_GAP_MS = 10_000
-/** A join is slow after this time. A client may wait longer for a fixed time per fault, and a share of the run. */
+/**
+ * A join is slow after this time. A client may wait longer for a fixed time per fault, and a share of the
+ * run.
+ */
 const [SLOW_JOIN_MS, MAX_SLOW_MS_PER_FAULT, MAX_SLOW_SHARE] = [1500, 8500, 0.01]
 /** Duration of the faults. It covers the first check for a preferred leader after a failover. */
 const FAULT_DURATION_MS = 28_000

@@ -54,6 +54,7 @@ const COMPATIBLE_ADDITIONS: readonly string[] = [
   'shard-control gossip request.body.wallClockMs',
   'shard-control gossip response.result.peerDetails',
   'shard-control gossip response.result.wallClockMs',
+  'shard-control report response.result.members[].draining',
   'shard-control report response.result.members[].fault',
 ]
 /** The first word of the log entries that 0.6.0 applies: the kind, and the format version 1. */

@@ -5742,6 +5742,11 @@ export declare type ShardReplica = Message<"skep.cluster.v1.ShardReplica"> & {
    * @generated from field: string fault = 9;
    */
   fault: string;
+
+  /**
+   * @generated from field: bool draining = 10;
+   */
+  draining: boolean;
 };
 
 /**
@@ -5801,6 +5806,11 @@ export declare type ShardReplicaJson = {
    * @generated from field: string fault = 9;
    */
   fault?: string;
+
+  /**
+   * @generated from field: bool draining = 10;
+   */
+  draining?: boolean;
 };
 
 /**

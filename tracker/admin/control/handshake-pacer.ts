@@ -1,0 +1,67 @@
+// Paces the TLS handshakes of the control port. Node.js accepts one connection per event loop iteration. If
+// each iteration also ran a handshake, a flood would queue in the kernel, ahead of every other client.
+
+import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
+import { ipNetworkKeyOf, KnownNetworks } from '@skep/runtime/limits/handshake-limits.ts'
+import { TlsHandshakeQueue } from '../../frontend/http/tls-handshakes.ts'
+
+/** The pause after each round of handshakes. */
+const PAUSE_MS = 20
+const MAX_RECENT_NETWORKS = 4096
+
+/** A connection that has sent its ClientHello. */
+export type Handshake = {
+  readonly address: string
+  /** True if a client in its network has authenticated before. */
+  readonly isKnownNetwork: boolean
+  start(): void
+  /** Called instead of `start` if too many handshakes wait. */
+  evict(): void
+}
+
+export class HandshakePacer {
+  /** Networks that repeat handshakes without ever authenticating have a queue of their own. */
+  private readonly queues = {
+    ordinary: new TlsHandshakeQueue<string>(),
+    repeated: new TlsHandshakeQueue<string>(),
+  }
+  private readonly recentNetworks = new KnownNetworks(MAX_RECENT_NETWORKS)
+  /** Each slot holds the function that evicts its handshake. */
+  private readonly waiting: FairSlots<() => void>
+  private timer: NodeJS.Timeout | undefined
+
+  constructor(maxWaiting: number) {
+    this.waiting = new FairSlots(maxWaiting, (evict) => evict())
+  }
+
+  /** Starts the handshake now or later, or evicts it. */
+  schedule(handshake: Handshake): void {
+    const { address, isKnownNetwork } = handshake
+    const network = ipNetworkKeyOf(address)
+    const kind = !isKnownNetwork && this.recentNetworks.has(network) ? 'repeated' : 'ordinary'
+    this.recentNetworks.add(address)
+    const start = (): void => {
+      this.waiting.release(evict)
+      handshake.start()
+    }
+    const evict = (): void => {
+      this.queues[kind].cancel(network, start)
+      handshake.evict()
+    }
+    if (
+      this.waiting.tryAcquire(evict, { identity: isKnownNetwork ? 'known' : kind, network, isAdmin: false })
+    )
+      this.queues[kind].schedule(network, start)
+    else handshake.evict()
+    this.scheduleRound()
+  }
+
+  private scheduleRound(): void {
+    this.timer ??= setTimeout(() => {
+      this.timer = undefined
+      // The pause begins when the handshakes have been computed.
+      if (this.waiting.size > 0) setImmediate(() => this.scheduleRound())
+      for (const queue of Object.values(this.queues)) queue.startQueuedHandshakes()
+    }, PAUSE_MS).unref()
+  }
+}
