@@ -24,6 +24,8 @@ export class HealthDisplays {
   private readonly nodes: readonly SimulatedNode[]
   private readonly attemptsByRequest = new Map<string, Probe[]>()
   private nextReadAtMs = READ_INTERVAL_MS
+  /** The nodes that have not been read in this interval. A paused one is read when it resumes, like a timer. */
+  private unreadNodes = new Set<SimulatedNode>()
 
   constructor(nodes: readonly SimulatedNode[]) {
     this.nodes = nodes
@@ -53,11 +55,13 @@ export class HealthDisplays {
 
   /** Reads the displays if that is due. Returns the first violation among the older readings. */
   checkIfDue(nowMs: number): string | undefined {
-    if (nowMs < this.nextReadAtMs) return
-    this.nextReadAtMs = nowMs + READ_INTERVAL_MS
-    for (const node of this.nodes) {
+    const isDue = nowMs >= this.nextReadAtMs
+    if (isDue) [this.nextReadAtMs, this.unreadNodes] = [nowMs + READ_INTERVAL_MS, new Set(this.nodes)]
+    for (const node of this.unreadNodes) {
       const { member, frontEnd, clock } = node
-      if (member === null || frontEnd === null || clock.isPaused) continue
+      if (clock.isPaused) continue
+      this.unreadNodes.delete(node)
+      if (member === null || frontEnd === null) continue
       const replicas = member.measureMemberStates({
         ...sumRequestCounts([frontEnd.requestCounts]),
         udp: sumCounters([frontEnd.udpEventCounts]),
@@ -73,7 +77,7 @@ export class HealthDisplays {
         toMs: nowMs,
       })
     }
-    return this.checker.takeViolations(nowMs - JUDGE_AFTER_MS)[0]
+    return isDue ? this.checker.takeViolations(nowMs - JUDGE_AFTER_MS)[0] : undefined
   }
 }
 
