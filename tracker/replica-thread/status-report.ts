@@ -6,11 +6,15 @@ import { count, decodeJson, encodeJson, flag, type Immutable, integer, text } fr
 import * as v from 'valibot'
 import { type AdvertisedAddress, advertisedAddressSchema } from '../replica/directory/advertised-addresses.ts'
 import { MAX_MEMBER_NUMBER } from '../replica/directory/numbers.ts'
-import { KEEPALIVE_FRAME } from '../replica/transport/frames/frame.ts'
+import { type Frame, KEEPALIVE_FRAME } from '../replica/transport/frames/frame.ts'
 import { incarnationNonce, memberId } from '../replica/transport/frames/frame-body.ts'
 
 /** Interval between status reports. */
 const REPORT_INTERVAL_MS = 1000
+/** A member that has missed this many milliseconds of status reports counts as unreachable. */
+export const MAX_SILENCE_MS = 3000
+/** The greatest ratio between the rates of two members' clocks. */
+const MAX_CLOCK_RATE_RATIO = 1.1
 /** Maximum size of a report. Larger ones are ignored. */
 const MAX_REPORT_BYTES = 8192
 /** Maximum number of changed member addresses in one status report. */
@@ -95,7 +99,8 @@ export class MemberReports {
   private readonly malformedReportSenders = new Set<number>()
   private lastReportSentAtMs = Number.NEGATIVE_INFINITY
   private lastLeadershipTransfer = { term: 0, to: 0 }
-  readonly reportedAtMsByMember = new Map<number, number>()
+  /** When each member's latest report was sent at the latest, on this member's clock and on the sender's. */
+  private readonly sentAtByMember = new Map<number, { localMs: number; senderUs: number }>()
   draining = false
   fault = ''
   /** The last time at which this member was seen to hold a lease. */
@@ -121,11 +126,7 @@ export class MemberReports {
 
   /** Stores and returns the report in `frame`. Returns null if the frame is not a member's report. */
   storeReportFromFrame(
-    frame: {
-      readonly kind: number
-      readonly from: number
-      readonly body: Uint8Array
-    },
+    frame: Pick<Frame, 'kind' | 'from' | 'body' | 'senderTimestampUs'>,
     nowMs: number,
   ): MemberReport | null {
     if (frame.kind !== KEEPALIVE_FRAME || frame.body.length === 0) return null
@@ -141,10 +142,26 @@ export class MemberReports {
       return null
     }
     this.reportsByMember.set(frame.from, report)
-    this.reportedAtMsByMember.set(frame.from, nowMs)
+    this.recordSendTime(frame.from, frame.senderTimestampUs, nowMs)
     for (const observed of report.observedAddresses)
       if (observed.id !== this.options.memberId) this.options.onObservedAddress?.(observed)
     return report
+  }
+
+  /** On a lossy link a report can be seconds old when it arrives, which the sender's timestamps reveal. */
+  private recordSendTime(id: number, senderUs: number, nowMs: number): void {
+    const last = this.sentAtByMember.get(id)
+    const latestMs = last ? last.localMs + (MAX_CLOCK_RATE_RATIO * (senderUs - last.senderUs)) / 1000 : nowMs
+    // The lower limit lets the estimate recover after the sender's clock has stood still.
+    this.sentAtByMember.set(id, {
+      localMs: Math.max(nowMs - MAX_SILENCE_MS, Math.min(nowMs, latestMs)),
+      senderUs,
+    })
+  }
+
+  /** Returns true if another member has sent its latest report within `MAX_SILENCE_MS`. */
+  isRecent(id: number, nowMs: number): boolean {
+    return nowMs < (this.sentAtByMember.get(id)?.localMs ?? -Infinity) + MAX_SILENCE_MS
   }
 
   /** Announces a requested leadership transfer that is about to start. */
@@ -156,6 +173,7 @@ export class MemberReports {
   /** Discards the report of a member that has restarted. */
   discardReportOf(id: number): void {
     this.reportsByMember.delete(id)
+    this.sentAtByMember.delete(id)
   }
 
   /** Returns true if this member became leader in `term` through a requested transfer. */

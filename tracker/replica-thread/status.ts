@@ -9,9 +9,7 @@ import { SERVING } from '../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import { nextGrowth } from './capacity.ts'
 import type { ReplicaComponents } from './components.ts'
-
-/** A member that has missed this many milliseconds of status reports counts as unreachable. */
-const MAX_SILENCE_MS = 3000
+import { MAX_SILENCE_MS } from './status-report.ts'
 
 /** The part of a replica's status that its main loop keeps. */
 export type MainLoopState = {
@@ -183,7 +181,7 @@ export function memberStatusesOf(parts: ReplicaComponents, diskError: string, no
     const reachable =
       isLocalReplica || (connection?.state === 'connected' && (msSinceContact ?? Infinity) < MAX_SILENCE_MS)
     // A member whose main loop is blocked sends no reports, but may still respond to heartbeats.
-    const isReportRecent = nowMs - statusReports.reportedAtMsByMember.get(id)! < MAX_SILENCE_MS
+    const isReportRecent = statusReports.isRecent(id, nowMs)
     return {
       id,
       name: roster.nameOf(id),

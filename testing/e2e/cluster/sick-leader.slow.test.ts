@@ -62,6 +62,24 @@ for (const [description, inject] of Object.entries(FAULTS))
     await Promise.all(others.map(joinAt))
   })
 
+test('the highest ID leads again after a clean restart, but after a crash only on request', async (t) => {
+  const cluster = await startCluster(t)
+  const highest = cluster.all.at(-1)!
+  const untilItLeads = () =>
+    until('the highest ID leads', WAIT_MS, async () => (await cluster.leader()) === highest)
+  await untilItLeads()
+  await cluster.stopCleanly(highest)
+  highest.restart()
+  await untilItLeads()
+  await cluster.kill(highest)
+  const leader = await cluster.waitForLeader()
+  highest.restart()
+  await until('the transfer is delayed', WAIT_MS, async () =>
+    JSON.stringify(await leader.control('ListEvents')).includes('must last for 60 s'),
+  )
+  await cluster.transferLeadershipTo(highest)
+})
+
 test('a follower that has never heard the new leader is served again', async (t) => {
   const cluster = await startCluster(t, '--prefer-highest=off')
   const leader = await cluster.waitForLeader()

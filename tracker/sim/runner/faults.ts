@@ -181,6 +181,7 @@ export class FaultInjector {
     const phasedDurationsMs: Partial<Record<Fault, number>> = {
       doubleElection: DOUBLE_ELECTION_FAULT_DURATION_MS,
       earlyVote: 2 * EARLY_VOTE_FAULT_PHASE_GAP_MS + durationMs,
+      grow: DOUBLE_ELECTION_FAULT_DURATION_MS,
       lateFrames: LATE_FRAMES_DURATION_MS,
     }
     this.cluster.clock.after(phasedDurationsMs[kind] ?? durationMs, () => {

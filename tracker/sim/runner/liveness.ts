@@ -71,7 +71,7 @@ export class LivenessScenario {
     const { faulty, probed } = this.assignRoles(0.6, () => (random.chance(0.3) ? 2 : 1))
     // Members that are no minority together take turns.
     const takeTurns = 2 * faulty.length > cluster.nodes.length
-    const onMs = random.between(4000, 8000)
+    const onMs = random.between(1000, 8000)
     // The pauses are evenly distributed on a logarithmic scale, up to a quarter of the run.
     const pauseMs = Math.round(5000 * (durationMs / 4 / 5000) ** random.nextFraction())
     const ends = faulty.map((node, i) => {

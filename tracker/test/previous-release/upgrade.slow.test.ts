@@ -44,19 +44,27 @@ const TIMING_DEPENDENT = [
  * Add an item only if the release ignores it and this tree works without it, and check that with
  * `npm run e2e -- upgrade --from`.
  */
-const COMPATIBLE_ADDITIONS: readonly string[] = [
-  'keepalive.fault',
-  'keepalive.leaderRequest',
-  'keepalive.penalties',
-  'keepalive.trustedIds',
-  'keepalive.wallClockMs',
-  'shard-control gossip request.body.peerDetails',
-  'shard-control gossip request.body.wallClockMs',
-  'shard-control gossip response.result.peerDetails',
-  'shard-control gossip response.result.wallClockMs',
-  'shard-control report response.result.members[].draining',
-  'shard-control report response.result.members[].fault',
-]
+const COMPATIBLE_ADDITIONS = {
+  '0.6.0': [
+    'keepalive.fault',
+    'keepalive.leaderRequest',
+    'keepalive.offeredMiB',
+    'keepalive.penalties',
+    'keepalive.trustedIds',
+    'keepalive.wallClockMs',
+    'shard-control gossip request.body.peerDetails',
+    'shard-control gossip request.body.wallClockMs',
+    'shard-control gossip response.result.peerDetails',
+    'shard-control gossip response.result.wallClockMs',
+    'shard-control report response.result.members[].draining',
+    'shard-control report response.result.members[].fault',
+  ],
+  '0.7.0': [
+    'keepalive.offeredMiB',
+    'keepalive.penalties',
+    'shard-control report response.result.members[].draining',
+  ],
+}
 /** The first word of the log entries that 0.6.0 applies: the kind, and the format version 1. */
 const ENTRY_TYPES = new Set([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15].map((kind) => kind | (1 << 8)))
 

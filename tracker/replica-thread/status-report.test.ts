@@ -1,0 +1,42 @@
+// Tests how the age of another member's status report is estimated.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { KEEPALIVE_FRAME } from '../replica/transport/frames/frame.ts'
+import { MemberReports, type MemberReportsOptions } from './status-report.ts'
+
+const REPORT = {
+  v: 1,
+  version: '',
+  applied: 0,
+  diskBytes: 0,
+  control: '',
+  draining: false,
+  serving: true,
+  agreedUpgradeVersion: 0,
+  number: 0,
+  observedAddresses: [],
+  transferTerm: 0,
+  transferTarget: 0,
+  incarnations: [],
+}
+
+test("a report that was long in transit is not recent, and a pause of its sender's clock is soon forgotten", () => {
+  const reports = new MemberReports({
+    memberId: 1,
+    otherMemberIds: () => [2],
+  } as unknown as MemberReportsOptions)
+  const isRecentOneSecondAfter = (sentMs: number, arrivedMs: number): boolean => {
+    const body = Buffer.from(JSON.stringify(REPORT))
+    reports.storeReportFromFrame(
+      { kind: KEEPALIVE_FRAME, from: 2, body, senderTimestampUs: 1000 * sentMs },
+      arrivedMs,
+    )
+    return reports.isRecent(2, arrivedMs + 1000)
+  }
+  assert.equal(isRecentOneSecondAfter(0, 0), true)
+  assert.equal(isRecentOneSecondAfter(1000, 3500), false)
+  assert.equal(isRecentOneSecondAfter(4000, 4000), true)
+  assert.equal(isRecentOneSecondAfter(5000, 3_605_000), false)
+  assert.equal(isRecentOneSecondAfter(17_000, 3_617_000), true)
+})
