@@ -24,7 +24,9 @@ export class HealthDisplays {
   private readonly nodes: readonly SimulatedNode[]
   private readonly attemptsByRequest = new Map<string, Probe[]>()
   private nextReadAtMs = READ_INTERVAL_MS
-  /** The nodes that have not been read in this interval. A paused one is read when it resumes, like a timer. */
+  /**
+   * The nodes that have not been read in this interval. A paused one is read when it resumes, like a timer.
+   */
   private unreadNodes = new Set<SimulatedNode>()
 
   constructor(nodes: readonly SimulatedNode[]) {

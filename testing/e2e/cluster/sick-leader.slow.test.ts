@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import { runSkep } from '@skep/testing/harness/skep.ts'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { EVENT_STARTED } from '@skep/wire/tracker/udp-tracker.ts'
@@ -74,8 +75,9 @@ test('the highest ID leads again after a clean restart, but after a crash only o
   await cluster.kill(highest)
   const leader = await cluster.waitForLeader()
   highest.restart()
+  const flags = [`--control-port=${leader.controlPort}`, `--network-key-file=${cluster.keyFile}`]
   await until('the transfer is delayed', WAIT_MS, async () =>
-    JSON.stringify(await leader.control('ListEvents')).includes('must last for 60 s'),
+    (await runSkep(['ctl', 'events', ...flags])).includes('must last for 60 s'),
   )
   await cluster.transferLeadershipTo(highest)
 })

@@ -112,6 +112,16 @@ test('an offer waits for the back-off, unless the leader commits nothing', () =>
   assert.deepEqual([stateAt(2000, false), stateAt(4000, false)], ['offering', 'ignoring'])
 })
 
+test('a follower offers to lead when another one is briefly unserved for the third time', () => {
+  const watch = new LeaderWatch(SELF, 1000, { offerBackoffMs: () => 0 })
+  let nowMs = 0
+  for (; watch.state !== 'offering' && nowMs < 60_000; nowMs += 200) {
+    watch.recordReport(FOLLOWER, 1, { ...(nowMs % 10_000 === 1000 ? UNSERVED : SERVED), applied: 0 }, nowMs)
+    watch.update({ ...inputAt(nowMs), leaseUntilMs: Infinity })
+  }
+  assert.equal(nowMs, 22_200)
+})
+
 test('a failed leader is trusted again after ten minutes or a restart, and a silent one at once', () => {
   const watch = runWithoutLease(SERVED)
   assert.deepEqual([watch.isTrusted(LEADER, 600_000), watch.isTrusted(LEADER, 606_000)], [false, true])

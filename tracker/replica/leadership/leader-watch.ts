@@ -47,6 +47,8 @@ const OFFER_AFTER = 1
 const IGNORE_AFTER_OFFER = 1.5
 /** While no election follows, the leader is ignored for the first duration in each period of the second. */
 const [IGNORE_FOR, IGNORE_PERIOD] = [8, 10]
+/** If a follower is unserved this often within this time, the last time counts even if it is short. */
+const [RELAPSE_COUNT, RELAPSE_PERIOD] = [3, 300]
 const REPORT_EXPIRY = 2.5
 /** A longer gap between two updates means that this member itself was stalled. */
 const MAX_UPDATE_GAP = 0.75
@@ -55,6 +57,12 @@ const WRITES_PER_COMMIT = 4
 const CATCH_UP_LAG_ENTRIES = 100
 
 type Report = LeaderVerdict & { readonly applied: number }
+type ReceivedReport = Report & {
+  readonly term: number
+  readonly atMs: number
+  /** The last few times in this term at which the sender became unserved, newest first. */
+  readonly unservedAtMs: readonly number[]
+}
 
 type Condition = 'judging' | 'leased' | 'served' | 'no commit' | 'wants election' | `asked by ${number}`
 
@@ -67,7 +75,7 @@ export class LeaderWatch {
   private readonly memberId: number
   private readonly intervalMs: number
   private readonly policy: Pick<TransferPolicy, 'offerBackoffMs'>
-  private readonly reports = new Map<number, Report & { readonly term: number; readonly atMs: number }>()
+  private readonly reports = new Map<number, ReceivedReport>()
   private last: LeaderWatchInput | null = null
   /** The time since which each of the conditions that `track` knows has held. */
   private readonly heldSinceMs = new Map<Condition, number>()
@@ -81,7 +89,11 @@ export class LeaderWatch {
   }
 
   recordReport(from: number, term: number, report: Report, nowMs: number): void {
-    this.reports.set(from, { ...report, term, atMs: nowMs })
+    const last = this.reports.get(from)
+    const earlier = last?.term === term ? last.unservedAtMs : []
+    const begins = report.leaderRequest === 'unserved' && last?.leaderRequest !== 'unserved'
+    const unservedAtMs = begins ? [nowMs, ...earlier].slice(0, RELAPSE_COUNT) : earlier
+    this.reports.set(from, { ...report, term, atMs: nowMs, unservedAtMs })
   }
 
   /** Updates the verdict. Call it several times per second. Returns true if the others must be told now. */
@@ -154,8 +166,12 @@ export class LeaderWatch {
 
   /** Returns true if `id` is an unserved follower that would accept this member as leader. */
   private isAskedBy(id: number, { nowMs, term, leaderId, isDraining }: LeaderWatchInput): boolean {
-    if (isDraining || id === leaderId || this.requestOf(id, term, nowMs) !== 'unserved') return false
-    return this.reports.get(id)!.trustedIds?.includes(this.memberId) === true
+    const report = this.reportOf(id, nowMs)
+    if (isDraining || id === leaderId || !report?.trustedIds?.includes(this.memberId)) return false
+    const ageOf = (i: number): number => (nowMs - (report.unservedAtMs[i] ?? -Infinity)) / this.intervalMs
+    const hasRelapsed =
+      report.term === term && ageOf(0) < SERVED_AFTER && ageOf(RELAPSE_COUNT - 1) < RELAPSE_PERIOD
+    return hasRelapsed || this.requestOf(id, term, nowMs) === 'unserved'
   }
 
   /** Returns how long a follower waits for a lease or a commit before it is unserved. */
