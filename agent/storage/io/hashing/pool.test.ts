@@ -17,13 +17,15 @@ test('small jobs share a message and get their own results, and a few `stat` cal
   const texts = Array.from({ length: 100 }, (_, i) => 'x'.repeat(i + 1))
   for (const text of texts) writeFileSync(join(folder, text), text)
   const { mock } = t.mock.method(Worker.prototype, 'postMessage')
+  // The threads of other tests in this process get messages too, but those are no lists of jobs.
+  const countBatches = () => mock.calls.filter(({ arguments: [sent] }) => sent?.[0] instanceof Object).length
   const sizeOf = async (text: string) =>
     Number((await pool.statFiles([null, join(folder, text)]))[1]!.sizeBytes)
   const hashOf = async (text: string) => {
     const inputRanges = [{ path: join(folder, text), offsetBytes: 0, lengthBytes: text.length }]
     return (await pool.hash({ inputRanges, pieceLengthBytes: 16_384, kind: 'sha1' })).hashes.toHex()
   }
-  assert.deepEqual([await Promise.all(['xx', 'x'].map(sizeOf)), mock.callCount()], [[2, 1], 0])
+  assert.deepEqual([await Promise.all(['xx', 'x'].map(sizeOf)), countBatches()], [[2, 1], 0])
   assert.deepEqual(
     await Promise.all(texts.map(sizeOf)),
     texts.map(({ length }) => length),
@@ -32,7 +34,7 @@ test('small jobs share a message and get their own results, and a few `stat` cal
     await Promise.all(texts.map(hashOf)),
     texts.map((text) => hash('sha1', text)),
   )
-  assert.equal(mock.callCount(), 2)
+  assert.equal(countBatches(), 2)
 })
 
 test('a closed pool rejects new jobs', async () => {
