@@ -34,7 +34,7 @@ const MAX_BUDGET_CHUNKS_PER_PIECE = 64
  * This many files in a piece count as one more chunk. Tiny files are slow to create, so further pieces would
  * only wait in memory.
  */
-const FILES_PER_BUDGET_CHUNK = 16
+const FILES_PER_BUDGET_CHUNK = 8
 /** Fraction of the memory that incoming blocks may use. */
 const INCOMING_MEMORY_FRACTION = 0.75
 /**
@@ -68,6 +68,7 @@ export class SharedDiskResources {
   private readonly memoryConsumers = new Set<MemoryConsumer>()
   /** The stores of the torrents that are still downloading. */
   private readonly downloadingConsumers = new Set<MemoryConsumer>()
+  private chunksPerDownload = 0
 
   constructor({
     bufferMemoryBytes,
@@ -114,10 +115,15 @@ export class SharedDiskResources {
     if (this.downloadingConsumers.delete(consumer)) this.rebalanceMemory(consumer)
   }
 
-  private rebalanceMemory({ slab }: MemoryConsumer): void {
+  private rebalanceMemory(changed: MemoryConsumer): void {
+    const { slab } = changed
     const chunks = Math.floor((slab.chunksCount * INCOMING_MEMORY_FRACTION) / this.downloadingConsumers.size)
     this.hashBatcher.maxBatchBytes = (chunks * CHUNK_BYTES) / 2
-    for (const consumer of this.downloadingConsumers) {
+    // Among many downloads, one more or less rarely changes the share of the others.
+    const affected = chunks === this.chunksPerDownload ? [changed] : this.downloadingConsumers
+    this.chunksPerDownload = chunks
+    for (const consumer of affected) {
+      if (!this.downloadingConsumers.has(consumer)) continue
       const fileChunks = Math.floor(consumer.filesPerPiece / FILES_PER_BUDGET_CHUNK)
       const needs = Math.min(
         MAX_BUDGET_CHUNKS_PER_PIECE,

@@ -35,7 +35,8 @@ type RarityTables = {
   readonly peerCountByPiece: Uint16Array
   /** Each piece's index in its bucket. */
   readonly indexInBucket: Uint32Array
-  readonly piecesByPriorityAndRarity: number[][]
+  /** Buckets are created on demand, because all of them would take 30 KB for each download. */
+  readonly piecesByPriorityAndRarity: number[][][]
   /** For each priority, the number of wanted pieces whose download has not started. */
   readonly unstartedCountByPriority: number[]
 }
@@ -77,7 +78,7 @@ export class PiecePicker {
       priorityByPiece: priorities?.slice() ?? new Uint8Array(pieceCount).fill(NORMAL_PRIORITY),
       peerCountByPiece: new Uint16Array(pieceCount),
       indexInBucket: new Uint32Array(pieceCount),
-      piecesByPriorityAndRarity: Array.from({ length: HIGH_PRIORITY * BUCKETS_PER_PRIORITY }, () => []),
+      piecesByPriorityAndRarity: [[], [], [], []],
       unstartedCountByPriority: [0, 0, 0, 0],
     }
     this.rarityTables = tables
@@ -125,9 +126,9 @@ export class PiecePicker {
   get hasUnstartedRarePiece(): boolean {
     const t = this.rarityTables
     if (t === null || this.wantedUnstartedCount === 0) return false
-    for (let first = 0; first < t.piecesByPriorityAndRarity.length; first += BUCKETS_PER_PRIORITY)
-      for (let bucket = first; bucket < first + RARE_IF_FEWER_PEERS_THAN; bucket++)
-        if (t.piecesByPriorityAndRarity[bucket]!.length > 0) return true
+    for (const buckets of t.piecesByPriorityAndRarity)
+      for (let rarity = 0; rarity < Math.min(buckets.length, RARE_IF_FEWER_PEERS_THAN); rarity++)
+        if (buckets[rarity]!.length > 0) return true
     return false
   }
 
@@ -140,9 +141,7 @@ export class PiecePicker {
     let scansLeft = MAX_SCANNED_IN_RARITY_ORDER
     for (let priority = HIGH_PRIORITY; priority > 0; priority--) {
       if (t.unstartedCountByPriority[priority] === 0) continue
-      const first = (HIGH_PRIORITY - priority) * BUCKETS_PER_PRIORITY
-      for (let bucket = first; bucket < first + BUCKETS_PER_PRIORITY; bucket++) {
-        const pieces = t.piecesByPriorityAndRarity[bucket]!
+      for (const pieces of t.piecesByPriorityAndRarity[priority]!) {
         const from = pieces.length > 1 ? Math.floor(this.random() * pieces.length) : 0
         for (let i = 0; i < pieces.length; i++) {
           const piece = pieces[from + i < pieces.length ? from + i : from + i - pieces.length]!
@@ -168,7 +167,7 @@ export class PiecePicker {
       if ((bits[byte]! & ~this.have[byte]!) === 0) continue
       for (let piece = byte * 8; piece < Math.min(byte * 8 + 8, this.pieceCount); piece++) {
         if (!hasBit(bits, piece) || !this.isWantedAndUnstarted(piece)) continue
-        if (best < 0 || bucketOf(t, piece) < bucketOf(t, best)) best = piece
+        if (best < 0 || rankOf(t, piece) < rankOf(t, best)) best = piece
         samplesLeft--
       }
     }
@@ -200,13 +199,13 @@ export class PiecePicker {
   }
 
   private addToBucket(t: RarityTables, piece: number): void {
-    t.indexInBucket[piece] = t.piecesByPriorityAndRarity[bucketOf(t, piece)]!.push(piece) - 1
+    t.indexInBucket[piece] = bucketOf(t, piece).push(piece) - 1
     t.unstartedCountByPriority[t.priorityByPiece[piece]!]!++
     this.wantedUnstartedCount++
   }
 
   private removeFromBucket(t: RarityTables, piece: number): void {
-    const pieces = t.piecesByPriorityAndRarity[bucketOf(t, piece)]!
+    const pieces = bucketOf(t, piece)
     const last = pieces.pop()!
     if (last !== piece) {
       pieces[t.indexInBucket[piece]!] = last
@@ -217,9 +216,18 @@ export class PiecePicker {
   }
 }
 
-function bucketOf(t: RarityTables, piece: number): number {
-  return (
-    (HIGH_PRIORITY - t.priorityByPiece[piece]!) * BUCKETS_PER_PRIORITY +
-    Math.min(t.peerCountByPiece[piece]!, BUCKETS_PER_PRIORITY - 1)
-  )
+function bucketOf(t: RarityTables, piece: number): number[] {
+  const buckets = t.piecesByPriorityAndRarity[t.priorityByPiece[piece]!]!
+  const index = bucketIndexOf(t, piece)
+  while (buckets.length <= index) buckets.push([])
+  return buckets[index]!
+}
+
+function bucketIndexOf(t: RarityTables, piece: number): number {
+  return Math.min(t.peerCountByPiece[piece]!, BUCKETS_PER_PRIORITY - 1)
+}
+
+/** A piece with a lower rank is picked first. */
+function rankOf(t: RarityTables, piece: number): number {
+  return (HIGH_PRIORITY - t.priorityByPiece[piece]!) * BUCKETS_PER_PRIORITY + bucketIndexOf(t, piece)
 }
