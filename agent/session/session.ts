@@ -44,18 +44,16 @@ const SAVE_COUNTERS_INTERVAL_MS = 5 * 60_000
 const SAVE_PROGRESS_INTERVAL_MS = 3_600_000
 /** At shutdown, torrents on an unresponsive disk delay the `stopped` announces of others by this time. */
 const MAX_STOP_WAIT_MS = 3000
-/** At startup, a torrent that must hash its files delays the next one by at most this time. */
-const MAX_START_WAIT_MS = 100
-/** Complete torrents start in batches of this size, because they rarely need more than a `stat`. */
-const SEEDS_PER_BATCH = 32
-/** New torrents take turns on each disk, because a check needs ten times the memory of a dormant torrent. */
+/** Torrents take turns on each disk, because a check needs ten times the memory of a dormant torrent. */
 const MAX_STARTING_TORRENTS = 50
 const MAX_TURN_MS = 1000
 /** `add` waits for the turn, which slows a program that adds a library, but must not make it time out. */
 const MAX_WAIT_FOR_TURN_MS = 5000
 /** The whole library is saved or stopped in batches of this size. */
 const TORRENTS_PER_BATCH = 250
-const MAX_BATCH_WAIT_MS = 50
+/** The batches wait for each other for about this long in total, because a shutdown has a deadline. */
+const TOTAL_BATCH_WAIT_MS = 3000
+const MIN_BATCH_WAIT_MS = 50
 const MAX_TORRENTS = 100_000
 
 /** The fields of a new torrent's record that differ from the defaults. `folder` is its destination. */
@@ -84,7 +82,7 @@ export class Session {
   private activeRateLimits: ActiveRateLimits
   /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
   private readonly pendingRemovals = new Map<string, Promise<unknown>>()
-  private readonly newTorrentTurns = new PerDisk(() =>
+  private readonly startTurns = new PerDisk(() =>
     limitConcurrencyUnlessSlow(MAX_STARTING_TORRENTS, MAX_TURN_MS),
   )
   private readonly intervalTimers: NodeJS.Timeout[] = []
@@ -154,13 +152,7 @@ export class Session {
   }
 
   private async startTorrents(entries: readonly TorrentHandle[]): Promise<void> {
-    let batch: Promise<void>[] = []
-    for (const entry of entries) {
-      batch.push(entry.whenIdle())
-      if (entry.record.completedAt !== null && batch.length < SEEDS_PER_BATCH) continue
-      await awaitOrTimeOut(MAX_START_WAIT_MS * batch.length, Promise.all(batch))
-      batch = []
-    }
+    for (const entry of entries) await this.waitForTurnToStart(entry)
   }
 
   /** Returns the bytes that the agent has ever transferred, also for torrents that it no longer has. */
@@ -225,7 +217,9 @@ export class Session {
     // The ledger of an import is in the same transaction, so `saved` reports its failure too.
     entry.fileManager?.ledger.writePendingChanges().catch(() => {})
     // A torrent that starts before it is saved could leave files without an owner after a crash.
-    const started = saved.then(() => this.waitForTurnToStart(entry))
+    const started = record.paused
+      ? saved
+      : saved.then(() => awaitOrTimeOut(MAX_WAIT_FOR_TURN_MS, this.waitForTurnToStart(entry)))
     entry.reconcile(
       started.then(
         () => this.scheduler.applyQueue([entry]),
@@ -239,11 +233,11 @@ export class Session {
   /** The turn lasts until the torrent has nothing more to do, which usually follows its first check. */
   private waitForTurnToStart(entry: TorrentHandle): Promise<void> {
     const turn = Promise.withResolvers<void>()
-    void this.newTorrentTurns.of(entry.record.folder)(() => {
+    void this.startTurns.of(entry.record.folder)(() => {
       turn.resolve()
       return entry.whenIdle()
     })
-    return awaitOrTimeOut(MAX_WAIT_FOR_TURN_MS, turn.promise)
+    return turn.promise
   }
 
   /** Returns the existing torrents that match either info-hash of the source, those with metadata first. */
@@ -475,13 +469,10 @@ export class Session {
     for (const timer of this.intervalTimers) clearInterval(timer)
     this.fileScan.abort()
     const stopAll = (entries: Iterable<TorrentHandle>) =>
-      Array.from(entries, (entry) => entry.stopPermanently())
+      forEachInBatches(entries, (entry) => entry.stopPermanently())
     // Save all state before the `stopped` announces of the dormant torrents compete with it.
-    await Promise.all([
-      this.saveProgress(),
-      awaitOrTimeOut(MAX_STOP_WAIT_MS, Promise.all(stopAll(this.indexes.awake))),
-    ])
-    await forEachInBatches(this.torrents.values(), (entry) => entry.stopPermanently())
+    await Promise.all([this.saveProgress(), awaitOrTimeOut(MAX_STOP_WAIT_MS, stopAll(this.indexes.awake))])
+    await stopAll(this.torrents.values())
     await Promise.all(this.pendingRemovals.values())
     this.countAllTimeBytes()
   }
@@ -493,7 +484,8 @@ async function forEachInBatches(
   work: (entry: TorrentHandle) => Promise<void>,
 ): Promise<void> {
   const all = [...entries]
-  const limit = limitConcurrencyUnlessSlow(1, MAX_BATCH_WAIT_MS)
+  const batchCount = Math.ceil(all.length / TORRENTS_PER_BATCH)
+  const limit = limitConcurrencyUnlessSlow(1, Math.max(MIN_BATCH_WAIT_MS, TOTAL_BATCH_WAIT_MS / batchCount))
   const batches: Promise<unknown>[] = []
   for (let at = 0; at < all.length; at += TORRENTS_PER_BATCH)
     batches.push(limit(() => Promise.all(all.slice(at, at + TORRENTS_PER_BATCH).map(work))))

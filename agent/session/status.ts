@@ -41,7 +41,7 @@ export type TorrentCondition = Pick<Facts, 'phase' | 'data' | 'isQueued'> & {
   readonly operation: { readonly isCheck: boolean; readonly progress: number } | null
   /** Null until the metadata is known. */
   readonly outline: ContentsOutline | null
-  /** The metadata if it is in memory, which it is whenever `run` or `bitfieldWhenStopped` is set. */
+  /** The metadata if it is in memory, which it is if `run` is set or `bitfieldWhenStopped` lacks a piece. */
   readonly contents: KnownMetadata | null
   readonly run: TorrentRun | null
   readonly bitfieldWhenStopped: Uint8Array | null
@@ -143,8 +143,9 @@ export function hasAllWantedData(torrent: TorrentCondition): boolean {
   const { record, run, bitfieldWhenStopped: have, outline, contents } = torrent
   if (run !== null) return run.torrent.hasAllWantedPieces
   if (have === null) return outline !== null && (record.published || record.completedAt !== null)
-  const layout = new FileLayout(contents!)
-  return contents!.files.every(
+  if (contents === null) return true
+  const layout = new FileLayout(contents)
+  return contents.files.every(
     (_, file) => record.files[file] === 'skip' || layout.hasAllPiecesOfFile(file, have),
   )
 }
@@ -168,7 +169,7 @@ export function isRowAtRest(torrent: TorrentCondition, row: TorrentRow): boolean
 export function progressOf(
   torrent: TorrentCondition,
 ): Pick<TorrentRow, 'sizeBytes' | 'leftBytes' | 'progress'> {
-  const { record, outline, run, bitfieldWhenStopped } = torrent
+  const { record, outline, contents, run, bitfieldWhenStopped } = torrent
   const sizeBytes = outline === null ? 0 : unskippedFilesBytes(outline, record.files)
   if (run === null && bitfieldWhenStopped === null)
     return {
@@ -176,7 +177,7 @@ export function progressOf(
       leftBytes: hasAllWantedData(torrent) ? 0 : sizeBytes,
       progress: Number(record.completedAt !== null),
     }
-  const leftBytes = Math.min(sizeBytes, missingWantedBytes(torrent.contents!, torrent))
+  const leftBytes = contents === null ? 0 : Math.min(sizeBytes, missingWantedBytes(contents, torrent))
   return { sizeBytes, leftBytes, progress: sizeBytes === 0 ? 1 : 1 - leftBytes / sizeBytes }
 }
 

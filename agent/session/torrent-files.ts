@@ -230,10 +230,16 @@ export class TorrentFiles {
     })
   }
 
-  /** Returns the bitfield of verified pieces from the resume data, or null if there is no resume data. */
+  /**
+   * Returns the bitfield of verified pieces from the resume data, or null if there is no resume data. If
+   * pieces are missing, it keeps the metadata in memory, because the torrent's status then depends on it.
+   */
   async loadSavedBitfield(): Promise<Uint8Array | null> {
     if (!this.ledger.hasFinalPaths) return null
-    return (await loadResumeData(await this.loadContents(), this.saved))?.have ?? null
+    const contents = await this.readContents()
+    const have = (await loadResumeData(contents, this.saved))?.have ?? null
+    if (have !== null && countSetBits(have) < contents.piecesCount) await this.loadContents()
+    return have
   }
 
   /**

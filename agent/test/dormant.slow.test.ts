@@ -91,6 +91,14 @@ test('new torrents with complete files become dormant without a run', async (t) 
   assert.equal(mock.callCount(), 1)
 })
 
+test('a paused seed shows its progress without keeping its metadata', async (t) => {
+  const { session, handle } = await startDormantSeed(t)
+  await session.pause([handle])
+  assert.equal(handle.fileManager!.loadedContents, null)
+  assert.deepEqual([handle.progress.leftBytes, handle.hasAllWantedData], [0, true])
+  assert.equal((await handle.readDetails(['files'])).files![0]!.progress, 1)
+})
+
 for (const [name, encryption, seedDials] of [
   ['a handshake', 'allow', false],
   ['an encrypted handshake', 'require', false],

@@ -14,27 +14,27 @@ export type StoppingAnnounceSession = {
 
 /** The sessions that are sending `stopped`, by info-hash. */
 export class StoppingSessions {
-  private readonly sessionsByInfoHash = new Map<string, Set<StoppingAnnounceSession>>()
+  private readonly sessionsByInfoHash = new Map<string, readonly StoppingAnnounceSession[]>()
 
-  /** Registers a session that is sending `stopped`. Returns a function that unregisters it. */
-  add(infoHashes: readonly Uint8Array[], session: StoppingAnnounceSession): () => void {
-    const keys = infoHashes.map((infoHash) => infoHash.toHex())
-    for (const key of keys) this.sessionsByInfoHash.getOrInsert(key, new Set()).add(session)
-    return () => {
-      for (const key of keys) {
-        const sessions = this.sessionsByInfoHash.get(key)
-        sessions?.delete(session)
-        if (sessions?.size === 0) this.sessionsByInfoHash.delete(key)
-      }
+  /** Registers a session that is sending `stopped`. `keys` are its info-hashes in hex. */
+  add(keys: readonly string[], session: StoppingAnnounceSession): void {
+    for (const key of keys) this.sessionsByInfoHash.set(key, this.sessionsOf(key).concat(session))
+  }
+
+  delete(keys: readonly string[], session: StoppingAnnounceSession): void {
+    for (const key of keys) {
+      const others = this.sessionsOf(key).filter((other) => other !== session)
+      if (others.length > 0) this.sessionsByInfoHash.set(key, others)
+      else this.sessionsByInfoHash.delete(key)
     }
   }
 
   /** Returns the stopping sessions that have any of the given info-hashes, oldest first. */
   findByInfoHashes(infoHashes: readonly Uint8Array[]): StoppingAnnounceSession[] {
-    return [
-      ...new Set(
-        infoHashes.flatMap((infoHash) => [...(this.sessionsByInfoHash.get(infoHash.toHex()) ?? [])]),
-      ),
-    ]
+    return [...new Set(infoHashes.flatMap((infoHash) => this.sessionsOf(infoHash.toHex())))]
+  }
+
+  private sessionsOf(key: string): readonly StoppingAnnounceSession[] {
+    return this.sessionsByInfoHash.get(key) ?? []
   }
 }

@@ -16,7 +16,7 @@ import { Bep34RecordCache } from '../tracker-records.ts'
 import { type AnnounceContext, type AnnounceParams, announce, isUdpUrl, trackerUrlError } from './announce.ts'
 import { type StoppingAnnounceSession, StoppingSessions } from './announce-order.ts'
 import { TrackerHosts } from './hosts.ts'
-import { AnnouncePacer } from './pace.ts'
+import { AnnouncePacer, type AnnouncePriority } from './pace.ts'
 import { PeerHostNameResolver } from './peer-names.ts'
 import { PausedTorrentScraper } from './scrapes.ts'
 import type { TrackerRequestSigner } from './signer.ts'
@@ -222,7 +222,16 @@ type AnnounceExchange = {
   cancelRequests(): void
 }
 
-export class TorrentAnnouncer {
+/** A `stopped` announce in the queue. A shutdown queues one for each torrent, so it is plain data. */
+type QueuedStop = {
+  /** The tracker, followed by those to try if it is silent. */
+  readonly urls: readonly string[]
+  readonly stats: AnnounceStats
+  readonly priority: AnnouncePriority
+  readonly onDone: () => void
+}
+
+export class TorrentAnnouncer implements StoppingAnnounceSession {
   private readonly context: AnnouncerContext
   private readonly options: TorrentAnnounceOptions
   /** The torrent's own tiers and the additional ones. The two lists are announced to independently. */
@@ -246,7 +255,9 @@ export class TorrentAnnouncer {
   private reportedElsewhere?: Record<string, AnnounceStats>
   private readonly trackerIds: AnnounceParams['trackerIds'] = {}
   /** The tracker URLs that acknowledged `completed`. */
-  private readonly completedAckedUrls: string[]
+  readonly completedAckedUrls: string[]
+  /** The `stopped` announce to each tracker, once the torrent has stopped. */
+  private stops?: readonly { url: string; graceEndMs: number; done: Promise<void> }[]
 
   constructor(context: AnnouncerContext, options: TorrentAnnounceOptions) {
     this.context = context
@@ -285,48 +296,50 @@ export class TorrentAnnouncer {
     for (const exchange of this.inFlightAnnounces) exchange.cancelRequests()
   }
 
+  onTorrentRestarted(): void {
+    if (this.phase === 'leaving') this.phase = 'superseded'
+  }
+
+  /** Also waits briefly for the other trackers, because any of them may be a replica with the same swarm. */
+  async waitUntilSafeToAnnounce(url: string): Promise<void> {
+    const isSame = (other: { readonly url: string }): boolean =>
+      trackerOrigin(other.url) === trackerOrigin(url)
+    for (const stop of this.stops!)
+      await (isSame(stop)
+        ? stop.done
+        : awaitOrTimeOut(Math.max(0, stop.graceEndMs - performance.now()), stop.done))
+    await Promise.all(this.inFlightAnnounces.filter(isSame).map(({ allRequestsEnded }) => allRequestsEnded))
+  }
+
   /** Sends `stopped` to each tracker that may know this peer, and delays a restart's announces until then. */
-  private async sendStoppedToAllTrackers(): Promise<void> {
+  private sendStoppedToAllTrackers(): Promise<void> {
     this.dueTogether?.delete(this)
     this.phase = 'leaving'
     // Read the statistics now, because the caller may discard the torrent's state once `stop` returns.
     const stats = this.options.stats()
-    const stops = this.ownAndExtraTiers.flatMap((tiers) => {
+    this.stops = this.ownAndExtraTiers.flatMap((tiers) => {
       const contacted = this.listContactedTrackers(tiers)
       const others = tiers.trackers
         .filter(({ state, url }) => state !== 'unusable' && !contacted.some((other) => other.url === url))
         .map(({ url }) => url)
       return contacted.map((tracker) => ({
-        tracker,
+        url: tracker.url,
         graceEndMs:
           performance.now() + (tracker.mayListThisPeer ? STOPPED_ANNOUNCE_TIMEOUT_MS : UNRESPONSIVE_AFTER_MS),
         done: this.announceStopped(tracker, others, stats),
       }))
     })
-    // If the torrent restarts, its announces to every tracker wait briefly for these `stopped` announces,
-    // because any tracker may be a replica with the same swarm.
-    const stoppingSession: StoppingAnnounceSession = {
-      completedAckedUrls: this.completedAckedUrls,
-      onTorrentRestarted: () => {
-        if (this.phase === 'leaving') this.phase = 'superseded'
-      },
-      waitUntilSafeToAnnounce: async (url) => {
-        const isSame = (other: { readonly url: string }): boolean =>
-          trackerOrigin(other.url) === trackerOrigin(url)
-        for (const { tracker, graceEndMs, done } of stops)
-          await (isSame(tracker) ? done : awaitOrTimeOut(Math.max(0, graceEndMs - performance.now()), done))
-        await Promise.all(
-          this.inFlightAnnounces.filter(isSame).map(({ allRequestsEnded }) => allRequestsEnded),
-        )
-      },
-    }
-    const remove = this.context.stoppingSessions.add(this.options.infoHashes, stoppingSession)
+    const keys = this.options.infoHashes.map((infoHash) => infoHash.toHex())
+    this.context.stoppingSessions.add(keys, this)
     for (const exchange of this.inFlightAnnounces)
-      if (!stops.some(({ tracker }) => tracker.url === exchange.url)) exchange.cancelRequests()
-    for (const { done } of stops) await done
-    void Promise.all(this.inFlightAnnounces.map(({ allRequestsEnded }) => allRequestsEnded))
-      .then(remove)
-      .then(() => this.context.torrents.delete(this))
+      if (!this.stops.some(({ url }) => url === exchange.url)) exchange.cancelRequests()
+    return Promise.all(this.stops.map(({ done }) => done)).then(() => void this.unregister(keys))
+  }
+
+  private async unregister(keys: readonly string[]): Promise<void> {
+    await Promise.all(this.inFlightAnnounces.map(({ allRequestsEnded }) => allRequestsEnded))
+    this.context.stoppingSessions.delete(keys, this)
+    this.context.torrents.delete(this)
   }
 
   private listContactedTrackers(tiers: TrackerTiers): Tracker[] {
@@ -350,23 +363,29 @@ export class TorrentAnnouncer {
       await this.awaitInFlightAnnounces(url)
     }
     const urls = [url, ...others].slice(0, MAX_TRACKERS_TRIED_FOR_STOPPED)
-    const timeoutMs = Math.ceil(STOPPED_ANNOUNCE_TIMEOUT_MS / urls.length)
     const priority = stats.uploaded > (hasSucceeded ? uploaded : 0) ? 'unreported' : 'leaving'
-    for (const next of urls) {
-      const stopped = await new Promise<AnnounceExchange | null>((resolve) =>
-        this.context.pacer.schedule(trackerOrigin(next), priority, () => {
-          // If the torrent was started again, it may already have announced to the other trackers.
-          const isObsolete = this.phase === 'aborted' || (this.phase === 'superseded' && next !== url)
-          const exchange = isObsolete ? null : this.sendAnnounce(next, 'stopped', stats)
-          resolve(exchange)
-          return exchange?.reply.then(({ kind }) => kind === 'success') ?? null
-        }),
-      )
-      if (stopped === null) return
-      if (isUdpUrl(next))
-        void awaitOrTimeOut(timeoutMs, stopped.allRequestsEnded).then(stopped.cancelRequests)
-      if (((await awaitOrTimeOut(timeoutMs, stopped.reply))?.kind ?? 'silent') !== 'silent') return
-    }
+    return new Promise((onDone) => this.queueStopped({ urls, stats, priority, onDone }, 0))
+  }
+
+  /** Queues `stopped` for the tracker at `index` of its URLs. */
+  private queueStopped(stop: QueuedStop, index: number): void {
+    const url = stop.urls[index]!
+    this.context.pacer.schedule(trackerOrigin(url), stop.priority, () => {
+      // If the torrent was started again, it may already have announced to the other trackers.
+      if (this.phase === 'aborted' || (this.phase === 'superseded' && index > 0)) {
+        stop.onDone()
+        return null
+      }
+      const { reply, allRequestsEnded, cancelRequests } = this.sendAnnounce(url, 'stopped', stop.stats)
+      const timeoutMs = Math.ceil(STOPPED_ANNOUNCE_TIMEOUT_MS / stop.urls.length)
+      if (isUdpUrl(url)) void awaitOrTimeOut(timeoutMs, allRequestsEnded).then(cancelRequests)
+      void awaitOrTimeOut(timeoutMs, reply).then((outcome) => {
+        const isSilent = (outcome?.kind ?? 'silent') === 'silent'
+        if (isSilent && index + 1 < stop.urls.length) this.queueStopped(stop, index + 1)
+        else stop.onDone()
+      })
+      return reply.then(({ kind }) => kind === 'success')
+    })
   }
 
   /**
