@@ -113,7 +113,10 @@ export class ControlConnection implements FeedSubscriber {
    * Handles a client message. Never throws: an unexpected exception is logged and closes this connection.
    */
   receive(text: string): void {
-    this.handleMessage(text).catch((error: unknown) => this.closeAfterInternalError(error, 'message'))
+    // The text can take megabytes, so it must not stay in memory while its command runs.
+    Promise.try((message) => this.handleMessage(readCommand(message)), text).catch((error: unknown) =>
+      this.closeAfterInternalError(error, 'message'),
+    )
   }
 
   private closeAfterInternalError(error: unknown, operation: string): void {
@@ -121,8 +124,7 @@ export class ControlConnection implements FeedSubscriber {
     this.options.socket.close(CLOSE_INTERNAL_ERROR, 'internal error; see the agent log')
   }
 
-  private async handleMessage(text: string): Promise<void> {
-    const read = readCommand(text)
+  private async handleMessage(read: ReturnType<typeof readCommand>): Promise<void> {
     if (read.ok) await this.runCommandAndReply(read.command)
     else if (read.id !== null)
       this.sendMessage({ kind: 'reply', id: read.id, error: { code: 'malformed', message: read.reason } })

@@ -32,6 +32,8 @@ import {
 const MAX_RESERVE_BYTES = 4 * 1024 * 1024
 const RESERVE_STEP_BYTES = 256 * 1024
 const COMMITS_PER_RESERVE_CHECK = 16
+/** 512 KiB for a connection's pages, a quarter of the default. */
+const LIMIT_CACHE = 'PRAGMA cache_size = -512'
 const SQLITE_BUSY = 5
 const SQLITE_FULL = 13
 const REPLACED_MESSAGE = 'an older database has replaced it; restart the agent'
@@ -102,7 +104,7 @@ export class Writer {
     try {
       // Only the first attempt waits for a lock. With `secure_delete`, no damage can revive a deleted row.
       this.table.exec(`PRAGMA busy_timeout = ${isRetry ? 0 : LOCK_WAIT_MS}; PRAGMA journal_mode = WAL;
-        PRAGMA busy_timeout = ${LOCK_WAIT_MS}; PRAGMA cache_size = -512; PRAGMA secure_delete = FAST;
+        PRAGMA busy_timeout = ${LOCK_WAIT_MS}; ${LIMIT_CACHE}; PRAGMA secure_delete = FAST;
         PRAGMA wal_autocheckpoint = ${MAX_RESERVE_BYTES / 2 / PAGE_BYTES}`)
       const numbers = readCommitFile(this.path)
       // Writing to an older database would hide the rollback from the next start.
@@ -146,7 +148,8 @@ export class Writer {
     let damagedKeys: string[] = []
     await createDatabase(copyPathOf(this.path), async (copy) => {
       using snapshot = new Table(this.path, 'shared')
-      snapshot.exec('BEGIN')
+      copy.exec(LIMIT_CACHE)
+      snapshot.exec(`${LIMIT_CACHE}; BEGIN`)
       try {
         for (const page of snapshot.pages()) await setImmediate(copy.commit(page))
       } catch (error) {

@@ -74,7 +74,7 @@ export class FileGuard {
   /** Orders the operations on each file. The kernel serializes writes to one file anyway. */
   private readonly operationQueues = new TaskQueues<number>()
   /** The files of each running `writeNewFiles`. Other operations on them wait for it. */
-  private readonly runningBatches = new Map<Promise<unknown>, ReadonlySet<number>>()
+  private readonly runningBatches = new Map<Promise<unknown>, readonly number[]>()
   private readonly burstTimers = new Map<number, NodeJS.Timeout>()
   private nextFileToScan = 0
 
@@ -164,13 +164,13 @@ export class FileGuard {
     )
     if (batch.length === 0 || !ledger.hasFinalPaths || registry.mayOthersCreateFilesOf(ledger)) return []
     const written = this.createAndWriteFiles(batch, writeOf, pool)
-    this.runningBatches.set(written, new Set(batch))
+    this.runningBatches.set(written, batch)
     return await written.finally(() => this.runningBatches.delete(written))
   }
 
   /** Returns the running batch that creates a file, if any. */
   private batchOf(file: number): Promise<unknown> | undefined {
-    for (const [batch, files] of this.runningBatches) if (files.has(file)) return batch
+    for (const [batch, files] of this.runningBatches) if (files.includes(file)) return batch
   }
 
   private async createAndWriteFiles(
@@ -215,7 +215,7 @@ export class FileGuard {
   /** Waits for the queued writes of the given files, then records their new size and timestamps. */
   async waitForWrites(isWanted: (file: number) => boolean = () => true): Promise<void> {
     const files = [...this.operationQueues.pending.keys(), ...this.burstTimers.keys()].filter(isWanted)
-    const batches = [...this.runningBatches].filter(([, batched]) => batched.values().some(isWanted))
+    const batches = [...this.runningBatches].filter(([, batched]) => batched.some(isWanted))
     await Promise.all(files.map((file) => this.operationQueues.run(file, () => this.endWriteBurst(file))))
     await Promise.allSettled(batches.map(([batch]) => batch))
   }

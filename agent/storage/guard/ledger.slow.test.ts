@@ -68,3 +68,24 @@ test('loads every ledger as it was saved', async (t) => {
   )
   await fc.assert(property, { numRuns: 20 }).finally(() => saved.database.close())
 })
+
+test('loads a ledger that is written in steps only after the last one', async (t) => {
+  const database = await openTestDatabase(join(await makeTempDir(t), 'state'))
+  const paths = Array.from({ length: 5000 }, (_, file) => `${file}`)
+  const contents = { ...TEST_TORRENT_METADATA, files: paths.map(() => TEST_TORRENT_METADATA.files[0]!) }
+  const saved = { database, infoHash: 'test' }
+  const [ledger, loaded] = [new OwnershipLedger(contents, saved), new OwnershipLedger(contents, saved)]
+  try {
+    ledger.setTentativePaths('/files', paths, 'none')
+    ledger.hasFinalPaths = true
+    await ledger.writeFirstParts()
+    await loaded.load()
+    assert.equal(loaded.hasFinalPaths, false)
+    ledger.updateFileRecord(0, { role: 'adopted' })
+    await ledger.writeAndFsyncChanges()
+    await loaded.load()
+    assert.deepEqual(loaded.files, JSON.parse(JSON.stringify(ledger.files)))
+  } finally {
+    await database.close()
+  }
+})

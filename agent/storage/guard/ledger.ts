@@ -35,7 +35,9 @@ export function fullPath({ root, path }: FileLocation): string {
 }
 
 const ENTRIES_PER_PART = 32
-const MAX_CLEANED_FILES_PER_WRITE = 128 * ENTRIES_PER_PART
+/** A change of all files is written in steps of this size where possible, to bound the memory. */
+const PARTS_PER_STEP = 64
+const MAX_CLEANED_FILES_PER_WRITE = PARTS_PER_STEP * ENTRIES_PER_PART
 
 /** Writes are recorded once per region of the torrent, so that a fast download needs few transactions. */
 const REGION_BYTES = 16 * 1024 * 1024
@@ -175,9 +177,13 @@ export class OwnershipLedger {
     const hash = (this.contents.infoHashV1 ?? this.contents.infoHashV2)!.toHex().slice(0, 40)
     this.root = root
     // A field that is added later takes more memory.
-    this.files = paths
-      .map((path): FileRecord => ({ root, path, role, id: undefined, dirty: undefined }))
-      .concat({ root, path: join(PARTS_DIR_NAME, hash), role: 'none' })
+    this.files = Array.from(
+      { length: paths.length + 1 },
+      (_, file): FileRecord =>
+        file < paths.length
+          ? { root, path: paths[file]!, role, id: undefined, dirty: undefined }
+          : { root, path: join(PARTS_DIR_NAME, hash), role: 'none' },
+    )
   }
 
   /** Updates a file's record in memory, and queues the change for the next write. */
@@ -268,6 +274,15 @@ export class OwnershipLedger {
     return this.write(false)
   }
 
+  /**
+   * Writes all but the last parts of a large ledger that has never been stored, in steps. The next write
+   * completes it. After a crash in between, `load` ignores the parts.
+   */
+  async writeFirstParts(): Promise<void> {
+    for (let left = this.partCount; left > PARTS_PER_STEP; left -= PARTS_PER_STEP)
+      await this.write(false, PARTS_PER_STEP)
+  }
+
   /** Writes the pending changes and syncs them, so that they survive a power failure. */
   writeAndFsyncChanges(): Promise<void> {
     return this.write(true)
@@ -311,26 +326,27 @@ export class OwnershipLedger {
     if (this.changedParts?.at(-1) !== part) this.changedParts?.push(part)
   }
 
-  private write(isDurable: boolean): Promise<void> {
+  private write(isDurable: boolean, maxParts = Infinity): Promise<void> {
     const { saved } = this.owner
     if (saved === null || this.isDeleted || !this.hasFinalPaths) return NO_WRITE
     if (this.changedParts?.length === 0 && (this.isSynced || !isDurable)) return this.lastWrite
     this.isSynced = isDurable
-    this.lastWrite = saved.database.write(() => this.takeChanges(saved.infoHash), { isDurable })
+    this.lastWrite = saved.database.write(() => this.takeChanges(saved.infoHash, maxParts), { isDurable })
     // The database keeps the changes that it could not save, and saves them with the next part.
     this.lastWrite.catch(() => this.markChanged(0))
     return this.lastWrite
   }
 
-  private takeChanges(infoHash: string): Change[] {
+  private takeChanges(infoHash: string, maxParts: number): Change[] {
     const { root, changedParts } = this
     if (this.isDeleted || changedParts?.length === 0) return []
-    this.changedParts = []
+    const parts = [...new Set(changedParts ?? Array(this.partCount).keys())]
+    this.changedParts = parts.splice(maxParts)
     const [directories, regions] = [
       [...(this.createdDirectories ?? [])],
       [...(this.writeHistory?.writtenRegions ?? [])],
     ]
-    const changes = Array.from(new Set(changedParts ?? Array(this.partCount).keys()), (part): Change => {
+    const changes = parts.map((part): Change => {
       const slice = <T>(all: T[]): T[] => all.slice(part * ENTRIES_PER_PART, (part + 1) * ENTRIES_PER_PART)
       const files = slice(this.files).map((record) =>
         record.root === root ? { ...record, root: undefined } : record,

@@ -71,9 +71,10 @@ export class TorrentFileSet {
     try {
       await this.fileGuard.ledger.recordWrite(piece)
       const written = await this.writeSmallFiles(offsetBytes, views)
+      let next = 0
       for (const range of this.layout.splitRangeByFile(offsetBytes, totalBytesOf(views))) {
         const { file, offsetInStorageFile } = this.storageLocationOfRange(range)
-        if (written?.has(file)) this.recentlyWrittenFiles.add(file)
+        if (written[next] === file) this.recentlyWrittenFiles.add(written[next++]!)
         else await this.writeFile(file, offsetInStorageFile, sliceViews(views, range), piece)
       }
     } finally {
@@ -81,13 +82,10 @@ export class TorrentFileSet {
     }
   }
 
-  /** In a torrent with many files, writes the new small ones of a range in batches, and returns them. */
-  private async writeSmallFiles(
-    offsetBytes: number,
-    views: readonly Uint8Array[],
-  ): Promise<Set<number> | null> {
+  /** If a torrent has many files, writes a range's new small ones in batches. Returns them in order. */
+  private async writeSmallFiles(offsetBytes: number, views: readonly Uint8Array[]): Promise<number[]> {
     const { contents } = this.layout
-    if (contents.files.length < MIN_FILES_FOR_BATCHES) return null
+    if (contents.files.length < MIN_FILES_FOR_BATCHES) return []
     const written: number[][] = []
     const lastFile = fileAt(contents, offsetBytes + totalBytesOf(views) - 1)
     for (let file = fileAt(contents, offsetBytes); file <= lastFile; ) {
@@ -98,7 +96,7 @@ export class TorrentFileSet {
       const limit = batchedFiles.of(this.fileGuard.ledger.root)
       written.push(await limit(() => this.writeBatch(batch, offsetBytes, views), batch.length))
     }
-    return new Set(written.flat())
+    return written.flat()
   }
 
   private isBatched(file: number): boolean {

@@ -5,7 +5,7 @@ import { type Bencode, type Encodable, encode } from '@skep/wire/bittorrent/benc
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { isValidBitfield } from '../../torrent/state/bitfield.ts'
 import { FileStatSnapshot, WORDS_PER_FILE } from '../fs/file-state.ts'
-import { decodeDictionary, statsEntryOf, statsOf, withHeader } from '../schema/resume.ts'
+import { decodeDictionary, deflateParts, statsOf, withHeader } from '../schema/resume.ts'
 
 export type ResumeData = {
   /** Bitfield of the verified pieces, high bit first (BEP 3). */
@@ -31,15 +31,20 @@ export type ResumeData = {
  */
 const STORED_WORDS = 4
 const STORED_FILE_STAT_BYTES = STORED_WORDS * 8
+/** Each save copies the resume data several times, so the metadata of more files is compressed in parts. */
+const FILES_PER_PART = 8192
 const BLOCK_BYTES = 16 * 1024
 
 /** Encodes resume data in the format of agent/storage/schema/resume.ts. */
 export function encodeResumeData(contents: Contents, state: ResumeData): Uint8Array {
+  const parts = encodeFileStats(state.fileStats)
   const body = encode({
     torrent: concatInfoHashes(contents),
     have: state.have,
     partial: [...state.partial].map(([piece, blocks]): Encodable => [piece, blocks]),
-    ...statsEntryOf(encodeFileStats(state.fileStats)),
+    ...(state.fileStats.length > FILES_PER_PART
+      ? { deflated: deflateParts(parts) }
+      : { stats: Buffer.concat([...parts]) }),
     links: new Uint8Array(state.fileStats.length).map((_, i) =>
       Number(state.fileStats[i]?.hardLinkCount ?? 1),
     ),
@@ -109,13 +114,17 @@ function isIndexBelow(value: Bencode, below: number): value is number {
   return typeof value === 'number' && value >= 0 && value < below
 }
 
-function encodeFileStats(stats: readonly (FileStatSnapshot | null)[]): Uint8Array {
-  const view = new DataView(new ArrayBuffer(stats.length * STORED_FILE_STAT_BYTES))
-  stats.forEach((stat, i) => {
-    for (let at = 0; stat && at < STORED_WORDS; at++)
-      view.setBigInt64((i * STORED_WORDS + at) * 8, stat.word(at))
-  })
-  return new Uint8Array(view.buffer)
+/** Yields the metadata in parts, each of which overwrites the previous one. */
+function* encodeFileStats(stats: readonly (FileStatSnapshot | null)[]): Generator<Uint8Array> {
+  const bytes = new Uint8Array(Math.min(stats.length, FILES_PER_PART) * STORED_FILE_STAT_BYTES)
+  const view = new DataView(bytes.buffer)
+  for (let first = 0; first < stats.length; first += FILES_PER_PART) {
+    const count = Math.min(FILES_PER_PART, stats.length - first)
+    for (let i = 0; i < count; i++)
+      for (let at = 0; at < STORED_WORDS; at++)
+        view.setBigInt64((i * STORED_WORDS + at) * 8, stats[first + i]?.word(at) ?? 0n)
+    yield bytes.subarray(0, count * STORED_FILE_STAT_BYTES)
+  }
 }
 
 function decodeFileStats(bytes: Uint8Array, linkCounts: Bencode | undefined): (FileStatSnapshot | null)[] {

@@ -81,8 +81,8 @@ export type FileOwnershipVerdict = OwnershipDecision | 'missing' | 'absent'
 
 export type FileInspectionResult = {
   /** The metadata of each file, or null if it does not exist. The parts file comes last. */
-  readonly fileStats: readonly (FileState | null)[]
-  readonly verdicts: readonly FileOwnershipVerdict[]
+  readonly fileStats: (FileState | null)[]
+  readonly verdicts: FileOwnershipVerdict[]
   /** Files that overlap at least one verified piece. */
   readonly filesWithVerifiedPieces: ReadonlySet<number>
   /** Files that are known to need a write, unlike those that only share a failing piece. */
@@ -333,7 +333,7 @@ async function judgeFiles(
   const { onConflict, rehashAllFiles, needsOwnershipDecision = () => true } = options
   const overwrite = options.overwrite || onConflict === 'repair'
   const paths = new TorrentPathManager(ledger, disk.registry)
-  const evidenceByFile = new Array<FileHashEvidence>(files.length)
+  const evidenceByFile: FileHashEvidence[] = []
   const [filesWithVerifiedPieces, filesToWrite] = [new Set<number>(), new Set<number>()]
   /** Incomplete files that the agent may write to, unless another torrent uses them. */
   const candidates = new Map<number, FileState>()

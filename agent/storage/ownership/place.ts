@@ -71,42 +71,40 @@ export async function checkFilesAndResolvePaths(
   if (rootId === null) throw missingDirectoryError(root)
   await recoverInterruptedTransfers(ledger)
   const earlierReleases = new Set(registry.releases)
-  const found = ledger.hasFinalPaths
+  const inspection = ledger.hasFinalPaths
     ? await inspectTorrentFiles(data, options)
     : await chooseNonConflictingPaths(data, root, options)
+  const { verdicts, fileStats } = inspection
   // Fail if the download directory was unmounted or replaced during the check, which makes its results
   // invalid.
   if ((await directoryIdOf(root)) !== rootId) throw missingDirectoryError(root)
   // Another torrent's move or deletion may not know that this one is about to use the same file.
   for (const inodes of earlierReleases.union(registry.releases))
-    if (
-      found.fileStats.some((now, file) => now && ledger.files[file]!.role === 'none' && inodes.has(now.inode))
-    ) {
+    if (fileStats.some((now, file) => now && ledger.files[file]!.role === 'none' && inodes.has(now.inode))) {
       while (registry.releases.has(inodes)) await sleep(RELEASE_POLL_MS, null, { signal: data.signal })
       return await checkFilesAndResolvePaths(data, root, options)
     }
-  const inspection = {
-    ...found,
-    verdicts: found.verdicts.map((_, file) => verdictWithLinks(data, found, file, options)),
-  }
+  for (const file of verdicts.keys()) verdicts[file] = verdictWithLinks(data, inspection, file, options)
   const mustAsk =
     !options.onConflict &&
-    found.filesWithVerifiedPieces.values().some((file) => inspection.verdicts[file] === 'conflict')
+    inspection.filesWithVerifiedPieces.values().some((file) => verdicts[file] === 'conflict')
   // The question covers all conflicts, because a repair would overwrite them all.
-  for (const [file, verdict] of inspection.verdicts.entries())
+  for (const [file, verdict] of verdicts.entries())
     ledger.updateFileRecord(file, {
-      differs: (mustAsk && verdict === 'conflict' && !!found.fileStats[file]) || undefined,
+      differs: (mustAsk && verdict === 'conflict' && !!fileStats[file]) || undefined,
     })
   // A seed writes to no file, so it does not depend on the disk of the state.
   const isSeed = ledger.hasFinalPaths && hasAllWantedFiles(data, inspection, options)
   const saveLedger = async () => (isSeed ? ledger.writeInBackground() : await ledger.writeUnlessDiskFull())
+  const isNew = !ledger.hasFinalPaths
   recordOwnershipInLedger(data, inspection)
+  // The next write saves the parts of a failed step too, and reports a lasting failure.
+  if (isNew) await ledger.writeFirstParts().catch(() => {})
   await saveLedger()
   throwIfFilesAreUnusable(data, inspection, options)
   await dropConflictsFromResumeData(data, inspection)
-  const fileStats = [...inspection.fileStats]
   const paths = new TorrentPathManager(ledger, registry)
-  for (const [file, verdict] of inspection.verdicts.entries()) {
+  for (const [file, verdict] of verdicts.entries()) {
     if (verdict === 'conflict') {
       data.signal.throwIfAborted()
       const before = ledger.pathOf(file)
@@ -117,7 +115,7 @@ export async function checkFilesAndResolvePaths(
       fileStats[file] = await truncateToTorrentLength(data, file, fileStats[file]!)
   }
   await saveLedger()
-  return { ...inspection, fileStats }
+  return inspection
 }
 
 /** True if the torrent only seeds: all files that are not skipped are complete. */
@@ -191,7 +189,8 @@ export async function preferredFilePaths(
   // Published files already have their names, and a probe would write to the user's directory.
   const rules = await detectFileNameRules(root, published ? [] : pathsAsInTorrent(contents))
   const paths = sanitizedFilePaths(contents, rules, contentLayout)
-  return customPaths ? paths.map((path, file) => customPaths[file] ?? path) : paths
+  for (let file = 0; file < paths.length; file++) paths[file] = customPaths?.[file] ?? paths[file]!
+  return paths
 }
 
 /**
@@ -222,8 +221,8 @@ async function chooseNonConflictingPaths(
       continue
     ledger.setTentativePaths(root, candidates, 'none')
     const hasNoFiles = !(await hasTopLevelName(root, candidates, exists))
-    const found = await inspectTorrentFiles(data, { ...options, hasNoFiles })
-    const inspection = await markTakenPathsAsConflicts(data, found, hasNoFiles)
+    const inspection = await inspectTorrentFiles(data, { ...options, hasNoFiles })
+    await markTakenPathsAsConflicts(data, inspection, hasNoFiles)
     if (pathsHoldUnrelatedFiles(data, inspection)) continue
     if (number > 1) options.onFileNameConflict?.(join(root, top), join(root, name))
     return inspection
@@ -236,15 +235,13 @@ async function chooseNonConflictingPaths(
  */
 async function markTakenPathsAsConflicts(
   { layout, ledger, disk }: TorrentFilesContext,
-  inspection: FileInspectionResult,
+  { verdicts }: FileInspectionResult,
   hasNoFiles: boolean,
-): Promise<FileInspectionResult> {
+): Promise<void> {
   const { root, files } = ledger
-  // The last file is the parts file.
-  if (!inspection.verdicts.slice(0, -1).includes('absent')) return inspection
+  if (!verdicts.some((verdict, file) => verdict === 'absent' && file !== ledger.partsFileIndex)) return
   const reserved = await disk.registry.pathsReservedByOthers(ledger, root, firstPathComponent(files[0]!.path))
   const paths = new TorrentPathManager(ledger, disk.registry)
-  const verdicts = [...inspection.verdicts]
   for (const [file, { padding }] of layout.contents.files.entries()) {
     if (padding || verdicts[file] !== 'absent') continue
     const record = files[file]!
@@ -253,7 +250,6 @@ async function markTakenPathsAsConflicts(
       ((await exists(ledger.pathOf(file))) || (await paths.firstUnusableDirectory(record)) !== null)
     if (isBlocked || reserved.collidesWithNewFile(record.path)) verdicts[file] = 'conflict'
   }
-  return { ...inspection, verdicts }
 }
 
 /**

@@ -13,6 +13,7 @@ import {
   withoutDeletingGoals,
 } from './agent.ts'
 import { LedgerPart, withoutOwnership } from './ledger.ts'
+import { decodeMetainfo, encodeMetainfo } from './metainfo.ts'
 import { StoredProgress, StoredRecord, withoutOutline, withoutPendingWork } from './record.ts'
 import { withoutFileStats } from './resume.ts'
 
@@ -30,7 +31,7 @@ const TORRENT_KEYS = {
   // session/state/state-store.ts
   record: define(json(StoredRecord), withoutPendingWork),
   progress: define(json(StoredProgress), withoutOutline),
-  metainfo: define(BYTES, keep),
+  metainfo: define({ decode: decodeMetainfo, encode: encodeMetainfo }, keep),
   // session/state/link-secrets.ts
   link: define(json(v.object({ secret: v.pipe(v.string(), v.nonEmpty()) }))),
   // storage/store.ts, except that an import brings the first value

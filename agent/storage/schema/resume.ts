@@ -6,13 +6,11 @@
 // 12             bencoded dictionary: torrent, have, partial, stats, links, skipped, unverified,
 //                and optionally doubt. With many files, `deflated` (RFC 1951) replaces `stats`.
 
-import { crc32, deflateRawSync, inflateRawSync } from 'node:zlib'
+import { constants, crc32, deflateRawSync, inflateRawSync } from 'node:zlib'
 import { type Bencode, decode, encode } from '@skep/wire/bittorrent/bencode.ts'
 
 const MAGIC = Buffer.from('skepres1')
 const HEADER_BYTES = MAGIC.length + 4
-/** Each save copies the resume data several times on its way to the disk, so large metadata is compressed. */
-const MAX_PLAIN_STATS_BYTES = 256 * 1024
 const BENCODE_LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
 
 /** Returns resume data with which all files are hashed, and lost ones count as missing, or null. */
@@ -47,9 +45,11 @@ export function decodeDictionary(bytes: Uint8Array): ReadonlyMap<string, Bencode
   return decoded.ok && decoded.value instanceof Map ? decoded.value : null
 }
 
-/** Returns the dictionary entry for the encoded metadata of the files. */
-export function statsEntryOf(stats: Uint8Array) {
-  return stats.length > MAX_PLAIN_STATS_BYTES ? { deflated: deflateRawSync(stats, { level: 1 }) } : { stats }
+/** Compresses consecutive parts into one stream, without holding all of them in memory. */
+export function deflateParts(parts: Iterable<Uint8Array>): Uint8Array {
+  const options = { level: 1, finishFlush: constants.Z_SYNC_FLUSH }
+  const finalBlock = deflateRawSync('')
+  return Buffer.concat([...Array.from(parts, (part) => deflateRawSync(part, options)), finalBlock])
 }
 
 /** Returns the encoded metadata of the files, or undefined if it is missing or invalid. */

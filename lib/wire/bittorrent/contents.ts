@@ -363,15 +363,16 @@ function parseFileEntry(
     throw invalidFieldError(`${field}.length`, lengthBytes, 'an integer from 0 to 2^53 - 1')
   if (!Number.isSafeInteger(offsetBytes + lengthBytes))
     throw new InvalidTorrentError(`${field}.length takes the total size past the limit of 2^53 - 1 bytes`)
-  return {
+  // A spread in this literal would almost double the memory of each file.
+  const file = {
     path,
     lengthBytes,
     offsetBytes,
     padding: hasAttribute(attrs, ATTR_PADDING),
     executable: hasAttribute(attrs, ATTR_EXECUTABLE),
-    ...(hasAttribute(attrs, ATTR_SYMLINK) && { isLink: true }),
     piecesRoot: lengthBytes === 0 ? null : root,
   }
+  return hasAttribute(attrs, ATTR_SYMLINK) ? { ...file, isLink: true } : file
 }
 
 function hasAttribute(file: Dictionary, attribute: number): boolean {

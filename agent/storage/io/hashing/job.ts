@@ -44,6 +44,8 @@ export const HASH_BYTES_BY_KIND: Readonly<Record<HashKind, number>> = { sha1: 20
 const READ_BUFFER_BYTES = 1024 * 1024
 /** Maximum total size of the pieces that are hashed in one batch. */
 const MAX_BATCH_BYTES = 8 * 1024 * 1024
+/** A smaller job is not worth loading the native code, which takes several megabytes in each thread. */
+const MIN_BATCH_BYTES = 256 * 1024
 /** The unit of `blocks` in stat(2). */
 const STAT_BLOCK_BYTES = 512n
 
@@ -64,7 +66,9 @@ export function runHashJob({ inputRanges, pieceLengthBytes, kind }: HashJob) {
   const hashes = new Uint8Array(Math.ceil(lengthBytes / pieceLengthBytes) * hashBytes)
   const reader = new HashInputReader(inputRanges)
   const maxBatchSize =
-    kind === 'merkle' ? 1 : Math.min(optimalLaneCount(), MAX_BATCH_BYTES / pieceLengthBytes)
+    kind === 'merkle' || lengthBytes < MIN_BATCH_BYTES
+      ? 1
+      : Math.min(optimalLaneCount(), MAX_BATCH_BYTES / pieceLengthBytes)
   const into = (piece: number): Uint8Array => hashes.subarray(piece * hashBytes, (piece + 1) * hashBytes)
   for (let piece = 0; piece * pieceLengthBytes < lengthBytes; ) {
     const leftBytes = lengthBytes - piece * pieceLengthBytes
