@@ -48,6 +48,7 @@ const FALSE_OUTAGE_READINGS = 4
 
 export class HealthChecker {
   private readonly probesByReplica = new Map<string, Probe[]>()
+  private readonly restartsByReplica = new Map<string, number[]>()
   private readonly readings: Reading[] = []
   private readonly falseOutagesByDisplay = new Map<string, number>()
 
@@ -56,6 +57,11 @@ export class HealthChecker {
     const probe = { sentMs }
     this.probesByReplica.getOrInsert(replica, []).push(probe)
     return probe
+  }
+
+  /** Records a new process. Rule 2 does not hold it to account for the requests before its first success. */
+  addRestart(replica: string, atMs: number): void {
+    this.restartsByReplica.getOrInsert(replica, []).push(atMs)
   }
 
   addReading(reading: Reading): void {
@@ -112,6 +118,11 @@ export class HealthChecker {
   private hasFailedShare(replica: string, { fromMs, toMs }: Reading): boolean {
     const probes = this.probesByReplica.get(replica) ?? []
     const countUpTo = (ms: number): number => probes.findLastIndex(({ sentMs }) => sentMs <= ms) + 1
+    const restartMs = this.restartsByReplica.get(replica)?.findLast((ms) => ms <= toMs)
+    if (restartMs !== undefined) {
+      const first = probes.find(({ sentMs, succeeded }) => succeeded && sentMs >= restartMs)
+      if (!first || first.sentMs > fromMs + FAILED_SHARE_SPANS_MS[0][0]) return false
+    }
     return FAILED_SHARE_SPANS_MS.every(([startMs, endMs]) => {
       const originMs = startMs < 0 ? fromMs : toMs
       const span = probes.slice(countUpTo(originMs + startMs), countUpTo(originMs + endMs))

@@ -326,7 +326,7 @@ export function routeNetworkEvents(parts: ReplicaComponents, network: Network): 
       const report = statusReports.storeReportFromFrame(frame, clock.now())
       if (report !== null) {
         mergeIncarnations(parts, network, frame, report.incarnations)
-        member.leaderWatch.recordReport(frame.from, frame.term, report, clock.now())
+        member.leaderWatch.others.recordReport(frame.from, frame.term, report, clock.now())
         member.transferPolicy.penalties.merge(report.penalties, clock.now())
       }
       member.receiveFrame(frame, clock.now())

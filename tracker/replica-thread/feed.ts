@@ -156,7 +156,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     return Math.min(changes > 0 ? this.delayEndsAtMs : Number.POSITIVE_INFINITY, this.refreshFlushDueAtMs)
   }
 
-  buildNextBatch(number: number, nowMs: number): FeedBatch<PendingRingBatch> | null {
+  buildNextBatch(number: number, nowMs: number, mayBeEmpty = false): FeedBatch<PendingRingBatch> | null {
     const { batchWriter, frontEndRings } = this
     const changeRanges: FrontEndChangeRange[] = []
     batchWriter.beginBatch(this.options.memberId, this.options.incarnation, number)
@@ -189,7 +189,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     if (size > 0) this.batchDelay = nextBatchDelay(this.batchDelay, size, nowMs)
     this.roundRobinStartIndex++
     this.refreshFlushDueAtMs = Number.POSITIVE_INFINITY
-    if (batchWriter.isEmpty) return null
+    if (batchWriter.isEmpty && !mayBeEmpty) return null
     const content = {
       changeRanges,
       oldestChangeAtMs,

@@ -532,6 +532,7 @@ export class Member<T> {
       echoedByLeaderMs: this.leaseTracker.timestampEchoes.echoedTimeMsByMember.get(leaderId) ?? -Infinity,
       isDraining: this.leaderPriorityOf(this.options.memberId) < 0,
     })
+    if (leaderWatch.needsProbe) this.forwarder.probeLeader(nowMs)
     if (hasChanged && isLeaderHeard && leaderWatch.verdict.leaderRequest === 'unserved')
       this.events.add(nowMs, 'unserved', term, leaderId)
     return hasChanged

@@ -79,10 +79,10 @@ export class LeadershipTransfers<T> {
     if (target === options.memberId) return Promise.resolve('')
     if (!diskHealth.canWriteToDisk(target, nowMs))
       return Promise.resolve(`member ${target} cannot write to its disk`)
-    return this.beginTransfer(target, nowMs)
+    return this.beginTransfer(target, nowMs, 'requested, or this leader drains or stops')
   }
 
-  private beginTransfer(target: number, nowMs: number, reason = ''): Promise<string> {
+  private beginTransfer(target: number, nowMs: number, reason: string): Promise<string> {
     const { replica, events, candidacy, leaderWatch, diskStallHandler, peers } = this.member
     const { timeoutMs } = candidacy.electionTimer
     const { term } = replica.status
@@ -126,7 +126,7 @@ export class LeadershipTransfers<T> {
         match + MAX_NEXT_LEADER_LAG_ENTRIES >= replica.status.lastIndex &&
         diskHealth.canWriteToDisk(id, nowMs)
       const isTrusted = leaderWatch.isTrusted(id, nowMs)
-      const request = leaderWatch.requestOf(id, replica.status.term, nowMs)
+      const request = leaderWatch.others.requestOf(id, replica.status.term, nowMs)
       return {
         id,
         isAvailable,
@@ -198,16 +198,13 @@ export class LeadershipTransfers<T> {
 
   /** Asks the policy, and records an event if that delays a transfer. */
   private decide(nowMs: number): TransferDecision {
-    const { options, leaderWatch, diskStallHandler, transferPolicy, events, term } = this.member
-    const { writeTimer } = diskStallHandler
-    const slowDisk = writeTimer.writeTimeMs(nowMs) > leaderWatch.maxWaitMs(0) ? 'stalled' : 'slow'
+    const { options, diskStallHandler, transferPolicy, events, term } = this.member
     this.decidedAtMs = nowMs
     const decision = transferPolicy.decide({
       nowMs,
       voters: this.observeVoters(nowMs),
-      disk: writeTimer.isMuchSlowerThan(0, nowMs) ? slowDisk : 'fast',
+      disk: diskStallHandler.writeTimer.speed(nowMs),
       hasReleasedLease: this.timeoutNowSent,
-      prefersHighest: options.preferHighest === true,
       isRequested: options.isLeaderByRequestedTransfer?.() === true,
     })
     if (decision.state !== 'backing off') return decision

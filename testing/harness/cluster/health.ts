@@ -18,7 +18,7 @@ const FIRST_PROBE_TORRENT = 0x7e570000
 
 /** Without `control`, the list of shards is not read, and all watched replicas count as members. */
 type Replica = Pick<LaunchedReplica, 'name' | 'address' | 'udpPort' | 'httpPort'> &
-  Partial<Pick<LaunchedReplica, 'control'>>
+  Partial<Pick<LaunchedReplica, 'control' | 'program'>>
 
 /** Resolves with whether a client is served, or with undefined if it cannot tell. */
 export type ProbingClient = (replica: Replica) => Promise<boolean | undefined>
@@ -31,6 +31,7 @@ export class HealthWatcher {
   private readonly timer: NodeJS.Timeout
   private readonly replicasBeingRead = new Set<Replica>()
   private readonly probes: Promise<void>[] = []
+  private readonly programsByName = new Map<string, Replica['program']>()
   private isSharded = false
 
   /** Starts watching the replicas that `listReplicas` returns at each moment. */
@@ -63,6 +64,9 @@ export class HealthWatcher {
   }
 
   private async probe(replica: Replica): Promise<void> {
+    if (replica.program !== this.programsByName.get(replica.name))
+      this.checker.addRestart(replica.name, performance.now())
+    this.programsByName.set(replica.name, replica.program)
     const probe = this.checker.addProbe(replica.name, performance.now())
     probe.succeeded = await this.client(replica).catch(() => undefined)
     const mark = probe.succeeded === undefined ? '?' : probe.succeeded ? '+' : '-'

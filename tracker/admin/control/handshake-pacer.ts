@@ -20,9 +20,10 @@ export type Handshake = {
 }
 
 export class HandshakePacer {
-  /** Networks that repeat handshakes without ever authenticating have a queue of their own. */
+  /** By network: it has authenticated before, is new, or repeats handshakes without authenticating. */
   private readonly queues = {
-    ordinary: new TlsHandshakeQueue<string>(),
+    known: new TlsHandshakeQueue<string>(),
+    new: new TlsHandshakeQueue<string>(),
     repeated: new TlsHandshakeQueue<string>(),
   }
   private readonly recentNetworks = new KnownNetworks(MAX_RECENT_NETWORKS)
@@ -38,7 +39,7 @@ export class HandshakePacer {
   schedule(handshake: Handshake): void {
     const { address, isKnownNetwork } = handshake
     const network = ipNetworkKeyOf(address)
-    const kind = !isKnownNetwork && this.recentNetworks.has(network) ? 'repeated' : 'ordinary'
+    const kind = isKnownNetwork ? 'known' : this.recentNetworks.has(network) ? 'repeated' : 'new'
     this.recentNetworks.add(address)
     const start = (): void => {
       this.waiting.release(evict)
@@ -48,9 +49,7 @@ export class HandshakePacer {
       this.queues[kind].cancel(network, start)
       handshake.evict()
     }
-    if (
-      this.waiting.tryAcquire(evict, { identity: isKnownNetwork ? 'known' : kind, network, isAdmin: false })
-    )
+    if (this.waiting.tryAcquire(evict, { identity: kind, network, isAdmin: false }))
       this.queues[kind].schedule(network, start)
     else handshake.evict()
     this.scheduleRound()

@@ -21,9 +21,10 @@ export interface ChangeFeed<T> {
    */
   nextDueMs(nowMs: number): number
   /**
-   * Builds this member's batch `number` from as many waiting changes as fit. Returns null if there are none.
+   * Builds this member's batch `number` from as many waiting changes as fit. Returns null if there are none,
+   * unless `mayBeEmpty` is set.
    */
-  buildNextBatch(number: number, nowMs: number): FeedBatch<T> | null
+  buildNextBatch(number: number, nowMs: number, mayBeEmpty?: boolean): FeedBatch<T> | null
   /** Encodes this member's batch `number` without any changes. It replaces a batch that has timed out. */
   encodeEmptyBatch(number: number): Uint8Array
   /**

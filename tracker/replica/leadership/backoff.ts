@@ -3,7 +3,7 @@
 
 /** The back-off by the number of recent faults. The last one is the cap. */
 const BACKOFF_MS = [0, 60_000, 300_000, 1_500_000]
-/** A penalty is a duration that runs out. Each fault adds two units to it, and each clean stop one. */
+/** A penalty is a duration that runs out. Each fault adds two units to it, and a first clean stop one. */
 const PENALTY_UNIT_MS = 1_800_000
 const UNITS = { fault: 2, 'clean stop': 1 }
 const MAX_PENALTY_MS = BACKOFF_MS.length * UNITS.fault * PENALTY_UNIT_MS
@@ -22,10 +22,11 @@ export class Penalties {
   latestTerm = 0
 
   add(id: number, cause: keyof typeof UNITS, term: number, nowMs: number): void {
-    this.set(id, term, this.remainingMs(id, nowMs) + UNITS[cause] * PENALTY_UNIT_MS, nowMs)
+    const remainingMs = this.remainingMs(id, nowMs)
+    this.set(id, term, remainingMs + UNITS[remainingMs > 0 ? 'fault' : cause] * PENALTY_UNIT_MS, nowMs)
   }
 
-  /** Returns the number of a member's recent faults. Two clean stops count as one. */
+  /** Returns the number of a member's recent faults. Every clean stop but the first counts as one. */
   faultCountOf(id: number, nowMs: number): number {
     return Math.floor(Math.ceil(this.remainingMs(id, nowMs) / PENALTY_UNIT_MS) / UNITS.fault)
   }

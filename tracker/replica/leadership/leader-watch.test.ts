@@ -3,7 +3,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MSG_HEARTBEAT, MSG_PRE_VOTE } from '@skep/raft/message.ts'
-import { type LeaderVerdict, LeaderWatch, type LeaderWatchInput } from './leader-watch.ts'
+import { LeaderWatch, type LeaderWatchInput } from './leader-watch.ts'
+import type { LeaderVerdict } from './verdicts.ts'
 
 const [SELF, FOLLOWER, LEADER] = [1, 2, 3]
 const SERVED: LeaderVerdict = { leaderRequest: '', trustedIds: [SELF, FOLLOWER, LEADER] }
@@ -36,8 +37,8 @@ function runWithoutLease(
 ): LeaderWatch {
   const watch = new LeaderWatch(SELF, 1000, { offerBackoffMs: () => offerBackoffMs })
   for (let nowMs = 0; nowMs <= endMs; nowMs += stepMs) {
-    watch.recordReport(LEADER, 1, { ...SERVED, applied: 1000 }, nowMs)
-    if (other !== null) watch.recordReport(FOLLOWER, 1, { ...other, applied: 0 }, nowMs)
+    watch.others.recordReport(LEADER, 1, { ...SERVED, applied: 1000 }, nowMs)
+    if (other !== null) watch.others.recordReport(FOLLOWER, 1, { ...other, applied: 0 }, nowMs)
     watch.update({ ...inputAt(nowMs), ...changes(nowMs) })
   }
   return watch
@@ -76,7 +77,7 @@ test('a follower that receives a snapshot blames a leader whose round trip is to
 
 test('a follower keeps ignoring the leader when the others have moved on to a later term', () => {
   const watch = runWithoutLease(UNSERVED)
-  watch.recordReport(FOLLOWER, 2, { ...SERVED, applied: 0 }, 5000)
+  watch.others.recordReport(FOLLOWER, 2, { ...SERVED, applied: 0 }, 5000)
   watch.update(inputAt(5200))
   assert.ok(watch.ignores(MSG_HEARTBEAT, LEADER, 1, 0, 5200))
 })
@@ -99,24 +100,24 @@ test('a served follower offers to lead for an unserved one, unless it is drainin
   assert.deepEqual([request(false), request(true)], ['offer', ''])
 })
 
-test('an offer waits for the back-off, unless the leader commits nothing', () => {
-  const stateAt = (endMs: number, commits: boolean) =>
-    runWithoutLease(
-      UNSERVED,
-      (nowMs) => ({ leaseUntilMs: Infinity, appliedIndex: 1000 + (commits ? nowMs : 0) }),
-      200,
-      endMs,
-      60_000,
-    ).state
-  assert.deepEqual([stateAt(60_000, true), stateAt(62_000, true)], ['served', 'offering'])
-  assert.deepEqual([stateAt(2000, false), stateAt(4000, false)], ['offering', 'ignoring'])
+test('an offer waits for the back-off, but a majority that the probe shows to be unserved does not', () => {
+  const watchAt = (endMs: number, changes = {}) =>
+    runWithoutLease(UNSERVED, () => ({ leaseUntilMs: Infinity, ...changes }), 200, endMs, 60_000)
+  assert.deepEqual([watchAt(60_000).state, watchAt(62_000).state], ['served', 'offering'])
+  assert.ok(watchAt(400).needsProbe)
+  assert.equal(watchAt(2000, { oldestChangeAtMs: 400 }).state, 'ignoring')
 })
 
 test('a follower offers to lead when another one is briefly unserved for the third time', () => {
   const watch = new LeaderWatch(SELF, 1000, { offerBackoffMs: () => 0 })
   let nowMs = 0
   for (; watch.state !== 'offering' && nowMs < 60_000; nowMs += 200) {
-    watch.recordReport(FOLLOWER, 1, { ...(nowMs % 10_000 === 1000 ? UNSERVED : SERVED), applied: 0 }, nowMs)
+    watch.others.recordReport(
+      FOLLOWER,
+      1,
+      { ...(nowMs % 10_000 === 1000 ? UNSERVED : SERVED), applied: 0 },
+      nowMs,
+    )
     watch.update({ ...inputAt(nowMs), leaseUntilMs: Infinity })
   }
   assert.equal(nowMs, 22_200)

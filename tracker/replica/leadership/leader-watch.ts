@@ -12,13 +12,7 @@
 import { MSG_APP, MSG_HEARTBEAT, MSG_PRE_VOTE } from '@skep/raft/message.ts'
 import { FailedLeaders } from './failed-leaders.ts'
 import type { TransferPolicy } from './transfer-policy.ts'
-
-/** What a member tells the others in its status report. */
-export type LeaderVerdict = {
-  readonly leaderRequest: '' | 'unserved' | 'offer'
-  /** The voters that this member hears and would accept as leader, or null for a release without verdicts. */
-  readonly trustedIds: readonly number[] | null
-}
+import { type LeaderVerdict, Verdicts } from './verdicts.ts'
 
 export type LeaderWatchInput = {
   readonly nowMs: number
@@ -47,35 +41,26 @@ const OFFER_AFTER = 1
 const IGNORE_AFTER_OFFER = 1.5
 /** While no election follows, the leader is ignored for the first duration in each period of the second. */
 const [IGNORE_FOR, IGNORE_PERIOD] = [8, 10]
-/** If a follower is unserved this often within this time, the last time counts even if it is short. */
-const [RELAPSE_COUNT, RELAPSE_PERIOD] = [3, 300]
-const REPORT_EXPIRY = 2.5
 /** A longer gap between two updates means that this member itself was stalled. */
 const MAX_UPDATE_GAP = 0.75
 /** A commit may take this many writes. */
 const WRITES_PER_COMMIT = 4
 const CATCH_UP_LAG_ENTRIES = 100
 
-type Report = LeaderVerdict & { readonly applied: number }
-type ReceivedReport = Report & {
-  readonly term: number
-  readonly atMs: number
-  /** The last few times in this term at which the sender became unserved, newest first. */
-  readonly unservedAtMs: readonly number[]
-}
-
-type Condition = 'judging' | 'leased' | 'served' | 'no commit' | 'wants election' | `asked by ${number}`
+type Condition = 'judging' | 'leased' | 'served' | 'wants election' | `asked by ${number}`
 
 export class LeaderWatch {
   verdict: LeaderVerdict = { leaderRequest: '', trustedIds: null }
   state: 'served' | 'unserved' | 'offering' | 'ignoring' = 'served'
   /** This member's last offer to lead, with the unserved followers that it was made for. */
   lastOffer = { term: 0, forIds: [] as readonly number[] }
+  /** True while an offer waits for the back-off. Only a batch then shows whether this member is served. */
+  needsProbe = false
+  readonly others: Verdicts
   readonly failedLeaders = new FailedLeaders()
   private readonly memberId: number
   private readonly intervalMs: number
   private readonly policy: Pick<TransferPolicy, 'offerBackoffMs'>
-  private readonly reports = new Map<number, ReceivedReport>()
   private last: LeaderWatchInput | null = null
   /** The time since which each of the conditions that `track` knows has held. */
   private readonly heldSinceMs = new Map<Condition, number>()
@@ -86,33 +71,29 @@ export class LeaderWatch {
     this.memberId = memberId
     this.intervalMs = Math.max(1000, keepaliveMs)
     this.policy = policy
-  }
-
-  recordReport(from: number, term: number, report: Report, nowMs: number): void {
-    const last = this.reports.get(from)
-    const earlier = last?.term === term ? last.unservedAtMs : []
-    const begins = report.leaderRequest === 'unserved' && last?.leaderRequest !== 'unserved'
-    const unservedAtMs = begins ? [nowMs, ...earlier].slice(0, RELAPSE_COUNT) : earlier
-    this.reports.set(from, { ...report, term, atMs: nowMs, unservedAtMs })
+    this.others = new Verdicts(this.intervalMs)
   }
 
   /** Updates the verdict. Call it several times per second. Returns true if the others must be told now. */
   update(input: LeaderWatchInput): boolean {
     const { nowMs, term, leaderId, voterIds } = input
-    const heard = voterIds.filter((id) => this.reportOf(id, nowMs) !== null)
+    const heard = voterIds.filter((id) => this.others.reportOf(id, nowMs) !== null)
     const followers = heard.filter((id) => id !== leaderId)
     const judgedFor = this.track('judging', followers.length > 0 && this.canJudgeLeader(input), nowMs)
     const waitedMs = Math.min(this.measureWaitMs(input), judgedFor * this.intervalMs)
     const isUnserved = waitedMs > this.maxWaitMs(input.writeTimeMs)
-    const offeredFor = this.updateOffer(input, judgedFor >= 0)
+    const asking = followers.filter(
+      (id) => !input.isDraining && this.others.asks(id, this.memberId, term, nowMs),
+    )
+    const offeredFor = this.updateOffer(input, judgedFor >= 0 ? asking : [])
     this.last = input
 
     if (isUnserved && input.isLeaderHeard) this.failedLeaders.add(leaderId, term, nowMs)
     const failed = voterIds.filter((id) => this.failedLeaders.has(id, nowMs, isUnserved))
     // If a majority has failed as leader, the fault is this member's own or that of all members.
     const trustedIds = 2 * failed.length > voterIds.length ? [] : heard.filter((id) => !failed.includes(id))
-    const hasAlternative = followers.some((id) => trustedIds.includes(id) || this.isAskedBy(id, input))
-    const requestCount = 1 + followers.filter((id) => this.requestOf(id, term, nowMs) !== '').length
+    const hasAlternative = asking.length > 0 || followers.some((id) => trustedIds.includes(id))
+    const requestCount = 1 + followers.filter((id) => this.others.requestOf(id, term, nowMs) !== '').length
     const wantsElection =
       (isUnserved || offeredFor >= IGNORE_AFTER_OFFER) && hasAlternative && 2 * requestCount > voterIds.length
     const wantedFor = this.track('wants election', wantsElection, nowMs)
@@ -125,9 +106,7 @@ export class LeaderWatch {
     return hasChanged
   }
 
-  /**
-   * Returns for how many intervals a condition has held without interruption, or -Infinity if it does not.
-   */
+  /** Returns for how many intervals a condition has held without a break, or -Infinity if it does not. */
   private track(condition: Condition, holds: boolean, nowMs: number): number {
     if (holds) return (nowMs - this.heldSinceMs.getOrInsert(condition, nowMs)) / this.intervalMs
     this.heldSinceMs.delete(condition)
@@ -149,29 +128,14 @@ export class LeaderWatch {
   }
 
   /** Returns for how many intervals this member has offered to lead, or a negative number if it does not. */
-  private updateOffer(input: LeaderWatchInput, isJudging: boolean): number {
-    const { nowMs, term, voterIds, appliedIndex } = input
-    // Even an idle leader commits once per second. One that does not serves nobody, so there is no back-off.
-    const commits = this.track('no commit', appliedIndex === this.last?.appliedIndex, nowMs) < UNSERVED_AFTER
-    const durations = voterIds.map((id) => {
-      const askedFor = this.track(`asked by ${id}`, isJudging && this.isAskedBy(id, input), nowMs)
-      return (
-        askedFor - OFFER_AFTER - (commits ? this.policy.offerBackoffMs(id, term, nowMs) / this.intervalMs : 0)
-      )
-    })
+  private updateOffer({ nowMs, term, voterIds }: LeaderWatchInput, asking: readonly number[]): number {
+    const backoffOf = (id: number): number => this.policy.offerBackoffMs(id, term, nowMs) / this.intervalMs
+    const askedFor = (id: number): number => this.track(`asked by ${id}`, asking.includes(id), nowMs)
+    const durations = voterIds.map((id) => askedFor(id) - OFFER_AFTER - backoffOf(id))
+    this.needsProbe = asking.some((id) => backoffOf(id) > 0)
     const forIds = voterIds.filter((_, i) => durations[i]! >= 0)
     if (forIds.length > 0) this.lastOffer = { term, forIds }
     return Math.max(...durations)
-  }
-
-  /** Returns true if `id` is an unserved follower that would accept this member as leader. */
-  private isAskedBy(id: number, { nowMs, term, leaderId, isDraining }: LeaderWatchInput): boolean {
-    const report = this.reportOf(id, nowMs)
-    if (isDraining || id === leaderId || !report?.trustedIds?.includes(this.memberId)) return false
-    const ageOf = (i: number): number => (nowMs - (report.unservedAtMs[i] ?? -Infinity)) / this.intervalMs
-    const hasRelapsed =
-      report.term === term && ageOf(0) < SERVED_AFTER && ageOf(RELAPSE_COUNT - 1) < RELAPSE_PERIOD
-    return hasRelapsed || this.requestOf(id, term, nowMs) === 'unserved'
   }
 
   /** Returns how long a follower waits for a lease or a commit before it is unserved. */
@@ -184,7 +148,7 @@ export class LeaderWatch {
     const { nowMs, term, leaderId, appliedIndex } = input
     const { last, memberId } = this
     if (last?.term !== term || last.leaderId !== leaderId || leaderId === memberId) return false
-    const lag = (this.reportOf(leaderId, nowMs)?.applied ?? 0) - appliedIndex
+    const lag = (this.others.reportOf(leaderId, nowMs)?.applied ?? 0) - appliedIndex
     return (
       input.voterIds.includes(memberId) &&
       nowMs - last.nowMs < MAX_UPDATE_GAP * this.intervalMs &&
@@ -214,21 +178,9 @@ export class LeaderWatch {
     return (
       !this.failedLeaders.has(id, nowMs) &&
       (this.last?.voterIds ?? []).every((voter) => {
-        const trustedIds = this.reportOf(voter, nowMs)?.trustedIds
+        const trustedIds = this.others.reportOf(voter, nowMs)?.trustedIds
         return voter === id || !trustedIds?.includes(this.memberId) || trustedIds.includes(id)
       })
     )
-  }
-
-  /** Returns a member's request to the leader of `term`, which cannot serve a member in a later term. */
-  requestOf(id: number, term: number, nowMs: number): LeaderVerdict['leaderRequest'] {
-    const report = this.reportOf(id, nowMs)
-    if (report === null || report.term < term) return ''
-    return report.term === term ? report.leaderRequest : 'unserved'
-  }
-
-  private reportOf(id: number, nowMs: number) {
-    const report = this.reports.get(id)
-    return report !== undefined && nowMs - report.atMs < REPORT_EXPIRY * this.intervalMs ? report : null
   }
 }

@@ -23,14 +23,13 @@ function viewOf(c: Case, leaderId: number, nowMs: number): LeaderView {
     voters,
     disk: (c.options.get('disk') ?? 'fast') as LeaderView['disk'],
     hasReleasedLease: c.args.includes('lease-released'),
-    prefersHighest: true,
     isRequested: c.args.includes('requested'),
   }
 }
 
 test('the decisions match the cases in testdata/transfer-policy.txt', async () => {
   const policyOf = (memberId: number) =>
-    new TransferPolicy({ memberId, keepaliveMs: 1000, leaderPriorityOf: (id) => id })
+    new TransferPolicy({ memberId, keepaliveMs: 1000, preferHighest: true, leaderPriorityOf: (id) => id })
   let [leaderId, term, nowMs, policy] = [3, 1, 0, policyOf(3)]
   const describeFaults = (): string =>
     IDS.map(

@@ -40,11 +40,10 @@ export type Voter = {
 export type LeaderView = {
   readonly nowMs: number
   readonly voters: readonly Voter[]
-  /** A stalled disk is so slow that the followers count as unserved. */
+  /** A stalled disk is so slow that the leader serves nobody in time. */
   readonly disk: 'fast' | 'slow' | 'stalled'
   /** True after TimeoutNow. Its target may campaign at any time, so only a new term brings a lease again. */
   readonly hasReleasedLease: boolean
-  readonly prefersHighest: boolean
   /** True while the previous leader reports that it has handed over on request. */
   readonly isRequested: boolean
 }
@@ -63,6 +62,7 @@ export type Succession = {
 export type TransferPolicyOptions = {
   readonly memberId: number
   readonly keepaliveMs: number
+  readonly preferHighest?: boolean
   /** Returns a member's `--id`, or a negative number while it drains. */
   readonly leaderPriorityOf: (id: number) => number
 }
@@ -85,17 +85,20 @@ export class TransferPolicy {
 
   /** Starts this member's time as leader, and penalizes the members that have caused its election. */
   onElected({ term, predecessorId, kind, offeredForIds }: Succession, nowMs: number): void {
-    const { memberId, leaderPriorityOf } = this.options
+    const { memberId, leaderPriorityOf, preferHighest } = this.options
     this.diskSlowSinceMs = Number.POSITIVE_INFINITY
     this.preferred = { id: 0, sinceMs: nowMs }
     this.preferenceCheckedAtMs = nowMs
     this.pin = 'possible'
-    if (predecessorId === 0 || predecessorId === memberId || kind === 'requested') return
+    if (predecessorId === 0 || predecessorId === memberId) return
+    const priority = leaderPriorityOf(predecessorId)
+    const isDraining = priority < 0
+    if (kind === 'requested' && !isDraining) return
     if (kind === 'failed') this.penalties.add(predecessorId, 'fault', term, nowMs)
     // Either end of a link may be the faulty one.
     else if (offeredForIds.length > 0)
       for (const id of [predecessorId, ...offeredForIds]) this.penalties.add(id, 'fault', term, nowMs)
-    else if (leaderPriorityOf(predecessorId) > leaderPriorityOf(memberId))
+    else if (preferHighest && (isDraining || priority > leaderPriorityOf(memberId)))
       this.penalties.add(predecessorId, 'clean stop', term, nowMs)
   }
 
@@ -155,7 +158,8 @@ export class TransferPolicy {
    * cause.
    */
   offerBackoffMs(id: number, term: number, nowMs: number): number {
-    return term > this.penalties.latestTerm ? 0 : this.repairBackoffMs(id, nowMs)
+    const hasFaultBegunTerm = this.penalties.latestTerm >= term
+    return hasFaultBegunTerm ? this.repairBackoffMs(id, nowMs) : 0
   }
 
   /**
@@ -180,10 +184,10 @@ export class TransferPolicy {
   }
 
   /** Returns the member that `--prefer-highest` could make the leader now, or 0. */
-  private findPreferredId({ voters, disk, prefersHighest, nowMs }: LeaderView): number {
-    const { memberId, leaderPriorityOf } = this.options
+  private findPreferredId({ voters, disk, nowMs }: LeaderView): number {
+    const { memberId, leaderPriorityOf, preferHighest } = this.options
     // With slow disks everywhere, the election would cause an outage.
-    if (!prefersHighest || disk !== 'fast' || voters.some((voter) => voter.isTroubled)) return 0
+    if (!preferHighest || disk !== 'fast' || voters.some((voter) => voter.isTroubled)) return 0
     // A member that has just failed keeps its place. A transfer to the next one would be one more election.
     const [highest] = voters
       .filter(({ id }) => leaderPriorityOf(id) > leaderPriorityOf(memberId))

@@ -6,6 +6,8 @@ const NEWEST_WRITE_WEIGHT = 0.2
 /** A disk is slow if its write time exceeds `SLOW_FACTOR` times another disk's by `SLOW_MARGIN_MS`. */
 const SLOW_FACTOR = 4
 const SLOW_MARGIN_MS = 100
+/** With slower writes at the leader, a commit takes over a second. */
+const STALLED_MS = 250
 /** A single write may take this much longer, because a healthy disk or thread also stalls now and then. */
 const STALL_ALLOWANCE_MS = 900
 
@@ -28,10 +30,19 @@ export class WriteTimer {
     return Math.max(this.averageMs, this.lastMs, nowMs - this.startedAtMs)
   }
 
+  /** Returns the speed of this disk as the transfer policy needs it. */
+  speed(nowMs: number): 'fast' | 'slow' | 'stalled' {
+    if (this.sustainedMs(nowMs) > STALLED_MS) return 'stalled'
+    return this.isMuchSlowerThan(0, nowMs) ? 'slow' : 'fast'
+  }
+
+  private sustainedMs(nowMs: number): number {
+    return Math.max(this.averageMs, nowMs - this.startedAtMs - STALL_ALLOWANCE_MS)
+  }
+
   /** Returns true if this disk is so much slower than one with `otherMs` that this member should not lead. */
   isMuchSlowerThan(otherMs: number, nowMs: number): boolean {
-    const ownMs = Math.max(this.averageMs, nowMs - this.startedAtMs - STALL_ALLOWANCE_MS)
-    return ownMs > SLOW_FACTOR * otherMs + SLOW_MARGIN_MS
+    return this.sustainedMs(nowMs) > SLOW_FACTOR * otherMs + SLOW_MARGIN_MS
   }
 
   /** Returns true if a member with `otherMs` had reason to hand leadership to this one. */

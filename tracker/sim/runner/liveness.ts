@@ -3,7 +3,7 @@
 // and go. Joins at that majority must keep succeeding, and the leadership must settle. Clearing the faults
 // would hide every such failure, so the checks run before that.
 
-import type { Random } from '@skep/testing/sim/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import type { Cluster } from '../cluster.ts'
 import { MemberFaults, randomSyncMs, repeat } from './member-faults.ts'
 
@@ -30,6 +30,7 @@ const PREFERRED_LEADER_WAIT_MS = 10_000
 const MAX_SYNC_MS_FOR_ELECTION = 1000
 /** A member with this sync time must give up the leadership in this time, and never get it back. */
 const [MIN_UNFIT_SYNC_MS, MAX_HANDOVER_MS] = [300, 6000]
+const SICK_LEADER_ROUNDS = 6
 const CHECK_INTERVAL_MS = 100
 
 type RunUntil = (done: () => boolean) => Promise<void>
@@ -68,6 +69,7 @@ export class LivenessScenario {
     const { cluster, random } = this
     const durationMs = Math.max(requestedMs, MIN_INTERMITTENT_RUN_MS)
     await this.runFor(PREFERRED_LEADER_WAIT_MS + random.between(...HEALTHY_PERIOD_RANGE_MS))
+    if (random.chance(0.15) && durationMs === MIN_INTERMITTENT_RUN_MS) return this.faultEachLeader()
     const { faulty, probed } = this.assignRoles(0.6, () => (random.chance(0.3) ? 2 : 1))
     // Members that are no minority together take turns.
     const takeTurns = 2 * faulty.length > cluster.nodes.length
@@ -92,6 +94,30 @@ export class LivenessScenario {
     })
     await this.checkMajority({ durationMs, probed, faultCount: faulty.length, extraElections: 0 })
     for (const end of ends) end()
+  }
+
+  /** Checks that no back-off protects a leader that fails all of its followers, however many have before. */
+  private async faultEachLeader(): Promise<void> {
+    const { cluster, random } = this
+    const faultSeed = random.nextUint32()
+    for (let round = 0; round < SICK_LEADER_ROUNDS && cluster.checkers.firstViolation === null; round++) {
+      const leader = cluster.leaderNodeNumber()
+      // Only one follower has clients, so the others learn nothing from their own changes.
+      const probed = leader === 1 ? 2 : 1
+      for (const client of cluster.clients) client.joinRepeatedlyAt(probed)
+      const { description, start } = new MemberFaults(cluster, new Random(faultSeed), leader).any(false)
+      this.faultDescriptions.push(`m${leader} ${description}`)
+      const end = start()
+      await this.checkMajority({
+        durationMs: EARLIER_FAULT_DURATION_MS,
+        probed: [probed],
+        faultCount: 1,
+        extraElections: 1,
+      })
+      end()
+      await this.runFor(HEALTHY_PERIOD_RANGE_MS[1])
+      await this.runUntil(() => cluster.leaderNodeNumber() !== 0)
+    }
   }
 
   private async runFor(ms: number): Promise<void> {
