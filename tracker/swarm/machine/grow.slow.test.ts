@@ -77,6 +77,8 @@ test('does not credit a client twice whose session was dropped before the growth
   assert.equal(ledger.table.count, 0)
   grow(site, 16)
   announceAll(site, 3)
+  // For a client that was never seen, a late `started` would release the totals of its first announce.
+  announceAll(site, 0, 'started')
   assert.equal(site.totalsOf().up, 3 * CLIENTS)
 })
 
