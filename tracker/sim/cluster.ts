@@ -236,6 +236,11 @@ export class Cluster {
     }
   }
 
+  /** Ends the loss of the clients' datagrams, so that only the cluster can make a request slow. */
+  makeClientNetworkLossless(): void {
+    this.clientNetwork.conditions = { ...CLIENT_NETWORK_CONDITIONS, loss: 0 }
+  }
+
   /** Starts all members and clients. */
   startNodesAndClients(): void {
     for (const { nodeNumber } of this.nodes) this.startNode(nodeNumber)

@@ -68,6 +68,7 @@ export class LivenessScenario {
   async runIntermittentFaults(requestedMs: number): Promise<void> {
     const { cluster, random } = this
     const durationMs = Math.max(requestedMs, MIN_INTERMITTENT_RUN_MS)
+    cluster.makeClientNetworkLossless()
     await this.runFor(PREFERRED_LEADER_WAIT_MS + random.between(...HEALTHY_PERIOD_RANGE_MS))
     if (random.chance(0.15) && durationMs === MIN_INTERMITTENT_RUN_MS) return this.faultEachLeader()
     const { faulty, probed } = this.assignRoles(0.6, () => (random.chance(0.3) ? 2 : 1))
