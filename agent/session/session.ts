@@ -42,7 +42,7 @@ const TICK_INTERVAL_MS = 1000
 /** Interval between saves of the transfer counters, in milliseconds. */
 const SAVE_COUNTERS_INTERVAL_MS = 5 * 60_000
 const SAVE_PROGRESS_INTERVAL_MS = 3_600_000
-/** At shutdown, torrents on an unresponsive disk delay the `stopped` announces of others by this time. */
+/** At shutdown, the dormant torrents wait this long for awake ones, which may be on an unresponsive disk. */
 const MAX_STOP_WAIT_MS = 3000
 /** Torrents take turns on each disk, because a check needs ten times the memory of a dormant torrent. */
 const MAX_STARTING_TORRENTS = 50

@@ -57,7 +57,8 @@ const CLUSTER_SCHEMA = withCelRules(
   },
   {
     // A raise can be taken back until the table has grown, for example if no node has room for the pods.
-    rule: `!(${IS_BOOTSTRAPPED_CEL}) || quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) >= 0 || (has(oldSelf.status.memory) && quantity(self.spec.memory).compareTo(quantity(oldSelf.status.memory)) >= 0)`,
+    // status.memory is rounded up to whole MiB.
+    rule: `!(${IS_BOOTSTRAPPED_CEL}) || quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) >= 0 || (has(oldSelf.status.memory) && quantity(self.spec.memory).add(quantity('1Mi')).compareTo(quantity(oldSelf.status.memory)) > 0)`,
     message:
       'spec.memory cannot be less than status.memory: to shrink the table, restore a backup into a new cluster',
     fieldPath: '.spec.memory',

@@ -17,5 +17,8 @@ test('grows to the smallest offer once all members offer more, and otherwise say
   assert.equal(decide([16, 0, 16], { silent: 1 }), '')
   assert.equal(decide([64, 16, 0]), 'restart r1, r2 with a larger --memory that fits the machine')
   assert.equal(decide([64, 64, 64], { silent: 2 }), 'no contact with r2')
-  assert.equal(decide([64], { clusterVersion: 8 }), 'the cluster version must first rise to 9')
+  assert.equal(
+    decide([64], { clusterVersion: 8 }),
+    'the cluster version must first rise to 9, by default ten minutes after the last restart',
+  )
 })

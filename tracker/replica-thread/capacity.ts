@@ -33,7 +33,9 @@ export function nextGrowth(currentMiB: number, clusterVersion: number, members: 
   if (silent.length > 0) return wait(`no contact with ${namesOf(silent)}`)
   if (small.length > 0) return wait(`restart ${namesOf(small)} with a larger --memory that fits the machine`)
   if (clusterVersion < MIN_CLUSTER_VERSION_FOR_GROWTH)
-    return wait(`the cluster version must first rise to ${MIN_CLUSTER_VERSION_FOR_GROWTH}`)
+    return wait(
+      `the cluster version must first rise to ${MIN_CLUSTER_VERSION_FOR_GROWTH}, by default ten minutes after the last restart`,
+    )
   return { targetMiB: Math.min(...members.map(({ offeredMiB }) => offeredMiB)), pendingReason: '' }
 }
 

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
 import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -118,6 +119,17 @@ test('a shard grows on its own, and slots move between shards of unequal size', 
       if (id === 0) await cluster.addShards([1])
       await cluster.waitUntilBalanced()
       await announceAll(2 + id)
+    }
+    // The smallest shard limits the hybrid torrents of all. With 16 MiB, it held 8,192.
+    const randomHash = (): string => randomBytes(20).toString('base64')
+    for (let i = 0; i < 9; i++) {
+      const pairs = Array.from({ length: 1000 }, () => ({
+        infoHashV1: randomHash(),
+        infoHashV2: randomHash(),
+      }))
+      await until('the pairs are registered', WAIT_MS, () =>
+        cluster.replicas[0]!.control('ChangeHybridPairs', { pairs }).catch(() => undefined),
+      )
     }
   } finally {
     await cluster.killAll()

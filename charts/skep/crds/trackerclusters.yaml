@@ -1210,7 +1210,8 @@ spec:
             - rule: "!(has(oldSelf.status) && has(oldSelf.status.clusterID)) ||
                 quantity(self.spec.memory).compareTo(quantity(oldSelf.spec.memory)) >= 0 ||
                 (has(oldSelf.status.memory) &&
-                quantity(self.spec.memory).compareTo(quantity(oldSelf.status.memory)) >= 0)"
+                quantity(self.spec.memory).add(quantity('1Mi')).compareTo(quantity(oldSelf.status.memory)) >
+                0)"
               message: "spec.memory cannot be less than status.memory: to shrink the table, restore a backup into a new
                 cluster"
               fieldPath: .spec.memory

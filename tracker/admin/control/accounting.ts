@@ -127,7 +127,7 @@ async function changeHybridPairs(
     const capacity = Math.min(registry.table.layout.capacity, ...shards.map((shard) => shard.hybridCapacity))
     if (!remove && registry.table.count + countUnregistered() > capacity)
       throw new ConnectError(
-        `the limit of ${capacity} hybrid torrents is reached; remove unused ones with skep ctl hybrids remove`,
+        `the limit of ${capacity} hybrid torrents is reached; remove unused ones with skep ctl hybrids remove, or raise --memory`,
         Code.ResourceExhausted,
       )
     const bytes = Buffer.concat(hashes)

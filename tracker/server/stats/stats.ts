@@ -405,7 +405,7 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus & { silentMs: n
   ] as const)
     if (used > capacity * 0.95)
       warnings.push(
-        `the swarm table is nearly full: ${used} of ${capacity} ${label}; restart the replicas one by one with a larger --memory`,
+        `the swarm table is ${used < capacity ? 'nearly ' : ''}full: ${used} of ${capacity} ${label}; restart the replicas one by one with a larger --memory`,
       )
   return warnings
 }

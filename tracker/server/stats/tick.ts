@@ -197,6 +197,7 @@ export function startTicker(sources: StatsSources) {
     }
   }
 
+  let growthPendingReason = ''
   const onStatus = (status: ReplicaStatus): void => {
     const { fault } = results
     memberCount = status.members.length
@@ -210,6 +211,13 @@ export function startTicker(sources: StatsSources) {
       log.warn(`connection rejected: ${status.lastCopyRejectionReason}`),
     )
     warnOfRejectedPeers(status)
+    if (results.fault === 'table_full' && fault !== 'table_full')
+      log.warn(
+        'the swarm table is full, so new peers are not stored; restart the replicas one by one with a larger --memory',
+      )
+    if (![growthPendingReason, ''].includes(status.nextGrowth.pendingReason))
+      log.info(`the capacity does not rise yet: ${status.nextGrowth.pendingReason}`)
+    growthPendingReason = status.nextGrowth.pendingReason
     if (status.role !== 'leader' || silentMs > 0) return
     if (ticks++ % KEY_AGE_CHECK_INTERVAL_SECONDS === 0 && isConnectionIdKeyExpired(store)) {
       const key = toWords(randomBytes(8))

@@ -2,6 +2,7 @@
 // balances the load, and commits the resulting topologies (plan.ts). The other shards learn the plan by
 // gossip and carry it out themselves. All progress is in the logs, so a new leader simply continues.
 
+import { isDeepStrictEqual } from 'node:util'
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { MAX_TOPOLOGY_BYTES } from '../../swarm/slots/applier.ts'
 import { configReportOf } from '../../swarm/slots/config.ts'
@@ -50,7 +51,7 @@ export class Coordinator {
     if (
       isKnown
         ? known.phase === 'removed' ||
-          (`${known.addresses}` === `${gossip.addresses}` && known.peerDetails === gossip.peerDetails)
+          isDeepStrictEqual(plan.changeableFieldsOf(known), plan.changeableFieldsOf(gossip))
         : gossip.report !== null
     )
       return

@@ -68,15 +68,20 @@ export function withEvenPlacement(topology: Topology, owners: readonly number[])
 
 export type Registration = Pick<ShardInfo, keyof typeof registrationFields>
 
+/** Returns the part of a registration that can change while the shard exists. */
+export function changeableFieldsOf({ addresses, hybridCapacity, accessCapacity, peerDetails }: Registration) {
+  return { addresses, hybridCapacity, accessCapacity, peerDetails }
+}
+
 /**
- * Records a new shard as `standby`, or the current addresses of a known one. `epoch` is that of shard 0's
+ * Records a new shard as `standby`, or the changes of a known one. `epoch` is that of shard 0's
  * configuration.
  */
 export function withRegistration(topology: Topology, shard: Registration, epoch = 0): Topology {
-  const { id, clusterId, addresses, hybridCapacity, accessCapacity, peerDetails } = shard
+  const { id, clusterId } = shard
   const known = findShard(topology, id)
   if (known?.clusterId === clusterId)
-    return known.phase === 'removed' ? topology : withShards(topology, [id], { addresses, peerDetails })
+    return known.phase === 'removed' ? topology : withShards(topology, [id], changeableFieldsOf(shard))
   if (known !== undefined && known.phase !== 'removed')
     throw new ShardRequestError(
       'precondition',
@@ -94,11 +99,8 @@ export function withRegistration(topology: Topology, shard: Registration, epoch 
     serial,
     generation: known ? generationOf(known) + 1 : 0,
     phase,
-    addresses,
     readReplicas: 0,
-    hybridCapacity,
-    accessCapacity,
-    peerDetails,
+    ...changeableFieldsOf(shard),
   }
   return {
     ...withShardsReplaced(topology, [added]),

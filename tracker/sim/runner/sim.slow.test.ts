@@ -35,6 +35,11 @@ test('a healthy majority keeps serving joins while the other members are sick', 
     await runOneSeed(seed, seed % 3 === 0 ? 5 : 3, 0, null, 'liveness')
 })
 
+test('elections stay rare and joins prompt under faults that come and go', async () => {
+  for (let seed = 1; seed <= 8; seed++)
+    await runOneSeed(seed, seed % 3 === 0 ? 5 : 3, 0, null, 'intermittent')
+})
+
 test('the regression seeds in testdata/seeds.txt pass', async () => {
   const lines = readFileSync(new URL('../testdata/seeds.txt', import.meta.url), 'utf8').split('\n')
   for (const line of lines.map((l) => l.trim()).filter((l) => l !== '' && !l.startsWith('#'))) {
