@@ -77,7 +77,9 @@ const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents
   'resends-expired-changes': ({ member }) => (member.forwarder.timeOutChanges = () => {}),
   'trusts-any-leader': ({ member }) => (member.leaderWatch.update = () => false),
   'heartbeats-await-disk': ({ member }) => (member.diskStallHandler.checkWriteTime = () => {}),
-  'prefers-sick-members': ({ member }) =>
+  'prefers-sick-members': ({ member }) => {
+    // The back-off would hide the bug for longer than a run lasts.
+    member.transferPolicy.penalties.add = () => {}
     replaceMethod(
       member.transferPolicy,
       'decide',
@@ -86,7 +88,8 @@ const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents
           ...view,
           voters: view.voters.map((voter) => ({ ...voter, isFit: true, isTroubled: false })),
         }),
-    ),
+    )
+  },
   'never-backs-off': ({ member }) => (member.transferPolicy.penalties.add = () => {}),
   'breaks-lease-promise': ({ member }) => (member.candidacy.promiseSupport = () => {}),
   'snapshot-not-isolated': ({ swarmMachine, swarmTable }) =>
