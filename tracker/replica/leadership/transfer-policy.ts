@@ -40,7 +40,7 @@ export type Voter = {
 export type LeaderView = {
   readonly nowMs: number
   readonly voters: readonly Voter[]
-  /** A stalled disk is so slow that the leader serves nobody in time. */
+  /** A stalled disk is so slow that the leader serves no client in time. */
   readonly disk: 'fast' | 'slow' | 'stalled'
   /** True after TimeoutNow. Its target may campaign at any time, so only a new term brings a lease again. */
   readonly hasReleasedLease: boolean
