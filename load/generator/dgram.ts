@@ -36,6 +36,7 @@ async function openSocket(
 
 export async function openDgram(options: SocketOptions): Promise<LoadSockets> {
   const waiting: Buffer[][] = options.sourceAddresses.map(() => [])
+  let isClosed = false
   let wake = (): void => {}
   const onMessage = (): void => wake()
   const sockets = await Promise.all(
@@ -86,7 +87,14 @@ export async function openDgram(options: SocketOptions): Promise<LoadSockets> {
       }
       if (waiting.some(({ length }) => length > 0)) setImmediate(wake)
     },
+    async reopen(k) {
+      const socket = await openSocket(options, options.sourceAddresses[k]!, waiting[k]!, onMessage)
+      if (isClosed) return void socket.close()
+      sockets[k]!.close()
+      sockets[k] = socket
+    },
     close: () => {
+      isClosed = true
       for (const socket of sockets) socket.close()
     },
   }

@@ -17,7 +17,7 @@ const BUFFER_BYTES = 16 << 20
 /** Opens one connected socket per source. Throws without native calls. */
 export function openMmsg({ target, sourceAddresses, maxResponseBytes }: SocketOptions): LoadSockets {
   const fds = sourceAddresses.map((source) => openSocket(source, target))
-  const poller = new Poller(fds)
+  let poller = new Poller(fds)
   const segments = new Uint8Array(MAX_SEGMENTS * SEGMENT_BYTES)
   // A UDP_SEGMENT control message makes the kernel split one buffer into equal datagrams.
   const controls = allocateWords(CONTROL_HEADER_WORDS + 2)
@@ -68,6 +68,12 @@ export function openMmsg({ target, sourceAddresses, maxResponseBytes }: SocketOp
     onceReadable(milliseconds, done) {
       poller.wait(milliseconds)
       setImmediate(done)
+    },
+    async reopen(k) {
+      const old = fds[k]!
+      fds[k] = openSocket(sourceAddresses[k]!, target)
+      sockets.closeDescriptor(old)
+      poller = new Poller(fds)
     },
     close() {
       for (const fd of fds.splice(0)) sockets.closeDescriptor(fd)

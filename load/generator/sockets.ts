@@ -38,6 +38,8 @@ export type LoadSockets = {
   isReadable(k: number): boolean
   /** Calls `done` in a later event loop iteration, once a socket is readable or after `milliseconds`. */
   onceReadable(milliseconds: number, done: () => void): void
+  /** Replaces socket `k` with one that has another port. If that fails, the old socket stays. */
+  reopen(k: number): Promise<void>
   close(): void
 }
 

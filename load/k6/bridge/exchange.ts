@@ -42,6 +42,8 @@ const CONNECTION_ID_LIFETIME_MS = 60_000
 const CONNECTION_ID_RENEW_MS = 50_000
 /** Retry interval for connect requests. */
 const CONNECT_RETRY_MS = 1000
+/** Interval between the three steps of a change of the source ports. */
+const PORT_STEP_INTERVAL_MS = 150
 /** Interval between timeout scans. */
 const TIMEOUT_SCAN_INTERVAL_MS = 10
 /** Maximum number of requests in flight, over all scripts. */
@@ -52,7 +54,7 @@ const MAX_SENDS_PER_ITERATION = 512
 const BURST_ALLOWANCE_MS = 20
 /** Kinds of in-flight request: the bridge's own connect, and a job's request. */
 const [KIND_CONNECT, KIND_JOB] = [1, 2]
-const PLACEHOLDER_JOB = new Job(v.parse(JobRequest, { action: CONNECT }), 0, () => {})
+const PLACEHOLDER_JOB = new Job(v.parse(JobRequest, { action: CONNECT, latencies: 'none' }), 0, () => {})
 
 export class Exchange {
   private readonly sockets: LoadSockets
@@ -70,14 +72,14 @@ export class Exchange {
   private readonly retransmitAt: Float64Array
   private readonly retransmitCounts: Uint8Array
   /**
-   * Per source: the connection ID, when it was received, when one was last requested, and the slots waiting
+   * Per socket: the connection ID, when it was received, when one was last requested, and the slots waiting
    * to be sent.
    */
   private readonly connectionIdHigh: Int32Array
   private readonly connectionIdLow: Int32Array
   private readonly connectionIdReceivedAt: Float64Array
   private readonly connectSentAt: Float64Array
-  private readonly unsentSlotsBySource: number[][]
+  private readonly unsentSlotsBySocket: number[][]
   private readonly datagramLengths: Int32Array
   private readonly announce = {
     connectionIdHigh: 0,
@@ -87,6 +89,10 @@ export class Exchange {
     event: 0,
     numWant: 0,
   }
+  /** Source `s` sends from socket `2s + activeSide`. The other socket of that pair is its spare. */
+  private activeSide = 0
+  private nextPortStep: 'reopen' | 'connect' | 'switch' = 'reopen'
+  private portStepDueAtMs = 0
   private lastTimeoutScanAtMs = 0
   private lastReceivedAt = Number.NEGATIVE_INFINITY
   private allowanceUpdatedAt = 0
@@ -114,7 +120,7 @@ export class Exchange {
     this.connectionIdLow = new Int32Array(io.socketCount)
     this.connectionIdReceivedAt = new Float64Array(io.socketCount).fill(Number.NEGATIVE_INFINITY)
     this.connectSentAt = new Float64Array(io.socketCount).fill(Number.NEGATIVE_INFINITY)
-    this.unsentSlotsBySource = Array.from({ length: io.socketCount }, () => [])
+    this.unsentSlotsBySocket = Array.from({ length: io.socketCount }, () => [])
     this.datagramLengths = new Int32Array(io.maxSlots)
   }
 
@@ -122,9 +128,9 @@ export class Exchange {
     this.jobs.push(job)
   }
 
-  /** True while any job is unfinished. */
-  get hasUnfinishedJobs(): boolean {
-    return this.jobs.length > 0
+  /** True while a job or a connect request is unfinished. */
+  get isBusy(): boolean {
+    return this.jobs.length > 0 || this.inFlight.freeSlotCount < MAX_IN_FLIGHT
   }
 
   /**
@@ -134,6 +140,7 @@ export class Exchange {
   iterate(now: number): boolean {
     const received = this.receive()
     if (now - this.lastTimeoutScanAtMs >= TIMEOUT_SCAN_INTERVAL_MS) this.handleTimeouts(now)
+    if (now >= this.portStepDueAtMs) this.advancePortChange(now)
     this.queueRequests(now)
     for (let k = 0; k < this.sockets.socketCount; k++) this.sendQueued(k, now)
     return received
@@ -146,6 +153,32 @@ export class Exchange {
       job.finish()
     }
     this.sockets.close()
+  }
+
+  /**
+   * Takes the next step that moves the sources to new ports. A load balancer pins a port to one replica, so
+   * fixed ports would never reach a new replica. No request waits for the change or loses its response.
+   */
+  private advancePortChange(now: number): void {
+    this.portStepDueAtMs = now + PORT_STEP_INTERVAL_MS
+    const spares = Array.from({ length: this.sockets.socketCount / 2 }, (_, s) => 2 * s + 1 - this.activeSide)
+    if (spares.some((k) => this.inFlight.countBySocket[k]! > 0)) return
+    switch (this.nextPortStep) {
+      case 'reopen':
+        // A socket that cannot be replaced is used again.
+        void Promise.allSettled(spares.map((k) => this.sockets.reopen(k)))
+        this.nextPortStep = 'connect'
+        break
+      case 'connect':
+        // Some trackers tie a connection ID to the port. If no new ID arrives, the socket's old one is sent,
+        // so that an outage counts as loss.
+        for (const k of spares) this.sendConnect(k, now)
+        this.nextPortStep = 'switch'
+        break
+      case 'switch':
+        this.activeSide = 1 - this.activeSide
+        this.nextPortStep = 'reopen'
+    }
   }
 
   /** Queues the jobs' requests in arrival order, as far as the window and the rate limit allow. */
@@ -181,13 +214,13 @@ export class Exchange {
         const peer = request.firstPeer + job.startedRequestCount++
         const torrent = request.firstTorrent + torrentOf(peer, request.torrents)
         // A peer has the same address in every torrent.
-        const k = socketOf(sourceLayout, 0, peer)
+        const k = 2 * (socketOf(sourceLayout, 0, peer) >> 1) + this.activeSide
         const slot = inFlight.allocate(KIND_JOB, k, torrent, peer, now)
         this.jobBySlot[slot] = job
         this.deadlineAt[slot] = now + settings.timeoutMs
         this.retransmitAt[slot] = now + settings.firstRetransmitDelayMs
         this.retransmitCounts[slot] = 0
-        this.unsentSlotsBySource[k]!.push(slot)
+        this.unsentSlotsBySocket[k]!.push(slot)
         job.inFlightRequestCount++
         budget--
         this.sendAllowance--
@@ -195,9 +228,9 @@ export class Exchange {
     }
   }
 
-  /** Encodes and sends the requests queued for source `k`, once it has a connection ID. */
+  /** Encodes and sends the requests queued for socket `k`, once it has a connection ID. */
   private sendQueued(k: number, now: number): void {
-    const slots = this.unsentSlotsBySource[k]!
+    const slots = this.unsentSlotsBySocket[k]!
     if (slots.length === 0) return
     const connects = this.jobBySlot[slots[0]!]!.request.action === CONNECT
     if (!connects && now - this.connectionIdReceivedAt[k]! > CONNECTION_ID_RENEW_MS) {
@@ -238,7 +271,7 @@ export class Exchange {
       from += count
     }
     for (const slot of slots) if (this.retransmitCounts[slot] === 0) inFlight.sentAtMsBySlot[slot] = now
-    this.unsentSlotsBySource[k] = refused
+    this.unsentSlotsBySocket[k] = refused
   }
 
   private isAnnounce(slot: number): boolean {
@@ -328,7 +361,7 @@ export class Exchange {
     const waited = now - inFlight.sentAtMsBySlot[slot]!
     const before = countFaults(tally)
     const wanted = job.request.action
-    stats.recordResponse(wanted === ANNOUNCE, waited)
+    if (job !== PLACEHOLDER_JOB) stats.recordResponse(wanted === ANNOUNCE, waited)
     if (action !== wanted) tally.wrongAction++
     else if (wanted === CONNECT) {
       if (length < 16) tally.wrongLength++
@@ -393,7 +426,7 @@ export class Exchange {
       this.stats.tally.staleConnectionId++
       this.retransmitCounts[slot]! |= ID_RENEWED_FLAG
       this.connectionIdReceivedAt[k] = Number.NEGATIVE_INFINITY
-      this.unsentSlotsBySource[k]!.push(slot)
+      this.unsentSlotsBySocket[k]!.push(slot)
       return
     }
     this.stats.recordError(text)
@@ -416,7 +449,7 @@ export class Exchange {
         this.retransmitAt[slot] =
           now + settings.firstRetransmitDelayMs * 2 ** (this.retransmitCounts[slot]! & (ID_RENEWED_FLAG - 1))
         this.jobBySlot[slot]!.result.retransmitted++
-        this.unsentSlotsBySource[inFlight.socketIndexBySlot[slot]!]!.push(slot)
+        this.unsentSlotsBySocket[inFlight.socketIndexBySlot[slot]!]!.push(slot)
       }
     }
     const silent = now - this.lastReceivedAt > settings.timeoutMs
@@ -434,7 +467,7 @@ export class Exchange {
   }
 
   private markLost(slot: number): void {
-    const waiting = this.unsentSlotsBySource[this.inFlight.socketIndexBySlot[slot]!]!
+    const waiting = this.unsentSlotsBySocket[this.inFlight.socketIndexBySlot[slot]!]!
     const at = waiting.indexOf(slot)
     if (at >= 0) waiting.splice(at, 1)
     if (this.inFlight.requestKindBySlot[slot] === KIND_JOB) {

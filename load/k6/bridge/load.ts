@@ -65,7 +65,8 @@ export class Load {
       PLAIN_PATHS.includes(path) ? new Uint8Array(0) : new TextEncoder().encode(path),
     )
     const crowds = await defaultSources(target, settings.sourceAddressCount * (peerGroup + 1))
-    const sources = crowds.slice(-settings.sourceAddressCount)
+    // Each source alternates between two sockets.
+    const sources = crowds.slice(-settings.sourceAddressCount).flatMap((address) => [address, address])
     const { sockets, sourceLayout, sourceAddressBytes } = await openSources(target, sources, {
       engine: settings.engine,
       maxResponseBytes: MAX_RESPONSE_BYTES,
@@ -129,7 +130,7 @@ export class Load {
   private iterate(): void {
     this.isIterationScheduled = false
     const received = this.exchange.iterate(performance.now())
-    if (this.isWaitingForSockets || !this.exchange.hasUnfinishedJobs) return
+    if (this.isWaitingForSockets || !this.exchange.isBusy) return
     this.isWaitingForSockets = true
     this.sockets.onceReadable(received ? 0 : MAX_SLEEP_MS, this.wake)
   }

@@ -2,8 +2,11 @@
 // checks.
 
 import assert from 'node:assert/strict'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
 import { type TestContext, test } from 'node:test'
-import { ANNOUNCE, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
+import { decodeRequest } from '@skep/wire/tracker/fixtures/udp-tracker.ts'
+import { ANNOUNCE, encodeUdpResponse, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { type Misbehavior, openTracker } from '../../generator/fixtures/reference-tracker.ts'
 import type { Request, Result } from '../scripts/messages.ts'
 import { infoHashText } from './peers.ts'
@@ -14,7 +17,11 @@ const TOKEN = 'a token of the tests'
 const AUTH_HEADERS = { authorization: `Bearer ${TOKEN}` }
 const JOIN = { action: ANNOUNCE, event: 'started', numwant: 50 } as const
 
-async function openTestBridge(t: TestContext, timeoutMs = 30_000): Promise<Bridge> {
+async function openTestBridge(
+  t: TestContext,
+  timeoutMs = 30_000,
+  engine: 'auto' | 'dgram' = 'auto',
+): Promise<Bridge> {
   const bridge = await openBridge(0, TOKEN, {
     seed: 7,
     timeoutMs,
@@ -22,7 +29,7 @@ async function openTestBridge(t: TestContext, timeoutMs = 30_000): Promise<Bridg
     maxUnpacedRequestsInFlight: 64,
     maxRequestsPerSecond: 100_000,
     sourceAddressCount: 4,
-    engine: 'auto',
+    engine,
     allowRemoteTrackers: false,
   })
   t.after(() => bridge.close())
@@ -107,6 +114,33 @@ test('counts error responses separately, and renews a rejected connection ID', a
   const renewed = await post(bridge, await startTestTracker(t, 'stale id'), { ...many, count: 60 })
   assert.partialDeepStrictEqual(renewed, { answered: 60, lost: 0, errors: 0 })
 })
+
+for (const engine of ['auto', 'dgram'] as const)
+  test(`keeps changing its ports, and loses no slow response (engine ${engine})`, async (t) => {
+    const bridge = await openTestBridge(t, 30_000, engine)
+    await using tracker = createSocket('udp4').bind(0, '127.0.0.1')
+    await once(tracker, 'listening')
+    const portsWithOwnId = new Set<number>()
+    tracker.on('message', (bytes, { address, port }) => {
+      const request = decodeRequest(bytes)
+      if (request.kind === 'refused') return
+      const { transactionId } = request
+      const respond = (response: Parameters<typeof encodeUdpResponse>[0]) =>
+        tracker.send(encodeUdpResponse(response, 4), port, address)
+      if (request.kind === 'connect')
+        return respond({ kind: 'connect', transactionId, connectionId: BigInt(port) })
+      if (request.connectionId === BigInt(port)) portsWithOwnId.add(port)
+      const swarm = { intervalSeconds: 60, leechers: 0, seeders: 0, peers: [] }
+      setTimeout(() => respond({ kind: 'announce', transactionId, ...swarm }), 250)
+    })
+    const to = `udp://127.0.0.1:${tracker.address().port}/announce`
+    let sent = 0
+    for (; portsWithOwnId.size < 12; sent += 200) {
+      assert.ok(sent < 3000, `${portsWithOwnId.size} ports`)
+      await post(bridge, to, { ...JOIN, count: 200, spreadMilliseconds: 1500 })
+    }
+    assert.partialDeepStrictEqual((await fetchReport(bridge, to)).counts, { answered: sent, lost: 0 })
+  })
 
 test('reports requests to a silent tracker as lost after the timeout', async (t) => {
   const [bridge, to] = [await openTestBridge(t, 100), await startTestTracker(t, 'silence')]

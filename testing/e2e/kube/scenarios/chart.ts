@@ -1,8 +1,10 @@
 // Helm lifecycle scenarios: lint with Helm 3 and 4, `helm test`, the k6 Job, upgrade and rollback, and an
 // uninstall that leaves nothing behind. They need the cluster from the `create` scenario.
 
+import assert from 'node:assert/strict'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { runProgram } from '@skep/testing/harness/processes.ts'
 import { fetchK6, findK6 } from '@skep/testing/tools/k6.ts'
 import { packProgram } from '../cluster/servers.ts'
@@ -84,26 +86,77 @@ export async function loadK6Image(context: ScenarioContext): Promise<void> {
   rmSync(archive)
 }
 
+/** Returns the number of announces that a replica has served. */
+export async function announceCountOf(
+  { target }: ScenarioContext,
+  namespace: string,
+  pod: string,
+): Promise<number> {
+  const metrics = await target.api.raw(`/api/v1/namespaces/${namespace}/pods/${pod}:8167/proxy/metrics`)
+  const served = metrics.matchAll(/^skep_announces_total\{.*outcome="(?:served|committed)".*\} (\d+)/gm)
+  return served.reduce((sum, [, count]) => sum + Number(count), 0)
+}
+
+/** Waits until the replicas have served `total` more announces, and returns the number of each. */
+async function countNextAnnounces(
+  context: ScenarioContext,
+  replicas: number,
+  total: number,
+): Promise<number[]> {
+  const read = () =>
+    Promise.all(
+      Array.from({ length: replicas }, (_, i) => announceCountOf(context, NAMESPACE, `${CLUSTER_NAME}-${i}`)),
+    )
+  const before = await read()
+  let counts: number[] = []
+  await waitFor(`${total} announces are served`, 90, async () => {
+    await sleep(2000)
+    counts = (await read()).map((count, i) => count - before[i]!)
+    return counts.reduce((a, b) => a + b) >= total ? undefined : counts.join(', ')
+  })
+  context.print(`  announces by replica: ${counts.join(', ')}`)
+  return counts
+}
+
+async function scaleTo(context: ScenarioContext, replicas: number): Promise<void> {
+  await runOrThrow(
+    'kubectl scale',
+    context.target.kubectl(['-n', NAMESPACE, 'scale', `tc/${CLUSTER_NAME}`, `--replicas=${replicas}`]),
+  )
+  await waitUntilHealthy(context, replicas, 120)
+}
+
+async function checkSharesAfterScaling(context: ScenarioContext): Promise<void> {
+  // The first 20,000 announces fill the swarms.
+  await countNextAnnounces(context, 3, 22_000)
+  await scaleTo(context, 5)
+  const counts = await countNextAnnounces(context, 5, 20_000)
+  assert.ok(Math.min(...counts) > 20_000 / 5 / 2, 'each replica gets over half of an even share')
+}
+
 export const k6Scenario: Scenario = {
   name: 'k6',
-  what: "the chart's k6 Job load-tests the tracker from inside the cluster, and its thresholds pass",
+  what: "the chart's k6 Job reaches the replicas that are added while it runs, and its thresholds pass",
   inDefaultTier: false,
   needsTestCluster: true,
-  minutes: 5,
+  minutes: 8,
   async run(context) {
     await loadK6Image(context)
-    const job = { enabled: 'true', image: K6_IMAGE, seconds: '20', rate: '1000' }
+    const job = { enabled: 'true', image: K6_IMAGE, seconds: String(40 + scaledTimeout(50)), rate: '1000' }
     const more = Object.entries(job).map(([name, value]) => [`tests.k6.${name}`, value])
     const all = chartValueFlags(context, { 'cluster.tls.mode': 'optional', ...Object.fromEntries(more) })
     const named = [RELEASE_NAME, '--namespace', NAMESPACE]
     await runHelm(context, 'upgrade', RELEASE_NAME, CHART_PATH, ...all)
-    await runOrThrow(
-      'helm test',
-      context.target.helm(['test', ...named, '--timeout', '240s'], { timeoutMs: scaledTimeout(250_000) }),
-    )
+    await waitUntilHealthy(context, 3, 180)
+    const test = context.target.helm(['test', ...named, '--timeout', `${scaledTimeout(240)}s`], {
+      timeoutMs: scaledTimeout(250_000),
+    })
+    await checkSharesAfterScaling(context)
+    const result = await test
     const logs = ['-n', NAMESPACE, 'logs', `job/${CLUSTER_NAME}-k6`, '-c', 'k6']
     for (const line of (await runOrThrow('kubectl logs', context.target.kubectl(logs))).split('\n'))
       if (/tracker_(answered|loss|violations|announce_p99)\./.test(line)) context.print(`  ${line.trim()}`)
+    assert.equal(result.code, 0, result.err)
   },
   async end(context) {
     await context.target.kubectl([
@@ -114,6 +167,7 @@ export const k6Scenario: Scenario = {
       `${CLUSTER_NAME}-k6`,
       '--ignore-not-found',
     ])
+    await scaleTo(context, 3)
   },
 }
 

@@ -7,7 +7,7 @@ import { dirname, join } from 'node:path'
 import { runProgram, spawnProgram } from '@skep/testing/harness/processes.ts'
 import { ROOT } from '../../../../tools/chart/generate.ts'
 import { type Manifest, parseYamlDocuments } from '../../../../tools/chart/yaml.ts'
-import { K6_IMAGE, loadK6Image, runOrThrow } from './chart.ts'
+import { announceCountOf, K6_IMAGE, loadK6Image, runOrThrow } from './chart.ts'
 import {
   findCondition,
   getClusterStatus,
@@ -91,16 +91,8 @@ function scenarioAfterInstall(
   }
 }
 
-function skepInPod(release: Release, pod: string, args: string): Promise<string> {
+export function skepInPod(release: Release, pod: string, args: string): Promise<string> {
   return release.kubectl(['exec', pod, '--', 'node', 'skep.ts', ...args.split(' ')])
-}
-
-/** Returns the number of announces that a replica has received. */
-async function announceCountOf({ context }: Release, pod: string): Promise<number> {
-  const path = `/api/v1/namespaces/${NAMESPACE}/pods/${pod}:8167/proxy/metrics`
-  const metrics = await runOrThrow('metrics', context.target.kubectl(['get', '--raw', path]))
-  const served = metrics.matchAll(/^skep_announces_total\{.*outcome="(?:served|committed)".*\} (\d+)/gm)
-  return served.reduce((sum, [, count]) => sum + Number(count), 0)
 }
 
 async function expectClientIps({ context }: Release, event: string, expected: string): Promise<void> {
@@ -397,9 +389,11 @@ export const readReplicasScenario = scenarioAfterInstall(
     // Each run has new source ports, which the Service assigns to pods at random.
     await waitFor(`${pod} serves announces`, 60, async () => {
       await runShell(context, load.replace(/--seconds \d+/, '--seconds 2'))
-      return (await announceCountOf(release, pod)) > 0 ? undefined : 'it has served none'
+      return (await announceCountOf(release.context, NAMESPACE, pod)) > 0 ? undefined : 'it has served none'
     })
-    context.print(`  the learner ${pod} has served ${await announceCountOf(release, pod)} announces`)
+    context.print(
+      `  the learner ${pod} has served ${await announceCountOf(release.context, NAMESPACE, pod)} announces`,
+    )
     const timeout = `--timeout=${scaledTimeout(420)}s`
     await runOrThrow(
       'kubectl wait',
