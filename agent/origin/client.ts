@@ -4,6 +4,7 @@
 import type { Agent, IncomingMessage } from 'node:http'
 import { finished } from 'node:stream/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { describeRefusal, isBusyStatus } from '@skep/runtime/s3/errors.ts'
 import type { DatasetFailure } from '@skep/wire/agent/datasets.ts'
 import type { OriginOptions } from '@skep/wire/agent/origin.ts'
 import type { AddressPolicy } from '../network/address-policy.ts'
@@ -26,8 +27,6 @@ const MAX_RETRY_DELAY_MS = 30_000
 const MAX_RETRY_AFTER_MS = 3_600_000
 const MAX_LISTING_BYTES = 16 << 20
 const MAX_ERROR_CHUNKS = 16
-/** S3 rejects a signature if the clocks differ by more. */
-const MAX_CLOCK_SKEW_MS = 900_000
 
 /** A failure of the origin or of its data. The message contains no part of a URL except the host. */
 export class OriginError extends Error {
@@ -104,12 +103,12 @@ export class OriginClient {
         response = await this.open(url, headers?.(), AbortSignal.any([signal, idle.signal]))
         this.respondingHosts.add(host)
         const status = response.statusCode!
-        isBusy = (status >= 500 && status !== 501) || status === 429 || status === 408
+        isBusy = isBusyStatus(status)
         if (isBusy) throw this.pauseAsRequested(response)
         if (status >= 300 && status !== 412 && status !== 416)
           throw new OriginError(
             'OriginUnreachable',
-            `cannot download from ${host}: HTTP status ${status}${await this.explainRefusal(response)}`,
+            `cannot download from ${host}: ${await this.explainRefusal(response)}`,
             status,
           )
         onWaiting?.(null)
@@ -185,7 +184,6 @@ export class OriginClient {
     return new Error(`HTTP status ${response.statusCode}`)
   }
 
-  /** Returns S3's error code and a hint. The rest of the body can repeat credentials. */
   private async explainRefusal(response: IncomingMessage): Promise<string> {
     const { statusCode, headers } = response
     const body = Buffer.concat(
@@ -194,20 +192,7 @@ export class OriginClient {
         .toArray()
         .catch(() => []),
     ).toString()
-    const code = /<Code>([A-Za-z]{1,63})</.exec(body)?.[1] ?? ''
-    const region = /<Region>([\w-]{1,63})</.exec(body)?.[1] ?? headers['x-amz-bucket-region']?.slice(0, 63)
-    // Servers have no common code for a wrong clock, and some name their region in every error.
-    const hint =
-      statusCode === 404
-        ? '; check the name'
-        : code && Math.abs(Date.parse(headers.date!) - Date.now()) > MAX_CLOCK_SKEW_MS
-          ? "; this machine's clock differs from the server's by more than 15 minutes"
-          : statusCode === 401 || statusCode === 403
-            ? `; ${this.deniedHint}`
-            : region && /^(Authorization|IllegalLocation|PermanentRedirect|$)/.test(code)
-              ? `; the bucket is in the region ${region}, so set AWS_REGION to that`
-              : ''
-    return (code && ` (${code})`) + hint
+    return describeRefusal(statusCode!, headers, body, this.deniedHint)
   }
 }
 

@@ -1,9 +1,9 @@
 // Lists a repository on a Hugging Face Hub at one commit, with the Hub's digest of each file.
 
 import { datasetInfo, listFiles, modelInfo } from '@huggingface/hub'
-import { type OriginOptions, PUBLIC_HUB } from '@skep/wire/agent/origin.ts'
+import { encodePath, type OriginOptions, PUBLIC_HUB } from '@skep/wire/agent/origin.ts'
 import { type OriginClient, OriginError } from './client.ts'
-import { encodePath, type Listing } from './listing.ts'
+import type { Listing } from './listing.ts'
 
 /** `repository` is `hf://[datasets/]OWNER/REPO[@REVISION]`. */
 export async function listHubRepository(

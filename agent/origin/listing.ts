@@ -21,10 +21,6 @@ export type ListingOptions = OriginOptions & Pick<OriginFile, 'sha256'>
 /** The limit on files that are listed, including those that the patterns leave out. */
 const MAX_LISTED_FILES = 100 * MAX_FILES_PER_SOURCE
 
-export function encodePath(path: string): string {
-  return path.split('/').map(encodeURIComponent).join('/')
-}
-
 /**
  * True if `pattern` matches the whole path, or names a folder above it. As in `hf download` and `aws s3`, `*`
  * matches any text, including `/`. There is no backtracking, so a hostile pattern costs little.

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { entityTagOf } from '@skep/testing/origin.ts'
+import { encodePath } from '@skep/wire/agent/origin.ts'
 import { newFetch, startOrigin } from './fixtures/fetch.ts'
-import { encodePath } from './listing.ts'
 
 /** Serves `objects` without checking `If-Match`. `list` updates the listing, which ignores the prefix. */
 async function startBucket(t: TestContext, objects: Record<string, string>) {

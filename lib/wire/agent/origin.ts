@@ -21,6 +21,11 @@ export function isOriginUrl(text: string): boolean {
   return /^(https?|hf|s3):\/\//i.test(text)
 }
 
+/** Returns the path of a file or the key of an object as a part of a URL. */
+export function encodePath(path: string): string {
+  return path.split('/').map(encodeURIComponent).join('/')
+}
+
 export const endpointSchema = v.pipe(
   textSchema,
   v.regex(/^https?:\/\/[^\s?#@]+$/, 'an endpoint must be an HTTP(S) URL without credentials or a query'),
