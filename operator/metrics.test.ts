@@ -43,13 +43,7 @@ test("a Torrent's gauges follow its status, and end with it", async () => {
     { metadata: { namespace: 'ml', name: 'a' }, status: { conditions, desiredNodes: 3, readyNodes: 2 } },
     { metadata: { namespace: 'ml', name: 'new' } },
   ]
-  const cache = {
-    target: { kind: 'Torrent' },
-    allObjects: () => torrents,
-    counts: { errors: 0 },
-    msSinceLastContact: () => 0,
-  }
-  const { registry } = createOperatorMetrics([cache as unknown as WatchCache], createWorkQueue())
+  const registry = registryWith('Torrent', torrents)
   assert.deepEqual((await registry.metrics()).match(/^skep_torrent_.*ml\/a.*/gm), [
     'skep_torrent_ready{torrent="ml/a",reason="DiskFull"} 0',
     'skep_torrent_nodes{torrent="ml/a",state="desired"} 3',
@@ -59,3 +53,29 @@ test("a Torrent's gauges follow its status, and end with it", async () => {
   torrents.length = 0
   assert.doesNotMatch(await registry.metrics(), /^skep_torrent_/m)
 })
+
+test("a TrackerBackup's gauges follow its status, and end with it", async () => {
+  const status = { conditions: [{ status: 'False', reason: 'Overdue' }], lastSuccess: '1970-01-01T00:01:00Z' }
+  const backups = [
+    { metadata: { namespace: 'ns', name: 'b' }, status },
+    { metadata: { namespace: 'ns', name: 'new' } },
+  ]
+  const registry = registryWith('TrackerBackup', backups)
+  assert.deepEqual((await registry.metrics()).match(/^skep_backup_.*/gm), [
+    'skep_backup_ready{backup="ns/b",reason="Overdue"} 0',
+    'skep_backup_last_success_timestamp_seconds{backup="ns/b"} 60',
+    'skep_backup_last_success_timestamp_seconds{backup="ns/new"} 0',
+  ])
+  backups.length = 0
+  assert.doesNotMatch(await registry.metrics(), /^skep_backup_/m)
+})
+
+function registryWith(kind: string, objects: readonly object[]) {
+  const cache = {
+    target: { kind },
+    allObjects: () => objects,
+    counts: { errors: 0 },
+    msSinceLastContact: () => 0,
+  }
+  return createOperatorMetrics([cache as unknown as WatchCache], createWorkQueue()).registry
+}

@@ -2,7 +2,7 @@
 
 import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from '@prometheus-io/client'
 import type { ReconcilePlan } from './api/steps.ts'
-import { CONDITION_TYPES, type Condition, type Torrent } from './api/types.ts'
+import { CONDITION_TYPES, type Condition, type Torrent, type TrackerBackup } from './api/types.ts'
 import type { WorkQueue } from './kube/queue.ts'
 import type { WatchCache } from './kube/watch.ts'
 import { datasetNameOf } from './plan/torrents/plan.ts'
@@ -15,6 +15,9 @@ export function createOperatorMetrics(caches: readonly WatchCache[], queue: Work
   // These would add 25 series for a process that is idle most of the time.
   for (const kind of ['summary', 'histogram'])
     registry.removeSingleMetric(`nodejs_eventloop_utilization_${kind}`)
+  // Prometheus reserves the suffix of these gauges for counters.
+  for (const kind of ['handles', 'requests', 'resources'])
+    registry.removeSingleMetric(`nodejs_active_${kind}_total`)
   const reconcileDuration = new Histogram({
     name: 'skep_operator_reconcile_seconds',
     help: 'Duration of a reconcile, in seconds.',
@@ -54,6 +57,7 @@ export function createOperatorMetrics(caches: readonly WatchCache[], queue: Work
   })
   registerQueueAndWatchMetrics(registers, caches, queue)
   registerTorrentMetrics(registers, caches)
+  registerBackupMetrics(registers, caches)
   return {
     registry,
     reconcileDuration,
@@ -100,8 +104,7 @@ function setConditionGauges(
 }
 
 function registerTorrentMetrics(registers: Registry[], caches: readonly WatchCache[]): void {
-  const torrents = () =>
-    caches.flatMap((cache) => (cache.target.kind === 'Torrent' ? [...cache.allObjects()] : [])) as Torrent[]
+  const torrents = () => cachedObjectsOf(caches, 'Torrent') as Torrent[]
   new Gauge({
     name: 'skep_torrent_ready',
     help: '1 if a Torrent is Ready, and otherwise 0, with the reason of the condition.',
@@ -126,6 +129,40 @@ function registerTorrentMetrics(registers: Registry[], caches: readonly WatchCac
           this.set({ torrent: datasetNameOf(torrent), state }, torrent.status?.[`${state}Nodes`] ?? 0)
     },
   })
+}
+
+function registerBackupMetrics(registers: Registry[], caches: readonly WatchCache[]): void {
+  const statuses = () =>
+    (cachedObjectsOf(caches, 'TrackerBackup') as TrackerBackup[]).map(({ metadata, status }) => ({
+      backup: `${metadata.namespace}/${metadata.name}`,
+      ...status,
+    }))
+  new Gauge({
+    name: 'skep_backup_ready',
+    help: '1 if a TrackerBackup is Ready, and otherwise 0, with the reason of the condition.',
+    labelNames: ['backup', 'reason'],
+    registers,
+    collect() {
+      this.reset()
+      for (const { backup, conditions = [] } of statuses())
+        for (const { reason, status } of conditions) this.set({ backup, reason }, Number(status === 'True'))
+    },
+  })
+  new Gauge({
+    name: 'skep_backup_last_success_timestamp_seconds',
+    help: 'Unix time of the last successful backup of a TrackerBackup, or 0.',
+    labelNames: ['backup'],
+    registers,
+    collect() {
+      this.reset()
+      for (const { backup, lastSuccess } of statuses())
+        this.set({ backup }, lastSuccess ? Date.parse(lastSuccess) / 1000 : 0)
+    },
+  })
+}
+
+function cachedObjectsOf(caches: readonly WatchCache[], kind: string) {
+  return caches.flatMap((cache) => (cache.target.kind === kind ? [...cache.allObjects()] : []))
 }
 
 function registerQueueAndWatchMetrics(

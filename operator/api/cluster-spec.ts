@@ -1,5 +1,6 @@
 // Schema of the TrackerCluster spec. validate.ts has the operator's checks that involve several fields.
 
+import { endpointSchema } from '@skep/wire/agent/origin.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import * as v from 'valibot'
 import { SPEC_FIELD_BY_RESERVED_OPTION } from './reserved-options.ts'
@@ -13,6 +14,7 @@ import {
   listWithMaxItems,
   objectNameSchema,
   optionalField,
+  requiredField,
   STRING_MAP_SCHEMA,
   STRING_SCHEMA,
   stringMatching,
@@ -464,6 +466,26 @@ const ROLLOUT_SCHEMA = v.object({
   ),
 })
 
+export const S3_FOLDER_SCHEMA = v.object({
+  url: requiredField(
+    // A URL would lose the segments `.` and `..`.
+    stringMatching(
+      /^s3:\/\/[a-z0-9][a-z0-9._-]+(\/\.*[^/.][^/]*)*\/?$/,
+      512,
+      (url) => `must be s3://BUCKET or s3://BUCKET/FOLDER, not "${url}"`,
+    ),
+    's3://BUCKET or s3://BUCKET/FOLDER.',
+  ),
+  endpoint: optionalField(
+    v.pipe(endpointSchema, v.maxLength(512)),
+    'URL of the S3 server. Defaults to Amazon S3.',
+  ),
+  credentialsSecretName: requiredField(
+    objectNameSchema('Secret'),
+    'A Secret in the same namespace with the usual AWS_ variables, and optionally ca.crt.',
+  ),
+})
+
 const RESTORE_FROM_SCHEMA = withCelRules(
   v.object({
     backup: optionalField(
@@ -473,16 +495,17 @@ const RESTORE_FROM_SCHEMA = withCelRules(
     ),
     claimName: optionalField(
       objectNameSchema('PersistentVolumeClaim'),
-      'Name of a PersistentVolumeClaim that holds backup files. Mutually exclusive with backup.',
+      'Name of a PersistentVolumeClaim that holds backup files.',
     ),
+    s3: optionalField(S3_FOLDER_SCHEMA, 'S3 folder that holds backup files.'),
     file: optionalField(
       v.pipe(STRING_SCHEMA, v.maxLength(1024)),
-      'Path of the backup file within the volume. Defaults to the newest file.',
+      'Path of the backup file within the volume or the S3 folder. Defaults to the newest file.',
     ),
   }),
   {
-    rule: 'has(self.backup) != has(self.claimName)',
-    message: 'spec.restoreFrom requires exactly one of backup and claimName',
+    rule: '[has(self.backup), has(self.claimName), has(self.s3)].exists_one(isSet, isSet)',
+    message: 'spec.restoreFrom requires exactly one of backup, claimName and s3',
   },
 )
 

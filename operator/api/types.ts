@@ -4,7 +4,7 @@ import { MAX_KEPT_VERSIONS, MAX_URLS_PER_SOURCE } from '@skep/wire/agent/dataset
 import { endpointSchema, MAX_PATTERNS, repositorySchema } from '@skep/wire/agent/origin.ts'
 import * as v from 'valibot'
 import type { KubeObject } from './clients.ts'
-import { CLUSTER_SPEC_SCHEMA } from './cluster-spec.ts'
+import { CLUSTER_SPEC_SCHEMA, S3_FOLDER_SCHEMA } from './cluster-spec.ts'
 import {
   CLUSTER_STATUS_SCHEMA,
   type CONDITION_SCHEMA,
@@ -158,9 +158,14 @@ export const BACKUP_SPEC_SCHEMA = v.object({
     BOOLEAN_SCHEMA,
     false,
     'Include the secrets that keep passkeys, client keys and tokens valid after a restore. Restrict ' +
-      'access to the backup volume if you enable this.',
+      'access to the backups if you enable this.',
   ),
-  storage: fieldWithCrdDefault(BACKUP_STORAGE_SCHEMA, {}, 'Volume that stores the backup files.'),
+  storage: fieldWithCrdDefault(
+    BACKUP_STORAGE_SCHEMA,
+    {},
+    'Volume that stores the backup files, unless s3 is set.',
+  ),
+  s3: optionalField(S3_FOLDER_SCHEMA, 'S3 folder that stores the backup files.'),
 })
 
 const BACKUP_STATUS_SCHEMA = v.object({
@@ -386,7 +391,7 @@ export const SCHEMAS_BY_RESOURCE_KIND = {
   ),
   TrackerBackup: requiredField(
     BACKUP_SCHEMA,
-    'A one-time or scheduled backup of a TrackerCluster to a volume.',
+    'A one-time or scheduled backup of a TrackerCluster to a volume or to S3.',
   ),
   Torrent: requiredField(
     TORRENT_SCHEMA,

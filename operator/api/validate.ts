@@ -190,6 +190,6 @@ function checkGracePeriodAndSpread(s: SpecWithDefaults, report: ReportFieldError
 }
 
 function checkRestoreSource({ restoreFrom: r }: SpecWithDefaults, report: ReportFieldError): void {
-  if (r !== undefined && (r.backup === undefined) === (r.claimName === undefined))
-    report('spec.restoreFrom', 'requires exactly one of backup and claimName')
+  if (r !== undefined && [r.backup, r.claimName, r.s3].filter(Boolean).length !== 1)
+    report('spec.restoreFrom', 'requires exactly one of backup, claimName and s3')
 }

@@ -22,7 +22,7 @@ import { configMapName, jobName, replicaClaimName } from '../api/names.ts'
 import type { ObservedCluster } from '../api/observed.ts'
 import type { ControlApiStep, OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { backupClaimName } from '../resources/backup.ts'
+import { backupLocationOf } from '../resources/backup.ts'
 import { type BackupToRestore, buildReplicaVolumeJob } from '../resources/jobs.ts'
 import { buildDesiredObjects, withHashAnnotation } from '../resources/objects.ts'
 import { buildNetworkKeySecret, readNetworkKeys } from '../resources/secret.ts'
@@ -398,10 +398,9 @@ async function createJobIfMissing(
 }
 
 function resolveRestoreSource({ context, trackerCluster }: Writer): BackupToRestore {
-  const { backup, claimName: claim, file } = trackerCluster.spec.restoreFrom ?? {}
-  if (claim !== undefined) return { claimName: claim, file }
-  if (backup === undefined) throw new StepFailedError('spec.restoreFrom sets neither backup nor claimName')
+  const { backup, ...source } = trackerCluster.spec.restoreFrom!
+  if (backup === undefined) return source
   const found = context.api.getCached('TrackerBackup', trackerCluster.metadata.namespace, backup)
   if (found === null) throw new StepFailedError(`spec.restoreFrom.backup: TrackerBackup ${backup} not found`)
-  return { claimName: backupClaimName(found), file: file ?? found.status?.lastFile }
+  return { ...backupLocationOf(found), file: source.file ?? found.status?.lastFile }
 }

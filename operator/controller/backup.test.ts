@@ -5,6 +5,7 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { ApiError } from '../api/clients.ts'
 import type { TrackerBackup } from '../api/types.ts'
 import { backupFileName, backupsNewestFirst } from '../jobs/backup.ts'
 import { runPurgeJob } from '../jobs/purge.ts'
@@ -53,7 +54,12 @@ function markJobFinished(
       labels: { ...job.metadata.labels, 'batch.kubernetes.io/job-name': name },
     },
     spec: {},
-    status: { containerStatuses: [{ state: { terminated: { message, finishedAt: at } } }] },
+    status: {
+      containerStatuses: [
+        { name: 'injected' },
+        { name: 'job', state: { terminated: { message, finishedAt: at } } },
+      ],
+    },
   })
 }
 
@@ -191,4 +197,82 @@ test('a backup Job includes credentials on request, and a rejected pod shows in 
   await reconcileBackup(w, 'ns', 'b')
   assert.match(JSON.stringify(w.apiServer.get('Job', 'ns', 'b-backup')), /"--with-credentials"/)
   assert.equal(formatReadyCondition(w), 'False PodCreationFailed: exceeded quota')
+})
+
+/** Returns a context with a bootstrapped cluster and a TrackerBackup, at noon on Saturday, 2026-01-03. */
+function contextWithBackup(spec: Partial<TrackerBackup['spec']>): TestContext {
+  const w = createTestContext()
+  createDemoCluster(w, {}, { clusterID: 'c', replicas: 1 })
+  createTrackerBackup(w, spec)
+  return w
+}
+
+async function reconciledCondition(w: TestContext, time?: string): Promise<string> {
+  if (time !== undefined) w.currentTimeMs = Date.parse(time)
+  await reconcileBackup(w, 'ns', 'b')
+  return formatReadyCondition(w)
+}
+
+function startScheduledJob({ apiServer }: TestContext): void {
+  const metadata = { name: 'b-backup-1', namespace: 'ns', labels: { 'skep.dev/backup': 'b' } }
+  apiServer.create({ apiVersion: 'batch/v1', kind: 'Job', metadata, spec: {} })
+}
+
+test('a backup is overdue once it can neither start nor finish in time', async () => {
+  const w = contextWithBackup({ schedule: '0 3 * * *' })
+  assert.match(await reconciledCondition(w, '2026-01-04T03:09Z'), /Waiting/)
+  assert.match(await reconciledCondition(w, '2026-01-04T03:11Z'), /^False Overdue/)
+  startScheduledJob(w)
+  assert.match(await reconciledCondition(w, '2026-01-04T04:09Z'), /Waiting/)
+  assert.match(await reconciledCondition(w, '2026-01-04T04:11Z'), /^False Overdue/)
+  markJobFinished(w, 'b-backup-1', 'Complete', '2026-01-04T04:12:00Z', '{}')
+  assert.match(await reconciledCondition(w, '2026-01-05T03:09Z'), /^True Saved/)
+  assert.match(await reconciledCondition(w, '2026-01-05T03:11Z'), /Overdue.* 2026-01-05T03:00:00Z/)
+})
+
+test('a schedule is read as Kubernetes reads it, and a suspended backup is never overdue', async () => {
+  for (const [spec, expected] of [
+    [{}, '01-03T12:00'],
+    [{ schedule: '5/20 * * * *' }, '01-03T12:05'],
+    [{ schedule: '0 3 ? * mon-fri' }, '01-05T03:00'],
+    [{ schedule: '0 3 20 * 2' }, '01-06T03:00'],
+    [{ schedule: '@midnight' }, '01-04T00:00'],
+    [{ schedule: '@every 1h' }, 'Waiting'],
+    [{ schedule: '0 0 31 2 *' }, 'Waiting'],
+    [{ schedule: '0 3 * * *', suspend: true }, 'Waiting'],
+  ] as const)
+    assert.match(await reconciledCondition(contextWithBackup(spec), '2027-01-01'), new RegExp(expected))
+})
+
+test('a refused CronJob or Job shows in the condition until it is admitted', async () => {
+  const w = contextWithBackup({ schedule: '0 3 * * *' })
+  const api = { ...w.api, serverSideApply: () => Promise.reject(new ApiError(403, 'no team label')) }
+  assert.equal(await reconciledCondition({ ...w, api }), 'False ApplyFailed: no team label')
+  w.creationError = 'jobs are forbidden'
+  assert.equal(await reconciledCondition(w), 'False PodCreationFailed: jobs are forbidden')
+  w.creationError = ''
+  assert.match(await reconciledCondition(w), /Waiting/)
+})
+
+test('a change of the spec deletes a Job only if its pod is refused', async () => {
+  for (const spec of [{}, { schedule: '0 3 * * *' }])
+    for (const creationError of ['', 'no team label']) {
+      const w = Object.assign(contextWithBackup(spec), { creationError })
+      if (spec.schedule) startScheduledJob(w)
+      for (let i = 0; i < 2; i++) await reconcileBackup(w, 'ns', 'b')
+      assert.equal(w.apiServer.list('Job').length, 1)
+      const cluster = w.apiServer.get('TrackerCluster', 'ns', 'demo')!
+      w.apiServer.updateObject(cluster, { spec: { pod: { serviceAccountName: 'admitted' } } })
+      await reconcileBackup(w, 'ns', 'b')
+      assert.equal(w.apiServer.list('Job').length, creationError ? 0 : 1)
+    }
+})
+
+test('a backup to S3 has no claim and no credentials, and counts although its retention fails', async () => {
+  const w = contextWithBackup({ s3: { url: 's3://bucket', credentialsSecretName: 'keys' } })
+  await reconcileBackup(w, 'ns', 'b')
+  assert.deepEqual(w.apiServer.list('PersistentVolumeClaim'), [])
+  assert.doesNotMatch(JSON.stringify(w.apiServer.list('Job')), /--with-credentials|claimName/)
+  markJobFinished(w, 'b-backup', 'Complete', '2026-01-03T12:00:09Z', '{"retentionError":"denied"}')
+  assert.match(await reconciledCondition(w), /^True RetentionFailed: .* old backups remain: denied/)
 })

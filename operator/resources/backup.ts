@@ -1,7 +1,6 @@
-// Builds the objects for a TrackerBackup: a claim for the files (unless the spec names one), and a Job or,
-// with a schedule, a CronJob. The Job downloads the swarm table from a replica's control API and prunes old
-// files after a successful backup. The claim has no owner reference, so backups outlive both the cluster and
-// the TrackerBackup.
+// Builds the objects for a TrackerBackup: a claim for the files (unless the spec names a claim or a bucket),
+// and a Job or, with a schedule, a CronJob. The claim has no owner reference, so backups outlive both the
+// cluster and the TrackerBackup.
 
 import type { KubeObject } from '../api/clients.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
@@ -11,15 +10,17 @@ import { applyDefaults } from '../api/schema.ts'
 import { BACKUP_SPEC_SCHEMA, type TrackerBackup } from '../api/types.ts'
 import { SERVER_CERTIFICATE_PATH, serverCertificateOnlyVolume } from './certificates.ts'
 import { NETWORK_KEY_MOUNT_PATH } from './config.ts'
-import { BACKUP_MOUNT_PATH, buildJobPodSpec, claimVolume } from './jobs.ts'
+import { type BackupLocation, backupLocationArgsOf, backupVolumesOf, buildJobPodSpec } from './jobs.ts'
 import { NETWORK_KEY_MOUNT, networkKeyVolume } from './pod.ts'
 import { buildVolumeClaim } from './statefulset.ts'
 
 /** Time limit for a backup Job. */
-const BACKUP_JOB_DEADLINE_SECONDS = 3600
+export const BACKUP_JOB_DEADLINE_SECONDS = 3600
+/** A scheduled backup that cannot start within this time is skipped. */
+export const BACKUP_START_DEADLINE_SECONDS = 600
 
-export function backupClaimName({ metadata, spec }: TrackerBackup): string {
-  return spec.storage?.claimName ?? `${metadata.name}-backup`
+export function backupLocationOf({ metadata, spec }: TrackerBackup): BackupLocation {
+  return spec.s3 ? { s3: spec.s3 } : { claimName: spec.storage?.claimName ?? `${metadata.name}-backup` }
 }
 
 function backupLabels({ metadata, spec }: TrackerBackup): Record<string, string> {
@@ -29,12 +30,13 @@ function backupLabels({ metadata, spec }: TrackerBackup): Record<string, string>
   }
 }
 
-/** Returns the PersistentVolumeClaim for the backup files, or null if the spec names an existing one. */
+/** Returns the PersistentVolumeClaim for the backup files, or null if the spec needs no new one. */
 export function buildBackupVolumeClaim(backup: TrackerBackup): KubeObject | null {
   const { storage } = applyDefaults(BACKUP_SPEC_SCHEMA, backup.spec)
-  if (storage.claimName !== undefined) return null
+  const { claimName } = backupLocationOf(backup)
+  if (claimName === undefined || storage.claimName !== undefined) return null
   const metadata = {
-    name: backupClaimName(backup),
+    name: claimName,
     namespace: backup.metadata.namespace,
     labels: backupLabels(backup),
   }
@@ -62,7 +64,7 @@ export function buildBackupJobOrCronJob(
     template: {
       metadata: { labels: backupLabels(backup) },
       spec: buildJobPodSpec(clusterName, s, backupArgsOf(backup, s, size), [
-        claimVolume('backup', backupClaimName(backup), BACKUP_MOUNT_PATH),
+        ...backupVolumesOf(backupLocationOf(backup)),
         { volume: networkKeyVolume(clusterName, s), mount: NETWORK_KEY_MOUNT },
         ...(certificate === null ? [] : [certificate]),
       ]),
@@ -79,7 +81,7 @@ export function buildBackupJobOrCronJob(
       suspend: applyDefaults(BACKUP_SPEC_SCHEMA, backup.spec).suspend,
       // Forbid concurrent backup Jobs, which would write redundant snapshots to the same volume.
       concurrencyPolicy: 'Forbid',
-      startingDeadlineSeconds: 600,
+      startingDeadlineSeconds: BACKUP_START_DEADLINE_SECONDS,
       successfulJobsHistoryLimit: 2,
       failedJobsHistoryLimit: 2,
       jobTemplate: { metadata: { labels: backupLabels(backup) }, spec: job },
@@ -89,7 +91,7 @@ export function buildBackupJobOrCronJob(
 
 function backupArgsOf(backup: TrackerBackup, s: SpecWithDefaults, size: number): readonly string[] {
   const { clusterName: cluster, keep, withCredentials } = applyDefaults(BACKUP_SPEC_SCHEMA, backup.spec)
-  const { namespace } = backup.metadata
+  const { name, namespace } = backup.metadata
   const hosts = Array.from(
     { length: Math.max(1, size) },
     // Try the highest ordinal first. The lowest is usually the leader, which is the busiest replica.
@@ -98,8 +100,8 @@ function backupArgsOf(backup: TrackerBackup, s: SpecWithDefaults, size: number):
   return [
     'operator',
     'backup-run',
-    '--folder',
-    BACKUP_MOUNT_PATH,
+    ...backupLocationArgsOf(backupLocationOf(backup)),
+    ...(backup.spec.s3 ? ['--namespace', namespace, '--name', name] : []),
     '--keep',
     String(keep),
     '--cluster',

@@ -6,21 +6,24 @@ import type { SpecWithDefaults } from '../api/defaults.ts'
 import { JOB_PURPOSE_LABEL, ownedObjectMetadata, REPLICA_ORDINAL_LABEL } from '../api/labels.ts'
 import { jobName, replicaClaimName, replicaDnsNameAndPort, replicaPodName } from '../api/names.ts'
 import type { JobPurpose } from '../api/observed.ts'
-import type { TrackerCluster } from '../api/types.ts'
+import type { TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
 import type { VolumeAndMount } from './certificates.ts'
 import { DATA_MOUNT_PATH } from './config.ts'
 import { containerSecurityContextOf, imageReferenceOf, SKEP_COMMAND, sharedPodFields } from './pod.ts'
 
 /** Mount path of the backup volume. */
-export const BACKUP_MOUNT_PATH = '/backup'
+const BACKUP_MOUNT_PATH = '/backup'
+const S3_SECRET_MOUNT_PATH = '/etc/skep-s3'
 /** Time limit for a Job. */
 const JOB_DEADLINE_SECONDS = 1800
 const MAX_JOB_ATTEMPTS = 3
 /** A ResourceQuota rejects containers without requests. These are below any usable limit of a replica. */
 const JOB_RESOURCE_REQUESTS = { cpu: '20m', memory: '128Mi' } as const
 
-/** The claim and file to restore from. Without `file`, the newest backup is used. */
-export type BackupToRestore = { readonly claimName: string; readonly file?: string | undefined }
+/** Where backups are stored. One of the fields is set. */
+export type BackupLocation = Pick<NonNullable<TrackerClusterSpec['restoreFrom']>, 'claimName' | 's3'>
+/** Without `file`, the newest backup is used. */
+export type BackupToRestore = BackupLocation & { readonly file?: string | undefined }
 
 export function buildReplicaVolumeJob(
   resource: TrackerCluster,
@@ -36,7 +39,7 @@ export function buildReplicaVolumeJob(
     [JOB_PURPOSE_LABEL]: purpose,
     [REPLICA_ORDINAL_LABEL]: String(ordinal),
   }
-  const backup = source === null ? [] : [claimVolume('backup', source.claimName, BACKUP_MOUNT_PATH)]
+  const backup = source === null ? [] : backupVolumesOf(source)
   const volumes = [claimVolume('data', replicaClaimName(name, ordinal), DATA_MOUNT_PATH), ...backup]
   // The image of release 0.6.0, which restores the backup after a late rollback, would reject a flag.
   const env = purpose === 'restore' ? [{ name: 'SKEP_MEMORY', value: s.memory }] : undefined
@@ -67,8 +70,7 @@ function jobArgsOf(
       return [
         'operator',
         'restore-run',
-        '--folder',
-        BACKUP_MOUNT_PATH,
+        ...backupLocationArgsOf(source!),
         ...(source?.file === undefined ? [] : ['--file', source.file]),
         '--data-dir',
         DATA_MOUNT_PATH,
@@ -116,7 +118,29 @@ export function buildJobPodSpec(
   }
 }
 
-export function claimVolume(name: string, claimName: string, mountPath: string): VolumeAndMount {
+export function backupLocationArgsOf({ s3 }: BackupLocation): string[] {
+  return [
+    '--folder',
+    BACKUP_MOUNT_PATH,
+    ...(s3 ? ['--s3-url', s3.url, '--s3-secret', S3_SECRET_MOUNT_PATH] : []),
+    ...(s3?.endpoint ? ['--s3-endpoint', s3.endpoint] : []),
+  ]
+}
+
+export function backupVolumesOf({ claimName, s3 }: BackupLocation): VolumeAndMount[] {
+  if (s3 === undefined) return [claimVolume('backup', claimName!, BACKUP_MOUNT_PATH)]
+  // The Job reports a missing Secret. Without `optional`, its pod would wait until the deadline.
+  const secret = { secretName: s3.credentialsSecretName, defaultMode: 0o440, optional: true }
+  return [
+    { volume: { name: 'backup', emptyDir: {} }, mount: { name: 'backup', mountPath: BACKUP_MOUNT_PATH } },
+    {
+      volume: { name: 's3', secret },
+      mount: { name: 's3', mountPath: S3_SECRET_MOUNT_PATH, readOnly: true },
+    },
+  ]
+}
+
+function claimVolume(name: string, claimName: string, mountPath: string): VolumeAndMount {
   return {
     volume: { name, persistentVolumeClaim: { claimName } },
     mount: { name, mountPath },

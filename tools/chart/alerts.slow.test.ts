@@ -168,6 +168,25 @@ test('reports a Torrent that fails for 15 minutes or transfers for 6 hours', asy
   assert.deepEqual(await alertsAt(380, 'Distributed', '1+0x400'), [])
 })
 
+test('a backup alerts while it fails or is missing, but not before its first run', async () => {
+  const alertsFor = (valuesByReason: Series) =>
+    firingAlerts(
+      Object.fromEntries(
+        Object.entries(valuesByReason).map(([reason, values]) => [
+          `skep_backup_ready{backup="ns/b",reason="${reason}"}`,
+          values,
+        ]),
+      ),
+      7,
+    )
+  assert.deepEqual(await alertsFor({ Overdue: '0+0x9' }), ['SkepBackupNotReady'])
+  assert.deepEqual(await alertsFor({ PodCreationFailed: '0+0x3 stale', Failed: '_x4 0+0x5' }), [
+    'SkepBackupNotReady',
+  ])
+  assert.deepEqual(await alertsFor({ Failed: '0+0x5 stale', Saved: '_x6 1+0x3' }), [])
+  assert.deepEqual(await alertsFor({ Waiting: '0+0x9' }), [])
+})
+
 test('the runbook of each alert is a section that exists', () => {
   const { groups } = parse(readFileSync(ALERT_RULES_PATH, 'utf8')) as {
     groups: { rules: { alert: string; annotations: { runbook: string } }[] }[]

@@ -46,7 +46,7 @@ spec:
         status: {}
       schema:
         openAPIV3Schema:
-          description: A one-time or scheduled backup of a TrackerCluster to a volume.
+          description: A one-time or scheduled backup of a TrackerCluster to a volume or to S3.
           type: object
           required:
             - spec
@@ -92,11 +92,11 @@ spec:
                   default: 7
                 withCredentials:
                   description: Include the secrets that keep passkeys, client keys and tokens valid after a restore. Restrict
-                    access to the backup volume if you enable this. Defaults to false.
+                    access to the backups if you enable this. Defaults to false.
                   type: boolean
                   default: false
                 storage:
-                  description: Volume that stores the backup files.
+                  description: Volume that stores the backup files, unless s3 is set.
                   type: object
                   properties:
                     claimName:
@@ -119,6 +119,29 @@ spec:
                       maxLength: 253
                   default:
                     size: 10Gi
+                s3:
+                  description: S3 folder that stores the backup files.
+                  type: object
+                  required:
+                    - url
+                    - credentialsSecretName
+                  properties:
+                    url:
+                      description: s3://BUCKET or s3://BUCKET/FOLDER.
+                      type: string
+                      pattern: ^s3://[a-z0-9][a-z0-9._-]+(/\.*[^/.][^/]*)*/?$
+                      maxLength: 512
+                    endpoint:
+                      description: URL of the S3 server. Defaults to Amazon S3.
+                      type: string
+                      minLength: 1
+                      maxLength: 512
+                      pattern: ^https?://[^\s?#@]+$
+                    credentialsSecretName:
+                      description: A Secret in the same namespace with the usual AWS_ variables, and optionally ca.crt.
+                      type: string
+                      pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                      maxLength: 253
             status:
               description: Results of the most recent backups.
               type: object

@@ -801,17 +801,40 @@ spec:
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
                     claimName:
-                      description: Name of a PersistentVolumeClaim that holds backup files. Mutually exclusive with backup.
+                      description: Name of a PersistentVolumeClaim that holds backup files.
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
+                    s3:
+                      description: S3 folder that holds backup files.
+                      type: object
+                      required:
+                        - url
+                        - credentialsSecretName
+                      properties:
+                        url:
+                          description: s3://BUCKET or s3://BUCKET/FOLDER.
+                          type: string
+                          pattern: ^s3://[a-z0-9][a-z0-9._-]+(/\.*[^/.][^/]*)*/?$
+                          maxLength: 512
+                        endpoint:
+                          description: URL of the S3 server. Defaults to Amazon S3.
+                          type: string
+                          minLength: 1
+                          maxLength: 512
+                          pattern: ^https?://[^\s?#@]+$
+                        credentialsSecretName:
+                          description: A Secret in the same namespace with the usual AWS_ variables, and optionally ca.crt.
+                          type: string
+                          pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                          maxLength: 253
                     file:
-                      description: Path of the backup file within the volume. Defaults to the newest file.
+                      description: Path of the backup file within the volume or the S3 folder. Defaults to the newest file.
                       type: string
                       maxLength: 1024
                   x-kubernetes-validations:
-                    - rule: has(self.backup) != has(self.claimName)
-                      message: spec.restoreFrom requires exactly one of backup and claimName
+                    - rule: "[has(self.backup), has(self.claimName), has(self.s3)].exists_one(isSet, isSet)"
+                      message: spec.restoreFrom requires exactly one of backup, claimName and s3
               x-kubernetes-validations:
                 - rule: "!has(self.tolerateFailures) || (has(self.autoscaling) ? self.autoscaling.min : self.replicas) >= 2 *
                     self.tolerateFailures + 1"

@@ -264,6 +264,15 @@ groups:
           summary: Torrent {{ $labels.torrent }} is not Ready
           description: See the message of the Ready condition. Running pods keep their files, but new pods may wait or get the previous version.
           runbook: docs/kubernetes/runbooks.md#skeptorrentnotready
+      - alert: SkepBackupNotReady
+        expr: max by (backup) (skep_backup_ready{reason!="Waiting"}) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The latest backup of TrackerBackup {{ $labels.backup }} has failed or is missing
+          description: See the message of the Ready condition. Earlier backups are kept.
+          runbook: docs/kubernetes/runbooks.md#skepbackupnotready
       - alert: SkepNoOperator
         # An operator is expected only if one ran in the last week, or if a tracker runs in a pod.
         expr: absent(skep_operator_leader == 1) and on () (count(last_over_time(skep_operator_leader[1w])) or count(skep_serving{pod!=""}))

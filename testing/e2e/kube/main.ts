@@ -64,6 +64,7 @@ import { autoscaleScenario, createScenario, growthScenario, scaleScenario } from
 import { multicastScenario } from './scenarios/multicast.ts'
 import { optionalReplicasScenario, outagesScenario, storageScenario } from './scenarios/placement.ts'
 import { platformScenario } from './scenarios/platform.ts'
+import { s3Scenario } from './scenarios/s3.ts'
 import { shardsScenario } from './scenarios/shards.ts'
 import { rollbackScenario, rolloutScenario, upgradeScenario } from './scenarios/upgrade.ts'
 import { webUiScenario } from './scenarios/web-ui.ts'
@@ -84,6 +85,7 @@ const SCENARIOS: readonly Scenario[] = [
   guidesScenario,
   samplesScenario,
   restoreScenario,
+  s3Scenario,
   readReplicasScenario,
   datasetScenario,
   datasetFaultsScenario,

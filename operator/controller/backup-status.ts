@@ -1,0 +1,134 @@
+// Derives the status of a TrackerBackup from its Jobs and its schedule.
+
+import { Cron } from 'croner'
+import * as v from 'valibot'
+import type { ObjectOfKind } from '../api/clients.ts'
+import { BACKUP_NAME_LABEL } from '../api/labels.ts'
+import {
+  type Condition,
+  type ConditionState,
+  conditionState,
+  nextCondition,
+  type TrackerBackup,
+} from '../api/types.ts'
+import { formatRfc3339 } from '../api/units.ts'
+import { BACKUP_JOB_DEADLINE_SECONDS, BACKUP_START_DEADLINE_SECONDS } from '../resources/backup.ts'
+import type { ReconcileContext } from './context.ts'
+
+/** The termination message of a successful backup Job. */
+const backupResultSchema = v.fallback(
+  v.pipe(
+    v.string(),
+    v.parseJson(),
+    v.partial(v.object({ file: v.string(), bytes: v.number(), retentionError: v.string() })),
+  ),
+  {},
+)
+
+type BackupJobRun = {
+  readonly state: 'running' | 'succeeded' | 'failed'
+  /** When the Job ended or, if it is still running, when it was created (RFC 3339). */
+  readonly timestamp: string
+  readonly message: string
+  readonly file?: string | undefined
+  readonly bytes?: number | undefined
+  readonly retentionError?: string | undefined
+}
+
+/** Returns the state of each Job of the TrackerBackup, newest first. */
+export function backupRunsOf({ api }: ReconcileContext, { metadata }: TrackerBackup): BackupJobRun[] {
+  const selector = { [BACKUP_NAME_LABEL]: metadata.name }
+  const pods = api.listCached('Pod', metadata.namespace, selector)
+  const runs = api.listCached('Job', metadata.namespace, selector).map((job): BackupJobRun => {
+    const status = job.status ?? {}
+    const ended = status.conditions?.find((c) => c.status === 'True' && /^(Complete|Failed)$/.test(c.type))
+    const message = latestTerminationMessage(
+      pods.filter((p) => p.metadata.labels?.['batch.kubernetes.io/job-name'] === job.metadata.name),
+    )
+    if (ended === undefined)
+      return { state: 'running', timestamp: job.metadata.creationTimestamp ?? '', message }
+    const timestamp = status.completionTime ?? ended.lastTransitionTime ?? ''
+    if (ended.type === 'Failed')
+      return { state: 'failed', timestamp, message: message || (ended.message ?? '') }
+    return { state: 'succeeded', timestamp, message, ...v.parse(backupResultSchema, message) }
+  })
+  return runs.sort((a, b) => (a.timestamp < b.timestamp ? 1 : -1))
+}
+
+/** Returns the last line of the termination message of a Job's most recently finished pod. */
+function latestTerminationMessage(pods: readonly ObjectOfKind<'Pod'>[]): string {
+  const messages = pods.flatMap((pod) => {
+    // A webhook may have added containers.
+    const ended = pod.status?.containerStatuses?.find(({ name }) => name === 'job')?.state?.terminated
+    return ended === undefined
+      ? []
+      : [{ timestamp: ended.finishedAt ?? '', text: (ended.message ?? '').trim() }]
+  })
+  return (
+    messages
+      .sort((a, b) => (a.timestamp < b.timestamp ? 1 : -1))[0]
+      ?.text.split('\n')
+      .at(-1) ?? ''
+  )
+}
+
+type BackupStatus = NonNullable<TrackerBackup['status']> & { readonly conditions: readonly Condition[] }
+
+/** `obstacle` is the condition for whatever keeps the next backup from starting. */
+export function backupStatusOf(
+  backup: TrackerBackup,
+  orphan: boolean,
+  runs: readonly BackupJobRun[],
+  obstacle: ConditionState | null,
+  nowMs: number,
+): BackupStatus {
+  const good = runs.find((r) => r.state === 'succeeded')
+  const bad = runs.find((r) => r.state === 'failed')
+  const before = backup.status ?? {}
+  // Finished backup Jobs are eventually deleted, so fall back to the values in the previous status.
+  const lastSuccess = good?.timestamp ?? before.lastSuccess
+  const lastFile = good?.file ?? before.lastFile
+  const lastBytes = good?.bytes ?? before.lastBytes
+  // `lastFailure` starts with the time of the failure, so it can be compared with `lastSuccess`.
+  const newestFailure = bad === undefined ? before.lastFailure : `${bad.timestamp}: ${bad.message}`
+  const lastFailure = (newestFailure ?? '') > (lastSuccess ?? '') ? newestFailure : undefined
+  const readyState = (): ConditionState => {
+    if (lastFailure !== undefined) return conditionState('False', 'Failed', lastFailure.replace(/^\S*: /, ''))
+    if (orphan && lastSuccess === undefined)
+      return conditionState('Unknown', 'NoCluster', `TrackerCluster ${backup.spec.clusterName} not found`)
+    const dueMs = nextDueMs(backup, lastSuccess)
+    const runSeconds = runs.some((r) => r.state === 'running') ? BACKUP_JOB_DEADLINE_SECONDS : 0
+    if (nowMs > dueMs + (BACKUP_START_DEADLINE_SECONDS + runSeconds) * 1000)
+      return conditionState(
+        'False',
+        'Overdue',
+        `the backup that was due at ${formatRfc3339(dueMs)} is missing`,
+      )
+    if (lastSuccess === undefined) return conditionState('Unknown', 'Waiting', 'no backup has completed yet')
+    const saved = `${lastFile ?? 'a snapshot'} was saved at ${lastSuccess}`
+    return good?.retentionError
+      ? conditionState('True', 'RetentionFailed', `${saved}, but old backups remain: ${good.retentionError}`)
+      : conditionState('True', 'Saved', saved)
+  }
+  return {
+    observedGeneration: backup.metadata.generation,
+    lastSuccess,
+    lastFile,
+    lastBytes,
+    lastFailure,
+    conditions: [nextCondition(backup, 'Ready', obstacle ?? readyState(), nowMs)],
+  }
+}
+
+/** Returns the time at which the first backup after `lastSuccess` is due, or Infinity if none is. */
+function nextDueMs({ metadata, spec }: TrackerBackup, lastSuccess: string | undefined): number {
+  const since = new Date(lastSuccess ?? metadata.creationTimestamp!)
+  if (spec.schedule === undefined) return lastSuccess === undefined ? since.getTime() : Infinity
+  if (spec.suspend) return Infinity
+  try {
+    return new Cron(spec.schedule, { utcOffset: 0, sloppyRanges: true }).nextRun(since)?.getTime() ?? Infinity
+  } catch {
+    // The API server reports an invalid schedule. It also accepts the undocumented `@every`.
+    return Infinity
+  }
+}
