@@ -1,4 +1,4 @@
-// Evaluates the chart's alert rules with Prometheus's `promtool`, which it unpacks from Debian's package.
+// Evaluates alert rules and checks metrics with Prometheus's `promtool` from Debian's package.
 
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -14,7 +14,7 @@ export type Series = Readonly<Record<string, string>>
 
 /** Returns the sorted names of the alerts that fire at `minute`. Rejects if the rules are invalid. */
 export async function firingAlerts(series: Series, minute: number): Promise<string[]> {
-  const promtool = join(await unpackDebianPackages('prometheus', ['prometheus']), 'usr/bin/promtool')
+  const promtool = await findPromtool()
   const folder = mkdtempSync(join(tmpdir(), 'skep-promtool-'))
   try {
     writeFileSync(join(folder, 'alerts.yaml'), readFileSync(ALERT_RULES_PATH))
@@ -30,4 +30,14 @@ export async function firingAlerts(series: Series, minute: number): Promise<stri
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
+}
+
+/** Returns the complaints of `promtool check metrics` about a scrape, or '' if it has none. */
+export async function lintMetrics(input: string): Promise<string> {
+  const { code, out, err } = await runProgram([await findPromtool(), 'check', 'metrics'], { input })
+  return code === 0 ? '' : `exit code ${code}: ${out}${err}`
+}
+
+async function findPromtool(): Promise<string> {
+  return join(await unpackDebianPackages('prometheus', ['prometheus']), 'usr/bin/promtool')
 }

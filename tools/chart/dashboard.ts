@@ -162,7 +162,7 @@ const DASHBOARD_ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
         'Event loop delay',
         's',
         'Timer delay on the main thread. High values indicate CPU saturation.',
-        [`skep_event_loop_delay_seconds{${LABEL_SELECTOR}}`, '{{pod}} {{quantile}}'],
+        [`skep_event_loop_delay_seconds{${LABEL_SELECTOR}}`, '{{pod}} {{statistic}}'],
       ),
       timeSeriesPanel('Uptime', 's', 'Resets to zero on restart.', [
         `skep_uptime_seconds{${LABEL_SELECTOR}}`,

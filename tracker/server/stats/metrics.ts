@@ -329,12 +329,8 @@ export const METRICS: readonly Metric<MetricValues>[] = [
   defineGauge(
     'skep_event_loop_delay_seconds',
     'Event loop delay of the main thread since the last scrape; 0 at the first scrape',
-    (f) => ({
-      '0.5': f.eventLoopDelaySeconds.p50,
-      '0.99': f.eventLoopDelaySeconds.p99,
-      '1': f.eventLoopDelaySeconds.max,
-    }),
-    'quantile',
+    (f) => f.eventLoopDelaySeconds,
+    'statistic',
   ),
   defineGauge('nodejs_heap_size_used_bytes', 'JavaScript heap in use by the main thread', usedHeapBytes),
   ...PROCESS_METRICS,
