@@ -17,6 +17,7 @@ import { type OperatorConfig, parseOperatorOptions } from './config.ts'
 import { createAccessListClient } from './controller/access-lists.ts'
 import { reconcileBackup } from './controller/backup.ts'
 import { clusterKey, type ReconcileContext } from './controller/context.ts'
+import { releaseReplicasField } from './controller/external-replicas.ts'
 import { issueCertificate } from './controller/issuer.ts'
 import { createControlClientFactory, createReplicaControlApi } from './controller/members.ts'
 import { disableOrphanedLists, reconcilePolicy } from './controller/policy.ts'
@@ -270,19 +271,22 @@ async function reconcile({ context, lists, metrics, log }: Operator, key: string
   if (kind === 'TorrentPolicy') return reconcilePolicy(context, lists, namespace, name)
   if (kind === 'TrackerBackup') return reconcileBackup(context, namespace, name)
   const cluster = `${namespace}/${name}`
-  const outcome = await reconcileCluster(context, namespace, name, (step, result) =>
-    metrics.steps.inc({ cluster, step, result }),
-  )
+  // What fails here is tried again at the next reconcile, and must not delay that.
+  const report = (error: unknown): void => context.onError(key, error)
+  await releaseReplicasField(context, namespace, name).catch(report)
+  const outcome = await reconcileCluster(context, namespace, name)
   if (outcome === null) {
     metrics.removeClusterGauges(cluster)
     return null
   }
-  const { plan, wroteStatus } = outcome
-  metrics.recordPlan(cluster, plan)
+  const { plan, wroteStatus, stepError, statusError } = outcome
+  for (const error of [stepError, statusError]) if (error !== null) report(error)
+  metrics.recordPlan(cluster, plan, stepError !== null)
   if (wroteStatus) metrics.statusWrites.inc({ cluster })
-  if (plan.step.kind === 'none') await syncSettings(context, lists, namespace, name)
-  else log.info({ cluster, step: plan.step.kind, reason: plan.reason }, plan.message)
-  await disableOrphanedLists(context, lists, namespace, name)
+  const step = plan.step.kind
+  if (step !== 'none' && stepError === null) log.info({ cluster, step, reason: plan.reason }, plan.message)
+  else await syncSettings(context, lists, namespace, name).catch(report)
+  await disableOrphanedLists(context, lists, namespace, name).catch(report)
   return plan.requeueAfterMs
 }
 

@@ -28,12 +28,9 @@ test('a step that fails is counted with the result "failed"', async () => {
   createDemoCluster(context)
   const reject = () => Promise.reject(new Error('the API server is unavailable'))
   const api = { ...context.api, patchMetadata: reject, serverSideApply: reject }
-  await assert.rejects(
-    reconcileCluster({ ...context, api }, 'ns', 'demo', (step, result) =>
-      metrics.steps.inc({ cluster: 'ns/demo', step, result }),
-    ),
-    /unavailable/,
-  )
+  const { plan, stepError } = (await reconcileCluster({ ...context, api }, 'ns', 'demo'))!
+  assert.match(String(stepError), /unavailable/)
+  metrics.recordPlan('ns/demo', plan, stepError !== null)
   assert.match(await metrics.registry.metrics(), /^skep_operator_steps_total\{.*result="failed"\} 1$/m)
 })
 

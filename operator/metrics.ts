@@ -61,7 +61,6 @@ export function createOperatorMetrics(caches: readonly WatchCache[], queue: Work
   return {
     registry,
     reconcileDuration,
-    steps,
     statusWrites,
     leader: new Gauge({
       name: 'skep_operator_leader',
@@ -73,7 +72,9 @@ export function createOperatorMetrics(caches: readonly WatchCache[], queue: Work
       help: '1 if the CRDs are older than the operator, which then reconciles nothing.',
       registers,
     }),
-    recordPlan(cluster: string, plan: ReconcilePlan): void {
+    recordPlan(cluster: string, plan: ReconcilePlan, hasStepFailed = false): void {
+      if (plan.step.kind !== 'none')
+        steps.inc({ cluster, step: plan.step.kind, result: hasStepFailed ? 'failed' : 'done' })
       if (plan.step.kind !== 'none' && (plan.status.lastStep?.count ?? 0) > 1) repeatedSteps.inc({ cluster })
       setConditionGauges(condition, cluster, plan.conditions)
       const { desiredReplicas, replicas, readyReplicas, voters } = plan.status

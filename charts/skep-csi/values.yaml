@@ -1,5 +1,10 @@
 # Default values of the chart. values.schema.json rejects unknown values.
 
+# -- Labels for every object and pod of the release.
+commonLabels: {}
+# -- Annotations for the same objects and pods.
+commonAnnotations: {}
+
 image:
   # -- Image repository. Required, because no public image exists.
   repository: ""

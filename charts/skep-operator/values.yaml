@@ -5,8 +5,10 @@
 nameOverride: ""
 # -- Overrides the release and chart name in resource names.
 fullnameOverride: ""
-# -- Labels added to all resources of the release.
+# -- Labels for every object and pod of the release, also those that the operator creates for the release's cluster.
 commonLabels: {}
+# -- Annotations for the same objects and pods.
+commonAnnotations: {}
 
 image:
   # -- Image repository for the operator and the replicas. Required, because no public image exists.

@@ -4,8 +4,10 @@
 nameOverride: ""
 # -- Overrides the release and chart name in resource names.
 fullnameOverride: ""
-# -- Labels added to all resources of the release.
+# -- Labels for every object and pod of the release, also those that the operator creates for the release's cluster.
 commonLabels: {}
+# -- Annotations for the same objects and pods.
+commonAnnotations: {}
 
 image:
   # -- Image repository for the operator and the replicas. Required, because no public image exists.
@@ -98,6 +100,9 @@ cluster:
 
   # -- Number of tracker pods, or external to keep the current number and leave it to `kubectl scale` or an autoscaler.
   replicas: 3
+  autoscaling:
+    # -- Scale with the announce rate instead, by default from 3 to 9 replicas (kubectl explain tc.spec.autoscaling). If unset, any other value under cluster.autoscaling enables it.
+    enabled: null
   # -- Number of shards, each with cluster.replicas pods and a share of the torrents. If unset, there is one.
   shards: null
   # -- With two or more shards: announces per second for one torrent at which its shard gets a read replica. If unset, 20000.
@@ -208,6 +213,10 @@ agents:
   extraVolumes: []
   # -- Additional volume mounts of the agent container.
   extraVolumeMounts: []
+  # -- Labels for the agent pods.
+  podLabels: {}
+  # -- Annotations for the agent pods.
+  podAnnotations: {}
   # -- PriorityClass of the agent pods. If empty, it is system-node-critical in DaemonSet mode.
   priorityClassName: ""
   # -- Node selector for the agent pods.

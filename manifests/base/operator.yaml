@@ -6,8 +6,8 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
+    app.kubernetes.io/version: 0.7.0
 spec:
   podSelector:
     matchLabels:
@@ -26,8 +26,8 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
+    app.kubernetes.io/version: 0.7.0
 spec:
   maxUnavailable: 1
   selector:
@@ -50,8 +50,8 @@ metadata:
   name: skep-system-skep-operator
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
+    app.kubernetes.io/version: 0.7.0
 rules:
   - apiGroups:
       - skep.dev
@@ -223,8 +223,8 @@ metadata:
   name: skep-system-skep-edit
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
+    app.kubernetes.io/version: 0.7.0
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
@@ -250,8 +250,8 @@ metadata:
   name: skep-system-skep-view
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
+    app.kubernetes.io/version: 0.7.0
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups:
@@ -272,8 +272,8 @@ metadata:
   name: skep-system-skep-operator
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
+    app.kubernetes.io/version: 0.7.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -290,8 +290,8 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
+    app.kubernetes.io/version: 0.7.0
 rules:
   - apiGroups:
       - coordination.k8s.io
@@ -316,8 +316,8 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
+    app.kubernetes.io/version: 0.7.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -334,8 +334,8 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
+    app.kubernetes.io/version: 0.7.0
 spec:
   type: ClusterIP
   selector:
@@ -353,8 +353,8 @@ metadata:
   namespace: skep-system
   labels:
     app.kubernetes.io/name: skep-operator
-    app.kubernetes.io/version: 0.7.0
     app.kubernetes.io/part-of: skep
+    app.kubernetes.io/version: 0.7.0
 spec:
   replicas: 2
   selector:

@@ -22,6 +22,7 @@ export type KubeObject = {
     readonly annotations?: Readonly<Record<string, string>>
     readonly finalizers?: readonly string[]
     readonly ownerReferences?: readonly Readonly<Record<string, unknown>>[]
+    readonly managedFields?: readonly { readonly subresource?: string }[]
     readonly creationTimestamp?: string
     readonly deletionTimestamp?: string
   }
@@ -106,7 +107,10 @@ export class ApiError extends Error {
   }
 }
 
-export type DeleteOptions = {
+/** With `dryRun`, the API server admits and validates the request, but changes nothing. */
+type WriteOptions = { readonly dryRun?: boolean }
+
+export type DeleteOptions = WriteOptions & {
   /** The deletion fails with 409 if the object has another UID or resource version. */
   readonly uid?: string | undefined
   readonly resourceVersion?: string | undefined
@@ -148,7 +152,7 @@ export interface KubernetesApi {
    * Creates or updates an object with server-side apply, overriding other field managers on conflict. If the
    * object has a UID that differs from the stored one, the request fails with 409.
    */
-  serverSideApply(object: KubeObject): Promise<KubeObject>
+  serverSideApply(object: KubeObject, options?: WriteOptions): Promise<KubeObject>
   /** Merge-patches the metadata. A `resourceVersion` in the patch acts as a precondition. */
   patchMetadata(
     kind: WatchedKind,

@@ -104,7 +104,7 @@ const STORAGE_SCHEMA = v.object({
     byteQuantityAtLeast('spec.storage.size', '256Mi', '2Gi'),
     '2Gi',
     "Size of each replica's volume. It can be increased if the StorageClass allows volume expansion, " +
-      'but not decreased after the cluster has bootstrapped.',
+      'and cannot be less than status.storageSize.',
   ),
   className: optionalField(
     objectNameSchema('StorageClass'),
@@ -409,8 +409,16 @@ const COPIED_FIELD_DESCRIPTION = 'Copied to the field of the same name in the po
 
 const POD_SETTINGS_SCHEMA = withCelRules(
   v.object({
-    labels: fieldWithOperatorDefault(STRING_MAP_SCHEMA, {}, 'Additional labels for the pods.'),
-    annotations: fieldWithOperatorDefault(STRING_MAP_SCHEMA, {}, 'Additional annotations for the pods.'),
+    labels: fieldWithOperatorDefault(
+      STRING_MAP_SCHEMA,
+      {},
+      'Additional labels for the replica and Job pods.',
+    ),
+    annotations: fieldWithOperatorDefault(
+      STRING_MAP_SCHEMA,
+      {},
+      'Additional annotations for the replica and Job pods.',
+    ),
     nodeSelector: fieldWithOperatorDefault(STRING_MAP_SCHEMA, {}, COPIED_FIELD_DESCRIPTION),
     tolerations: fieldWithOperatorDefault(
       listWithMaxItems(ANY_OBJECT_SCHEMA, 64),
@@ -441,13 +449,17 @@ const POD_SETTINGS_SCHEMA = withCelRules(
     terminationGracePeriodSeconds: fieldWithCrdDefault(
       integerInRange(10, 3600),
       60,
-      'Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10.',
+      'Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10. The operator adds deregistrationSeconds.',
+    ),
+    deregistrationSeconds: optionalField(
+      integerInRange(0, 600),
+      "Seconds that a terminating replica stays ready, until the load balancer's health check of its node " +
+        'has failed. Defaults to 25 if a Service has the type LoadBalancer, and to 0 otherwise.',
     ),
     drainSeconds: fieldWithCrdDefault(
       integerInRange(0, 600),
       5,
-      'Seconds that a terminating replica keeps serving while load balancers stop routing to it, from 0 ' +
-        'to 600.',
+      'Seconds that a terminating replica then keeps serving although it is not ready, from 0 ' + 'to 600.',
     ),
   }),
   {
@@ -644,6 +656,14 @@ const SPEC_FIELDS_SCHEMA = v.object({
     TOPOLOGY_SPREAD_SCHEMA,
     {},
     'How replicas are spread across nodes and zones.',
+  ),
+  commonLabels: optionalField(
+    STRING_MAP_SCHEMA,
+    'Labels for every object and pod that the operator creates for the cluster.',
+  ),
+  commonAnnotations: optionalField(
+    STRING_MAP_SCHEMA,
+    'Annotations for every object and pod that the operator creates for the cluster.',
   ),
   pod: fieldWithCrdDefault(POD_SETTINGS_SCHEMA, {}, 'Additional settings for the replica pods.'),
   paused: fieldWithCrdDefault(

@@ -161,6 +161,10 @@ export const CLUSTER_STATUS_SCHEMA = v.object({
     STRING_SCHEMA,
     'The spec.memory that gives the current capacity of the swarm table. With shards, it is the largest.',
   ),
+  storageSize: optionalField(
+    STRING_SCHEMA,
+    "Size of the replicas' smallest claim. With shards, it is the largest of these.",
+  ),
   announcesPerSecond: optionalField(v.number(), 'Recent announces per second, summed over all replicas.'),
   torrents: optionalField(INT64_SCHEMA, 'Number of torrents in the swarm table.'),
   peers: optionalField(INT64_SCHEMA, 'Number of peers in the swarm table.'),

@@ -26,6 +26,10 @@ export const DATA_LOSS_CONFIRMATION_TEXT = 'I accept losing what only the lost r
 export const OPERATOR_ANNOTATION = 'skep.dev/operator'
 /** TrackerCluster annotation with a hash of the spec that a Helm 3 release applied. */
 export const RELEASE_SPEC_ANNOTATION = 'skep.dev/release-spec'
+/** TrackerCluster annotation by which the chart says that it leaves `spec.replicas` to others. */
+export const EXTERNAL_REPLICAS_ANNOTATION = 'skep.dev/external-replicas'
+/** Job annotation with the generation of the TrackerCluster from which the Job was built. */
+export const CLUSTER_GENERATION_ANNOTATION = 'skep.dev/generation'
 
 /** Returns the TrackerCluster annotation for the TorrentPolicy that last wrote a list: `CLUSTER_UID/NAME`. */
 export function policyAnnotationOf(list: string): string {

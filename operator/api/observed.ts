@@ -9,10 +9,8 @@ export type ObservedCluster = {
   readonly trackerCluster: TrackerCluster
   /** Names a watch cache that is out of date, or null if all are current. The planner waits while set. */
   readonly staleCacheReason: string | null
-  /**
-   * Error message of the last attempted step, from the API server or a replica. Empty if the step succeeded.
-   */
-  readonly lastStepError: string
+  /** The operator's recent attempts at steps, as the last reconcile left them. */
+  readonly attempts: readonly StepAttempt[]
   /**
    * Owned objects that are missing or differ from those that resources/ builds from the resource and the
    * planner's decisions (plan/decisions.ts).
@@ -42,6 +40,24 @@ export type ObservedCluster = {
   readonly operatorVersion: string
   /** The other shards. Absent with one shard, and for the other shards themselves. */
   readonly sharding?: ObservedSharding
+}
+
+/** The last attempt at a step (plan/attempts.ts). */
+export type StepAttempt = {
+  /** Identifies the step. `fingerprint` also covers the state in which it was chosen. */
+  readonly key: string
+  readonly fingerprint: string
+  readonly generation: number
+  /** Position of the planner's check that chose the step. */
+  readonly checkIndex: number
+  readonly message: string
+  /** Number of consecutive attempts that failed or changed nothing, including this one. */
+  readonly count: number
+  readonly atMs: number
+  /** The error from the API server or a replica, or '' if the step succeeded. */
+  readonly error: string
+  /** False if the check no longer asks for the step. */
+  readonly isDue: boolean
 }
 
 /** The state without `driftedObjects`, which depends on the decisions that are made from the rest. */
@@ -74,6 +90,8 @@ export type DriftedObject = {
   readonly kind: OwnedObjectKind
   readonly name: string
   readonly isMissing: boolean
+  /** True for the ConfigMap if the replicas' options differ in more than the join addresses. */
+  readonly changesOptions?: boolean
 }
 
 /**
@@ -137,6 +155,7 @@ export type ObservedStatefulSet = {
   readonly podTemplateRevision: string
   /** The skep.dev/storage annotation of the volume claim template. */
   readonly storage: string | undefined
+  readonly claimLabels?: Readonly<Record<string, string>> | undefined
 }
 
 export type ObservedPod = {
@@ -232,8 +251,12 @@ export type ObservedJob = {
   readonly purpose: JobPurpose
   readonly ordinal: number
   readonly state: 'running' | 'succeeded' | 'failed'
-  /** The reason and message of the Job's Failed condition, or '' if the Job has not failed. */
+  /** The last error of the Job's pods, or else its Failed condition. It is '' if the Job has not failed. */
   readonly failureMessage: string
+  /** True if the Job is unfinished but has no pod. */
+  readonly isWithoutPod?: boolean
+  /** The generation of the TrackerCluster from which the Job was built. */
+  readonly clusterGeneration?: number
 }
 
 /** The latest status report from a pod's replica. */

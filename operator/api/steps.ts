@@ -2,7 +2,7 @@
 // status and events. Every step is safe to repeat. It carries its preconditions (UID, member ID, previous
 // size), and controller/act.ts does not execute it if they no longer hold.
 
-import type { BootstrapMode, JobPurpose, OwnedObjectKind } from './observed.ts'
+import type { BootstrapMode, JobPurpose, OwnedObjectKind, StepAttempt } from './observed.ts'
 import type { Condition, TlsMode, TrackerClusterSpec, TrackerClusterStatus } from './types.ts'
 
 /** The planner's decisions about owned objects. resources/ builds the objects from these and the resource. */
@@ -38,7 +38,7 @@ export type ReconcileStep =
   /** Applies the TrackerCluster of a shard without data, and labels it as removed. */
   | { readonly kind: 'stop-shard'; readonly shard: number; readonly spec: TrackerClusterSpec }
   | ({ readonly kind: 'change-shards'; readonly requestPodName: string } & ShardChange)
-  /** Applies these owned objects with server-side apply, ConfigMap first and StatefulSet last. */
+  /** Applies these owned objects with server-side apply. */
   | {
       readonly kind: 'apply'
       readonly objects: readonly { readonly kind: OwnedObjectKind; readonly name: string }[]
@@ -142,7 +142,7 @@ export type ReconcileStep =
   | { readonly kind: 'run-job'; readonly purpose: JobPurpose; readonly ordinal: number }
   | { readonly kind: 'delete-job'; readonly jobName: string }
   /** Deletes the StatefulSet, but not its pods or claims. The next StatefulSet adopts the pods. */
-  | { readonly kind: 'orphan-pods'; readonly uid: string }
+  | { readonly kind: 'orphan-pods'; readonly uid: string; readonly objectDecisions: OwnedObjectDecisions }
   /** Deletes a per-replica Service that is no longer desired. */
   | { readonly kind: 'delete-service'; readonly serviceName: string; readonly uid: string }
   /** Removes the skep.dev/recover annotation after a recovery, so that it cannot trigger another. */
@@ -159,6 +159,8 @@ export type ReconcilePlan = {
   /** Why the planner chose the step or is waiting, as a CamelCase code. `message` explains it to users. */
   readonly reason: string
   readonly message: string
+  /** The attempts to pass to the next reconcile. The last is at `step`, unless that is `none`. */
+  readonly attempts: readonly StepAttempt[]
   readonly conditions: readonly Condition[]
   readonly events: readonly PlannedKubeEvent[]
   /** Delay until the next reconcile if no event triggers one earlier. */

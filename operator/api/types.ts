@@ -64,8 +64,8 @@ const CLUSTER_SCHEMA = withCelRules(
     fieldPath: '.spec.memory',
   },
   {
-    rule: `!(${IS_BOOTSTRAPPED_CEL}) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0`,
-    message: 'spec.storage.size cannot be decreased: volumes cannot shrink',
+    rule: `!(${IS_BOOTSTRAPPED_CEL}) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || !has(oldSelf.status.storageSize) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.status.storageSize)) >= 0`,
+    message: 'spec.storage.size cannot be less than status.storageSize: volumes cannot shrink',
     fieldPath: '.spec.storage.size',
   },
   {
@@ -435,7 +435,6 @@ export type Torrent = CustomResource<'Torrent', StoredValueOf<typeof TORRENT_SPE
 export type TlsMode = NonNullable<NonNullable<TrackerClusterSpec['tls']>['mode']>
 export type Condition = StoredValueOf<typeof CONDITION_SCHEMA>
 export type MemberStatusEntry = NonNullable<TrackerClusterStatus['members']>[number]
-export type LastOperatorStep = NonNullable<TrackerClusterStatus['lastStep']>
 /** Progress of the recovery of a cluster that has permanently lost its quorum. */
 export type QuorumRecoveryStatus = NonNullable<TrackerClusterStatus['recovery']>
 

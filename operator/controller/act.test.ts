@@ -118,7 +118,7 @@ test('resizing fails with a conflict if the replica count changed, and writes th
   assert.ok(w.apiServer.get('ConfigMap', 'ns', 'demo-config')!.data?.['demo-2.json'] !== undefined)
   w.writeAndEventLog.length = 0
   await size(3, 2)
-  assert.deepEqual(w.writeAndEventLog, ['apply StatefulSet demo', 'apply ConfigMap demo-config'])
+  assert.deepEqual(w.writeAndEventLog, ['apply StatefulSet demo'])
 })
 
 test('a rollout evicts ready pods subject to the disruption budget, and deletes unready pods', async () => {

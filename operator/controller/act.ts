@@ -1,6 +1,7 @@
 // Executes the step that the planner chose. Each step checks its preconditions (UID, size, resource version)
 // and is safe to repeat after a crash at any point. If another writer changed the object first, the step
-// fails and the next reconcile plans again.
+// fails and the next reconcile plans again. A step of two writes first tries the second as a dry run, so
+// that a policy cannot leave it half done.
 
 import { hkdfSync } from 'node:crypto'
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
@@ -15,6 +16,7 @@ import { withSpecDefaults } from '../api/defaults.ts'
 import {
   CLUSTER_FINALIZER,
   ownerReferencesTo,
+  REPLICA_COUNT_ANNOTATION,
   shardNumberOf,
   USER_ACTION_ANNOTATIONS,
 } from '../api/labels.ts'
@@ -23,7 +25,9 @@ import type { ObservedCluster } from '../api/observed.ts'
 import type { ControlApiStep, OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { backupLocationOf } from '../resources/backup.ts'
+import { findMismatchPath } from '../resources/drift.ts'
 import { type BackupToRestore, buildReplicaVolumeJob } from '../resources/jobs.ts'
+import { withUserMetadata } from '../resources/metadata.ts'
 import { buildDesiredObjects, withHashAnnotation } from '../resources/objects.ts'
 import { buildNetworkKeySecret, readNetworkKeys } from '../resources/secret.ts'
 import { buildShardCluster, shardSpecOf } from '../resources/shard.ts'
@@ -61,7 +65,7 @@ export async function executeStep(
       await applyObjects(writer, step)
       break
     case 'set-size':
-      await resizeStatefulSet(writer, step)
+      await resizeStatefulSet(writer, observed, step)
       break
     case 'delete-pod':
       await evictOrDeletePod(writer, observed, step)
@@ -100,9 +104,7 @@ export async function executeStep(
       await writer.deleteObject('Service', step.serviceName, step.uid)
       break
     case 'orphan-pods':
-      await writer.deleteObject('StatefulSet', observed.trackerCluster.metadata.name, step.uid, {
-        orphan: true,
-      })
+      await deleteStatefulSetForRecreation(writer, step)
       break
     case 'delete-job':
       await writer.deleteObject('Job', step.jobName)
@@ -120,7 +122,9 @@ export async function executeStep(
 type Writer = {
   readonly context: ReconcileContext
   readonly trackerCluster: TrackerCluster
-  apply(object: KubeObject): Promise<KubeObject>
+  apply(object: KubeObject): Promise<void>
+  /** Rejects as `apply` would, but changes nothing. */
+  dryRun(object: KubeObject): Promise<void>
   patchClusterMetadata(metadata: Readonly<Record<string, unknown>>): Promise<TrackerCluster>
   deleteObject(kind: WatchedKind, name: string, uid?: string, options?: DeleteOptions): Promise<void>
 }
@@ -128,15 +132,20 @@ type Writer = {
 function createWriter(context: ReconcileContext, trackerCluster: TrackerCluster): Writer {
   const { api } = context
   const { name, namespace } = trackerCluster.metadata
-  const { recentWrites } = clusterState(context, trackerCluster)
+  const { recentWrites, admitted } = clusterState(context, trackerCluster)
   return {
     context,
     trackerCluster,
     async apply(object) {
       const done = await api.serverSideApply(object)
       recentWrites.recordWrite({ ...done, kind: object.kind }, context.nowMs())
-      return done
+      requireEffect(object, done)
+      const path = admitted.record(object, done)
+      if (path === null) return
+      const message = `the API server changed ${path} of ${object.kind} ${object.metadata.name}, which the operator accepts`
+      await api.recordEvent({ regarding: trackerCluster, type: 'Normal', reason: 'Mutated', message })
     },
+    dryRun: async (object) => requireEffect(object, await api.serverSideApply(object, { dryRun: true })),
     async patchClusterMetadata(metadata) {
       const { resourceVersion } = trackerCluster.metadata
       const done = await api.patchMetadata('TrackerCluster', namespace, name, {
@@ -153,6 +162,17 @@ function createWriter(context: ReconcileContext, trackerCluster: TrackerCluster)
   }
 }
 
+/** Throws if the API server has changed a field by which the operator controls the cluster. */
+function requireEffect({ kind, metadata, spec }: KubeObject, response: KubeObject): void {
+  for (const field of ['replicas', 'selector']) {
+    const path = findMismatchPath(spec?.[field], response.spec?.[field], `spec.${field}`)
+    if (path !== null && spec?.[field] !== undefined)
+      throw new StepFailedError(
+        `the API server changed ${path} of ${kind} ${metadata.name} to ${JSON.stringify(response.spec?.[field])}: exempt that field from mutating admission policies`,
+      )
+  }
+}
+
 function addOrRemoveFinalizer(
   { trackerCluster, patchClusterMetadata }: Writer,
   desired: boolean,
@@ -164,15 +184,10 @@ function addOrRemoveFinalizer(
 function desiredObjectsOf(
   { context, trackerCluster }: Writer,
   decisions: OwnedObjectDecisions,
+  preserved = existingStateToPreserve(context.api, trackerCluster),
 ): readonly KubeObject[] {
   const s = withSpecDefaults(trackerCluster.spec, context.operatorVersion)
-  return buildDesiredObjects(
-    trackerCluster,
-    s,
-    decisions,
-    existingStateToPreserve(context.api, trackerCluster),
-    context,
-  )
+  return buildDesiredObjects(trackerCluster, s, decisions, preserved, context)
 }
 
 async function applyObjects(
@@ -181,6 +196,7 @@ async function applyObjects(
 ): Promise<void> {
   const { api } = writer.context
   const { certificate } = existingStateToPreserve(api, writer.trackerCluster)
+  const errors: unknown[] = []
   for (const object of desiredObjectsOf(writer, objectDecisions)) {
     const { kind, metadata } = object
     if (!objects.some((o) => o.kind === kind && o.name === metadata.name)) continue
@@ -193,11 +209,16 @@ async function applyObjects(
       (await api.getFromServer(kind, metadata.namespace!, metadata.name)) !== null
     )
       continue
-    await writer.apply(object)
+    await writer.apply(object).catch((error) => errors.push(error))
   }
+  if (errors.length > 0) throw errors[0]
 }
 
-async function resizeStatefulSet(writer: Writer, step: StepOfKind<'set-size'>): Promise<void> {
+async function resizeStatefulSet(
+  writer: Writer,
+  observed: ObservedCluster,
+  step: StepOfKind<'set-size'>,
+): Promise<void> {
   const { name, namespace } = writer.trackerCluster.metadata
   const existing = await writer.context.api.getFromServer('StatefulSet', namespace, name)
   const now = existing?.spec?.replicas
@@ -208,16 +229,40 @@ async function resizeStatefulSet(writer: Writer, step: StepOfKind<'set-size'>): 
     )
   const desired = desiredObjectsOf(writer, step.objectDecisions)
   const config = desired.find((o) => o.kind === 'ConfigMap' && o.metadata.name === configMapName(name))!
+  const { resourceVersion, labels = {}, annotations } = existing.metadata
   const set = desired.find((o) => o.kind === 'StatefulSet')!
-  const { resourceVersion } = existing.metadata
-  const sized = {
-    ...set,
-    metadata: { ...set.metadata, resourceVersion },
-  }
-  // When scaling up, write the ConfigMap first so that new pods find their join addresses. When scaling down,
-  // write it last.
-  for (const object of step.toReplicas > step.fromReplicas ? [config, sized] : [sized, config])
-    await writer.apply(object)
+  const size = step.objectDecisions.replicasWhenNotHibernated
+  // Change only the size if the rest of the desired StatefulSet could not be applied.
+  const sized = observed.driftedObjects.some(({ kind }) => kind === 'StatefulSet')
+    ? {
+        ...set,
+        metadata: {
+          ...set.metadata,
+          resourceVersion,
+          labels,
+          annotations: { ...annotations, [REPLICA_COUNT_ANNOTATION]: String(size) },
+        },
+        spec: { ...existing.spec, replicas: step.toReplicas },
+      }
+    : { ...set, metadata: { ...set.metadata, resourceVersion } }
+  await writer.dryRun(sized)
+  // New pods must find their options. A later step removes those of a deleted pod.
+  if (step.toReplicas > Math.max(step.fromReplicas, observed.bootstrapConfig?.replicas ?? 0))
+    await writer.apply(config)
+  await writer.apply(sized)
+}
+
+async function deleteStatefulSetForRecreation(
+  writer: Writer,
+  { uid, objectDecisions }: StepOfKind<'orphan-pods'>,
+): Promise<void> {
+  const { context, trackerCluster } = writer
+  const { name } = trackerCluster.metadata
+  const preserved = { ...existingStateToPreserve(context.api, trackerCluster), volumeClaimTemplate: null }
+  const next = desiredObjectsOf(writer, objectDecisions, preserved).find((o) => o.kind === 'StatefulSet')!
+  // Under the same name, this would be an update of the immutable claim template.
+  await writer.dryRun({ ...next, metadata: { ...next.metadata, name: `${name}-dry-run` } })
+  await writer.deleteObject('StatefulSet', name, uid, { orphan: true })
 }
 
 async function evictOrDeletePod(
@@ -273,7 +318,8 @@ async function expandVolumeClaim(writer: Writer, step: StepOfKind<'grow-claim'>)
     )
   const className = existing.spec?.storageClassName
   const metadata = { name: step.claimName, namespace, uid: step.uid }
-  await writer.apply(buildVolumeClaim(name, metadata, { size: step.storageSize, className }))
+  const claim = buildVolumeClaim(name, metadata, { size: step.storageSize, className })
+  await writer.apply(withUserMetadata(claim, writer.trackerCluster.spec))
 }
 
 /**
@@ -300,6 +346,13 @@ async function deleteLostMemberClaimAndPod(
   observed: ObservedCluster,
   step: StepOfKind<'replace-member'>,
 ): Promise<void> {
+  const { namespace } = writer.trackerCluster.metadata
+  if (step.podUid !== null)
+    await writer.context.api.delete('Pod', namespace, step.podName, {
+      uid: step.podUid,
+      force: true,
+      dryRun: true,
+    })
   // Delete the PersistentVolumeClaim before the pod, so that the recreated pod cannot reuse the old volume.
   // Kubernetes removes the claim once the old pod is gone.
   if (step.claimUid !== null)
@@ -366,12 +419,8 @@ async function executeKeyRotationPhase(writer: Writer, step: StepOfKind<'rotate-
     },
     drop: { keysActiveFirst: keysActiveFirst.slice(0, 1), phase: 'Done' },
   } as const
-  const desired = withHashAnnotation(
-    buildNetworkKeySecret(trackerCluster, {
-      ...next[step.phase],
-      rotationId: step.rotationId,
-    }),
-  )
+  const rotated = buildNetworkKeySecret(trackerCluster, { ...next[step.phase], rotationId: step.rotationId })
+  const desired = withHashAnnotation(withUserMetadata(rotated, trackerCluster.spec))
   const { resourceVersion } = secret.metadata
   const pinned = { ...desired.metadata, resourceVersion }
   await writer.apply({ ...desired, metadata: pinned })
@@ -392,9 +441,9 @@ async function createJobIfMissing(
     // restore, and then adopts the claim by name.
     const claim = replicaClaimName(name, ordinal)
     if ((await context.api.getFromServer('PersistentVolumeClaim', namespace, claim)) === null)
-      await writer.apply(buildVolumeClaim(name, { name: claim, namespace }, s.storage))
+      await writer.apply(withUserMetadata(buildVolumeClaim(name, { name: claim, namespace }, s.storage), s))
   }
-  await writer.apply(buildReplicaVolumeJob(trackerCluster, s, purpose, ordinal, source))
+  await writer.apply(withUserMetadata(buildReplicaVolumeJob(trackerCluster, s, purpose, ordinal, source), s))
 }
 
 function resolveRestoreSource({ context, trackerCluster }: Writer): BackupToRestore {

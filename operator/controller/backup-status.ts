@@ -2,7 +2,6 @@
 
 import { Cron } from 'croner'
 import * as v from 'valibot'
-import type { ObjectOfKind } from '../api/clients.ts'
 import { BACKUP_NAME_LABEL } from '../api/labels.ts'
 import {
   type Condition,
@@ -14,6 +13,7 @@ import {
 import { formatRfc3339 } from '../api/units.ts'
 import { BACKUP_JOB_DEADLINE_SECONDS, BACKUP_START_DEADLINE_SECONDS } from '../resources/backup.ts'
 import type { ReconcileContext } from './context.ts'
+import { latestTerminationMessage } from './observe-objects.ts'
 
 /** The termination message of a successful backup Job. */
 const backupResultSchema = v.fallback(
@@ -53,23 +53,6 @@ export function backupRunsOf({ api }: ReconcileContext, { metadata }: TrackerBac
     return { state: 'succeeded', timestamp, message, ...v.parse(backupResultSchema, message) }
   })
   return runs.sort((a, b) => (a.timestamp < b.timestamp ? 1 : -1))
-}
-
-/** Returns the last line of the termination message of a Job's most recently finished pod. */
-function latestTerminationMessage(pods: readonly ObjectOfKind<'Pod'>[]): string {
-  const messages = pods.flatMap((pod) => {
-    // A webhook may have added containers.
-    const ended = pod.status?.containerStatuses?.find(({ name }) => name === 'job')?.state?.terminated
-    return ended === undefined
-      ? []
-      : [{ timestamp: ended.finishedAt ?? '', text: (ended.message ?? '').trim() }]
-  })
-  return (
-    messages
-      .sort((a, b) => (a.timestamp < b.timestamp ? 1 : -1))[0]
-      ?.text.split('\n')
-      .at(-1) ?? ''
-  )
 }
 
 type BackupStatus = NonNullable<TrackerBackup['status']> & { readonly conditions: readonly Condition[] }

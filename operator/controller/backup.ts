@@ -3,13 +3,14 @@
 
 import { ApiError, HTTP_CONFLICT, type KubeObject, type KubernetesApi } from '../api/clients.ts'
 import { withDefaultImage, withSpecDefaults } from '../api/defaults.ts'
-import { BACKUP_NAME_LABEL, DESIRED_STATE_HASH_ANNOTATION } from '../api/labels.ts'
+import { BACKUP_NAME_LABEL } from '../api/labels.ts'
 import { type ConditionState, conditionState, type TrackerBackup, type TrackerCluster } from '../api/types.ts'
 import { backupLocationOf, buildBackupJobOrCronJob, buildBackupVolumeClaim } from '../resources/backup.ts'
-import { firstDriftedFieldPath } from '../resources/drift.ts'
+import { hashOf } from '../resources/drift.ts'
+import { withUserMetadata } from '../resources/metadata.ts'
 import { withHashAnnotation } from '../resources/objects.ts'
 import { backupRunsOf, backupStatusOf } from './backup-status.ts'
-import type { ReconcileContext } from './context.ts'
+import { clusterState, type ReconcileContext } from './context.ts'
 import { isJobWithoutPod, neverBoundStateOf, toObservedStatefulSet } from './observe-objects.ts'
 import { recordChangeOfReason, writeStatusIfChanged } from './status.ts'
 
@@ -67,13 +68,15 @@ function jobsWithoutPodOf(api: KubernetesApi, { metadata }: TrackerBackup): Kube
 }
 
 async function applyBackupClaimAndJob(
-  { api, operatorVersion }: ReconcileContext,
+  context: ReconcileContext,
   backup: TrackerBackup,
   cluster: TrackerCluster,
 ): Promise<void> {
   const { namespace } = backup.metadata
+  const { api, operatorVersion } = context
+  const { admitted } = clusterState(context, cluster)
   const volume = buildBackupVolumeClaim(backup)
-  if (volume !== null) await applyBackupClaim(api, volume)
+  if (volume !== null) await applyBackupClaim(api, withUserMetadata(volume, cluster.spec))
   // Create no backup Job before the cluster has bootstrapped, because the Job would fail.
   if (cluster.status?.clusterID === undefined) return
   const size = cluster.status.replicas ?? 1
@@ -83,14 +86,13 @@ async function applyBackupClaimAndJob(
   // the backup would wait for a missing certificate.
   const plain = set === null || toObservedStatefulSet(set).clientTlsMode === 'off'
   const effective = plain ? { ...s, tls: { ...s.tls, mode: 'off' as const } } : s
-  const run = withHashAnnotation(buildBackupJobOrCronJob(backup, effective, size))
+  const run = withHashAnnotation(withUserMetadata(buildBackupJobOrCronJob(backup, effective, size), s))
   const kind = run.kind as 'Job' | 'CronJob'
   const existing = api.getCached(kind, namespace, run.metadata.name)
   // Jobs are immutable, so only a CronJob is updated.
-  if (existing === null || (kind === 'CronJob' && firstDriftedFieldPath(run, existing) !== null))
-    await api.serverSideApply(run)
+  if (existing === null || (kind === 'CronJob' && admitted.hasDrifted(run, existing)))
+    admitted.record(run, await api.serverSideApply(run))
   // A Job whose pod is refused keeps its old template, and would block the corrected one until its deadline.
-  const hashOf = ({ metadata }: KubeObject) => metadata.annotations?.[DESIRED_STATE_HASH_ANNOTATION]
   if (existing !== null && hashOf(existing) !== hashOf(run))
     for (const job of jobsWithoutPodOf(api, backup))
       if ((await api.readCreationError(job)) !== '')

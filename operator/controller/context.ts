@@ -5,10 +5,11 @@ import type { KubeObject, KubernetesApi, ReplicaControlApi } from '../api/client
 import type { ImageSpec } from '../api/defaults.ts'
 import { selectorLabels } from '../api/labels.ts'
 import { agentsTokenSecretName } from '../api/names.ts'
-import type { ReplicaStatusReport } from '../api/observed.ts'
-import type { TrackerCluster } from '../api/types.ts'
+import type { ReplicaStatusReport, StepAttempt } from '../api/observed.ts'
+import type { TrackerCluster, TrackerClusterStatus } from '../api/types.ts'
 import { createRecentWriteTracker, type RecentWriteTracker } from '../kube/recent-writes.ts'
 import type { IssueCertificate } from '../resources/certificates.ts'
+import { AdmittedObjects } from '../resources/drift.ts'
 
 export type ReconcileContext = {
   readonly api: KubernetesApi
@@ -42,8 +43,10 @@ export type ClusterReconcileState = {
   networkKeys: readonly string[]
   /** Pinned PEM certificates for TLS connections to the replicas, newest first. */
   pinnedCertificates: readonly string[]
-  /** Error message of the last step that a reconcile executed, or '' if it succeeded. */
-  lastStepError: string
+  attempts: readonly StepAttempt[]
+  readonly admitted: AdmittedObjects
+  /** A status that could not be written, and the UID and status of the stored resource at that time, as JSON. */
+  unsavedStatus: { readonly status: TrackerClusterStatus; readonly stored: string } | null
   /** The cached Nodes and the namespace's Pod Security level, which determine whether multicast can work. */
   multicastCache: {
     readonly nodes: readonly KubeObject[] | null
@@ -79,7 +82,9 @@ export function clusterState(
     lastReports: new Map(),
     networkKeys: [],
     pinnedCertificates: [],
-    lastStepError: '',
+    attempts: [],
+    admitted: new AdmittedObjects(),
+    unsavedStatus: null,
     multicastCache: null,
     lastSettingsSync: { generationLeaderAndTerm: '', recordedAtMs: 0 },
   }

@@ -3,6 +3,7 @@
 
 import type { KubeObject, ObjectOfKind } from '../api/clients.ts'
 import {
+  CLUSTER_GENERATION_ANNOTATION,
   COMPONENT_LABEL,
   JOB_PURPOSE_LABEL,
   POD_NAME_LABEL,
@@ -39,6 +40,7 @@ export function toObservedStatefulSet(object: ObjectOfKind<'StatefulSet'>): Obse
     podTemplateRevision:
       status?.observedGeneration === object.metadata.generation ? (status?.updateRevision ?? '') : '',
     storage: claimTemplateOf(object)?.metadata.annotations?.[REQUESTED_STORAGE_ANNOTATION],
+    claimLabels: claimTemplateOf(object)?.metadata.labels,
   }
 }
 
@@ -158,7 +160,10 @@ export function toObservedPerReplicaService(
 const JOB_PURPOSES: readonly string[] = ['restore', 'recover', 'purge'] satisfies JobPurpose[]
 
 /** Converts a restore, recover or purge Job to its observed state. Returns null for any other Job. */
-export function toObservedJob(object: ObjectOfKind<'Job'>): ObservedJob | null {
+export function toObservedJob(
+  object: ObjectOfKind<'Job'>,
+  pods: readonly ObjectOfKind<'Pod'>[],
+): ObservedJob | null {
   const purpose = object.metadata.labels?.[JOB_PURPOSE_LABEL] ?? ''
   const ordinal = Number(object.metadata.labels?.[REPLICA_ORDINAL_LABEL])
   if (!JOB_PURPOSES.includes(purpose) || !Number.isSafeInteger(ordinal)) return null
@@ -170,8 +175,30 @@ export function toObservedJob(object: ObjectOfKind<'Job'>): ObservedJob | null {
     purpose: purpose as JobPurpose,
     ordinal,
     state: holds('Complete') !== undefined ? 'succeeded' : failed !== undefined ? 'failed' : 'running',
-    failureMessage: failed === undefined ? '' : `${failed.reason ?? ''}: ${failed.message ?? ''}`,
+    isWithoutPod: isJobWithoutPod(object),
+    clusterGeneration: Number(object.metadata.annotations?.[CLUSTER_GENERATION_ANNOTATION]),
+    failureMessage:
+      failed === undefined
+        ? ''
+        : latestTerminationMessage(pods) || `${failed.reason ?? ''}: ${failed.message ?? ''}`,
   }
+}
+
+/** Returns the last line of the termination message of a Job's most recently finished pod. */
+export function latestTerminationMessage(pods: readonly ObjectOfKind<'Pod'>[]): string {
+  const messages = pods.flatMap((pod) => {
+    // A webhook may have added containers.
+    const ended = pod.status?.containerStatuses?.find(({ name }) => name === 'job')?.state?.terminated
+    return ended === undefined
+      ? []
+      : [{ timestamp: ended.finishedAt ?? '', text: (ended.message ?? '').trim() }]
+  })
+  return (
+    messages
+      .sort((a, b) => (a.timestamp < b.timestamp ? 1 : -1))[0]
+      ?.text.split('\n')
+      .at(-1) ?? ''
+  )
 }
 
 /** True if a Job is unfinished but has no pod, which may mean that its pod was rejected. */

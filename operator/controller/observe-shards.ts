@@ -1,23 +1,22 @@
 // Observes the other shards of a TrackerCluster (docs/kubernetes/sharding.md): their resources and the
 // routing table.
 
-import type { ControlApiAddress, KubernetesApi } from '../api/clients.ts'
+import type { ControlApiAddress } from '../api/clients.ts'
 import { SHARD_OF_LABEL, SHARD_REMOVED_LABEL, shardNumberOf } from '../api/labels.ts'
 import type { ObservedReplicaStatus, ObservedShard, ObservedSharding } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { firstDriftedFieldPath } from '../resources/drift.ts'
 import { buildShardCluster, shardSpecOf } from '../resources/shard.ts'
 import { clusterState, type ReconcileContext } from './context.ts'
 
 /** Returns the TrackerClusters of the other shards, in order. */
-export function observeShardClusters(api: KubernetesApi, root: TrackerCluster): ObservedShard[] {
-  return api
+export function observeShardClusters(context: ReconcileContext, root: TrackerCluster): ObservedShard[] {
+  const { admitted } = clusterState(context, root)
+  return context.api
     .listCached('TrackerCluster', root.metadata.namespace, { [SHARD_OF_LABEL]: root.metadata.name })
     .filter(({ metadata }) => metadata.labels?.[SHARD_REMOVED_LABEL] === undefined)
     .map((cluster) => {
       const id = shardNumberOf(cluster)
-      const isOutdated =
-        firstDriftedFieldPath(buildShardCluster(root, id, shardSpecOf(root)), cluster) !== null
+      const isOutdated = admitted.hasDrifted(buildShardCluster(root, id, shardSpecOf(root)), cluster)
       return { id, cluster, isOutdated }
     })
     .sort((a, b) => a.id - b.id)

@@ -3,7 +3,14 @@
 
 import { hkdfSync } from 'node:crypto'
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
-import type { ControlApiAddress, KubeObject, KubernetesApi, ObjectOfKind } from '../api/clients.ts'
+import {
+  ApiError,
+  type ControlApiAddress,
+  HTTP_FORBIDDEN,
+  type KubeObject,
+  type KubernetesApi,
+  type ObjectOfKind,
+} from '../api/clients.ts'
 import { withDefaultImage, withSpecDefaults } from '../api/defaults.ts'
 import { CLUSTER_NAME_LABEL, selectorLabels } from '../api/labels.ts'
 import { certificateSecretName, configMapName, networkKeySecretName, udpServiceName } from '../api/names.ts'
@@ -22,8 +29,7 @@ import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { decideOwnedObjects } from '../plan/decisions.ts'
 import { readCaFromSecret, requiredCertificate, TLS_SECRET_ENTRIES } from '../resources/certificates.ts'
-import { readBootstrapConfig } from '../resources/config.ts'
-import { firstDriftedFieldPath } from '../resources/drift.ts'
+import { readBootstrapConfig, readSharedOptions } from '../resources/config.ts'
 import { buildDesiredObjects, type SecretGenerators, type StateToPreserve } from '../resources/objects.ts'
 import { readNetworkKeys } from '../resources/secret.ts'
 import { claimTemplateOf } from '../resources/statefulset.ts'
@@ -49,7 +55,7 @@ export async function observeCluster(
 ): Promise<ObservedCluster> {
   const { api, operatorVersion, defaultImage } = context
   const requested = withDefaultImage(cluster, defaultImage)
-  const shards = observeShardClusters(api, requested)
+  const shards = observeShardClusters(context, requested)
   const trackerCluster = withDrainingShards(requested, shards)
   const { name, namespace } = trackerCluster.metadata
   const state = clusterState(context, trackerCluster)
@@ -74,7 +80,7 @@ export async function observeCluster(
     // Check whether the watch caches are stale before querying the replicas. The caches may catch up during
     // the queries, but the objects already read from them would still be stale.
     staleCacheReason: staleCacheReason(context, trackerCluster, state),
-    lastStepError: state.lastStepError,
+    attempts: state.attempts,
     bootstrapConfig: config === null ? null : readBootstrapConfig(config),
     networkKey,
     certificate,
@@ -91,7 +97,13 @@ export async function observeCluster(
     ),
     jobs: api
       .listCached('Job', namespace, selectorLabels(name, 'job'))
-      .flatMap((j) => toObservedJob(j) ?? []),
+      .flatMap(
+        (j) =>
+          toObservedJob(
+            j,
+            api.listCached('Pod', namespace, { 'batch.kubernetes.io/job-name': j.metadata.name }),
+          ) ?? [],
+      ),
   }
   const [volumeClaims, members, multicast, podCreationError] = await Promise.all([
     observeVolumeClaims(api, trackerCluster),
@@ -222,10 +234,11 @@ const EMPTY_SECRET_GENERATORS: Pick<SecretGenerators, 'generateNetworkKey' | 'is
 }
 
 function findDriftedObjects(
-  { api, operatorVersion, nowMs }: ReconcileContext,
+  context: ReconcileContext,
   resource: TrackerCluster,
   decisions: OwnedObjectDecisions,
 ): DriftedObject[] {
+  const { api, operatorVersion, nowMs } = context
   const desired = buildDesiredObjects(
     resource,
     withSpecDefaults(resource.spec, operatorVersion),
@@ -241,11 +254,12 @@ function findDriftedObjects(
     const { name } = object.metadata
     const existing = getOwnedObject(api, resource, kind, name)
     if (existing === null) return [{ kind, name, isMissing: true }]
+    const changesOptions = kind === 'ConfigMap' && readSharedOptions(object) !== readSharedOptions(existing)
     // Never report the network key Secret as drifted, because only a key rotation may change it.
     return name === networkKeySecretName(resource.metadata.name) ||
-      firstDriftedFieldPath(object, existing) === null
+      !clusterState(context, resource).admitted.hasDrifted(object, existing)
       ? []
-      : [{ kind, name, isMissing: false }]
+      : [{ kind, name, isMissing: false, changesOptions }]
   })
 }
 
@@ -283,7 +297,10 @@ async function readCertificateSecret(
   const desired = requiredCertificate(resource.metadata.name, withSpecDefaults(resource.spec))
   if (desired === null) return null
   const { secretName, isOperatorGenerated } = desired
-  const secret = await readSecret(api, resource, secretName, isOperatorGenerated)
+  const secret = await readSecret(api, resource, secretName, isOperatorGenerated).catch((error) =>
+    error instanceof ApiError && error.code === HTTP_FORBIDDEN ? error : Promise.reject(error),
+  )
+  if (secret instanceof ApiError) return { ...desired, error: `cannot be read (${secret.message})` }
   pinReplicaCertificate(state, secret?.data?.['tls.crt'])
   const missing = TLS_SECRET_ENTRIES.filter((entry) => (secret?.data?.[entry] ?? '') === '')
   const error =

@@ -1,61 +1,86 @@
 // Reconciles one TrackerCluster: observes, plans one step, executes it and writes the status. The status is
-// written even if the step fails.
+// written even if the step fails, and the next reconcile goes on even if the status cannot be written.
 
 import { isWriteConflict } from '../api/clients.ts'
+import type { ObservedCluster } from '../api/observed.ts'
 import type { ReconcilePlan } from '../api/steps.ts'
 import type { TrackerCluster, TrackerClusterStatus } from '../api/types.ts'
+import { withOutcome } from '../plan/attempts.ts'
 import { planReconcile } from '../plan/plan.ts'
 import { executeStep } from './act.ts'
 import { clusterKey, clusterState, type ReconcileContext } from './context.ts'
 import { observeCluster } from './observe.ts'
 import { writeStatusIfChanged } from './status.ts'
 
-/** Result of a reconcile, or null if the resource no longer exists. */
-export type ReconcileResult = { readonly plan: ReconcilePlan; readonly wroteStatus: boolean } | null
+const STATUS_RETRY_MS = 2000
 
-/**
- * Reconciles one TrackerCluster. Rejects if the step or the status write fails, so that the work queue
- * retries with backoff. `onStep` is called with the result of the step, if there is one.
- */
+/** Result of a reconcile, or null if the resource no longer exists. */
+export type ReconcileResult = {
+  readonly plan: ReconcilePlan
+  readonly wroteStatus: boolean
+  /** Why the step and the status write failed, or null. */
+  readonly stepError: unknown
+  readonly statusError: unknown
+} | null
+
+/** Reconciles one TrackerCluster. Rejects only if it cannot be observed; the planner retries failed steps. */
 export async function reconcileCluster(
   context: ReconcileContext,
   namespace: string,
   name: string,
-  onStep: (step: string, result: 'done' | 'failed') => void = () => {},
 ): Promise<ReconcileResult> {
   const found = context.api.getCached('TrackerCluster', namespace, name)
   if (found === null) {
     context.clusterStates.delete(clusterKey(namespace, name))
     return null
   }
-  const seen = await observeCluster(context, found)
-  const planned = planReconcile(seen, context.nowMs())
-  let resource = seen.trackerCluster
-  let failure: unknown = null
+  const state = clusterState(context, found)
+  const stored = JSON.stringify([found.metadata.uid, found.status])
+  const unsaved = state.unsavedStatus?.stored === stored ? state.unsavedStatus.status : null
+  // A recovery deletes volumes, so it advances only by phases that survive a restart of the operator.
+  const current = unsaved ? { ...found, status: { ...unsaved, recovery: found.status?.recovery } } : found
+  const seen = await observeCluster(context, current)
+  const plan = planReconcile(seen, context.nowMs())
+  const { resource, stepError } = await executePlan(context, seen, plan)
+  const result = { plan, stepError, wroteStatus: false, statusError: null }
+  // Write the status only if the watch caches that it was computed from were up to date.
+  if (seen.staleCacheReason !== null) return result
+  state.unsavedStatus = null
   try {
-    resource = await executeStep(context, seen, planned.step)
-    if (planned.step.kind !== 'none') clusterState(context, resource).lastStepError = ''
-    for (const event of planned.events) await context.api.recordEvent({ regarding: found, ...event })
-  } catch (error) {
-    failure = error
-    const message = errorMessageOf(error)
-    // Write conflicts (HTTP 409) are routine, so only other errors are recorded as a Warning event.
-    if (!isWriteConflict(error)) {
-      clusterState(context, resource).lastStepError = message
-      await context.api.recordEvent({
-        regarding: found,
-        type: 'Warning',
-        reason: 'StepFailed',
-        message,
-      })
-    }
+    const asStored = { ...resource, status: found.status ?? {} }
+    return { ...result, wroteStatus: await writeClusterStatusIfChanged(context, asStored, plan.status) }
+  } catch (statusError) {
+    state.unsavedStatus = { status: plan.status, stored }
+    await recordFailure(context, found, 'StatusWriteFailed', statusError)
+    const requeueAfterMs = Math.min(plan.requeueAfterMs, STATUS_RETRY_MS)
+    return { ...result, plan: { ...plan, requeueAfterMs }, statusError }
   }
-  if (planned.step.kind !== 'none') onStep(planned.step.kind, failure === null ? 'done' : 'failed')
-  // Write the TrackerCluster's status only if the watch caches that it was computed from were up to date.
-  const wroteStatus =
-    seen.staleCacheReason === null && (await writeClusterStatusIfChanged(context, resource, planned.status))
-  if (failure !== null) throw failure
-  return { plan: planned, wroteStatus }
+}
+
+async function executePlan(context: ReconcileContext, seen: ObservedCluster, plan: ReconcilePlan) {
+  const regarding = seen.trackerCluster
+  const state = clusterState(context, regarding)
+  const outcome = await executeStep(context, seen, plan.step).then(
+    (resource) => ({ resource, stepError: null }),
+    (stepError: unknown) => ({ resource: regarding, stepError }),
+  )
+  const { stepError } = outcome
+  const error = stepError === null ? '' : errorMessageOf(stepError)
+  state.attempts = plan.step.kind === 'none' ? plan.attempts : withOutcome(plan.attempts, error)
+  for (const event of plan.events) await context.api.recordEvent({ regarding, ...event })
+  if (stepError !== null) await recordFailure(context, regarding, 'StepFailed', stepError)
+  return outcome
+}
+
+/** Records a Warning event, except for a write conflict, which is routine. */
+async function recordFailure(
+  { api }: ReconcileContext,
+  regarding: TrackerCluster,
+  reason: string,
+  error: unknown,
+) {
+  if (!isWriteConflict(error))
+    await api.recordEvent({ regarding, type: 'Warning', reason, message: errorMessageOf(error) })
 }
 
 export function errorMessageOf(error: unknown): string {

@@ -1,7 +1,14 @@
 // Checks before every reconcile that the CRDs are current and that this operator manages the cluster.
 
 import { isDeepStrictEqual } from 'node:util'
-import { ApiError, HTTP_FORBIDDEN, type KubeObject, type WatchedKind } from '../api/clients.ts'
+import {
+  ApiError,
+  HTTP_FORBIDDEN,
+  isWriteConflict,
+  type KubeObject,
+  type WatchedKind,
+} from '../api/clients.ts'
+import { OPERATOR_ANNOTATION } from '../api/labels.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { type CachingKubernetesApi, getObjectOrNull } from '../kube/api.ts'
 import type { KubeClient } from '../kube/client.ts'
@@ -92,7 +99,14 @@ export class ReconcileGuard {
     if (action === 'claim-if-gone' && !(takesOver && (await this.isGone(cluster.status!.operator!))))
       return RECHECK_INTERVAL_MS
     // The resource version is a precondition, so only one of several claims succeeds.
-    await api.putStatus(cluster, { ...cluster.status, operator: identity })
+    try {
+      await api.putStatus(cluster, { ...cluster.status, operator: identity })
+    } catch (error) {
+      // Other operators ignore an assigned cluster even without the claim.
+      if (!isWriteConflict(error) && cluster.metadata.annotations?.[OPERATOR_ANNOTATION] === identity)
+        return null
+      throw error
+    }
     const message = `the operator ${identity} manages this cluster`
     await api.recordEvent({ regarding: cluster, type: 'Normal', reason: 'OperatorAssigned', message })
     return CATCH_UP_MS

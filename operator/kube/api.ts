@@ -122,10 +122,10 @@ function createApiWriteMethods(
     contentType = 'application/json',
   ) => (await kube.request({ method, path, body, contentType })) as KubeObject
   return {
-    serverSideApply: async (object) => {
+    serverSideApply: async (object, { dryRun } = {}) => {
       const { name, namespace } = object.metadata
       const path = apiPathOf(object.kind as WatchedKind, namespace!, name)
-      const query = `?fieldManager=${FIELD_MANAGER}&force=true`
+      const query = `?fieldManager=${FIELD_MANAGER}&force=true${dryRun ? '&dryRun=All' : ''}`
       try {
         return await write('PATCH', path + query, object, 'application/apply-patch+yaml')
       } catch (error) {
@@ -147,7 +147,7 @@ function createApiWriteMethods(
       const path = `${apiPathOf(kind as WatchedKind, namespace!, name, 'status')}?fieldValidation=Strict`
       return write('PUT', path, object)
     },
-    delete: async (kind, namespace, name, { uid, resourceVersion, force, orphan }) =>
+    delete: async (kind, namespace, name, { uid, resourceVersion, force, orphan, dryRun }) =>
       void (await nullOnStatus(
         HTTP_NOT_FOUND,
         write('DELETE', apiPathOf(kind, namespace, name), {
@@ -155,6 +155,7 @@ function createApiWriteMethods(
           kind: 'DeleteOptions',
           propagationPolicy: orphan ? 'Orphan' : 'Background',
           ...(uid === undefined ? {} : { preconditions: { uid, resourceVersion } }),
+          ...(dryRun ? { dryRun: ['All'] } : {}),
           ...(force ? { gracePeriodSeconds: 0 } : {}),
         }),
       )),
@@ -192,10 +193,10 @@ function withSecretCache(api: CachingKubernetesApi): CachingKubernetesApi {
       const found = await api.getFromServer(kind, namespace, name)
       return kind === 'Secret' ? keep(`${namespace}/${name}`, found) : found
     },
-    async serverSideApply(object) {
-      const done = await api.serverSideApply(object)
+    async serverSideApply(object, options) {
+      const done = await api.serverSideApply(object, options)
       const { name, namespace } = object.metadata
-      return object.kind === 'Secret' ? keep(`${namespace}/${name}`, done) : done
+      return object.kind === 'Secret' && !options?.dryRun ? keep(`${namespace}/${name}`, done) : done
     },
   }
 }

@@ -3,7 +3,7 @@
 
 import { formatCount } from '@skep/wire/format.ts'
 import { replicaPodLabelSelector } from '../api/labels.ts'
-import type { ReplicaStatusReport } from '../api/observed.ts'
+import type { ReplicaStatusReport, StepAttempt } from '../api/observed.ts'
 import type { Condition, ConditionType, MemberStatusEntry, TrackerClusterStatus } from '../api/types.ts'
 import { type ConditionState, conditionState, nextCondition } from '../api/types.ts'
 import { formatRfc3339, parseTimestampMs } from '../api/units.ts'
@@ -15,7 +15,8 @@ import { servicesReadyCondition } from './infrastructure.ts'
 import { whyPodCannotStart } from './lifecycle.ts'
 import { countKnownVoters } from './membership.ts'
 import { maxSchedulableReplicas, multicastReadyCondition } from './multicast.ts'
-import { worstConditionOfShards } from './shards/status.ts'
+import { stalledConditionOfShards, worstConditionOfShards } from './shards/status.ts'
+import { storageSizeOf } from './storage.ts'
 import {
   countReadyPods,
   isUnavailableOptionalReplica,
@@ -35,9 +36,12 @@ import {
 
 /** The Stalled condition becomes True after the operator has waited this long for the same reason. */
 const STALLED_AFTER_WAITING_MS = 600_000
-const STALLED_AFTER_REPEATED_STEPS = 5
-/** The Stalled condition becomes True when the same failing step has been chosen this many times. */
-const STALLED_AFTER_FAILED_STEPS = 3
+/** Attempts at one step that set a condition. They take 6 and 30 seconds. Stalled ends a `helm --wait`. */
+const DEGRADED_AFTER_ATTEMPTS = 3
+const STALLED_AFTER_ATTEMPTS = 5
+const MAX_REPORTED_STEPS = 3
+/** Matches the reasons to wait that only the user can end. */
+const STALLED_REASON_PATTERN = /^(InvalidSpec|VersionSkew|RestoreFailed)$/
 /** Minimum number of announces needed to judge whether client IPs are preserved. */
 const MIN_ANNOUNCES_FOR_NAT_CHECK = 200
 /** Fraction of the announces from shared private addresses at which client IPs count as replaced. */
@@ -55,7 +59,7 @@ export function computeClusterConditions(
   v: PlannerView,
   decision: PlannerDecision,
   settled: boolean,
-  repeated: number,
+  attempts: readonly StepAttempt[],
 ): Condition[] {
   const health = clusterHealthOf(v, { members: memberStatusEntriesOf(v), voters: countKnownVoters(v) })
   const formed = ONCE_READY_REASON_PATTERN.test(
@@ -63,7 +67,8 @@ export function computeClusterConditions(
   )
   // A new or hibernated cluster is not expected to serve.
   const outage = formed && !v.spec.hibernated ? health.outage : null
-  const degraded = worstConditionOfShards(v, 'Degraded', degradedCondition(v, decision, health.fault))
+  const own = withBlockedSteps(degradedCondition(v, decision, health.fault), attempts)
+  const degraded = worstConditionOfShards(v, 'Degraded', own)
   const all: Record<ConditionType, ConditionState | null> = {
     Ready: readyCondition(v, health, formed),
     Progressing: settled
@@ -75,7 +80,8 @@ export function computeClusterConditions(
           decision.reason,
           decision.message,
         ),
-    // Helm 4, Flux and other users of kstatus wait while this condition is True.
+    // Helm 4, Flux and other users of kstatus take the first of these two that is True, and fail or wait.
+    Stalled: stalledCondition(v, decision, settled, attempts),
     Reconciling: conditionState(
       isAtRest(decision, settled) ? 'False' : 'True',
       decision.reason,
@@ -87,7 +93,6 @@ export function computeClusterConditions(
       'QuorumAtRisk',
       outage ?? health.risk ?? quorumAtRiskCondition(v),
     ),
-    Stalled: stalledCondition(v, decision, settled, repeated),
     ClientIPPreserved: clientIPPreservedCondition(v),
     ServicesReady: servicesReadyCondition(v),
     MulticastReady: multicastReadyCondition(v),
@@ -260,21 +265,41 @@ function quorumAtRiskCondition(v: PlannerView): ConditionState {
   )
 }
 
+/** Describes the steps that are still due after `minCount` attempts. Returns null if there are none. */
+function blockedStepsCondition(attempts: readonly StepAttempt[], minCount: number): ConditionState | null {
+  const blocked = attempts
+    .filter(({ isDue, count }) => isDue && count >= minCount)
+    .sort((a, b) => a.checkIndex - b.checkIndex || (a.key < b.key ? -1 : 1))
+  if (blocked.length === 0) return null
+  const texts = blocked
+    .slice(0, MAX_REPORTED_STEPS)
+    .map(({ message, error }) =>
+      error === '' ? `step repeated without effect: ${message}` : `step keeps failing (${message}): ${error}`,
+    )
+  if (blocked.length > texts.length) texts.push(`and ${blocked.length - texts.length} more`)
+  const reason = blocked.some(({ error }) => error !== '') ? 'RepeatedStepFailure' : 'NoProgress'
+  return conditionState('True', reason, texts.join('; '))
+}
+
+/** Adds the blocked steps to the Degraded condition. Another problem keeps its reason. */
+function withBlockedSteps(degraded: ConditionState, attempts: readonly StepAttempt[]): ConditionState {
+  const blocked = blockedStepsCondition(attempts, DEGRADED_AFTER_ATTEMPTS)
+  if (blocked === null) return degraded
+  return degraded.status === 'True'
+    ? { ...degraded, message: `${degraded.message}; ${blocked.message}` }
+    : blocked
+}
+
 function stalledCondition(
   v: PlannerView,
   decision: PlannerDecision,
   settled: boolean,
-  repeated: number,
+  attempts: readonly StepAttempt[],
 ): ConditionState {
-  const { lastStepError } = v.observed
-  if (repeated >= STALLED_AFTER_FAILED_STEPS && lastStepError !== '')
-    return conditionState(
-      'True',
-      'RepeatedStepFailure',
-      `step keeps failing (${decision.message}): ${lastStepError}`,
-    )
-  if (repeated >= STALLED_AFTER_REPEATED_STEPS)
-    return conditionState('True', 'NoProgress', `step repeated without effect: ${decision.message}`)
+  const blocked = blockedStepsCondition(attempts, STALLED_AFTER_ATTEMPTS) ?? stalledConditionOfShards(v)
+  if (blocked !== null) return blocked
+  if (STALLED_REASON_PATTERN.test(decision.reason))
+    return conditionState('True', decision.reason, decision.message)
   const since = waitStartTimeMs(v, decision, settled)
   if (since !== null && !isAtRest(decision, settled) && v.nowMs - since >= STALLED_AFTER_WAITING_MS)
     return conditionState(
@@ -287,7 +312,8 @@ function stalledCondition(
 
 function waitStartTimeMs(v: PlannerView, decision: PlannerDecision, settled: boolean): number | null {
   if (settled || decision.step.kind !== 'none') return null
-  const { waiting } = v.status
+  const { waiting, observedGeneration } = v.status
+  if (observedGeneration !== v.observed.trackerCluster.metadata.generation) return v.nowMs
   // A long migration is not stalled as long as slots move.
   const { shards = [] } = v.observed.sharding?.list ?? {}
   if (v.status.shards?.some(({ id, slots }) => slots < (shards.find((s) => s.id === id)?.slots ?? 0)))
@@ -378,6 +404,7 @@ export function computeClusterStatus(
     ),
     peers: roundOrKeepPreviousValue(before.peers, leader?.statusReport.peerCount ?? before.peers ?? 0),
     memory: tableMemoryOf(v),
+    storageSize: storageSizeOf(v),
     version,
     announceURLs: announceURLs.length === 0 ? undefined : announceURLs,
     operator: before.operator,

@@ -1,11 +1,10 @@
-// Planner checks for the cluster lifecycle: deletion, owned objects, bootstrap, hibernation and volumes. They
+// Planner checks for the cluster lifecycle: deletion, bootstrap, hibernation and volumes. They
 // never modify a cluster whose ID differs from the recorded one, and never bootstrap a cluster where one may
 // already exist.
 
 import { formatCount } from '@skep/wire/format.ts'
 import { CLUSTER_FINALIZER } from '../api/labels.ts'
 import { parseOrdinalSuffix } from '../api/names.ts'
-import { parseByteQuantity } from '../api/units.ts'
 import { formatFieldErrors, validateCluster } from '../api/validate.ts'
 import { recordedOrReportedClusterId } from './decisions.ts'
 import { type PlannerDecision, type PlannerView, podNameOf, resizeStep, waitDecision } from './view.ts'
@@ -13,6 +12,9 @@ import { type PlannerDecision, type PlannerView, podNameOf, resizeStep, waitDeci
 export function planClusterDeletion(v: PlannerView): PlannerDecision | null {
   const { metadata } = v.observed.trackerCluster
   if (metadata.deletionTimestamp === undefined) return null
+  // Kubernetes must not delete volumes that the spec retains.
+  const release = planClaimRelease(v)
+  if (release !== null) return release
   if (!(metadata.finalizers ?? []).includes(CLUSTER_FINALIZER))
     return waitDecision(
       'Deleting',
@@ -158,20 +160,6 @@ export function waitForOldVolumeDeletion(v: PlannerView): PlannerDecision | null
   return waitDecision('WaitingForOldVolumes', `waiting for ${claim.name} of an earlier cluster to be deleted`)
 }
 
-export function planApplyOfDriftedObjects(v: PlannerView): PlannerDecision | null {
-  const { objectDecisions, observed } = v
-  const objects = observed.driftedObjects.filter(
-    (d) => d.kind !== 'StatefulSet' || objectDecisions.mayStartPods,
-  )
-  if (objects.length === 0) return null
-  const absent = objects.every((o) => o.isMissing)
-  return {
-    step: { kind: 'apply', objects: objects.map(({ kind, name }) => ({ kind, name })), objectDecisions },
-    reason: absent ? 'Creating' : 'Applying',
-    message: `${absent ? 'creating' : 'updating'} ${objects.map((o) => `${o.kind} ${o.name}`).join(', ')}`,
-  }
-}
-
 /**
  * Halts the planner if a replica reports a different cluster ID, because any step could destroy one of the
  * two clusters.
@@ -237,7 +225,7 @@ function planRestoreFromBackup(v: PlannerView): PlannerDecision | null {
   if (job.state === 'failed')
     return waitDecision(
       'RestoreFailed',
-      `failed to restore the backup (${job.failureMessage}): fix spec.restoreFrom or the backup that it refers to, then delete Job ${job.name}`,
+      `failed to restore the backup (${job.failureMessage}): fix spec.restoreFrom, or fix the backup and delete Job ${job.name}`,
     )
   return waitDecision(
     'Restoring',
@@ -299,30 +287,5 @@ export function planUnusedClaimDeletion(v: PlannerView): PlannerDecision | null 
     step: { kind: 'delete-claim', claimName: claim.name, uid: claim.uid },
     reason: 'ScalingDown',
     message: `deleting the volume of ${podNameOf(v, claim.ordinal)}, which left the cluster, because spec.storage.retention is Delete`,
-  }
-}
-
-/**
- * Expands claims that are smaller than `spec.storage.size`. The CRD schema rejects a decrease. Claims that no
- * replica uses are left unchanged.
- */
-export function planVolumeExpansion(v: PlannerView): PlannerDecision | null {
-  const { statefulSet } = v.observed
-  const { size } = v.spec.storage
-  const bytes = parseByteQuantity(size) ?? 0
-  if (statefulSet === null || v.leader === null) return null
-  const claim = [...v.claims.values()].find(
-    (c) =>
-      c.ordinal < statefulSet.replicasWhenNotHibernated &&
-      c.phase === 'Bound' &&
-      !c.isTerminating &&
-      c.requestedStorageBytes > 0 &&
-      c.requestedStorageBytes < bytes,
-  )
-  if (claim === undefined) return null
-  return {
-    step: { kind: 'grow-claim', claimName: claim.name, uid: claim.uid, storageSize: size },
-    reason: 'ExpandingVolumes',
-    message: `expanding ${claim.name} to ${size} to match spec.storage.size`,
   }
 }

@@ -189,20 +189,22 @@ export function waitForReplacementToCatchUp(v: PlannerView): PlannerDecision | n
 }
 
 /**
- * Removes unreachable members that have no desired pod, such as those left by manual changes or a recovery.
+ * Removes stopped members that have no desired pod: those left by a scale-down, manual changes or a recovery.
  */
 export function planRemovalOfMemberWithoutPod(v: PlannerView): PlannerDecision | null {
   const leader = v.leader!
   const limit = Math.max(desiredPodCount(v), v.observed.statefulSet?.replicas ?? 0)
   const orphan = v.raftMembers.find(
-    (m) => !m.isReachableFromLeader && (m.podOrdinal === null || m.podOrdinal >= limit),
+    (m) =>
+      ordinalSortKey(m) >= limit &&
+      (!m.isReachableFromLeader || (!m.isVoter && m.podOrdinal !== null && !v.pods.has(m.podOrdinal))),
   )
   if (orphan === undefined || !removalKeepsQuorum(v, orphan)) return null
   return removeMemberDecision(
     leader,
     orphan,
     'OrphanedMember',
-    `member ${orphan.name} is unreachable and has no desired pod`,
+    `member ${orphan.name} does not run and has no desired pod`,
   )
 }
 
@@ -307,6 +309,17 @@ function learnersReadyForPromotion(v: PlannerView): RaftMemberWithHealth[] {
       (m) => !m.isVoter && m.isCaughtUp && m.replacedMemberID === '0' && !m.isDiskFailing && !m.isDraining,
     )
     .filter((m) => m.podOrdinal !== null && m.podOrdinal < v.desiredScale.replicas)
+    .filter((m) => !leavingMembersOf(v).includes(m) && !v.pods.get(m.podOrdinal!)?.isTerminating)
+}
+
+/** Returns the members that still serve, although the StatefulSet no longer includes their pods. */
+export function leavingMembersOf(v: PlannerView): RaftMemberWithHealth[] {
+  const size = v.observed.statefulSet?.replicas ?? Number.POSITIVE_INFINITY
+  return v.raftMembers.filter((m) => m.isReachableFromLeader && (m.podOrdinal ?? -1) >= size)
+}
+
+export function waitForLeavingMembers(leaving: readonly RaftMemberWithHealth[]): PlannerDecision {
+  return waitDecision('ScalingDown', `waiting for ${joinNames(leaving)} to stop`, 1000)
 }
 
 export function planScaleUp(v: PlannerView): PlannerDecision | null {
@@ -418,8 +431,9 @@ function leaderRemovedByScaleDown(v: PlannerView): RaftLeader | null {
 }
 
 /**
- * Scales down by one replica: transfers leadership if needed, drains the highest ordinal, removes its Raft
- * member, and then shrinks the StatefulSet. The volume is handled afterwards.
+ * Scales down by one replica: the one with the highest ordinal. A learner's pod stops first and its member is
+ * removed afterward, because only a terminating pod can serve while load balancers withdraw from its node. A
+ * voter that could not be demoted is drained and removed before its pod stops.
  */
 export function planScaleDown(v: PlannerView): PlannerDecision | null {
   const { statefulSet } = v.observed
@@ -445,12 +459,12 @@ export function planScaleDown(v: PlannerView): PlannerDecision | null {
         `cannot remove the leader ${leader.podName} yet: no other voter is ready to take over`,
       )
   }
-  const member = v.raftMembers.find((m) => m.podOrdinal === top)
+  const member = votersOf(v).find((m) => m.podOrdinal === top)
   if (member === undefined)
     return {
       step: resizeStep(v, top, 'shrink'),
       reason: 'ScalingDown',
-      message: `${podNameOf(v, top)} is no longer a member: scaling down to ${formatCount(top, 'replica')}`,
+      message: `${podNameOf(v, top)} does not vote: scaling down to ${formatCount(top, 'replica')}`,
     }
   if (
     member.isLeader &&
@@ -465,6 +479,8 @@ export function planScaleDown(v: PlannerView): PlannerDecision | null {
       'QuorumAtRisk',
       `cannot remove ${member.name}: too few of the other voters are reachable`,
     )
+  // The tracker could promote a leaving learner in place of this voter.
+  if (leavingMembersOf(v).length > 0) return waitForLeavingMembers(leavingMembersOf(v))
   const drain = planDrainBeforeRemoval(v, member, top)
   if (drain !== null) return drain
   return removeMemberDecision(

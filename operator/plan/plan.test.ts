@@ -5,8 +5,10 @@ import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
+import type { StepAttempt } from '../api/observed.ts'
 import type { TrackerClusterStatus } from '../api/types.ts'
 import { parseDurationToMs } from '../api/units.ts'
+import { withOutcome } from './attempts.ts'
 import {
   CASE_START_EPOCH_MS,
   formatPlan,
@@ -22,17 +24,21 @@ for (const file of readdirSync(TESTDATA_FOLDER).filter((f) => f.endsWith('.txt')
     let lines = new Map<string, string>()
     let nowMs = CASE_START_EPOCH_MS
     let status: TrackerClusterStatus | null = null
+    let attempts: readonly StepAttempt[] = []
     await runCases(join(TESTDATA_FOLDER, file), (c) => {
       const input = c.input === '' ? new Map<string, string>() : parseCaseLinesByKeyword(c.input)
       if (c.command === 'plan') {
         lines = input
         nowMs = CASE_START_EPOCH_MS
         status = null
+        attempts = []
       } else if (c.command === 'again') {
         lines = new Map([...lines, ...input])
         nowMs += parseDurationToMs(c.options.get('after') ?? '1s') ?? 0
       } else throw new Error(`${c.location}: no command ${c.command}`)
-      const out = planReconcile(observedClusterFromCase(lines, nowMs, status), nowMs)
+      const out = planReconcile({ ...observedClusterFromCase(lines, nowMs, status), attempts }, nowMs)
+      attempts =
+        out.step.kind === 'none' ? out.attempts : withOutcome(out.attempts, lines.get('failure') ?? '')
       status = out.status
       return formatPlan(out, c.args.includes('events'))
     })

@@ -1,18 +1,20 @@
 // The planner: a pure function from the observed state and the time to at most one step. It runs an ordered
-// list of checks, and the first that returns a decision chooses the step or the reason to wait. Every
-// decision is safe to repeat.
+// list of checks, and the first that returns a decision chooses the step or the reason to wait, unless its
+// step is blocked (attempts.ts). Every decision is safe to repeat.
 
 import { formatCount } from '@skep/wire/format.ts'
 import type { ObservedCluster } from '../api/observed.ts'
 import type { PlannedKubeEvent, ReconcilePlan } from '../api/steps.ts'
-import type { Condition, LastOperatorStep } from '../api/types.ts'
-import { formatRfc3339, largestOddAtMost, nonCryptoHashHex, parseTimestampMs } from '../api/units.ts'
+import type { Condition } from '../api/types.ts'
+import { formatRfc3339, largestOddAtMost } from '../api/units.ts'
+import { chooseStep, type PlannerCheck } from './attempts.ts'
 import { growthEventsOf, waitForGrowth } from './capacity.ts'
 import { waitForCertificate } from './certificates.ts'
 import { computeClusterConditions, computeClusterStatus } from './conditions.ts'
 import { keyRotationWaitReason, planNextKeyRotationStep, waitIfNetworkKeyMissing } from './keys.ts'
 import * as lifecycle from './lifecycle.ts'
 import * as membership from './membership.ts'
+import { isPodTemplateCurrent, planApplyOfDriftedObjects, planJobRecreation } from './objects.ts'
 import { continueQuorumRecovery, startRecoveryIfAnnotated } from './recovery.ts'
 import {
   isPodRestarting,
@@ -28,29 +30,32 @@ import {
 } from './service-failover.ts'
 import { planShardLifecycle, planShards } from './shards/plan.ts'
 import { shardsStatusOf } from './shards/status.ts'
-import { planStorageChange } from './storage.ts'
+import { planStorageChange, planVolumeExpansion } from './storage.ts'
 import {
   buildPlannerView,
   desiredPodCount,
   isUnavailableOptionalReplica,
   memberOfPod,
+  needsSurgePod,
   type PlannerDecision,
   type PlannerView,
   podNameOf,
+  votersOf,
   waitDecision,
   whySilent,
 } from './view.ts'
 
 /**
  * The planner's checks in priority order. Those after `waitForLeader` can assume that there is a
- * Raft leader with an authoritative member list.
+ * Raft leader with an authoritative member list. A check must be safe while earlier steps are blocked,
+ * unless `barrier` or `dependent` says otherwise.
  */
-const PLANNER_CHECKS_BY_PRIORITY: readonly ((v: PlannerView) => PlannerDecision | null)[] = [
+const PLANNER_CHECKS_BY_PRIORITY: readonly PlannerCheck[] = [
   lifecycle.waitForFreshCache,
-  // This precedes `deletion`, so that volumes that the spec retains are never deleted.
+  planJobRecreation,
+  barrier(lifecycle.planClusterDeletion),
   lifecycle.planClaimRelease,
   planShardLifecycle,
-  lifecycle.planClusterDeletion,
   // A suspended cluster can be uninstalled together with its operator, so these two come first.
   lifecycle.planClaimAdoption,
   lifecycle.planFinalizerChange,
@@ -60,16 +65,18 @@ const PLANNER_CHECKS_BY_PRIORITY: readonly ((v: PlannerView) => PlannerDecision 
   lifecycle.waitForOldVolumeDeletion,
   waitIfNetworkKeyMissing,
   planServiceFailover,
-  lifecycle.planApplyOfDriftedObjects,
+  planApplyOfDriftedObjects,
   waitForCertificate,
   planUnusedServiceDeletion,
   lifecycle.waitIfClusterIdMismatch,
-  continueQuorumRecovery,
-  lifecycle.planHibernation,
-  planStorageChange,
+  barrier(continueQuorumRecovery),
+  dependent(lifecycle.planHibernation, ['Recovering']),
+  // A full disk may be why there is no leader.
+  planVolumeExpansion,
+  (v) => (isPodTemplateCurrent(v) ? planStorageChange(v) : null),
   planUnstartablePodRecreation,
-  startRecoveryIfAnnotated,
-  lifecycle.planBootstrap,
+  dependent(startRecoveryIfAnnotated, ['Recovering', 'Resuming', 'RollingOut']),
+  barrier(lifecycle.planBootstrap),
   membership.waitForLeader,
   membership.waitForMembershipChange,
   membership.planRemovedMemberReplacement,
@@ -78,23 +85,54 @@ const PLANNER_CHECKS_BY_PRIORITY: readonly ((v: PlannerView) => PlannerDecision 
   membership.planLostMemberReplacement,
   membership.planRemovalOfMemberWithoutPod,
   membership.planPromotionOrDemotion,
-  membership.planScaleUp,
-  membership.planScaleDown,
+  dependent(membership.planScaleUp, ['Resuming']),
+  dependent(membership.planScaleDown, ['Resuming']),
   membership.planDrainCancellation,
   planNextKeyRotationStep,
-  planRollout,
+  (v, blocked) => (mayRollOut(v, blocked) ? planRollout(v) : null),
   lifecycle.planUnusedClaimDeletion,
-  lifecycle.planVolumeExpansion,
   waitForPodsOrKeyRotation,
-  planShards,
+  waitForBlockedRollout,
+  dependent(planShards, ['UpdatingShards']),
   waitForGrowth,
 ]
 
-/** Base delay before retrying a step that had no effect. It doubles with each repetition. */
-const INITIAL_STEP_BACKOFF_MS = 1000
-const MAX_STEP_BACKOFF_MS = 300_000
-/** The retry backoff of a repeated step is reset if its last attempt was longer ago than this. */
-const STEP_BACKOFF_RESET_AFTER_MS = 600_000
+/** Returns a check whose blocked step stops all later checks. Only removing an annotation never does. */
+function barrier(check: PlannerCheck): PlannerCheck {
+  return (v, blocked) => {
+    const decisions = [check(v, blocked) ?? []].flat()
+    const last = decisions.at(-1)
+    return last === undefined || last.step.kind === 'clear-recover'
+      ? decisions
+      : [...decisions, waitDecision(last.reason, last.message)]
+  }
+}
+
+/** Returns a check that is skipped while an earlier step with one of these reasons is blocked. */
+function dependent(check: PlannerCheck, reasons: readonly string[]): PlannerCheck {
+  return (v, blocked) => (blocked.some(({ reason }) => reasons.includes(reason)) ? null : check(v, blocked))
+}
+
+/** False if the new template is not in place, or if a restart would lack the replicas that are to cover it. */
+function mayRollOut(v: PlannerView, blocked: readonly PlannerDecision[]): boolean {
+  const needsMore = needsSurgePod(v) || votersOf(v).length === 1
+  return (
+    isPodTemplateCurrent(v) &&
+    !(needsMore && blocked.some(({ reason }) => reason === 'ScalingUp' || reason === 'Promoting'))
+  )
+}
+
+/** Keeps a spec that does not run here from reaching the next shard. */
+function waitForBlockedRollout(v: PlannerView, blocked: readonly PlannerDecision[]): PlannerDecision | null {
+  return blocked.length > 0 && (!isPodTemplateCurrent(v) || planRollout(v) !== null)
+    ? waitDecision('RollingOut', `the rollout is blocked: ${messagesOf(blocked)}`)
+    : null
+}
+
+function messagesOf(decisions: readonly PlannerDecision[]): string {
+  return decisions.map(({ message }) => message).join('; ')
+}
+
 const REQUEUE_AFTER_STEP_MS = 1000
 const REQUEUE_WHILE_WAITING_MS = 2000
 const REQUEUE_WHEN_IDLE_MS = 10_000
@@ -102,42 +140,43 @@ const REQUEUE_WHEN_IDLE_MS = 10_000
 /** Returns the plan for a cluster. `nowMs` is in milliseconds since the epoch. */
 export function planReconcile(observed: ObservedCluster, nowMs: number): ReconcilePlan {
   const v = buildPlannerView(observed, nowMs)
-  const found = decisionOfFirstMatchingCheck(v)
-  const settled = found === null
-  const decision = found ?? waitDecision('Reconciled', 'the cluster matches its spec', REQUEUE_WHEN_IDLE_MS)
-  const { remainingDelayMs, lastStep } = repeatedStepBackoff(v, decision)
-  const conditions = computeClusterConditions(
-    v,
-    decision,
-    settled,
-    decision.step.kind === 'none' ? 0 : (lastStep?.count ?? 0),
-  )
-  const ownStatus = computeClusterStatus(v, decision, settled, conditions)
-
-  const watched =
-    v.objectDecisions.serviceTargets.length > 0 ? FAILOVER_POLL_INTERVAL_MS : Number.POSITIVE_INFINITY
-  const due = Math.min(watched, Math.max(100, v.desiredScale.msUntilNextScalingDecision))
-  const defaultDelayMs =
-    decision.requeueAfterMs ??
-    (decision.step.kind === 'none' ? REQUEUE_WHILE_WAITING_MS : REQUEUE_AFTER_STEP_MS)
+  const {
+    decision: found,
+    blocked,
+    executed,
+    attempts,
+    nextRetryMs,
+  } = chooseStep(v, PLANNER_CHECKS_BY_PRIORITY)
+  const settled = found === null && blocked.length === 0
+  const decision =
+    found ??
+    (settled
+      ? waitDecision('Reconciled', 'the cluster matches its spec', REQUEUE_WHEN_IDLE_MS)
+      : waitDecision('PartlyReconciled', `only blocked steps remain: ${messagesOf(blocked)}`))
+  const conditions = computeClusterConditions(v, decision, settled, attempts)
+  // The status is the only effect of some steps, so it must be that of a retried step too.
+  const recorded = executed?.step.kind.startsWith('record-') ? executed : decision
+  const ownStatus = computeClusterStatus(v, recorded, settled, conditions)
+  const { reason, message, requeueAfterMs } = executed ?? decision
+  const { fingerprint, count } = attempts.at(-1) ?? {}
+  const lastStep = executed
+    ? { kind: executed.step.kind, reason, message, fingerprint, count, at: formatRfc3339(nowMs) }
+    : v.status.lastStep
   return {
-    step: remainingDelayMs > 0 ? { kind: 'none' } : decision.step,
-    reason: decision.reason,
-    message: decision.message,
+    step: executed?.step ?? { kind: 'none' },
+    reason,
+    message,
+    attempts,
     conditions,
-    events: kubeEventsToRecord(v, decision, remainingDelayMs > 0 || (lastStep?.count ?? 1) > 1, conditions),
-    requeueAfterMs: Math.min(remainingDelayMs > 0 ? remainingDelayMs : defaultDelayMs, due),
+    events: kubeEventsToRecord(v, count === 1 ? executed : null, conditions),
+    requeueAfterMs: Math.min(
+      requeueAfterMs ?? (executed ? REQUEUE_AFTER_STEP_MS : REQUEUE_WHILE_WAITING_MS),
+      v.objectDecisions.serviceTargets.length > 0 ? FAILOVER_POLL_INTERVAL_MS : Number.POSITIVE_INFINITY,
+      Math.max(100, Math.min(nextRetryMs, v.desiredScale.msUntilNextScalingDecision)),
+    ),
     // The round trip drops undefined fields, as the API server does.
     status: JSON.parse(JSON.stringify({ ...ownStatus, shards: shardsStatusOf(v, ownStatus), lastStep })),
   }
-}
-
-function decisionOfFirstMatchingCheck(v: PlannerView): PlannerDecision | null {
-  for (const check of PLANNER_CHECKS_BY_PRIORITY) {
-    const decision = check(v)
-    if (decision !== null) return decision
-  }
-  return null
 }
 
 /** Waits for pods, members or a key rotation when there is no step to take. */
@@ -150,7 +189,7 @@ function waitForPodsOrKeyRotation(v: PlannerView): PlannerDecision | null {
     )
   // The cluster matches its spec only with the voters that the spec requests at any load.
   const minVoters = largestOddAtMost(v.spec.autoscaling?.min ?? v.spec.replicas)
-  for (let i = 0; i < desiredPodCount(v); i++) {
+  for (let i = 0; i < Math.min(desiredPodCount(v), v.observed.statefulSet?.replicas ?? 0); i++) {
     if (isUnavailableOptionalReplica(v, i, minVoters)) continue
     const why = lifecycle.whyPodCannotStart(v, i)
     if (why !== null) return waitDecision('Starting', why)
@@ -173,57 +212,10 @@ function waitForPodsOrKeyRotation(v: PlannerView): PlannerDecision | null {
       500,
     )
   }
+  const leaving = membership.leavingMembersOf(v).filter((m) => v.pods.has(m.podOrdinal!))
+  if (leaving.length > 0) return membership.waitForLeavingMembers(leaving)
   const key = keyRotationWaitReason(v)
   return key === null ? null : waitDecision('RotatingKey', key)
-}
-
-type StepBackoff = { readonly remainingDelayMs: number; readonly lastStep: LastOperatorStep | undefined }
-
-/** Applies exponential backoff if the same step is chosen again for the same observed state. */
-function repeatedStepBackoff(v: PlannerView, decision: PlannerDecision): StepBackoff {
-  const before = v.status.lastStep
-  if (decision.step.kind === 'none') return { remainingDelayMs: 0, lastStep: before }
-  const stepFingerprint = nonCryptoHashHex(JSON.stringify([decision.step, stateHashedToDetectRepeats(v)]))
-  const { reason, message } = decision
-  const fresh = {
-    kind: decision.step.kind,
-    reason,
-    message,
-    fingerprint: stepFingerprint,
-    count: 1,
-    at: formatRfc3339(v.nowMs),
-  }
-  const agoMs = v.nowMs - parseTimestampMs(before?.at)
-  if (before?.fingerprint !== stepFingerprint || agoMs > STEP_BACKOFF_RESET_AFTER_MS)
-    return { remainingDelayMs: 0, lastStep: fresh }
-  const delay = Math.min(MAX_STEP_BACKOFF_MS, INITIAL_STEP_BACKOFF_MS * 2 ** Math.min(before.count, 20))
-  const dueMs = delay - agoMs
-  if (dueMs > 0) return { remainingDelayMs: dueMs, lastStep: before }
-  return { remainingDelayMs: 0, lastStep: { ...fresh, count: before.count + 1 } }
-}
-
-/**
- * Returns the parts of the observed state that are hashed to detect a step that repeats without effect.
- * Constantly changing values are excluded.
- */
-function stateHashedToDetectRepeats(v: PlannerView): unknown {
-  return [
-    v.observed.trackerCluster.metadata.generation,
-    v.observed.statefulSet,
-    v.observed.bootstrapConfig,
-    v.observed.networkKey,
-    v.observed.driftedObjects,
-    v.observed.jobs.map((j) => [j.name, j.state]),
-    v.observed.perReplicaServices,
-    v.observed.pods.map((p) => [p.uid, p.isReady, p.isTerminating, p.podTemplateRevision, p.waitingReason]),
-    v.observed.volumeClaims.map((c) => [c.uid, c.isTerminating, c.isOwnedByCluster]),
-    v.leader?.memberID,
-    v.raftMembers.map((m) => [m.id, m.isVoter, m.isReachableFromLeader, m.isCaughtUp]),
-    ...(v.observed.sharding?.shards.map(({ cluster }) => [
-      cluster.metadata.uid,
-      cluster.metadata.generation,
-    ]) ?? []),
-  ]
 }
 
 const HEALTHY_WHEN_TRUE_TYPE_PATTERN = /^(\w*Ready|ClientIPPreserved)$/
@@ -232,13 +224,11 @@ const STARTUP_REASON_PATTERN = /^(Bootstrapping|Forming|LoadBalancerPending)$/
 
 function kubeEventsToRecord(
   v: PlannerView,
-  decision: PlannerDecision,
-  again: boolean,
+  newStep: PlannerDecision | null,
   conditions: readonly Condition[],
 ): PlannedKubeEvent[] {
   const events = growthEventsOf(v)
-  if (decision.step.kind !== 'none' && !again)
-    events.push({ type: 'Normal', reason: decision.reason, message: decision.message })
+  if (newStep !== null) events.push({ type: 'Normal', reason: newStep.reason, message: newStep.message })
   if (v.desiredScale.autoscaleChangeReason !== '')
     events.push({
       type: 'Normal',

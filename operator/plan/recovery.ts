@@ -25,9 +25,14 @@ function isRecoveryActive(r: QuorumRecoveryStatus | undefined): r is QuorumRecov
   return r !== undefined && r.phase !== 'Done' && r.phase !== 'Refused'
 }
 
-export function continueQuorumRecovery(v: PlannerView): PlannerDecision | null {
+export function continueQuorumRecovery(v: PlannerView): PlannerDecision[] {
   const r = v.status.recovery
-  return isRecoveryActive(r) ? planCurrentRecoveryPhase(v, r) : null
+  if (!isRecoveryActive(r)) return []
+  const next = planCurrentRecoveryPhase(v, r)
+  const job = v.observed.jobs.find((j) => j.purpose === 'recover')
+  if (r.phase !== 'Wiping' || job === undefined) return [next]
+  const message = 'deleting the completed recovery Job'
+  return [{ step: { kind: 'delete-job', jobName: job.name }, reason: 'Recovering', message }, next]
 }
 
 /**
@@ -196,13 +201,6 @@ function planDeletionOfOtherVolumes(
   r: QuorumRecoveryStatus,
   survivor: number,
 ): PlannerDecision {
-  const job = v.observed.jobs.find((j) => j.purpose === 'recover')
-  if (job !== undefined)
-    return {
-      step: { kind: 'delete-job', jobName: job.name },
-      reason: 'Recovering',
-      message: 'deleting the completed recovery Job',
-    }
   const others = [...v.claims.values()].filter((c) => c.ordinal !== survivor)
   const claim = others.find((c) => !c.isTerminating)
   if (claim !== undefined)

@@ -146,7 +146,7 @@ function whyRolloutMustWait(v: PlannerView): string | null {
   for (let i = 0; i < (statefulSet?.replicas ?? 0); i++) {
     if (isUnavailableOptionalReplica(v, i)) continue
     const pod = v.pods.get(i)
-    if (pod === undefined || pod.isTerminating) return `${podNameOf(v, i)} is starting`
+    if (pod === undefined || pod.isTerminating) return `${podNameOf(v, i)} is restarting`
     if (!pod.isReady) return `${pod.name} is not ready`
     const settledMs = v.nowMs - (pod.readinessChangedAtMs ?? v.nowMs)
     if (

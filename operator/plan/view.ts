@@ -333,6 +333,7 @@ export function chooseNextLeader(
       !m.isDiskFailing &&
       !m.isDraining &&
       m.podOrdinal !== null &&
+      !v.pods.get(m.podOrdinal)?.isTerminating &&
       fits(m, m.podOrdinal),
   )
   return candidates.sort((a, b) => a.podOrdinal! - b.podOrdinal!)[0] ?? null

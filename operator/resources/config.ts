@@ -73,6 +73,12 @@ export function readBootstrapConfig(object: KubeObject): ObservedBootstrapConfig
   }
 }
 
+/** Returns the text of the options that all replicas share. In each file, they precede the replica's name. */
+export function readSharedOptions({ data = {} }: KubeObject): string | undefined {
+  const file = Object.keys(data).find((key) => key.endsWith('-0.json'))
+  return file && data[file]!.split('\n  "name":')[0]
+}
+
 /** Returns a hash of the options that require a restart when they change. Join addresses are excluded. */
 export function hashOptionsNeedingRestart(s: SpecWithDefaults): string {
   // The operator changes these cluster-wide settings without a restart.

@@ -1,23 +1,62 @@
 // Detects drift between a desired object and the live one. Every desired field must be present with the same
 // value; fields added by the API server or other writers are ignored. A field removed from the desired object
-// is detected through the hash annotation.
+// is detected through the hash annotation. What a mutating admission policy made of an apply is not drift.
 
 import type { KubeObject } from '../api/clients.ts'
 import { DESIRED_STATE_HASH_ANNOTATION } from '../api/labels.ts'
 import { parseQuantity } from '../api/units.ts'
 
+/**
+ * Remembers what the API server made of the last apply of each object that it changed. After a restart of
+ * the operator, such an object is applied once more.
+ */
+export class AdmittedObjects {
+  private readonly byName = new Map<string, { readonly hash: string | undefined; readonly fields: unknown }>()
+
+  /** Records the response to an apply. Returns the path of the first field that the server changed, or null. */
+  record(desired: KubeObject, response: KubeObject): string | null {
+    const { apiVersion: _, kind, ...fields } = desired
+    const { resourceVersion: __, ...metadata } = desired.metadata
+    const path = firstDriftedFieldPath({ ...desired, metadata }, response)
+    const key = `${kind}/${metadata.name}`
+    if (path === null) this.byName.delete(key)
+    else this.byName.set(key, { hash: hashOf(desired), fields: pickLike({ ...fields, metadata }, response) })
+    return path
+  }
+
+  /** True if `actual` is neither the desired object nor what the API server made of it. */
+  hasDrifted(desired: KubeObject, actual: KubeObject): boolean {
+    if (firstDriftedFieldPath(desired, actual) === null) return false
+    const last = this.byName.get(`${desired.kind}/${desired.metadata.name}`)
+    return (
+      last === undefined ||
+      last.hash !== hashOf(desired) ||
+      findMismatchPath(last.fields, actual, '') !== null
+    )
+  }
+}
+
+export function hashOf({ metadata }: KubeObject): string | undefined {
+  return metadata.annotations?.[DESIRED_STATE_HASH_ANNOTATION]
+}
+
+/** Returns the fields of `value` that `shape` has. Lists are kept whole. */
+function pickLike(shape: unknown, value: unknown): unknown {
+  const isMap = (x: unknown): x is Record<string, unknown> =>
+    typeof x === 'object' && !Array.isArray(x) && !isEmptyValue(x)
+  if (!isMap(shape) || !isMap(value)) return value
+  return Object.fromEntries(Object.keys(shape).map((key) => [key, pickLike(shape[key], value[key])]))
+}
+
 /** Returns the path of the first field that differs, or null if there is no drift. */
 export function firstDriftedFieldPath(desired: KubeObject, actual: KubeObject): string | null {
-  if (
-    actual.metadata.annotations?.[DESIRED_STATE_HASH_ANNOTATION] !==
-    desired.metadata.annotations?.[DESIRED_STATE_HASH_ANNOTATION]
-  )
-    return `metadata.annotations[${DESIRED_STATE_HASH_ANNOTATION}]`
+  if (hashOf(actual) !== hashOf(desired)) return `metadata.annotations[${DESIRED_STATE_HASH_ANNOTATION}]`
   const { apiVersion: _, kind: __, ...rest } = desired
   return findMismatchPath(rest, actual, '')
 }
 
-function findMismatchPath(desired: unknown, actual: unknown, path: string): string | null {
+/** Returns the path of the first field of `desired` that differs, below `path`, or null. */
+export function findMismatchPath(desired: unknown, actual: unknown, path: string): string | null {
   if (isEmptyValue(desired)) return isEmptyValue(actual) ? null : path
   if (typeof desired !== 'object') return isSameScalarOrQuantity(desired, actual, path) ? null : path
   const isList = Array.isArray(desired)

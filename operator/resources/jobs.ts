@@ -3,7 +3,12 @@
 
 import type { KubeObject } from '../api/clients.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
-import { JOB_PURPOSE_LABEL, ownedObjectMetadata, REPLICA_ORDINAL_LABEL } from '../api/labels.ts'
+import {
+  CLUSTER_GENERATION_ANNOTATION,
+  JOB_PURPOSE_LABEL,
+  ownedObjectMetadata,
+  REPLICA_ORDINAL_LABEL,
+} from '../api/labels.ts'
 import { jobName, replicaClaimName, replicaDnsNameAndPort, replicaPodName } from '../api/names.ts'
 import type { JobPurpose } from '../api/observed.ts'
 import type { TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
@@ -33,7 +38,9 @@ export function buildReplicaVolumeJob(
   source: BackupToRestore | null,
 ): KubeObject {
   const { name, namespace } = resource.metadata
-  const metadata = ownedObjectMetadata(resource, jobName(name, purpose, ordinal), 'job')
+  const metadata = ownedObjectMetadata(resource, jobName(name, purpose, ordinal), 'job', {
+    [CLUSTER_GENERATION_ANNOTATION]: String(resource.metadata.generation),
+  })
   const jobLabels = {
     ...metadata.labels,
     [JOB_PURPOSE_LABEL]: purpose,

@@ -15,6 +15,7 @@ import {
 } from './certificates.ts'
 import { buildReplicaConfigMap } from './config.ts'
 import { buildPodDisruptionBudget } from './disruption-budget.ts'
+import { withUserMetadata } from './metadata.ts'
 import { buildNetworkKeySecret, type StoredNetworkKeys } from './secret.ts'
 import { buildServiceAccount } from './service-account.ts'
 import {
@@ -82,7 +83,7 @@ export function buildDesiredObjects(
     ...(decisions.mayStartPods
       ? [buildStatefulSet(resource, s, decisions, existing.volumeClaimTemplate)]
       : []),
-  ].map(withHashAnnotation)
+  ].map((object) => withHashAnnotation(withUserMetadata(object, resource.spec)))
 }
 
 /**

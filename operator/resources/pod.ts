@@ -63,6 +63,17 @@ export function containerSecurityContextOf({ pod }: SpecWithDefaults): object {
 }
 
 const DEFAULT_CPU_REQUEST = '100m'
+/** Unless it is true, the cluster autoscaler does not evict the pod just to remove its node. */
+const SAFE_TO_EVICT_ANNOTATION = 'cluster-autoscaler.kubernetes.io/safe-to-evict'
+/** Covers a load balancer that checks every 10 s and needs two failures. */
+const DEFAULT_DEREGISTRATION_SECONDS = 25
+
+export function deregistrationSecondsOf({ pod, services: { udp, http } }: SpecWithDefaults): number {
+  return (
+    pod.deregistrationSeconds ??
+    ([udp.type, http.type].includes('LoadBalancer') ? DEFAULT_DEREGISTRATION_SECONDS : 0)
+  )
+}
 
 export function imageReferenceOf({ image }: SpecWithDefaults): string {
   return `${image.repository}:${image.tag}`
@@ -78,16 +89,15 @@ export function buildPodTemplate(
   const restart = annotations?.[USER_ACTION_ANNOTATIONS.rollingRestart]
   return {
     metadata: {
-      // The operator's labels come last so that user labels cannot remove a pod from its Services.
       labels: {
-        ...s.pod.labels,
         ...standardLabels(name, 'replica'),
         [INSTANCE_LABEL]: rootClusterNameOf(resource),
       },
       annotations: {
-        // This annotation keeps the cluster autoscaler from evicting a replica just to remove its node.
-        'cluster-autoscaler.kubernetes.io/safe-to-evict': 'false',
-        ...s.pod.annotations,
+        [SAFE_TO_EVICT_ANNOTATION]:
+          { ...s.commonAnnotations, ...s.pod.annotations }[SAFE_TO_EVICT_ANNOTATION] ?? 'false',
+        // A policy may inject a container before this one.
+        'kubectl.kubernetes.io/default-container': 'tracker',
         [CONFIG_HASH_ANNOTATION]: hashOptionsNeedingRestart(s),
         // A full HTTP port would refuse the scrape too.
         [METRICS_PORT_ANNOTATION]: String(HEALTH_PROBE_PORT),
@@ -105,7 +115,7 @@ export function buildPodTemplate(
           { name: 'attempts', value: '2' },
         ],
       },
-      terminationGracePeriodSeconds: s.pod.terminationGracePeriodSeconds,
+      terminationGracePeriodSeconds: s.pod.terminationGracePeriodSeconds + deregistrationSecondsOf(s),
       containers: [buildTrackerContainer(s), ...sidecars],
       // With an emptyDir volume, `kubectl drain` would refuse to evict the pod.
       volumes: [
@@ -183,23 +193,7 @@ function buildTrackerContainer(s: SpecWithDefaults): object {
     startupProbe: httpProbe('/livez', { periodSeconds: 1, failureThreshold: 600, timeoutSeconds: 5 }),
     livenessProbe: httpProbe('/livez', { periodSeconds: 10, failureThreshold: 6, timeoutSeconds: 5 }),
     readinessProbe: httpProbe('/readyz', { periodSeconds: 1, failureThreshold: 3, timeoutSeconds: 2 }),
-    // The preStop hook makes the replica transfer leadership and keep serving until load balancers stop
-    // routing to it. Datagrams sent to a terminated pod are lost.
-    lifecycle: {
-      preStop: {
-        exec: {
-          command: [
-            ...SKEP_COMMAND,
-            'ctl',
-            'drain',
-            '--for',
-            `${s.pod.drainSeconds}s`,
-            '--network-key-file',
-            `${NETWORK_KEY_MOUNT_PATH}/network.key`,
-          ],
-        },
-      },
-    },
+    lifecycle: { preStop: { exec: { command: preStopCommand(s) } } },
     terminationMessagePolicy: 'FallbackToLogsOnError',
     volumeMounts: [
       { name: 'data', mountPath: DATA_MOUNT_PATH },
@@ -209,6 +203,30 @@ function buildTrackerContainer(s: SpecWithDefaults): object {
       ...(hasProxiesFile ? [{ name: 'proxies', mountPath: PROXIES_MOUNT_PATH, readOnly: true }] : []),
     ],
   }
+}
+
+/**
+ * Returns the command that takes a terminating replica out of service without losing a datagram.
+ *
+ * 1. The replica stays ready. kube-proxy fails the node's health check for a terminating pod, but forwards
+ *    what the load balancer still sends only to a ready one.
+ * 2. The replica drains: it transfers leadership and fails readiness, so that kube-proxy moves the remaining
+ *    UDP flows to other pods.
+ */
+function preStopCommand(s: SpecWithDefaults): string[] {
+  const [node, script] = SKEP_COMMAND
+  const delayMs = deregistrationSecondsOf(s) * 1000
+  // Node.js itself waits, because the image may have no shell, and that of an older release rejects new flags.
+  const delay = `--import=data:text/javascript,await new Promise((done) => setTimeout(done, ${delayMs}))`
+  const drain = ['ctl', 'drain', '--for', `${s.pod.drainSeconds}s`]
+  return [
+    node,
+    ...(delayMs > 0 ? [delay] : []),
+    script,
+    ...drain,
+    '--network-key-file',
+    `${NETWORK_KEY_MOUNT_PATH}/network.key`,
+  ]
 }
 
 function httpProbe(path: string, times: object): object {

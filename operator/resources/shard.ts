@@ -14,6 +14,7 @@ import {
 import { networkKeySecretName, shardClusterName } from '../api/names.ts'
 import type { TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
 import { requiredCertificate } from './certificates.ts'
+import { withUserMetadata } from './metadata.ts'
 import { withHashAnnotation } from './objects.ts'
 
 /** Annotations that apply to all shards. A recovery is requested on the shard that needs it. */
@@ -46,7 +47,7 @@ export function buildShardCluster(
   isRemoved = false,
 ): KubeObject {
   const { name, namespace, annotations = {} } = root.metadata
-  return withHashAnnotation({
+  const cluster = {
     apiVersion: root.apiVersion,
     kind: 'TrackerCluster',
     metadata: {
@@ -64,5 +65,6 @@ export function buildShardCluster(
       ownerReferences: ownerReferencesTo(root),
     },
     spec,
-  })
+  }
+  return withHashAnnotation(withUserMetadata(cluster, spec))
 }

@@ -7,7 +7,12 @@ import type { SpecWithDefaults } from '../api/defaults.ts'
 import { CONTROL_API_PORT, SIDECAR_HEALTH_PORT, SIDECAR_TO_REPLICA_UDP_PORT } from '../api/names.ts'
 import { multicastGroupPort } from '../api/units.ts'
 import { NETWORK_KEY_MOUNT_PATH } from './config.ts'
-import { containerSecurityContextOf, imageReferenceOf, NETWORK_KEY_MOUNT } from './pod.ts'
+import {
+  containerSecurityContextOf,
+  deregistrationSecondsOf,
+  imageReferenceOf,
+  NETWORK_KEY_MOUNT,
+} from './pod.ts'
 
 export const SIDECAR_CONTAINER_NAME = 'multicast'
 
@@ -70,7 +75,7 @@ export function buildMulticastSidecar(s: SpecWithDefaults): object {
     },
     // Keep the sidecar running one second longer than the replica drains, so that leadership has moved to
     // another node before the sidecar leaves the multicast group.
-    lifecycle: { preStop: { sleep: { seconds: s.pod.drainSeconds + 1 } } },
+    lifecycle: { preStop: { sleep: { seconds: deregistrationSecondsOf(s) + s.pod.drainSeconds + 1 } } },
     terminationMessagePolicy: 'FallbackToLogsOnError',
     volumeMounts: [NETWORK_KEY_MOUNT],
   }

@@ -16,6 +16,7 @@ import {
 import { headlessServiceName } from '../api/names.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
+import { withUserMetadata } from './metadata.ts'
 import { buildPodTemplate } from './pod.ts'
 import { buildMulticastSidecar } from './sidecar.ts'
 
@@ -46,7 +47,10 @@ export function buildStatefulSet(
       persistentVolumeClaimRetentionPolicy: { whenDeleted: 'Retain', whenScaled: 'Retain' },
       selector: { matchLabels: selectorLabels(name, 'replica') },
       template: buildPodTemplate(resource, s, s.multicast.enabled ? [buildMulticastSidecar(s)] : []),
-      volumeClaimTemplates: [existingClaimTemplate ?? buildVolumeClaim(name, { name: 'data' }, s.storage)],
+      volumeClaimTemplates: [
+        existingClaimTemplate ??
+          withUserMetadata(buildVolumeClaim(name, { name: 'data' }, s.storage), resource.spec),
+      ],
     },
   }
 }

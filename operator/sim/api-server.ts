@@ -12,6 +12,7 @@ import {
   type ObjectOfKind,
   type WatchedKind,
 } from '../api/clients.ts'
+import type { WriteKind } from './admission.ts'
 
 /** The HTTP status that the API server returns when a PodDisruptionBudget blocks an eviction. */
 export const HTTP_TOO_MANY_REQUESTS = 429
@@ -37,6 +38,8 @@ export class ApiServer {
   private lastResourceVersion = 0
   private issuedUidCount = 0
   readonly currentTimestamp: () => string
+  /** Returns what admission control makes of an applied object, or throws to refuse it. */
+  admit = (object: KubeObject): KubeObject => object
 
   constructor(nowText: () => string) {
     this.currentTimestamp = nowText
@@ -66,7 +69,8 @@ export class ApiServer {
   }
 
   /** Simulates server-side apply with a single field manager. Does nothing if the object is unchanged. */
-  serverSideApply(object: KubeObject): StoredObject {
+  serverSideApply(requested: KubeObject): StoredObject {
+    const object = this.admit(requested)
     const existing = this.get(object.kind as WatchedKind, object.metadata.namespace!, object.metadata.name)
     if (existing === null) {
       const { resourceVersion: _, ...metadata } = object.metadata
@@ -92,6 +96,8 @@ export class ApiServer {
     const next = {
       ...existing,
       ...object,
+      // Another manager has set the name of a claim's volume.
+      ...(object.kind === 'PersistentVolumeClaim' && { spec: { ...existing.spec, ...object.spec } }),
       metadata,
       ...(existing.status === undefined ? {} : { status: existing.status }),
     } as StoredObject
@@ -252,6 +258,8 @@ export type FaultInjectionState = {
   readonly random: Random
   /** Probability that a request fails, before or after taking effect. */
   requestFailureProbability: number
+  /** The kind of write that always fails, or null. */
+  refusedWrite: WriteKind | null
   /**
    * Number of crash points until the operator crashes, or Infinity for never. A crash point is the moment
    * just before or just after one of the operator's writes.

@@ -164,12 +164,15 @@ export class InvariantChecker {
     this.checkActionHasQuorum('the StatefulSet shrinks')
     if (after < before.replicas - 1)
       this.reportViolation(`the StatefulSet shrinks from ${before.replicas} to ${after} in one step`)
-    const gone = this.raftGroup.members.find(
-      (m) =>
-        (parseOrdinalSuffix('t', m.name) ?? 0) >= after && parseOrdinalSuffix('t', m.name)! < before.replicas,
-    )
+    const gone = this.raftGroup
+      .voters()
+      .find(
+        (m) =>
+          (parseOrdinalSuffix('t', m.name) ?? 0) >= after &&
+          parseOrdinalSuffix('t', m.name)! < before.replicas,
+      )
     if (gone !== undefined)
-      this.reportViolation(`the StatefulSet shrinks to ${after} while ${gone.name} (${gone.id}) is a member`)
+      this.reportViolation(`the StatefulSet shrinks to ${after} while ${gone.name} (${gone.id}) is a voter`)
   }
 
   checkBeforeDelete(kind: string, name: string, options: DeleteOptions): void {

@@ -7,6 +7,7 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import {
   ApiError,
   type ControlApiAddress,
+  HTTP_FORBIDDEN,
   type KubeObject,
   type KubernetesApi,
   type MembershipRequestOutcome,
@@ -17,6 +18,7 @@ import type { ReconcileContext } from '../controller/context.ts'
 import { reconcileCluster } from '../controller/reconcile.ts'
 import { keysToReconcile } from '../controller/workers.ts'
 import { createWorkQueue } from '../kube/queue.ts'
+import { REFUSAL_REASON } from './admission.ts'
 import {
   type ApiServer,
   type FaultInjectionState,
@@ -95,6 +97,10 @@ export class SimulatedOperator {
     this.reconcileCount++
     try {
       const result = await reconcileCluster(this.context, 'n', 't')
+      for (const error of [result?.stepError, result?.statusError]) {
+        if (error instanceof SimulatedOperatorCrash) throw error
+        if (error) this.environment.writeTraceLine(`failed: ${(error as Error).message}`)
+      }
       this.lastPlan = result?.plan ?? null
       if (result !== null && result.plan.step.kind !== 'none')
         this.environment.writeTraceLine(`${result.plan.reason}: ${result.plan.message}`)
@@ -117,6 +123,8 @@ function faultInjectingKubernetesApi(s: SimEnvironment, cache: OperatorWatchCach
     if (--faultInjection.crashPointsUntilCrash === 0) throw new SimulatedOperatorCrash(`before ${what}`)
     if (random.chance(faultInjection.requestFailureProbability)) throw new ApiError(0, `${what}: no response`)
     s.invariants.operatorWriteCount++
+    if (what.startsWith(`${faultInjection.refusedWrite} `))
+      throw new ApiError(HTTP_FORBIDDEN, `${what}: ${REFUSAL_REASON}`)
     const done = write()
     s.writeTraceLine(`  ${what}`)
     if (--faultInjection.crashPointsUntilCrash === 0) throw new SimulatedOperatorCrash(`after ${what}`)
@@ -131,8 +139,9 @@ function faultInjectingKubernetesApi(s: SimEnvironment, cache: OperatorWatchCach
     kindWithStalledWatch: () => null,
     readClusterScoped: () => Promise.resolve(null),
     getFromServer: (kind, namespace, name) => Promise.resolve(apiServer.get(kind, namespace, name)),
-    serverSideApply: (object) =>
+    serverSideApply: (object, options) =>
       writing(`apply ${object.kind} ${object.metadata.name}`, () => {
+        if (options?.dryRun) return apiServer.admit(object)
         invariants.checkBeforeApply(object)
         return apiServer.serverSideApply(JSON.parse(JSON.stringify(object)) as KubeObject)
       }),
@@ -144,6 +153,7 @@ function faultInjectingKubernetesApi(s: SimEnvironment, cache: OperatorWatchCach
       writing(`status of ${object.metadata.name}`, () => apiServer.putStatus(object, status)),
     delete: (kind, namespace, name, options) =>
       writing(`delete ${kind} ${name}`, () => {
+        if (options.dryRun) return
         invariants.checkBeforeDelete(kind, name, options)
         apiServer.delete(kind, namespace, name, options)
       }),
@@ -194,6 +204,7 @@ function faultInjectingControlApi(s: SimEnvironment): ReplicaControlApi {
     (kind: 'promote' | 'demote' | 'remove' | 'transfer' | 'drain' | 'undrain') =>
     async (at: ControlApiAddress, who: string | readonly string[]): Promise<MembershipRequestOutcome> => {
       if (--faultInjection.crashPointsUntilCrash === 0) throw new SimulatedOperatorCrash(`before ${kind}`)
+      if (kind === faultInjection.refusedWrite) return { kind: 'rejected', message: REFUSAL_REASON }
       let p: ReplicaProcess
       try {
         p = reached(at)

@@ -42,12 +42,12 @@ const INVARIANT_VIOLATION_CASES: Record<
   string,
   { injectViolation: (sim: Simulation) => void; expectedMessage: RegExp }
 > = {
-  'a scale-down that removes the pod of a member': {
+  'a scale-down that removes the pod of a voter': {
     injectViolation: ({ invariants, apiServer }) => {
       const set = apiServer.get('StatefulSet', 'n', 't')!
       invariants.checkBeforeApply({ ...set, spec: { ...set.spec, replicas: 2 } } as KubeObject)
     },
-    expectedMessage: /while t-2 .* is a member/,
+    expectedMessage: /while t-2 .* is a voter/,
   },
   'a scale-down by two pods at once': {
     injectViolation: ({ invariants, apiServer }) => {

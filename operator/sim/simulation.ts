@@ -6,6 +6,7 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { POD_NAME_LABEL, REPLICA_ORDINAL_LABEL } from '../api/labels.ts'
 import type { TrackerClusterSpec } from '../api/types.ts'
 import { formatRfc3339, largestOddAtMost } from '../api/units.ts'
+import { mutateObject, WRITE_KINDS } from './admission.ts'
 import {
   ApiServer,
   type FaultInjectionState,
@@ -56,6 +57,8 @@ export type SimulationOutcome = {
 }
 
 const TICK_MS = 500
+/** Time that the operator gets to notice that a write is no longer refused. */
+const MAX_RETRY_DELAY_MS = 30_000
 const START_MS = Date.parse('2026-01-03T12:00:00Z')
 /**
  * Time that the cluster has to match its spec after fault injection ends, including replacing lost replicas.
@@ -90,7 +93,7 @@ export class Simulation {
   readonly raftGroup: RaftGroup
   readonly kubernetes: SimulatedKubernetes
   readonly invariants: InvariantChecker
-  private readonly faultInjection: FaultInjectionState
+  readonly faultInjection: FaultInjectionState
   private readonly environment: SimEnvironment
   private operator: SimulatedOperator
   /** A previous operator that has lost its Lease but is still running. */
@@ -98,6 +101,7 @@ export class Simulation {
   private reconcileCount = 0
   private operatorCrashCount = 0
   private operatorDownUntilMs = 0
+  private servicesRefusedUntilMs = 0
   private readonly faultCountsByKind = new Map<string, number>()
   private scheduledNodeRecoveries: { atMs: number; recoverNode: () => void }[] = []
 
@@ -113,7 +117,9 @@ export class Simulation {
       this.random.between(4, 7),
     )
     const noFaults = o.disableRandomFaults === true
+    if (!noFaults && o.seed % 3 === 1) this.apiServer.admit = mutateObject
     this.faultInjection = {
+      refusedWrite: null,
       random: this.random,
       requestFailureProbability: noFaults ? 0 : this.random.pick([0, 0, 0.01, 0.05]),
       crashPointsUntilCrash: o.operatorCrashPointNumber ?? this.chooseCrashPointsUntilCrash(),
@@ -303,9 +309,13 @@ export class Simulation {
     this.kubernetes.runControllersOnce(this.nowMs)
     this.raftGroup.advanceOneTick(this.nowMs)
     this.invariants.checkTickInvariants()
+    if (this.faultInjection.refusedWrite?.endsWith(' Service'))
+      this.servicesRefusedUntilMs = this.nowMs + MAX_RETRY_DELAY_MS
     this.invariants.checkServicesFailOver(
       this.kubernetes.listReplicaPods(),
-      this.nowMs >= this.operatorDownUntilMs ? this.operator.lastPlan : null,
+      this.nowMs >= Math.max(this.operatorDownUntilMs, this.servicesRefusedUntilMs)
+        ? this.operator.lastPlan
+        : null,
     )
     await this.tickDeposedOperator()
     if (this.nowMs < this.operatorDownUntilMs) return
@@ -355,7 +365,14 @@ export class Simulation {
     if (this.options.scriptedSpecChanges === undefined && this.random.chance(TICK_MS / 20_000))
       this.applyRandomSpecChange()
     if (this.random.chance(TICK_MS / 25_000)) this.injectRandomFault()
+    if (this.options.seed % 5 >= 3 && this.random.chance(TICK_MS / 40_000)) this.refuseRandomWrite()
     this.annotateRecoverIfQuorumLost()
+  }
+
+  /** Refuses one kind of write until the next call or the end of the fault phase. */
+  private refuseRandomWrite(): void {
+    this.faultInjection.refusedWrite = this.random.pick(WRITE_KINDS)
+    this.writeTraceLine(`REFUSE ${this.faultInjection.refusedWrite}`)
   }
 
   private updateSpec(spec: TrackerClusterSpec, annotations: Record<string, string>): void {
@@ -502,6 +519,7 @@ export class Simulation {
     for (const h of this.scheduledNodeRecoveries) h.recoverNode()
     this.scheduledNodeRecoveries = []
     Object.assign(this.faultInjection, {
+      refusedWrite: null,
       requestFailureProbability: 0,
       crashPointsUntilCrash: Number.POSITIVE_INFINITY,
     })

@@ -8,6 +8,7 @@ import type { KubernetesApi, ObjectOfKind } from '../api/clients.ts'
 import { CLUSTER_NAME_LABEL, COMPONENT_LABEL, OPERATOR_ANNOTATION } from '../api/labels.ts'
 import { agentsTokenSecretName } from '../api/names.ts'
 import { readAgentsToken } from '../controller/context.ts'
+import { withUserMetadata } from '../resources/metadata.ts'
 import { AgentClient } from './agent-client.ts'
 
 /** A pod that is younger than this does not count as failed if it does not respond. */
@@ -172,11 +173,12 @@ async function readOrCreateToken(api: TorrentsApi, namespace: string, cluster: s
   const ownerReferences = [
     { apiVersion: owner.apiVersion, kind: owner.kind, name: cluster, uid: owner.metadata.uid },
   ]
-  await api.serverSideApply({
+  const secret = {
     apiVersion: 'v1',
     kind: 'Secret',
     metadata: { name, namespace, labels: { [CLUSTER_NAME_LABEL]: cluster }, ownerReferences },
     data: { token: Buffer.from(token).toString('base64') },
-  })
+  }
+  await api.serverSideApply(withUserMetadata(secret, owner.spec))
   return token
 }

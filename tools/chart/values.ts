@@ -140,6 +140,7 @@ function specProperties(crd: Record<string, unknown>): Schema {
   const spec = toJsonSchema(root.spec!).properties as Record<string, Schema>
   const { description, ...count } = spec.replicas!
   spec.replicas = { description, anyOf: [count, { const: 'external' }] }
+  Object.assign(spec.autoscaling!.properties as Schema, { enabled: { type: ['boolean', 'null'] } })
   // YAML parses an unquoted on or off as a boolean. The template converts it back to a string.
   spec.allowPrivate = { ...spec.allowPrivate, type: ['string', 'boolean', 'null'], enum: undefined }
   spec.allowPrivate = { ...spec.allowPrivate, enum: ['auto', 'on', 'off', true, false, null] }

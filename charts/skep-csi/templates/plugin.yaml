@@ -1,15 +1,22 @@
 {{- /* The names are fixed, because a cluster has one driver. Helm therefore rejects a second release. */ -}}
+{{- define "skep-csi.labelsAndAnnotations" -}}
+{{- $own := dict "app.kubernetes.io/name" "skep-csi" "app.kubernetes.io/version" .Chart.AppVersion "app.kubernetes.io/part-of" "skep" -}}
+labels:
+  {{- merge $own (.Values.commonLabels | default dict) | toYaml | nindent 2 }}
+{{- with .Values.commonAnnotations }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
 {{- define "skep-csi.metadata" -}}
 name: skep-csi
-labels:
-  app.kubernetes.io/name: skep-csi
-  app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-  app.kubernetes.io/part-of: skep
+{{ include "skep-csi.labelsAndAnnotations" . }}
 {{- end -}}
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata:
   name: skep.dev
+  {{- include "skep-csi.labelsAndAnnotations" . | nindent 2 }}
 spec:
   volumeLifecycleModes: [Ephemeral]
   attachRequired: false
@@ -61,8 +68,7 @@ spec:
       app.kubernetes.io/name: skep-csi
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: skep-csi
+      {{- include "skep-csi.labelsAndAnnotations" . | nindent 6 }}
     spec:
       serviceAccountName: skep-csi
       enableServiceLinks: false

@@ -2,18 +2,16 @@
 A Helm hook: a Job with its own temporary RBAC permissions. A hook must never destroy anything, because `kubectl apply` runs
 the output of `helm template` as ordinary objects. There is no delete hook, so an uninstall never needs the image.
 */ -}}
+{{- define "skep.hookLabels" -}}
+app.kubernetes.io/name: skep-hook
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end -}}
 {{- define "skep.hookMeta" -}}
 {{- if not (hasPrefix "Cluster" (.kind | default "")) }}
 namespace: {{ .root.Release.Namespace }}
 {{- end }}
-labels:
-  app.kubernetes.io/name: skep-hook
-  app.kubernetes.io/instance: {{ .root.Release.Name }}
-  {{- include "skep.commonLabels" .root | nindent 2 }}
-annotations:
-  helm.sh/hook: {{ .hook }}
-  helm.sh/hook-weight: {{ .weight | quote }}
-  helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- $annotations := dict "helm.sh/hook" .hook "helm.sh/hook-weight" .weight "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{ include "skep.metadata" (dict "root" .root "own" (include "skep.hookLabels" .root) "annotations" $annotations) }}
 {{- end -}}
 {{- define "skep.hookJob" -}}
 {{- $root := .root }}
@@ -55,9 +53,7 @@ spec:
   activeDeadlineSeconds: 300
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: skep-hook
-        app.kubernetes.io/instance: {{ $root.Release.Name }}
+      {{- include "skep.metadata" (dict "root" $root "own" (include "skep.hookLabels" $root) "isPodTemplate" true) | nindent 6 }}
     spec:
       restartPolicy: Never
       {{- include "skep.smallPod" $root | nindent 6 }}

@@ -172,7 +172,7 @@ spec:
                   properties:
                     size:
                       description: Size of each replica's volume. It can be increased if the StorageClass allows volume expansion,
-                        but not decreased after the cluster has bootstrapped. Defaults to 2Gi.
+                        and cannot be less than status.storageSize. Defaults to 2Gi.
                       type: string
                       pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$
                       maxLength: 32
@@ -679,17 +679,27 @@ spec:
                   default:
                     nodes: Preferred
                     zones: Preferred
+                commonLabels:
+                  description: Labels for every object and pod that the operator creates for the cluster.
+                  type: object
+                  additionalProperties:
+                    type: string
+                commonAnnotations:
+                  description: Annotations for every object and pod that the operator creates for the cluster.
+                  type: object
+                  additionalProperties:
+                    type: string
                 pod:
                   description: Additional settings for the replica pods.
                   type: object
                   properties:
                     labels:
-                      description: Additional labels for the pods.
+                      description: Additional labels for the replica and Job pods.
                       type: object
                       additionalProperties:
                         type: string
                     annotations:
-                      description: Additional annotations for the pods.
+                      description: Additional annotations for the replica and Job pods.
                       type: object
                       additionalProperties:
                         type: string
@@ -732,16 +742,24 @@ spec:
                         creates one.
                       type: string
                     terminationGracePeriodSeconds:
-                      description: Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10.
-                        Defaults to 60.
+                      description: Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10. The
+                        operator adds deregistrationSeconds. Defaults to 60.
                       type: integer
                       minimum: 10
                       maximum: 3600
                       format: int32
                       default: 60
+                    deregistrationSeconds:
+                      description: Seconds that a terminating replica stays ready, until the load balancer's health check of its
+                        node has failed. Defaults to 25 if a Service has the type LoadBalancer, and to 0
+                        otherwise.
+                      type: integer
+                      minimum: 0
+                      maximum: 600
+                      format: int32
                     drainSeconds:
-                      description: Seconds that a terminating replica keeps serving while load balancers stop routing to it, from 0
-                        to 600. Defaults to 5.
+                      description: Seconds that a terminating replica then keeps serving although it is not ready, from 0 to 600.
+                        Defaults to 5.
                       type: integer
                       minimum: 0
                       maximum: 600
@@ -970,6 +988,9 @@ spec:
                 memory:
                   description: The spec.memory that gives the current capacity of the swarm table. With shards, it is the
                     largest.
+                  type: string
+                storageSize:
+                  description: Size of the replicas' smallest claim. With shards, it is the largest of these.
                   type: string
                 announcesPerSecond:
                   description: Recent announces per second, summed over all replicas.
@@ -1239,8 +1260,10 @@ spec:
                 cluster"
               fieldPath: .spec.memory
             - rule: "!(has(oldSelf.status) && has(oldSelf.status.clusterID)) ||
-                quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0"
-              message: "spec.storage.size cannot be decreased: volumes cannot shrink"
+                quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 ||
+                !has(oldSelf.status.storageSize) ||
+                quantity(self.spec.storage.size).compareTo(quantity(oldSelf.status.storageSize)) >= 0"
+              message: "spec.storage.size cannot be less than status.storageSize: volumes cannot shrink"
               fieldPath: .spec.storage.size
             - rule: "!(has(oldSelf.status) && has(oldSelf.status.clusterID)) || (has(self.spec.restoreFrom) ==
                 has(oldSelf.spec.restoreFrom) && (!has(self.spec.restoreFrom) || self.spec.restoreFrom ==

@@ -2,6 +2,16 @@
 
 {{- define "skep.cluster" -}}{{ .Values.cluster.name | default (include "skep.fullname" .) }}{{- end -}}
 
+{{- define "skep.clusterLabels" -}}
+app.kubernetes.io/name: skep
+app.kubernetes.io/instance: {{ include "skep.cluster" . }}
+{{- end -}}
+
+{{- define "skep.testLabels" -}}
+app.kubernetes.io/name: skep-test
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end -}}
+
 {{/* Non-empty if clients need a passkey. */}}
 {{- define "skep.passkeysRequired" -}}
 {{- if eq (toString .Values.cluster.passkeys) "required" }}true{{ end -}}

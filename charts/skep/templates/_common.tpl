@@ -30,12 +30,8 @@ on upgrade. A value that is newer than the last release may be nil, because --re
 
 {{/* Labels and annotations of the objects that the operator needs to run. */}}
 {{- define "skep.operatorMeta" -}}
-labels:
-  {{- include "skep.labels" . | nindent 2 }}
-{{- if include "skep.keepsOperator" . }}
-annotations:
-  helm.sh/resource-policy: keep
-{{- end }}
+{{- $keep := ternary (dict) (dict "helm.sh/resource-policy" "keep") (empty (include "skep.keepsOperator" .)) -}}
+{{ include "skep.metadata" (dict "root" . "own" (include "skep.selector" .) "annotations" $keep) }}
 {{- end -}}
 
 {{- define "skep.selector" -}}
@@ -43,19 +39,23 @@ app.kubernetes.io/name: skep-operator
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end -}}
 
-{{- define "skep.labels" -}}
-{{ include "skep.selector" . }}
-{{ include "skep.commonLabels" . }}
+{{/*
+Labels and annotations of every object and pod. `own` has the labels that selectors need, as YAML. They win over the optional
+maps `labels` and `annotations`, which win over commonLabels and commonAnnotations. With `isPodTemplate`, the labels that change
+with the chart are omitted.
+*/}}
+{{- define "skep.metadata" -}}
+{{- $root := .root -}}
+{{- $labels := merge (fromYaml .own) (.labels | default dict) ($root.Values.commonLabels | default dict) -}}
+{{- if not .isPodTemplate -}}
+{{- $chart := printf "%s-%s" $root.Chart.Name $root.Chart.Version | replace "+" "_" -}}
+{{- $labels = merge $labels (dict "app.kubernetes.io/version" $root.Chart.AppVersion "app.kubernetes.io/managed-by" $root.Release.Service "app.kubernetes.io/part-of" "skep" "helm.sh/chart" $chart) -}}
 {{- end -}}
-
-{{/* Labels for resources of the release other than the operator. */}}
-{{- define "skep.commonLabels" -}}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-app.kubernetes.io/part-of: skep
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
-{{- with .Values.commonLabels }}
-{{ toYaml . }}
+labels:
+  {{- toYaml $labels | nindent 2 }}
+{{- with merge (dict) (.annotations | default dict) ($root.Values.commonAnnotations | default dict) }}
+annotations:
+  {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end -}}
 

@@ -5,8 +5,7 @@ kind: PodMonitor
 metadata:
   name: {{ include "skep.agents" $ }}
   namespace: {{ $.Release.Namespace }}
-  labels:
-    {{- include "skep.prometheusLabels" (dict "root" $ "labels" .labels) | nindent 4 }}
+  {{- include "skep.metadata" (dict "root" $ "own" (include "skep.selector" $) "labels" .labels) | nindent 2 }}
 spec:
   selector:
     matchLabels:

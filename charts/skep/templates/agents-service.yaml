@@ -11,14 +11,8 @@ kind: Service
 metadata:
   name: {{ $pod }}{{ if $isWebUi }}-web{{ end }}
   namespace: {{ $.Release.Namespace }}
-  labels:
-    {{- merge (include "skep.agentMeta" $ | fromYaml).labels ($service.labels | default dict) | toYaml | nindent 4 }}
-  {{- with $service.annotations }}
-  annotations:
-    {{- range $key, $value := . }}
-    {{ $key }}: {{ replace "$(ORDINAL)" (toString $ordinal) $value | quote }}
-    {{- end }}
-  {{- end }}
+  {{- $annotations := $service.annotations | default dict | toJson | replace "$(ORDINAL)" (toString $ordinal) | fromJson }}
+  {{- include "skep.metadata" (dict "root" $ "own" (include "skep.agentSelector" $) "labels" $service.labels "annotations" $annotations) | nindent 2 }}
 spec:
   type: {{ $type }}
   {{- if ne $type "ClusterIP" }}

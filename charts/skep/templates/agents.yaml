@@ -6,9 +6,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- define "skep.agentMeta" -}}
 name: {{ include "skep.agents" . }}
 namespace: {{ .Release.Namespace }}
-labels:
-  {{- include "skep.agentSelector" . | nindent 2 }}
-  {{- include "skep.commonLabels" . | nindent 2 }}
+{{ include "skep.metadata" (dict "root" . "own" (include "skep.agentSelector" .)) }}
 {{- end -}}
 {{- define "skep.agentsPerNode" -}}{{ if eq (toString .Values.agents.mode) "DaemonSet" }}true{{ end }}{{- end -}}
 {{- define "skep.hasAgents" -}}{{ if or (include "skep.agentsPerNode" .) (gt (int .Values.agents.replicas) 0) }}true{{ end }}{{- end -}}
@@ -73,11 +71,9 @@ spec:
       {{- include "skep.agentSelector" $ | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "skep.agentSelector" $ | nindent 8 }}
-        # The operator finds the agents by these labels.
-        skep.dev/cluster: {{ include "skep.cluster" $ }}
-        skep.dev/part: agent
+      {{- /* The operator finds the agents by these labels. */}}
+      {{- $labels := merge (dict "skep.dev/cluster" (include "skep.cluster" $) "skep.dev/part" "agent") (.podLabels | default dict) }}
+      {{- include "skep.metadata" (dict "root" $ "own" (include "skep.agentSelector" $) "labels" $labels "annotations" .podAnnotations "isPodTemplate" true) | nindent 6 }}
     spec:
       automountServiceAccountToken: false
       # Service link variables could be mistaken for SKEP_* options.

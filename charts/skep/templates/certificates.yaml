@@ -13,10 +13,7 @@ kind: Certificate
 metadata:
   name: {{ include "skep.certificate" $ }}
   namespace: {{ $.Release.Namespace }}
-  labels:
-    app.kubernetes.io/name: skep
-    app.kubernetes.io/instance: {{ include "skep.cluster" $ }}
-    {{- include "skep.commonLabels" $ | nindent 4 }}
+  {{- include "skep.metadata" (dict "root" $ "own" (include "skep.clusterLabels" $)) | nindent 2 }}
 spec:
   secretName: {{ include "skep.certificate" $ }}
   issuerRef:

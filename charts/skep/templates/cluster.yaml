@@ -24,7 +24,11 @@ that the CRD defaults apply. An empty denyNetworks list is kept, because omittin
 {{- end }}
 {{- $values := omit .Values.cluster "create" "name" "labels" "annotations" }}
 {{- $image := dict "repository" .Values.image.repository "tag" (.Values.image.tag | default .Chart.AppVersion) "pullPolicy" .Values.image.pullPolicy "pullSecrets" .Values.image.pullSecrets }}
-{{- $spec := include "skep.prune" (mergeOverwrite (dict "image" $image) (deepCopy $values)) | fromYaml }}
+{{- $spec := include "skep.prune" (mergeOverwrite (pick .Values "commonLabels" "commonAnnotations" | deepCopy) (dict "image" $image) (deepCopy $values)) | fromYaml }}
+{{- with $spec.autoscaling }}
+{{- $_ := set $spec "autoscaling" (omit . "enabled") }}
+{{- if eq (toString .enabled) "false" }}{{ $_ = unset $spec "autoscaling" }}{{ end }}
+{{- end }}
 {{- /* YAML parses an unquoted on or off as a boolean. */ -}}
 {{- if kindIs "bool" $spec.allowPrivate }}{{ $_ := set $spec "allowPrivate" (ternary "on" "off" $spec.allowPrivate) }}{{ end }}
 {{- if kindIs "bool" $spec.passkeys }}{{ $_ := set $spec "passkeys" "off" }}{{ end }}
@@ -44,22 +48,35 @@ that the CRD defaults apply. An empty denyNetworks list is kept, because omittin
 {{- end }}
 {{- toYaml $spec }}
 {{- end -}}
+{{- /*
+Non-empty if a manifest without spec.replicas would change the live `cluster`, because Helm resets a field of its own that
+disappears to the default. Only then does the manifest repeat the current number, which a rollback would bring back.
+*/ -}}
+{{- define "skep.wouldResetReplicas" -}}
+{{- $isOwn := ne (dig "annotations" "skep.dev/external-replicas" "" .cluster.metadata) "omitted" -}}
+{{- if not (hasPrefix "v3." .root.Capabilities.HelmVersion.Version) -}}
+{{- range .cluster.metadata.managedFields -}}
+{{- if and (hasPrefix "helm" .manager) (eq .operation "Apply") }}{{ $isOwn = hasKey (dig "fieldsV1" "f:spec" dict .) "f:replicas" }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- if and $isOwn (ne (int .cluster.spec.replicas) 3) }}true{{ end -}}
+{{- end -}}
 {{- if .Values.cluster.create }}
 {{- /* Only operators before release 0.6.0 wrote this key. Such an operator would start the rollout before it is replaced. */ -}}
 {{- if and .Release.IsUpgrade (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-config" (include "skep.cluster" .)) | dig "data" "birth" "") }}
 {{- fail "a cluster of a release before 0.6.0 cannot be upgraded in place, and nothing was changed. Move it to 0.6.0 with a backup first; see docs/kubernetes/upgrades.md" }}
 {{- end }}
 {{- $spec := include "skep.clusterSpec" . | fromYaml }}
-{{- /* Helm would reset a field that disappears from the manifest to its default, so repeat the current value. */ -}}
+{{- $annotations := deepCopy (.Values.cluster.annotations | default dict) }}
 {{- if eq (toString ($spec.replicas | default "external")) "external" }}
 {{- $_ := unset $spec "replicas" }}
 {{- if .Release.IsUpgrade }}
 {{- with lookup "skep.dev/v1alpha1" "TrackerCluster" .Release.Namespace (include "skep.cluster" .) }}
-{{- $_ := set $spec "replicas" .spec.replicas }}
+{{- if include "skep.wouldResetReplicas" (dict "root" $ "cluster" .) }}{{ $_ = set $spec "replicas" .spec.replicas }}{{ end }}
 {{- end }}
 {{- end }}
+{{- $_ = set $annotations "skep.dev/external-replicas" (hasKey $spec "replicas" | ternary "repeated" "omitted") }}
 {{- end }}
-{{- $annotations := deepCopy (.Values.cluster.annotations | default dict) }}
 {{- if include "skep.hasOperator" . }}
 {{- $annotations = merge $annotations (dict "skep.dev/operator" (printf "%s/%s" .Release.Namespace .Values.operator.leaseName)) }}
 {{- end }}
@@ -69,17 +86,7 @@ kind: TrackerCluster
 metadata:
   name: {{ include "skep.cluster" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    app.kubernetes.io/name: skep
-    app.kubernetes.io/instance: {{ include "skep.cluster" . }}
-    {{- include "skep.commonLabels" . | nindent 4 }}
-    {{- with .Values.cluster.labels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
-  {{- with $annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "skep.metadata" (dict "root" . "own" (include "skep.clusterLabels" .) "labels" .Values.cluster.labels "annotations" $annotations) | nindent 2 }}
 spec:
   {{- toYaml $spec | nindent 2 }}
 {{- end }}

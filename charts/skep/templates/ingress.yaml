@@ -14,14 +14,7 @@ kind: Ingress
 metadata:
   name: {{ include "skep.cluster" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    app.kubernetes.io/name: skep
-    app.kubernetes.io/instance: {{ include "skep.cluster" . }}
-    {{- include "skep.commonLabels" . | nindent 4 }}
-  {{- with .Values.ingress.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "skep.metadata" (dict "root" . "own" (include "skep.clusterLabels" .) "annotations" .Values.ingress.annotations) | nindent 2 }}
 spec:
   {{- with .Values.ingress.className }}
   ingressClassName: {{ . }}
@@ -56,14 +49,7 @@ kind: HTTPRoute
 metadata:
   name: {{ include "skep.cluster" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    app.kubernetes.io/name: skep
-    app.kubernetes.io/instance: {{ include "skep.cluster" . }}
-    {{- include "skep.commonLabels" . | nindent 4 }}
-  {{- with .Values.gateway.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "skep.metadata" (dict "root" . "own" (include "skep.clusterLabels" .) "annotations" .Values.gateway.annotations) | nindent 2 }}
 spec:
   parentRefs:
     {{- toYaml (required "gateway.parentRefs requires at least one Gateway" .Values.gateway.parentRefs) | nindent 4 }}

@@ -16,10 +16,7 @@ kind: NetworkPolicy
 metadata:
   name: {{ $cluster }}-replicas
   namespace: {{ .Release.Namespace }}
-  labels:
-    app.kubernetes.io/name: skep
-    app.kubernetes.io/instance: {{ $cluster }}
-    {{- include "skep.commonLabels" . | nindent 4 }}
+  {{- include "skep.metadata" (dict "root" . "own" (include "skep.clusterLabels" .)) | nindent 2 }}
 spec:
   podSelector:
     matchLabels:

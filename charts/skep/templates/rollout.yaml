@@ -17,9 +17,7 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- define "skep.rolloutMeta" -}}
 name: {{ include "skep.fullname" . }}-rollout
 namespace: {{ .Release.Namespace }}
-labels:
-  {{- include "skep.rolloutSelector" . | nindent 2 }}
-  {{- include "skep.commonLabels" . | nindent 2 }}
+{{ include "skep.metadata" (dict "root" . "own" (include "skep.rolloutSelector" .)) }}
 {{- end -}}
 {{- if include "skep.rolloutHash" . }}
 {{- $name := printf "%s-rollout" (include "skep.fullname" .) }}
@@ -65,8 +63,7 @@ spec:
       {{- include "skep.rolloutSelector" . | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "skep.rolloutSelector" . | nindent 8 }}
+      {{- include "skep.metadata" (dict "root" . "own" (include "skep.rolloutSelector" .) "isPodTemplate" true) | nindent 6 }}
     spec:
       {{- include "skep.smallPod" . | nindent 6 }}
       serviceAccountName: {{ $name }}

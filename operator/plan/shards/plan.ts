@@ -47,7 +47,10 @@ function applyDecision(
 function whyShardIsUnsettled({ metadata, status }: TrackerCluster): string | null {
   if (status?.observedGeneration !== metadata.generation) return 'the operator has not reconciled it yet'
   const progressing = status.conditions?.find(({ type }) => type === 'Progressing')
-  return progressing?.reason === 'Reconciled' ? null : (progressing?.message ?? 'it has no status yet')
+  const isReady = status.conditions?.some((c) => c.type === 'Ready' && c.status === 'True')
+  const isSettled =
+    progressing?.reason === 'Reconciled' || (progressing?.reason === 'PartlyReconciled' && isReady)
+  return isSettled ? null : (progressing?.message ?? 'it has no status yet')
 }
 
 /** Passes a pause or a hibernation on to all shards at once. */

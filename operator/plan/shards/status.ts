@@ -42,6 +42,16 @@ export function worstConditionOfShards(
   return worst
 }
 
+/** Returns the Stalled condition of a shard that is stalled under the current spec, or null. */
+export function stalledConditionOfShards(v: PlannerView): ConditionState | null {
+  for (const { id, cluster, isOutdated } of v.observed.sharding?.shards ?? []) {
+    const found = cluster.status?.conditions?.find((c) => c.type === 'Stalled' && c.status === 'True')
+    if (!isOutdated && found !== undefined && found.observedGeneration === cluster.metadata.generation)
+      return conditionState('True', found.reason, `shard ${id}: ${found.message}`)
+  }
+  return null
+}
+
 /** Returns `status.shards`, which is absent with one shard. `own` is the rest of shard 0's new status. */
 export function shardsStatusOf(v: PlannerView, own: TrackerClusterStatus): ShardStatus[] | undefined {
   const { sharding, trackerCluster } = v.observed

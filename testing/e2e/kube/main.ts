@@ -61,6 +61,7 @@ import {
 import { guidesScenario, readReplicasScenario, restoreScenario, samplesScenario } from './scenarios/guides.ts'
 import { helm3Scenario, helm4Scenario } from './scenarios/helm.ts'
 import { autoscaleScenario, createScenario, growthScenario, scaleScenario } from './scenarios/lifecycle.ts'
+import { MANAGED_SCENARIOS } from './scenarios/managed.ts'
 import { multicastScenario } from './scenarios/multicast.ts'
 import { optionalReplicasScenario, outagesScenario, storageScenario } from './scenarios/placement.ts'
 import { platformScenario } from './scenarios/platform.ts'
@@ -76,6 +77,7 @@ import { webUiScenario } from './scenarios/web-ui.ts'
 const SCENARIOS: readonly Scenario[] = [
   upgradeScenario,
   rollbackScenario,
+  ...MANAGED_SCENARIOS,
   helm3Scenario,
   helm4Scenario,
   platformScenario,

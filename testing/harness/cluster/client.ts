@@ -25,7 +25,7 @@ const CONNECTION_ID_RENEW_MS = 45_000
  * A request without a response for this long counts as unanswered. The tracker never holds a request this
  * long.
  */
-const RESPONSE_TIMEOUT_MS = 6000
+export const RESPONSE_TIMEOUT_MS = 6000
 /** How long a request is remembered, so that a late response can still be matched to it. */
 const LATE_RESPONSE_MS = 90_000
 const TIMEOUT_SWEEP_INTERVAL_MS = 250

@@ -16,6 +16,8 @@ export type UsersReport = {
   responses: number
   /** Number of requests that got no response to any attempt. */
   unanswered: number
+  /** Number of single attempts that got no response. One counts only once it has timed out. */
+  lost: number
   acknowledged: number
   checked: number
   faultCount: number
@@ -40,6 +42,7 @@ export class Users extends Load {
   private maxLatencyMs = 0
   private responses = 0
   private unanswered = 0
+  private lost = 0
   private measurementStartMs = 0
   /**
    * Peers with an announce in flight or awaiting a retry. They send nothing else, because the order of
@@ -58,7 +61,7 @@ export class Users extends Load {
 
   startMeasurement(): void {
     this.measurementStartMs = this.lastResponseAtMs = performance.now()
-    this.longestGapMs = this.maxLatencyMs = this.responses = this.unanswered = 0
+    this.longestGapMs = this.maxLatencyMs = this.responses = this.unanswered = this.lost = 0
   }
 
   report(): UsersReport {
@@ -68,6 +71,7 @@ export class Users extends Load {
       maxLatencyMs: this.maxLatencyMs,
       responses: this.responses,
       unanswered: this.unanswered,
+      lost: this.lost,
       acknowledged: this.history.acknowledged,
       checked: this.history.checkedResponseCount,
       faultCount: this.history.faultCount,
@@ -118,11 +122,15 @@ export class Users extends Load {
     now: number,
   ): Promise<void> {
     const first = Promise.withResolvers<ClientResponse>()
+    const countLost = (): void => {
+      if (now >= this.measurementStartMs) this.lost++
+    }
     for (let i = 0; i < (once ? 1 : MAX_ATTEMPTS); i++) {
       const target = this.nextTarget()
-      if (target !== undefined)
+      if (target === undefined) countLost()
+      else
         void send(target).then((response) => {
-          if (response === undefined) return
+          if (response === undefined) return countLost()
           this.countResponse()
           first.resolve(response)
         })

@@ -13,15 +13,7 @@ spec:
       {{- include "skep.selector" . | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "skep.selector" . | nindent 8 }}
-        {{- with .Values.operator.podLabels }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      {{- with .Values.operator.podAnnotations }}
-      annotations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "skep.metadata" (dict "root" . "own" (include "skep.selector" .) "labels" .Values.operator.podLabels "annotations" .Values.operator.podAnnotations "isPodTemplate" true) | nindent 6 }}
     spec:
       serviceAccountName: {{ include "skep.serviceAccount" . }}
       # Service link variables could be mistaken for SKEP_* options.
@@ -116,8 +108,7 @@ kind: PodDisruptionBudget
 metadata:
   name: {{ include "skep.operator" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "skep.labels" . | nindent 4 }}
+  {{- include "skep.metadata" (dict "root" . "own" (include "skep.selector" .)) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:
@@ -131,8 +122,7 @@ kind: Service
 metadata:
   name: {{ include "skep.operator" . }}-metrics
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "skep.labels" . | nindent 4 }}
+  {{- include "skep.metadata" (dict "root" . "own" (include "skep.selector" .)) | nindent 2 }}
 spec:
   type: ClusterIP
   selector:

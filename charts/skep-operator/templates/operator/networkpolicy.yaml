@@ -6,8 +6,7 @@ kind: NetworkPolicy
 metadata:
   name: {{ include "skep.operator" . }}
   namespace: {{ .Release.Namespace }}
-  labels:
-    {{- include "skep.labels" . | nindent 4 }}
+  {{- include "skep.metadata" (dict "root" . "own" (include "skep.selector" .)) | nindent 2 }}
 spec:
   podSelector:
     matchLabels:

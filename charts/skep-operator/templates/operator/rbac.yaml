@@ -180,10 +180,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ .Release.Namespace }}-{{ include "skep.fullname" . }}-edit
-  labels:
-    {{- include "skep.labels" . | nindent 4 }}
-    rbac.authorization.k8s.io/aggregate-to-admin: "true"
-    rbac.authorization.k8s.io/aggregate-to-edit: "true"
+  {{- include "skep.metadata" (dict "root" . "own" (include "skep.selector" .) "labels" (dict "rbac.authorization.k8s.io/aggregate-to-admin" "true" "rbac.authorization.k8s.io/aggregate-to-edit" "true")) | nindent 2 }}
 rules:
   - apiGroups: [skep.dev]
     resources: [trackerclusters, trackerclusters/scale, torrentpolicies, trackerbackups]
@@ -193,9 +190,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ .Release.Namespace }}-{{ include "skep.fullname" . }}-view
-  labels:
-    {{- include "skep.labels" . | nindent 4 }}
-    rbac.authorization.k8s.io/aggregate-to-view: "true"
+  {{- include "skep.metadata" (dict "root" . "own" (include "skep.selector" .) "labels" (dict "rbac.authorization.k8s.io/aggregate-to-view" "true")) | nindent 2 }}
 rules:
   - apiGroups: [skep.dev]
     resources: [trackerclusters, torrentpolicies, trackerbackups, torrents]

@@ -5,6 +5,6 @@ metadata:
   name: {{ include "skep.serviceAccount" . }}
   namespace: {{ .Release.Namespace }}
   {{- $metadata := include "skep.operatorMeta" . | fromYaml }}
-  {{- with .Values.serviceAccount.annotations }}{{ $metadata = merge $metadata (dict "annotations" .) }}{{ end }}
+  {{- with .Values.serviceAccount.annotations }}{{ $metadata = mergeOverwrite $metadata (dict "annotations" .) }}{{ end }}
   {{- toYaml $metadata | nindent 2 }}
 {{- end }}

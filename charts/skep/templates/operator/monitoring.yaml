@@ -1,9 +1,3 @@
-{{- define "skep.prometheusLabels" -}}
-{{ include "skep.labels" .root }}
-{{- with .labels }}
-{{ toYaml . }}
-{{- end }}
-{{- end -}}
 {{- with .Values.serviceMonitor }}
 {{- if and .enabled (include "skep.hasOperator" $) }}
 apiVersion: monitoring.coreos.com/v1
@@ -11,8 +5,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "skep.operator" $ }}
   namespace: {{ $.Release.Namespace }}
-  labels:
-    {{- include "skep.prometheusLabels" (dict "root" $ "labels" .labels) | nindent 4 }}
+  {{- include "skep.metadata" (dict "root" $ "own" (include "skep.selector" $) "labels" .labels) | nindent 2 }}
 spec:
   selector:
     matchLabels:
@@ -27,8 +20,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "skep.fullname" $ }}-trackers
   namespace: {{ $.Release.Namespace }}
-  labels:
-    {{- include "skep.prometheusLabels" (dict "root" $ "labels" .labels) | nindent 4 }}
+  {{- include "skep.metadata" (dict "root" $ "own" (include "skep.selector" $) "labels" .labels) | nindent 2 }}
 spec:
   selector:
     matchLabels:
@@ -72,8 +64,7 @@ kind: PodMonitor
 metadata:
   name: {{ include "skep.fullname" $ }}-sidecars
   namespace: {{ $.Release.Namespace }}
-  labels:
-    {{- include "skep.prometheusLabels" (dict "root" $ "labels" .labels) | nindent 4 }}
+  {{- include "skep.metadata" (dict "root" $ "own" (include "skep.selector" $) "labels" .labels) | nindent 2 }}
 spec:
   selector:
     matchLabels:
@@ -103,8 +94,7 @@ kind: PrometheusRule
 metadata:
   name: {{ include "skep.fullname" $ }}
   namespace: {{ $.Release.Namespace }}
-  labels:
-    {{- include "skep.prometheusLabels" (dict "root" $ "labels" .labels) | nindent 4 }}
+  {{- include "skep.metadata" (dict "root" $ "own" (include "skep.selector" $) "labels" .labels) | nindent 2 }}
 spec:
   {{- $rules := $.Files.Get "files/alerts.yaml" }}
   {{- with .runbooks }}
@@ -121,12 +111,7 @@ kind: ConfigMap
 metadata:
   name: {{ include "skep.fullname" $ }}-dashboard
   namespace: {{ .namespace | default $.Release.Namespace }}
-  labels:
-    {{- include "skep.prometheusLabels" (dict "root" $ "labels" .labels) | nindent 4 }}
-  {{- with .annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "skep.metadata" (dict "root" $ "own" (include "skep.selector" $) "labels" .labels "annotations" .annotations) | nindent 2 }}
 data:
   skep.json: |
     {{- $.Files.Get "files/dashboard.json" | nindent 4 }}

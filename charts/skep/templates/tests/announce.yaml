@@ -11,13 +11,8 @@ kind: Pod
 metadata:
   name: {{ $cluster }}-announce
   namespace: {{ .Release.Namespace }}
-  labels:
-    app.kubernetes.io/name: skep-test
-    app.kubernetes.io/instance: {{ .Release.Name }}
-    {{- include "skep.commonLabels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  {{- $annotations := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+  {{- include "skep.metadata" (dict "root" . "own" (include "skep.testLabels" .) "annotations" $annotations) | nindent 2 }}
 spec:
   restartPolicy: Never
   {{- include "skep.smallPod" . | nindent 2 }}

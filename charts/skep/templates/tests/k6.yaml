@@ -9,21 +9,14 @@ kind: Job
 metadata:
   name: {{ $cluster }}-k6
   namespace: {{ .Release.Namespace }}
-  labels:
-    app.kubernetes.io/name: skep-test
-    app.kubernetes.io/instance: {{ .Release.Name }}
-    {{- include "skep.commonLabels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation
+  {{- $annotations := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" }}
+  {{- include "skep.metadata" (dict "root" . "own" (include "skep.testLabels" .) "annotations" $annotations) | nindent 2 }}
 spec:
   backoffLimit: 0
   activeDeadlineSeconds: {{ add (int $k6.seconds) 240 }}
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: skep-test
-        app.kubernetes.io/instance: {{ .Release.Name }}
+      {{- include "skep.metadata" (dict "root" . "own" (include "skep.testLabels" .) "isPodTemplate" true) | nindent 6 }}
     spec:
       restartPolicy: Never
       {{- include "skep.smallPod" . | nindent 6 }}

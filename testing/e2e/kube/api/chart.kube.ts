@@ -73,6 +73,43 @@ describe('Helm chart', () => {
     upgrade = parseYamlDocuments(await renderChart(helm3, CHART_DIR, [...IMAGE_FLAGS, ...flags]))
   })
 
+  test('commonLabels and commonAnnotations reach every object and pod, and the operator', async () => {
+    const values = toSetFlags({
+      'commonLabels.team': 'a',
+      'commonAnnotations.owner': 'b',
+      'agents.replicas': 1,
+      'agents.service.enabled': true,
+      'tests.k6.enabled': true,
+      'serviceMonitor.enabled': true,
+      'prometheusRule.enabled': true,
+      'dashboard.enabled': true,
+    })
+    const all = parseYamlDocuments(
+      await renderChart(helm3, CHART_DIR, [...IMAGE_FLAGS, '--is-upgrade', ...values]),
+    )
+    for (const object of all)
+      for (const part of [object, valueAtPath(object, 'spec.template') ?? object])
+        assert.deepEqual(
+          [valueAtPath(part, 'metadata.labels.team'), valueAtPath(part, 'metadata.annotations.owner')],
+          ['a', 'b'],
+          `${object.kind} ${object.metadata.name}`,
+        )
+    assert.deepEqual(valueAtPath(findOnlyManifest(all, 'TrackerCluster'), 'spec.commonLabels'), { team: 'a' })
+  })
+
+  test('cluster.autoscaling.enabled switches the autoscaler, whatever its other values are', async () => {
+    const autoscalingWith = async (values: string) =>
+      valueAtPath(
+        findOnlyManifest(await renderManifests('--set', values), 'TrackerCluster'),
+        'spec.autoscaling',
+      )
+    assert.deepEqual(await autoscalingWith('cluster.autoscaling.enabled=true'), {})
+    assert.equal(
+      await autoscalingWith('cluster.autoscaling.enabled=false,cluster.autoscaling.max=7'),
+      undefined,
+    )
+  })
+
   test('passes strict lint and renders identically with Helm 3 and Helm 4', async () => {
     for (const helm of [helm4, helm3])
       await execFileAsync(helm, [

@@ -350,6 +350,13 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       assert.equal(await run('upgrade', '--reuse-values', '--set', 'cluster.replicas=external'), '5')
       await kubectl('scale', `tc/${helm}-skep`, '--replicas=7')
       assert.equal(await run('upgrade', '--set', 'cluster.replicas=null'), '7')
+      await kubectl('scale', `tc/${helm}-skep`, '--replicas=3')
+      assert.equal(await run('upgrade', '--reuse-values', '--set', 'cluster.replicas=external'), '3')
+      await kubectl('scale', `tc/${helm}-skep`, '--replicas=9')
+      assert.equal(await run('upgrade', '--reuse-values'), '9')
+      const back = await runProgram([server.tools[helm], 'rollback', helm, '--kubeconfig', server.kubeconfig])
+      assert.equal(back.code, 0, back.err)
+      assert.equal(await kubectl('get', `tc/${helm}-skep`, '-o', 'jsonpath={.spec.replicas}'), '9')
     })
 
   test('an older CRD stops all reconciles, and the hidden field is back after the CRD is restored', async () => {

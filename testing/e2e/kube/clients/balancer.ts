@@ -1,5 +1,6 @@
 // Simulates an external load balancer. Polls the API server for a Service's node port and for the nodes that
-// have a ready endpoint. It has no targets until both are known.
+// have a ready endpoint. It has no targets until both are known. If the Service has a
+// `healthCheckNodePort`, the balancer chooses the nodes by slow health checks instead, as that of a cloud does.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -11,6 +12,9 @@ const POLL_MS = 250
 /** Nodes and the node port rarely change, so they are refreshed only once per this many polls. */
 const POLLS_PER_NODE_REFRESH = 20
 const RESPONSE_TIMEOUT_MS = 2000
+const HEALTH_CHECK_INTERVAL_MS = 10_000
+/** Number of consecutive failed health checks after which a node gets no more traffic. */
+const UNHEALTHY_THRESHOLD = 2
 /**
  * A node's responses are attributed to a pod only after it has been the node's only ready pod for this long.
  */
@@ -26,11 +30,11 @@ type EndpointSlice = {
 }
 type ResourceList<T> = { items: T[] }
 type Node = { metadata: { name: string }; status: { addresses?: { type: string; address: string }[] } }
-type Service = { spec: { ports?: { name?: string; nodePort?: number }[] } }
+type Service = { spec: { healthCheckNodePort?: number; ports?: { name?: string; nodePort?: number }[] } }
 
 export type Balancer = {
   /**
-   * Returns the nodes that have a ready endpoint. A target's name is stable only if it certainly identifies
+   * Returns the nodes that get traffic. A target's name is stable only if it certainly identifies
    * one replica.
    */
   targets(): readonly ReplicaEndpoint[]
@@ -60,6 +64,7 @@ export async function startBalancer(kubectl: string, namespace: string, service:
   const proxy = spawn(kubectl, ['proxy', '--port=0'], { stdio: ['ignore', 'pipe', 'inherit'] })
   const stop = (): void => {
     clearTimeout(timer)
+    clearInterval(healthTimer)
     proxy.kill('SIGKILL')
   }
   process.on('exit', stop)
@@ -69,6 +74,19 @@ export async function startBalancer(kubectl: string, namespace: string, service:
   let port: number | undefined
   let ready = new Map<string, { pod: string; uid: string }[]>()
   const since = new Map<string, { key: string; atMs: number }>()
+  let healthPort: number | undefined
+  /** Consecutive failures, by each node that has ever passed a health check. */
+  const failures = new Map<string, number>()
+  const checkHealth = async (node: string): Promise<void> => {
+    const options = { signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS), method: 'HEAD' }
+    const response = await fetch(`http://${addresses.get(node)}:${healthPort}/healthz`, options).catch(
+      () => null,
+    )
+    if (response?.ok) failures.set(node, 0)
+    else if (failures.has(node)) failures.set(node, failures.get(node)! + 1)
+  }
+  const checkAllNodes = () => healthPort !== undefined && Promise.all(addresses.keys().map(checkHealth))
+  const healthTimer = setInterval(checkAllNodes, HEALTH_CHECK_INTERVAL_MS)
   let polls = 0
   let names = 0
   let timer: NodeJS.Timeout | undefined
@@ -86,6 +104,7 @@ export async function startBalancer(kubectl: string, namespace: string, service:
       addresses = new Map(nodes.items.map((node) => [node.metadata.name, internal(node)]))
       const found = await get<Service>(`/api/v1/namespaces/${namespace}/services/${service}`)
       port = found.spec.ports?.[0]?.nodePort
+      healthPort = found.spec.healthCheckNodePort
     }
     const slices = await get<ResourceList<EndpointSlice>>(
       `/apis/discovery.k8s.io/v1/namespaces/${namespace}/endpointslices?labelSelector=${label}`,
@@ -103,13 +122,15 @@ export async function startBalancer(kubectl: string, namespace: string, service:
   // Like a real load balancer, keep the last known targets while the API server is unreachable.
   const ignoreError = (): void => {}
   await poll().catch(ignoreError)
+  await checkAllNodes()
   schedulePoll()
   return {
     targets() {
       if (port === undefined) return []
       const endpoints: ReplicaEndpoint[] = []
-      for (const [node, pods] of ready) {
-        const address = addresses.get(node)
+      const healthy = failures.keys().filter((node) => failures.get(node)! < UNHEALTHY_THRESHOLD)
+      for (const node of healthPort === undefined ? ready.keys() : healthy) {
+        const [address, pods = []] = [addresses.get(node), ready.get(node)]
         if (address === undefined || address === '') continue
         const steady = pods.length === 1 && performance.now() - since.get(node)!.atMs > MIN_STABLE_POD_MS
         // If the pod is uncertain, use a unique name, so that the history checker does not expect it to know

@@ -5,6 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ExternalClients } from '../clients/external-process.ts'
 import { KubeApiError } from '../cluster/api.ts'
+import { REQUIRED_LABELS } from '../cluster/managed.ts'
 import {
   findCondition,
   getClusterStatus,
@@ -27,6 +28,7 @@ function buildClusterSpec(context: ScenarioContext, overrides: object = {}): Rec
       pullPolicy: context.target.lab === undefined ? 'IfNotPresent' : 'Never',
     },
     allowPrivate: 'on',
+    commonLabels: REQUIRED_LABELS,
     memory: '64Mi',
     storage: { size: '256Mi' },
     services: { udp: { type: 'NodePort' }, http: { type: 'ClusterIP' } },
@@ -215,15 +217,14 @@ export const invalidSpecScenario: Scenario = {
     }
     const main = await getTrackerCluster(context).catch(() => undefined)
     if (main === undefined) return
-    // Immutable fields must reject changes.
     const refusal = await context.target.api
-      .patch('trackerclusters', NAMESPACE, main.metadata.name, { spec: { memory: '1Gi' } })
+      .patch('trackerclusters', NAMESPACE, main.metadata.name, { spec: { memory: '64Mi' } })
       .then(
         () => '',
         (error: Error) => error.message,
       )
-    if (!/memory/.test(refusal)) throw new Error(`a change of the table size was not rejected: ${refusal}`)
-    context.print(`  a change of the table size is rejected: ${refusal.replace(/\s+/g, ' ').slice(0, 150)}`)
+    if (!/memory/.test(refusal)) throw new Error(`a smaller table was not rejected: ${refusal}`)
+    context.print(`  a smaller table is rejected: ${refusal.replace(/\s+/g, ' ').slice(0, 150)}`)
   },
 }
 

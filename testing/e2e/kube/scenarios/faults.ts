@@ -41,7 +41,7 @@ async function getPodUid(context: ScenarioContext, pod: string): Promise<string 
   return (await context.target.api.get('pods', NAMESPACE, pod))?.metadata.uid
 }
 
-async function deletePod(context: ScenarioContext, what: string, pod: string): Promise<void> {
+export async function deletePod(context: ScenarioContext, what: string, pod: string): Promise<void> {
   const uid = await getPodUid(context, pod)
   await measureEvent(
     context,

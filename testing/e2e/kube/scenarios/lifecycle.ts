@@ -112,7 +112,7 @@ export const createScenario: Scenario = {
   },
 }
 
-async function scaleTo(context: ScenarioContext, from: number, to: number): Promise<void> {
+export async function scaleTo(context: ScenarioContext, from: number, to: number): Promise<void> {
   await measureEvent(
     context,
     `${from} -> ${to}`,

@@ -51,7 +51,7 @@ async function listReplicaPods(context: ScenarioContext): Promise<Pod[]> {
 }
 
 /** Returns a check that all replicas run the image with this tag and the cluster is healthy. */
-function checkImage(context: ScenarioContext, tag: string) {
+export function checkImage(context: ScenarioContext, tag: string) {
   return async (): Promise<string | undefined> => {
     const image = `${context.target.images.repository}:${tag}`
     const pods = await listReplicaPods(context)

@@ -1,0 +1,56 @@
+// Planner checks that keep the owned objects and Jobs as the spec describes them. Each object is a step of its
+// own, so that the API server's refusal of one does not hold back the others.
+
+import type { DriftedObject } from '../api/observed.ts'
+import { type PlannerDecision, type PlannerView, waitDecision } from './view.ts'
+
+/** True if a pod of the desired template could not start, or would start with the wrong options. */
+function isNeededByPods({ kind, isMissing, changesOptions = false }: DriftedObject): boolean {
+  return changesOptions || (isMissing && ['ConfigMap', 'Secret', 'ServiceAccount'].includes(kind))
+}
+
+export function planApplyOfDriftedObjects({ objectDecisions, observed }: PlannerView): PlannerDecision[] {
+  const { driftedObjects } = observed
+  const set = driftedObjects.find(({ kind }) => kind === 'StatefulSet')
+  const mayApplySet = objectDecisions.mayStartPods && !driftedObjects.some(isNeededByPods)
+  const decisions = driftedObjects
+    .filter((d) => d !== set || mayApplySet)
+    .map(
+      ({ kind, name, isMissing }): PlannerDecision => ({
+        step: { kind: 'apply', objects: [{ kind, name }], objectDecisions },
+        reason: isMissing ? 'Creating' : 'Applying',
+        message: `${isMissing ? 'creating' : 'updating'} ${kind} ${name}`,
+        requeueAfterMs: 100,
+      }),
+    )
+  // Without a StatefulSet, no deleted pod would return.
+  return set?.isMissing && objectDecisions.mayStartPods
+    ? [...decisions, waitDecision('Creating', `StatefulSet ${set.name} does not exist yet`)]
+    : decisions
+}
+
+/** True if a new pod would match the spec and find all objects that it needs. */
+export function isPodTemplateCurrent({ observed }: PlannerView): boolean {
+  return !observed.driftedObjects.some((d) => d.kind === 'StatefulSet' || isNeededByPods(d))
+}
+
+/**
+ * Deletes a Job whose pod is refused, or a failed restore, once the spec has changed. The change may be the
+ * remedy, but a Job's pod template is immutable.
+ */
+export function planJobRecreation({ observed, spec }: PlannerView): PlannerDecision[] {
+  if (spec.paused) return []
+  const { generation } = observed.trackerCluster.metadata
+  return observed.jobs
+    .filter(({ clusterGeneration = generation }) => clusterGeneration !== generation)
+    .filter((job) =>
+      job.state === 'failed'
+        ? job.purpose === 'restore'
+        : job.isWithoutPod && observed.podCreationError !== '',
+    )
+    .map(({ name }) => ({
+      step: { kind: 'delete-job', jobName: name },
+      reason: 'Applying',
+      message: `recreating Job ${name} from the changed spec`,
+    }))
+}
