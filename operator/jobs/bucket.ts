@@ -2,8 +2,10 @@
 // parts, so its size does not affect the memory use, and a broken connection repeats only one part.
 
 import { hash } from 'node:crypto'
-import { createReadStream, existsSync, readFileSync } from 'node:fs'
-import { open } from 'node:fs/promises'
+import { existsSync, readFileSync } from 'node:fs'
+import { open, writeFile } from 'node:fs/promises'
+import http from 'node:http'
+import https from 'node:https'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describeRefusal, isBusyStatus } from '@skep/runtime/s3/errors.ts'
@@ -16,6 +18,7 @@ import * as v from 'valibot'
 const PART_BYTES = 8 << 20
 const REQUEST_TIMEOUT_MS = 120_000
 const RETRY_DELAYS_MS = [500, 2000, 8000]
+const DENIED_HINT = 'check the access key and its permissions'
 
 export type Bucket = Awaited<ReturnType<typeof openBucket>>
 
@@ -41,28 +44,21 @@ export async function openBucket(location: string, secretFolder: string, endpoin
   )
   const urlOf = (name: string): string => `${bucketUrl}/${encodePath(prefix + name)}`
 
-  /** Returns a successful response that has arrived completely. Repeats the request during an outage. */
-  const send = async (method: string, url: string, headers = {}, body: Buffer | string | null = null) => {
+  /** Returns a successful response. Repeats the request during an outage. */
+  const send = async (method: string, url: string, headers = {}, body?: Buffer | string) => {
     for (let attempt = 0; ; attempt++) {
       let failure: string
       let isFinal = attempt === RETRY_DELAYS_MS.length
       try {
         const signedUrl = await signUrl({ url, method, headers }, accessKey, region)
-        const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)
-        const response = await fetch(signedUrl, { method, headers, body, signal, redirect: 'manual' })
-        if (response.ok) return new Response(await response.blob(), { headers: response.headers })
-        const hint = 'check the access key and its permissions'
-        failure = describeRefusal(
-          response.status,
-          Object.fromEntries(response.headers),
-          await response.text(),
-          hint,
-        )
+        const response = await exchange(signedUrl, { method, headers }, body)
+        if (response.status < 300) return response
+        failure = describeRefusal(response.status, response.headers, await response.text(), DENIED_HINT)
         isFinal ||= !isBusyStatus(response.status)
       } catch (error) {
         // The message can quote the signed URL.
-        const { name, cause } = error as Error & { cause?: NodeJS.ErrnoException }
-        failure = `${cause?.code ?? name}; check the endpoint and the network`
+        const { name, code = name } = error as NodeJS.ErrnoException
+        failure = `${name === 'AbortError' ? 'timeout' : code}; check the endpoint and the network`
       }
       if (isFinal) throw new Error(`cannot ${method} ${url.split('?')[0]}: ${failure}`)
       await sleep(RETRY_DELAYS_MS[attempt])
@@ -87,11 +83,14 @@ export async function openBucket(location: string, secretFolder: string, endpoin
       const url = `${urlOf(name)}?uploadId=${encodeURIComponent(textOf(started, 'UploadId'))}`
       try {
         const parts: string[] = []
-        for await (const bytes of createReadStream(path, { highWaterMark: PART_BYTES })) {
-          const number = parts.length + 1
+        await using file = await open(path)
+        const buffer = Buffer.alloc(PART_BYTES)
+        for (let number = 1; ; number++) {
+          const bytes = buffer.subarray(0, (await file.read(buffer)).bytesRead)
+          if (bytes.length === 0) break
           const digest = { 'content-md5': hash('md5', bytes, 'base64') }
           const { headers } = await send('PUT', `${url}&partNumber=${number}`, digest, bytes)
-          parts.push(`<Part><PartNumber>${number}</PartNumber><ETag>${headers.get('etag')}</ETag></Part>`)
+          parts.push(`<Part><PartNumber>${number}</PartNumber><ETag>${headers.etag}</ETag></Part>`)
         }
         const list = `<CompleteMultipartUpload>${parts.join('')}</CompleteMultipartUpload>`
         await readResult(await send('POST', url, {}, list), 'CompleteMultipartUploadResult')
@@ -107,11 +106,25 @@ export async function openBucket(location: string, secretFolder: string, endpoin
       for (let at = 0, sizeBytes = 1; at < sizeBytes; at += PART_BYTES) {
         const response = await send('GET', urlOf(name), { range: `bytes=${at}-${at + PART_BYTES - 1}` })
         // A response without this header has the whole object.
-        sizeBytes = Number(response.headers.get('content-range')?.split('/')[1] ?? 0)
-        await file.appendFile(await response.bytes())
+        sizeBytes = Number(response.headers['content-range']?.split('/')[1] ?? 0)
+        await writeFile(file, response.chunks)
       }
     },
 
     delete: (name: string) => send('DELETE', urlOf(name)),
   }
+}
+
+/** Sends one request, and reads the whole response. `fetch` would copy each part several times. */
+async function exchange(url: string, options: http.RequestOptions, body?: Buffer | string) {
+  const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)
+  const response = await new Promise<http.IncomingMessage>((resolve, reject) =>
+    (url.startsWith('https:') ? https : http)
+      .request(url, { ...options, signal }, resolve)
+      .on('error', reject)
+      .end(body),
+  )
+  const chunks: Buffer[] = await response.toArray()
+  const text = async () => Buffer.concat(chunks).toString()
+  return { status: response.statusCode!, headers: response.headers, chunks, text }
 }

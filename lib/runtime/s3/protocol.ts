@@ -6,6 +6,7 @@ import { AwsV4Signer } from 'aws4fetch'
 
 const DEFAULT_REGION = 'us-east-1'
 
+type TextResponse = Pick<Response, 'text'>
 type AccessKey = { accessKeyId: string; secretAccessKey: string; sessionToken?: string | undefined }
 
 /** Returns the URL of a bucket, without a final slash. The default endpoint is Amazon's. */
@@ -40,7 +41,7 @@ export async function signUrl(
 export async function* listObjects(
   bucketUrl: string,
   prefix: string,
-  getPage: (url: string) => Promise<Response>,
+  getPage: (url: string) => Promise<TextResponse>,
 ) {
   for (let token = ''; ; ) {
     const after = token && `&continuation-token=${encodeURIComponent(token)}`
@@ -65,7 +66,7 @@ export async function* listObjects(
 }
 
 /** Returns the root element of a response. Throws if it has another name, as an error with status 200 has. */
-export async function readResult(response: Response, name: string): Promise<XmlElement> {
+export async function readResult(response: TextResponse, name: string): Promise<XmlElement> {
   // Servers send white space while they complete an upload.
   const { root } = parseXml((await response.text()).trimStart())
   // rclone omits the suffix when an upload starts.

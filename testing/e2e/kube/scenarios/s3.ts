@@ -135,7 +135,7 @@ async function startServer({ state, inside, env }: Lab) {
   const command = await SERVERS.rclone!(folder, PORT)
   mkdirSync(join(folder, 'root/bucket'))
   const flags = [
-    `--addr=${HOST}:${PORT}`,
+    `--addr=tls://${HOST}:${PORT}`,
     `--cert=${state}/pki/apiserver.crt`,
     `--key=${state}/pki/apiserver.key`,
   ]
