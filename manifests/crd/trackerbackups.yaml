@@ -157,6 +157,36 @@ spec:
                 lastFile:
                   description: File name of the last successful backup.
                   type: string
+                lastLocation:
+                  description: Where lastFile is stored.
+                  type: object
+                  properties:
+                    claimName:
+                      description: Name of the PersistentVolumeClaim.
+                      type: string
+                    s3:
+                      description: S3 folder.
+                      type: object
+                      required:
+                        - url
+                        - credentialsSecretName
+                      properties:
+                        url:
+                          description: s3://BUCKET or s3://BUCKET/FOLDER.
+                          type: string
+                          pattern: ^s3://[a-z0-9][a-z0-9._-]+(/\.*[^/.][^/]*)*/?$
+                          maxLength: 512
+                        endpoint:
+                          description: URL of the S3 server. Defaults to Amazon S3.
+                          type: string
+                          minLength: 1
+                          maxLength: 512
+                          pattern: ^https?://[^\s?#@]+$
+                        credentialsSecretName:
+                          description: A Secret in the same namespace with the usual AWS_ variables, and optionally ca.crt.
+                          type: string
+                          pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                          maxLength: 253
                 lastBytes:
                   description: Size of the last successful backup, in bytes.
                   type: integer

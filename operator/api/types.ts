@@ -172,6 +172,13 @@ const BACKUP_STATUS_SCHEMA = v.object({
   observedGeneration: OBSERVED_GENERATION_FIELD,
   lastSuccess: optionalField(STRING_SCHEMA, 'Completion time of the last successful backup (RFC 3339).'),
   lastFile: optionalField(STRING_SCHEMA, 'File name of the last successful backup.'),
+  lastLocation: optionalField(
+    v.object({
+      claimName: optionalField(STRING_SCHEMA, 'Name of the PersistentVolumeClaim.'),
+      s3: optionalField(S3_FOLDER_SCHEMA, 'S3 folder.'),
+    }),
+    'Where lastFile is stored.',
+  ),
   lastBytes: optionalField(INT64_SCHEMA, 'Size of the last successful backup, in bytes.'),
   lastFailure: optionalField(STRING_SCHEMA, 'Error of the last attempt. Absent if that attempt succeeded.'),
   conditions: CONDITIONS_FIELD,

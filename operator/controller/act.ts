@@ -451,5 +451,8 @@ function resolveRestoreSource({ context, trackerCluster }: Writer): BackupToRest
   if (backup === undefined) return source
   const found = context.api.getCached('TrackerBackup', trackerCluster.metadata.namespace, backup)
   if (found === null) throw new StepFailedError(`spec.restoreFrom.backup: TrackerBackup ${backup} not found`)
-  return { ...backupLocationOf(found), file: source.file ?? found.status?.lastFile }
+  return {
+    ...(found.status?.lastLocation ?? backupLocationOf(found)),
+    file: source.file ?? found.status?.lastFile,
+  }
 }

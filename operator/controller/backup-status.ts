@@ -11,7 +11,11 @@ import {
   type TrackerBackup,
 } from '../api/types.ts'
 import { formatRfc3339 } from '../api/units.ts'
-import { BACKUP_JOB_DEADLINE_SECONDS, BACKUP_START_DEADLINE_SECONDS } from '../resources/backup.ts'
+import {
+  BACKUP_JOB_DEADLINE_SECONDS,
+  BACKUP_START_DEADLINE_SECONDS,
+  backupLocationOf,
+} from '../resources/backup.ts'
 import type { ReconcileContext } from './context.ts'
 import { latestTerminationMessage } from './observe-objects.ts'
 
@@ -72,6 +76,11 @@ export function backupStatusOf(
   const lastSuccess = good?.timestamp ?? before.lastSuccess
   const lastFile = good?.file ?? before.lastFile
   const lastBytes = good?.bytes ?? before.lastBytes
+  // A file stays where it was saved, also if the spec names another destination afterward.
+  const location = backupLocationOf(backup)
+  const savedIn = (lastFile === before.lastFile && before.lastLocation) || location
+  const isElsewhere = savedIn.claimName !== location.claimName || savedIn.s3?.url !== location.s3?.url
+  const lastLocation = isElsewhere ? savedIn : location
   // `lastFailure` starts with the time of the failure, so it can be compared with `lastSuccess`.
   const newestFailure = bad === undefined ? before.lastFailure : `${bad.timestamp}: ${bad.message}`
   const lastFailure = (newestFailure ?? '') > (lastSuccess ?? '') ? newestFailure : undefined
@@ -88,7 +97,7 @@ export function backupStatusOf(
         `the backup that was due at ${formatRfc3339(dueMs)} is missing`,
       )
     if (lastSuccess === undefined) return conditionState('Unknown', 'Waiting', 'no backup has completed yet')
-    const saved = `${lastFile ?? 'a snapshot'} was saved at ${lastSuccess}`
+    const saved = `${lastFile ?? 'a snapshot'} was saved at ${lastSuccess}${isElsewhere ? ' to the previous destination' : ''}`
     return good?.retentionError
       ? conditionState('True', 'RetentionFailed', `${saved}, but old backups remain: ${good.retentionError}`)
       : conditionState('True', 'Saved', saved)
@@ -97,6 +106,7 @@ export function backupStatusOf(
     observedGeneration: backup.metadata.generation,
     lastSuccess,
     lastFile,
+    lastLocation: lastFile === undefined ? undefined : lastLocation,
     lastBytes,
     lastFailure,
     conditions: [nextCondition(backup, 'Ready', obstacle ?? readyState(), nowMs)],

@@ -276,3 +276,20 @@ test('a backup to S3 has no claim and no credentials, and counts although its re
   markJobFinished(w, 'b-backup', 'Complete', '2026-01-03T12:00:09Z', '{"retentionError":"denied"}')
   assert.match(await reconciledCondition(w), /^True RetentionFailed: .* old backups remain: denied/)
 })
+
+test('after a change of the destination, the status says where the last file is', async () => {
+  const w = contextWithBackup({})
+  await reconcileBackup(w, 'ns', 'b')
+  markJobFinished(w, 'b-backup', 'Complete', '2026-01-03T12:00:09Z', '{"file":"first"}')
+  await reconcileBackup(w, 'ns', 'b')
+  const s3 = { url: 's3://bucket', credentialsSecretName: 'keys' }
+  w.apiServer.updateObject(w.apiServer.get('TrackerBackup', 'ns', 'b')!, {
+    spec: { clusterName: 'demo', s3 },
+  })
+  assert.match(await reconciledCondition(w), /to the previous destination/)
+  assert.deepEqual(backupStatus(w).lastLocation, { claimName: 'b-backup' })
+  startScheduledJob(w)
+  markJobFinished(w, 'b-backup-1', 'Complete', '2026-01-04T12:00:09Z', '{"file":"second"}')
+  await reconcileBackup(w, 'ns', 'b')
+  assert.deepEqual(backupStatus(w).lastLocation, { s3 })
+})

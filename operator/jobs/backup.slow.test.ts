@@ -109,7 +109,7 @@ for (const server of S3_SERVER_NAMES)
       const { file } = await backUp(successor, { ...flags, keep: 2 })
       assert.deepEqual(await namesIn(folder), [old, weekly, ...foreign, own(2999), file].sort())
 
-      await assert.rejects(restore(flags), new RegExp(`backups of 2 clusters.*${old}`))
+      await assert.rejects(restore(flags), new RegExp(`backups of 3 clusters or TrackerBackups.*${old}`))
       await assert.rejects(restore({ ...flags, file: own(2999) }), /invalid backup file/)
       await restore({ ...flags, file: old })
     })

@@ -18,7 +18,7 @@ const SKEP_CLI_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 const TERMINATION_LOG_PATH = '/dev/termination-log'
 const BACKUP_FILE_EXTENSION = '.skep'
 const BACKUP_NAME_PATTERN = /-\d{8}T\d{6}Z\.skep$/
-const MAX_CLUSTERS_IN_MESSAGE = 5
+const MAX_NAMES_IN_MESSAGE = 5
 /** With these flags, `--folder` holds the file only during the transfer. */
 const S3_FLAGS = {
   's3-url': { type: 'string' },
@@ -35,8 +35,12 @@ export function backupFileName(stem: string, nowMs: number): string {
 export function backupsNewestFirst(names: readonly string[], stem: string | null): string[] {
   return names
     .filter((name) => BACKUP_NAME_PATTERN.test(name))
-    .filter((name) => stem === null || name.replace(BACKUP_NAME_PATTERN, '') === stem)
+    .filter((name) => stem === null || stemOf(name) === stem)
     .sort((a, b) => (timestampSuffixOf(a) < timestampSuffixOf(b) ? 1 : -1))
+}
+
+function stemOf(name: string): string {
+  return name.replace(BACKUP_NAME_PATTERN, '')
 }
 
 function timestampSuffixOf(name: string): string {
@@ -137,13 +141,16 @@ export function runRestoreJob(args: string[]): Promise<number> {
   })
 }
 
-/** Returns the newest backup among the names. Throws if they are in the folders of several clusters. */
+/**
+ * Returns the newest backup among the names. Throws if they are of several clusters or TrackerBackups,
+ * because the newest could then be empty or lack the credentials.
+ */
 function newestBackupOf(names: readonly string[]): string | undefined {
-  const byCluster = Map.groupBy(backupsNewestFirst(names, null), (name) => dirname(name))
-  const newest = Array.from(byCluster.values(), ([first]) => first)
+  const byStem = Map.groupBy(backupsNewestFirst(names, null), stemOf)
+  const newest = Array.from(byStem.values(), ([first]) => first)
   if (newest.length > 1)
     throw new Error(
-      `found backups of ${newest.length} clusters, so set spec.restoreFrom.file; their newest include ${newest.slice(0, MAX_CLUSTERS_IN_MESSAGE).join(', ')}`,
+      `found backups of ${newest.length} clusters or TrackerBackups, so set spec.restoreFrom.file; their newest include ${newest.slice(0, MAX_NAMES_IN_MESSAGE).join(', ')}`,
     )
   return newest[0]
 }
