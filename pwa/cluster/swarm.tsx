@@ -95,6 +95,9 @@ function Peers({ peers }: { peers: readonly SwarmPeer[] }) {
         keyOf={keyOf}
         columns={{
           'peer-address': [t.columns.address, 'text', endpointOf],
+          ...(peers.some((peer) => peer.passkeyName) && {
+            'peer-user': [t.columns.user, 'text', (peer: SwarmPeer) => peer.passkeyName],
+          }),
           'peer-client': [t.columns.client, 'text', clientOf],
           'peer-left': [
             t.columns.left,
@@ -116,6 +119,7 @@ function Peers({ peers }: { peers: readonly SwarmPeer[] }) {
         <li key={keyOf(peer)} class="peer">
           <span class="name">{endpointOf(peer)}</span>
           <span class="details">
+            {peer.passkeyName && <span>{`${t.columns.user}: ${peer.passkeyName}`}</span>}
             {clientOf(peer)}
             <span>{peer.seeder ? t.seeding : t.left(amount(peer.leftBytes))}</span>
             <span>{t.downloaded(amount(peer.downloadedBytes))}</span>

@@ -24,9 +24,15 @@ async function fetchHttpStatus(http: number, path: string): Promise<number> {
   return (await fetch(`http://127.0.0.1:${http}${path}`)).status
 }
 
-function announce(http: number, port: number, infoHash = INFO_HASH, client = '-qB5140-'): Promise<unknown> {
+function announce(
+  http: number,
+  port: number,
+  infoHash = INFO_HASH,
+  client = '-qB5140-',
+  path = '/announce',
+): Promise<unknown> {
   return fetch(
-    `http://127.0.0.1:${http}/announce?info_hash=${infoHash.replace(/../g, '%$&')}&event=started&left=5000000` +
+    `http://127.0.0.1:${http}${path}?info_hash=${infoHash.replace(/../g, '%$&')}&event=started&left=5000000` +
       `&peer_id=${client}${String(port).padStart(12, '0')}&port=${port}&downloaded=1000000&compact=1`,
   ).then((response) => response.text())
 }
@@ -291,6 +297,24 @@ test('names and finds the swarms of torrents that only the agent knows', async (
   await page.getByRole('link', { name: 'Back' }).click()
   await page.getByRole('list', { name: 'Swarms' }).getByText('The Apiary').waitFor()
   await checkCurrentScreen(page, 'the list of swarms')
+})
+
+test("names the user of a swarm's peer", async ({ testbed }) => {
+  const { agent } = await startCluster(testbed, { SKEP_PASSKEYS: 'optional' }, 1)
+  const page = await testbed.openPage(agent.url, DESKTOP)
+  await page.getByRole('link', { name: 'Cluster' }).click()
+  await page.getByRole('link', { name: 'Configuration' }).click()
+  const http = Number(await page.getByText('HTTP port').locator('+ dd').textContent())
+  await page.getByLabel('User name for a new passkey').fill('ada')
+  await page.keyboard.press('Enter')
+  const pathPattern = /\/t\/[\w-]+\/announce/
+  const [path] = pathPattern.exec((await page.getByText(pathPattern).textContent())!)!
+  await announce(http, 7001, INFO_HASH, '-qB5140-', path)
+  await page.getByRole('link', { name: 'Swarms' }).click()
+  await page.getByRole('table', { name: 'Swarms' }).getByRole('link').click()
+  await expect(page.getByRole('row', { name: '127.0.0.1:7001' })).toContainText('ada')
+  await page.setViewportSize(PHONE.viewport)
+  await expect(page.getByRole('list', { name: 'Peers' })).toContainText('User: ada')
 })
 
 test('shows a stopped single replica, and new links name its new ports', async ({ testbed }) => {

@@ -147,6 +147,7 @@ export const clusterEn = {
     client: 'Client',
     left: 'Left',
     peerId: 'Peer ID',
+    user: 'User',
   },
   tooManyMatches: (n: number) =>
     `Only ${n} of the agent's matching torrents were looked up. Enter more of the name.`,

@@ -177,6 +177,7 @@ export const clusterEs: ClusterMessages = {
     client: 'Cliente',
     left: 'Restante',
     peerId: 'ID del par',
+    user: 'Usuario',
   },
   tooManyMatches: (n: number) =>
     `Solo se han buscado ${n} de los torrents coincidentes del agente. Escribe más del nombre.`,

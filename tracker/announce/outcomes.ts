@@ -13,7 +13,8 @@ export const OUTCOME_HELP = {
   denied_network: 'Came from a denied network',
   denied_address: 'Came from a bogon address, or from a private one while those are disabled',
   denied_torrent: 'Named a torrent that the access lists forbid',
-  unauthorized: 'Had no valid passkey or signature',
+  unauthorized:
+    'Had no valid passkey or signature, broke a rule of its passkey, or came from a denied client',
   rate_limited: 'Was over the rate limit and could not be shed',
   peer_limit: "Was over the limit on a replica's or a connection's WebTorrent peers",
   cannot_store: 'Could not be stored, as on a full disk',

@@ -2,20 +2,22 @@
 // calls `announce`, and either encodes the outcome or takes the step that it gets instead (outcomes.ts).
 //
 //   admit        shutdown, deadline, read lease, denied networks, credential (also for scrapes)
-//   announce     peer address, routing, access lists, lookup in the swarm
+//   announce     peer address, routing, client lists, access lists, lookup in the swarm
 //   admitChange  port 0, rate limit, full disk, full queue
 //   afterCommit  result of the commit, then routing, access lists and credential again
+//   succeed      permission to download, which comes last so that a barred leecher's bytes are credited
 //
 // Each front end has its own pipeline. It has no sockets or timers, and allocates only failure messages.
 
 import { MAX_WEB_INTERVAL_SECONDS } from '@skep/wire/tracker/web-tracker.ts'
-import { PASSKEYS_OFF } from '../swarm/credentials/credentials.ts'
+import { isBarredLeecher, PASSKEYS_OFF } from '../swarm/credentials/credentials.ts'
 import * as announces from '../swarm/queries/announce.ts'
 import { CONFIG_SHARD } from '../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../swarm/slots/ring/routes.ts'
 import { findShard } from '../swarm/slots/ring/topology.ts'
 import * as addresses from '../swarm/table/address.ts'
 import * as change from '../swarm/table/change.ts'
+import { ClientFilter, hasClientLists } from '../swarm/table/client-lists.ts'
 import type { DeniedNetworks } from '../swarm/table/networks.ts'
 import { defaultNumwantOf, maxNumwantOf, rejectsPrivateIps } from '../swarm/table/settings.ts'
 import type { Store } from '../swarm/table/store.ts'
@@ -23,7 +25,13 @@ import { APPLIED, MOVED, REFUSED } from '../threads/outcome.ts'
 import type { WordRing } from '../threads/ring.ts'
 import { type SharedReplicaState, STOPPING } from '../threads/state.ts'
 import { Authenticator } from './auth/authenticator.ts'
-import { AUTH_ACCEPTED, AUTH_FAILURE_MESSAGES, MISSING_CREDENTIAL } from './auth/rejections.ts'
+import {
+  AUTH_ACCEPTED,
+  AUTH_FAILURE_MESSAGES,
+  CLIENT_NOT_ALLOWED,
+  DOWNLOAD_NOT_ALLOWED,
+  MISSING_CREDENTIAL,
+} from './auth/rejections.ts'
 import { RequestCounts } from './counts.ts'
 import * as outcomes from './outcomes.ts'
 import { ChangeAdmission, COMMIT_CHANGE, REJECT_CHANGE } from './ratelimit/admission.ts'
@@ -74,6 +82,8 @@ export class AnnouncePipeline {
   private readonly options: PipelineOptions
   private readonly authenticator: Authenticator
   private readonly lonelyPeers: LonelyPeerIntervals
+  private readonly clientFilter: ClientFilter
+  private checksClients = false
   private readonly deniedNetworks: DeniedNetworks | null
   private readonly controlWords: Int32Array
   private readonly storesPeerDetails: boolean
@@ -95,6 +105,7 @@ export class AnnouncePipeline {
         ? null
         : new ChangeAdmission({ store, floodThreshold, maxPendingChanges, seed: seed | 1 })
     this.authenticator = new Authenticator(store)
+    this.clientFilter = new ClientFilter(store.controlWords)
     this.lonelyPeers = new LonelyPeerIntervals(options.servingState, seed)
     this.deniedNetworks = options.deniedNetworks ?? null
     this.controlWords = store.controlWords
@@ -128,6 +139,7 @@ export class AnnouncePipeline {
     this.normalIntervalSeconds = servingState.intervalSeconds
     this.checksCredentials = this.authenticator.passkeyMode !== PASSKEYS_OFF
     if (this.checksCredentials) this.authenticator.refreshClock()
+    this.checksClients = hasClientLists(this.controlWords) && this.options.store.supportsSiteRules
     this.deniedNetworks?.reloadIfChanged()
     this.admission?.reloadPeerLimit()
     this.admission?.beginBatch(nowMs, commitQueue.usedSlotCount)
@@ -202,6 +214,7 @@ export class AnnouncePipeline {
       if (!this.hasLease || !routes.serves(slot)) return FORWARD
       routes.countRequest(slot, words, hashAt)
     }
+    if (this.isClientDenied(words, at)) return this.unauthorized(CLIENT_NOT_ALLOWED)
     if (request.mayLeaveWithoutPasskey && this.authenticator.lacksRequiredPasskey(words[at]!)) {
       if (!this.selectPeers(request)) return outcomes.BUSY
       if (!announcer.isClientInSwarm) return this.unauthorized(MISSING_CREDENTIAL)
@@ -254,9 +267,11 @@ export class AnnouncePipeline {
     const isRead = this.selectPeers(request)
     if (!this.routes.servesInfoHash(words, at + CHANGE_INFO_HASH_OFFSET)) return FORWARD
     if (!isRead) return RETRY_READ
-    const verdict = this.checksCredentials
-      ? this.authenticator.resultAfterCommit(words, at, announcer.isClientInSwarm)
-      : AUTH_ACCEPTED
+    // A barred leecher is not in the swarm, which must not be mistaken for its peer limit.
+    const verdict =
+      this.checksCredentials && !this.isDownloadDenied(words, at)
+        ? this.authenticator.resultAfterCommit(words, at, announcer.isClientInSwarm)
+        : AUTH_ACCEPTED
     return verdict === AUTH_ACCEPTED ? this.succeed(request, outcomes.COMMITTED) : this.unauthorized(verdict)
   }
 
@@ -271,6 +286,23 @@ export class AnnouncePipeline {
     words[at + change.CHANGE_PASSKEY_OFFSET] = this.credentialNumber
     if (this.credentialNumber !== 0) words[at]! |= HAS_PASSKEY_FLAG | HAS_PEER_DETAILS_FLAG
     else if (this.storesPeerDetails && !isWebPeer(words[at]!)) words[at]! |= HAS_PEER_DETAILS_FLAG
+  }
+
+  /** True if the client lists reject the change record at words[at]. They never reject a leave. */
+  isClientDenied(words: Int32Array, at: number): boolean {
+    return (
+      this.checksClients &&
+      !change.isLeave(words[at]!) &&
+      this.clientFilter.rejects(words, at + CHANGE_PEER_DETAILS_OFFSET)
+    )
+  }
+
+  /** True if the complete change record at words[at] is of a leecher whose passkey may only seed. */
+  isDownloadDenied(words: Int32Array, at: number): boolean {
+    return (
+      this.checksCredentials &&
+      isBarredLeecher(this.options.store, words[at]!, words[at + change.CHANGE_PASSKEY_OFFSET]!)
+    )
   }
 
   /** Queues the renewal of a peer's timestamp. Returns false if the queue is full. */
@@ -316,8 +348,9 @@ export class AnnouncePipeline {
     return this.announcer.buildResponse(words, at, numwant, families, peers, peersAt, peerHandles)
   }
 
-  /** Chooses the interval, and returns `outcome`. */
+  /** Chooses the interval, and returns `outcome`. Returns a failure for a leecher that may not download. */
   private succeed({ words, at }: AnnounceRequest, outcome: number): number {
+    if (this.isDownloadDenied(words, at)) return this.unauthorized(DOWNLOAD_NOT_ALLOWED)
     let seconds = this.normalIntervalSeconds
     if (isWebPeer(words[at]!)) this.lastIntervalSeconds = this.webIntervalSeconds
     else {

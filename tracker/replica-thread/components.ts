@@ -22,6 +22,7 @@ import { restoreSnapshot } from '../replica/ready-loop/snapshots.ts'
 import { SnapshotTransfers } from '../replica/snapshot/streams.ts'
 import type { Frame } from '../replica/transport/frames/frame.ts'
 import { allocateExecutorRings, ShardNetwork } from '../shard/forward/network.ts'
+import { PASSKEYS_OFF, passkeyMode } from '../swarm/credentials/credentials.ts'
 import { bootstrapEntry } from '../swarm/entries/entry.ts'
 import { clusterIdOf } from '../swarm/machine/apply.ts'
 import { SwarmMachine } from '../swarm/machine/machine.ts'
@@ -124,6 +125,11 @@ export async function createComponents(
     maxDelayMs: (options.batchDelayMs ?? 0) * (options.cluster ? DELAY_FACTORS.clusterCommit : 1),
     now: clock.now,
     swarmMachine,
+    // Cluster time stops without a leader, so it cannot date the lines of the transfer feed.
+    entryUnixSeconds: () =>
+      passkeyMode(swarmTable) !== PASSKEYS_OFF && swarmTable.supportsSiteRules
+        ? Math.floor(clock.unixMs() / 1000)
+        : 0,
     unappliedBootstrapEntry: () => (isBootstrapped() ? null : bootstrapEntry(bootstrapRecord)),
   })
   const statusReports = createStatusReports(opened, incarnations, () => member)

@@ -71,6 +71,8 @@ export type RingFeedOptions = {
   readonly maxDelayMs: number
   /** Returns the monotonic time in milliseconds, on the same clock as the `nowMs` arguments. */
   readonly now: () => number
+  /** Returns the Unix time in seconds that a batch entry carries, or 0 for none. */
+  readonly entryUnixSeconds?: () => number
   readonly swarmMachine: Pick<SwarmMachine, 'timeMs' | 'lastBatch'>
   /** Returns the cluster's bootstrap entry, or null once it has been applied. */
   readonly unappliedBootstrapEntry: () => Uint8Array | null
@@ -285,7 +287,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
   }
 
   encodeEntry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
-    return batchEntry(timeMs, sections)
+    return batchEntry(timeMs, sections, this.options.entryUnixSeconds?.())
   }
 
   pendingBootstrapEntry(): Uint8Array | null {

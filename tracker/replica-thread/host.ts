@@ -11,6 +11,8 @@ import type { ReplicaCommand, ReplicaThreadEvent } from './messages.ts'
 export type Clock = {
   /** Returns the monotonic time in milliseconds, on the same clock as the front ends. */
   now(): number
+  /** Returns the Unix time in milliseconds. */
+  unixMs(): number
   setTimeout(run: () => void, ms: number): unknown
   clearTimeout(timer: unknown): void
   /** Resolves after `ms`. With 0, it only lets pending I/O run first. */
@@ -21,6 +23,7 @@ export type Clock = {
 
 export const systemClock: Clock = {
   now: monotonicMs,
+  unixMs: Date.now,
   setTimeout,
   clearTimeout,
   pause: (ms) => new Promise((resolve) => (ms === 0 ? setImmediate(resolve) : setTimeout(resolve, ms))),

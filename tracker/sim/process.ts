@@ -204,6 +204,7 @@ export class SimulatedProcess {
     const setTimeout = (run: () => void, ms: number) => clock.after(ms, () => this.isKilled || run())
     return {
       now: () => clock.now(),
+      unixMs: () => Date.UTC(2026, 0) + clock.now(),
       setTimeout,
       clearTimeout: (timer) => timer && clock.cancel(timer as Timer),
       pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms || YIELD_MS)),

@@ -126,6 +126,30 @@ const CONFIGURATION_CASES = {
     }
   },
 
+  async 'a passkey keeps its totals when it is barred and reset'(d: TestDeployment) {
+    await d.succeeds('settings set presence=on hide-own-peers=on deny-clients=-XX,-YY')
+    const old = await d.addPasskey('bob')
+    const torrents = await uploadToEachShard(d, old)
+    await eventually(d, 'passkeys sessions', /^bob .* -TS0000-.* 5 B left/m)
+    await eventually(d, 'passkeys feed --presence', / bob .* started /)
+    writeFileSync(join(d.folder, 'rules.csv'), 'name,passkey,max_peers,can_download\nbob,,2,0\n')
+    assert.match(await d.succeeds(`passkeys import ${d.folder}/rules.csv`), /changed 1/)
+    const reset = JSON.parse(await d.succeeds('passkeys reset bob --json'))
+    assert.partialDeepStrictEqual(reset, {
+      uploadedBytes: 1000 * d.shardCount,
+      maxPeers: 2,
+      canDownload: false,
+    })
+    for (const infoHash of torrents) {
+      await d.announce({ infoHash, passkey: old }, undefined, /passkey is invalid/)
+      await d.announce({ infoHash, passkey: reset.passkey }, undefined, /may seed but not download/)
+    }
+    assert.match(
+      await d.succeeds('settings set hide-own-peers=off deny-clients='),
+      /deny-clients +\(no list\)/,
+    )
+  },
+
   async 'an imported passkey outlasts two rotations, and an issued one does not'(d: TestDeployment) {
     const [issued, imported] = [await d.addPasskey('issued'), 'a'.repeat(32)]
     writeFileSync(join(d.folder, 'users.csv'), `imported,${imported}\n`)

@@ -53,6 +53,7 @@ export const METHOD_ACCESS_RULES: { readonly [K in keyof (typeof Cluster)['metho
   listPasskeys: unauditedRule('reader'),
   listKeys: unauditedRule('reader'),
   readTransfers: unauditedRule('reader'),
+  listSessions: unauditedRule('reader'),
   listShards: unauditedRule('reader'),
   locateTorrent: unauditedRule('reader'),
 
@@ -73,6 +74,7 @@ export const METHOD_ACCESS_RULES: { readonly [K in keyof (typeof Cluster)['metho
   // Staged rows have no effect until the audited ImportPasskeys call.
   stagePasskeys: unauditedRule('operator'),
   revokePasskey: auditedRule('operator'),
+  resetPasskey: auditedRule('operator'),
   rotatePasskeyKey: auditedRule('operator'),
   addKey: auditedRule('operator'),
   revokeKey: auditedRule('operator'),

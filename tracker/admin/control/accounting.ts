@@ -3,10 +3,11 @@
 // A feed cursor is `FEED-SEQUENCE-CHECKSUM` in hex. FEED is eight digits of the cluster ID, followed by the
 // feed's number of losses unless that is 0. Then come the sequence number of the next record, and the
 // checksum of the record before it (0 if unknown), which detects a feed that was rewritten, as in a copied
-// data directory.
+// data directory. presence.ts adds a fourth part.
 
 import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
-import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { type Cluster, SessionEvent } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { FeedLine } from '../../shard/api/accounting.ts'
 import { type FeedPage, gapOfOldCursor, type ShardAccounting } from '../../shard/api/accounting.ts'
 import type { ShardAdmin } from '../../shard/api/admin.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
@@ -22,44 +23,61 @@ import { assertChangeSucceeded } from './errors.ts'
 const MAX_TRANSFERS_PER_PAGE = 1000
 export const MAX_HYBRID_PAIRS_PER_CHANGE = 1000
 const INFO_HASH_BYTES = 20
-const CURSOR_PATTERN = /^([\da-f]{8})([\da-f]{0,8})-([\da-f]{1,13})-([\da-f]{1,8})(\..*)?$/
+const CURSOR_PATTERN =
+  /^([\da-f]{8})([\da-f]{0,8})-([\da-f]{1,13})-([\da-f]{1,8})(?:-([\da-f]{1,13}))?(\..*)?$/
 
 /** Returns the handlers. The arguments throw the client-facing error if the replica is not a member yet. */
 export function accountingHandlers(
   editor: () => ClusterStateEditor,
   allShards: () => ShardAccounting,
   admin: () => ShardAdmin,
-): Pick<ServiceImpl<typeof Cluster>, 'readTransfers' | 'changeHybridPairs'> {
+): Pick<ServiceImpl<typeof Cluster>, 'readTransfers' | 'listSessions' | 'changeHybridPairs'> {
+  const limitOf = (pageSize: number): number =>
+    Math.min(pageSize || Number.POSITIVE_INFINITY, MAX_TRANSFERS_PER_PAGE)
   return {
-    async readTransfers({ cursor, pageSize }) {
-      const limit = Math.min(pageSize || Number.POSITIVE_INFINITY, MAX_TRANSFERS_PER_PAGE)
-      const { transfers, ...position } = await allShards().readTransfers(cursor, limit)
-      return {
-        ...position,
-        transfers: transfers.map((each) => ({
-          ...each,
-          uploadedBytes: BigInt(each.uploadedBytes),
-          downloadedBytes: BigInt(each.downloadedBytes),
-        })),
-      }
+    async readTransfers({ cursor, pageSize, presence }) {
+      const page = await allShards().readTransfers(cursor, limitOf(pageSize), presence)
+      return { ...page, transfers: page.transfers.map(toLineMessage) }
+    },
+    async listSessions({ cursor, pageSize, pageToken }) {
+      const page = await allShards().listSessions(cursor, pageToken, limitOf(pageSize))
+      return { ...page, sessions: page.sessions.map(toLineMessage) }
     },
     changeHybridPairs: ({ pairs, remove }) => changeHybridPairs(editor(), admin, pairs, remove),
   }
 }
 
-/** Reads the feed of this replica's shard. */
+function toLineMessage({ event, session, ...line }: FeedLine) {
+  return {
+    ...line,
+    uploadedBytes: BigInt(line.uploadedBytes),
+    downloadedBytes: BigInt(line.downloadedBytes),
+    ...(event && { event: SessionEvent[event.toUpperCase() as Uppercase<typeof event>] }),
+    ...(session && {
+      session: {
+        ...session,
+        peerId: Uint8Array.fromHex(session.peerId),
+        leftBytes: BigInt(session.leftBytes),
+      },
+    }),
+  }
+}
+
+/** Returns a function that formats a cursor of this replica's shard. */
+export function cursorFormatterOf(store: Store): (sequence: number, checksum?: number) => string {
+  const { lossNumber } = new TransferFeed(store)
+  const feedId = `${clusterIdOf(store).slice(0, 8)}${lossNumber === 0 ? '' : lossNumber.toString(16)}`
+  return (sequence, checksum = 0) => `${feedId}-${sequence.toString(16)}-${checksum.toString(16)}`
+}
+
+/** Reads the transfers of this replica's shard. */
 export function readOwnTransfers(store: Store, cursor: string, limit: number): FeedPage {
   const feed = new TransferFeed(store)
-  const cluster = clusterIdOf(store).slice(0, 8)
-  if (cluster === '') throw new ConnectError('the replica is loading a snapshot; try again', Code.Unavailable)
-  const { lossNumber, oldestSequence } = feed
-  const formatCursor = (sequence: number, checksum = 0): string =>
-    `${cluster}${lossNumber === 0 ? '' : lossNumber.toString(16)}-${sequence.toString(16)}-${checksum.toString(16)}`
-  const startCursor = cursor || formatCursor(oldestSequence)
-  const { losses, from, hasOtherShards } = parseCursor(feed, cluster, startCursor)
-  // This replica has not yet applied what the cursor has seen.
-  if (losses > lossNumber || hasOtherShards) return { transfers: [], startCursor }
-  if (losses < lossNumber)
+  const formatCursor = cursorFormatterOf(store)
+  const startCursor = cursor || formatCursor(feed.oldestSequence)
+  const { from, isAhead, isBeforeLoss } = parseCursor(store, startCursor)
+  if (isAhead) return { transfers: [], startCursor }
+  if (isBeforeLoss)
     return {
       transfers: [],
       startCursor: formatCursor(Math.min(from, feed.lengthAtLastLoss)),
@@ -78,7 +96,10 @@ export function readOwnTransfers(store: Store, cursor: string, limit: number): F
 }
 
 /** Throws a `ConnectError` if the cursor does not belong to this feed. */
-function parseCursor(feed: TransferFeed, cluster: string, cursor: string) {
+export function parseCursor(store: Store, cursor: string) {
+  const feed = new TransferFeed(store)
+  const cluster = clusterIdOf(store).slice(0, 8)
+  if (cluster === '') throw new ConnectError('the replica is loading a snapshot; try again', Code.Unavailable)
   const match = CURSOR_PATTERN.exec(cursor)
   if (match === null)
     throw new ConnectError(
@@ -99,7 +120,13 @@ function parseCursor(feed: TransferFeed, cluster: string, cursor: string) {
       `the cursor ${cursor} names a transfer that this feed does not have; check that it is stored correctly, and that no data directory was rolled back`,
       Code.FailedPrecondition,
     )
-  return { losses, from, hasOtherShards: match[5] !== undefined }
+  return {
+    from,
+    presenceFrom: match[5] === undefined || losses < feed.lossNumber ? undefined : numberAt(5),
+    /** True if this replica has not yet applied a loss or a new shard that the cursor has seen. */
+    isAhead: losses > feed.lossNumber || match[6] !== undefined,
+    isBeforeLoss: losses < feed.lossNumber,
+  }
 }
 
 async function changeHybridPairs(

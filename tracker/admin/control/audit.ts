@@ -2,7 +2,7 @@
 // event log and to standard output. Only requests are logged, without the passkeys of an import. All other
 // secrets appear only in responses.
 
-import type { DescMessage, Message } from '@bufbuild/protobuf'
+import type { DescMessage, DescMethod, Message } from '@bufbuild/protobuf'
 import { isReflectMessage, reflect } from '@bufbuild/protobuf/reflect'
 import {
   Code,
@@ -36,18 +36,22 @@ export const CALLER_CONTEXT_KEY = createContextKey<CallerWithAddress>({
   address: '',
 })
 
+/** Context key for the response's metadata, which an interceptor must return if it responds by itself. */
+export const RESPONSE_METADATA_KEY = createContextKey<{ header: Headers; trailer: Headers } | null>(null)
+
 /** Maximum number of characters in the summary of a request in the audit log. */
 const MAX_REQUEST_SUMMARY_LENGTH = 300
 const MAX_LOGGED_LIST_ITEMS = 3
 
-type AuditSink = (audited: AuditRecord) => void
+export type AuditSink = (audited: AuditRecord) => void
 
 /**
  * Returns an authorization check that runs before a request's body is read. It throws if the caller lacks
  * permission, and audits the denial.
  */
 export function createPermissionCheck(audit: AuditSink) {
-  return ({ method, values }: HandlerContext): void => {
+  return ({ method, values, responseHeader, responseTrailer }: HandlerContext): void => {
+    values.set(RESPONSE_METADATA_KEY, { header: responseHeader, trailer: responseTrailer })
     const { caller, address } = values.get(CALLER_CONTEXT_KEY)
     const denial = permissionErrorOf(caller, method)
     if (denial === null) return
@@ -60,23 +64,38 @@ export function createPermissionCheck(audit: AuditSink) {
 
 /** Returns an interceptor that records each audited call when it completes. */
 export function createAuditInterceptor(audit: AuditSink): Interceptor {
-  return (next) => async (request) => {
-    if (methodRuleOf(request.method)?.isAudited !== true) return await next(request)
-    const { caller, address } = request.contextValues.get(CALLER_CONTEXT_KEY)
-    const fields = request.stream ? '' : formatPopulatedFields(request.method.input, request.message)
-    const summary = `${request.method.name}${fields}`.slice(0, MAX_REQUEST_SUMMARY_LENGTH)
-    const record = (outcome: string): void =>
-      audit({ caller: caller.name, role: caller.role, from: address, request: summary, outcome })
-    try {
-      const response = await next(request)
-      record('done')
-      return response
-    } catch (error) {
-      // A call that fails with Unavailable is not audited: nothing changed, and the client retries at the
-      // leader.
-      if (ConnectError.from(error).code !== Code.Unavailable) record(snakeCaseErrorCode(error))
-      throw error
-    }
+  return (next) => (request) =>
+    runAudited(
+      audit,
+      request.contextValues.get(CALLER_CONTEXT_KEY),
+      request.method,
+      request.stream ? null : request.message,
+      () => next(request),
+    )
+}
+
+/** Runs a call, and records it if its method is audited. `message` is null for a stream. */
+export async function runAudited<T>(
+  audit: AuditSink,
+  { caller, address }: CallerWithAddress,
+  method: DescMethod,
+  message: Message | null,
+  run: () => Promise<T>,
+): Promise<T> {
+  if (methodRuleOf(method)?.isAudited !== true) return await run()
+  const fields = message === null ? '' : formatPopulatedFields(method.input, message)
+  const summary = `${method.name}${fields}`.slice(0, MAX_REQUEST_SUMMARY_LENGTH)
+  const record = (outcome: string): void =>
+    audit({ caller: caller.name, role: caller.role, from: address, request: summary, outcome })
+  try {
+    const response = await run()
+    record('done')
+    return response
+  } catch (error) {
+    // A call that fails with Unavailable is not audited: nothing changed, and the client retries at the
+    // leader.
+    if (ConnectError.from(error).code !== Code.Unavailable) record(snakeCaseErrorCode(error))
+    throw error
   }
 }
 

@@ -73,73 +73,72 @@ const MAX_STATUS_WATCH_PERIOD_MS = 60_000
 /** Maximum drain duration. */
 const MAX_DRAIN_DURATION_MS = 600_000
 
-export function clusterServiceRoutes(replica: ControlledReplica) {
-  return (router: ConnectRouter): void => {
-    const requireMember = (): JoinedReplicaOperations => {
-      const member = replica.memberOperations()
-      if (member !== null) return member
-      throw new ConnectError(
-        replica.isInStandby()
-          ? `this replica is stopped: ${replica.membershipPendingReason()}`
-          : `this replica is not a cluster member yet and can only report its status: ${replica.membershipPendingReason()}`,
-        Code.Unavailable,
-      )
-    }
-    const handlers: Partial<ServiceImpl<typeof Cluster>> = {
-      status: () => replica.status(),
-      async *watch({ periodMs }, { signal }) {
-        const period = periodMs === 0 ? DEFAULT_STATUS_WATCH_PERIOD_MS : periodMs
-        if (period < MIN_STATUS_WATCH_PERIOD_MS || period > MAX_STATUS_WATCH_PERIOD_MS)
-          throw new ConnectError(
-            `period_ms must be ${MIN_STATUS_WATCH_PERIOD_MS} to ${MAX_STATUS_WATCH_PERIOD_MS}`,
-            Code.InvalidArgument,
-          )
-        while (!signal.aborted) {
-          yield { status: await replica.status() }
-          await sleepUnlessAborted(period, signal)
-        }
-      },
-      getSettings: () => ({ settings: toSettingsMessage(requireMember().stateEditor.store.settings) }),
-      async changeSettings(request) {
-        const { stateEditor } = requireMember()
-        assertChangeSucceeded(await stateEditor.changeSettings(changedSettingsOf(request)))
-        return { settings: toSettingsMessage(stateEditor.store.settings) }
-      },
-      ...accessHandlers(() => requireMember().stateEditor),
-      top: () => toTopResponse(requireMember().topTalkers()),
-      history: ({ day }) => requireMember().history(day),
-      ...accountingHandlers(
-        () => requireMember().stateEditor,
-        () => requireMember().shardAccounting,
-        () => requireMember().shardAdmin,
-      ),
-      ...shardHandlers(() => requireMember().shardAdmin),
-      ...membershipHandlers(() => requireMember().replica),
-      ...credentialHandlers(
-        () => requireMember().stateEditor.credentials,
-        (found) => requireMember().shardAccounting.withTotals(found),
-      ),
-      snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().replica.takeSnapshot()) }),
-      saveSnapshot: ({ includeCredentials }, { values }) =>
-        backupMessages(requireMember(), includeCredentials, values.get(CALLER_CONTEXT_KEY).caller),
-      async restoreSwarms(requests) {
-        const { stateEditor, replica: handle } = requireMember()
-        const freeBytes = (await replica.status()).disk?.freeBytes
-        const result = await stateEditor.restoreBackup(requests, {
-          startBackup: handle.startBackup,
-          freeBytes,
-        })
-        assertChangeSucceeded(result)
-        const { torrentCount, peerCount } = stateEditor.store
-        return { torrents: BigInt(torrentCount), peers: BigInt(peerCount), preview: result.preview }
-      },
-      ...lifecycleHandlers(replica, requireMember),
-    }
-    router.service(
-      Cluster,
-      awaitingAllShards(handlers, () => requireMember().shardAdmin),
+export function clusterServiceRoutes(replica: ControlledReplica, handlers = clusterHandlers(replica)) {
+  return (router: ConnectRouter): void => void router.service(Cluster, handlers)
+}
+
+export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl<typeof Cluster>> {
+  const requireMember = (): JoinedReplicaOperations => {
+    const member = replica.memberOperations()
+    if (member !== null) return member
+    throw new ConnectError(
+      replica.isInStandby()
+        ? `this replica is stopped: ${replica.membershipPendingReason()}`
+        : `this replica is not a cluster member yet and can only report its status: ${replica.membershipPendingReason()}`,
+      Code.Unavailable,
     )
   }
+  const handlers: Partial<ServiceImpl<typeof Cluster>> = {
+    status: () => replica.status(),
+    async *watch({ periodMs }, { signal }) {
+      const period = periodMs === 0 ? DEFAULT_STATUS_WATCH_PERIOD_MS : periodMs
+      if (period < MIN_STATUS_WATCH_PERIOD_MS || period > MAX_STATUS_WATCH_PERIOD_MS)
+        throw new ConnectError(
+          `period_ms must be ${MIN_STATUS_WATCH_PERIOD_MS} to ${MAX_STATUS_WATCH_PERIOD_MS}`,
+          Code.InvalidArgument,
+        )
+      while (!signal.aborted) {
+        yield { status: await replica.status() }
+        await sleepUnlessAborted(period, signal)
+      }
+    },
+    getSettings: () => ({ settings: toSettingsMessage(requireMember().stateEditor.store.settings) }),
+    async changeSettings(request) {
+      const { stateEditor } = requireMember()
+      assertChangeSucceeded(await stateEditor.changeSettings(changedSettingsOf(request)))
+      return { settings: toSettingsMessage(stateEditor.store.settings) }
+    },
+    ...accessHandlers(() => requireMember().stateEditor),
+    top: () => toTopResponse(requireMember().topTalkers()),
+    history: ({ day }) => requireMember().history(day),
+    ...accountingHandlers(
+      () => requireMember().stateEditor,
+      () => requireMember().shardAccounting,
+      () => requireMember().shardAdmin,
+    ),
+    ...shardHandlers(() => requireMember().shardAdmin),
+    ...membershipHandlers(() => requireMember().replica),
+    ...credentialHandlers(
+      () => requireMember().stateEditor.credentials,
+      (found) => requireMember().shardAccounting.withTotals(found),
+    ),
+    snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().replica.takeSnapshot()) }),
+    saveSnapshot: ({ includeCredentials }, { values }) =>
+      backupMessages(requireMember(), includeCredentials, values.get(CALLER_CONTEXT_KEY).caller),
+    async restoreSwarms(requests) {
+      const { stateEditor, replica: handle } = requireMember()
+      const freeBytes = (await replica.status()).disk?.freeBytes
+      const result = await stateEditor.restoreBackup(requests, {
+        startBackup: handle.startBackup,
+        freeBytes,
+      })
+      assertChangeSucceeded(result)
+      const { torrentCount, peerCount } = stateEditor.store
+      return { torrents: BigInt(torrentCount), peers: BigInt(peerCount), preview: result.preview }
+    },
+    ...lifecycleHandlers(replica, requireMember),
+  }
+  return awaitingAllShards(handlers, () => requireMember().shardAdmin)
 }
 
 /**

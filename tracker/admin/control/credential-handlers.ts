@@ -50,7 +50,7 @@ export function credentialHandlers(
     async importPasskeys({ importId, rows }) {
       const progress = await cluster().importPasskeys({ importId, rows, isLast: true })
       assertChangeSucceeded(progress)
-      return { importedCount: progress.stagedRows }
+      return { importedCount: progress.stagedRows, changedCount: progress.stagedUpdates }
     },
     async addPasskey({ name, infoHash, lifetimeSeconds, maxPeers }) {
       const hash = infoHash.length === 0 ? null : infoHash
@@ -65,6 +65,10 @@ export function credentialHandlers(
       return { passkey: toPasskeyProto(added.credential), text: added.secretText }
     },
     revokePasskey: ({ name }) => revoke('passkey', name),
+    async resetPasskey({ name }) {
+      assertChangeSucceeded(await cluster().resetPasskey(name))
+      return {}
+    },
     async rotatePasskeyKey() {
       assertChangeSucceeded(await cluster().rotatePasskeyKey())
       return { generation: cluster().keyGeneration }
@@ -143,6 +147,7 @@ function toPasskeyProto(passkey: Credential): MessageInitShape<typeof PasskeySch
     infoHash: new Uint8Array(passkey.infoHash ?? []),
     imported: passkey.isImported,
     maxPeers: passkey.maxPeers,
+    ...(!passkey.canDownload && { canDownload: false }),
     peers: passkey.peers,
     uploadedBytes: BigInt(passkey.uploadedBytes),
     downloadedBytes: BigInt(passkey.downloadedBytes),

@@ -2,12 +2,13 @@
 // swarm table. Issued secrets are not stored. Passkeys and client keys are derived from the cluster's keys on
 // demand, and a token is returned only once.
 
-import { randomBytes } from 'node:crypto'
+import { randomBytes, randomInt } from 'node:crypto'
 import { clientKeyLine } from '@skep/wire/crypto/signing.ts'
 import { deriveClientKeySecret, encodePasskey } from '../../announce/auth/passkey.ts'
 import {
   addCredentialEntry,
   type NewCredential,
+  resetPasskeyEntry,
   revokeCredentialEntry,
   rotateSigningKeyEntry,
   validateCredential,
@@ -27,6 +28,7 @@ import {
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import { includesDigest, ROOT_TOKEN_NAME, type StoredToken, tokenDigestOf } from '../auth/tokens.ts'
 import type { AdminChangeFailure, AdminChangeResult, TableEditor } from './changes.ts'
+import { upgradeNeededFailure } from './errors.ts'
 import { type ImportBatch, type ImportProgress, importPasskeyBatch } from './passkey-import.ts'
 
 export type AddCredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'maxPeers'> & {
@@ -166,6 +168,22 @@ export class CredentialManager {
         ? notFoundFailure(kind, name)
         : await commitEntry(revokeCredentialEntry({ kind, name: normalizeName(name) })),
     )
+  }
+
+  /** Gives an issued passkey a new secret. */
+  resetPasskey(name: string): Promise<AdminChangeResult> {
+    const { store, runExclusively, commitEntry } = this.editor
+    return runExclusively(async () => {
+      const passkey = this.findByName('passkey', name)
+      if (passkey === null) return notFoundFailure('passkey', name)
+      if (!store.supportsSiteRules) return upgradeNeededFailure('resetting a passkey')
+      if (passkey.isImported)
+        return {
+          kind: 'invalid',
+          reason: `the passkey of ${name} was imported; import the new one with the replace option`,
+        }
+      return await commitEntry(resetPasskeyEntry(passkey.name, randomInt(1, 2 ** 32)))
+    })
   }
 
   /**

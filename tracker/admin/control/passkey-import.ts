@@ -3,6 +3,7 @@
 // whole import. Passkeys reach neither the log nor an error message.
 
 import { randomInt } from 'node:crypto'
+import type { ImportRowOptions } from '../../swarm/credentials/credential-entry.ts'
 import { passkeyImportEntry, validateImportRow } from '../../swarm/credentials/credential-entry.ts'
 import { CredentialLookup } from '../../swarm/credentials/credentials.ts'
 import {
@@ -13,6 +14,8 @@ import {
 import {
   effectOfImportRow,
   type ImportRowEffect,
+  isUpdate,
+  MAX_UPDATES_PER_IMPORT,
   passkeyImportStatusOf,
   STALLED_IMPORT_TIMEOUT_SECONDS,
 } from '../../swarm/credentials/passkey-import.ts'
@@ -20,12 +23,14 @@ import { CREDENTIAL_COUNT_OFFSET } from '../../swarm/credentials/record-writer.t
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { AdminChangeFailure, AdminChangeResult } from './changes.ts'
+import { upgradeNeededFailure } from './errors.ts'
 
-/** Maximum number of rows per call. Their log entry has at most about 220 KB. */
+/** Maximum number of rows per call. Their log entry has at most about 330 KB. */
 export const MAX_IMPORT_ROWS_PER_CALL = 2000
 
-export type ImportRow = {
+export type ImportRow = ImportRowOptions & {
   readonly name: string
+  /** '' keeps the passkey of an existing name. */
   readonly passkey: string
   /** The row's line in its file, for error messages. 0 means its position in the batch. */
   readonly line: number
@@ -39,11 +44,16 @@ export type ImportBatch = {
   readonly isLast: boolean
 }
 
-/** `stagedRows` counts the rows of all batches so far, except those that an earlier import already added. */
-export type ImportProgress = { readonly kind: 'done'; readonly importId: number; readonly stagedRows: number }
+/** `stagedRows` counts the rows of all batches so far, except those that change nothing. */
+export type ImportProgress = {
+  readonly kind: 'done'
+  readonly importId: number
+  readonly stagedRows: number
+  readonly stagedUpdates: number
+}
 
 type CommitEntry = (entry: Uint8Array) => Promise<AdminChangeResult>
-type HashedRows = { readonly kind: 'done'; readonly names: string[]; readonly hashes: string }
+type HashedRows = { readonly names: string[]; readonly hashes: string; readonly options?: ImportRowOptions[] }
 
 const IMPORT_NOT_OPEN: AdminChangeFailure = {
   kind: 'conflict',
@@ -63,8 +73,8 @@ export async function importPasskeyBatch(
   const isFirst = importId === 0
   const id = isFirst ? newImportId : importId
   const status = () => passkeyImportStatusOf(store)
-  const stage = (names: readonly string[], hashes: string, opens: boolean) =>
-    commitEntry(passkeyImportEntry({ action: 'stage', id, isFirst: opens, names, hashes, createdAtSeconds }))
+  const stage = (hashed: HashedRows, opens: boolean) =>
+    commitEntry(passkeyImportEntry({ action: 'stage', id, isFirst: opens, ...hashed, createdAtSeconds }))
   const discard = async (): Promise<AdminChangeResult> => {
     let result: AdminChangeResult = { kind: 'done' }
     while (result.kind === 'done' && (status().openId === id || status().isDiscarding))
@@ -75,20 +85,21 @@ export async function importPasskeyBatch(
   // Commit an empty batch to open the import. If this replica does not know a continued import, the same
   // entry fails on a follower and makes a new leader apply all earlier entries.
   if (status().openId !== id) {
-    const opened = await stage([], '', isFirst)
+    const opened = await stage({ names: [], hashes: '' }, isFirst)
     if (opened.kind !== 'done') return opened
     if (status().openId !== id) return isFirst ? ANOTHER_IMPORT_IS_OPEN : IMPORT_NOT_OPEN
   }
   const hashed = checkAndHashRows(store, rows)
-  if (hashed.kind !== 'done') {
+  if ('kind' in hashed) {
     // Only the leader can discard the import. A follower's refusal makes the client resend the batch to it.
     const discarded = await discard()
     if (discarded.kind === 'refused') return discarded
     return { ...hashed, reason: `${hashed.reason}; nothing was imported` }
   }
-  const staged = await stage(hashed.names, hashed.hashes, false)
+  const staged = await stage(hashed, false)
   if (staged.kind !== 'done') return staged
-  const progress = { kind: 'done', importId: id, stagedRows: status().stagedRows } as const
+  const { stagedRows, stagedUpdates } = status()
+  const progress = { kind: 'done', importId: id, stagedRows, stagedUpdates } as const
   if (status().openId !== id) return IMPORT_NOT_OPEN
   if (!isLast) return progress
   const committed = await commitEntry(passkeyImportEntry({ action: 'commit', id }))
@@ -110,39 +121,52 @@ function checkAndHashRows(store: Store, rows: readonly ImportRow[]): HashedRows 
       kind: 'invalid',
       reason: `a call has ${rows.length} rows, but the maximum is ${MAX_IMPORT_ROWS_PER_CALL}`,
     }
+  const hasOptions = rows.some((row) => row.replace || (row.maxPeers ?? row.canDownload) !== undefined)
+  if (hasOptions && !store.supportsSiteRules)
+    return upgradeNeededFailure('an import with rules or replacements')
   const lookup = new CredentialLookup(store)
+  const options: ImportRowOptions[] = []
+  let { stagedUpdates } = passkeyImportStatusOf(store)
   const hash = new Int32Array(PASSKEY_HASH_WORDS)
   const hashes = new Int32Array(rows.length * PASSKEY_HASH_WORDS)
   const names: string[] = []
   const [seenNames, seenPasskeys] = [new Set<string>(), new Set<string>()]
   let freeSlots = MAX_CREDENTIALS - store.controlWords[CREDENTIAL_COUNT_OFFSET]!
-  for (const [i, { name: rawName, passkey, line }] of rows.entries()) {
+  for (const [
+    i,
+    { name: rawName, passkey, line, maxPeers, canDownload, replace = false },
+  ] of rows.entries()) {
+    const rowOptions = { maxPeers, canDownload, replace }
     const name = rawName.normalize()
     const failure = (kind: 'invalid' | 'full', problem: string) => ({
       kind,
       reason: `line ${line || i + 1}: ${problem}`,
     })
-    const invalid = validateImportRow(name, passkey)
+    const invalid = validateImportRow(name, passkey, rowOptions)
     if (invalid !== null) return failure('invalid', invalid)
-    hashPasskeyText(passkey, hash)
+    if (passkey === '') hash.fill(0)
+    else hashPasskeyText(passkey, hash)
     const repeated = seenNames.has(name)
       ? 'repeated name'
       : seenPasskeys.has(passkey)
         ? 'repeated passkey'
         : null
-    const effect = repeated ?? effectOfImportRow(lookup, name, hash)
+    const effect = repeated ?? effectOfImportRow(lookup, name, hash, rowOptions)
     const conflict = CONFLICT_MESSAGES[effect]?.(name)
     if (conflict !== undefined) return failure('invalid', conflict)
-    if (effect === 'new' && --freeSlots < 0)
+    if (isUpdate(effect) && ++stagedUpdates > MAX_UPDATES_PER_IMPORT)
+      return failure('full', `one import can change ${MAX_UPDATES_PER_IMPORT} existing passkeys, so split it`)
+    if ((effect === 'new' || isUpdate(effect)) && --freeSlots < 0)
       return failure('full', `the limit of ${MAX_CREDENTIALS} credentials is reached`)
     seenNames.add(name)
-    seenPasskeys.add(passkey)
+    if (passkey !== '') seenPasskeys.add(passkey)
     if (effect === 'unchanged') continue
     hashes.set(hash, names.length * PASSKEY_HASH_WORDS)
     names.push(name)
+    options.push(rowOptions)
   }
   return {
-    kind: 'done',
+    ...(hasOptions && { options }),
     names,
     hashes: Buffer.from(hashes.buffer, 0, names.length * PASSKEY_HASH_BYTES).toString('base64'),
   }
@@ -151,6 +175,9 @@ function checkAndHashRows(store: Store, rows: readonly ImportRow[]): HashedRows 
 const CONFLICT_MESSAGES: { readonly [E in ImportRowEffect]?: (name: string) => string } = {
   'repeated name': (name) => `the name ${name} is also on an earlier line`,
   'repeated passkey': (name) => `the passkey of ${name} is also on an earlier line`,
-  'name exists': (name) => `${name} already has a different passkey (to replace it, revoke it first)`,
+  'name exists': (name) => `${name} already has a different passkey (import it with the replace option)`,
+  'name was issued': (name) =>
+    `${name} already has a different passkey, which Skep issued (reset it, or revoke it first)`,
+  'unknown name': (name) => `${name} is a new name, so its row needs a passkey`,
   'passkey exists': (name) => `the passkey of ${name} already belongs to another name`,
 }

@@ -13,7 +13,7 @@ import { createServer as createHttp2, type Http2ServerRequest, type Http2ServerR
 import { type AddressInfo, createServer, isIP, type Socket } from 'node:net'
 import { hostname } from 'node:os'
 import { pipeline } from 'node:stream'
-import { type ConnectRouter, createContextValues } from '@connectrpc/connect'
+import { type ConnectRouter, createContextValues, type Interceptor } from '@connectrpc/connect'
 import { connectNodeAdapter } from '@connectrpc/connect-node'
 import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
 import { HandshakeLimiter, ipNetworkKeyOf, KnownNetworks } from '@skep/runtime/limits/handshake-limits.ts'
@@ -83,6 +83,8 @@ export type ControlServerOptions = {
   /** Allowed host names, in addition to the machine's own and those of the certificate. */
   readonly allowedHostNames?: readonly string[]
   readonly registerRoutes: (router: ConnectRouter) => void
+  /** These run after the check of the caller's role, and before the audit. */
+  readonly interceptors?: readonly Interceptor[]
   /**
    * TLS settings, or null for plaintext only. In `required` mode, plaintext is accepted only from loopback.
    */
@@ -208,7 +210,7 @@ export class ControlServer {
         createContextValues().set(CALLER_CONTEXT_KEY, this.callersByRequest.get(request)!),
       // Check the caller's role before the request body is read.
       requestGate: createPermissionCheck(options.onAuditRecord),
-      interceptors: [createAuditInterceptor(options.onAuditRecord)],
+      interceptors: [...(options.interceptors ?? []), createAuditInterceptor(options.onAuditRecord)],
     })
   }
 

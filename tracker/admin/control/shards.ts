@@ -9,14 +9,17 @@ import type { Store } from '../../swarm/table/store.ts'
 import { isRoleAtLeast, METHOD_ACCESS_RULES } from '../auth/roles.ts'
 import { readOwnTransfers } from './accounting.ts'
 import { CALLER_CONTEXT_KEY } from './audit.ts'
+import { listOwnSessions, readOwnLines } from './presence.ts'
 
 type Handlers = Partial<ServiceImpl<typeof Cluster>>
+
+export const FEED_READERS = { readOwnTransfers, readOwnLines, listOwnSessions }
 
 /** Creates the operations that span all shards, and serves this replica's part of them to other shards. */
 export function createShardOperations(store: Store, channels: ShardChannels, readStatus: ReadStatus) {
   return {
     shardAdmin: new ShardAdmin(store, channels, readStatus),
-    shardAccounting: new ShardAccounting(store, channels, readOwnTransfers),
+    shardAccounting: new ShardAccounting(store, channels, FEED_READERS),
   }
 }
 
@@ -40,12 +43,13 @@ export function shardHandlers(admin: () => ShardAdmin): Handlers {
 }
 
 /** The methods that only add credentials, and the other methods that change the configuration. */
-const GRANTING_METHODS = ['addPasskey', 'importPasskeys', 'addKey', 'addToken'] as const
-const RESTRICTING_METHODS = [
+export const GRANTING_METHODS = ['addPasskey', 'importPasskeys', 'addKey', 'addToken'] as const
+export const RESTRICTING_METHODS = [
   'changeSettings',
   'changeAccess',
   'changeHybridPairs',
   'revokePasskey',
+  'resetPasskey',
   'rotatePasskeyKey',
   'revokeKey',
   'revokeToken',
@@ -60,10 +64,12 @@ export function awaitingAllShards(handlers: Handlers, admin: () => ShardAdmin): 
   const wrap = (mayFail: boolean) => (method: keyof Handlers) => [
     method,
     async (request: { more?: boolean }, context: unknown) => {
-      const response = await (handlers[method] as (...call: unknown[]) => unknown)(request, context)
+      const handle = handlers[method] as (...call: unknown[]) => Promise<{ changedCount?: number }>
+      const response = await handle(request, context)
       // A request that announces more parts changes nothing yet.
       const behind = request.more ? [] : await admin().awaitConfig()
-      if (behind.length === 0 || !mayFail) return response
+      // An import that changes existing passkeys may restrict them.
+      if (behind.length === 0 || !(mayFail || response.changedCount)) return response
       throw new ConnectError(
         `the change is stored, but not yet in effect on shard ${behind.join(' and shard ')}. ` +
           'It is copied there as soon as possible, so do not repeat it; check with skep ctl shards',

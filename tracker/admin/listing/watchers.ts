@@ -187,6 +187,7 @@ function toSwarmPeerMessage({
   kind,
   endpointOrPeerId,
   seeder,
+  passkeyName,
   peerIdKeyAndTotals,
 }: SwarmPeer): MessageInitShape<typeof SwarmPeerSchema> {
   const end = endpointOrPeerId.length - 2
@@ -199,6 +200,7 @@ function toSwarmPeerMessage({
   const view = new DataView(peerIdKeyAndTotals.buffer, peerIdKeyAndTotals.byteOffset)
   return {
     ...where,
+    passkeyName,
     peerId: new Uint8Array(peerIdKeyAndTotals.buffer.slice(0, 20)),
     downloadedBytes: view.getBigUint64(24),
     leftBytes: view.getBigUint64(32),

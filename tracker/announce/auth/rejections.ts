@@ -14,6 +14,8 @@ export const TOO_MANY_SIGNED_REQUESTS = 8
  * scrape.
  */
 export const PASSKEY_NOT_SENT_OVER_UDP = 9
+export const DOWNLOAD_NOT_ALLOWED = 10
+export const CLIENT_NOT_ALLOWED = 11
 
 /** Failure messages, indexed by result code. */
 export const AUTH_FAILURE_MESSAGES: readonly string[] = [
@@ -27,4 +29,6 @@ export const AUTH_FAILURE_MESSAGES: readonly string[] = [
   'replayed request: each signed request needs a new nonce',
   'too many signed requests: try again in two minutes',
   'passkey required, but your client does not send it over UDP: use your personal http:// announce URL',
+  'your passkey may seed but not download: check your account on the site',
+  'your client is not allowed on this tracker: use another client or version',
 ]

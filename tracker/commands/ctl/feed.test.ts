@@ -53,6 +53,7 @@ test('a consumer that switches replicas receives each byte once, also if the oth
     downloadedBytes: 0,
     completed: false,
     seedSeconds: 0,
+    time: null,
   })
   assert.deepEqual(await second.feed(cursor), [])
   upload(second.site, 701, 1205)

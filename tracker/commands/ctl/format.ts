@@ -237,6 +237,10 @@ export function formatSettingsTable(settings: Settings): string {
     ['allow-private-ips', AllowPrivateIps[settings.allowPrivateIps].toLowerCase()],
     ['publish', Publishers[settings.publish].toLowerCase()],
     ['passkeys', PasskeyMode[settings.passkeys]?.toLowerCase() ?? '-'],
+    ['presence', settings.presence ? 'on' : 'off'],
+    ['hide-own-peers', settings.hideOwnPeers ? 'on' : 'off'],
+    ['allow-clients', settings.allowClients || '(no list)'],
+    ['deny-clients', settings.denyClients || '(no list)'],
   ])
 }
 

@@ -1,5 +1,6 @@
-// Parses the CSV file of `skep ctl passkeys import` (RFC 4180). Each row is `name,passkey`. It accepts a
-// header row, quoted fields, spaces around fields, blank lines, a byte order mark and CRLF line endings.
+// Parses the CSV file of `skep ctl passkeys import` (RFC 4180). Each row is `name,passkey` or
+// `name,passkey,max_peers,can_download`, where an empty field changes nothing. It accepts a header row,
+// quoted fields, spaces around fields, blank lines, a byte order mark and CRLF line endings.
 
 import type { ImportRow } from '../../admin/control/passkey-import.ts'
 import { validateImportRow } from '../../swarm/credentials/credential-entry.ts'
@@ -13,6 +14,8 @@ export type BadRow = { readonly line: number; readonly problem: string }
 const FIELD = /(?:[ \t]*"((?:[^"]|"")*)"[ \t]*|([^",]*))(,|$)/y
 /** The titles of the passkey column in common site databases. A header must not be imported as a passkey. */
 const PASSKEY_COLUMN_TITLE = /^(user|torrent|announce)?[_-]?(pass|key|pass[_-]?key)$/i
+/** How MySQL, PostgreSQL and sites write a boolean. */
+const [TRUE_TEXT, FALSE_TEXT] = [/^(1|t|true|yes)$/i, /^(0|f|false|no)$/i]
 const REPLACEMENT_CHARACTER = '\ufffd'
 /** Maximum length of a line. It is several times that of the longest valid row. */
 const MAX_LINE_CHARS = 1000
@@ -28,22 +31,33 @@ export function* parsePasskeyCsv(text: string): Generator<ImportRow | BadRow> {
     at = end + 1
     if (content === '') continue
     const fields = splitFields(content)
-    const isHeader = isFirstRow && typeof fields !== 'string' && PASSKEY_COLUMN_TITLE.test(fields[1])
+    const isHeader = isFirstRow && typeof fields !== 'string' && PASSKEY_COLUMN_TITLE.test(fields[1]!)
     isFirstRow = false
     if (typeof fields === 'string') yield { line, problem: fields }
-    else if (!isHeader) yield validatedRow(line, fields[0].normalize(), fields[1])
+    else if (!isHeader) yield validatedRow(line, fields)
   }
 }
 
-function validatedRow(line: number, name: string, passkey: string): ImportRow | BadRow {
+function validatedRow(
+  line: number,
+  [rawName = '', passkey = '', maxPeers = '', canDownload = '']: readonly string[],
+): ImportRow | BadRow {
+  if (!/^\d{0,7}$/.test(maxPeers)) return { line, problem: 'max_peers must be a whole number, or empty' }
+  if (canDownload !== '' && !TRUE_TEXT.test(canDownload) && !FALSE_TEXT.test(canDownload))
+    return { line, problem: 'can_download must be 1, 0 or empty' }
+  const name = rawName.normalize()
+  const rules = {
+    ...(maxPeers !== '' && { maxPeers: Number(maxPeers) }),
+    ...(canDownload !== '' && { canDownload: TRUE_TEXT.test(canDownload) }),
+  }
   const problem = name.includes(REPLACEMENT_CHARACTER)
     ? 'the name is not valid UTF-8'
-    : validateImportRow(name, passkey)
-  return problem === null ? { line, name, passkey } : { line, problem }
+    : validateImportRow(name, passkey, rules)
+  return problem === null ? { line, name, passkey, ...rules } : { line, problem }
 }
 
-/** Returns the two fields of a line, or an error message. */
-function splitFields(line: string): readonly [string, string] | string {
+/** Returns the fields of a line, or an error message. */
+function splitFields(line: string): readonly string[] | string {
   if (line.length > MAX_LINE_CHARS) return `the line has more than ${MAX_LINE_CHARS} characters`
   const fields: string[] = []
   FIELD.lastIndex = 0
@@ -53,7 +67,7 @@ function splitFields(line: string): readonly [string, string] | string {
     fields.push(match[1]?.replaceAll('""', '"') ?? match[2]!.trim())
     separator = match[3]!
   }
-  return fields.length === 2
-    ? [fields[0]!, fields[1]!]
-    : `expected 2 comma-separated fields (name,passkey), but found ${fields.length}`
+  return fields.length === 2 || fields.length === 4
+    ? fields
+    : `expected 2 comma-separated fields (name,passkey) or 4 (with max_peers,can_download), but found ${fields.length}`
 }

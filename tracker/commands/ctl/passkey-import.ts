@@ -18,7 +18,7 @@ const MAX_REPORTED_BAD_ROWS = 20
 
 /** Imports the CSV file, or standard input if `file` is `-`. Rejects with `ExitError`. */
 export async function importPasskeys(context: CtlContext, file: string): Promise<void> {
-  const { client, printToStderr, printResult } = context
+  const { client, options, printToStderr, printResult } = context
   const text = await (file === '-' ? readStreamAsText(process.stdin) : readFile(file, 'utf8')).catch(
     (error: unknown) => {
       throw new ExitError(`${file}: ${describeFileError(error)}`, IO)
@@ -36,18 +36,22 @@ export async function importPasskeys(context: CtlContext, file: string): Promise
     throw new ExitError(`${file} has ${found}; nothing was imported`)
   }
   const { passkeys: mode } = await client.status({})
-  const imported = await sendRows(client, parsePasskeyCsv(text) as Iterable<ImportRow>)
-  const unchanged = rows - imported
+  const replace = options.replace === true
+  const { importedCount, changedCount: changed } = await sendRows(
+    client,
+    parsePasskeyCsv(text).map((row) => ({ ...(row as ImportRow), replace })),
+  )
+  const [imported, unchanged] = [importedCount - changed, rows - importedCount]
   printResult(
-    { imported, unchanged },
-    `imported ${formatCount(imported, 'passkey')}${unchanged > 0 ? `; ${unchanged} already existed` : ''}`,
+    { imported, changed, unchanged },
+    `imported ${formatCount(imported, 'passkey')}${changed > 0 ? `; changed ${changed}` : ''}${unchanged > 0 ? `; ${unchanged} already existed` : ''}`,
   )
   if (mode === PasskeyMode.OFF)
     printToStderr('passkeys are off; enable them with skep ctl settings set passkeys=required (or optional)')
 }
 
-/** Sends the rows as one import. Returns the number of passkeys that it added. */
-async function sendRows(client: ClusterClient, rows: Iterable<ImportRow>): Promise<number> {
+/** Sends the rows as one import. */
+async function sendRows(client: ClusterClient, rows: Iterable<ImportRow>) {
   let importId = 0
   let batch: ImportRow[] = []
   for (const row of rows) {
@@ -57,5 +61,5 @@ async function sendRows(client: ClusterClient, rows: Iterable<ImportRow>): Promi
     }
     batch.push(row)
   }
-  return (await client.importPasskeys({ importId, rows: batch })).importedCount
+  return await client.importPasskeys({ importId, rows: batch })
 }

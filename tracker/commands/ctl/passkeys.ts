@@ -10,7 +10,7 @@ import { formatRounded, formatSize } from '@skep/wire/format.ts'
 import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { readInfoHash } from '../../admin/access/info-hash-list.ts'
 import { announcePortsOf, announceTiersOf, clusterAnnounceTiers } from './endpoints.ts'
-import { FEED_OPTIONS, printTransferFeed } from './feed.ts'
+import { FEED_OPTIONS, printSessions, printTransferFeed } from './feed.ts'
 import {
   EXPIRES_OPTION,
   formatExpiry,
@@ -23,7 +23,17 @@ import { importPasskeys } from './passkey-import.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 import { suggestClosestName } from './suggestions.ts'
 
-const PASSKEYS_SUBCOMMAND_ACTIONS = ['list', 'add', 'import', 'show', 'revoke', 'rotate', 'feed'] as const
+const PASSKEYS_SUBCOMMAND_ACTIONS = [
+  'list',
+  'add',
+  'import',
+  'show',
+  'reset',
+  'revoke',
+  'rotate',
+  'feed',
+  'sessions',
+] as const
 const PASSKEY_SORT_KEYS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const
 
 export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
@@ -33,18 +43,19 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
     args: [
       [
         '[action]',
-        'list, add NAME, import FILE, show NAME, revoke NAME, rotate (replace the signing key) or feed (print transfers)',
+        'list, add NAME, import FILE, show NAME, reset NAME, revoke NAME, rotate (replace the signing key), feed (print transfers) or sessions (print live clients)',
         'list',
       ],
       [
         '[name]',
-        'name of the user, at most 32 bytes; for import, a CSV file with name,passkey rows, or - for standard input',
+        'name of the user, at most 32 bytes; for import, a CSV file with name,passkey[,max_peers,can_download] rows, or - for standard input',
       ],
     ],
     options: [
       ['--info-hash <hash>', 'For add: limit the passkey to one torrent (hex, base32 or magnet link).'],
       EXPIRES_OPTION,
       ['--peers <number>', 'For add: maximum number of simultaneous peers per torrent.'],
+      ['--replace', 'For import: let a row replace the passkey of its name, which keeps its totals.'],
       ['--sort <column>', `For list: sort by ${PASSKEY_SORT_KEYS.join(', ')}. Default: name.`],
       ...FEED_OPTIONS,
     ],
@@ -62,12 +73,14 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
 
 async function runPasskeys(context: CtlContext, action = 'list', name?: string): Promise<void> {
   parseChoice('passkeys', action, PASSKEYS_SUBCOMMAND_ACTIONS)
-  const takesNoName = ['list', 'rotate', 'feed'].includes(action)
+  const takesNoName = ['list', 'rotate', 'feed', 'sessions'].includes(action)
   if (takesNoName && name !== undefined) throw new UsageError(`passkeys ${action} takes no name`)
   if (!takesNoName && name === undefined)
     throw new UsageError(`passkeys ${action} needs ${action === 'import' ? 'a CSV file' : 'a user name'}`)
   if (action === 'import') return await importPasskeys(context, name!)
+  if (action === 'reset') await context.client.resetPasskey({ name: name! })
   if (action === 'list') await listPasskeys(context)
+  else if (action === 'sessions') await printSessions(context)
   else if (action === 'feed') await printTransferFeed(context)
   else if (action === 'rotate') await rotateSigningKey(context)
   else if (action === 'revoke') await revokePasskey(context, name!)
@@ -123,7 +136,7 @@ const PASSKEY_COLUMN_TITLES = ['name', 'torrent', 'expires', 'peers', 'down', 'u
 function passkeyTableRow(passkey: Passkey): string[] {
   return [
     sanitizeForTerminal(passkey.name),
-    passkey.infoHash.length === 0 ? 'all' : passkey.infoHash.toHex(),
+    `${passkey.infoHash.toHex() || 'all'}${passkey.canDownload === false ? ' (seed only)' : ''}`,
     formatExpiry(passkey.expiresAt),
     passkey.maxPeers === 0 ? String(passkey.peers) : `${passkey.peers} of ${passkey.maxPeers}`,
     formatSize(passkey.downloadedBytes),
@@ -142,6 +155,7 @@ function passkeyJson(passkey: Passkey): object {
     createdAt: unixSecondsToIsoTime(passkey.createdAt),
     peers: passkey.peers,
     maxPeers: passkey.maxPeers === 0 ? null : passkey.maxPeers,
+    canDownload: passkey.canDownload ?? true,
     downloadedBytes: Number(passkey.downloadedBytes),
     uploadedBytes: Number(passkey.uploadedBytes),
     announces: Number(passkey.announces),

@@ -3,7 +3,7 @@
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { UsageError } from '@skep/runtime/command.ts'
 import { parseChoice } from '@skep/runtime/options/arguments.ts'
-import { countOption } from '@skep/runtime/options/values.ts'
+import { countOption, SWITCH } from '@skep/runtime/options/values.ts'
 import { formatSuggestion } from '@skep/runtime/suggest.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import {
@@ -14,6 +14,7 @@ import {
 import * as v from 'valibot'
 import { settingToProtoValue } from '../../admin/control/settings.ts'
 import { OPTIONS } from '../../config/options.ts'
+import type { Settings } from '../../swarm/table/settings.ts'
 import { SETTING_LIMITS } from '../../swarm/table/settings.ts'
 import { formatSettingsTable, protoJson } from './format.ts'
 import { fetchAllClientKeys } from './pagination.ts'
@@ -40,6 +41,10 @@ const CONFIG_KEY_BY_SETTING_NAME = {
   'allow-private-ips': 'allowPrivate',
   publish: 'publish',
   passkeys: 'passkeys',
+  presence: 'presence',
+  'hide-own-peers': 'hideOwnPeers',
+  'allow-clients': 'allowClients',
+  'deny-clients': 'denyClients',
 } as const
 
 const SETTING_NAMES = Object.keys(
@@ -80,14 +85,19 @@ function parseSettings(args: readonly string[]): MessageInitShape<typeof ChangeS
       throw new UsageError(
         `unknown setting ${name}${formatSuggestion(name, SETTING_NAMES)}; the settings are ${SETTING_NAMES.join(', ')}`,
       )
-    const { limits, schema } =
-      key === 'numwantDefault' || key === 'numwantMax'
-        ? countOption('peers', ...SETTING_LIMITS[key]!)
-        : OPTIONS[key].type
+    const { limits, schema } = valueTypeOf(key)
     if (equals < 0) throw new UsageError(`${name} needs a value: ${name}=..., ${limits}`)
     const { success, output } = v.safeParse(schema, arg.slice(equals + 1))
     if (!success) throw new UsageError(`${arg}: ${name} must be ${limits}`)
     change[key === 'allowPrivate' ? 'allowPrivateIps' : key] = settingToProtoValue(key, output)
   }
   return change
+}
+
+function valueTypeOf(key: keyof Settings): { limits: string; schema: v.GenericSchema } {
+  if (key === 'numwantDefault' || key === 'numwantMax') return countOption('peers', ...SETTING_LIMITS[key]!)
+  if (key === 'presence' || key === 'hideOwnPeers') return SWITCH
+  if (key === 'allowClients' || key === 'denyClients')
+    return { limits: 'peer ID prefixes such as -qB,-TR4, or nothing to remove the list', schema: v.string() }
+  return OPTIONS[key].type
 }

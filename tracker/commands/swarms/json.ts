@@ -40,6 +40,7 @@ export function peerJson(peer: SwarmPeer): object {
     peerId: peer.peerId.length === 0 ? null : peer.peerId.toHex(),
     address: peer.address || null,
     port: peer.port,
+    passkeyName: peer.passkeyName || null,
     seeder: peer.seeder,
     leftBytes: Number(peer.leftBytes),
     downloadedBytes: Number(peer.downloadedBytes),

@@ -56,8 +56,9 @@ function formatPeerLines({ peers, moreCount }: SwarmPeers): string[] {
   const endpoint = (address: string, port: number): string =>
     address === '' ? 'a browser' : formatEndpoint({ host: address, port })
   const rows = peers.map((peer) => {
-    const { peerId, address, port, seeder, downloadedBytes, leftBytes } = peer
-    const details = `downloaded ${formatSize(downloadedBytes)}, ${formatSize(leftBytes)} left, ${peerIdClientPrefix(peerId)}`
+    const { peerId, address, port, seeder, downloadedBytes, leftBytes, passkeyName } = peer
+    const user = passkeyName === '' ? '' : `, user ${sanitizeForTerminal(passkeyName)}`
+    const details = `downloaded ${formatSize(downloadedBytes)}, ${formatSize(leftBytes)} left, ${peerIdClientPrefix(peerId)}${user}`
     return `  ${seeder ? 'seeder ' : 'leecher'} ${endpoint(address, port).padEnd(22)} ${peerId.length === 0 ? '' : details}`.trimEnd()
   })
   return moreCount === 0 ? rows : [...rows, `  and ${formatCount(moreCount, 'more peer')}`]

@@ -344,7 +344,7 @@ export class WebTracker {
     if (pipeline.admit(this.request, changeRecord, CHANGE_INFO_HASH_OFFSET, 1) !== outcomes.ADMITTED)
       return false
     pipeline.completeRecord(changeRecord, 0)
-    return true
+    return !pipeline.isClientDenied(changeRecord, 0) && !pipeline.isDownloadDenied(changeRecord, 0)
   }
 
   /** Queues the current change record. Returns false if the disk or the queue is full. */

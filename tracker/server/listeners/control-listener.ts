@@ -10,12 +10,14 @@ import { TokenAuthenticator } from '../../admin/auth/tokens.ts'
 import type { AuditRecord } from '../../admin/control/audit.ts'
 import {
   type ControlledReplica,
+  clusterHandlers,
   clusterServiceRoutes,
   type JoinedReplicaOperations,
   type StatusMessage,
   type StopOrStartRequest,
 } from '../../admin/control/cluster.ts'
 import { createTokenLookup } from '../../admin/control/credentials.ts'
+import { forwardingInterceptor, LeaderForwarder } from '../../admin/control/leader-forwarding.ts'
 import { renderPasskeyMetrics } from '../../admin/control/passkey-metrics.ts'
 import { type ControlServer, startControlServer } from '../../admin/control/server.ts'
 import type { StatsPath } from '../../admin/health/health.ts'
@@ -26,6 +28,7 @@ import {
 } from '../../admin/keys/network-key.ts'
 import type { OverridableConfig } from '../../config/overrides.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
+import type { ShardChannels } from '../../shard/transport/channels.ts'
 import { requestTimeoutMsOf } from '../../threads/timeouts.ts'
 import { controlApiHostNamesOf } from '../components.ts'
 import type { PublicTlsSettings } from './tls.ts'
@@ -61,6 +64,8 @@ export class ControlListener implements ControlledReplica {
   watchedFiles: WatchedConfigFile[] = []
   readonly overridableConfig: OverridableConfig
   private runningMember: RunningMember | null = null
+  private readonly handlers = clusterHandlers(this)
+  private forwarder: LeaderForwarder | null = null
   private notMemberReason = 'reading the Raft log'
   /** True if the replica is in standby: stopped, but able to start again. */
   private inStandby = false
@@ -103,7 +108,8 @@ export class ControlListener implements ControlledReplica {
       tls: this.tls,
       tokens: this.tokens,
       onAuditRecord: (audited) => this.writeAuditRecord(audited),
-      registerRoutes: clusterServiceRoutes(this),
+      registerRoutes: clusterServiceRoutes(this, this.handlers),
+      interceptors: [forwardingInterceptor(() => this.forwarder)],
       checkLiveness: () => this.checkLiveness(),
       renderPasskeyMetrics: () =>
         renderPasskeyMetrics(async (slot) => {
@@ -141,6 +147,7 @@ export class ControlListener implements ControlledReplica {
     for (const file of this.watchedFiles) file.stop()
     this.watchedFiles = []
     this.runningMember = null
+    this.forwarder = null
     this.draining = false
     this.inStandby = true
     if (!this.isExiting) {
@@ -166,7 +173,15 @@ export class ControlListener implements ControlledReplica {
   }
 
   /** Enables all control API calls once the replica is a running cluster member. */
-  attachMember(runningMember: RunningMember): void {
+  attachMember(runningMember: RunningMember, channels: ShardChannels): void {
+    this.forwarder = new LeaderForwarder({
+      store: runningMember.stateEditor.store,
+      channels,
+      replica: runningMember.replica,
+      handlers: this.handlers,
+      audit: (record) => this.writeAuditRecord(record),
+      requestTimeoutMs: requestTimeoutMsOf(this.overridableConfig.config),
+    })
     this.runningMember = runningMember
     this.tokens.setStoredTokenLookup(runningMember.stateEditor.credentials.findTokenByDigest)
     if (this.draining) void runningMember.replica.setDraining(true).catch(() => {})

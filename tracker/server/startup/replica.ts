@@ -239,7 +239,10 @@ async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: Sto
   )
   const topTalkers = () =>
     topTalkersReportOf([...udp.topTalkers, shared.topTalkers], namedPeers, monotonicMs())
-  controlListener.attachMember({ ...report, ...shardOperations, topTalkers, stateEditor, replica })
+  controlListener.attachMember(
+    { ...report, ...shardOperations, topTalkers, stateEditor, replica },
+    shared.shards.channels,
+  )
   if (isMultiReplica(config))
     stops.push(
       await startRecordingReplicas(

@@ -119,9 +119,12 @@ test('the capacity of the table includes the accounting tables only while passke
   const { store, apply } = bootstrappedTable(tableLimitsForMemory(16 << 20, false))
   const withoutPasskeys = tableCapacityBytes(store)
   apply.apply(settingsEntry({ passkeys: 'required' }))
-  const { trafficAccounts, transferSessions, transferFeed } = store.buffers
+  const { trafficAccounts, transferSessions, transferFeed, transferTimes } = store.buffers
   assert.equal(
     tableCapacityBytes(store) - withoutPasskeys,
-    trafficAccounts.byteLength + transferSessions.byteLength + transferFeed.byteLength,
+    trafficAccounts.byteLength +
+      transferSessions.byteLength +
+      transferFeed.byteLength +
+      transferTimes.byteLength,
   )
 })

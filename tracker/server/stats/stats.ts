@@ -425,7 +425,8 @@ export function tableCapacityBytes(store: Store): number {
   const sizes = bufferSizesOf(store.limits)
   const notFilledByClients: (typeof BUFFER_NAMES)[number][] = ['credentialRecords', 'hybridPairs']
   if (passkeyMode(store) === PASSKEYS_OFF)
-    notFilledByClients.push('trafficAccounts', 'transferSessions', 'transferFeed')
+    notFilledByClients.push('trafficAccounts', 'transferSessions', 'transferFeed', 'transferTimes')
+  if (!store.settings.presence) notFilledByClients.push('liveSessions', 'presenceFeed')
   return BUFFER_NAMES.reduce(
     (sum, name, i) => sum + (notFilledByClients.includes(name) ? used[i]! : sizes[name]),
     0,

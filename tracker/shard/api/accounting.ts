@@ -7,6 +7,7 @@ import { Code, ConnectError } from '@connectrpc/connect'
 import { count, flag, hexInfoHash, integer, type Message, text, word } from '@skep/wire/json.ts'
 import * as v from 'valibot'
 import type { Transfer } from '../../swarm/accounting/feed.ts'
+import { PRESENCE_EVENTS, type Presence } from '../../swarm/accounting/presence.ts'
 import { type Credential, findCredentialByNumber } from '../../swarm/credentials/credentials.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { isUnused, type ShardInfo } from '../../swarm/slots/ring/topology.ts'
@@ -14,18 +15,30 @@ import type { Store } from '../../swarm/table/store.ts'
 import type { JsonService, ShardChannels } from '../transport/channels.ts'
 import { rpcErrorSchema } from '../transport/protobuf.ts'
 
-/** One shard's transfers, each with the cursor after it, and the cursor before the first. */
+/** A transfer, a presence line or both, with the cursor after it. */
+export type FeedLine = Transfer & Partial<Presence> & { readonly cursor: string }
+/** One shard's lines, and the cursor before the first. */
 export type FeedPage = {
   readonly startCursor: string
-  readonly transfers: readonly (Transfer & { readonly cursor: string })[]
+  readonly transfers: readonly FeedLine[]
   /** Set if transfers are missing between the requested cursor and `startCursor`. */
   readonly gap?: FeedGap
   readonly isUnreachable?: boolean
 }
 const gapSchema = v.object({ reason: text, code: v.enum(Code) })
 type FeedGap = Message<typeof gapSchema>
-/** Reads one shard's feed. A cursor is `FEED-SEQUENCE-CHECKSUM` in hex, or ''. Throws a `ConnectError`. */
-export type ReadFeed = (store: Store, cursor: string, limit: number) => FeedPage
+/** One shard's sessions. `next` is the account at which the next page starts, or null after the last. */
+export type SessionPage = {
+  readonly startCursor: string
+  readonly sessions: readonly FeedLine[]
+  readonly next: number | null
+}
+/** The readers of this replica's shard (tracker/admin/control/). They throw `ConnectError`. */
+type FeedReaders = {
+  readOwnTransfers(store: Store, cursor: string, limit: number): FeedPage
+  readOwnLines(store: Store, cursor: string, limit: number): FeedPage
+  listOwnSessions(store: Store, cursor: string, first: number, limit: number): SessionPage
+}
 
 /** A sum of bytes can exceed the safe integers. */
 const byteCount = integer(0, 2 ** 63)
@@ -45,7 +58,7 @@ const USAGE_SERVICE = {
 
 const transferSchema = v.object({
   name: text,
-  infoHash: hexInfoHash,
+  infoHash: v.union([hexInfoHash, v.literal('')]),
   downloadedBytes: byteCount,
   uploadedBytes: byteCount,
   completed: flag,
@@ -53,10 +66,23 @@ const transferSchema = v.object({
   checksum: count,
   origin: v.exactOptional(v.object({ serial: count, sequence: count })),
   cursor: text,
+  time: v.exactOptional(count),
+  event: v.exactOptional(v.picklist(PRESENCE_EVENTS)),
+  session: v.exactOptional(
+    v.object({ id: text, peerId: hexInfoHash, address: text, port: count, leftBytes: byteCount }),
+  ),
 })
+const SESSIONS_SERVICE = {
+  name: 'live-sessions',
+  request: v.object({ cursor: text, first: count, limit: count }),
+  response: v.union([
+    v.object({ startCursor: text, sessions: v.array(transferSchema), next: v.nullable(count) }),
+    rpcErrorSchema,
+  ]),
+}
 const FEED_SERVICE = {
   name: 'transfer-feed',
-  request: v.object({ cursor: text, limit: count }),
+  request: v.object({ cursor: text, limit: count, presence: v.exactOptional(flag) }),
   response: v.union([
     v.object({ startCursor: text, transfers: v.array(transferSchema), gap: v.exactOptional(gapSchema) }),
     rpcErrorSchema,
@@ -64,7 +90,9 @@ const FEED_SERVICE = {
 }
 /** A shard that never had slots is asked too, because release 0.6.0 did not record whether it had. */
 const UNUSED_SHARD_TIMEOUT_MS = 500
-const OTHER_SHARD_POSITION = /^(\d{1,9})_([\da-f]{8,16}-[\da-f]{1,13}-[\da-f]{1,8})?$/
+const OTHER_SHARD_POSITION = /^(\d{1,9})_([\da-f]{8,16}-[\da-f]{1,13}-[\da-f]{1,8}(?:-[\da-f]{1,13})?)?$/
+/** A page token has the serial of a shard, the number of an account there, and the listing's cursor. */
+const PAGE_TOKEN = /^(\d{1,9}):(\d{1,9}):(.*)$/
 
 function cursorAt(clusterId: string, sequence: number): string {
   return `${clusterId.slice(0, 8)}-${sequence.toString(16)}-0`
@@ -85,19 +113,48 @@ function formatPositions(positions: Map<number, string>): string {
   return Array.from(positions, ([serial, at]) => (serial === 0 ? at : `${serial}_${at}`)).join('.')
 }
 
+function encodeLine(line: FeedLine) {
+  return { ...line, infoHash: line.infoHash.toHex() }
+}
+
+function decodeLine(line: v.InferOutput<typeof transferSchema>): FeedLine {
+  return { ...line, infoHash: Uint8Array.fromHex(line.infoHash) }
+}
+
+/** Returns the result of `read`, or its error as a message for another shard. */
+function orRpcError<T>(read: () => T): T | Message<typeof rpcErrorSchema> {
+  try {
+    return read()
+  } catch (error) {
+    const { code, rawMessage } = ConnectError.from(error)
+    return { code, message: rawMessage }
+  }
+}
+
 export class ShardAccounting {
   private readonly store: Store
   private readonly routes: ShardRoutes
   private readonly channels: Pick<ShardChannels, 'callJson' | 'handleJsonCalls'>
-  private readonly readFeed: ReadFeed
+  private readonly readers: FeedReaders
 
-  constructor(store: Store, channels: ShardAccounting['channels'], readFeed: ReadFeed) {
+  constructor(store: Store, channels: ShardAccounting['channels'], readers: FeedReaders) {
     this.store = store
     this.routes = new ShardRoutes(store)
     this.channels = channels
-    this.readFeed = readFeed
+    this.readers = readers
     channels.handleJsonCalls(USAGE_SERVICE, (request) => this.readOwnUsage(request))
-    channels.handleJsonCalls(FEED_SERVICE, (request) => this.readOwnFeed(request))
+    channels.handleJsonCalls(FEED_SERVICE, ({ cursor, limit, presence = false }) =>
+      orRpcError(() => {
+        const page = this.readOwnFeed(cursor, limit, presence)
+        return { ...page, transfers: page.transfers.map(encodeLine) }
+      }),
+    )
+    channels.handleJsonCalls(SESSIONS_SERVICE, ({ cursor, first, limit }) =>
+      orRpcError(() => {
+        const page = readers.listOwnSessions(store, cursor, first, limit)
+        return { ...page, sessions: page.sessions.map(encodeLine) }
+      }),
+    )
   }
 
   /**
@@ -130,9 +187,10 @@ export class ShardAccounting {
   async readTransfers(
     cursor: string,
     limit: number,
+    presence = false,
   ): Promise<{ transfers: FeedPage['transfers']; nextCursor: string; unreachableShards?: number[] }> {
     if (!this.routes.isSharded) {
-      const { transfers, startCursor, gap } = this.readFeed(this.store, cursor, limit)
+      const { transfers, startCursor, gap } = this.readOwnFeed(cursor, limit, presence)
       if (gap) throw gapError(gap, startCursor)
       return { transfers, nextCursor: transfers.at(-1)?.cursor ?? startCursor }
     }
@@ -144,7 +202,7 @@ export class ShardAccounting {
     for (let hasAdvanced = true; hasAdvanced && transfers.length === 0; ) {
       const share = Math.ceil(limit / shards.length)
       const pages = await Promise.all(
-        shards.map((shard) => this.readShardFeed(shard, positions.get(shard.serial)!, share)),
+        shards.map((shard) => this.readShardFeed(shard, positions.get(shard.serial)!, share, presence)),
       )
       for (const [i, page] of pages.entries()) positions.set(shards[i]!.serial, page.startCursor)
       unreachableShards = shards.flatMap(({ id }, i) => (pages[i]!.isUnreachable ? id : []))
@@ -165,6 +223,56 @@ export class ShardAccounting {
         }
     }
     return { transfers, nextCursor: formatPositions(positions), unreachableShards }
+  }
+
+  /** Lists a page of live sessions, one shard after the other. Fails if that shard is unreachable. */
+  async listSessions(requestedCursor: string, pageToken: string, limit: number) {
+    const match = PAGE_TOKEN.exec(pageToken || `0:0:${requestedCursor}`)
+    if (match === null)
+      throw new ConnectError(
+        'page_token must be the next_page_token of the previous page',
+        Code.InvalidArgument,
+      )
+    const [serial, first] = [Number(match[1]), Number(match[2])]
+    const cursor = match[3] || (await this.endCursor())
+    const tokenOf = (shard: number, account: number): string => `${shard}:${account}:${cursor}`
+    if (!this.routes.isSharded) {
+      const { sessions, next } = this.readers.listOwnSessions(this.store, cursor, first, limit)
+      return { sessions, cursor, nextPageToken: next === null ? '' : tokenOf(0, next) }
+    }
+    const position = this.positionsOf(cursor).get(serial) ?? ''
+    const shards = this.routes.shards()
+    // If the shard was removed during the listing, the feed has a `resync` line.
+    const shard = shards.find((each) => each.serial === serial)
+    const { sessions = [], next = null } = shard
+      ? await this.listShardSessions(shard, position, first, limit)
+      : {}
+    const later = shards.flatMap((each) => (each.serial > serial ? each.serial : []))
+    const nextShardToken = later.length === 0 ? '' : tokenOf(Math.min(...later), 0)
+    return { sessions, cursor, nextPageToken: next === null ? nextShardToken : tokenOf(serial, next) }
+  }
+
+  /** Returns the cursor after the last line of every shard. */
+  private async endCursor(): Promise<string> {
+    if (!this.routes.isSharded) return this.readers.listOwnSessions(this.store, '', 0, 0).startCursor
+    const positions = this.positionsOf('')
+    for (const shard of this.routes.shards())
+      positions.set(shard.serial, (await this.listShardSessions(shard, '', 0, 0)).startCursor)
+    return formatPositions(positions)
+  }
+
+  private async listShardSessions(
+    shard: ShardInfo,
+    cursor: string,
+    first: number,
+    limit: number,
+  ): Promise<SessionPage> {
+    const empty = { startCursor: cursorAt(shard.clusterId, 0), sessions: [], next: null }
+    const response = await this.callShard(shard, SESSIONS_SERVICE, { cursor, first, limit }, empty).catch(
+      ({ message }: Error) => ({ code: Code.Unavailable, message }),
+    )
+    if ('code' in response) throw new ConnectError(`shard ${shard.id}: ${response.message}`, response.code)
+    return { ...response, sessions: response.sessions.map(decodeLine) }
   }
 
   /** Returns the position in each shard's feed by the shard's serial. '' is the oldest retained transfer. */
@@ -214,38 +322,33 @@ export class ShardAccounting {
       : this.channels.callJson(shard.id, service, request)
   }
 
-  private async readShardFeed(shard: ShardInfo, cursor: string, limit: number): Promise<FeedPage> {
+  private async readShardFeed(
+    shard: ShardInfo,
+    cursor: string,
+    limit: number,
+    presence: boolean,
+  ): Promise<FeedPage> {
+    const request = { cursor, limit, ...(presence && { presence }) }
     const empty = { startCursor: cursor || cursorAt(shard.clusterId, 0), transfers: [] }
-    const response = await this.callShard(shard, FEED_SERVICE, { cursor, limit }, empty).catch(
-      (error: Error) =>
-        cursor === ''
-          ? { code: Code.Unavailable, message: error.message }
-          : { ...empty, isUnreachable: true },
+    const response = await this.callShard(shard, FEED_SERVICE, request, empty).catch((error: Error) =>
+      cursor === '' ? { code: Code.Unavailable, message: error.message } : { ...empty, isUnreachable: true },
     )
     if ('code' in response) throw new ConnectError(`shard ${shard.id}: ${response.message}`, response.code)
-    return {
-      ...response,
-      transfers: response.transfers.map((each) => ({ ...each, infoHash: Uint8Array.fromHex(each.infoHash) })),
-    }
+    return { ...response, transfers: response.transfers.map(decodeLine) }
   }
 
-  private readOwnFeed({ cursor, limit }: Message<typeof FEED_SERVICE.request>) {
-    try {
-      const page = this.readFeed(this.store, cursor, limit)
-      return {
-        ...page,
-        transfers: page.transfers.map((each) => ({ ...each, infoHash: each.infoHash.toHex() })),
-      }
-    } catch (error) {
-      const { code, rawMessage } = ConnectError.from(error)
-      return { code, message: rawMessage }
-    }
+  private readOwnFeed(cursor: string, limit: number, presence: boolean): FeedPage {
+    const { readers, store } = this
+    // A replica of an older release would reject a cursor with presence.
+    return presence && store.supportsSiteRules
+      ? readers.readOwnLines(store, cursor, limit)
+      : readers.readOwnTransfers(store, cursor, limit)
   }
 
   private readOwnUsage({ serials, numbers }: Message<typeof USAGE_SERVICE.request>): (Usage | null)[] {
     const usages = numbers.map((number) => {
       const credential = findCredentialByNumber(this.store, number)
-      return credential && { ...credential, infoHash: null, tokenHash: null }
+      return credential && { ...credential, infoHash: null, tokenHash: null, canDownload: undefined }
     })
     // During a hand-over, the same totals are on two shards.
     if (serials !== this.countedSerials() || this.routes.shards().some(({ phase }) => phase === 'retiring'))

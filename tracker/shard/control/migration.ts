@@ -112,8 +112,8 @@ export async function handOverAccounting(node: ShardNode): Promise<void> {
   await node.gossipWith(CONFIG_SHARD)
   for (let from: number | undefined = 0; from !== undefined && from !== HAND_OVER_DONE; ) {
     node.assertLeader(term)
-    const { to, payload } = readHandOverChunk(host.table.store, from, maxTransfers)
-    const entry = shardEntry({ action: 'hand over', serial, from, to, hadLoss }, payload)
+    const { payload, ...chunk } = readHandOverChunk(host.table.store, from, maxTransfers)
+    const entry = shardEntry({ action: 'hand over', serial, from, ...chunk, hadLoss }, payload)
     from = (await node.callLeader(CONFIG_SHARD, 'commit', null, entry)).handOvers[serial]
   }
 }

@@ -9,6 +9,7 @@ import { Accounting } from '../../swarm/accounting/accounting.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
 import { SessionLedger } from '../../swarm/accounting/ledger.ts'
+import { PresenceFeed } from '../../swarm/accounting/presence.ts'
 import type { Report } from '../../swarm/accounting/sessions.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { ShardApplier } from '../../swarm/slots/applier.ts'
@@ -174,6 +175,7 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
       },
   ),
   'feed-hides-a-loss': replace(TransferFeed.prototype, 'recordLoss', () => () => {}),
+  'moved-sessions-need-no-resync': replace(PresenceFeed.prototype, 'requestResync', () => () => {}),
   'sessions-stay-behind': replace(SessionLedger.prototype, 'exportSessions', () => () => null),
   'accounts-are-not-purged': replace(Accounting.prototype, 'deleteAccounts', () => () => {}),
   'hybrids-are-not-copied': replace(HybridPairs.prototype, 'replacePage', () => () => {}),

@@ -5,7 +5,7 @@
 
 import { toWords } from '../../swarm/slots/commands.ts'
 import { AdministeredRun, type RunResult } from './administered-run.ts'
-import { checkNoShardIsExpelled, checkSettledState } from './checkers.ts'
+import { checkNoShardIsExpelled, checkSettledState, currentLearners } from './checkers.ts'
 import { ConfigChanges } from './config-changes.ts'
 import { Workload } from './workload.ts'
 
@@ -67,6 +67,16 @@ class Run extends AdministeredRun {
       deployment,
       workload,
       active.map(({ id }) => id),
+    )
+    const learners = currentLearners(deployment)
+    for (const { shard } of learners) {
+      // A `resync` line waits for the next second.
+      shard.advanceTime(1000)
+      for (const replica of shard.replicas) replica.catchUp()
+    }
+    await workload.sessionMirror.assertMatches(
+      learners[0]!.services.accounting,
+      learners.map(({ store }) => store),
     )
   }
 

@@ -1,6 +1,6 @@
 // The services that a simulated replica offers on its main thread. They reach other shards without delay.
 
-import { readOwnTransfers } from '../../admin/control/accounting.ts'
+import { FEED_READERS } from '../../admin/control/shards.ts'
 import { createPeerTotalsScanner, type PeerTotalsScanner } from '../../server/stats/table-scan.ts'
 import { ShardAccounting } from '../../shard/api/accounting.ts'
 import { serveSwarmTotals } from '../../shard/api/totals.ts'
@@ -22,7 +22,7 @@ export class SimServices {
         return target.services.handlersByService.get(service)!(request as never) as T
       },
     }
-    this.accounting = new ShardAccounting(replica.store, channels, readOwnTransfers)
+    this.accounting = new ShardAccounting(replica.store, channels, FEED_READERS)
     this.peerTotals = createPeerTotalsScanner(replica.store)
     this.readTotals = serveSwarmTotals(replica.store, channels, this.peerTotals)
   }

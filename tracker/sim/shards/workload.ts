@@ -12,6 +12,7 @@ import { DENY_LIST } from '../../swarm/table/access.ts'
 import * as change from '../../swarm/table/change.ts'
 import { APPLIED, MOVED } from '../../threads/outcome.ts'
 import type { SimDeployment, SimReplica, SimShard } from './deployment.ts'
+import { SessionMirror } from './session-mirror.ts'
 
 const TORRENT_COUNT = 8
 const CLIENT_COUNT = 10
@@ -47,6 +48,7 @@ export class Workload {
   readonly usersOfStaleOwners = new Set<string>()
   acknowledgedAnnounces = 0
   isStopping = false
+  readonly sessionMirror = new SessionMirror()
   private readonly deployment: SimDeployment
   private feedCursor = ''
 
@@ -55,6 +57,7 @@ export class Workload {
     this.deployment = deployment
     const torrents = Array.from({ length: TORRENT_COUNT }, () => random.bytes(20))
     const v2Hashes = [random.bytes(20), random.bytes(20)]
+    deployment.shards[0]!.commit(settingsEntry({ presence: true }))
     for (const user of USERS) deployment.shards[0]!.commit(addPasskeyEntry(user))
     for (const [i, v2] of v2Hashes.entries())
       deployment.shards[0]!.commit(hybridPairsEntry(false, Buffer.concat([torrents[i]!, v2])))
@@ -112,6 +115,7 @@ export class Workload {
       await deployment.sleep(random.between(500, 3000))
       const replica = deployment.pickServingReplica()
       if (replica !== null) await this.readFeed(replica).catch(() => {})
+      if (replica !== null) await this.sessionMirror.advance(replica.services.accounting).catch(() => {})
       const entries = [
         () => addPasskeyEntry(`guest${round % 3}`),
         () => revokeCredentialEntry({ kind: 'passkey', name: `guest${round % 3}` }),

@@ -1,6 +1,6 @@
-// Write side of per-passkey accounting, used only by the state machine. It enforces a passkey's limit on
-// peers per torrent, evicts the peers of revoked passkeys, and credits each announce to its passkey and to
-// the transfer feed, identically on every member. sessions.ts decides how many bytes an announce adds.
+// Write side of per-passkey accounting, used only by the state machine. It enforces a passkey's rules, evicts
+// the peers that break them, and credits each announce to its passkey and to the feed, identically on every
+// member. sessions.ts decides how many bytes an announce adds.
 
 import {
   CREDENTIAL_ANNOUNCES_OFFSET,
@@ -8,16 +8,17 @@ import {
   CREDENTIAL_KIND_OFFSET,
   CREDENTIAL_LAST_SEEN_OFFSET,
   CREDENTIAL_MAX_PEERS_OFFSET,
-  CREDENTIAL_NAME_OFFSET,
   CREDENTIAL_PEER_COUNT_OFFSET,
   CREDENTIAL_UPLOADED_OFFSET,
   credentialOffsetOf,
+  isBarredLeecher,
   KIND_API_TOKEN,
-  KIND_PASSKEY,
-  MAX_CREDENTIAL_NAME_BYTES,
   PASSKEYS_OFF,
   PASSKEYS_REQUIRED,
   passkeyMode,
+  passkeyNameWordsOf,
+  RESET_COUNT_MASK,
+  SEED_ONLY_FLAG,
 } from '../credentials/credentials.ts'
 import {
   COMPLETED_EVENT_FLAG,
@@ -69,7 +70,8 @@ import {
   SessionLedger,
   usableCapacityOf,
 } from './ledger.ts'
-import type { Report } from './sessions.ts'
+import { type PresenceEvent, PresenceFeed } from './presence.ts'
+import type { Credit, Report } from './sessions.ts'
 
 /** Flag in an account's timestamp word: the account holds the key of a WebSocket peer. */
 const WEB_PEER_ACCOUNT_FLAG = 1 << 17
@@ -82,9 +84,9 @@ const SWEEP_CURSOR_OFFSET = CTRL_ACCOUNTS_OFFSET + 3
 /** Approximate time to check every traffic account once for expiry, in milliseconds of cluster time. */
 const FULL_SWEEP_DURATION_MS = 60_000
 const MIN_ACCOUNTS_CHECKED_PER_SWEEP = 1024
-/** Accounts checked per second after a passkey is revoked, until all have been checked. */
+/** Accounts checked per second after a passkey is revoked or changed, until all have been checked. */
 const REVOCATION_SWEEP_ACCOUNTS_PER_SECOND = 65_536
-/** Maximum number of peers of revoked passkeys that are evicted in one step. */
+/** Maximum number of peers that are evicted in one step. */
 const MAX_PEER_EVICTIONS_PER_SWEEP = 1024
 const ACCOUNTS_BUFFER_INDEX = bufferIndexOf('trafficAccounts')
 const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentialRecords')
@@ -102,6 +104,8 @@ export type PasskeyPeers = {
   /** Compares the stored peer with the sender of the change record at words[at]. */
   matchEndpoint(infoHash: Int32Array, tag: number, words: Int32Array, at: number): EndpointMatch
   evict(infoHash: Int32Array, tag: number): void
+  /** Returns the stored peer as a logged change record, or null. It prefers an address that seeds. */
+  changeRecordOf(infoHash: Int32Array, tag: number, passkey: number): Int32Array | null
 }
 
 /** True if the accounts or the sessions are nearly used up. Any thread may call it. */
@@ -115,6 +119,7 @@ export class Accounting extends Accounts {
   private readonly peers: PasskeyPeers
   readonly ledger: SessionLedger
   readonly feed: TransferFeed
+  readonly presence: PresenceFeed
   private readonly credentialsAsFloat64: Float64Array<SharedArrayBuffer>
   private readonly sessionKey = new Int32Array(SESSION_KEY_WORDS)
 
@@ -124,6 +129,7 @@ export class Accounting extends Accounts {
     this.hybridPairs = new HybridPairs(store)
     this.ledger = new SessionLedger(store)
     this.feed = new TransferFeed(store)
+    this.presence = new PresenceFeed(store)
     this.credentialsAsFloat64 = new Float64Array(store.buffers.credentialRecords)
   }
 
@@ -151,22 +157,31 @@ export class Accounting extends Accounts {
    * that has restarted without announcing `stopped` replaces its old self.
    */
   private makeRoomUnderPeerLimit(words: Int32Array, at: number, hash: number, maxPeers: number): boolean {
-    const A = this.accountWords
     const passkey = words[hash + ANNOUNCE_PASSKEY_OFFSET]!
-    const clients: number[] = []
-    for (
-      let a = this.nextAccountOffsetInChain(this.hashChainHeadOffset(words, hash, passkey, 0));
-      a >= 0;
-      a = this.nextAccountOffsetInChain(a)
+    const clients = this.clientsAfter(
+      this.hashChainHeadOffset(words, hash, passkey, 0),
+      passkey,
+      words[hash]!,
     )
-      if (A[a + ACCOUNT_PASSKEY_OFFSET] === passkey && A[a + ACCOUNT_INFO_HASH_OFFSET] === words[hash])
-        clients.push(a)
     if (clients.length < maxPeers) return true
     const replaced = this.findReplaceableAccount(clients, words, at)
     if (replaced === undefined) return false
     this.peers.evict(this.infoHashOf(replaced), this.identityTagOf(replaced))
     this.closeAccount(replaced)
     return true
+  }
+
+  /**
+   * Returns the accounts of a passkey in one torrent that follow a chain head or an account, newest first.
+   * `torrent` is the first word of the info_hash.
+   */
+  private clientsAfter(link: number, passkey: number, torrent: number): number[] {
+    const A = this.accountWords
+    const clients: number[] = []
+    for (let a = this.nextAccountOffsetInChain(link); a >= 0; a = this.nextAccountOffsetInChain(a))
+      if (A[a + ACCOUNT_PASSKEY_OFFSET] === passkey && A[a + ACCOUNT_INFO_HASH_OFFSET] === torrent)
+        clients.push(a)
+    return clients
   }
 
   /**
@@ -208,6 +223,11 @@ export class Accounting extends Accounts {
     return identityTagForPasskey(A[a + ACCOUNT_PEER_ID_HASH_OFFSET]!, A[a + ACCOUNT_PASSKEY_OFFSET]!)
   }
 
+  private storedPeerOf(a: number): Int32Array | null {
+    const passkey = this.accountWords[a + ACCOUNT_PASSKEY_OFFSET]!
+    return this.peers.changeRecordOf(this.infoHashOf(a), this.identityTagOf(a), passkey)
+  }
+
   /** Returns the number of 16-second time buckets since the account was last updated. */
   private idleBucketsOf(a: number): number {
     return (this.store.currentTimeBucket - this.accountWords[a + ACCOUNT_TIMESTAMP_OFFSET]!) & 0xffff
@@ -231,28 +251,45 @@ export class Accounting extends Accounts {
 
   /**
    * Credits the traffic of the applied announce at words[at] to its passkey. `leaving` is true if the peer
-   * stopped.
+   * stopped. A leecher that may not download is evicted.
    */
   recordAnnounce(words: Int32Array, at: number, hash: number, leaving: boolean): void {
     const r = this.credentialOffsetOfAnnounce(words, at, hash)
     if (r < 0) return
     const client = hashPeerId(words, hash + ANNOUNCE_PEER_ID_OFFSET)
-    const a = this.findAccount(words, hash, client)
-    const isCredited = this.creditSession(words, at, hash, r, a, leaving)
-    if (leaving) this.releaseAccount(a, words, at, hash)
-    else this.renewAccount(a >= 0 ? a : this.openAccount(words, hash, client, r), words, at, hash, isCredited)
+    let a = this.findAccount(words, hash, client)
+    const credit = this.creditSession(words, at, hash, r, a, leaving)
+    const stays = !leaving && !isBarredLeecher(this.store, words[at]!, words[hash + ANNOUNCE_PASSKEY_OFFSET]!)
+    if (stays && a < 0) a = this.openAccount(words, hash, client, r)
+    if (a >= 0) {
+      // Totals that were ignored must be committed again.
+      this.renewAccount(
+        a,
+        r,
+        words,
+        at,
+        stays && credit.ignoredBecause === null ? hashAnnouncedTotals(words, hash) : 0,
+      )
+      // This also evicts the client's peer in the other address family.
+      if (!stays && (words[at]! & WEBSOCKET_PEER_FLAG) === 0)
+        this.peers.evict(this.infoHashOf(a), this.identityTagOf(a))
+      const hasEnded = !stays && this.hasLeftSwarm(a)
+      let event: PresenceEvent = credit.completed ? 'completed' : 'updated'
+      if (hasEnded) event = leaving ? 'stopped' : 'expired'
+      this.presence.recordAnnounce(this.accountNumberOf(a) - 1, event, words, at, isTransfer(credit))
+      if (hasEnded) this.closeAccount(a)
+    } else if (stays) this.store.incrementCounter('accounts_refused_full')
+    // The transfer comes last, so that a reader never finds it without its presence line.
+    this.appendTransfer(credit)
   }
 
   /** Credits the announce of a client with port 0, which has no peer and no account. */
   recordAnnounceWithoutPeer(words: Int32Array, at: number, hash: number): void {
     const r = this.credentialOffsetOfAnnounce(words, at, hash)
-    if (r >= 0) this.creditSession(words, at, hash, r, -1, false)
+    if (r >= 0) this.appendTransfer(this.creditSession(words, at, hash, r, -1, false))
   }
 
-  /**
-   * Credits an announce to the credential at offset `r` and to the feed. `a` is the client's account, or -1.
-   * Returns false if its totals were ignored, so that the same totals must be committed again.
-   */
+  /** Credits an announce to the credential at offset `r`. `a` is the client's account, or -1. */
   private creditSession(
     words: Int32Array,
     at: number,
@@ -260,27 +297,29 @@ export class Accounting extends Accounts {
     r: number,
     a: number,
     leaving: boolean,
-  ): boolean {
+  ): Credit {
     const { store, sessionKey } = this
-    const infoHash = this.loadSessionKey(words, hash)
+    this.loadSessionKey(words, hash)
     const report = reportOf(words, at, hash, leaving, Math.floor(store.timeMs / 1000))
     const credit = this.ledger.record(sessionKey, report, a >= 0)
     if (credit.ignoredBecause === 'full') store.incrementCounter('accounts_refused_full')
     if (credit.ignoredBecause === 'implausible') store.incrementCounter('implausible_byte_counts')
-    const hasCredit = credit.downloaded + credit.uploaded + credit.seedSeconds > 0 || credit.completed
     const isRepeat =
       a < 0
         ? leaving
         : this.accountWords[a + ACCOUNT_TOTALS_HASH_OFFSET] === hashAnnouncedTotals(words, hash) &&
           this.idleBucketsOf(a) === 0
-    if (hasCredit || !isRepeat) this.addTrafficToPasskey(r, credit.downloaded, credit.uploaded)
-    const C = store.credentialRecords
-    if (hasCredit && !credit.mayBeDelivered && (C[r + CREDENTIAL_KIND_OFFSET]! & 0xff) === KIND_PASSKEY) {
-      const name = r + CREDENTIAL_NAME_OFFSET
-      this.feed.append(C.subarray(name, name + MAX_CREDENTIAL_NAME_BYTES / 4), infoHash, credit)
-      this.ledger.countFeedLine(sessionKey[0]!)
-    }
-    return credit.ignoredBecause === null
+    if (hasCredit(credit) || !isRepeat) this.addTrafficToPasskey(r, credit.downloaded, credit.uploaded)
+    return credit
+  }
+
+  /** Appends the result of the last `creditSession` to the feed, unless it is empty or of a client key. */
+  private appendTransfer(credit: Credit): void {
+    const passkey = this.sessionKey[0]!
+    const name = isTransfer(credit) ? passkeyNameWordsOf(this.store, passkey) : null
+    if (name === null) return
+    this.feed.append(name, this.sessionKey.subarray(1, 6), credit)
+    this.ledger.countFeedLine(passkey)
   }
 
   /**
@@ -293,40 +332,29 @@ export class Accounting extends Accounts {
     return this.ledger.claimCompletion(this.sessionKey, this.hybridPairs.v1HashOf(words, hash) !== null)
   }
 
-  /** Sets `sessionKey` for the announce whose info_hash is at words[hash]. Returns the key's info_hash. */
-  private loadSessionKey(words: Int32Array, hash: number): Int32Array {
+  /** Sets `sessionKey` for the announce whose info_hash is at words[hash]. */
+  private loadSessionKey(words: Int32Array, hash: number): void {
     const { sessionKey } = this
     const infoHash = this.hybridPairs.v1HashOf(words, hash) ?? words.subarray(hash, hash + 5)
     sessionKey[0] = words[hash + ANNOUNCE_PASSKEY_OFFSET]!
     sessionKey.set(infoHash, 1)
     sessionKey[6] = hashPeerId(words, hash + ANNOUNCE_PEER_ID_OFFSET)
-    return infoHash
   }
 
-  /** Records the announce in the client's account. `a` is -1 if no account was free. */
-  private renewAccount(a: number, words: Int32Array, at: number, hash: number, isCredited: boolean): void {
+  /** Records an announce in the account `a` of the credential at offset `r`. */
+  private renewAccount(a: number, r: number, words: Int32Array, at: number, totalsHash: number): void {
     const A = this.accountWords
-    if (a < 0) {
-      this.store.incrementCounter('accounts_refused_full')
-      return
-    }
     this.copyAccountBeforeWrite(a)
     let flags = A[a + ACCOUNT_TIMESTAMP_OFFSET]! & WEB_PEER_ACCOUNT_FLAG
+    if (this.store.supportsSiteRules)
+      flags |= this.store.credentialRecords[r + CREDENTIAL_KIND_OFFSET]! & RESET_COUNT_MASK
     if ((words[at]! & WEBSOCKET_PEER_FLAG) !== 0) {
       flags |= WEB_PEER_ACCOUNT_FLAG
       A.set(words.subarray(at + 1, at + 5), a + ACCOUNT_WEB_KEY_OFFSET)
       A[a + ACCOUNT_WEB_KEY_END_OFFSET] = words[at]! >>> 16
     }
     A[a + ACCOUNT_TIMESTAMP_OFFSET] = this.store.currentTimeBucket | flags
-    A[a + ACCOUNT_TOTALS_HASH_OFFSET] = isCredited ? hashAnnouncedTotals(words, hash) : 0
-  }
-
-  /** Closes the account `a` (or -1) of a client that has stopped, and evicts its peer in the other family. */
-  private releaseAccount(a: number, words: Int32Array, at: number, hash: number): void {
-    if (a < 0) return
-    this.renewAccount(a, words, at, hash, false)
-    if ((words[at]! & WEBSOCKET_PEER_FLAG) === 0) this.peers.evict(this.infoHashOf(a), this.identityTagOf(a))
-    if (this.hasLeftSwarm(a)) this.closeAccount(a)
+    A[a + ACCOUNT_TOTALS_HASH_OFFSET] = totalsHash
   }
 
   private addTrafficToPasskey(r: number, down: number, up: number): void {
@@ -379,6 +407,17 @@ export class Accounting extends Accounts {
     this.store.controlWords[IN_USE_COUNT_OFFSET]!++
   }
 
+  private unlinkFromHashChain(a: number): void {
+    const A = this.accountWords
+    const number = this.accountNumberOf(a)
+    let from = this.headOffsetOfAccount(a)
+    while (A[from] !== number) from = this.nextAccountOffsetInChain(from)
+    this.copyWordsBeforeWrite(from, 1)
+    this.copyAccountBeforeWrite(a)
+    A[from] = A[a]!
+    this.store.controlWords[IN_USE_COUNT_OFFSET]!--
+  }
+
   /** Allocates a zeroed account and returns its word offset, or -1 if none is free. */
   private allocateAccount(): number {
     const c = this.store.controlWords
@@ -397,25 +436,22 @@ export class Accounting extends Accounts {
     const A = this.accountWords
     const c = this.store.controlWords
     const number = this.accountNumberOf(a)
-    let from = this.headOffsetOfAccount(a)
-    while (A[from] !== number) from = this.nextAccountOffsetInChain(from)
-    this.copyWordsBeforeWrite(from, 1)
-    this.copyAccountBeforeWrite(a)
-    A[from] = A[a]!
+    this.presence.expireSession(number - 1)
+    this.unlinkFromHashChain(a)
     const r = credentialOffsetOf(this.store, A[a + ACCOUNT_PASSKEY_OFFSET]!)
     if (r >= 0) this.adjustPasskeyPeerCount(r, -1)
     A.fill(0, a, a + ACCOUNT_WORDS)
     A[a] = c[FREE_LIST_HEAD_OFFSET]!
     c[FREE_LIST_HEAD_OFFSET] = number
-    c[IN_USE_COUNT_OFFSET]!--
   }
 
   /**
    * Closes the accounts of departed peers and of revoked passkeys, and drops expired sessions. If passkeys
-   * are enabled, it evicts the peers of revoked passkeys.
+   * are enabled, it evicts the peers of revoked passkeys, and those that break a changed rule.
    */
   closeStaleAccounts(stepMs: number): void {
     this.ledger.dropExpiredSessions(stepMs)
+    this.presence.appendRequestedResync()
     const A = this.accountWords
     const c = this.store.controlWords
     const top = c[ACCOUNT_HIGH_WATER_OFFSET]!
@@ -435,15 +471,42 @@ export class Accounting extends Accounts {
       const a = this.accountOffsetOf(at + 1)
       const passkey = A[a + ACCOUNT_PASSKEY_OFFSET]!
       if (passkey === 0) continue
-      const revoked = credentialOffsetOf(this.store, passkey) < 0
-      if (revoked && passkeysEnabled) {
+      const r = credentialOffsetOf(this.store, passkey)
+      const isEvicted =
+        passkeysEnabled && (r < 0 || (this.store.supportsSiteRules && !this.reviewAccount(a, r)))
+      if (isEvicted) {
         this.peers.evict(this.infoHashOf(a), this.identityTagOf(a))
         evictionsLeft--
       }
-      const isStale = lookupsLeft-- > 0 && this.hasLeftSwarm(a)
-      if (revoked || isStale) this.closeAccount(a)
+      const looksUpPeer = lookupsLeft-- > 0 || isEvicted
+      if (r < 0 || (looksUpPeer && this.hasLeftSwarm(a))) this.closeAccount(a)
+      else if (looksUpPeer && this.presence.isOn && !this.presence.hasSession(at)) {
+        // The peer was restored, or joined while presence was off.
+        const peer = this.storedPeerOf(a)
+        if (peer !== null) this.presence.recordAnnounce(at, 'started', peer, 0, false)
+      }
     }
     c[SWEEP_CURSOR_OFFSET] = at
+  }
+
+  /**
+   * Brings an account in line with the credential at offset `r`, which may have changed since the client's
+   * last announce. Returns false if the client must leave its swarm.
+   */
+  private reviewAccount(a: number, r: number): boolean {
+    const A = this.accountWords
+    const flags = this.store.credentialRecords[r + CREDENTIAL_KIND_OFFSET]!
+    const maxPeers = this.store.credentialRecords[r + CREDENTIAL_MAX_PEERS_OFFSET]!
+    if ((maxPeers !== 0) !== (A[a + ACCOUNT_CHAIN_KEY_OFFSET] === 0)) {
+      this.unlinkFromHashChain(a)
+      this.linkIntoHashChain(a)
+    }
+    if (((flags ^ A[a + ACCOUNT_TIMESTAMP_OFFSET]!) & RESET_COUNT_MASK) !== 0) return false
+    if ((flags & SEED_ONLY_FLAG) !== 0 && ((this.storedPeerOf(a)?.[0] ?? SEEDER_FLAG) & SEEDER_FLAG) === 0)
+      return false
+    if (maxPeers === 0 || A[a] === 0) return true
+    const older = this.clientsAfter(a, A[a + ACCOUNT_PASSKEY_OFFSET]!, A[a + ACCOUNT_INFO_HASH_OFFSET]!)
+    return older.length < maxPeers || older.filter((other) => !this.hasLeftSwarm(other)).length < maxPeers
   }
 
   /** Number of accounts that have ever been used. */
@@ -480,14 +543,20 @@ export class Accounting extends Accounts {
       this.linkIntoHashChain(a)
       const r = credentialOffsetOf(this.store, A[a + ACCOUNT_PASSKEY_OFFSET]!)
       if (r >= 0) this.adjustPasskeyPeerCount(r, 1)
+      const peer = this.presence.isOn ? this.storedPeerOf(a) : null
+      if (peer !== null) this.presence.importSession(this.accountNumberOf(a) - 1, peer)
     }
     return true
   }
 
   /** Closes the selected accounts with 0-based numbers from `first` up to, but not including, `end`. */
   deleteAccounts(first: number, end: number, isSelected: InfoHashFilter): void {
-    for (let number = first; number < Math.min(end, this.accountHighWaterMark); number++)
-      if (this.exportAccount(number, isSelected) !== null) this.closeAccount(this.accountOffsetOf(number + 1))
+    for (let number = first; number < Math.min(end, this.accountHighWaterMark); number++) {
+      if (this.exportAccount(number, isSelected) === null) continue
+      // The session goes on at another shard.
+      this.presence.forgetSession(number)
+      this.closeAccount(this.accountOffsetOf(number + 1))
+    }
   }
 
   /** Converts the accounts from the layout for `oldLimits` to the current one. */
@@ -535,17 +604,24 @@ export class Accounting extends Accounts {
   }
 }
 
+function hasCredit({ downloaded, uploaded, seedSeconds, completed }: Credit): boolean {
+  return downloaded + uploaded + seedSeconds > 0 || completed
+}
+
+/** True if a passkey's credit belongs in the feed. */
+function isTransfer(credit: Credit): boolean {
+  return hasCredit(credit) && !credit.mayBeDelivered
+}
+
 /** Decodes the change record at words[at], whose info_hash is at words[hash]. `now` is in seconds. */
 function reportOf(words: Int32Array, at: number, hash: number, leaving: boolean, now: number): Report {
   const word0 = words[at]!
   const otherEvent = (word0 & COMPLETED_EVENT_FLAG) !== 0 ? 'completed' : 'none'
-  // The record of a WebSocket leecher does not contain `left`.
-  const minLeft = (word0 & (WEBSOCKET_PEER_FLAG | SEEDER_FLAG)) === WEBSOCKET_PEER_FLAG ? 1 : 0
   return {
     event: leaving ? 'stopped' : (word0 & STARTED_EVENT_FLAG) !== 0 ? 'started' : otherEvent,
     downloaded: readDownloadedBytes(words, hash),
     uploaded: readUploadedBytes(words, hash),
-    left: Math.max(minLeft, readLeftBytes(words, hash)),
+    left: readLeftBytes(words, at, hash),
     key: words[hash + ANNOUNCE_KEY_OFFSET]!,
     endpoint: endpointHashOf(words, at),
     family: (word0 & IPV6_FLAG) !== 0 ? 1 : 0,

@@ -12,7 +12,7 @@
 //   7      client (hash of the peer_id)
 //   8-11   key of a WebSocket peer, continued in word 15
 //   12     hash of downloaded, uploaded and left
-//   13     time bucket of the last change, and flags in the high half
+//   13     time bucket of the last change | flags | the passkey's RESET_COUNT_MASK at that time
 //   14     client in the chain key, 0 if the key has none
 //   15     last two bytes of a WebSocket peer's key
 //
@@ -22,7 +22,13 @@
 // are the same.
 
 import { CREDENTIAL_MAX_PEERS_OFFSET, credentialOffsetOf } from '../credentials/credentials.ts'
-import { HAS_PASSKEY_FLAG, HAS_PEER_DETAILS_FLAG, hashPeerIdentity } from '../table/change.ts'
+import {
+  HAS_PASSKEY_FLAG,
+  HAS_PEER_DETAILS_FLAG,
+  hashPeerIdentity,
+  isWebPeer,
+  SEEDER_FLAG,
+} from '../table/change.ts'
 import {
   ACCOUNT_WORDS,
   CTRL_SETTINGS_OFFSET,
@@ -91,11 +97,26 @@ export class Accounts {
    * its peer_id. The torrent and passkey come from the announce whose info_hash is at words[hash].
    */
   protected findAccount(words: Int32Array, hash: number, client: number): number {
+    const chainKey = this.hashChainKeyOf(words[hash + ANNOUNCE_PASSKEY_OFFSET]!, client)
+    const a = this.findAccountInChain(words, hash, client, chainKey)
+    // If the passkey's peer limit was just set or removed, the sweep has yet to move the account.
+    return a >= 0 || !this.store.supportsSiteRules
+      ? a
+      : this.findAccountInChain(words, hash, client, chainKey === 0 ? client : 0)
+  }
+
+  /** True if a passkey's client has an account in the torrent whose info_hash is `infoHash`. */
+  hasAccount(infoHash: Int32Array, passkey: number, client: number): boolean {
+    const announce = new Int32Array(ANNOUNCE_PASSKEY_OFFSET + 1)
+    announce.set(infoHash)
+    announce[ANNOUNCE_PASSKEY_OFFSET] = passkey
+    return this.findAccount(announce, 0, client) >= 0
+  }
+
+  private findAccountInChain(words: Int32Array, hash: number, client: number, chainKey: number): number {
     const A = this.accountWords
     const passkey = words[hash + ANNOUNCE_PASSKEY_OFFSET]!
-    let a = this.nextAccountOffsetInChain(
-      this.hashChainHeadOffset(words, hash, passkey, this.hashChainKeyOf(passkey, client)),
-    )
+    let a = this.nextAccountOffsetInChain(this.hashChainHeadOffset(words, hash, passkey, chainKey))
     for (let i = 0; a >= 0 && i < MAX_HASH_CHAIN_STEPS; i++, a = this.nextAccountOffsetInChain(a)) {
       if (A[a + ACCOUNT_PEER_ID_HASH_OFFSET] !== client || A[a + ACCOUNT_PASSKEY_OFFSET] !== passkey) continue
       let j = 0
@@ -164,8 +185,10 @@ export function readDownloadedBytes(words: Int32Array, hash: number): number {
   return readUint64BigEndian(words, hash + ANNOUNCE_DOWNLOADED_OFFSET)
 }
 
-export function readLeftBytes(words: Int32Array, hash: number): number {
-  return readUint64BigEndian(words, hash + ANNOUNCE_LEFT_OFFSET)
+/** The record of a WebSocket leecher does not contain `left`, so it has 1 byte left. */
+export function readLeftBytes(words: Int32Array, at: number, hash: number): number {
+  const minLeft = isWebPeer(words[at]!) && (words[at]! & SEEDER_FLAG) === 0 ? 1 : 0
+  return Math.max(minLeft, readUint64BigEndian(words, hash + ANNOUNCE_LEFT_OFFSET))
 }
 
 export function readUploadedBytes(words: Int32Array, hash: number): number {

@@ -3,7 +3,7 @@
 // its oldest record. Any thread can read it.
 //
 // A record in `transferFeed` has 20 words (TRANSFER_FEED_RECORD_WORDS):
-//   0      checksum of the other words and the sequence number
+//   0      checksum of the other words, the sequence number and the time
 //   1      1 if the download was completed | the sequence number at its origin << 1
 //   2      seed time in seconds | the serial of its origin << 19
 //   3-7    info_hash
@@ -12,19 +12,19 @@
 //   18-19  bytes uploaded (float64)
 //
 // Only a record that a removed shard handed over has an origin (tracker/swarm/slots/hand-over.ts).
-//
-// The checksum lets a reader detect a record that is being overwritten, or is not yet loaded from a snapshot.
+// `transferTimes` has the Unix time of each record, or 0 if it is unknown.
 
+import { decodeName } from '../credentials/credentials.ts'
 import {
   CTRL_FEED_LENGTH_AT_LOSS_OFFSET,
   CTRL_FEED_LOSSES_OFFSET,
   CTRL_FEED_START_OFFSET,
   CTRL_TRANSFER_FEED_LENGTH_OFFSET,
   TRANSFER_FEED_RECORD_WORDS as RECORD_WORDS,
-  type TableLimits,
   transferFeedCapacity,
 } from '../table/layout.ts'
-import { bufferIndexOf, type Store } from '../table/store.ts'
+import type { Store } from '../table/store.ts'
+import { checksumOf, RecordArray } from './record-array.ts'
 import type { Credit } from './sessions.ts'
 
 const COMPLETED_OFFSET = 1
@@ -37,7 +37,6 @@ const SEED_SECONDS_BITS = 19
 /** A record stores the serial and the sequence number of its origin modulo these numbers. */
 const ORIGIN_SERIAL_MODULUS = 2 ** (32 - SEED_SECONDS_BITS) - 1
 const ORIGIN_SEQUENCE_MODULUS = 2 ** 31
-const FEED_BUFFER_INDEX = bufferIndexOf('transferFeed')
 
 /** The removed shard that credited a transfer, and the transfer's sequence number in that shard's feed. */
 type TransferOrigin = { readonly serial: number; readonly sequence: number }
@@ -50,6 +49,8 @@ export type Transfer = {
   readonly uploadedBytes: number
   readonly completed: boolean
   readonly seedSeconds: number
+  /** Unix time in seconds. Absent if the record is older than cluster version 9. */
+  readonly time?: number
   /** An unsigned 32-bit checksum of the record and its sequence number. */
   readonly checksum: number
   readonly origin?: TransferOrigin
@@ -57,16 +58,18 @@ export type Transfer = {
 
 export class TransferFeed {
   private readonly store: Store
-  private readonly ring: Int32Array<SharedArrayBuffer>
+  private readonly ring: RecordArray
+  private readonly times: RecordArray
   private readonly record = new Int32Array(RECORD_WORDS)
   private readonly recordAsFloat64 = new Float64Array(this.record.buffer)
 
   constructor(store: Store) {
     this.store = store
-    this.ring = new Int32Array(store.buffers.transferFeed)
+    this.ring = new RecordArray(store, 'transferFeed', RECORD_WORDS)
+    this.times = new RecordArray(store, 'transferTimes', 1)
   }
 
-  private get capacity(): number {
+  get capacity(): number {
     return transferFeedCapacity(this.store.limits)
   }
 
@@ -98,19 +101,11 @@ export class TransferFeed {
     this.store.controlWords[CTRL_FEED_LOSSES_OFFSET] = Math.max(this.lossNumber + 1, minNumber)
   }
 
-  /**
-   * Copies the retained records to their places in the larger ring of `newLimits`. Each new place is the old
-   * one or lies beyond the old ring, so readers and a running snapshot are not disturbed. Replica thread
-   * only.
-   */
-  prepareGrowth(newLimits: TableLimits): void {
-    const { oldestSequence, length, capacity } = this
-    const newCapacity = transferFeedCapacity(newLimits)
-    for (let sequence = oldestSequence; sequence < length; sequence++) {
-      const at = (sequence % capacity) * RECORD_WORDS
-      this.ring.copyWithin((sequence % newCapacity) * RECORD_WORDS, at, at + RECORD_WORDS)
-    }
-    this.store.controlAsFloat64[CTRL_FEED_START_OFFSET / 2] = oldestSequence
+  /** Copies the retained records to their places in a larger ring. Replica thread only. */
+  prepareGrowth(newCapacity: number): void {
+    this.ring.growRing(this, newCapacity)
+    this.times.growRing(this, newCapacity)
+    this.store.controlAsFloat64[CTRL_FEED_START_OFFSET / 2] = this.oldestSequence
   }
 
   /** Appends a record. `name` has eight words and `infoHash` five. Replica thread only. */
@@ -122,37 +117,33 @@ export class TransferFeed {
     record.set(name, NAME_OFFSET)
     recordAsFloat64[DOWNLOADED_OFFSET / 2] = credit.downloaded
     recordAsFloat64[UPLOADED_OFFSET / 2] = credit.uploaded
-    this.appendRecord()
+    this.appendRecord(this.store.unixSeconds)
   }
 
   /** Returns a copy of the retained records from sequence number `first` up to, but not including, `end`. */
   copyRecords(first: number, end: number): Int32Array {
     const words = new Int32Array((end - first) * RECORD_WORDS)
-    for (let sequence = first; sequence < end; sequence++) {
-      const at = (sequence % this.capacity) * RECORD_WORDS
-      words.set(this.ring.subarray(at, at + RECORD_WORDS), (sequence - first) * RECORD_WORDS)
-    }
+    for (let sequence = first; sequence < end; sequence++)
+      words.set(this.ring.get(sequence % this.capacity), (sequence - first) * RECORD_WORDS)
     return words
   }
 
   /**
    * Appends the record at the start of `words`, which comes from another shard's feed. Replica thread only.
    */
-  appendHandedOver(words: Int32Array, { serial, sequence }: TransferOrigin): void {
+  appendHandedOver(words: Int32Array, { serial, sequence }: TransferOrigin, time = 0): void {
     const { record } = this
     record.set(words.subarray(0, RECORD_WORDS))
     record[COMPLETED_OFFSET]! |= (sequence % ORIGIN_SEQUENCE_MODULUS) << 1
     record[SEED_SECONDS_OFFSET]! |= ((serial % ORIGIN_SERIAL_MODULUS) + 1) << SEED_SECONDS_BITS
-    this.appendRecord()
+    this.appendRecord(this.store.supportsSiteRules ? time : 0)
   }
 
-  private appendRecord(): void {
-    const { record, length, store } = this
-    record[0] = this.checksumAt(length)
-    const at = (length % this.capacity) * RECORD_WORDS
-    if (store.cow.isSnapshotActive)
-      store.cow.copyBeforeWrite(FEED_BUFFER_INDEX, at * 4, (at + RECORD_WORDS) * 4)
-    this.ring.set(record, at)
+  private appendRecord(time: number): void {
+    const { record, length, store, capacity } = this
+    record[0] = checksumOf(record, length) ^ time
+    this.ring.set(length % capacity, record)
+    this.times.set(length % capacity, [time])
     store.controlAsFloat64[CTRL_TRANSFER_FEED_LENGTH_OFFSET / 2] = length + 1
   }
 
@@ -165,13 +156,13 @@ export class TransferFeed {
     const transfers: Transfer[] = []
     const end = from < this.oldestSequence ? from : Math.min(this.length, from + limit)
     for (let sequence = from; sequence < end; sequence++) {
-      const at = (sequence % this.capacity) * RECORD_WORDS
-      record.set(this.ring.subarray(at, at + RECORD_WORDS))
-      if (record[0] !== this.checksumAt(sequence)) break
-      const bytes = Buffer.from(record.buffer)
+      record.set(this.ring.get(sequence % this.capacity))
+      const time = this.times.words[sequence % this.capacity]! >>> 0
+      if (record[0] !== (checksumOf(record, sequence) ^ time)) break
       const serial = (record[SEED_SECONDS_OFFSET]! >>> SEED_SECONDS_BITS) - 1
       transfers.push({
-        name: bytes.toString('utf8', NAME_OFFSET * 4, DOWNLOADED_OFFSET * 4).replace(/\0+$/, ''),
+        name: decodeName(record, NAME_OFFSET),
+        ...(time !== 0 && { time }),
         infoHash: new Uint8Array(record.slice(INFO_HASH_OFFSET, NAME_OFFSET).buffer),
         downloadedBytes: recordAsFloat64[DOWNLOADED_OFFSET / 2]!,
         uploadedBytes: recordAsFloat64[UPLOADED_OFFSET / 2]!,
@@ -182,13 +173,5 @@ export class TransferFeed {
       })
     }
     return transfers
-  }
-
-  private checksumAt(sequence: number): number {
-    let hash = sequence ^ 0x9e3779b1
-    for (let i = 1; i < RECORD_WORDS; i++) {
-      hash = Math.imul(hash ^ (hash >>> 15), 0x85ebca6b) ^ this.record[i]!
-    }
-    return Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35)
   }
 }

@@ -32,7 +32,16 @@ export type CredentialChange =
     }
   | { readonly action: 'revoke'; readonly kind: CredentialKind; readonly name: string }
   | { readonly action: 'rotate'; readonly key: string }
+  | { readonly action: 'reset'; readonly name: string; readonly salt: number }
   | PasskeyImportChange
+
+/** What a row of an import sets. An absent rule stays as it is, or has its default in a new passkey. */
+export type ImportRowOptions = {
+  readonly maxPeers?: number | undefined
+  readonly canDownload?: boolean | undefined
+  /** If true, the row's passkey may replace another imported one of the same name. */
+  readonly replace?: boolean
+}
 
 /** A step of a passkey import (passkey-import.ts). `id` is a random nonzero 32-bit number. */
 export type PasskeyImportChange =
@@ -42,8 +51,10 @@ export type PasskeyImportChange =
       /** True if the entry opens the import. */
       readonly isFirst: boolean
       readonly names: readonly string[]
-      /** The concatenated hashes of the passkeys (passkey-hash.ts), in base64. */
+      /** The concatenated hashes of the passkeys (passkey-hash.ts), in base64. Zeros keep a passkey. */
       readonly hashes: string
+      /** One item per name. Absent before cluster version 9. */
+      readonly options?: readonly ImportRowOptions[]
       readonly createdAtSeconds: number
     }
   | { readonly action: 'commit'; readonly id: number }
@@ -101,8 +112,14 @@ export function validateCredential(
 const WHOLE_PASSKEY_PATTERN = new RegExp(`^${PASSKEY_SYNTAX}$`)
 
 /** Validates a row of a passkey import. Returns an error message without the passkey, or null. */
-export function validateImportRow(name: string, passkey: string): string | null {
-  if (WHOLE_PASSKEY_PATTERN.test(passkey)) return validateCredential({ kind: 'passkey', name })
+export function validateImportRow(
+  name: string,
+  passkey: string,
+  { maxPeers, canDownload }: ImportRowOptions = {},
+): string | null {
+  const setsOnlyRules = passkey === '' && (maxPeers ?? canDownload) !== undefined
+  if (setsOnlyRules || WHOLE_PASSKEY_PATTERN.test(passkey))
+    return validateCredential({ kind: 'passkey', name, maxPeers: maxPeers ?? 0 })
   return /^[\w-]*$/.test(passkey)
     ? `the passkey has ${passkey.length} characters, but it must have ${MIN_PASSKEY_CHARS} to ${MAX_PASSKEY_CHARS}`
     : 'the passkey may contain only ASCII letters, digits, hyphens and underscores'
@@ -150,6 +167,11 @@ export function revokeCredentialEntry(credential: { kind: CredentialKind; name: 
  */
 export function rotateSigningKeyEntry({ key }: { key: Uint8Array }): Uint8Array {
   return encodeCredentialEntry({ action: 'rotate', key: toHex(key) })
+}
+
+/** Returns the entry that gives an issued passkey a new secret. `salt` is a random word. */
+export function resetPasskeyEntry(name: string, salt: number): Uint8Array {
+  return encodeCredentialEntry({ action: 'reset', name, salt })
 }
 
 export function passkeyImportEntry(change: PasskeyImportChange): Uint8Array {

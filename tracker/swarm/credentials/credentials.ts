@@ -15,16 +15,17 @@
 //   8-9    bytes downloaded (float64)
 //   10-11  bytes uploaded (float64)
 //   12     cluster time of the last accounted announce in seconds + 1, 0 for never
-//   13     mark that identifies the proposal that created it; for an imported passkey, the serial of its
-// import   14-18  info_hash, all zero for any torrent; for a token or an imported passkey, 14-21 hold its
-// hash   21     salt of a passkey or client key that Skep issued, or 0 if it is unsalted   22-29  name in
-// UTF-8, zero-padded   30     hour of cluster time << 21 | transfer feed lines in that hour; in a free slot,
-// the free list link   31     in a sharded deployment, the configuration version of the last change
-// (tracker/swarm/slots/config.ts)
+//   13     ID of the proposal that created it; for an imported passkey, the serial of its import
+//   14-18  info_hash, all zero for any torrent; for a token or an imported passkey, 14-21 hold its hash
+//   21     salt of a passkey or client key that Skep issued, or 0 if it is unsalted
+//   22-29  name in UTF-8, zero-padded
+//   30     hour of cluster time << 21 | transfer feed lines in that hour; in a free slot, the free list link
+//   31     with shards, the configuration version of the last change (tracker/swarm/slots/config.ts)
 //
 // A reused slot gets a new generation, so an old passkey matches no record. After a recovery or a restore,
 // the numbers of lost credentials are issued again. The salt keeps their secrets invalid.
 
+import { HAS_PASSKEY_FLAG, isLeave, SEEDER_FLAG } from '../table/change.ts'
 import {
   CREDENTIAL_WORDS,
   CTRL_CREDENTIALS_OFFSET,
@@ -50,6 +51,8 @@ export const MAX_CREDENTIAL_NAME_BYTES = 32
 export const KIND_PASSKEY = 1
 export const KIND_CLIENT_KEY = 2
 export const KIND_API_TOKEN = 3
+/** Not a credential, but what an open import will change in a passkey (passkey-import.ts). */
+export const KIND_STAGED_UPDATE = 4
 export const CREDENTIAL_KINDS = ['', 'passkey', 'key', 'token'] as const
 export const ROLES = ['', 'reader', 'operator', 'admin'] as const
 export type CredentialKind = 'passkey' | 'key' | 'token'
@@ -82,6 +85,11 @@ const INFO_HASH_WORDS = 5
 export const IMPORTED_FLAG = 1 << 16
 /** Flag in the kind word: the import added only the hash, to a record that a backup had stripped of it. */
 export const EXISTED_BEFORE_IMPORT_FLAG = 1 << 17
+/** Flag in the kind word: the passkey may seed, but not download. */
+export const SEED_ONLY_FLAG = 1 << 18
+/** The top byte of the kind word counts how often the secret was replaced. Older peers are evicted. */
+export const ONE_RESET = 1 << 24
+export const RESET_COUNT_MASK = 0xff << 24
 /** The low bits of a credential number select a slot within a group, and the top bits select the group. */
 export const SLOTS_PER_GROUP = 0x10000
 export const SLOT_GROUP_SHIFT = 27
@@ -114,6 +122,7 @@ export type Credential = {
   readonly createdAtSeconds: number
   /** Maximum number of concurrent clients per torrent, or 0 for no limit. */
   readonly maxPeers: number
+  readonly canDownload: boolean
   /** Current number of peers over all torrents. */
   readonly peers: number
   readonly announces: number
@@ -158,6 +167,26 @@ export function credentialOffsetOf(store: Store, number: number): number {
   const k = slotOfNumber(number) * CREDENTIAL_WORDS
   const C = store.credentialRecords
   return C[k + CREDENTIAL_KIND_OFFSET] !== 0 && C[k + CREDENTIAL_NUMBER_OFFSET] === (number | 0) ? k : -1
+}
+
+/** Like `credentialOffsetOf`, but returns -1 for other credentials than passkeys. */
+export function passkeyOffsetOf(store: Store, number: number): number {
+  const k = credentialOffsetOf(store, number)
+  return k >= 0 && (store.credentialRecords[k + CREDENTIAL_KIND_OFFSET]! & 0xff) === KIND_PASSKEY ? k : -1
+}
+
+/** Returns a view of the name of the passkey with this number, or null. Replica thread only. */
+export function passkeyNameWordsOf(store: Store, number: number): Int32Array | null {
+  const k = passkeyOffsetOf(store, number)
+  const name = k + CREDENTIAL_NAME_OFFSET
+  return k < 0 ? null : store.credentialRecords.subarray(name, name + NAME_WORDS)
+}
+
+/** True if the change record that begins with `word0` would store a leecher whose passkey may only seed. */
+export function isBarredLeecher(store: Store, word0: number, passkey: number): boolean {
+  if ((word0 & (HAS_PASSKEY_FLAG | SEEDER_FLAG)) !== HAS_PASSKEY_FLAG || isLeave(word0)) return false
+  const k = store.supportsSiteRules ? credentialOffsetOf(store, passkey) : -1
+  return k >= 0 && (store.credentialRecords[k + CREDENTIAL_KIND_OFFSET]! & SEED_ONLY_FLAG) !== 0
 }
 
 /** Returns the only slot that can hold the credential with this number. */
@@ -218,6 +247,10 @@ export class CredentialLookup {
     this.store = store
   }
 
+  get canDownload(): boolean {
+    return (this.recordWords[CREDENTIAL_KIND_OFFSET]! & SEED_ONLY_FLAG) === 0
+  }
+
   get salt(): number {
     return this.recordWords[CREDENTIAL_SALT_OFFSET]!
   }
@@ -235,9 +268,9 @@ export class CredentialLookup {
   }
 
   /** Loads the imported passkey with this hash (passkey-hash.ts). Returns false if there is none. */
-  loadByPasskeyHash(hash: Int32Array): boolean {
+  loadByPasskeyHash(hash: Int32Array, kind = KIND_PASSKEY): boolean {
     const head = passkeyHashChainHeadOffset(hash, 0)
-    return this.search(BY_PASSKEY_HASH, head, KIND_PASSKEY, CREDENTIAL_HASH_OFFSET, hash) && this.isImported
+    return this.search(BY_PASSKEY_HASH, head, kind, CREDENTIAL_HASH_OFFSET, hash) && this.isImported
   }
 
   /** Searches an index chain for the record of a kind that has `key` at the word offset `field`. */
@@ -411,6 +444,7 @@ function decodeCredential(store: Store, words: Int32Array<ArrayBuffer>): Credent
     expirySeconds: words[CREDENTIAL_EXPIRY_OFFSET]! >>> 0,
     createdAtSeconds: words[CREDENTIAL_CREATED_AT_OFFSET]! >>> 0,
     maxPeers: words[CREDENTIAL_MAX_PEERS_OFFSET]!,
+    canDownload: (words[CREDENTIAL_KIND_OFFSET]! & SEED_ONLY_FLAG) === 0,
     peers: words[CREDENTIAL_PEER_COUNT_OFFSET]!,
     announces: words[CREDENTIAL_ANNOUNCES_OFFSET]! >>> 0,
     downloadedBytes: amounts[CREDENTIAL_DOWNLOADED_OFFSET / 2]!,
@@ -421,9 +455,9 @@ function decodeCredential(store: Store, words: Int32Array<ArrayBuffer>): Credent
   }
 }
 
-/** Decodes the name of a record. */
-export function decodeName(words: Int32Array<ArrayBuffer>): string {
-  const bytes = new Uint8Array(words.buffer, CREDENTIAL_NAME_OFFSET * 4, NAME_WORDS * 4)
+/** Decodes the name at words[at], by default that of a credential record. */
+export function decodeName(words: Int32Array<ArrayBuffer>, at = CREDENTIAL_NAME_OFFSET): string {
+  const bytes = new Uint8Array(words.buffer, at * 4, NAME_WORDS * 4)
   const end = bytes.indexOf(0)
   return decoder.decode(end < 0 ? bytes : bytes.subarray(0, end))
 }

@@ -23,10 +23,12 @@ import {
   CredentialLookup,
   encodeName,
   isHiddenRecord,
+  KIND_PASSKEY,
+  ONE_RESET,
   ROLES,
 } from './credentials.ts'
 import { PasskeyImporter } from './passkey-import.ts'
-import { changeCredentials, insertRecord, revokeRecord } from './record-writer.ts'
+import { changeCredentials, insertRecord, replaceRecord, revokeRecord } from './record-writer.ts'
 
 /**
  * Size of each key in the control block: the passkey signing key, its predecessor, and the secret for client
@@ -51,6 +53,7 @@ export class CredentialIssuer {
     changeCredentials(this.store, () => {
       if (change.action === 'add') this.add(change)
       else if (change.action === 'revoke') this.revoke(change)
+      else if (change.action === 'reset') this.reset(change)
       else if (change.action === 'rotate') this.rotateSigningKey(wordsOfHex(change.key, KEY_WORDS))
       else this.passkeyImporter.applyChange(change)
     })
@@ -94,6 +97,15 @@ export class CredentialIssuer {
     if (found && !isHiddenRecord(store, lookup.recordWords, 0))
       revokeRecord(store, lookup.slot * CREDENTIAL_WORDS)
     else store.incrementCounter('credentials_refused')
+  }
+
+  private reset({ name, salt }: CredentialChange & { action: 'reset' }): void {
+    const { store, lookup } = this
+    if (!lookup.loadByName(KIND_PASSKEY, name) || lookup.isImported)
+      return void store.incrementCounter('credentials_refused')
+    lookup.recordWords[CREDENTIAL_KIND_OFFSET]! += ONE_RESET
+    lookup.recordWords[CREDENTIAL_SALT_OFFSET] = salt
+    replaceRecord(store, lookup.slot * CREDENTIAL_WORDS, lookup.recordWords)
   }
 
   private rotateSigningKey(key: Int32Array): void {

@@ -125,6 +125,7 @@ test('a stalled or conflicting import is discarded and cannot be committed', () 
   assert.deepEqual(passkeyImportStatusOf(store), {
     openId: 0,
     stagedRows: 1,
+    stagedUpdates: 0,
     isDiscarding: false,
     lastCommittedId: 3,
   })

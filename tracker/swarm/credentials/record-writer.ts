@@ -14,6 +14,7 @@ import {
   addToChain,
   BY_NAME,
   BY_PASSKEY_HASH,
+  NAME_WORDS,
   nameChainHeadOffset,
   passkeyHashChainHeadOffset,
   removeFromChain,
@@ -25,6 +26,7 @@ import {
   CREDENTIAL_NAME_OFFSET,
   CREDENTIAL_NEXT_FREE_OFFSET,
   CREDENTIAL_NUMBER_OFFSET,
+  CREDENTIAL_PEER_COUNT_OFFSET,
   hasStoredHash,
   IMPORTED_FLAG,
   SLOT_GROUP_SHIFT,
@@ -107,13 +109,24 @@ export function startRevocationSweep(store: Store): void {
 /** Overwrites a record under its seqlock. Word 0 of `words` is ignored. */
 export function replaceRecord(store: Store, k: number, words: Int32Array): void {
   const { credentialRecords, cow } = store
-  forEachChainOf(store, k, removeFromChain)
+  // The peers of a changed passkey may break its new rules.
+  if (store.supportsSiteRules && words[CREDENTIAL_PEER_COUNT_OFFSET] !== 0) startRevocationSweep(store)
+  // A passkey whose rules change stays in the indexes, so that no concurrent lookup misses it.
+  const isReindexed = !hasSameIndexKeys(credentialRecords, k, words)
+  if (isReindexed) forEachChainOf(store, k, removeFromChain)
   if (cow.isSnapshotActive) cow.copyBeforeWrite(CREDENTIALS_BUFFER_INDEX, k * 4, (k + CREDENTIAL_WORDS) * 4)
   Atomics.add(credentialRecords, k, 1)
   for (let i = 1; i < CREDENTIAL_WORDS; i++) credentialRecords[k + i] = words[i]!
   credentialRecords[k + CREDENTIAL_CONFIG_VERSION_OFFSET] = store.controlWords[CTRL_CONFIG_VERSION_OFFSET]!
   Atomics.add(credentialRecords, k, 1)
-  forEachChainOf(store, k, addToChain)
+  if (isReindexed) forEachChainOf(store, k, addToChain)
+}
+
+/** True if `words` has the kind, the hash and the name of the record at C[k]. */
+function hasSameIndexKeys(C: Int32Array, k: number, words: Int32Array): boolean {
+  for (let i = CREDENTIAL_HASH_OFFSET; i < CREDENTIAL_NAME_OFFSET + NAME_WORDS; i++)
+    if (C[k + i] !== words[i]) return false
+  return ((C[k + CREDENTIAL_KIND_OFFSET]! ^ words[CREDENTIAL_KIND_OFFSET]!) & (IMPORTED_FLAG | 0xff)) === 0
 }
 
 /** Calls `visit` for each index chain that a record belongs in. */

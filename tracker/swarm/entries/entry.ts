@@ -4,7 +4,7 @@
 // Every entry starts with word 0 (kind | version << 8) and words 1-2 (the cluster time in milliseconds, low
 // word first, or 0 for none). The rest depends on the kind:
 //
-//   batch            word 3: number of member batches, which follow
+//   batch            word 3: number of member batches, which follow; then the Unix time, if word 0 says so
 //     member batch   member ID (low, high), incarnation, batch number, total words, number of parts
 //     part           producer | type << 16, first sequence, count, payload words, then the payload
 //     type 0         change records (tracker/swarm/table/change.ts)
@@ -41,6 +41,8 @@ export const HYBRID_PAIRS_ENTRY_KIND = 14
 export const SHARD_ENTRY_KIND = 15
 export const GROWTH_ENTRY_KIND = 16
 const ENTRY_FORMAT_VERSION = 1
+/** Flag in word 0 of a batch entry: its last word is the leader's Unix time in seconds. */
+export const HAS_UNIX_TIME_FLAG = 1 << 16
 
 export const LOG_ENTRY_HEADER_WORDS = 4
 export const MEMBER_BATCH_HEADER_WORDS = 6
@@ -174,13 +176,17 @@ function allocateEntry(kind: number, timeMs: number, words: number): { bytes: Ui
 
 /**
  * Combines the encoded batches (`sections`) of several members into one log entry. `timeMs` is the leader's
- * cluster time.
+ * cluster time. `unixSeconds` is the time for lines of the feed, or 0 for none.
  */
-export function batchEntry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
-  let words = LOG_ENTRY_HEADER_WORDS
+export function batchEntry(timeMs: number, sections: readonly Uint8Array[], unixSeconds = 0): Uint8Array {
+  let words = LOG_ENTRY_HEADER_WORDS + (unixSeconds === 0 ? 0 : 1)
   for (const s of sections) words += s.length >>> 2
   const { bytes, view } = allocateEntry(BATCH_ENTRY_KIND, timeMs, words)
   view[3] = sections.length
+  if (unixSeconds !== 0) {
+    view[0]! |= HAS_UNIX_TIME_FLAG
+    view[words - 1] = unixSeconds
+  }
   let at = LOG_ENTRY_HEADER_WORDS * 4
   for (const s of sections) {
     bytes.set(s, at)

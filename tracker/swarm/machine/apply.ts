@@ -21,6 +21,7 @@ import {
   decodeJsonEntry,
   GROWTH_ENTRY_KIND,
   type Growth,
+  HAS_UNIX_TIME_FLAG,
   HYBRID_PAIRS_ENTRY_KIND,
   isConfigEntry,
   LOG_ENTRY_HEADER_WORDS,
@@ -43,6 +44,7 @@ import { TableWriter } from '../peers/table.ts'
 import { INITIAL_INDEX_LOG2_SIZE } from '../peers/torrent-index.ts'
 import { ShardApplier } from '../slots/applier.ts'
 import { decodeShardEntry } from '../slots/commands.ts'
+import { requestClientLists } from '../slots/config.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
 import { replaceSwarms } from '../snapshot/replace.ts'
 import { RestoreStaging } from '../snapshot/staging.ts'
@@ -68,13 +70,20 @@ import {
   CTRL_LAST_RESTORE_SHORTFALL_OFFSET,
   CTRL_MAGIC_OFFSET,
   CTRL_TIME_BUCKET_OFFSET,
+  CTRL_UNIX_TIME_OFFSET,
   MAX_BATCH_TRACKED_MEMBERS,
   TABLE_MAGIC,
   TIME_BUCKET_MS,
 } from '../table/layout.ts'
 import { changeDeniedNetworks } from '../table/networks.ts'
 import { publicationRecordWordCount } from '../table/publications.ts'
-import { readSettings, type Settings, validateSettings, writeSettings } from '../table/settings.ts'
+import {
+  readSettings,
+  type Settings,
+  SITE_SETTINGS,
+  validateSettings,
+  writeSettings,
+} from '../table/settings.ts'
 import type { Store } from '../table/store.ts'
 import { growTable } from './grow.ts'
 import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
@@ -142,13 +151,14 @@ export class EntryApplier {
    */
   apply(data: Uint8Array, index = 0): void {
     if (data.length < LOG_ENTRY_HEADER_WORDS * 4) return // a new leader's empty entry
-    const n = data.length >>> 2
+    let n = data.length >>> 2
     if (n > this.currentEntryWords.length) {
       this.currentEntryWords = new Int32Array(2 ** Math.ceil(Math.log2(n)))
       this.currentEntryBytes = new Uint8Array(this.currentEntryWords.buffer)
     }
     this.currentEntryBytes.set(data)
     const w = this.currentEntryWords
+    if ((w[0]! & HAS_UNIX_TIME_FLAG) !== 0) this.store.controlWords[CTRL_UNIX_TIME_OFFSET] = w[--n]!
     this.advanceClusterTime((w[1]! >>> 0) + w[2]! * 2 ** 32)
     if (isConfigEntry(data)) this.store.countConfigChange()
     const kind = w[0]! & 0xff
@@ -412,6 +422,7 @@ export class EntryApplier {
 
   private applySettings(change: Partial<Settings>): void {
     const next = { ...readSettings(this.store.controlWords), ...change }
+    if (!this.store.supportsSiteRules) for (const name of SITE_SETTINGS) delete next[name]
     if (validateSettings(next) === null) writeSettings(this.store.controlWords, next)
   }
 
@@ -438,7 +449,9 @@ export class EntryApplier {
     const c = this.store.controlWords
     if (clusterVersion <= c[CTRL_CLUSTER_VERSION_OFFSET]!) return
     if (clusterVersion > MAX_CLUSTER_VERSION) throw new ClusterVersionUnsupported(clusterVersion)
+    const hadSiteRules = this.store.supportsSiteRules
     Atomics.store(c, CTRL_CLUSTER_VERSION_OFFSET, clusterVersion)
+    if (this.store.supportsSiteRules && !hadSiteRules) requestClientLists(this.store)
   }
 
   /**

@@ -8,6 +8,7 @@ import {
   CTRL_GROWTH_SEQLOCK_OFFSET,
   grownLimits,
   maxTrafficAccounts,
+  transferFeedCapacity,
 } from '../table/layout.ts'
 
 /**
@@ -19,11 +20,13 @@ export function growTable({ store, accounting }: TableWriter, memoryMiB: number)
   if (memoryMiB <= capacity.memoryMiB) return false
   capacity.assertReserved(memoryMiB)
   const newLimits = grownLimits(oldLimits, memoryMiB)
+  const feedCapacity = transferFeedCapacity(newLimits)
+  for (const feed of [accounting.feed, accounting.presence])
+    if (feedCapacity > feed.capacity) feed.prepareGrowth(feedCapacity)
   if (maxTrafficAccounts(newLimits) === maxTrafficAccounts(oldLimits)) {
     Atomics.store(controlWords, CTRL_GROWN_MIB_OFFSET, memoryMiB)
     return true
   }
-  accounting.feed.prepareGrowth(newLimits)
   Atomics.add(controlWords, CTRL_GROWTH_SEQLOCK_OFFSET, 1)
   Atomics.store(controlWords, CTRL_GROWN_MIB_OFFSET, memoryMiB)
   accounting.hybridPairs.table.growFrom(oldLimits)

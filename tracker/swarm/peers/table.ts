@@ -5,8 +5,8 @@
 
 import { invariant } from '@skep/wire/invariant.ts'
 import { Accounting } from '../accounting/accounting.ts'
-import { identityTagOfRecord } from '../accounting/accounts.ts'
-import { PASSKEYS_OFF, passkeyMode } from '../credentials/credentials.ts'
+import { ANNOUNCE_PASSKEY_OFFSET, identityTagOfRecord } from '../accounting/accounts.ts'
+import { isBarredLeecher, PASSKEYS_OFF, passkeyMode } from '../credentials/credentials.ts'
 import { encodePeerRefresh, peerSlotOfRefresh, REFRESH_IPV6_FLAG } from '../entries/refreshes.ts'
 import { isTorrentAllowed } from '../table/access.ts'
 import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
@@ -28,6 +28,7 @@ import {
   unregisterIdentityTag,
 } from './dual-stack.ts'
 import { hasPeerId, isOldEndpointOfClient } from './identity.ts'
+import { writePasskeyDetail } from './passkey-detail.ts'
 import { passkeyPeersOf } from './passkey-peers.ts'
 import { allocateOwnerBit, ownerBitOf } from './socket-owners.ts'
 import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
@@ -109,6 +110,11 @@ export class TableWriter {
     const passkeysEnabled = passkeyMode(s) !== PASSKEYS_OFF
     if (change.hasPortZero(word0) && this.isIdentifiedByPasskey(word0)) {
       if (passkeysEnabled) this.accounting.recordAnnounceWithoutPeer(words, at, hash)
+      return
+    }
+    if (passkeysEnabled && isBarredLeecher(s, word0, words[hash + ANNOUNCE_PASSKEY_OFFSET]!)) {
+      s.incrementCounter('peers_refused_by_passkey')
+      this.accounting.recordAnnounce(words, at, hash, false)
       return
     }
     if (passkeysEnabled && !this.accounting.doesPasskeyAdmitPeer(words, at, hash)) {
@@ -330,6 +336,7 @@ export class TableWriter {
     const has = (words[at]! & HAS_PEER_DETAILS_FLAG) !== 0
     for (let i = 0; i < PEER_DETAIL_WORDS; i++)
       family.peerDetailWords[unit * 12 + i] = has ? words[hash + 6 + i]! : 0
+    writePasskeyDetail(this.store, family, unit, words, at, hash)
   }
 
   /** Removes the peer of a record with event `stopped`. */

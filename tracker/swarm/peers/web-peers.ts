@@ -4,6 +4,7 @@
 // and HTTP responses never contain these peers, but include them in the counts.
 
 import {
+  CHANGE_INFO_HASH_OFFSET,
   COMPLETED_EVENT_FLAG,
   HAS_PEER_DETAILS_FLAG,
   PEER_DETAIL_WORDS,
@@ -19,6 +20,7 @@ import {
   TORRENT_EMPTY_SINCE_OFFSET,
 } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
+import { writePasskeyDetail } from './passkey-detail.ts'
 import { isUncountedSeeder, markUncountedSeeder } from './uncounted-seeders.ts'
 
 /** Offset of the first two bytes of the peer_id in a stored WebSocket peer, in 16-bit elements. */
@@ -117,6 +119,7 @@ export function putWebPeer(
   u[q + PEER_ID_PREFIX_OFFSET] = words[at + 10]!
   u[q + OWNER_REPLICA_MASK_OFFSET] = owners | owner
   writePeerDetails(family, unit, words, at, firstOwner)
+  writePasskeyDetail(store, family, unit, words, at, at + CHANGE_INFO_HASH_OFFSET)
   if (mayComplete) {
     if (other >= 0 || (words[at]! & COMPLETED_EVENT_FLAG) !== 0) onCompleted()
     else markUncountedSeeder(store, family, unit)

@@ -6,6 +6,7 @@
 // A leave is a change even if its torrent is denied, because this replica's access lists can be behind too.
 
 import { Accounts, readDownloadedBytes, readUploadedBytes } from '../accounting/accounts.ts'
+import { passkeyOffsetOf } from '../credentials/credentials.ts'
 import { encodePeerRefresh } from '../entries/refreshes.ts'
 import { identityTagOf } from '../peers/dual-stack.ts'
 import { hasPeerId } from '../peers/identity.ts'
@@ -14,6 +15,7 @@ import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../tab
 import * as change from '../table/change.ts'
 import { peerSetSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
+import { hidesOwnPeers } from '../table/settings.ts'
 import { acquireSpinLock, type Store } from '../table/store.ts'
 import { PeerSelector } from './peer-selection.ts'
 
@@ -395,6 +397,7 @@ export class Announcer {
       this.shouldHidePrivateIps(words, at)
     w.hasSeederStateChanged = this.hasSeederStateChanged
     w.selectedSlotCount = 0
+    w.excludedPasskey = this.excludedPasskeyOf(words, at)
     let d = o
     if ((families & 1) !== 0) {
       w.clientPeerSlot = v6 ? -1 : this.clientPeerSlot
@@ -422,6 +425,14 @@ export class Announcer {
       (this.clientPeerSlot < 0 ? 0 : identityTagOf(family, this.clientPeerSlot)) ||
       words[at + CHANGE_IDENTITY_TAG_OFFSET]!
     )
+  }
+
+  /** Returns the number of the passkey whose peers the client must not get, or 0. */
+  protected excludedPasskeyOf(words: Int32Array, at: number): number {
+    if ((words[at]! & HAS_PASSKEY_FLAG) === 0 || !hidesOwnPeers(this.controlWords)) return 0
+    const number = words[at + change.CHANGE_PASSKEY_OFFSET]!
+    // Agents that share a client key must find each other.
+    return passkeyOffsetOf(this.store, number) < 0 ? 0 : number
   }
 
   /** Returns how many IPv4 peers to include in a response with both families. */

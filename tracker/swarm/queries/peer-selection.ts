@@ -4,7 +4,9 @@
 // result if the swarm's sequence number has changed.
 
 import { identityTagOf } from '../peers/dual-stack.ts'
+import { passkeyDetailOffset } from '../peers/passkey-detail.ts'
 import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
+import { PEER_DETAIL_WORDS } from '../table/change.ts'
 import type { PeerSetPool } from '../table/family.ts'
 import * as sets from '../table/family.ts'
 import * as layout from '../table/layout.ts'
@@ -33,6 +35,9 @@ export class PeerSelector {
    * 0 omits none.
    */
   excludedIdentityTag = 0
+  /** The peers of the passkey with this number are omitted. 0 omits none. */
+  excludedPasskey = 0
+  selectsBrowsers = false
   /** If not null, receives the table position of each selected peer, for use with `Announcer.copyPeerId`. */
   selectedPeerSlots: Int32Array | null = null
   selectedSlotCount = 0
@@ -93,7 +98,7 @@ export class PeerSelector {
     this.canBulkCopyPeers =
       f.uint16sPerUnit === 6 &&
       !this.hidesPrivateIps &&
-      this.excludedIdentityTag === 0 &&
+      (this.excludedIdentityTag | this.excludedPasskey) === 0 &&
       this.selectedPeerSlots === null
     const starts = this.drawRandom()
     let d = o
@@ -231,11 +236,17 @@ export class PeerSelector {
   }
 
   /**
-   * True for peers that this client must not get: private ones if it is public, and its own entry in the
-   * other family.
+   * True for peers that this client must not get: private ones if it is public, its own entry in the other
+   * family, and those of an excluded passkey.
    */
   private shouldSkipPeer(f: PeerSetPool, unit: number): boolean {
     if (this.excludedIdentityTag !== 0 && identityTagOf(f, unit) === this.excludedIdentityTag) return true
+    if (
+      this.excludedPasskey !== 0 &&
+      f.peerDetailWords[unit * PEER_DETAIL_WORDS + passkeyDetailOffset(this.selectsBrowsers)] ===
+        this.excludedPasskey
+    )
+      return true
     if (!this.hidesPrivateIps) return false
     const u = f.unitUint16s
     const q = unit * f.uint16sPerUnit

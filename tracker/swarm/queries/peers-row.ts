@@ -1,6 +1,10 @@
 // Reads a torrent and its peers consistently, concurrently with the writer. It returns each peer's address,
 // and its details if the cluster stores them. Peers beyond a limit are only counted.
 
+import { Accounts, hashPeerId, identityTagForPasskey } from '../accounting/accounts.ts'
+import { findCredentialByNumber } from '../credentials/credentials.ts'
+import { identityTagOf } from '../peers/dual-stack.ts'
+import { passkeyDetailOffset } from '../peers/passkey-detail.ts'
 import { UNCOUNTED_MARK_OFFSET } from '../peers/uncounted-seeders.ts'
 import { peerIdPrefixOf } from '../peers/web-peers.ts'
 import { PEER_DETAIL_WORDS } from '../table/change.ts'
@@ -20,6 +24,8 @@ export type SwarmPeer = {
   /** Address (4 or 16 bytes) and port in network order, or the peer_id of a WebSocket peer. */
   readonly endpointOrPeerId: Uint8Array<ArrayBuffer>
   readonly seeder: boolean
+  /** The name of the peer's passkey, or '' if it has none or the cluster does not store peer details. */
+  readonly passkeyName: string
   /**
    * The peer's peer_id, key and transfer totals, as the twelve words of a change record
    * (tracker/swarm/table/change.ts). Null if the cluster does not store peer details.
@@ -42,6 +48,7 @@ export class SwarmPeersReader extends SwarmRowReader {
   private readonly copiedEndpoints = new Uint16Array(MAX_PEERS_READ_PER_SWARM * IPV6_ENDPOINT_UINT16S)
   /** The first two bytes of each WebSocket peer's ID. The other 18 are its key. */
   private readonly webPeerIdPrefixes = new Uint16Array(MAX_PEERS_READ_PER_SWARM)
+  private readonly identityTags = new Int32Array(MAX_PEERS_READ_PER_SWARM)
   private readonly seederFlags = new Uint8Array(MAX_PEERS_READ_PER_SWARM)
   private readonly peerIdKeyAndTotals = new Int32Array(MAX_PEERS_READ_PER_SWARM * PEER_DETAIL_WORDS)
 
@@ -83,6 +90,7 @@ export class SwarmPeersReader extends SwarmRowReader {
       const unit = selectedPeerSlots[i]! & 0x7fffffff
       if (size === IPV6_ENDPOINT_UINT16S)
         this.webPeerIdPrefixes[this.copiedPeerCount] = peerIdPrefixOf(family, unit)
+      this.identityTags[this.copiedPeerCount] = identityTagOf(family, unit)
       const from = unit * PEER_DETAIL_WORDS
       if (family.peerDetailWords.length === 0) continue
       for (let j = 0; j < PEER_DETAIL_WORDS; j++)
@@ -105,14 +113,26 @@ export class SwarmPeersReader extends SwarmRowReader {
         ),
       )
       const first = this.webPeerIdPrefixes[i]!
+      const details = this.peerIdKeyAndTotals.slice(i * PEER_DETAIL_WORDS, (i + 1) * PEER_DETAIL_WORDS)
+      const passkeyName = this.passkeyNameOf(details, kind === 'web' ? null : this.identityTags[i]!)
+      if (kind === 'web') details[passkeyDetailOffset(true)] = 0
       return {
         kind,
         endpointOrPeerId: kind === 'web' ? Uint8Array.of(first, first >>> 8, ...key) : key,
         seeder: this.seederFlags[i] === 1,
-        peerIdKeyAndTotals: hasDetails
-          ? this.peerIdKeyAndTotals.slice(i * PEER_DETAIL_WORDS, (i + 1) * PEER_DETAIL_WORDS)
-          : null,
+        passkeyName,
+        peerIdKeyAndTotals: hasDetails ? details : null,
       }
     })
+  }
+
+  /** `tag` is the peer's identity tag, or null for a browser. */
+  private passkeyNameOf(details: Int32Array, tag: number | null): string {
+    const [number, client] = [details[passkeyDetailOffset(tag === null)]!, hashPeerId(details, 0)]
+    // The number may be the `key` of an anonymous client, or come from the backup of another cluster.
+    if (tag !== null && tag !== identityTagForPasskey(client, number)) return ''
+    if (number === 0 || !new Accounts(this.store).hasAccount(this.infoHash, number, client)) return ''
+    const credential = findCredentialByNumber(this.store, number)
+    return credential?.kind === 'passkey' ? credential.name : ''
   }
 }

@@ -68,6 +68,7 @@ export class WebAnnouncer extends Announcer {
   constructor(store: Store, seed: number, self: { readonly id: number; readonly incarnation: number }) {
     super(store, seed)
     this.localMember = self
+    this.selector.selectsBrowsers = true
   }
 
   /** The bit that marks WebSocket peers connected to this replica, or 0 if it has none. */
@@ -173,6 +174,7 @@ export class WebAnnouncer extends Announcer {
     w.isClientSeeder = (words[at]! & SEEDER_FLAG) !== 0
     w.hidesPrivateIps = false
     w.excludedIdentityTag = 0
+    w.excludedPasskey = this.excludedPasskeyOf(words, at)
     w.clientPeerSlot = this.clientPeerSlot
     w.hasSeederStateChanged = this.hasSeederStateChanged
     w.selectedSlotCount = 0

@@ -99,6 +99,7 @@ export class ShardApplier {
     }
     if ((news.sharedTimeMs ?? 0) > store.sharedTimeMs)
       store.controlAsFloat64[layout.CTRL_SHARED_CLOCK_LEAD_OFFSET / 2] = news.sharedTimeMs! - store.timeMs
+    const shardsBefore = routes.shards()
     routes.update(() => {
       let hasLostSlots = false
       // The slots of a later shard with the same number are not this shard's.
@@ -133,6 +134,9 @@ export class ShardApplier {
         purgeCursor: hasLostSlots || hasLeftovers ? 0 : state.purgeCursor,
       }
     })
+    // A removed shard does not hand its presence lines over, so a reader may have missed some.
+    if (shardsBefore.some(({ id, serial }) => !isCurrentShard(topology, id, serial)))
+      accounting.presence.requestResync()
     if (routes.isSharded) return
     c[layout.CTRL_CONFIG_VERSION_OFFSET] = 1
     Atomics.store(c, layout.CTRL_IS_SHARDED_OFFSET, 1)

@@ -1,7 +1,7 @@
 // The log entries that change a shard's state. Such an entry is a JSON entry
 // (tracker/swarm/entries/entry.ts) that is followed by a payload of 32-bit words.
 
-import { count, flag, integer, type Message, word } from '@skep/wire/json.ts'
+import { count, flag, integer, type Message, text, word } from '@skep/wire/json.ts'
 import * as v from 'valibot'
 import {
   decodeJsonEntry,
@@ -59,7 +59,11 @@ const configPartSchema = v.variant('action', [
   v.object({ action: v.literal('access') }),
   v.object({ action: v.literal('hybrids'), page: count }),
   v.object({ action: v.literal('networks'), active: flag, revision: word }),
-  v.object({ action: v.literal('config'), controlWords: v.array(v.array(word)) }),
+  v.object({
+    action: v.literal('config'),
+    controlWords: v.array(v.array(word)),
+    clientLists: v.exactOptional(v.tuple([text, text])),
+  }),
 ])
 export type ConfigPart = Message<typeof configPartSchema>
 
@@ -95,6 +99,8 @@ const handOverSchema = v.object({
   to: handOverPosition,
   /** True if the retiring shard was ever recovered. A reader of its feed may not have learned that yet. */
   hadLoss: v.exactOptional(flag),
+  /** The Unix time of each transfer in the payload. */
+  times: v.exactOptional(v.array(count)),
 })
 /** A part of a retiring shard's accounting, between two positions (hand-over.ts). */
 export type HandOverCommand = Message<typeof handOverSchema>

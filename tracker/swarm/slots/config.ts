@@ -20,6 +20,7 @@ import {
 } from '../../swarm/credentials/record-writer.ts'
 import type { TableWriter } from '../../swarm/peers/table.ts'
 import * as access from '../../swarm/table/access.ts'
+import { hasClientLists, readClientLists, writeClientLists } from '../../swarm/table/client-lists.ts'
 import * as layout from '../../swarm/table/layout.ts'
 import * as networks from '../../swarm/table/networks.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -105,6 +106,7 @@ export function* configEntriesFor(
   const own = configReportOf(table)
   const controlWords = CONFIG_CONTROL_WORDS.map(([at, count]) => [...c.subarray(at, at + count)])
   let activeLists = c[ACTIVE_LISTS_MASK_OFFSET]!
+  const clients = hasClientLists(c) && { clientLists: readClientLists(c) }
   let after = other.tag
   const entryOf = (part: ConfigPart, payload?: Int32Array): Uint8Array => {
     activeLists &= c[ACTIVE_LISTS_MASK_OFFSET]!
@@ -140,7 +142,15 @@ export function* configEntriesFor(
       Math.max(own.accessRecords, other.accessRecords),
     ))
       yield entryOf({ action: 'access' }, records)
-  yield entryOf({ action: 'config', controlWords })
+  yield entryOf({ action: 'config', controlWords, ...clients })
+}
+
+/**
+ * Makes shard 0 repeat its last change if it has client lists. Call when this shard's cluster version begins
+ * to support them, because it has ignored their text so far.
+ */
+export function requestClientLists({ controlWords: c }: Store): void {
+  if (hasClientLists(c)) c[CTRL_CONFIG_VERSION_OFFSET]!--
 }
 
 /** Starts a new epoch in shard 0. */
@@ -176,6 +186,7 @@ export function applyConfigCommand(
   } else
     changeCredentials(store, () => {
       c[ACTIVE_LISTS_MASK_OFFSET] = command.activeLists
+      if (store.supportsSiteRules) writeClientLists(c, command.clientLists ?? ['', ''])
       for (const [i, [at]] of CONFIG_CONTROL_WORDS.entries()) c.set(command.controlWords[i]!, at)
     })
 }

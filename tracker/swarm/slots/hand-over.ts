@@ -23,7 +23,7 @@ export function readHandOverChunk(
   store: Store,
   from: number,
   maxTransfers: number,
-): { to: number; payload: Int32Array } {
+): Pick<HandOverCommand, 'to' | 'times'> & { payload: Int32Array } {
   const feed = new TransferFeed(store)
   if (from >= MAX_CREDENTIALS) {
     const [first, end] = [
@@ -33,6 +33,7 @@ export function readHandOverChunk(
     return {
       to: end === feed.length ? HAND_OVER_DONE : MAX_CREDENTIALS + end,
       payload: feed.copyRecords(first, end),
+      ...(store.supportsSiteRules && { times: feed.read(first, end - first).map(({ time = 0 }) => time) }),
     }
   }
   const used = store.controlWords[layout.CTRL_CREDENTIALS_OFFSET + 1]!
@@ -45,17 +46,25 @@ export function readHandOverChunk(
   return { to: end < used ? end : MAX_CREDENTIALS + firstTransfer, payload }
 }
 
-export function applyHandOver(store: Store, { serial, from }: HandOverCommand, payload: Int32Array): void {
+export function applyHandOver(
+  store: Store,
+  { serial, from, times }: HandOverCommand,
+  payload: Int32Array,
+): void {
   if (from < MAX_CREDENTIALS) {
     addTotals(store, payload)
     return
   }
   const feed = new TransferFeed(store)
   for (let i = 0; i * TRANSFER_FEED_RECORD_WORDS < payload.length; i++)
-    feed.appendHandedOver(payload.subarray(i * TRANSFER_FEED_RECORD_WORDS), {
-      serial,
-      sequence: from - MAX_CREDENTIALS + i,
-    })
+    feed.appendHandedOver(
+      payload.subarray(i * TRANSFER_FEED_RECORD_WORDS),
+      {
+        serial,
+        sequence: from - MAX_CREDENTIALS + i,
+      },
+      times?.[i],
+    )
 }
 
 /** Adds the totals in credential records from `readHandOverChunk` to those in `store`. */

@@ -37,7 +37,7 @@ import {
   type TableLimits,
   TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
-import { BUFFER_NAMES, type Store } from '../table/store.ts'
+import { BUFFER_NAMES, bufferIndexOf, type Store } from '../table/store.ts'
 
 const MAGIC = 0x534b4350 // "SKCP"
 const FIRST_CHUNK_MARKER = 0xf1
@@ -124,7 +124,7 @@ export function usedBytesPerBuffer(store: Store): number[] {
     deniedNetworks: c[CTRL_DENIED_NETWORKS_OFFSET + 1]! * DENIED_NETWORK_WORDS * 4,
     transferSessions: usedRecordTableBytes(store, sessionTableLayout(store.limits)),
     hybridPairs: usedRecordTableBytes(store, hybridPairTableLayout(store.limits)),
-    transferFeed: store.transferFeedBytes,
+    ...store.feedBytes,
   }
   return BUFFER_NAMES.map((name) => used[name])
 }
@@ -158,6 +158,8 @@ export function takeSnapshot(store: Store): {
   release(): void
 } {
   const used = usedBytesPerBuffer(store)
+  // Older releases do not have the later buffers.
+  if (!store.supportsSiteRules) used.length = bufferIndexOf('transferTimes')
   const control = new Uint8Array(store.buffers.controlWords).slice()
   store.cow.beginSnapshot()
   const manifest: Manifest = { version: 1, limits: store.buffers.bootstrapLimits, used }

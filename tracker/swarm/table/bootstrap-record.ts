@@ -22,6 +22,8 @@ export const bootstrapRecordSchema = v.object({
     access: count,
     /** Number of 64-byte blocks for published torrent metadata. Read it with `publicationBlockCapacity`. */
     publications: v.exactOptional(count),
+    /** Number of lines in the feed of a large table. Read it with `transferFeedCapacity`. */
+    feedLines: v.exactOptional(count),
     /** If true, stores peer_id, key and transfer totals for each peer, which takes 48 more bytes. */
     details: flag,
   }),

@@ -4,12 +4,14 @@
 //
 // Version 7 is the first. Version 8 counts a passkey's completion and its announces without `key` once,
 // accepts a passkey's peer that lost its details, moves hybrid torrents between shards, and lets a shard
-// import from several others. Version 9 lets the table grow, and counts the `completed` of a peer that
-// joined as a seeder.
+// import from several others. Version 9 lets the table grow, counts the `completed` of a peer that joined as
+// a seeder, and adds the rules and the presence of private sites.
 // To change a rule, raise the maximum and apply the new rule only if `store.clusterVersion` has reached it.
 
 /** The highest cluster version that this release supports. */
 export const MAX_CLUSTER_VERSION = 9
+/** The first cluster version with changeable passkeys, client lists, presence and times in the feed. */
+export const MIN_CLUSTER_VERSION_FOR_SITE_RULES = 9
 
 /** The log or a snapshot needs a cluster version that this release does not support. */
 export class ClusterVersionUnsupported extends Error {

@@ -144,7 +144,8 @@ export const COUNTER_HELP = {
   websocket_owners_refused_full:
     'Times that no slot was free to record a replica as the owner of WebSocket peers',
   credentials_refused: 'Changes to passkeys, client keys or tokens that could not be applied',
-  peers_refused_by_passkey: 'Peers not stored because their passkey was not valid or was at its peer limit',
+  peers_refused_by_passkey:
+    'Peers not stored because their passkey was not valid, was at its peer limit or may not download',
   accounts_refused_full:
     'Announces that were not accounted to their passkey because an accounting table was full',
   implausible_byte_counts: 'Reported byte counts ignored because they grew impossibly fast',
@@ -213,8 +214,8 @@ export const CTRL_ENDED_OWNER_MASK_OFFSET = 641
 export const CTRL_WEB_PEER_COUNT_OFFSET = 642
 /**
  * Passkey import state (tracker/swarm/credentials/passkey-import.ts): number of committed imports, ID of the
- * open import, its staged rows, its last activity, slots left to discard, and ID of the last committed
- * import.
+ * open import, its staged rows, its last activity, slots left to discard, ID of the last committed
+ * import, and the number of staged updates.
  */
 export const CTRL_PASSKEY_IMPORT_OFFSET = 644
 /**
@@ -262,8 +263,20 @@ export const CTRL_FEED_START_OFFSET = 784
 export const CTRL_GROWN_MIB_OFFSET = 786
 /** Offset of a seqlock that is held while a growth moves the hybrid torrents. */
 export const CTRL_GROWTH_SEQLOCK_OFFSET = 787
+/** Offset of the leader's Unix time in seconds. It advances only while passkeys are enabled. */
+export const CTRL_UNIX_TIME_OFFSET = 788
+/**
+ * The state of presence (tracker/swarm/accounting/presence.ts). Its ring has a length and a start like the
+ * transfer feed (float64).
+ */
+export const CTRL_PRESENCE_LENGTH_OFFSET = 790
+export const CTRL_PRESENCE_START_OFFSET = 792
+export const CTRL_LIVE_SESSIONS_HIGH_WATER_OFFSET = 794
+export const CTRL_PRESENCE_NEEDS_RESYNC_OFFSET = 795
 /** Size of the control block without the state of a shard. */
 export const CONTROL_BLOCK_WORDS = 1024
+/** Offset of the text of the client lists (client-lists.ts): 900 words, in a gap of a shard's state. */
+export const CTRL_CLIENT_LISTS_OFFSET = 1148
 
 /**
  * The state of a shard (tracker/shard/) follows. It is all zero in a cluster that
@@ -332,6 +345,9 @@ export type StoreBuffers = {
   readonly transferSessions: SharedArrayBuffer
   readonly hybridPairs: SharedArrayBuffer
   readonly transferFeed: SharedArrayBuffer
+  readonly transferTimes: SharedArrayBuffer
+  readonly liveSessions: SharedArrayBuffer
+  readonly presenceFeed: SharedArrayBuffer
   /**
    * The seeder, leecher and download counts of the swarm that is being modified, from before the write.
    * Concurrent scrapes read them. They are not replicated or included in snapshots.
@@ -382,6 +398,7 @@ function indexLog2SizeFor(torrents: number): number {
 
 export const ACCESS_RECORD_WORDS = 6
 
+const GIB = 2 ** 30
 /** Fractions of the memory for torrents, IPv4 peers, IPv6 peers and publications. */
 const MEMORY_FRACTIONS_BY_TABLE_PART = [0.27, 0.43, 0.15, 0.05] as const
 
@@ -411,6 +428,7 @@ export function tableLimitsForMemory(bytes: number, details: boolean): TableLimi
     directoryWords: Math.max(4096, Math.min(1 << 26, Math.floor((bytes * 0.02) / 4))),
     access: Math.max(1 << 17, Math.min(1 << 23, Math.floor(bytes / 2048))),
     publications: Math.max(1024, Math.floor((bytes * names) / 64)),
+    ...(bytes >= 3 * GIB && { feedLines: bytes >= 6 * GIB ? 1 << 22 : 1 << 21 }),
     details,
   }
 }
@@ -499,10 +517,11 @@ export function recordTableWordCount(layout: RecordTableLayout, records = layout
 }
 
 export const TRANSFER_FEED_RECORD_WORDS = 20
+export const PRESENCE_RECORD_WORDS = 31
 
 /** Returns the number of records that the transfer feed retains (tracker/swarm/accounting/feed.ts). */
 export function transferFeedCapacity(limits: TableLimits): number {
-  return maxTrafficAccounts(limits) / 4
+  return limits.feedLines ?? maxTrafficAccounts(limits) / 4
 }
 
 /** The lowest value of `--memory`, in bytes. */
@@ -571,6 +590,9 @@ export function bufferSizesOf(limits: TableLimits) {
     transferSessions: padded(recordTableWordCount(sessionTableLayout(limits)) * 4),
     hybridPairs: padded(recordTableWordCount(hybridPairTableLayout(limits)) * 4),
     transferFeed: padded(transferFeedCapacity(limits) * TRANSFER_FEED_RECORD_WORDS * 4),
+    transferTimes: padded(transferFeedCapacity(limits) * 4),
+    liveSessions: padded(maxTrafficAccounts(limits) * PRESENCE_RECORD_WORDS * 4),
+    presenceFeed: padded(transferFeedCapacity(limits) * PRESENCE_RECORD_WORDS * 4),
     countsBeforeWrite: padded(3 * 4),
     credentialIndex: padded(2 * CREDENTIAL_INDEX_WORDS * 4),
     accessIndex: padded(limits.access * 2 * 4),

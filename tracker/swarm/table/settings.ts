@@ -2,6 +2,7 @@
 // initial values at bootstrap. Per-machine configuration, such as ports, threads and paths, is in
 // config/options.ts.
 
+import { findClientListError, readClientLists, writeClientLists } from './client-lists.ts'
 import { CTRL_SETTINGS_OFFSET } from './layout.ts'
 
 /** Control word of the passkey mode (the `passkeys` setting): 0 off, 1 optional, 2 required. */
@@ -28,7 +29,17 @@ export type Settings = {
    * and `required` rejects clients without one.
    */
   readonly passkeys: 'off' | 'optional' | 'required'
+  /** If true, the feed reports the sessions of passkeys. */
+  readonly presence?: boolean
+  /** If true, a client does not get the peers of its own passkey. */
+  readonly hideOwnPeers?: boolean
+  /** Comma-separated peer_id prefixes (client-lists.ts). */
+  readonly allowClients?: string
+  readonly denyClients?: string
 }
+
+/** The settings that older releases lack. `readSettings` omits each while it is off or empty. */
+export const SITE_SETTINGS = ['presence', 'hideOwnPeers', 'allowClients', 'denyClients'] as const
 
 export const DEFAULT_SETTINGS: Settings = {
   intervalSeconds: 1800,
@@ -66,6 +77,9 @@ function settingsToWords(settings: Settings): number[] {
     PUBLISH_MODES.indexOf(settings.publish),
     0, // Unused. Snapshots store these words, so the next one must keep its position.
     PASSKEY_MODES.indexOf(settings.passkeys),
+    settings.presence ? 1 : 0,
+    settings.hideOwnPeers ? 1 : 0,
+    // The next word belongs to client-lists.ts.
   ]
 }
 
@@ -96,11 +110,22 @@ export function validateSettings(settings: Settings): string | null {
   if (!ALLOW_PRIVATE_IP_MODES.includes(settings.allowPrivate)) return 'allowPrivate must be auto, on or off'
   if (!PUBLISH_MODES.includes(settings.publish)) return 'publish must be anyone, token or nobody'
   if (!PASSKEY_MODES.includes(settings.passkeys)) return 'passkeys must be off, optional or required'
+  for (const name of ['allowClients', 'denyClients'] as const) {
+    const error = findClientListError(settings[name] ?? '')
+    if (error !== null) return `${name} ${error}`
+  }
   return null
 }
 
 export function readSettings(control: Int32Array): Settings {
-  return settingsFromWords(control, CTRL_SETTINGS_OFFSET)
+  const [allowClients, denyClients] = readClientLists(control)
+  return {
+    ...settingsFromWords(control, CTRL_SETTINGS_OFFSET),
+    ...(reportsPresence(control) && { presence: true }),
+    ...(hidesOwnPeers(control) && { hideOwnPeers: true }),
+    ...(allowClients !== '' && { allowClients }),
+    ...(denyClients !== '' && { denyClients }),
+  }
 }
 
 /** These read one setting from the control block without allocating. */
@@ -116,7 +141,16 @@ export function rejectsPrivateIps(control: Int32Array): boolean {
   return ALLOW_PRIVATE_IP_MODES[control[CTRL_SETTINGS_OFFSET + 4]!] === 'off'
 }
 
+export function reportsPresence(control: Int32Array): boolean {
+  return control[CTRL_SETTINGS_OFFSET + 8] === 1
+}
+
+export function hidesOwnPeers(control: Int32Array): boolean {
+  return control[CTRL_SETTINGS_OFFSET + 9] === 1
+}
+
 export function writeSettings(control: Int32Array, settings: Settings): void {
+  writeClientLists(control, [settings.allowClients ?? '', settings.denyClients ?? ''])
   settingsToWords(settings).forEach((word, i) => {
     Atomics.store(control, CTRL_SETTINGS_OFFSET + i, word)
   })

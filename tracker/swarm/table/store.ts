@@ -2,6 +2,7 @@
 // methods that write (counters, extension records) may be called only on the replica thread.
 
 import { TableCapacity } from './capacity.ts'
+import { MIN_CLUSTER_VERSION_FOR_SITE_RULES } from './cluster-version.ts'
 import { CopyOnWrite } from './cow.ts'
 import { DirectoryAllocator } from './directory.ts'
 import { PeerSetPool } from './family.ts'
@@ -73,6 +74,9 @@ export const BUFFER_NAMES = [
   'transferSessions',
   'hybridPairs',
   'transferFeed',
+  'transferTimes',
+  'liveSessions',
+  'presenceFeed',
 ] as const
 
 export function bufferIndexOf(name: (typeof BUFFER_NAMES)[number]): number {
@@ -398,6 +402,15 @@ export class Store {
     return this.controlWords[CTRL_CLUSTER_VERSION_OFFSET]!
   }
 
+  get supportsSiteRules(): boolean {
+    return this.clusterVersion >= MIN_CLUSTER_VERSION_FOR_SITE_RULES
+  }
+
+  /** The time for lines of the feed: the leader's Unix time at the last batch, or 0 if it is unknown. */
+  get unixSeconds(): number {
+    return this.controlWords[layout.CTRL_UNIX_TIME_OFFSET]! >>> 0
+  }
+
   /** True if there is little or no space for more torrents or peers. */
   get isNearlyFull(): boolean {
     const { torrents, pages4, pages6 } = this.limits
@@ -438,15 +451,22 @@ export class Store {
       [layout.sessionTableLayout, layout.hybridPairTableLayout]
         .map((layoutOf) => layoutOf(this.limits))
         .reduce((sum, table) => sum + this.controlWords[table.controlOffset]! * table.recordWords * 4, 0) +
-      this.transferFeedBytes
+      Object.values(this.feedBytes).reduce((sum, bytes) => sum + bytes)
     )
   }
 
-  /** Size of the part of the transfer feed that may hold records, in bytes. */
-  get transferFeedBytes(): number {
-    const length = this.controlAsFloat64[layout.CTRL_TRANSFER_FEED_LENGTH_OFFSET / 2]!
-    const retained = Math.min(length, layout.transferFeedCapacity(this.limits))
-    return retained * layout.TRANSFER_FEED_RECORD_WORDS * 4
+  /** Size of the part of each buffer of the feed that may hold records, in bytes. */
+  get feedBytes() {
+    const retained = (lengthOffset: number): number =>
+      Math.min(this.controlAsFloat64[lengthOffset / 2]!, layout.transferFeedCapacity(this.limits))
+    const transfers = retained(layout.CTRL_TRANSFER_FEED_LENGTH_OFFSET)
+    const lineBytes = layout.PRESENCE_RECORD_WORDS * 4
+    return {
+      transferFeed: transfers * layout.TRANSFER_FEED_RECORD_WORDS * 4,
+      transferTimes: this.supportsSiteRules ? transfers * 4 : 0,
+      liveSessions: this.controlWords[layout.CTRL_LIVE_SESSIONS_HIGH_WATER_OFFSET]! * lineBytes,
+      presenceFeed: retained(layout.CTRL_PRESENCE_LENGTH_OFFSET) * lineBytes,
+    }
   }
 
   get hasActiveAccessList(): boolean {

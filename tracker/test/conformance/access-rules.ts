@@ -17,6 +17,14 @@ const IMPORTED = ['Zz-_'.repeat(16), 'ab12'.repeat(8), 't1234567', 'A'.repeat(27
 /** The passkeys that `issuePasskeys` has made, each with its failure message or null if it is valid. */
 const passkeys: [passkey: string, failure: RegExp | null][] = []
 
+/** The import that `issuePasskeys` leaves open. */
+let openImport = {}
+
+/** Discards that import with a bad row, unless it has timed out, so that others can begin. */
+export function discardOpenImport({ forwarder }: Deployment): Promise<void> {
+  return assert.rejects(forwarder.control('ImportPasskeys', { ...openImport, rows: [{}] }))
+}
+
 /** Makes one passkey of every kind. It retires the signing key, and so all earlier passkeys. */
 export async function issuePasskeys(deployment: Deployment): Promise<void> {
   const { cluster } = deployment
@@ -36,7 +44,7 @@ export async function issuePasskeys(deployment: Deployment): Promise<void> {
   const rows = [...IMPORTED, revoked].map((passkey, i) => ({ name: `imported ${i}`, passkey }))
   await cluster.control('ImportPasskeys', { rows })
   await cluster.control('RevokePasskey', { name: rows.at(-1)!.name })
-  await cluster.control('StagePasskeys', { rows: [{ name: 'staged', passkey: staged }] })
+  openImport = await cluster.control('StagePasskeys', { rows: [{ name: 'staged', passkey: staged }] })
   const forged = `${valid.slice(0, 10)}${valid[10] === 'A' ? 'B' : 'A'}${valid.slice(11)}`
   for (const passkey of IMPORTED) passkeys.push([passkey, null])
   for (const passkey of [revoked, staged, forged, 'x']) passkeys.push([passkey, INVALID])

@@ -26,7 +26,7 @@ const FAILURES: { readonly [name in OutcomeName]?: readonly [RegExp, number, Cod
   denied_network: [/^your network is denied here$/, 200, Code.PermissionDenied, 'silence'],
   denied_address: [/is (not a valid peer|a private IP) address/, 200, Code.PermissionDenied, 'error'],
   denied_torrent: [/^unregistered torrent$/, 200, Code.PermissionDenied, 'error'],
-  unauthorized: [/passkey/, 200, Code.Unauthenticated, 'error'],
+  unauthorized: [/passkey|^your client is not allowed/, 200, Code.Unauthenticated, 'error'],
   rate_limited: [/^too many announces/, 503, Code.Unavailable, 'silence'],
   cannot_store: [/^tracker cannot store this now/, 503, Code.Unavailable, 'error'],
   expired: [/did not read this request in time/, 503, Code.Unavailable, 'silence'],

@@ -10,15 +10,20 @@ import { type Action, Cell, type ProtocolName, type Rule } from './cell.ts'
 import { Deployment } from './deployment.ts'
 import { FAULT_RULES, MULTICAST_NOT_FORWARDED, ROUTING_RULE } from './fault-rules.ts'
 import { PROTOCOLS } from './protocols.ts'
+import { SITE_RULES } from './site-rules.ts'
 import { SWARM_RULES } from './swarm-rules.ts'
 
-const RULES = [ROUTING_RULE, ...SWARM_RULES, ...ACCESS_RULES, ...FAULT_RULES]
+const RULES = [ROUTING_RULE, ...SWARM_RULES, ...ACCESS_RULES, ...SITE_RULES, ...FAULT_RULES]
 const PROTOCOL_NAMES = Object.keys(PROTOCOLS) as ProtocolName[]
 const DEFAULT_SETTINGS = {
   numwantDefault: 50,
   numwantMax: 200,
   allowPrivateIps: 'ALLOW_PRIVATE_IPS_AUTO',
   passkeys: 'PASSKEY_MODE_OFF',
+  presence: false,
+  hideOwnPeers: false,
+  allowClients: '',
+  denyClients: '',
 }
 /** How long the metrics may take to count an announce that got no response. */
 const COUNT_TIMEOUT_MS = 15_000

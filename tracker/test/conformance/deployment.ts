@@ -104,7 +104,8 @@ export class Deployment {
   async announceUntil(pattern: RegExp, infoHash: Announce['infoHash']): Promise<void> {
     const fields = {
       infoHash,
-      peerId: infoHash,
+      // Every client list of the suite allows this prefix.
+      peerId: Uint8Array.of(...Buffer.from('-qB'), ...infoHash.subarray(3)),
       port: 1,
       event: 'started',
       left: 1,

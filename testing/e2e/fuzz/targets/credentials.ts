@@ -2,18 +2,26 @@
 // unmodified passkey of this cluster or an unmodified signed request may be admitted.
 
 import { createHmac, hash } from 'node:crypto'
+import { ConnectError } from '@connectrpc/connect'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { parseBearerToken } from '@skep/tracker/admin/auth/guard.ts'
 import { TokenAuthenticator } from '@skep/tracker/admin/auth/tokens.ts'
+import { FEED_READERS } from '@skep/tracker/admin/control/shards.ts'
 import { Authenticator } from '@skep/tracker/announce/auth/authenticator.ts'
 import { deriveClientKeySecret, encodePasskey } from '@skep/tracker/announce/auth/passkey.ts'
 import { PresentedCredential } from '@skep/tracker/announce/auth/presented-credential.ts'
 import { AUTH_ACCEPTED } from '@skep/tracker/announce/auth/rejections.ts'
 import { parsePasskeyCsv } from '@skep/tracker/commands/ctl/passkey-csv.ts'
+import { TestSite } from '@skep/tracker/swarm/accounting/fixtures/site.ts'
 import { addCredentialEntry, passkeyImportEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
 import { listCredentials, readSigningKeys } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { bootstrapEntry, settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { EntryApplier } from '@skep/tracker/swarm/machine/apply.ts'
+import {
+  ClientFilter,
+  findClientListError,
+  writeClientLists,
+} from '@skep/tracker/swarm/table/client-lists.ts'
 import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
 import { allocateTableBuffers, tableLimitsForMemory } from '@skep/tracker/swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '@skep/tracker/swarm/table/settings.ts'
@@ -33,7 +41,7 @@ const ANNOUNCE_PACKET = new Uint8Array(98)
 const NOW_UNIX_SECONDS = 1_800_000_000
 const TOKEN = `skep_${'a1-_'.repeat(10)}xyz`
 const IMPORTED_PASSKEY = '0123456789abcdef'.repeat(2)
-const PASSKEY_CSV = `name,passkey\r\n"a, ""b""",${IMPORTED_PASSKEY}\nc , 12345678\n`
+const PASSKEY_CSV = `name,passkey\r\n"a, ""b""",${IMPORTED_PASSKEY}\nc , 12345678\nd,,3,0\ne,abcdefgh,,yes\n`
 const PASSKEY_URL_FORMS = [
   '/announce?t=KEY',
   '/t/KEY/announce',
@@ -104,10 +112,45 @@ function passkeyCsvTarget(): FuzzTarget {
     for (const row of parsePasskeyCsv(text))
       if (
         'passkey' in row &&
-        !(/^[\w-]{8,64}$/.test(row.passkey) && lines[row.line - 1]!.includes(row.passkey))
+        !(
+          ((row.maxPeers ?? row.canDownload) === undefined ? /^[\w-]{8,64}$/ : /^([\w-]{8,64})?$/).test(
+            row.passkey,
+          ) && lines[row.line - 1]!.includes(row.passkey)
+        )
       )
         throw new Error('a row has an invalid passkey or the wrong line number')
   })
+}
+
+function siteTargets(): FuzzTarget[] {
+  const site = new TestSite()
+  const { store } = site
+  site.applier.apply(settingsEntry({ presence: true }))
+  site.announce({}, { event: 'started' }, { up: 1 }, { up: 2 })
+  const lines = FEED_READERS.readOwnLines(store, '', 9).transfers
+  const filter = new ClientFilter(store.controlWords)
+  return [
+    defineTarget('feed cursors', (random, keep) => {
+      const cursor = mutateText(random, random.pick(lines).cursor, MAX_URL_LENGTH)
+      keep(cursor)
+      try {
+        FEED_READERS.readOwnLines(store, cursor, 9)
+        FEED_READERS.listOwnSessions(store, cursor, random.below(3), 9)
+      } catch (error) {
+        if (!(error instanceof ConnectError)) throw error
+      }
+    }),
+    defineTarget('client lists', (random, keep) => {
+      const list = mutateText(random, '-qB,-TR3000-,A2', MAX_URL_LENGTH)
+      keep(list)
+      if (findClientListError(list) !== null) return
+      writeClientLists(store.controlWords, ['', list])
+      const peerId = random.pick(['-qB5000-', '-TR3000-', 'A2-1-36-']).padEnd(20, 'x')
+      const isListed = list !== '' && list.split(',').some((prefix) => peerId.startsWith(prefix))
+      if (filter.rejects(new Int32Array(new TextEncoder().encode(peerId).buffer), 0) !== isListed)
+        throw new Error('the filter disagrees with its list')
+    }),
+  ]
 }
 
 export function credentialTargets(): FuzzTarget[] {
@@ -131,6 +174,7 @@ export function credentialTargets(): FuzzTarget[] {
       if (admits() && !good) throw new Error('a request without a valid passkey was accepted')
     }),
     passkeyCsvTarget(),
+    ...siteTargets(),
     defineTarget('signed queries', (random, keep) => {
       const nonce = String(random.nextUint32()).padStart(16, 'n')
       const signed = signedTarget(key, '/announce?port=1', {

@@ -1625,6 +1625,34 @@ export declare type Settings = Message<"skep.cluster.v1.Settings"> & {
    * @generated from field: skep.cluster.v1.PasskeyMode passkeys = 8;
    */
   passkeys: PasskeyMode;
+
+  /**
+   * The feed reports the sessions of passkeys.
+   *
+   * @generated from field: bool presence = 9;
+   */
+  presence: boolean;
+
+  /**
+   * A client does not get the peers of its own passkey.
+   *
+   * @generated from field: bool hide_own_peers = 10;
+   */
+  hideOwnPeers: boolean;
+
+  /**
+   * Comma-separated peer ID prefixes, such as "-qB,-TR4". If not empty, all other clients are rejected.
+   *
+   * @generated from field: string allow_clients = 11;
+   */
+  allowClients: string;
+
+  /**
+   * The prefixes of clients that are rejected, even if allow_clients matches them.
+   *
+   * @generated from field: string deny_clients = 12;
+   */
+  denyClients: string;
 };
 
 /**
@@ -1667,6 +1695,34 @@ export declare type SettingsJson = {
    * @generated from field: skep.cluster.v1.PasskeyMode passkeys = 8;
    */
   passkeys?: PasskeyModeJson;
+
+  /**
+   * The feed reports the sessions of passkeys.
+   *
+   * @generated from field: bool presence = 9;
+   */
+  presence?: boolean;
+
+  /**
+   * A client does not get the peers of its own passkey.
+   *
+   * @generated from field: bool hide_own_peers = 10;
+   */
+  hideOwnPeers?: boolean;
+
+  /**
+   * Comma-separated peer ID prefixes, such as "-qB,-TR4". If not empty, all other clients are rejected.
+   *
+   * @generated from field: string allow_clients = 11;
+   */
+  allowClients?: string;
+
+  /**
+   * The prefixes of clients that are rejected, even if allow_clients matches them.
+   *
+   * @generated from field: string deny_clients = 12;
+   */
+  denyClients?: string;
 };
 
 /**
@@ -1759,6 +1815,26 @@ export declare type ChangeSettingsRequest = Message<"skep.cluster.v1.ChangeSetti
    * @generated from field: optional skep.cluster.v1.PasskeyMode passkeys = 8;
    */
   passkeys?: PasskeyMode | undefined;
+
+  /**
+   * @generated from field: optional bool presence = 9;
+   */
+  presence?: boolean | undefined;
+
+  /**
+   * @generated from field: optional bool hide_own_peers = 10;
+   */
+  hideOwnPeers?: boolean | undefined;
+
+  /**
+   * @generated from field: optional string allow_clients = 11;
+   */
+  allowClients?: string | undefined;
+
+  /**
+   * @generated from field: optional string deny_clients = 12;
+   */
+  denyClients?: string | undefined;
 };
 
 /**
@@ -1801,6 +1877,26 @@ export declare type ChangeSettingsRequestJson = {
    * @generated from field: optional skep.cluster.v1.PasskeyMode passkeys = 8;
    */
   passkeys?: PasskeyModeJson;
+
+  /**
+   * @generated from field: optional bool presence = 9;
+   */
+  presence?: boolean;
+
+  /**
+   * @generated from field: optional bool hide_own_peers = 10;
+   */
+  hideOwnPeers?: boolean;
+
+  /**
+   * @generated from field: optional string allow_clients = 11;
+   */
+  allowClients?: string;
+
+  /**
+   * @generated from field: optional string deny_clients = 12;
+   */
+  denyClients?: string;
 };
 
 /**
@@ -3923,6 +4019,13 @@ export declare type Passkey = Message<"skep.cluster.v1.Passkey"> & {
    * @generated from field: bool imported = 11;
    */
   imported: boolean;
+
+  /**
+   * False if the passkey may only seed. Absent means true.
+   *
+   * @generated from field: optional bool can_download = 12;
+   */
+  canDownload?: boolean | undefined;
 };
 
 /**
@@ -4001,6 +4104,13 @@ export declare type PasskeyJson = {
    * @generated from field: bool imported = 11;
    */
   imported?: boolean;
+
+  /**
+   * False if the passkey may only seed. Absent means true.
+   *
+   * @generated from field: optional bool can_download = 12;
+   */
+  canDownload?: boolean;
 };
 
 /**
@@ -4145,6 +4255,25 @@ export declare type PasskeyTransfer = Message<"skep.cluster.v1.PasskeyTransfer">
    * @generated from field: uint32 seed_seconds = 7;
    */
   seedSeconds: number;
+
+  /**
+   * Unix time in seconds, by the leader's clock. 0 if the line is older than cluster version 9.
+   *
+   * @generated from field: uint32 time = 8;
+   */
+  time: number;
+
+  /**
+   * These are set only for a reader that asks for presence. A transfer without a live session has neither.
+   *
+   * @generated from field: skep.cluster.v1.SessionEvent event = 9;
+   */
+  event: SessionEvent;
+
+  /**
+   * @generated from field: skep.cluster.v1.Session session = 10;
+   */
+  session?: Session | undefined;
 };
 
 /**
@@ -4195,6 +4324,25 @@ export declare type PasskeyTransferJson = {
    * @generated from field: uint32 seed_seconds = 7;
    */
   seedSeconds?: number;
+
+  /**
+   * Unix time in seconds, by the leader's clock. 0 if the line is older than cluster version 9.
+   *
+   * @generated from field: uint32 time = 8;
+   */
+  time?: number;
+
+  /**
+   * These are set only for a reader that asks for presence. A transfer without a live session has neither.
+   *
+   * @generated from field: skep.cluster.v1.SessionEvent event = 9;
+   */
+  event?: SessionEventJson;
+
+  /**
+   * @generated from field: skep.cluster.v1.Session session = 10;
+   */
+  session?: SessionJson;
 };
 
 /**
@@ -4202,6 +4350,204 @@ export declare type PasskeyTransferJson = {
  * Use `create(PasskeyTransferSchema)` to create a new message.
  */
 export declare const PasskeyTransferSchema: GenMessage<PasskeyTransfer, {jsonType: PasskeyTransferJson}>;
+
+/**
+ * One client of a passkey in one torrent.
+ *
+ * @generated from message skep.cluster.v1.Session
+ */
+export declare type Session = Message<"skep.cluster.v1.Session"> & {
+  /**
+   * 32 hex digits. A client that returns with the same peer ID gets the same one.
+   *
+   * @generated from field: string id = 1;
+   */
+  id: string;
+
+  /**
+   * @generated from field: bytes peer_id = 2;
+   */
+  peerId: Uint8Array;
+
+  /**
+   * The address of the last stored announce. Empty for a browser.
+   *
+   * @generated from field: string address = 3;
+   */
+  address: string;
+
+  /**
+   * @generated from field: uint32 port = 4;
+   */
+  port: number;
+
+  /**
+   * 0 for a seeder, and 1 for a browser that is not one.
+   *
+   * @generated from field: uint64 left_bytes = 5;
+   */
+  leftBytes: bigint;
+};
+
+/**
+ * One client of a passkey in one torrent.
+ *
+ * @generated from message skep.cluster.v1.Session
+ */
+export declare type SessionJson = {
+  /**
+   * 32 hex digits. A client that returns with the same peer ID gets the same one.
+   *
+   * @generated from field: string id = 1;
+   */
+  id?: string;
+
+  /**
+   * @generated from field: bytes peer_id = 2;
+   */
+  peerId?: string;
+
+  /**
+   * The address of the last stored announce. Empty for a browser.
+   *
+   * @generated from field: string address = 3;
+   */
+  address?: string;
+
+  /**
+   * @generated from field: uint32 port = 4;
+   */
+  port?: number;
+
+  /**
+   * 0 for a seeder, and 1 for a browser that is not one.
+   *
+   * @generated from field: uint64 left_bytes = 5;
+   */
+  leftBytes?: string;
+};
+
+/**
+ * Describes the message skep.cluster.v1.Session.
+ * Use `create(SessionSchema)` to create a new message.
+ */
+export declare const SessionSchema: GenMessage<Session, {jsonType: SessionJson}>;
+
+/**
+ * @generated from message skep.cluster.v1.ListSessionsRequest
+ */
+export declare type ListSessionsRequest = Message<"skep.cluster.v1.ListSessionsRequest"> & {
+  /**
+   * The feed cursor from which the caller will continue. Empty means the end of the feed.
+   *
+   * @generated from field: string cursor = 1;
+   */
+  cursor: string;
+
+  /**
+   * Maximum number of sessions. 0 and values above 1000 mean 1000.
+   *
+   * @generated from field: uint32 page_size = 2;
+   */
+  pageSize: number;
+
+  /**
+   * The next_page_token of the previous page. Empty for the first page.
+   *
+   * @generated from field: string page_token = 3;
+   */
+  pageToken: string;
+};
+
+/**
+ * @generated from message skep.cluster.v1.ListSessionsRequest
+ */
+export declare type ListSessionsRequestJson = {
+  /**
+   * The feed cursor from which the caller will continue. Empty means the end of the feed.
+   *
+   * @generated from field: string cursor = 1;
+   */
+  cursor?: string;
+
+  /**
+   * Maximum number of sessions. 0 and values above 1000 mean 1000.
+   *
+   * @generated from field: uint32 page_size = 2;
+   */
+  pageSize?: number;
+
+  /**
+   * The next_page_token of the previous page. Empty for the first page.
+   *
+   * @generated from field: string page_token = 3;
+   */
+  pageToken?: string;
+};
+
+/**
+ * Describes the message skep.cluster.v1.ListSessionsRequest.
+ * Use `create(ListSessionsRequestSchema)` to create a new message.
+ */
+export declare const ListSessionsRequestSchema: GenMessage<ListSessionsRequest, {jsonType: ListSessionsRequestJson}>;
+
+/**
+ * @generated from message skep.cluster.v1.ListSessionsResponse
+ */
+export declare type ListSessionsResponse = Message<"skep.cluster.v1.ListSessionsResponse"> & {
+  /**
+   * The last line of each session, without its cursor and amounts. A session may appear more than once.
+   *
+   * @generated from field: repeated skep.cluster.v1.PasskeyTransfer sessions = 1;
+   */
+  sessions: PasskeyTransfer[];
+
+  /**
+   * Empty on the last page. An earlier page may have no sessions.
+   *
+   * @generated from field: string next_page_token = 2;
+   */
+  nextPageToken: string;
+
+  /**
+   * The feed cursor from which to continue. It is the same on all pages.
+   *
+   * @generated from field: string cursor = 3;
+   */
+  cursor: string;
+};
+
+/**
+ * @generated from message skep.cluster.v1.ListSessionsResponse
+ */
+export declare type ListSessionsResponseJson = {
+  /**
+   * The last line of each session, without its cursor and amounts. A session may appear more than once.
+   *
+   * @generated from field: repeated skep.cluster.v1.PasskeyTransfer sessions = 1;
+   */
+  sessions?: PasskeyTransferJson[];
+
+  /**
+   * Empty on the last page. An earlier page may have no sessions.
+   *
+   * @generated from field: string next_page_token = 2;
+   */
+  nextPageToken?: string;
+
+  /**
+   * The feed cursor from which to continue. It is the same on all pages.
+   *
+   * @generated from field: string cursor = 3;
+   */
+  cursor?: string;
+};
+
+/**
+ * Describes the message skep.cluster.v1.ListSessionsResponse.
+ * Use `create(ListSessionsResponseSchema)` to create a new message.
+ */
+export declare const ListSessionsResponseSchema: GenMessage<ListSessionsResponse, {jsonType: ListSessionsResponseJson}>;
 
 /**
  * @generated from message skep.cluster.v1.ReadTransfersRequest
@@ -4220,6 +4566,13 @@ export declare type ReadTransfersRequest = Message<"skep.cluster.v1.ReadTransfer
    * @generated from field: uint32 page_size = 2;
    */
   pageSize: number;
+
+  /**
+   * Adds the sessions of transfers, and the lines of sessions without a transfer.
+   *
+   * @generated from field: bool presence = 3;
+   */
+  presence: boolean;
 };
 
 /**
@@ -4239,6 +4592,13 @@ export declare type ReadTransfersRequestJson = {
    * @generated from field: uint32 page_size = 2;
    */
   pageSize?: number;
+
+  /**
+   * Adds the sessions of transfers, and the lines of sessions without a transfer.
+   *
+   * @generated from field: bool presence = 3;
+   */
+  presence?: boolean;
 };
 
 /**
@@ -4613,7 +4973,7 @@ export declare type PasskeyRow = Message<"skep.cluster.v1.PasskeyRow"> & {
   name: string;
 
   /**
-   * 8 to 64 ASCII letters, digits, hyphens and underscores.
+   * 8 to 64 ASCII letters, digits, hyphens and underscores. May be empty to change only the rules of a name.
    *
    * @generated from field: string passkey = 2;
    */
@@ -4625,6 +4985,27 @@ export declare type PasskeyRow = Message<"skep.cluster.v1.PasskeyRow"> & {
    * @generated from field: uint32 line = 3;
    */
   line: number;
+
+  /**
+   * Maximum number of concurrent clients per torrent, or 0 for no limit. An absent rule is left unchanged.
+   *
+   * @generated from field: optional uint32 max_peers = 4;
+   */
+  maxPeers?: number | undefined;
+
+  /**
+   * If false, the passkey may only seed.
+   *
+   * @generated from field: optional bool can_download = 5;
+   */
+  canDownload?: boolean | undefined;
+
+  /**
+   * Lets the passkey replace another imported one of this name. The name keeps its totals, and loses its peers.
+   *
+   * @generated from field: bool replace = 6;
+   */
+  replace: boolean;
 };
 
 /**
@@ -4639,7 +5020,7 @@ export declare type PasskeyRowJson = {
   name?: string;
 
   /**
-   * 8 to 64 ASCII letters, digits, hyphens and underscores.
+   * 8 to 64 ASCII letters, digits, hyphens and underscores. May be empty to change only the rules of a name.
    *
    * @generated from field: string passkey = 2;
    */
@@ -4651,6 +5032,27 @@ export declare type PasskeyRowJson = {
    * @generated from field: uint32 line = 3;
    */
   line?: number;
+
+  /**
+   * Maximum number of concurrent clients per torrent, or 0 for no limit. An absent rule is left unchanged.
+   *
+   * @generated from field: optional uint32 max_peers = 4;
+   */
+  maxPeers?: number;
+
+  /**
+   * If false, the passkey may only seed.
+   *
+   * @generated from field: optional bool can_download = 5;
+   */
+  canDownload?: boolean;
+
+  /**
+   * Lets the passkey replace another imported one of this name. The name keeps its totals, and loses its peers.
+   *
+   * @generated from field: bool replace = 6;
+   */
+  replace?: boolean;
 };
 
 /**
@@ -4778,11 +5180,18 @@ export declare const ImportPasskeysRequestSchema: GenMessage<ImportPasskeysReque
  */
 export declare type ImportPasskeysResponse = Message<"skep.cluster.v1.ImportPasskeysResponse"> & {
   /**
-   * Number of imported rows. It excludes rows whose name already had the same passkey.
+   * Number of imported rows. It excludes rows whose name already had the same passkey and rules.
    *
    * @generated from field: uint32 imported_count = 1;
    */
   importedCount: number;
+
+  /**
+   * Number of those rows that changed the rules or the passkey of an existing name.
+   *
+   * @generated from field: uint32 changed_count = 2;
+   */
+  changedCount: number;
 };
 
 /**
@@ -4790,11 +5199,18 @@ export declare type ImportPasskeysResponse = Message<"skep.cluster.v1.ImportPass
  */
 export declare type ImportPasskeysResponseJson = {
   /**
-   * Number of imported rows. It excludes rows whose name already had the same passkey.
+   * Number of imported rows. It excludes rows whose name already had the same passkey and rules.
    *
    * @generated from field: uint32 imported_count = 1;
    */
   importedCount?: number;
+
+  /**
+   * Number of those rows that changed the rules or the passkey of an existing name.
+   *
+   * @generated from field: uint32 changed_count = 2;
+   */
+  changedCount?: number;
 };
 
 /**
@@ -4846,6 +5262,50 @@ export declare type RevokePasskeyResponseJson = {
  * Use `create(RevokePasskeyResponseSchema)` to create a new message.
  */
 export declare const RevokePasskeyResponseSchema: GenMessage<RevokePasskeyResponse, {jsonType: RevokePasskeyResponseJson}>;
+
+/**
+ * @generated from message skep.cluster.v1.ResetPasskeyRequest
+ */
+export declare type ResetPasskeyRequest = Message<"skep.cluster.v1.ResetPasskeyRequest"> & {
+  /**
+   * @generated from field: string name = 1;
+   */
+  name: string;
+};
+
+/**
+ * @generated from message skep.cluster.v1.ResetPasskeyRequest
+ */
+export declare type ResetPasskeyRequestJson = {
+  /**
+   * @generated from field: string name = 1;
+   */
+  name?: string;
+};
+
+/**
+ * Describes the message skep.cluster.v1.ResetPasskeyRequest.
+ * Use `create(ResetPasskeyRequestSchema)` to create a new message.
+ */
+export declare const ResetPasskeyRequestSchema: GenMessage<ResetPasskeyRequest, {jsonType: ResetPasskeyRequestJson}>;
+
+/**
+ * @generated from message skep.cluster.v1.ResetPasskeyResponse
+ */
+export declare type ResetPasskeyResponse = Message<"skep.cluster.v1.ResetPasskeyResponse"> & {
+};
+
+/**
+ * @generated from message skep.cluster.v1.ResetPasskeyResponse
+ */
+export declare type ResetPasskeyResponseJson = {
+};
+
+/**
+ * Describes the message skep.cluster.v1.ResetPasskeyResponse.
+ * Use `create(ResetPasskeyResponseSchema)` to create a new message.
+ */
+export declare const ResetPasskeyResponseSchema: GenMessage<ResetPasskeyResponse, {jsonType: ResetPasskeyResponseJson}>;
 
 /**
  * @generated from message skep.cluster.v1.RotatePasskeyKeyRequest
@@ -6862,6 +7322,62 @@ export declare type BackupCoverageJson = "BACKUP_COVERAGE_UNSPECIFIED" | "BACKUP
 export declare const BackupCoverageSchema: GenEnum<BackupCoverage, BackupCoverageJson>;
 
 /**
+ * @generated from enum skep.cluster.v1.SessionEvent
+ */
+export enum SessionEvent {
+  /**
+   * @generated from enum value: SESSION_EVENT_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * @generated from enum value: SESSION_EVENT_STARTED = 1;
+   */
+  STARTED = 1,
+
+  /**
+   * The session has a transfer, or another address or number of bytes left.
+   *
+   * @generated from enum value: SESSION_EVENT_UPDATED = 2;
+   */
+  UPDATED = 2,
+
+  /**
+   * @generated from enum value: SESSION_EVENT_COMPLETED = 3;
+   */
+  COMPLETED = 3,
+
+  /**
+   * @generated from enum value: SESSION_EVENT_STOPPED = 4;
+   */
+  STOPPED = 4,
+
+  /**
+   * The session ended without a `stopped` with its passkey: its client fell silent, or a rule removed it.
+   *
+   * @generated from enum value: SESSION_EVENT_EXPIRED = 5;
+   */
+  EXPIRED = 5,
+
+  /**
+   * Sessions have changed without lines, so call ListSessions. The line has only a cursor and a time.
+   *
+   * @generated from enum value: SESSION_EVENT_RESYNC = 6;
+   */
+  RESYNC = 6,
+}
+
+/**
+ * @generated from enum skep.cluster.v1.SessionEvent
+ */
+export declare type SessionEventJson = "SESSION_EVENT_UNSPECIFIED" | "SESSION_EVENT_STARTED" | "SESSION_EVENT_UPDATED" | "SESSION_EVENT_COMPLETED" | "SESSION_EVENT_STOPPED" | "SESSION_EVENT_EXPIRED" | "SESSION_EVENT_RESYNC";
+
+/**
+ * Describes the enum skep.cluster.v1.SessionEvent.
+ */
+export declare const SessionEventSchema: GenEnum<SessionEvent, SessionEventJson>;
+
+/**
  * The permissions of a token. Each role includes those before it.
  *
  * @generated from enum skep.cluster.v1.TokenRole
@@ -7055,7 +7571,7 @@ export declare const Cluster: GenService<{
     output: typeof SnapshotResponseSchema;
   },
   /**
-   * Promotes learners to voters. Leader only. An impossible change is rejected with the reason.
+   * Promotes learners to voters. An impossible change is rejected with the reason.
    *
    * @generated from rpc skep.cluster.v1.Cluster.PromoteMembers
    */
@@ -7065,7 +7581,7 @@ export declare const Cluster: GenService<{
     output: typeof PromoteMembersResponseSchema;
   },
   /**
-   * Demotes voters to learners, which are not promoted again automatically. Leader only.
+   * Demotes voters to learners, which are not promoted again automatically.
    *
    * @generated from rpc skep.cluster.v1.Cluster.DemoteMembers
    */
@@ -7075,7 +7591,7 @@ export declare const Cluster: GenService<{
     output: typeof DemoteMembersResponseSchema;
   },
   /**
-   * Removes a member from the cluster. Its ID is never reused. Leader only.
+   * Removes a member from the cluster. Its ID is never reused.
    *
    * @generated from rpc skep.cluster.v1.Cluster.RemoveMember
    */
@@ -7085,7 +7601,7 @@ export declare const Cluster: GenService<{
     output: typeof RemoveMemberResponseSchema;
   },
   /**
-   * Transfers leadership to another voter, and responds after that voter has become leader. Leader only.
+   * Transfers leadership to another voter, and responds after that voter has become leader.
    *
    * @generated from rpc skep.cluster.v1.Cluster.TransferLeadership
    */
@@ -7212,7 +7728,7 @@ export declare const Cluster: GenService<{
     output: typeof GetPasskeyResponseSchema;
   },
   /**
-   * Creates a passkey, and responds after it is committed. Leader only, like all changes of credentials.
+   * Creates a passkey, and responds after it is committed.
    *
    * @generated from rpc skep.cluster.v1.Cluster.AddPasskey
    */
@@ -7222,8 +7738,8 @@ export declare const Cluster: GenService<{
     output: typeof AddPasskeyResponseSchema;
   },
   /**
-   * Imports existing passkeys, which are stored hashed. The rows of this call and those staged before become
-   * valid together. After a bad row, nothing is imported.
+   * Imports existing passkeys, which are stored hashed, and sets the rules of passkeys. The rows of this call
+   * and those staged before take effect together. After a bad row, nothing is imported.
    *
    * @generated from rpc skep.cluster.v1.Cluster.ImportPasskeys
    */
@@ -7254,6 +7770,17 @@ export declare const Cluster: GenService<{
     output: typeof RevokePasskeyResponseSchema;
   },
   /**
+   * Gives a passkey from AddPasskey a new secret, which GetPasskey returns, and removes its peers. It keeps its
+   * totals and rules. For an imported passkey, import a row with `replace`.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.ResetPasskey
+   */
+  resetPasskey: {
+    methodKind: "unary";
+    input: typeof ResetPasskeyRequestSchema;
+    output: typeof ResetPasskeyResponseSchema;
+  },
+  /**
    * Generates a new key for signing passkeys. Passkeys signed with the previous key stay valid until the next
    * rotation.
    *
@@ -7277,8 +7804,19 @@ export declare const Cluster: GenService<{
     output: typeof ReadTransfersResponseSchema;
   },
   /**
+   * Returns a page of the live sessions of passkeys. The pages, followed by the feed's lines after `cursor`, give
+   * the current state. Fails with FAILED_PRECONDITION if the presence setting is off.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.ListSessions
+   */
+  listSessions: {
+    methodKind: "unary";
+    input: typeof ListSessionsRequestSchema;
+    output: typeof ListSessionsResponseSchema;
+  },
+  /**
    * Registers or removes hybrid torrents (BEP 52), whose two info_hashes are accounted as one torrent. The call
-   * is idempotent. Leader only.
+   * is idempotent.
    *
    * @generated from rpc skep.cluster.v1.Cluster.ChangeHybridPairs
    */

@@ -1365,6 +1365,13 @@ export declare type SwarmPeer = Message<"skep.tracker.v1.SwarmPeer"> & {
    * @generated from field: uint64 uploaded_bytes = 7;
    */
   uploadedBytes: bigint;
+
+  /**
+   * The name of the peer's passkey. Empty if it has none, or the cluster does not store peer details.
+   *
+   * @generated from field: string passkey_name = 8;
+   */
+  passkeyName: string;
 };
 
 /**
@@ -1409,6 +1416,13 @@ export declare type SwarmPeerJson = {
    * @generated from field: uint64 uploaded_bytes = 7;
    */
   uploadedBytes?: string;
+
+  /**
+   * The name of the peer's passkey. Empty if it has none, or the cluster does not store peer details.
+   *
+   * @generated from field: string passkey_name = 8;
+   */
+  passkeyName?: string;
 };
 
 /**

@@ -1,0 +1,186 @@
+// Lets any replica accept a change, by passing the authorized call on to the leader. Calls use the replica
+// port, because the control port may be open only on loopback.
+//
+// The leader speaks first. A call that fails before that was never sent, so its caller may safely retry.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { create, type DescMethod, fromBinary, type Message, toBinary } from '@bufbuild/protobuf'
+import { Code, ConnectError, type Interceptor, type ServiceImpl } from '@connectrpc/connect'
+import { count, decodeJson, encodeJson, text } from '@skep/wire/json.ts'
+import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import * as v from 'valibot'
+import type { ReplicaHandle } from '../../replica-thread/handle.ts'
+import type { Channel, ChannelTarget, ShardChannels } from '../../shard/transport/channels.ts'
+import { rpcErrorSchema } from '../../shard/transport/protobuf.ts'
+import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
+import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { monotonicMs } from '../../threads/state.ts'
+import { ROLES_ASCENDING } from '../auth/roles.ts'
+import {
+  type AuditSink,
+  CALLER_CONTEXT_KEY,
+  type CallerWithAddress,
+  RESPONSE_METADATA_KEY,
+  runAudited,
+} from './audit.ts'
+import { GRANTING_METHODS, RESTRICTING_METHODS } from './shards.ts'
+
+const SERVICE = 'control-call'
+/** The leader of shard 0 serves these methods, and the leader of the replica's own shard the others. */
+const CONFIG_METHODS = [...GRANTING_METHODS, ...RESTRICTING_METHODS, 'stagePasskeys'] as const
+const FORWARDED_METHODS = [
+  ...CONFIG_METHODS,
+  'promoteMembers',
+  'demoteMembers',
+  'removeMember',
+  'transferLeadership',
+] as const
+/** Time for the leader's response. A long access list takes many log entries on every shard. */
+const RESPONSE_TIMEOUT_MS = 300_000
+const APPLY_POLL_INTERVAL_MS = 5
+const LEADER_POLL_INTERVAL_MS = 100
+
+/** `request` and `response` are protobuf messages in base64. */
+const callSchema = v.object({
+  method: v.picklist(FORWARDED_METHODS),
+  request: text,
+  caller: v.object({ name: text, role: v.picklist(ROLES_ASCENDING) }),
+  address: text,
+})
+const resultSchema = v.union([v.object({ response: text, appliedIndex: count }), rpcErrorSchema])
+
+type ForwarderOptions = {
+  readonly store: Store
+  readonly channels: ShardChannels
+  readonly replica: Pick<ReplicaHandle, 'status'>
+  readonly handlers: Partial<ServiceImpl<typeof Cluster>>
+  readonly audit: AuditSink
+  readonly requestTimeoutMs: number
+}
+
+/** Returns an interceptor that forwards changes. `forwarder` returns null until the replica is a member. */
+export function forwardingInterceptor(forwarder: () => LeaderForwarder | null): Interceptor {
+  return (next) => async (request) => {
+    if (request.stream) return await next(request)
+    const { service, method, contextValues } = request
+    const message = await forwarder()?.forward(method, request.message, contextValues.get(CALLER_CONTEXT_KEY))
+    if (!message) return await next(request)
+    return { stream: false, service, method, message, ...contextValues.get(RESPONSE_METADATA_KEY)! }
+  }
+}
+
+export class LeaderForwarder {
+  private readonly options: ForwarderOptions
+
+  /** Also begins to serve the calls that other replicas forward. */
+  constructor(options: ForwarderOptions) {
+    this.options = options
+    options.channels.listen(SERVICE, (channel, { target }) => this.serve(channel, target))
+  }
+
+  /**
+   * Resolves with the leader's response, or with null if this replica must handle the call itself. Like an
+   * announce, a call waits for an election. If that takes too long, the handler rejects the change.
+   */
+  async forward(method: DescMethod, message: Message, from: CallerWithAddress): Promise<Message | null> {
+    const { store, replica, requestTimeoutMs } = this.options
+    const isAmong = (names: readonly string[]): boolean => names.includes(method.localName)
+    if (!isAmong(FORWARDED_METHODS) || !store.supportsSiteRules) return null
+    const isForShard0 = isAmong(CONFIG_METHODS) && new ShardRoutes(store).localShard !== CONFIG_SHARD
+    for (
+      const endMs = monotonicMs() + requestTimeoutMs;
+      monotonicMs() < endMs;
+      await sleep(LEADER_POLL_INTERVAL_MS)
+    ) {
+      const { role, leaderId, members } = await replica.status()
+      if (role === 'leader' && !isForShard0) return null
+      const target = isForShard0 ? CONFIG_SHARD : members.find(({ id }) => id === leaderId)?.address
+      if (target === undefined) continue
+      const request = toBinary(method.input, message).toBase64()
+      const bytes = await this.exchange(
+        target,
+        encodeJson({ ...from, method: method.localName, request }),
+        endMs,
+      )
+      if (bytes === null) continue
+      const result = decodeJson(resultSchema, bytes)
+      if ('code' in result) throw new ConnectError(result.message, result.code)
+      // Shard 0 has already waited for the replicas of the other shards.
+      if (!isForShard0) await this.awaitApplied(result.appliedIndex)
+      return fromBinary(method.output, Uint8Array.fromBase64(result.response))
+    }
+    return null
+  }
+
+  /** Resolves with the result of a call, or with null if it was not sent by the time `sendByMs`. */
+  private exchange(target: ChannelTarget, call: Uint8Array, sendByMs: number): Promise<Uint8Array | null> {
+    const { promise, resolve, reject } = Promise.withResolvers<Uint8Array | null>()
+    const channel = this.options.channels.open(target, SERVICE)
+    let isSent = false
+    const onClose = (reason: string): void => {
+      const problem = `the leader did not respond (${reason}), so the change may still be applied; check its result before you retry`
+      if (isSent) reject(new ConnectError(problem, Code.DeadlineExceeded))
+      else resolve(null)
+    }
+    let timer = setTimeout(onClose, Math.max(0, sendByMs - monotonicMs()), 'timeout')
+    const onMessage = (message: Uint8Array): void => {
+      if (isSent) return void resolve(message)
+      isSent = true
+      clearTimeout(timer)
+      timer = setTimeout(onClose, RESPONSE_TIMEOUT_MS, 'timeout')
+      channel.send(call)
+    }
+    channel.receive({ onMessage, onClose })
+    return promise.finally(() => {
+      clearTimeout(timer)
+      channel.close()
+    })
+  }
+
+  /** Waits for a change, so that the caller's next read at this replica shows it. */
+  private async awaitApplied(index: number): Promise<void> {
+    const { replica, requestTimeoutMs } = this.options
+    // The change may have removed this replica, which then stops.
+    const isBehind = () =>
+      replica.status().then(
+        ({ appliedIndex }) => appliedIndex < index,
+        () => false,
+      )
+    for (const endMs = monotonicMs() + requestTimeoutMs; monotonicMs() < endMs && (await isBehind()); )
+      await sleep(APPLY_POLL_INTERVAL_MS)
+  }
+
+  private serve(channel: Channel, target: ChannelTarget): void {
+    const deadlineMs = monotonicMs() + this.options.requestTimeoutMs
+    const respond = async (bytes: Uint8Array): Promise<void> => {
+      const result = await this.execute(bytes, target, deadlineMs).catch((error: unknown) => {
+        const { code, rawMessage } = ConnectError.from(error, Code.Internal)
+        return { code, message: rawMessage }
+      })
+      channel.send(encodeJson(result))
+    }
+    channel.receive({ onMessage: (bytes) => void respond(bytes), onClose: () => {} })
+    channel.send(encodeJson(null))
+  }
+
+  private async execute(bytes: Uint8Array, target: ChannelTarget, deadlineMs: number) {
+    const { handlers, audit, replica } = this.options
+    // After a freeze, the caller may have moved on.
+    if (monotonicMs() > deadlineMs)
+      throw new ConnectError(
+        'the leader did not read this request in time and changed nothing; try again',
+        Code.Unavailable,
+      )
+    const { method: name, request, ...from } = decodeJson(callSchema, bytes)
+    const method: DescMethod = Cluster.method[name]
+    const message = fromBinary(method.input, Uint8Array.fromBase64(request))
+    const handle = handlers[name] as (request: Message) => Promise<Message>
+    // A call from another shard arrives at any replica, so it may need a second hop.
+    const response =
+      (target === CONFIG_SHARD ? await this.forward(method, message, from) : null) ??
+      create(method.output, await runAudited(audit, from, method, message, () => handle(message)))
+    const { appliedIndex } = await replica.status()
+    return { response: toBinary(method.output, response).toBase64(), appliedIndex }
+  }
+}

@@ -1,0 +1,96 @@
+// The allow list and the deny list of clients. Each is a setting with comma-separated peer_id prefixes
+// (BEP 20). The control block holds their text, and a checksum of it among the other settings.
+
+import { CTRL_CLIENT_LISTS_OFFSET, CTRL_SETTINGS_OFFSET } from './layout.ts'
+
+/** The checksum is 0 if both lists are empty. */
+const CHECKSUM_OFFSET = CTRL_SETTINGS_OFFSET + 10
+export const MAX_CLIENT_LIST_CHARS = 1800
+
+type ClientLists = readonly [allowed: string, denied: string]
+
+/** Returns why `list` is not a valid list, or null. */
+export function findClientListError(list: unknown): string | null {
+  if (typeof list !== 'string') return 'must be text'
+  if (list.length > MAX_CLIENT_LIST_CHARS)
+    return `has ${list.length} characters, but the maximum is ${MAX_CLIENT_LIST_CHARS}; use shorter prefixes`
+  const invalid = prefixesOf(list).find((prefix) => !/^[!-~]{1,20}$/.test(prefix))
+  return invalid === undefined
+    ? null
+    : `has the prefix ${JSON.stringify(invalid)}, but each needs 1 to 20 visible ASCII characters, as in -qB,-TR4`
+}
+
+export function hasClientLists(control: Int32Array): boolean {
+  return control[CHECKSUM_OFFSET] !== 0
+}
+
+export function readClientLists(control: Int32Array): ClientLists {
+  if (!hasClientLists(control)) return ['', '']
+  const read = (list: number): string => textOf(control, list).toString('latin1').replaceAll('\0', '')
+  return [read(0), read(1)]
+}
+
+export function writeClientLists(control: Int32Array, lists: ClientLists): void {
+  for (const [i, list] of lists.entries())
+    textOf(control, i).write(list.padEnd(MAX_CLIENT_LIST_CHARS, '\0'), 'latin1')
+  Atomics.store(control, CHECKSUM_OFFSET, checksumOf(lists))
+}
+
+/** One thread's copy of the lists. It allocates only after they have changed. */
+export class ClientFilter {
+  private readonly control: Int32Array
+  private checksum = 0
+  private allowed: readonly string[] = []
+  private denied: readonly string[] = []
+
+  constructor(control: Int32Array) {
+    this.control = control
+  }
+
+  /** True if the peer_id at words[at] is on the deny list, or missing from an allow list that has entries. */
+  rejects(words: Int32Array, at: number): boolean {
+    if (this.control[CHECKSUM_OFFSET] !== this.checksum) this.reload()
+    const { allowed, denied } = this
+    return hasPrefix(words, at, denied) || (allowed.length > 0 && !hasPrefix(words, at, allowed))
+  }
+
+  private reload(): void {
+    const lists = readClientLists(this.control)
+    const checksum = checksumOf(lists)
+    // The previous lists stay in effect while the new ones are being written.
+    if (checksum !== this.control[CHECKSUM_OFFSET]) return
+    this.checksum = checksum
+    this.allowed = prefixesOf(lists[0])
+    this.denied = prefixesOf(lists[1])
+  }
+}
+
+function hasPrefix(words: Int32Array, at: number, prefixes: readonly string[]): boolean {
+  for (const prefix of prefixes) {
+    let i = 0
+    while (i < prefix.length && prefix.charCodeAt(i) === ((words[at + (i >> 2)]! >>> (8 * (i & 3))) & 0xff))
+      i++
+    if (i === prefix.length) return true
+  }
+  return false
+}
+
+function prefixesOf(list: string): string[] {
+  return list === '' ? [] : list.split(',')
+}
+
+function textOf({ buffer }: Int32Array, list: number): Buffer {
+  return Buffer.from(
+    buffer,
+    CTRL_CLIENT_LISTS_OFFSET * 4 + list * MAX_CLIENT_LIST_CHARS,
+    MAX_CLIENT_LIST_CHARS,
+  )
+}
+
+/** Returns the FNV-1a hash of the lists, or 0 if both are empty. */
+function checksumOf(lists: ClientLists): number {
+  if (lists.join('') === '') return 0
+  return (
+    Buffer.from(lists.join(' ')).reduce((hash, byte) => Math.imul(hash ^ byte, 0x01000193), 0x811c9dc5) || 1
+  )
+}
