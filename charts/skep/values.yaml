@@ -152,6 +152,8 @@ cluster:
     secretName: null
   # -- Whether clients need a passkey: off, optional or required. If unset, the value set with `skep ctl settings` applies.
   passkeys: null
+  # -- Report sessions in the transfer feed. hideOwnPeers, allowClients and denyClients set a private site's other rules.
+  presence: null
   multicast:
     # -- Run a sidecar that lets clients on the nodes' local network discover and query the cluster by multicast. Uses host networking and requires one node per replica.
     enabled: false

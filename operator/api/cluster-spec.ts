@@ -521,6 +521,16 @@ const RESTORE_FROM_SCHEMA = withCelRules(
   },
 )
 
+const CLIENT_PREFIXES_SCHEMA = listWithMaxItems(
+  stringMatching(
+    /^[!-+\x2d-~]+$/,
+    20,
+    (prefix) => `must have 1 to 20 visible ASCII characters and no comma, not "${prefix}"`,
+  ),
+  200,
+)
+const IF_UNSET = 'If unset, the value set with `skep ctl settings` applies.'
+
 const SPEC_FIELDS_SCHEMA = v.object({
   replicas: fieldWithCrdDefault(
     REPLICA_COUNT_SCHEMA,
@@ -588,6 +598,16 @@ const SPEC_FIELDS_SCHEMA = v.object({
       'rejected) or "required". Quote "off", or YAML parses it as a boolean. If unset, the value set ' +
       'with `skep ctl settings` applies, which is initially "off".',
   ),
+  presence: optionalField(
+    BOOLEAN_SCHEMA,
+    `Report the sessions of passkeys in the transfer feed. ${IF_UNSET}`,
+  ),
+  hideOwnPeers: optionalField(BOOLEAN_SCHEMA, `Give no client the peers of its own passkey. ${IF_UNSET}`),
+  allowClients: optionalField(
+    CLIENT_PREFIXES_SCHEMA,
+    `Peer ID prefixes of the only clients to serve, such as "-qB". An empty list allows all. ${IF_UNSET}`,
+  ),
+  denyClients: optionalField(CLIENT_PREFIXES_SCHEMA, `Peer ID prefixes of clients to reject. ${IF_UNSET}`),
   denyNetworks: optionalField(
     listWithMaxItems(
       cidrSchema('192.0.2.0/24', (range) => parseNetwork(range) !== null),

@@ -27,8 +27,10 @@ export type AccessListClient = ReturnType<typeof createAccessListClient>
 
 /** Cluster-wide settings that are also fields of the spec. */
 export type ManagedSettings = {
-  readonly [K in 'allowPrivate' | 'passkeys']?: TrackerClusterSpec[K] | undefined
-}
+  readonly [K in 'allowPrivate' | 'passkeys' | 'presence' | 'hideOwnPeers']?:
+    | TrackerClusterSpec[K]
+    | undefined
+} & { readonly [K in 'allowClients' | 'denyClients']?: string | undefined }
 
 const ACCESS_LIST_ENUM_BY_NAME = {
   Allow: AccessList.ALLOW,
@@ -84,13 +86,15 @@ export function createAccessListClient(clients: ControlClientFactory) {
     async getSettings(at: ControlApiAddress): Promise<ManagedSettings> {
       const { settings } = await clients(at).getSettings({}, CALL_OPTIONS)
       return {
+        ...settings,
         allowPrivate: enumName(ALLOW_PRIVATE_ENUM_BY_NAME, settings?.allowPrivateIps),
         passkeys: enumName(PASSKEY_MODE_ENUM_BY_NAME, settings?.passkeys),
       }
     },
-    async setSettings(at: ControlApiAddress, { allowPrivate, passkeys }: ManagedSettings) {
+    async setSettings(at: ControlApiAddress, { allowPrivate, passkeys, ...others }: ManagedSettings) {
       await clients(at).changeSettings(
         {
+          ...others,
           allowPrivateIps: allowPrivate && ALLOW_PRIVATE_ENUM_BY_NAME[allowPrivate],
           passkeys: passkeys && PASSKEY_MODE_ENUM_BY_NAME[passkeys],
         },

@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Code, ConnectError } from '@connectrpc/connect'
 import type { AccessListClient, ManagedSettings, ObservedAccessList } from './access-lists.ts'
 import { createDemoCluster, createRunningDemoPods, createTestContext } from './fixtures/context.ts'
 import { syncSettings } from './settings.ts'
@@ -44,6 +45,20 @@ test('the passkey mode and denied networks are set from the spec, and not writte
   w.currentTimeMs += 120_000
   await syncSettings(w, lists, 'ns', 'demo')
   assert.equal(requests.length, 2)
+})
+
+test('a setting that the cluster rejects becomes a warning, and the others are applied', async () => {
+  const w = createTestContext()
+  const { lists, requests } = fakeLeaderSettingsClient()
+  const setSettings: typeof lists.setSettings = (at, desired) =>
+    desired.presence
+      ? Promise.reject(new ConnectError('too old', Code.InvalidArgument))
+      : lists.setSettings(at, desired)
+  createDemoCluster(w, { presence: true, allowClients: ['-qB', '-TR'] }, { leader: 'demo-0', term: 3 })
+  createRunningDemoPods(w, 1)
+  await syncSettings(w, { ...lists, setSettings }, 'ns', 'demo')
+  assert.deepEqual(requests, ['demo-0 {"allowClients":"-qB,-TR"}'])
+  assert.ok(w.writeAndEventLog.some((line) => line.includes('too old')))
 })
 
 test('settings that the spec omits keep their manually set values', async () => {

@@ -2,6 +2,7 @@
 // initial values at bootstrap, so later changes are sent to the leader and need no restart. The settings are
 // rechecked when the spec or the leader changes, and periodically.
 
+import { Code, ConnectError } from '@connectrpc/connect'
 import { formatCount } from '@skep/wire/format.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
@@ -37,22 +38,37 @@ export async function syncSettings(
   const pod = replicaPodsOf(context.api, resource).find((p) => p.metadata.name === status.leader)
   const at = pod === undefined ? null : controlApiAddressOf(resource, pod)
   if (at === null) return
-  const { allowPrivate, passkeys } = withSpecDefaults(spec)
-  // If the spec omits the passkey mode, keep the value that was set with `skep ctl settings`.
-  const desired = { allowPrivate, ...(passkeys === undefined ? {} : { passkeys }) }
+  const { allowPrivate, passkeys, presence, hideOwnPeers, allowClients, denyClients } = withSpecDefaults(spec)
+  const clients = { allowClients: allowClients?.join(), denyClients: denyClients?.join() }
+  const desired = { allowPrivate, passkeys, presence, hideOwnPeers, ...clients }
   const current = await lists.getSettings(at)
   const changed = (Object.keys(desired) as (keyof typeof desired)[]).filter(
-    (key) => current[key] !== desired[key],
+    // If the spec omits a setting, keep the value that was set with `skep ctl settings`.
+    (key) => desired[key] !== undefined && current[key] !== desired[key],
   )
-  if (changed.length > 0) {
-    await lists.setSettings(at, Object.fromEntries(changed.map((key) => [key, desired[key]])))
+  const applied: string[] = []
+  for (const key of changed)
+    await lists.setSettings(at, { [key]: desired[key] }).then(
+      () => applied.push(`${key} is ${desired[key]}`),
+      // A cluster rejects a new setting until its upgrade is complete. That must not delay the others.
+      async (error: unknown) => {
+        const { code, rawMessage: message } = ConnectError.from(error)
+        if (code !== Code.InvalidArgument) throw error
+        await context.api.recordEvent({
+          regarding: resource,
+          type: 'Warning',
+          reason: 'SettingRejected',
+          message,
+        })
+      },
+    )
+  if (applied.length > 0)
     await context.api.recordEvent({
       regarding: resource,
       type: 'Normal',
       reason: 'SettingChanged',
-      message: `updated settings: ${changed.map((key) => `${key} is ${desired[key]}`).join(', ')}`,
+      message: `updated settings: ${applied.join(', ')}`,
     })
-  }
   await syncDeniedNetworks(context, lists, at, resource, spec.denyNetworks)
   state.lastSettingsSync = { generationLeaderAndTerm: of, recordedAtMs: context.nowMs() }
 }

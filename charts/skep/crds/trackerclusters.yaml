@@ -503,6 +503,33 @@ spec:
                     - "off"
                     - optional
                     - required
+                presence:
+                  description: Report the sessions of passkeys in the transfer feed. If unset, the value set with `skep ctl
+                    settings` applies.
+                  type: boolean
+                hideOwnPeers:
+                  description: Give no client the peers of its own passkey. If unset, the value set with `skep ctl settings`
+                    applies.
+                  type: boolean
+                allowClients:
+                  description: Peer ID prefixes of the only clients to serve, such as "-qB". An empty list allows all. If unset,
+                    the value set with `skep ctl settings` applies.
+                  type: array
+                  items:
+                    type: string
+                    pattern: ^[!-+\x2d-~]+$
+                    maxLength: 20
+                  x-kubernetes-list-type: atomic
+                  maxItems: 200
+                denyClients:
+                  description: Peer ID prefixes of clients to reject. If unset, the value set with `skep ctl settings` applies.
+                  type: array
+                  items:
+                    type: string
+                    pattern: ^[!-+\x2d-~]+$
+                    maxLength: 20
+                  x-kubernetes-list-type: atomic
+                  maxItems: 200
                 denyNetworks:
                   description: Client networks that the tracker does not serve, in CIDR notation such as 192.0.2.0/24. At most
                     1000 entries; [] clears the list. If unset, the list is managed with `skep ctl access
