@@ -28,6 +28,7 @@ import { MATRIX_HOST_COUNT, testFailureMatrix } from './matrix.ts'
 import { borrowHostPair, type Part } from './part.ts'
 import { passkeyHostCount, testPasskeys } from './passkeys.ts'
 import { installProxies, PROXY_HOST_COUNT, testReverseProxies } from './proxies.ts'
+import { siteHostCount, testSite } from './site.ts'
 
 const EXTERNAL_TRACKER_TIMEOUT_MS = 120_000
 /** Number of client pairs that run concurrently. The clients are mostly idle. */
@@ -37,7 +38,7 @@ type Options = { tracker?: string; install: boolean }
 
 const command = suiteCommand(
   'clients',
-  'Test the tracker with aria2, Transmission, qBittorrent, rtorrent and libtorrent. The cluster, failure, passkey, proxy and LAN tests need root.',
+  'Test the tracker with aria2, Transmission, qBittorrent, rtorrent and libtorrent. The cluster, failure, passkey, site, proxy and LAN tests need root.',
 )
   .option('--no-install', 'Do not install missing clients.')
   .option('--tracker <command>', 'Test another tracker on UDP port 6969, for comparison.')
@@ -89,6 +90,7 @@ const hostCounts = {
   failures: MATRIX_HOST_COUNT,
   cluster: hostsNeeded(clients.length),
   passkeys: passkeyHostCount(clients.length),
+  site: siteHostCount(clients.length),
   lan: LAN_HOST_COUNT,
   proxies: PROXY_HOST_COUNT,
 }
@@ -125,6 +127,7 @@ else
     describe('transfers', { concurrency: 1 }, () => {
       testPairs()
       testReverseProxies(newPart('proxies'))
+      testSite(newPart('site'))
       describe('with replicas', { concurrency: true }, () => {
         testClusterFaults(newPart('cluster'))
         testPasskeys(newPart('passkeys'))

@@ -148,7 +148,7 @@ const rtorrent: Client = {
   unsupportedTransports: {},
   ignoresPeersOver: { udp6: 'version 0.9.8 was never seen to use IPv6 peers from a UDP response' },
   needsHost: false,
-  command: ({ torrent, content, home, port, seeding }) => {
+  command: ({ torrent, content, home, port }) => {
     mkdirSync(home, { recursive: true })
     const lines = [
       `session.path.set = ${home}`,
@@ -160,7 +160,8 @@ const rtorrent: Client = {
       'trackers.use_udp.set = yes',
       'system.daemon.set = true',
       `schedule2 = add, 1, 0, "load.start=${torrent}"`,
-      ...(seeding ? ['pieces.hash.on_completion.set = no'] : []),
+      // After that check, version 0.9.8 may hold back its `completed`.
+      'pieces.hash.on_completion.set = no',
     ]
     writeFileSync(join(home, 'rtorrent.rc'), `${lines.join('\n')}\n`)
     return ['rtorrent', '-n', '-o', `import=${join(home, 'rtorrent.rc')}`]

@@ -55,6 +55,13 @@ function writePlaceholderTorrent(home: string): string {
   return path
 }
 
+/** Pauses a torrent, which announces `stopped`. Resolves with its uploaded bytes, as Transmission counts. */
+export async function pauseInTransmission(instance: ClientInstance, hash: string): Promise<number> {
+  await callRpc(instance, 'torrent-stop', { ids: [hash] })
+  const { torrents } = await callRpc(instance, 'torrent-get', { ids: [hash], fields: ['uploadedEver'] })
+  return (torrents as { uploadedEver: number }[])[0]!.uploadedEver
+}
+
 export const transmission: ClientDriver = {
   name: 'transmission',
   command({ content, home, port, apiPort }) {

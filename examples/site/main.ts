@@ -1,0 +1,148 @@
+// Connects a private site's database (schema.sql) to Skep. It imports the users and torrents, keeps `users`,
+// `peers` and `history` up to date from the feed, and bars users below a ratio. It may be killed at any time.
+// Usage: SKEP_TOKEN=OPERATOR_TOKEN node main.ts site.db http://127.0.0.1:8169 [OTHER_REPLICA...]
+
+import { readFileSync } from 'node:fs'
+import { DatabaseSync } from 'node:sqlite'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+const MIN_RATIO = 0.5
+/** The ratio applies only after this many downloaded bytes. */
+const GRACE_BYTES = Number(process.env.GRACE_BYTES ?? 5e9)
+const MAX_PEERS = 3
+const USERS_PER_CALL = 2000
+const TORRENTS_PER_CALL = 50_000
+
+/** The API's JSON omits zero values. It has 64-bit numbers as text, and bytes in base64. */
+type Line = {
+  time?: number
+  name?: string
+  infoHash?: string
+  uploadedBytes?: string
+  downloadedBytes?: string
+  seedSeconds?: number
+  completed?: boolean
+  event?: string
+  session?: { id: string; peerId: string; address?: string; port?: number; leftBytes?: string }
+}
+type Page = { transfers?: Line[]; nextCursor: string; sessions?: Line[]; nextPageToken?: string }
+
+const [file, ...urls] = process.argv.slice(2)
+const db = new DatabaseSync(file!, { timeout: 60_000 })
+db.exec(readFileSync(new URL('schema.sql', import.meta.url), 'utf8'))
+const sql = db.createTagStore()
+const insertPeer = db.prepare('REPLACE INTO peers VALUES (?, ?, ?, ?, ?, ?, ?, ?)')
+const insertListed = db.prepare('INSERT INTO listed VALUES (?, ?, ?, ?, ?, ?, ?, ?)')
+
+await importUsers(true)
+for (const batch of batchesOf(sql.all`SELECT info_hash FROM torrents`, TORRENTS_PER_CALL)) {
+  const entries = batch.map((row) => Buffer.from(String(row.info_hash), 'hex').toString('base64'))
+  await call('ChangeAccess', { list: 'ACCESS_LIST_ALLOW', operation: 'ACCESS_OPERATION_ADD', entries })
+}
+await call('ChangeSettings', { passkeys: 'PASSKEY_MODE_REQUIRED', presence: true, hideOwnPeers: true })
+console.log('imported the users and torrents')
+
+for (;;) {
+  const { cursor, needs_resync } = sql.get`SELECT * FROM feed`!
+  const { transfers = [], nextCursor } = await call('ReadTransfers', { cursor, presence: true }).catch(
+    skipGap,
+  )
+  // The lines and their cursor are stored together, so each byte counts once.
+  db.exec('BEGIN IMMEDIATE')
+  for (const line of transfers) applyLine(line)
+  sql.run`UPDATE feed SET cursor = ${nextCursor}`
+  db.exec('COMMIT')
+  if (transfers.length > 0 || nextCursor !== cursor) continue
+  if (needs_resync) await replacePeers(nextCursor)
+  await importUsers(false)
+  await sleep(1000)
+}
+
+function applyLine(line: Line): void {
+  const { name = '', event, session, time = 0, seedSeconds = 0 } = line
+  if (event === 'SESSION_EVENT_RESYNC') return void sql.run`UPDATE feed SET needs_resync = 1`
+  if (event === 'SESSION_EVENT_STOPPED' || event === 'SESSION_EVENT_EXPIRED')
+    sql.run`DELETE FROM peers WHERE id = ${session!.id}`
+  else if (session) insertPeer.run(...peerRowOf(line))
+  const [hash, up, down] = [
+    toHex(line.infoHash),
+    Number(line.uploadedBytes ?? 0),
+    Number(line.downloadedBytes ?? 0),
+  ]
+  if (up + down + seedSeconds === 0 && !line.completed) return
+  const factor = sql.get`SELECT download_factor FROM torrents WHERE info_hash = ${hash}`?.download_factor ?? 1
+  sql.run`UPDATE users SET uploaded = uploaded + ${up}, downloaded = downloaded + round(${down} * ${factor})
+    WHERE name = ${name}`
+  sql.run`INSERT INTO history
+    VALUES (${name}, ${hash}, ${up}, ${down}, ${seedSeconds}, ${line.completed ? time : null})
+    ON CONFLICT DO UPDATE SET uploaded = uploaded + ${up}, downloaded = downloaded + ${down},
+      seed_seconds = seed_seconds + ${seedSeconds}, completed_at = ifnull(completed_at, excluded.completed_at)`
+}
+
+function peerRowOf({ name = '', infoHash, session, time = 0 }: Line) {
+  const { id, peerId, address = '', port = 0, leftBytes = 0 } = session!
+  return [id, name, toHex(infoHash), toHex(peerId), address, port, Number(leftBytes), time]
+}
+
+/** Replaces `peers` with the live sessions. The lines after `cursor` correct what changes meanwhile. */
+async function replacePeers(cursor: string): Promise<void> {
+  for (let pageToken: string | undefined = ''; pageToken !== undefined; ) {
+    const page = await call('ListSessions', { cursor, pageToken })
+    for (const line of page.sessions ?? []) insertListed.run(...peerRowOf(line))
+    pageToken = page.nextPageToken
+  }
+  db.exec(`BEGIN IMMEDIATE; DELETE FROM peers; REPLACE INTO peers SELECT * FROM listed ORDER BY id;
+    DELETE FROM listed; UPDATE feed SET needs_resync = 0; COMMIT`)
+}
+
+/** Sends the rules of all users, or of those whose ratio has crossed the limit. */
+async function importUsers(all: boolean): Promise<void> {
+  const users = sql.all`SELECT name, passkey,
+    downloaded <= ${GRACE_BYTES} OR uploaded >= downloaded * ${MIN_RATIO} AS allowed
+    FROM users WHERE ${Number(all)} OR allowed != can_download`
+  for (const batch of batchesOf(users, USERS_PER_CALL)) {
+    const rules = { maxPeers: MAX_PEERS, replace: true }
+    const rows = batch.map(({ allowed, ...user }) => ({ ...user, ...rules, canDownload: allowed === 1 }))
+    await call('ImportPasskeys', { rows })
+    for (const { name, allowed } of batch)
+      sql.run`UPDATE users SET can_download = ${allowed!} WHERE name = ${name!} AND can_download != ${allowed!}`
+  }
+}
+
+/** Continues after lost lines, with the cursor that the error names, or from the start of a new cluster. */
+function skipGap(error: Error): Page {
+  const match = /resume with the cursor (\S+)$|without a cursor/.exec(error.message)
+  if (match === null) throw error
+  console.error(error.message)
+  return { nextCursor: match[1] ?? '' }
+}
+
+/** Calls the control API. All calls here are safe to repeat, so it tries one replica after another. */
+async function call(method: string, request: object): Promise<Page> {
+  for (; ; urls.push(urls.shift()!)) {
+    const result = (await fetch(`${urls[0]}/skep.cluster.v1.Cluster/${method}`, {
+      method: 'POST',
+      headers: { authorization: `Bearer ${process.env.SKEP_TOKEN}`, 'content-type': 'application/json' },
+      body: JSON.stringify(request),
+      signal: AbortSignal.timeout(30_000),
+    })
+      .then((response) => response.json())
+      .catch(({ message }) => ({ code: 'unavailable', message }))) as Page & {
+      code?: string
+      message?: string
+    }
+    if (result.code === undefined) return result
+    const problem = `${method} at ${urls[0]}: ${result.message}`
+    if (!['unavailable', 'deadline_exceeded', 'aborted'].includes(result.code)) throw new Error(problem)
+    console.error(problem)
+    await sleep(500)
+  }
+}
+
+function* batchesOf<T>(rows: T[], size: number): Generator<T[]> {
+  for (let at = 0; at < rows.length; at += size) yield rows.slice(at, at + size)
+}
+
+function toHex(base64 = ''): string {
+  return Buffer.from(base64, 'base64').toString('hex')
+}
