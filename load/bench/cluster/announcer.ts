@@ -5,13 +5,15 @@ import { setTimeout as sleep, setImmediate as yieldToEventLoop } from 'node:time
 import { ANNOUNCE, CONNECT } from '@skep/wire/tracker/udp-tracker.ts'
 import { openMmsg } from '../../generator/mmsg.ts'
 import type { PeerPopulation } from '../../generator/model.ts'
-import { writeAnnounce, writeConnect } from '../../generator/requests.ts'
+import { writeAnnounce, writeConnect, writeUint32 } from '../../generator/requests.ts'
 import { type LoadSockets, SEGMENT_BYTES } from '../../generator/sockets.ts'
 import { read32 } from '../../generator/verify.ts'
 
 const HOST = '127.0.0.1'
 const SOURCE_LAYOUT = { addressCount: 1, socketCount: 1 }
 const NUMWANT = 50
+const UPLOADED_LOW_OFFSET = 76
+const URL_DATA_OPTION = 2
 const CONNECT_INTERVAL_MS = 20_000
 /** Longer than the tracker's request timeout, after which no response can come. */
 const DRAIN_TIMEOUT_MS = 4000
@@ -20,7 +22,14 @@ const MAX_BACKLOG_MS = 20
 const TRACKED_REQUESTS = 1 << 20
 
 /** A peer is identified by its torrent and its rank, which must be below 64,000. */
-export type Announce = { readonly torrent: number; readonly rank: number; readonly event: number }
+export type Announce = {
+  readonly torrent: number
+  readonly rank: number
+  readonly event: number
+  readonly uploaded?: number
+  /** The URL data (BEP 41). All announces of a run must have paths of one length. */
+  readonly path?: string
+}
 
 export type Load = {
   readonly replicas: readonly { readonly udpPort: number }[]
@@ -38,6 +47,7 @@ class Target {
   readonly sockets: LoadSockets
   connectionId: [high: number, low: number] | null = null
   queuedCount = 0
+  announceBytes = SEGMENT_BYTES
 
   constructor(port: number) {
     const options = {
@@ -54,7 +64,7 @@ class Target {
   }
 
   flush(): void {
-    if (this.queuedCount > 0) this.sockets.sendSegments(0, this.queuedCount, SEGMENT_BYTES)
+    if (this.queuedCount > 0) this.sockets.sendSegments(0, this.queuedCount, this.announceBytes)
     this.queuedCount = 0
   }
 
@@ -124,15 +134,34 @@ function queueAnnounce(
   announce: Announce,
   transactionId: number,
 ): void {
-  const { sockets, connectionId } = target
-  writeAnnounce(sockets.segmentSendBuffer, target.queuedCount * SEGMENT_BYTES, population, SOURCE_LAYOUT, {
+  const { segmentSendBuffer: out, maxSegments } = target.sockets
+  const at = target.queuedCount * target.announceBytes
+  target.announceBytes = writeLoadAnnounce(out, at, population, announce, transactionId, target.connectionId!)
+  if (++target.queuedCount === maxSegments || at + 2 * target.announceBytes > out.length) target.flush()
+}
+
+/** Writes the datagram of an announce to out[at..], and returns its length. */
+export function writeLoadAnnounce(
+  out: Uint8Array,
+  at: number,
+  population: PeerPopulation,
+  announce: Announce,
+  transactionId: number,
+  connectionId: [high: number, low: number],
+): number {
+  writeAnnounce(out, at, population, SOURCE_LAYOUT, {
     transactionId,
     torrentIndex: announce.torrent,
     peerIndexInTorrent: announce.rank,
     event: announce.event,
     numWant: NUMWANT,
-    connectionIdHigh: connectionId![0],
-    connectionIdLow: connectionId![1],
+    connectionIdHigh: connectionId[0],
+    connectionIdLow: connectionId[1],
   })
-  if (++target.queuedCount === sockets.maxSegments) target.flush()
+  const { uploaded = 0, path } = announce
+  writeUint32(out, at + UPLOADED_LOW_OFFSET, uploaded)
+  if (path === undefined) return SEGMENT_BYTES
+  out.set([URL_DATA_OPTION, path.length], at + SEGMENT_BYTES)
+  out.set(Buffer.from(path), at + SEGMENT_BYTES + 2)
+  return SEGMENT_BYTES + 2 + path.length
 }
