@@ -22,7 +22,7 @@ export type KubeObject = {
     readonly annotations?: Readonly<Record<string, string>>
     readonly finalizers?: readonly string[]
     readonly ownerReferences?: readonly Readonly<Record<string, unknown>>[]
-    readonly managedFields?: readonly { readonly subresource?: string }[]
+    readonly managedFields?: readonly { readonly fieldsV1?: { 'f:spec'?: { 'f:replicas'?: object } } }[]
     readonly creationTimestamp?: string
     readonly deletionTimestamp?: string
   }

@@ -155,7 +155,8 @@ export type ObservedStatefulSet = {
   readonly podTemplateRevision: string
   /** The skep.dev/storage annotation of the volume claim template. */
   readonly storage: string | undefined
-  readonly claimLabels?: Readonly<Record<string, string>> | undefined
+  /** Its skep.dev/metadata annotation. */
+  readonly claimMetadataHash?: string | undefined
 }
 
 export type ObservedPod = {
@@ -193,6 +194,8 @@ export type ObservedVolumeClaim = {
   readonly isTerminating: boolean
   /** Storage size that the PersistentVolumeClaim requests, in bytes, or 0 if unknown. */
   readonly requestedStorageBytes: number
+  /** The size that Skep last asked for, in bytes. A policy or a user may have raised the request. */
+  readonly appliedStorageBytes?: number | null
   /** True if the claim has an owner reference to a TrackerCluster, so that it is deleted with the cluster. */
   readonly isOwnedByCluster: boolean
   /** Set if Skep created the claim and it was never bound. `storage` is its skep.dev/storage annotation. */

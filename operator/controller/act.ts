@@ -25,6 +25,7 @@ import type { ObservedCluster } from '../api/observed.ts'
 import type { ControlApiStep, OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { backupLocationOf } from '../resources/backup.ts'
+import { withSharedOptionsOf } from '../resources/config.ts'
 import { findMismatchPath } from '../resources/drift.ts'
 import { type BackupToRestore, buildReplicaVolumeJob } from '../resources/jobs.ts'
 import { withUserMetadata } from '../resources/metadata.ts'
@@ -62,7 +63,7 @@ export async function executeStep(
         annotations: { [USER_ACTION_ANNOTATIONS.recoverQuorum]: null },
       })
     case 'apply':
-      await applyObjects(writer, step)
+      await applyObjects(writer, observed, step)
       break
     case 'set-size':
       await resizeStatefulSet(writer, observed, step)
@@ -192,12 +193,14 @@ function desiredObjectsOf(
 
 async function applyObjects(
   writer: Writer,
+  { driftedObjects, statefulSet }: ObservedCluster,
   { objects, objectDecisions }: StepOfKind<'apply'>,
 ): Promise<void> {
   const { api } = writer.context
   const { certificate } = existingStateToPreserve(api, writer.trackerCluster)
   const errors: unknown[] = []
-  for (const object of desiredObjectsOf(writer, objectDecisions)) {
+  const desired = desiredObjectsOf(writer, objectDecisions)
+  for (const object of desired) {
     const { kind, metadata } = object
     if (!objects.some((o) => o.kind === kind && o.name === metadata.name)) continue
     // Unless a certificate is being renewed, skip a Secret that already exists on the API server. Otherwise a
@@ -209,9 +212,38 @@ async function applyObjects(
       (await api.getFromServer(kind, metadata.namespace!, metadata.name)) !== null
     )
       continue
-    await writer.apply(object).catch((error) => errors.push(error))
+    const drift = driftedObjects.find((d) => d.kind === kind && d.name === metadata.name)
+    // A restarted pod of the old template must not get options, such as more memory, that need the new one.
+    if (drift?.changesOptions && statefulSet !== null)
+      await writer.dryRun(desired.find((o) => o.kind === 'StatefulSet')!)
+    const live = drift && kind === 'Service' ? api.getCached(kind, metadata.namespace!, metadata.name) : null
+    const { selector } = object.spec ?? {}
+    const isRerouted = live !== null && findMismatchPath(selector, live.spec?.selector, '') !== null
+    await writer
+      .apply(isRerouted ? withOnlyChanged(live, object, { selector }) : object)
+      .catch((error) => errors.push(error))
   }
   if (errors.length > 0) throw errors[0]
+}
+
+/** Returns an apply that changes only these fields of `live`, because the rest of `desired` may be refused. */
+function withOnlyChanged(
+  live: KubeObject,
+  desired: KubeObject,
+  spec: object,
+  annotations: Readonly<Record<string, string>> = {},
+): KubeObject {
+  const { labels = {}, resourceVersion } = live.metadata
+  return {
+    ...desired,
+    metadata: {
+      ...desired.metadata,
+      resourceVersion,
+      labels,
+      annotations: { ...live.metadata.annotations, ...annotations },
+    },
+    spec: { ...live.spec, ...spec },
+  }
 }
 
 async function resizeStatefulSet(
@@ -229,26 +261,23 @@ async function resizeStatefulSet(
     )
   const desired = desiredObjectsOf(writer, step.objectDecisions)
   const config = desired.find((o) => o.kind === 'ConfigMap' && o.metadata.name === configMapName(name))!
-  const { resourceVersion, labels = {}, annotations } = existing.metadata
+  const { resourceVersion } = existing.metadata
   const set = desired.find((o) => o.kind === 'StatefulSet')!
   const size = step.objectDecisions.replicasWhenNotHibernated
-  // Change only the size if the rest of the desired StatefulSet could not be applied.
   const sized = observed.driftedObjects.some(({ kind }) => kind === 'StatefulSet')
-    ? {
-        ...set,
-        metadata: {
-          ...set.metadata,
-          resourceVersion,
-          labels,
-          annotations: { ...annotations, [REPLICA_COUNT_ANNOTATION]: String(size) },
-        },
-        spec: { ...existing.spec, replicas: step.toReplicas },
-      }
+    ? withOnlyChanged(
+        existing,
+        set,
+        { replicas: step.toReplicas },
+        { [REPLICA_COUNT_ANNOTATION]: String(size) },
+      )
     : { ...set, metadata: { ...set.metadata, resourceVersion } }
   await writer.dryRun(sized)
   // New pods must find their options. A later step removes those of a deleted pod.
   if (step.toReplicas > Math.max(step.fromReplicas, observed.bootstrapConfig?.replicas ?? 0))
-    await writer.apply(config)
+    await writer.apply(
+      withSharedOptionsOf(writer.context.api.getCached('ConfigMap', namespace, config.metadata.name), config),
+    )
   await writer.apply(sized)
 }
 

@@ -43,3 +43,24 @@ test('a Job whose pod is refused is recreated with the labels that the user then
   for (const { kind, metadata } of apiServer.objectsByKey.values())
     if (kind !== 'TrackerCluster') assert.equal(metadata.annotations?.owner, 'b', kind)
 })
+
+test('new claims get a changed label, and a policy that removes one causes no further writes', async () => {
+  const context = createTestContext()
+  const { apiServer } = context
+  apiServer.admit = (object) => JSON.parse(JSON.stringify(object).replaceAll('"team":"a",', ''))
+  createDemoCluster(context, { commonLabels: { team: 'a' } })
+  assert.ok(!(await settle(context)).includes('delete StatefulSet demo'))
+  apiServer.updateObject(apiServer.list('TrackerCluster')[0]!, { spec: { commonLabels: { team: 'b' } } })
+  assert.ok((await settle(context)).includes('delete StatefulSet demo'))
+})
+
+test('a field that is reverted once a minute does not make the cluster Degraded', async () => {
+  const context = createTestContext()
+  createDemoCluster(context)
+  for (let i = 0; i < 4; i++) {
+    await settle(context)
+    const service = context.apiServer.get('Service', 'ns', 'demo-udp')!
+    context.apiServer.updateObject(service, { spec: { ...service.spec, type: 'ClusterIP' } })
+    assert.equal((await reconcileCluster(context, 'ns', 'demo'))!.plan.status.lastStep!.count, 1)
+  }
+})

@@ -10,6 +10,7 @@ import {
   REPLICA_COUNT_ANNOTATION,
   REPLICA_ORDINAL_LABEL,
   REQUESTED_STORAGE_ANNOTATION,
+  USER_METADATA_HASH_ANNOTATION,
 } from '../api/labels.ts'
 import { parseOrdinalSuffix } from '../api/names.ts'
 import type {
@@ -40,7 +41,7 @@ export function toObservedStatefulSet(object: ObjectOfKind<'StatefulSet'>): Obse
     podTemplateRevision:
       status?.observedGeneration === object.metadata.generation ? (status?.updateRevision ?? '') : '',
     storage: claimTemplateOf(object)?.metadata.annotations?.[REQUESTED_STORAGE_ANNOTATION],
-    claimLabels: claimTemplateOf(object)?.metadata.labels,
+    claimMetadataHash: claimTemplateOf(object)?.metadata.annotations?.[USER_METADATA_HASH_ANNOTATION],
   }
 }
 
@@ -111,6 +112,9 @@ export function toObservedVolumeClaim(
     isTerminating:
       object.metadata.deletionTimestamp !== undefined || (owner !== undefined && owner.uid !== cluster.uid),
     requestedStorageBytes: parseByteQuantity(object.spec?.resources?.requests?.storage ?? '') ?? 0,
+    appliedStorageBytes: parseByteQuantity(
+      object.metadata.annotations?.[REQUESTED_STORAGE_ANNOTATION]?.split(' ')[0] ?? '',
+    ),
     isOwnedByCluster: owner?.uid === cluster.uid,
     neverBound: neverBoundStateOf(object),
   }

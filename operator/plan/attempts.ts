@@ -19,6 +19,8 @@ export type PlannerCheck = (
 const INITIAL_BACKOFF_MS = 2000
 const MAX_BACKOFF_MS = 30_000
 const FORGET_ATTEMPT_AFTER_MS = 120_000
+/** A step whose effect is undone within this time, as by another controller, counts as without effect. */
+const MIN_EFFECT_MS = 10_000
 
 export type StepChoice = {
   /** The first decision that is not blocked, or null if there is none. */
@@ -35,9 +37,9 @@ export type StepChoice = {
 export function chooseStep(v: PlannerView, checks: readonly PlannerCheck[]): StepChoice {
   // A new spec may have removed the cause of a failure.
   const recent = v.observed.attempts.filter(
-    ({ generation, atMs }) =>
+    ({ generation, atMs, isDue }) =>
       generation === v.observed.trackerCluster.metadata.generation &&
-      v.nowMs - atMs < FORGET_ATTEMPT_AFTER_MS,
+      v.nowMs - atMs < (isDue ? FORGET_ATTEMPT_AFTER_MS : MIN_EFFECT_MS),
   )
   const { first, blocked } = runChecks(v, checks, recent)
   const fresh = first === null || first.decision.step.kind === 'none' ? [] : [first]

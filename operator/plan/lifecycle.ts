@@ -4,10 +4,16 @@
 
 import { formatCount } from '@skep/wire/format.ts'
 import { CLUSTER_FINALIZER } from '../api/labels.ts'
-import { parseOrdinalSuffix } from '../api/names.ts'
 import { formatFieldErrors, validateCluster } from '../api/validate.ts'
 import { recordedOrReportedClusterId } from './decisions.ts'
-import { type PlannerDecision, type PlannerView, podNameOf, resizeStep, waitDecision } from './view.ts'
+import {
+  memberOfPod,
+  type PlannerDecision,
+  type PlannerView,
+  podNameOf,
+  resizeStep,
+  waitDecision,
+} from './view.ts'
 
 export function planClusterDeletion(v: PlannerView): PlannerDecision | null {
   const { metadata } = v.observed.trackerCluster
@@ -269,23 +275,19 @@ function planResumeFromHibernation(v: PlannerView, replicas: number, size: numbe
 }
 
 /** Deletes the volume claims of replicas removed by a scale-down, if spec.storage.retention is Delete. */
-export function planUnusedClaimDeletion(v: PlannerView): PlannerDecision | null {
+export function planUnusedClaimDeletion(v: PlannerView): PlannerDecision[] {
   const { statefulSet } = v.observed
-  if (statefulSet === null || v.leader === null || v.spec.storage.retention !== 'Delete') return null
-  const claim = [...v.claims.values()].find(
+  if (statefulSet === null || v.leader === null || v.spec.storage.retention !== 'Delete') return []
+  const unused = [...v.claims.values()].filter(
     (c) =>
       c.ordinal >= Math.max(statefulSet.replicas, statefulSet.replicasWhenNotHibernated) &&
       !c.isTerminating &&
-      !v.pods.has(c.ordinal),
+      !v.pods.has(c.ordinal) &&
+      memberOfPod(v, c.ordinal) === null,
   )
-  if (
-    claim === undefined ||
-    v.raftMembers.some((m) => parseOrdinalSuffix(v.clusterName, m.name) === claim.ordinal)
-  )
-    return null
-  return {
+  return unused.map((claim) => ({
     step: { kind: 'delete-claim', claimName: claim.name, uid: claim.uid },
     reason: 'ScalingDown',
     message: `deleting the volume of ${podNameOf(v, claim.ordinal)}, which left the cluster, because spec.storage.retention is Delete`,
-  }
+  }))
 }

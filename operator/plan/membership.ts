@@ -99,7 +99,8 @@ export function waitForMembershipChange(v: PlannerView): PlannerDecision | null 
  * Replaces a replica that reports it was removed, or that has long been unknown to the leader. It could never
  * rejoin with its current volume.
  */
-export function planRemovedMemberReplacement(v: PlannerView): PlannerDecision | null {
+export function planRemovedMemberReplacement(v: PlannerView): PlannerDecision[] {
+  const decisions: PlannerDecision[] = []
   for (const [ordinal, r] of v.reports) {
     const pod = v.pods.get(ordinal)
     if (pod === undefined || pod.isTerminating || ordinal >= desiredPodCount(v)) continue
@@ -108,21 +109,24 @@ export function planRemovedMemberReplacement(v: PlannerView): PlannerDecision | 
     const forLong = !pod.isReady && v.nowMs - pod.createdAtMs >= v.spec.replaceAfterSeconds * 1000
     if (r.removalReason === '' && !(unknown && forLong)) continue
     const why = r.removalReason === '' ? `member ID ${r.memberID} is unknown` : r.removalReason
-    return replaceMemberDecision(
-      v,
-      ordinal,
-      'RemovedMemberRunning',
-      `${podNameOf(v, ordinal)} was removed from the cluster (${why})`,
+    decisions.push(
+      replaceMemberDecision(
+        v,
+        ordinal,
+        'RemovedMemberRunning',
+        `${podNameOf(v, ordinal)} was removed from the cluster (${why})`,
+      ),
     )
   }
-  return null
+  return decisions
 }
 
 /**
  * Replaces a replica that has been unreachable from both the operator and the leader for longer than the
  * grace period.
  */
-export function planLostMemberReplacement(v: PlannerView): PlannerDecision | null {
+export function planLostMemberReplacement(v: PlannerView): PlannerDecision[] {
+  const decisions: PlannerDecision[] = []
   const graceMs = v.spec.replaceAfterSeconds * 1000
   for (const [ordinal, since] of [...v.unreachableSinceMs].sort(([a], [b]) => a - b)) {
     if (ordinal >= desiredPodCount(v)) continue
@@ -142,14 +146,16 @@ export function planLostMemberReplacement(v: PlannerView): PlannerDecision | nul
       continue
     const others = votersOf(v).filter((m) => m.podOrdinal !== ordinal)
     if (others.filter((m) => m.isReachableFromLeader).length < majorityOf(votersOf(v).length)) continue
-    return replaceMemberDecision(
-      v,
-      ordinal,
-      'MemberLost',
-      `${podNameOf(v, ordinal)} has been unreachable since ${formatRfc3339(since)}`,
+    decisions.push(
+      replaceMemberDecision(
+        v,
+        ordinal,
+        'MemberLost',
+        `${podNameOf(v, ordinal)} has been unreachable since ${formatRfc3339(since)}`,
+      ),
     )
   }
-  return null
+  return decisions
 }
 
 export function replaceMemberDecision(

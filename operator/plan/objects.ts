@@ -13,8 +13,12 @@ export function planApplyOfDriftedObjects({ objectDecisions, observed }: Planner
   const { driftedObjects } = observed
   const set = driftedObjects.find(({ kind }) => kind === 'StatefulSet')
   const mayApplySet = objectDecisions.mayStartPods && !driftedObjects.some(isNeededByPods)
+  // If only one of a replica's two Services could fail over, an apply would undo that.
+  const rerouted = observed.perReplicaServices.filter(
+    (s) => s.selectedPodOrdinal !== objectDecisions.serviceTargets[s.ordinal],
+  )
   const decisions = driftedObjects
-    .filter((d) => d !== set || mayApplySet)
+    .filter((d) => (d === set ? mayApplySet : !rerouted.some(({ name }) => name === d.name)))
     .map(
       ({ kind, name, isMissing }): PlannerDecision => ({
         step: { kind: 'apply', objects: [{ kind, name }], objectDecisions },

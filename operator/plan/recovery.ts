@@ -227,7 +227,7 @@ function planRestartAfterRecovery(v: PlannerView, r: QuorumRecoveryStatus): Plan
   // While there is no leader, recreate pods that cannot start and have an outdated pod template.
   if (v.leader === null)
     return (
-      planUnstartablePodRecreation(v) ??
+      planUnstartablePodRecreation(v)[0] ??
       waitDecision('Recovering', 'waiting for the surviving replica to become the leader', 1000)
     )
   const annotation = v.observed.trackerCluster.metadata.annotations?.[USER_ACTION_ANNOTATIONS.recoverQuorum]

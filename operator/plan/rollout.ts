@@ -30,20 +30,19 @@ function podsWithOutdatedTemplate(v: PlannerView): ObservedPod[] {
  * Recreates an outdated pod that cannot start, which would otherwise block the template that fixes it. This
  * needs no leader and keeps the volume.
  */
-export function planUnstartablePodRecreation(v: PlannerView): PlannerDecision | null {
-  const pod = podsWithOutdatedTemplate(v).find(
+export function planUnstartablePodRecreation(v: PlannerView): PlannerDecision[] {
+  const pods = podsWithOutdatedTemplate(v).filter(
     (p) =>
       !p.isTerminating &&
       !p.isReady &&
       NOT_RUNNING_REASON_PATTERN.test(p.waitingReason) &&
       !v.reports.has(p.ordinal),
   )
-  if (pod === undefined) return null
-  return {
+  return pods.map((pod) => ({
     step: { kind: 'delete-pod', podName: pod.name, uid: pod.uid, force: false, cause: 'cannot start' },
     reason: 'RollingOut',
     message: `${pod.name} is not running (${pod.waitingReason}) and has an outdated template: recreating the pod and keeping its volume`,
-  }
+  }))
 }
 
 /**

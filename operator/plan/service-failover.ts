@@ -79,13 +79,12 @@ function canReplicaServeClients(v: PlannerView, ordinal: number): boolean {
  * Deletes per-replica Services that are no longer desired, after a scale-down or when the feature is
  * disabled.
  */
-export function planUnusedServiceDeletion(v: PlannerView): PlannerDecision | null {
+export function planUnusedServiceDeletion(v: PlannerView): PlannerDecision[] {
   const last = countReplicasWithOwnServices(v.observed.trackerCluster.spec)
-  const left = v.observed.perReplicaServices.find((s) => s.ordinal >= last)
-  if (left === undefined) return null
-  return {
-    step: { kind: 'delete-service', serviceName: left.name, uid: left.uid },
+  const unused = v.observed.perReplicaServices.filter((s) => s.ordinal >= last)
+  return unused.map(({ name, uid }) => ({
+    step: { kind: 'delete-service', serviceName: name, uid },
     reason: 'Applying',
-    message: `deleting per-replica Service ${left.name}, which is no longer needed`,
-  }
+    message: `deleting per-replica Service ${name}, which is no longer needed`,
+  }))
 }

@@ -2,6 +2,7 @@
 // a mistyped StorageClass or size can be corrected. Bound claims only grow.
 
 import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
+import { userMetadataHashOf } from '../resources/metadata.ts'
 import { describeStorage } from '../resources/statefulset.ts'
 import { replaceMemberDecision } from './membership.ts'
 import { type PlannerDecision, type PlannerView, waitDecision } from './view.ts'
@@ -9,14 +10,12 @@ import { type PlannerDecision, type PlannerView, waitDecision } from './view.ts'
 export function planStorageChange(v: PlannerView): PlannerDecision | null {
   const { statefulSet, volumeClaims, jobs } = v.observed
   const [storage, reason] = [describeStorage(v.spec.storage), 'ChangingStorage']
-  const lacksLabel = Object.keys(v.spec.commonLabels ?? {}).some(
-    (key) => !(key in (statefulSet?.claimLabels ?? {})),
-  )
-  if (statefulSet !== null && (statefulSet.storage !== storage || lacksLabel))
+  const hasOldMetadata = statefulSet?.claimMetadataHash !== userMetadataHashOf(v.spec)
+  if (statefulSet !== null && (statefulSet.storage !== storage || hasOldMetadata))
     return {
       step: { kind: 'orphan-pods', uid: statefulSet.uid, objectDecisions: v.objectDecisions },
       reason,
-      message: `recreating the StatefulSet, so that new claims ${lacksLabel ? 'get spec.commonLabels' : `request ${storage}`}; its pods keep running`,
+      message: `recreating the StatefulSet, so that new claims ${hasOldMetadata ? 'get the common labels and annotations' : `request ${storage}`}; its pods keep running`,
     }
   const claim = volumeClaims.find((c) => c.neverBound !== undefined && c.neverBound.storage !== storage)
   if (claim === undefined) return null
@@ -57,7 +56,9 @@ export function planVolumeExpansion(v: PlannerView): PlannerDecision[] {
  * smallest claim, so that a raise can be taken back although a new replica has got the larger size.
  */
 export function storageSizeOf(v: PlannerView): string | undefined {
-  const own = claimsInUse(v).map((claim) => claim.requestedStorageBytes)
+  const own = claimsInUse(v).map((c) =>
+    Math.min(c.requestedStorageBytes, c.appliedStorageBytes ?? Number.POSITIVE_INFINITY),
+  )
   if (own.length === 0) return v.status.storageSize
   // Each shard validates the size that it inherits.
   const bytes = Math.max(

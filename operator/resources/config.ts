@@ -5,7 +5,12 @@
 
 import type { KubeObject } from '../api/clients.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
-import { ownedObjectMetadata, rootClusterNameOf, shardNumberOf } from '../api/labels.ts'
+import {
+  DESIRED_STATE_HASH_ANNOTATION,
+  ownedObjectMetadata,
+  rootClusterNameOf,
+  shardNumberOf,
+} from '../api/labels.ts'
 import {
   CONTROL_API_PORT,
   configMapName,
@@ -77,6 +82,18 @@ export function readBootstrapConfig(object: KubeObject): ObservedBootstrapConfig
 export function readSharedOptions({ data = {} }: KubeObject): string | undefined {
   const file = Object.keys(data).find((key) => key.endsWith('-0.json'))
   return file && data[file]!.split('\n  "name":')[0]
+}
+
+/** Returns the `desired` ConfigMap with the shared options of the `existing` one. */
+export function withSharedOptionsOf(existing: KubeObject | null, desired: KubeObject): KubeObject {
+  const kept = existing && readSharedOptions(existing)
+  if (!kept || kept === readSharedOptions(desired)) return desired
+  const files = Object.entries(desired.data!).map(([key, text]) => [
+    key,
+    text.replace(readSharedOptions(desired)!, () => kept),
+  ])
+  const annotations = { ...desired.metadata.annotations, [DESIRED_STATE_HASH_ANNOTATION]: 'outdated' }
+  return { ...desired, metadata: { ...desired.metadata, annotations }, data: Object.fromEntries(files) }
 }
 
 /** Returns a hash of the options that require a restart when they change. Join addresses are excluded. */

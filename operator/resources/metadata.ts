@@ -2,6 +2,7 @@
 
 import type { KubeObject } from '../api/clients.ts'
 import type { TrackerClusterSpec } from '../api/types.ts'
+import { nonCryptoHashHex } from '../api/units.ts'
 
 type Metadata = Partial<Record<'labels' | 'annotations', Readonly<Record<string, string>> | undefined>>
 type ObjectOrTemplate = Pick<KubeObject, 'spec'> & { readonly metadata: Metadata }
@@ -21,4 +22,14 @@ export function withUserMetadata<O extends ObjectOrTemplate>(object: O, cluster:
     metadata: { ...metadata, labels, ...(Object.keys(annotations).length > 0 && { annotations }) },
     ...(template && { spec: { ...spec, [template]: withUserMetadata(spec![template] as O, cluster) } }),
   }
+}
+
+/** Returns a hash of the labels and annotations for all objects, or undefined if the spec has none. */
+export function userMetadataHashOf({
+  commonLabels,
+  commonAnnotations,
+}: TrackerClusterSpec): string | undefined {
+  return (
+    (commonLabels ?? commonAnnotations) && nonCryptoHashHex(JSON.stringify([commonLabels, commonAnnotations]))
+  )
 }

@@ -12,11 +12,12 @@ import {
   rootClusterNameOf,
   selectorLabels,
   standardLabels,
+  USER_METADATA_HASH_ANNOTATION,
 } from '../api/labels.ts'
 import { headlessServiceName } from '../api/names.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { withUserMetadata } from './metadata.ts'
+import { userMetadataHashOf, withUserMetadata } from './metadata.ts'
 import { buildPodTemplate } from './pod.ts'
 import { buildMulticastSidecar } from './sidecar.ts'
 
@@ -47,12 +48,19 @@ export function buildStatefulSet(
       persistentVolumeClaimRetentionPolicy: { whenDeleted: 'Retain', whenScaled: 'Retain' },
       selector: { matchLabels: selectorLabels(name, 'replica') },
       template: buildPodTemplate(resource, s, s.multicast.enabled ? [buildMulticastSidecar(s)] : []),
-      volumeClaimTemplates: [
-        existingClaimTemplate ??
-          withUserMetadata(buildVolumeClaim(name, { name: 'data' }, s.storage), resource.spec),
-      ],
+      volumeClaimTemplates: [existingClaimTemplate ?? buildClaimTemplate(name, s)],
     },
   }
+}
+
+function buildClaimTemplate(cluster: string, s: SpecWithDefaults): KubeObject {
+  const claim = withUserMetadata(buildVolumeClaim(cluster, { name: 'data' }, s.storage), s)
+  const hash = userMetadataHashOf(s)
+  const annotations = {
+    ...claim.metadata.annotations,
+    ...(hash && { [USER_METADATA_HASH_ANNOTATION]: hash }),
+  }
+  return { ...claim, metadata: { ...claim.metadata, annotations } }
 }
 
 /** Returns the claim of one of the cluster's replicas, or the template for them. */

@@ -120,13 +120,17 @@ test('a cluster scales while a policy refuses its new pod template', async () =>
       faultPhaseSeconds: 121,
       scriptedSpecChanges: [
         { atSeconds: 0, spec: SPEC },
-        { atSeconds: 40, spec: { replicas: 5, image: { tag: '1.2.1' }, storage: { size: '4Gi' } } },
+        {
+          atSeconds: 40,
+          spec: { replicas: 5, image: { tag: '1.2.1' }, memory: '1Gi', storage: { size: '4Gi' } },
+        },
         { atSeconds: 120, spec: { image: { tag: '1.2.0' } } },
       ],
       onFaultPhaseTick(sim, seconds) {
         if (seconds !== 119) return
         assert.equal(sim.raftGroup.voters().length, 5)
-        assert.match(conditionOf(sim, 'Stalled').message, /StatefulSet t.*image is not signed/)
+        assert.match(conditionOf(sim, 'Stalled').message, /image is not signed/)
+        assert.match(sim.apiServer.get('ConfigMap', 'n', 't-config')!.data!['t-4.json']!, /512Mi/)
       },
     },
     (object) => {
@@ -151,5 +155,23 @@ test('the conditions name a field that a policy resets', async () => {
     },
     (object) =>
       Number(object.spec?.replicas) > 3 ? { ...object, spec: { ...object.spec, replicas: 3 } } : object,
+  )
+})
+
+test('per-replica Services fail over while a policy refuses their new type', async () => {
+  await simulate(
+    {
+      faultPhaseSeconds: 101,
+      scriptedSpecChanges: [
+        { atSeconds: 0, spec: SPEC },
+        { atSeconds: 40, spec: { services: { ...SPEC.services, udp: { type: 'NodePort' } } } },
+        { atSeconds: 100, spec: SPEC },
+      ],
+      onFaultPhaseTick: (sim, seconds) => seconds === 60 && loseNodeOf(sim, 't-1'),
+    },
+    (object) => {
+      if (object.spec?.type === 'NodePort') throw new Error(REFUSAL_REASON)
+      return object
+    },
   )
 })

@@ -5,7 +5,9 @@ that the CRD defaults apply. An empty denyNetworks list is kept, because omittin
 {{- define "skep.prune" -}}
 {{- $pruned := dict -}}
 {{- range $key, $value := . -}}
-{{- if kindIs "map" $value -}}
+{{- if has $key (list "commonLabels" "commonAnnotations") -}}
+{{- if $value -}}{{- $_ := set $pruned $key $value -}}{{- end -}}
+{{- else if kindIs "map" $value -}}
 {{- $inner := include "skep.prune" $value | fromYaml -}}
 {{- if $inner -}}{{- $_ := set $pruned $key $inner -}}{{- end -}}
 {{- else if kindIs "slice" $value -}}

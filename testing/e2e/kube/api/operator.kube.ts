@@ -12,6 +12,8 @@ import { selectorLabels } from '@skep/operator/api/labels.ts'
 import type { TrackerBackup, TrackerCluster } from '@skep/operator/api/types.ts'
 import type { AccessListClient } from '@skep/operator/controller/access-lists.ts'
 import type { ReconcileContext } from '@skep/operator/controller/context.ts'
+import { releaseReplicasField } from '@skep/operator/controller/external-replicas.ts'
+import { createTestContext } from '@skep/operator/controller/fixtures/context.ts'
 import { issueCertificate } from '@skep/operator/controller/issuer.ts'
 import { observeCluster } from '@skep/operator/controller/observe.ts'
 import { reconcilePolicy } from '@skep/operator/controller/policy.ts'
@@ -354,9 +356,25 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       assert.equal(await run('upgrade', '--reuse-values', '--set', 'cluster.replicas=external'), '3')
       await kubectl('scale', `tc/${helm}-skep`, '--replicas=9')
       assert.equal(await run('upgrade', '--reuse-values'), '9')
-      const back = await runProgram([server.tools[helm], 'rollback', helm, '--kubeconfig', server.kubeconfig])
-      assert.equal(back.code, 0, back.err)
-      assert.equal(await kubectl('get', `tc/${helm}-skep`, '-o', 'jsonpath={.spec.replicas}'), '9')
+      const rollBackTo = async (revision: string): Promise<string> => {
+        const done = await runProgram([
+          server.tools[helm],
+          'rollback',
+          helm,
+          revision,
+          '--kubeconfig',
+          server.kubeconfig,
+        ])
+        assert.equal(done.code, 0, done.err)
+        return await kubectl('get', `tc/${helm}-skep`, '-o', 'jsonpath={.spec.replicas}')
+      }
+      assert.equal(await rollBackTo('4'), '9')
+      // Revision 2 had to repeat the number.
+      const release = () => releaseReplicasField({ ...createTestContext(), api }, 'default', `${helm}-skep`)
+      await release()
+      assert.equal(await rollBackTo('2'), '5')
+      await release()
+      assert.equal(await rollBackTo('4'), helm === 'helm4' ? '5' : '3')
     })
 
   test('an older CRD stops all reconciles, and the hidden field is back after the CRD is restored', async () => {
