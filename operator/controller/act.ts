@@ -226,7 +226,9 @@ async function applyObjects(
   if (errors.length > 0) throw errors[0]
 }
 
-/** Returns an apply that changes only these fields of `live`, because the rest of `desired` may be refused. */
+/**
+ * Returns an apply that changes only these fields of `live`, because the rest of `desired` may be refused.
+ */
 function withOnlyChanged(
   live: KubeObject,
   desired: KubeObject,

@@ -45,7 +45,9 @@ export type ClusterReconcileState = {
   pinnedCertificates: readonly string[]
   attempts: readonly StepAttempt[]
   readonly admitted: AdmittedObjects
-  /** A status that could not be written, and the UID and status of the stored resource at that time, as JSON. */
+  /**
+   * A status that could not be written, and the UID and status of the stored resource at that time, as JSON.
+   */
   unsavedStatus: { readonly status: TrackerClusterStatus; readonly stored: string } | null
   /** The cached Nodes and the namespace's Pod Security level, which determine whether multicast can work. */
   multicastCache: {

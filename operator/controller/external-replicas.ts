@@ -1,6 +1,6 @@
-// Leaves `spec.replicas` without a field manager while `kubectl scale` or an autoscaler sets it. With a scaler
-// as its manager, Helm's server-side apply of a revision with another number would conflict. With Helm as its
-// manager, a revision without a number would reset it.
+// Leaves `spec.replicas` without a field manager while `kubectl scale` or an autoscaler sets it. With a
+// scaler as its manager, Helm's server-side apply of a revision with another number would conflict. With Helm
+// as its manager, a revision without a number would reset it.
 
 import type { KubeObject } from '../api/clients.ts'
 import { EXTERNAL_REPLICAS_ANNOTATION } from '../api/labels.ts'

@@ -105,7 +105,8 @@ function candidateOf(
   const { generation } = v.observed.trackerCluster.metadata
   return {
     decision,
-    // The effect of a first attempt may not be visible yet. Only for an apply does that endanger no other step.
+    // The effect of a first attempt may not be visible yet. Only for an apply does that endanger no other
+    // step.
     isBlocked: count > 1 || (error !== '' && step.kind === 'apply'),
     dueAtMs: atMs + Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** (count - 1)),
     next: {

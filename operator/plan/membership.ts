@@ -3,7 +3,7 @@
 // after the grace period, and the cluster shrinks only when its desired size does.
 
 import { formatCount } from '@skep/wire/format.ts'
-import type { ReplicaStatusReport } from '../api/observed.ts'
+import type { ObservedPod, ReplicaStatusReport } from '../api/observed.ts'
 import { formatRfc3339, largestOddAtMost, majorityOf } from '../api/units.ts'
 import {
   chooseNextLeader,
@@ -310,12 +310,14 @@ function ordinalSortKey(m: RaftMemberWithHealth): number {
 }
 
 function learnersReadyForPromotion(v: PlannerView): RaftMemberWithHealth[] {
+  // With a short log, a learner seems to have caught up while it still receives a large snapshot.
+  const isServing = (pod: ObservedPod | undefined) => pod?.isReady && !pod.isTerminating
   return v.raftMembers
     .filter(
       (m) => !m.isVoter && m.isCaughtUp && m.replacedMemberID === '0' && !m.isDiskFailing && !m.isDraining,
     )
     .filter((m) => m.podOrdinal !== null && m.podOrdinal < v.desiredScale.replicas)
-    .filter((m) => !leavingMembersOf(v).includes(m) && !v.pods.get(m.podOrdinal!)?.isTerminating)
+    .filter((m) => !leavingMembersOf(v).includes(m) && isServing(v.pods.get(m.podOrdinal!)))
 }
 
 /** Returns the members that still serve, although the StatefulSet no longer includes their pods. */

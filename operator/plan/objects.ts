@@ -1,5 +1,5 @@
-// Planner checks that keep the owned objects and Jobs as the spec describes them. Each object is a step of its
-// own, so that the API server's refusal of one does not hold back the others.
+// Planner checks that keep the owned objects and Jobs as the spec describes them. Each object is a step of
+// its own, so that the API server's refusal of one does not hold back the others.
 
 import type { DriftedObject } from '../api/observed.ts'
 import { type PlannerDecision, type PlannerView, waitDecision } from './view.ts'

@@ -113,7 +113,9 @@ function dependent(check: PlannerCheck, reasons: readonly string[]): PlannerChec
   return (v, blocked) => (blocked.some(({ reason }) => reasons.includes(reason)) ? null : check(v, blocked))
 }
 
-/** False if the new template is not in place, or if a restart would lack the replicas that are to cover it. */
+/**
+ * False if the new template is not in place, or if a restart would lack the replicas that are to cover it.
+ */
 function mayRollOut(v: PlannerView, blocked: readonly PlannerDecision[]): boolean {
   const needsMore = needsSurgePod(v) || votersOf(v).length === 1
   return (

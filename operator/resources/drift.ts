@@ -13,7 +13,9 @@ import { parseQuantity } from '../api/units.ts'
 export class AdmittedObjects {
   private readonly byName = new Map<string, { readonly hash: string | undefined; readonly fields: unknown }>()
 
-  /** Records the response to an apply. Returns the path of the first field that the server changed, or null. */
+  /**
+   * Records the response to an apply. Returns the path of the first field that the server changed, or null.
+   */
   record(desired: KubeObject, response: KubeObject): string | null {
     const { apiVersion: _, kind, ...fields } = desired
     const { resourceVersion: __, ...metadata } = desired.metadata

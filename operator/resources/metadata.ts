@@ -8,8 +8,9 @@ type Metadata = Partial<Record<'labels' | 'annotations', Readonly<Record<string,
 type ObjectOrTemplate = Pick<KubeObject, 'spec'> & { readonly metadata: Metadata }
 
 /**
- * Returns the object with `spec.commonLabels` and `spec.commonAnnotations`, also in its Job and pod templates.
- * A pod template gets those of `spec.pod` too. The operator's own entries win, because selectors need them.
+ * Returns the object with `spec.commonLabels` and `spec.commonAnnotations`, also in its Job and pod
+ * templates. A pod template gets those of `spec.pod` too. The operator's own entries win, because selectors
+ * need them.
  */
 export function withUserMetadata<O extends ObjectOrTemplate>(object: O, cluster: TrackerClusterSpec): O {
   const { metadata, spec } = object

@@ -1,6 +1,7 @@
 // Simulates an external load balancer. Polls the API server for a Service's node port and for the nodes that
 // have a ready endpoint. It has no targets until both are known. If the Service has a
-// `healthCheckNodePort`, the balancer chooses the nodes by slow health checks instead, as that of a cloud does.
+// `healthCheckNodePort`, the balancer chooses the nodes by slow health checks instead, as that of a cloud
+// does.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
