@@ -118,15 +118,25 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     ['multicast', { multicast: { enabled: true, interface: 'eth1' } }],
     ['host', { hostNetwork: true, topologySpread: { nodes: 'Required', zones: 'Required' } }],
   ] as const)
-    test(`${name}: one reconcile creates all objects, and they show no drift`, async () => {
+    test(`${name}: one reconcile for each object creates them all, and they show no drift`, async () => {
       const resource = await create(name, spec)
-      const first = await reconcileCluster(context, 'default', name)
-      assert.equal(first?.plan.step.kind, 'apply')
-      assert.equal(first?.wroteStatus, true)
-      const seen = await waitUntil(async () => {
-        const now = await observeCluster(context, api.getCached('TrackerCluster', 'default', name)!)
-        return now.staleCacheReason === null ? now : null
-      })
+      const observe = () =>
+        waitUntil(async () => {
+          const now = await observeCluster(context, api.getCached('TrackerCluster', 'default', name)!)
+          return now.staleCacheReason === null ? now : null
+        })
+      let seen = await observe()
+      for (const missing of seen.driftedObjects) {
+        const { plan, wroteStatus, stepError } = (await reconcileCluster(context, 'default', name))!
+        assert.deepEqual(
+          [plan.message, wroteStatus, stepError],
+          [`creating ${missing.kind} ${missing.name}`, true, null],
+        )
+        seen = await observe()
+      }
+      // Without its memory of the responses, the operator must find the objects as it built them.
+      context.clusterStates.clear()
+      seen = await observe()
       const wrong = seen.driftedObjects.map((d) => `${d.kind} ${d.name} absent=${d.isMissing}`)
       assert.deepEqual(wrong, [])
       assert.equal(seen.networkKey?.keyIds.length, 1)
