@@ -144,7 +144,7 @@ export async function createComponents(
     membersMachine,
     roster: new MemberRoster({
       members: membersMachine,
-      isMemberDraining: (id) => statusReports.reportOf(id)?.draining === true,
+      isMemberDraining: (id) => statusReports.isDraining(id),
       standaloneShortId: network === null ? (options.id ?? 0) : 0,
     }),
     changeFeed,

@@ -55,6 +55,6 @@ function pickNextLeaderId(parts: ReplicaComponents): number {
   const view = buildClusterView(parts)
   return member.leadershipTransfers.pickNextLeaderId(
     clock.now(),
-    (id) => isVoter(view, id) && isCaughtUp(view, id) && statusReports.reportOf(id)?.draining !== true,
+    (id) => isVoter(view, id) && isCaughtUp(view, id) && !statusReports.isDraining(id),
   )
 }

@@ -185,6 +185,11 @@ export class MemberReports {
     )
   }
 
+  /** Unlike `reportOf`, this builds no report, so it is cheap enough for every tick. */
+  isDraining(id: number): boolean {
+    return id === this.options.memberId ? this.draining : this.reportsByMember.get(id)?.draining === true
+  }
+
   reportOf(id: number): MemberReport | null {
     return id === this.options.memberId ? this.ownReport() : (this.reportsByMember.get(id) ?? null)
   }
