@@ -109,12 +109,14 @@ async function importUsers(all: boolean): Promise<void> {
   }
 }
 
-/** Continues after lost lines, with the cursor that the error names, or from the start of a new cluster. */
+/** Continues after lost lines, with the cursor that the error names. */
 function skipGap(error: Error): Page {
-  const match = /resume with the cursor (\S+)$|without a cursor/.exec(error.message)
-  if (match === null) throw error
+  if (error.cause !== 'out_of_range' && error.cause !== 'failed_precondition') throw error
   console.error(error.message)
-  return { nextCursor: match[1] ?? '' }
+  const [, nextCursor] = error.message.split('resume with the cursor ')
+  // A cursor of another cluster needs a decision: after a restore, clear it in the table `feed`.
+  if (nextCursor === undefined) throw error
+  return { nextCursor }
 }
 
 /** Calls the control API. All calls here are safe to repeat, so it tries one replica after another. */
@@ -133,7 +135,8 @@ async function call(method: string, request: object): Promise<Page> {
     }
     if (result.code === undefined) return result
     const problem = `${method} at ${urls[0]}: ${result.message}`
-    if (!['unavailable', 'deadline_exceeded', 'aborted'].includes(result.code)) throw new Error(problem)
+    if (!['unavailable', 'deadline_exceeded', 'aborted'].includes(result.code))
+      throw new Error(problem, { cause: result.code })
     console.error(problem)
     await sleep(500)
   }

@@ -5,7 +5,7 @@ import { CTRL_CLIENT_LISTS_OFFSET, CTRL_SETTINGS_OFFSET } from './layout.ts'
 
 /** The checksum is 0 if both lists are empty. */
 const CHECKSUM_OFFSET = CTRL_SETTINGS_OFFSET + 10
-export const MAX_CLIENT_LIST_CHARS = 1800
+const MAX_CLIENT_LIST_CHARS = 1800
 
 type ClientLists = readonly [allowed: string, denied: string]
 
