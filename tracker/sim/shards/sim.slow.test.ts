@@ -10,9 +10,10 @@ import { runShardSimulation } from './run.ts'
 const MAX_SEEDS_PER_CANARY = 300
 /** The seeds that last found the rare bugs. Their search starts there instead of at 1. */
 const FIRST_SEEDS: Record<string, number> = {
-  'apply-ignores-ownership': 87,
-  'slots-stay-with-a-removed-shard': 49,
-  'recovered-source-forgets-its-attempts': 214,
+  'apply-ignores-ownership': 127,
+  'slots-stay-with-a-removed-shard': 125,
+  'recovered-source-forgets-its-attempts': 399,
+  'moved-sessions-need-no-resync': 28,
   'moving-hybrid-is-served': 89,
 }
 
