@@ -1,5 +1,6 @@
-// Connects a private site's database (schema.sql) to Skep. It imports the users and torrents, keeps `users`,
-// `peers` and `history` up to date from the feed, and bars users below a ratio. It may be killed at any time.
+// Connects a private site's database (schema.sql) to Skep. It sends new torrents and changed users, keeps
+// `users`, `peers` and `history` up to date from the feed, and bars users below a ratio. It does not notice
+// deleted rows, so ban a user with the column `banned`. It may be killed at any time.
 // Usage: SKEP_TOKEN=OPERATOR_TOKEN node main.ts site.db http://127.0.0.1:8169 [OTHER_REPLICA...]
 
 import { readFileSync } from 'node:fs'
@@ -34,11 +35,8 @@ const sql = db.createTagStore()
 const insertPeer = db.prepare('REPLACE INTO peers VALUES (?, ?, ?, ?, ?, ?, ?, ?)')
 const insertListed = db.prepare('INSERT INTO listed VALUES (?, ?, ?, ?, ?, ?, ?, ?)')
 
-await importUsers(true)
-for (const batch of batchesOf(sql.all`SELECT info_hash FROM torrents`, TORRENTS_PER_CALL)) {
-  const entries = batch.map((row) => Buffer.from(String(row.info_hash), 'hex').toString('base64'))
-  await call('ChangeAccess', { list: 'ACCESS_LIST_ALLOW', operation: 'ACCESS_OPERATION_ADD', entries })
-}
+await syncUsers()
+await syncTorrents()
 await call('ChangeSettings', { passkeys: 'PASSKEY_MODE_REQUIRED', presence: true, hideOwnPeers: true })
 console.log('imported the users and torrents')
 
@@ -54,7 +52,8 @@ for (;;) {
   db.exec('COMMIT')
   if (transfers.length > 0 || nextCursor !== cursor) continue
   if (needs_resync) await replacePeers(nextCursor)
-  await importUsers(false)
+  await syncUsers()
+  await syncTorrents()
   await sleep(1000)
 }
 
@@ -95,18 +94,40 @@ async function replacePeers(cursor: string): Promise<void> {
     DELETE FROM listed; UPDATE feed SET needs_resync = 0; COMMIT`)
 }
 
-/** Sends the rules of all users, or of those whose ratio has crossed the limit. */
-async function importUsers(all: boolean): Promise<void> {
-  const users = sql.all`SELECT name, passkey,
-    downloaded <= ${GRACE_BYTES} OR uploaded >= downloaded * ${MIN_RATIO} AS allowed
-    FROM users WHERE ${Number(all)} OR allowed != can_download`
+/** Sends the users who are new, or whose passkey, ban or permission to download has changed. */
+async function syncUsers(): Promise<void> {
+  const users = sql.all`SELECT name, passkey, banned, allowed, concat_ws(' ', passkey, banned, allowed) AS state
+    FROM (SELECT *, downloaded <= ${GRACE_BYTES} OR uploaded >= downloaded * ${MIN_RATIO} AS allowed FROM users)
+    WHERE synced IS NOT state`
   for (const batch of batchesOf(users, USERS_PER_CALL)) {
-    const rules = { maxPeers: MAX_PEERS, replace: true }
-    const rows = batch.map(({ allowed, ...user }) => ({ ...user, ...rules, canDownload: allowed === 1 }))
-    await call('ImportPasskeys', { rows })
-    for (const { name, allowed } of batch)
-      sql.run`UPDATE users SET can_download = ${allowed!} WHERE name = ${name!} AND can_download != ${allowed!}`
+    const json = JSON.stringify(batch)
+    // After a kill during the calls, it is unknown what Skep has.
+    sql.run`UPDATE users SET synced = NULL WHERE name IN (SELECT value ->> 'name' FROM json_each(${json}))`
+    const rows = []
+    for (const { name, passkey, banned, allowed } of batch)
+      if (banned) await call('RevokePasskey', { name }).catch(ignoreNotFound)
+      else rows.push({ name, passkey, canDownload: allowed === 1, maxPeers: MAX_PEERS, replace: true })
+    if (rows.length > 0) await call('ImportPasskeys', { rows })
+    sql.run`UPDATE users SET synced = value ->> 'state', can_download = value ->> 'allowed'
+      FROM json_each(${json}) WHERE name = value ->> 'name'`
   }
+}
+
+/** Adds the new torrents to the allow list. */
+async function syncTorrents(): Promise<void> {
+  const hashes = sql.all`SELECT info_hash FROM torrents WHERE synced IS NULL`.map((row) =>
+    String(row.info_hash),
+  )
+  for (const batch of batchesOf(hashes, TORRENTS_PER_CALL)) {
+    const entries = batch.map((hash) => Buffer.from(hash, 'hex').toString('base64'))
+    await call('ChangeAccess', { list: 'ACCESS_LIST_ALLOW', operation: 'ACCESS_OPERATION_ADD', entries })
+    sql.run`UPDATE torrents SET synced = 1
+      WHERE info_hash IN (SELECT value FROM json_each(${JSON.stringify(batch)}))`
+  }
+}
+
+function ignoreNotFound(error: Error): void {
+  if (error.cause !== 'not_found') throw error
 }
 
 /** Continues after lost lines, with the cursor that the error names. */

@@ -350,7 +350,14 @@ export class AnnouncePipeline {
 
   /** Chooses the interval, and returns `outcome`. Returns a failure for a leecher that may not download. */
   private succeed({ words, at }: AnnounceRequest, outcome: number): number {
-    if (this.isDownloadDenied(words, at)) return this.unauthorized(DOWNLOAD_NOT_ALLOWED)
+    if (this.checksCredentials) {
+      if (this.isDownloadDenied(words, at)) return this.unauthorized(DOWNLOAD_NOT_ALLOWED)
+      // A client with port 0 takes no place under a peer limit, but could use outgoing connections.
+      if (change.hasPortZero(words[at]!) && this.authenticator.hasPeerLimit(words, at)) {
+        this.announcer.ipv4PeersWritten = 0
+        this.announcer.ipv6PeersWritten = 0
+      }
+    }
     let seconds = this.normalIntervalSeconds
     if (isWebPeer(words[at]!)) this.lastIntervalSeconds = this.webIntervalSeconds
     else {

@@ -22,7 +22,9 @@ export class ExampleSite {
     this.db.exec(readFileSync(join(EXAMPLE, 'schema.sql'), 'utf8'))
     const pairs = 'SELECT value ->> 0, value ->> 1 FROM json_each(?)'
     this.db.prepare(`INSERT INTO users (name, passkey) ${pairs}`).run(JSON.stringify(users))
-    this.db.prepare(`INSERT INTO torrents ${pairs}`).run(JSON.stringify(torrents))
+    this.db
+      .prepare(`INSERT INTO torrents (info_hash, download_factor) ${pairs}`)
+      .run(JSON.stringify(torrents))
   }
 
   /** Starts the program with the URL of one replica, and waits until it has imported the site. */

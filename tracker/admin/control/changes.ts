@@ -44,24 +44,39 @@ export type TableEditor = {
   readonly commitEntry: (entry: Uint8Array) => Promise<AdminChangeResult>
 }
 
+/** What the editor asks its replica to explain a refusal. */
+type RefusalCauses = {
+  /** Returns a message that names the replica to contact instead, or '' if this one is the leader. */
+  readonly leaderHint?: () => Promise<string>
+  /** Like `leaderHint`, but for a restore, which the leader of any shard accepts. */
+  readonly restoreLeaderHint?: () => Promise<string>
+  readonly isDiskFull?: () => boolean
+}
+
 export type ClusterStateEditor = ReturnType<typeof createClusterStateEditor>
 
 /**
  * Creates the operations that read and change the replicated settings, access lists and credentials. `store`
- * is this thread's view of the swarm table. `propose` resolves once the entry is applied to it. `leaderHint`
- * returns a message that names the replica to contact instead, or '' if this one is the leader.
+ * is this thread's view of the swarm table. `propose` resolves once the entry is applied to it.
  */
 export function createClusterStateEditor(
   store: Store,
   propose: ProposeEntry,
-  leaderHint: () => Promise<string> = async () => '',
-  /** Like `leaderHint`, but for a restore, which the leader of any shard accepts. */
-  restoreLeaderHint = leaderHint,
+  {
+    leaderHint = async () => '',
+    restoreLeaderHint = leaderHint,
+    isDiskFull = () => false,
+  }: RefusalCauses = {},
 ) {
+  const refusalReason = async (): Promise<string> =>
+    (await leaderHint()) ||
+    (isDiskFull()
+      ? 'this replica cannot store changes because its disk is full; free some space and try again'
+      : 'this replica accepts no changes now, for example because the leader is changing; try again')
   const commitEntry = async (entry: Uint8Array): Promise<AdminChangeResult> => {
     // Before bootstrap, the table that a change was validated against is not the cluster's state.
     const outcome = store.clusterId === '' ? 'refused' : await propose(entry)
-    return toChangeResult(outcome, outcome === 'refused' ? await leaderHint() : '')
+    return toChangeResult(outcome, outcome === 'refused' ? await refusalReason() : '')
   }
   // Serializes changes, so that a change's preconditions still hold when it is applied.
   const runExclusively = limitConcurrency(1)
@@ -214,15 +229,12 @@ function accessListSummaryOf(store: Store, list: AccessOrNetworkList) {
   return list === DENIED_NETWORKS_LIST ? deniedNetworksStatus(store) : access.accessListStatus(store, list)
 }
 
-function toChangeResult(outcome: 'committed' | 'refused' | 'unknown', leaderHint: string): AdminChangeResult {
+function toChangeResult(
+  outcome: 'committed' | 'refused' | 'unknown',
+  refusalReason: string,
+): AdminChangeResult {
   if (outcome === 'committed') return { kind: 'done' }
-  if (outcome === 'refused')
-    return {
-      kind: 'refused',
-      reason:
-        leaderHint ||
-        'this replica cannot store changes because its disk is full; free some space and try again',
-    }
+  if (outcome === 'refused') return { kind: 'refused', reason: refusalReason }
   return {
     kind: 'unknown',
     reason:

@@ -72,6 +72,8 @@ export async function importPasskeyBatch(
 ): Promise<ImportProgress | AdminChangeFailure> {
   const isFirst = importId === 0
   const id = isFirst ? newImportId : importId
+  if (isFirst && isLast && store.supportsSiteRules)
+    return await importInOneEntry(store, commitEntry, id, rows, createdAtSeconds)
   const status = () => passkeyImportStatusOf(store)
   const stage = (hashed: HashedRows, opens: boolean) =>
     commitEntry(passkeyImportEntry({ action: 'stage', id, isFirst: opens, ...hashed, createdAtSeconds }))
@@ -89,7 +91,7 @@ export async function importPasskeyBatch(
     if (opened.kind !== 'done') return opened
     if (status().openId !== id) return isFirst ? ANOTHER_IMPORT_IS_OPEN : IMPORT_NOT_OPEN
   }
-  const hashed = checkAndHashRows(store, rows)
+  const hashed = checkAndHashRows(store, rows, status().stagedUpdates)
   if ('kind' in hashed) {
     // Only the leader can discard the import. A follower's refusal makes the client resend the batch to it.
     const discarded = await discard()
@@ -107,6 +109,30 @@ export async function importPasskeyBatch(
   return committed.kind === 'done' ? IMPORT_NOT_OPEN : committed
 }
 
+/** Opens, stages and commits an import together, so that a failing leader cannot leave it open. */
+async function importInOneEntry(
+  store: Store,
+  commitEntry: CommitEntry,
+  id: number,
+  rows: readonly ImportRow[],
+  createdAtSeconds: number,
+): Promise<ImportProgress | AdminChangeFailure> {
+  // Even with nothing to discard, this fails on a follower and makes a new leader apply all earlier entries.
+  do {
+    const discarded = await commitEntry(passkeyImportEntry({ action: 'discard', id }))
+    if (discarded.kind !== 'done') return discarded
+  } while (passkeyImportStatusOf(store).isDiscarding)
+  if (passkeyImportStatusOf(store).openId !== 0) return ANOTHER_IMPORT_IS_OPEN
+  const hashed = checkAndHashRows(store, rows, 0)
+  if ('kind' in hashed) return { ...hashed, reason: `${hashed.reason}; nothing was imported` }
+  const committed = await commitEntry(
+    passkeyImportEntry({ action: 'stage', id, isFirst: true, isLast: true, ...hashed, createdAtSeconds }),
+  )
+  const { lastCommittedId, stagedRows, stagedUpdates } = passkeyImportStatusOf(store)
+  if (lastCommittedId === id) return { kind: 'done', importId: id, stagedRows, stagedUpdates }
+  return committed.kind === 'done' ? IMPORT_NOT_OPEN : committed
+}
+
 const ANOTHER_IMPORT_IS_OPEN: AdminChangeFailure = {
   kind: 'conflict',
   reason:
@@ -115,7 +141,11 @@ const ANOTHER_IMPORT_IS_OPEN: AdminChangeFailure = {
 }
 
 /** Returns the names and hashes of the rows that change the table, or the failure for the first bad row. */
-function checkAndHashRows(store: Store, rows: readonly ImportRow[]): HashedRows | AdminChangeFailure {
+function checkAndHashRows(
+  store: Store,
+  rows: readonly ImportRow[],
+  earlierUpdates: number,
+): HashedRows | AdminChangeFailure {
   if (rows.length > MAX_IMPORT_ROWS_PER_CALL)
     return {
       kind: 'invalid',
@@ -126,7 +156,7 @@ function checkAndHashRows(store: Store, rows: readonly ImportRow[]): HashedRows 
     return upgradeNeededFailure('an import with rules or replacements')
   const lookup = new CredentialLookup(store)
   const options: ImportRowOptions[] = []
-  let { stagedUpdates } = passkeyImportStatusOf(store)
+  let stagedUpdates = earlierUpdates
   const hash = new Int32Array(PASSKEY_HASH_WORDS)
   const hashes = new Int32Array(rows.length * PASSKEY_HASH_WORDS)
   const names: string[] = []

@@ -14,6 +14,8 @@ import { SwarmPeersReader } from '../../swarm/queries/peers-row.ts'
 import { decodeShardEntry, toWords } from '../../swarm/slots/commands.ts'
 import * as config from '../../swarm/slots/config.ts'
 import { tableChecksum } from '../../swarm/snapshot/fixtures/snapshot.ts'
+import { replaceSwarms } from '../../swarm/snapshot/replace.ts'
+import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { SnapshotRestorer, takeSnapshot } from '../../swarm/snapshot/snapshot.ts'
 import { tableLimitsForMemory, transferFeedCapacity } from '../../swarm/table/layout.ts'
 import { readOwnTransfers } from './accounting.ts'
@@ -156,12 +158,34 @@ test('what changed while presence was off is reported when it is on again', () =
   assert.partialDeepStrictEqual(site.sessions(), [{ name: 'solo', address: '8.0.0.1', leftBytes: 0 }])
 })
 
-test('both swarms of a registered hybrid torrent have one session', () => {
+test('each swarm of a registered hybrid torrent has its own session, under the v1 info_hash', () => {
   const site = new Site()
   site.applier.apply(entries.hybridPairsEntry(false, new Uint8Array(40).fill(1).fill(2, 20)))
   site.announce(STARTED, { torrent: 1 }, { torrent: 2 })
-  assert.equal(new Set(site.read().map(({ session, infoHash }) => `${session!.id} ${infoHash}`)).size, 1)
+  site.announce({ torrent: 2 }, { left: 5 }, { event: 'stopped' })
+  const lines = site.read()
+  const [v1, v2, ...later] = lines.map(({ session }) => session!.id)
+  assert.notEqual(v1, v2)
+  assert.deepEqual([later, site.sessions().map(({ id }) => id)], [[v2, v2], [v1]])
+  assert.ok(lines.every(({ infoHash }) => infoHash[0] === 1))
 })
+
+for (const presence of [true, false])
+  test(`a restore with presence ${presence ? 'on' : 'off'} replaces the sessions and asks for a resync`, () => {
+    const site = new Site()
+    site.announce(STARTED)
+    const [saved, chunks] = [site.sessions(), [...restoreChunksOf(site.store)]]
+    site.announce({}, { address: '8.0.0.3', left: 0 }, { ...STARTED, torrent: 2 })
+    site.read()
+    site.applier.apply(entries.settingsEntry({ presence }))
+    replaceSwarms(site.applier.tableWriter, () => chunks)
+    site.applier.apply(entries.settingsEntry({ presence: true }))
+    site.advanceSeconds(2)
+    assert.deepEqual(
+      [site.sessions(), site.events()],
+      [saved, presence ? ['resync'] : ['resync', 'started ada']],
+    )
+  })
 
 test('lines and sessions survive a growth during a snapshot, and a loading replica lists nothing', () => {
   const [site, copy] = [0, 1].map(() => new Site(bootstrappedStore(LIMITS, 16))) as [Site, Site]
@@ -262,6 +286,33 @@ test('an import changes 10,000 passkeys together or not at all', async () => {
   await site.import([], true, id)
   assert.deepEqual([countBarred(), site.store.controlWords[CREDENTIAL_COUNT_OFFSET]], [9999, 10_001])
   assert.equal(findCredentialByName(site.store, 'passkey', 'user-0-1')!.maxPeers, 2)
+})
+
+test('an import of one call blocks no other, wherever its leader fails', async () => {
+  for (let failsAfter = 1; failsAfter <= 3; failsAfter++) {
+    const site = new Site()
+    let applied = 0
+    const failing = createClusterStateEditor(site.store, async (entry) => {
+      if (applied++ < failsAfter) site.applier.apply(entry)
+      return applied < failsAfter ? 'committed' : 'unknown'
+    })
+    const rows = [{ name: 'bob', passkey: 'bobbobbob', line: 0 }]
+    await failing.credentials.importPasskeys({ importId: 0, isLast: true, rows })
+    assert.equal((await site.import(rows)).reason, '')
+    assert.notEqual(findCredentialByName(site.store, 'passkey', 'bob'), null)
+  }
+})
+
+test('a leader that refuses a change blames its disk only if that is full', async () => {
+  for (const isFull of [false, true]) {
+    const editor = createClusterStateEditor(bootstrappedStore(), async () => 'refused', {
+      isDiskFull: () => isFull,
+    })
+    assert.match(
+      JSON.stringify(await editor.changeSettings({ hideOwnPeers: false })),
+      isFull ? /disk is full/ : /leader is changing/,
+    )
+  }
 })
 
 test('an import replaces only an imported passkey, on request, and with one that nobody has', async () => {

@@ -208,6 +208,15 @@ export class Authenticator {
       : INVALID_CREDENTIAL
   }
 
+  /** True if the change record at words[at] has a passkey with a peer limit. */
+  hasPeerLimit(words: Int32Array, at: number): boolean {
+    return (
+      (words[at]! & HAS_PASSKEY_FLAG) !== 0 &&
+      this.credentialLookup.loadByNumber(words[at + CHANGE_PASSKEY_OFFSET]!) &&
+      this.credentialLookup.maxPeers !== 0
+    )
+  }
+
   /**
    * Called after the announce at words[at..] (change.ts) was committed. Returns a rejection code if a passkey
    * rule kept its peer out of the swarm, and AUTH_ACCEPTED otherwise.

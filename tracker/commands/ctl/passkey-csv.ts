@@ -14,6 +14,7 @@ export type BadRow = { readonly line: number; readonly problem: string }
 const FIELD = /(?:[ \t]*"((?:[^"]|"")*)"[ \t]*|([^",]*))(,|$)/y
 /** The titles of the passkey column in common site databases. A header must not be imported as a passkey. */
 const PASSKEY_COLUMN_TITLE = /^(user|torrent|announce)?[_-]?(pass|key|pass[_-]?key)$/i
+const [MAX_PEERS_TITLE, CAN_DOWNLOAD_TITLE] = [/^max[ _-]?peers$/i, /^can[ _-]?(download|leech)$/i]
 /** How MySQL, PostgreSQL and sites write a boolean. */
 const [TRUE_TEXT, FALSE_TEXT] = [/^(1|t|true|yes)$/i, /^(0|f|false|no)$/i]
 const REPLACEMENT_CHARACTER = '\ufffd'
@@ -35,6 +36,8 @@ export function* parsePasskeyCsv(text: string): Generator<ImportRow | BadRow> {
     isFirstRow = false
     if (typeof fields === 'string') yield { line, problem: fields }
     else if (!isHeader) yield validatedRow(line, fields)
+    else if (CAN_DOWNLOAD_TITLE.test(fields[2] ?? '') || MAX_PEERS_TITLE.test(fields[3] ?? ''))
+      yield { line, problem: 'the columns must be name,passkey,max_peers,can_download, in this order' }
   }
 }
 

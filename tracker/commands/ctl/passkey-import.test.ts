@@ -144,3 +144,10 @@ test('the CSV parser accepts what spreadsheets and databases export', () => {
     ],
   )
 })
+
+test('rejects a header whose rules are in another order', () => {
+  for (const titles of ['can_download,max_peers', 'CanDownload,slots', 'can_leech,max-peers'])
+    assert.match(JSON.stringify([...parsePasskeyCsv(`name,passkey,${titles}`)]), /in this order/)
+  for (const titles of ['max_peers,can_download', '3,can_leech'])
+    assert.deepEqual([...parsePasskeyCsv(`id,passkey,${titles}`)], [])
+})

@@ -234,9 +234,11 @@ async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: Sto
   // Attach the running member, so that the control API serves all calls, not only status, drain and stop.
   const redirect = async () =>
     (await shardOperations.shardAdmin.configRedirectMessage()) || leaderRedirectMessage(replica)
-  const stateEditor = createClusterStateEditor(store, replica.propose, redirect, () =>
-    leaderRedirectMessage(replica),
-  )
+  const stateEditor = createClusterStateEditor(store, replica.propose, {
+    leaderHint: redirect,
+    restoreLeaderHint: () => leaderRedirectMessage(replica),
+    isDiskFull: () => core.servingState.diskFull,
+  })
   const topTalkers = () =>
     topTalkersReportOf([...udp.topTalkers, shared.topTalkers], namedPeers, monotonicMs())
   controlListener.attachMember(

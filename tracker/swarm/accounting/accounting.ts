@@ -549,6 +549,22 @@ export class Accounting extends Accounts {
     return true
   }
 
+  /** Brings the live sessions in line with the stored peers, after a restore has replaced those. */
+  rebuildLiveSessions(): void {
+    const { presence } = this
+    const end = presence.isOn ? this.accountHighWaterMark : presence.highWaterMark
+    for (let number = 0; number < end; number++) {
+      const a = this.accountOffsetOf(number + 1)
+      if (this.accountWords[a + ACCOUNT_PASSKEY_OFFSET] === 0) continue
+      const peer = this.storedPeerOf(a)
+      // A restore keeps the connected browsers.
+      if (peer === null && !this.hasLeftSwarm(a)) continue
+      if (peer !== null && presence.isOn) presence.importSession(number, peer)
+      else presence.forgetSession(number)
+    }
+    presence.requestResync()
+  }
+
   /** Closes the selected accounts with 0-based numbers from `first` up to, but not including, `end`. */
   deleteAccounts(first: number, end: number, isSelected: InfoHashFilter): void {
     for (let number = first; number < Math.min(end, this.accountHighWaterMark); number++) {

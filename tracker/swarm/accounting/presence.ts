@@ -8,7 +8,7 @@
 //
 // A line has 31 words (PRESENCE_RECORD_WORDS):
 //   0      checksum
-//   1      index in PRESENCE_EVENTS | HAS_TRANSFER_FLAG
+//   1      index in PRESENCE_EVENTS | HAS_TRANSFER_FLAG | V2_SWARM_FLAG
 //   2-3    sequence number of the next transfer, which orders the lines of both rings (float64)
 //   4-5    bytes left (float64)
 //   6      port and kind of address, as in word 0 of a change record
@@ -42,8 +42,11 @@ const PASSKEY_OFFSET = 12
 const INFO_HASH_OFFSET = 13
 const PEER_ID_OFFSET = 18
 const NAME_OFFSET = 23
+const EVENT_MASK = 255
 /** The next transfer comes from the same announce. */
 const HAS_TRANSFER_FLAG = 256
+/** The client announced the v2 info_hash of a registered hybrid torrent. */
+const V2_SWARM_FLAG = 512
 const NO_SESSION = new Int32Array(PRESENCE_RECORD_WORDS)
 
 /** `resync` has no session. It says that sessions have changed without lines. */
@@ -213,7 +216,9 @@ export class PresenceFeed {
       const name = passkeyNameWordsOf(this.store, record[PASSKEY_OFFSET])
       if (name === null) return false
       record.set(name, NAME_OFFSET)
-      record.set(this.hybridPairs.v1HashOf(words, hash) ?? words.subarray(hash, hash + 5), INFO_HASH_OFFSET)
+      const v1Hash = this.hybridPairs.v1HashOf(words, hash)
+      if (v1Hash !== null) record[EVENT_OFFSET] = V2_SWARM_FLAG
+      record.set(v1Hash ?? words.subarray(hash, hash + 5), INFO_HASH_OFFSET)
       record.set(
         words.subarray(hash + ANNOUNCE_PEER_ID_OFFSET, hash + ANNOUNCE_PEER_ID_OFFSET + 5),
         PEER_ID_OFFSET,
@@ -229,7 +234,10 @@ export class PresenceFeed {
 
   private stamp(event: PresenceEvent, hasTransfer: boolean): void {
     const { record, recordAsFloat64, store } = this
-    record[EVENT_OFFSET] = PRESENCE_EVENTS.indexOf(event) | (hasTransfer ? HAS_TRANSFER_FLAG : 0)
+    record[EVENT_OFFSET] =
+      (record[EVENT_OFFSET]! & V2_SWARM_FLAG) |
+      PRESENCE_EVENTS.indexOf(event) |
+      (hasTransfer ? HAS_TRANSFER_FLAG : 0)
     record[TIME_OFFSET] = store.unixSeconds
     recordAsFloat64[NEXT_TRANSFER_OFFSET / 2] =
       store.controlAsFloat64[layout.CTRL_TRANSFER_FEED_LENGTH_OFFSET / 2]!
@@ -255,13 +263,15 @@ export class PresenceFeed {
 
   private decode(): Presence {
     const { record } = this
-    const event = PRESENCE_EVENTS[record[EVENT_OFFSET]! & ~HAS_TRANSFER_FLAG]!
+    const event = PRESENCE_EVENTS[record[EVENT_OFFSET]! & EVENT_MASK]!
     const time = record[TIME_OFFSET]! >>> 0
     if (event === 'resync') return resyncAt(time)
     const bytes = Buffer.from(record.buffer)
     const flags = record[PORT_OFFSET]!
     const formatAddress = (flags & IPV6_FLAG) !== 0 ? formatIPv6 : formatIPv4
-    const client = (hashPeerId(record, PEER_ID_OFFSET) >>> 0).toString(16).padStart(8, '0')
+    // A client can leave one swarm of a hybrid torrent and stay in the other, so their IDs must differ.
+    const swarm = record[EVENT_OFFSET]! & V2_SWARM_FLAG
+    const client = ((hashPeerId(record, PEER_ID_OFFSET) ^ swarm) >>> 0).toString(16).padStart(8, '0')
     return {
       event,
       time,

@@ -50,6 +50,8 @@ export type PasskeyImportChange =
       readonly id: number
       /** True if the entry opens the import. */
       readonly isFirst: boolean
+      /** True if the entry also commits the import. Absent before cluster version 9. */
+      readonly isLast?: boolean
       readonly names: readonly string[]
       /** The concatenated hashes of the passkeys (passkey-hash.ts), in base64. Zeros keep a passkey. */
       readonly hashes: string

@@ -159,13 +159,19 @@ export class PasskeyImporter {
       if (isOpen) this.beginDiscard()
       this.discardNextSlots()
     } else if (!isOpen) this.store.incrementCounter('credentials_refused')
-    else if (change.action === 'stage') this.stageRows(change)
+    else if (change.action === 'commit') this.commit()
     else {
-      this.applyStagedUpdates()
-      Atomics.add(c, COMMITTED_COUNT_OFFSET, 1)
-      c[LAST_COMMITTED_ID_OFFSET] = change.id
-      c[OPEN_ID_OFFSET] = 0
+      this.stageRows(change)
+      if (change.isLast && this.store.supportsSiteRules && c[OPEN_ID_OFFSET] !== 0) this.commit()
     }
+  }
+
+  private commit(): void {
+    const c = this.store.controlWords
+    this.applyStagedUpdates()
+    Atomics.add(c, COMMITTED_COUNT_OFFSET, 1)
+    c[LAST_COMMITTED_ID_OFFSET] = c[OPEN_ID_OFFSET]!
+    c[OPEN_ID_OFFSET] = 0
   }
 
   /** Discards a stalled import, one step per call. Call it once per second of cluster time. */

@@ -2,7 +2,7 @@
 // identically on every member. Readers keep running: each swarm is built beside the old one and swapped in
 // under its seqlock, so none is ever seen half built. Peer ages are relative to this cluster's clock. Peers
 // that have expired under its settings and torrents that its access lists deny are skipped. Restored peers
-// get their accounts back. No other state is changed.
+// get their accounts and live sessions back. No other state is changed.
 
 import { ACCOUNT_INFO_HASH_OFFSET } from '../accounting/accounts.ts'
 import { startRevocationSweep } from '../credentials/record-writer.ts'
@@ -69,6 +69,7 @@ export function replaceSwarms(table: TableWriter, chunks: () => Iterable<Int32Ar
     buildSwarms(table, () => [])
     shortfall = buildSwarms(table, chunks)
   }
+  table.accounting.rebuildLiveSessions()
   // The backup may have peers of passkeys that were revoked after it was taken.
   startRevocationSweep(table.store)
   table.store.incrementCounter('restores')

@@ -98,6 +98,21 @@ export const SITE_RULES: readonly Rule[] = [
     },
   },
   {
+    name: 'gives no peers to a client with port 0 if its passkey has a peer limit',
+    settings: REQUIRED,
+    async check(cell) {
+      if (cell.differs(cell.name === 'WebSocket', NO_ENDPOINT)) return
+      const unlimited = await importUser(cell, {}, 'b')
+      await cell.join({ passkey: unlimited })
+      for (const passkey of [unlimited, await importUser(cell, { maxPeers: 1 })]) {
+        const client = await cell.connect({ passkey, port: 0 })
+        const expected = passkey === unlimited ? [1] : []
+        assert.deepEqual((await client.succeeds('committed', { event: 'started' })).ports, expected)
+        assert.deepEqual((await client.succeeds('served', { event: '', left: 0 })).ports, expected)
+      }
+    },
+  },
+  {
     name: 'keeps the totals of a replaced passkey, and removes its peers',
     settings: REQUIRED,
     async check(cell) {

@@ -1,0 +1,44 @@
+// Tests that examples/site sends the changes of its database to a real tracker.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ExampleSite } from '@skep/testing/harness/cluster/example-site.ts'
+import { until } from '@skep/testing/harness/wait.ts'
+import { TestDeployment, WAIT_MS } from './fixtures/shard-counts.ts'
+
+const INVALID = /passkey is invalid/
+
+test('the example site', async (t) => {
+  const d = await TestDeployment.start(t, 1)
+  const infoHash = 'ab'.repeat(20)
+  const site = new ExampleSite(d.lastShard, [['ada', 'passkey-ada']], [[infoHash.toUpperCase(), 0]])
+  await site.start(d.firstReplica)
+  t.after(() => site.kill())
+
+  await t.test('applies freeleech to an uppercase info-hash', async () => {
+    await d.announce({ infoHash, passkey: 'passkey-ada', event: 'started' })
+    await d.announce({ infoHash, passkey: 'passkey-ada', uploaded: 9, downloaded: 4 })
+    await until('the transfer', WAIT_MS, () => site.rows('SELECT downloaded FROM history')[0] === '4')
+    assert.deepEqual(site.rows('SELECT uploaded, downloaded FROM users'), ['9 0'])
+  })
+
+  await t.test('does not bring back a revoked user when it restarts', async () => {
+    await d.succeeds('passkeys revoke ada')
+    await site.kill()
+    await site.start(d.firstReplica)
+    assert.match(await d.tryAnnounce({ infoHash, passkey: 'passkey-ada' }), INVALID)
+  })
+
+  await t.test('sends new users and torrents, resets and bans while it runs', async () => {
+    const bob = { infoHash: 'cd'.repeat(20), passkey: 'passkey-bob' }
+    site.db.exec(`INSERT INTO users (name, passkey, banned) VALUES ('bob', 'old-passkey', 0);
+      INSERT INTO torrents (info_hash) VALUES ('${bob.infoHash}')`)
+    await d.announce({ ...bob, passkey: 'old-passkey' })
+    site.db.exec("UPDATE users SET passkey = 'passkey-bob' WHERE name = 'bob'")
+    await d.announce(bob)
+    site.db.exec('UPDATE users SET banned = 1')
+    await d.announce(bob, d.firstReplica, INVALID)
+    site.db.exec('UPDATE users SET banned = 0')
+    await d.announce(bob)
+  })
+})
