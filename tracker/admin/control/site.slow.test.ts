@@ -315,7 +315,7 @@ test('a leader that refuses a change blames its disk only if that is full', asyn
   }
 })
 
-test('an import replaces only an imported passkey, on request, and with one that nobody has', async () => {
+test('an import replaces only an imported passkey, on request, and with one that no user has', async () => {
   const site = new Site()
   await site.import(['bob', 'eve'].map((name) => ({ name, passkey: name.repeat(3) })))
   const reset = { name: 'bob', passkey: 'new-passkey', replace: true }
@@ -323,7 +323,7 @@ test('an import replaces only an imported passkey, on request, and with one that
     [{ ...reset, replace: false }, /replace option/],
     [{ ...reset, name: 'ada' }, /which Skep issued/],
     [{ ...reset, passkey: 'eveeveeve' }, /another name/],
-    [{ name: 'nobody', maxPeers: 1 }, /needs a passkey/],
+    [{ name: 'unknown', maxPeers: 1 }, /needs a passkey/],
     [{ maxPeers: 1001 }, /invalid peer limit/],
   ] as const)
     assert.match((await site.import([row])).reason, reason)

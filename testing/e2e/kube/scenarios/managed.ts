@@ -95,7 +95,7 @@ async function repairDespiteRefusals(release: Release): Promise<void> {
     ['apply', '-f', '-'],
     policyManifests('private', rule, '!has(object.metadata.labels.public)', reason),
   )
-  await waitFor('the policy is in force', 30, () =>
+  await waitFor('the policy is active', 30, () =>
     release.kubectl(['label', 'service/skep-udp', 'public=yes', '--dry-run=server']).then(
       () => 'not yet',
       () => undefined,
