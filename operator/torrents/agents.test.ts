@@ -17,7 +17,7 @@ test('only the assigned operator creates the token for the agents of a new clust
   const created: string[] = []
   const api = {
     listCached: () => [{ metadata: { namespace: 'b', name: 'skep-agents-0', uid: '1', labels } }],
-    getCached: () => ({ metadata: { namespace: 'b', name: 'skep', annotations } }),
+    getCached: () => ({ metadata: { namespace: 'b', name: 'skep', annotations }, spec: {} }),
     getFromServer: async () => null,
     serverSideApply: async ({ metadata }: KubeObject) => created.push(metadata.name),
   } as unknown as TorrentsApi

@@ -213,13 +213,13 @@ async function measureOutage(bench: Bench): Promise<void> {
 export const SITE_SCENARIOS: readonly Scenario[] = [
   {
     name: 'site/load',
-    description: '25,000 users, 200,000 torrents and 1.5 million peers send 550 HTTP announces per second',
+    description: "A site's 1.5 million peers send 550 HTTP announces per second",
     rounds: 1,
     run: measureLoad,
   },
   {
     name: 'site/outage',
-    description: "The same site's consumer reads the announces of an hour, and lists all sessions",
+    description: 'Its consumer reads the announces of an hour, and lists all sessions',
     rounds: 1,
     whenQuick: 'omitted',
     run: measureOutage,
