@@ -54,6 +54,8 @@ export type StepAttempt = {
   /** Number of consecutive attempts that failed or changed nothing, including this one. */
   readonly count: number
   readonly atMs: number
+  /** Time of the first of these attempts. */
+  readonly sinceMs: number
   /** The error from the API server or a replica, or '' if the step succeeded. */
   readonly error: string
   /** False if the check no longer asks for the step. */

@@ -118,6 +118,7 @@ function candidateOf(
       error,
       count: count + 1,
       atMs: v.nowMs,
+      sinceMs: previous?.sinceMs ?? v.nowMs,
       isDue: true,
     },
   }

@@ -39,6 +39,8 @@ const STALLED_AFTER_WAITING_MS = 600_000
 /** Attempts at one step that set a condition. They take 6 and 30 seconds. Stalled ends a `helm --wait`. */
 const DEGRADED_AFTER_ATTEMPTS = 3
 const STALLED_AFTER_ATTEMPTS = 5
+/** Other steps delay the retries of a failed one, but must not delay its report. */
+const DEGRADED_AFTER_FAILING_MS = 10_000
 const MAX_REPORTED_STEPS = 3
 /** Matches the reasons to wait that only the user can end. */
 const STALLED_REASON_PATTERN = /^(InvalidSpec|VersionSkew|RestoreFailed)$/
@@ -67,7 +69,7 @@ export function computeClusterConditions(
   )
   // A new or hibernated cluster is not expected to serve.
   const outage = formed && !v.spec.hibernated ? health.outage : null
-  const own = withBlockedSteps(degradedCondition(v, decision, health.fault), attempts)
+  const own = withBlockedSteps(degradedCondition(v, decision, health.fault), attempts, v.nowMs)
   const degraded = worstConditionOfShards(v, 'Degraded', own)
   const all: Record<ConditionType, ConditionState | null> = {
     Ready: readyCondition(v, health, formed),
@@ -265,10 +267,10 @@ function quorumAtRiskCondition(v: PlannerView): ConditionState {
   )
 }
 
-/** Describes the steps that are still due after `minCount` attempts. Returns null if there are none. */
-function blockedStepsCondition(attempts: readonly StepAttempt[], minCount: number): ConditionState | null {
+/** Describes those of the attempted steps that are still due. Returns null if there are none. */
+function blockedStepsCondition(attempts: readonly StepAttempt[]): ConditionState | null {
   const blocked = attempts
-    .filter(({ isDue, count }) => isDue && count >= minCount)
+    .filter(({ isDue }) => isDue)
     .sort((a, b) => a.checkIndex - b.checkIndex || (a.key < b.key ? -1 : 1))
   if (blocked.length === 0) return null
   const texts = blocked
@@ -282,8 +284,17 @@ function blockedStepsCondition(attempts: readonly StepAttempt[], minCount: numbe
 }
 
 /** Adds the blocked steps to the Degraded condition. Another problem keeps its reason. */
-function withBlockedSteps(degraded: ConditionState, attempts: readonly StepAttempt[]): ConditionState {
-  const blocked = blockedStepsCondition(attempts, DEGRADED_AFTER_ATTEMPTS)
+function withBlockedSteps(
+  degraded: ConditionState,
+  attempts: readonly StepAttempt[],
+  nowMs: number,
+): ConditionState {
+  const blocked = blockedStepsCondition(
+    attempts.filter(
+      ({ count, error, sinceMs }) =>
+        count >= DEGRADED_AFTER_ATTEMPTS || (error !== '' && nowMs - sinceMs >= DEGRADED_AFTER_FAILING_MS),
+    ),
+  )
   if (blocked === null) return degraded
   return degraded.status === 'True'
     ? { ...degraded, message: `${degraded.message}; ${blocked.message}` }
@@ -296,7 +307,9 @@ function stalledCondition(
   settled: boolean,
   attempts: readonly StepAttempt[],
 ): ConditionState {
-  const blocked = blockedStepsCondition(attempts, STALLED_AFTER_ATTEMPTS) ?? stalledConditionOfShards(v)
+  const blocked =
+    blockedStepsCondition(attempts.filter(({ count }) => count >= STALLED_AFTER_ATTEMPTS)) ??
+    stalledConditionOfShards(v)
   if (blocked !== null) return blocked
   if (STALLED_REASON_PATTERN.test(decision.reason))
     return conditionState('True', decision.reason, decision.message)

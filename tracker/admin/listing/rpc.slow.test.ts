@@ -105,6 +105,7 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
       downloadedBytes: 2n ** 33n,
       leftBytes: 5n,
       uploadedBytes: 0n,
+      passkeyName: '',
     })
     const ends = all.next()
     abort.abort()
