@@ -3,7 +3,7 @@
 // clients did. The program knows only one replica, which starts as a follower.
 
 import assert from 'node:assert/strict'
-import { mkdirSync } from 'node:fs'
+import { mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
@@ -45,7 +45,8 @@ async function launch(
   writeTorrent(file, content, [`http://${tracker}:${HTTP_PORT}/${passkeyOf(user.name)}/announce`])
   const start = (client: Client) => group.start(client, user.host, file, user.folder, user === seeder)
   if (user.client.name !== 'transmission') {
-    const program = start(user.client)
+    const log = user.client.name === 'aria2' ? [`--log=${user.folder}.log`, '--log-level=info'] : []
+    const program = start({ ...user.client, command: (task) => [...user.client.command(task), ...log] })
     return { program, stop: async () => void program.kill('SIGINT') }
   }
   // A signal ends transmission-cli without an announce, so it needs its API.
@@ -56,6 +57,16 @@ async function launch(
   })
   await transmission.begin!(instance)
   return { program, stop: () => pauseInTransmission(instance, hash) }
+}
+
+/** Returns the bytes that went to the leecher. aria2 may get blocks twice, so its last announce decides. */
+function transferredBytesOf({ leecher, content }: Torrent): number {
+  if (leecher.client.name !== 'aria2') return content.bytes
+  return Number(
+    readFileSync(`${leecher.folder}.log`, 'latin1')
+      .match(/(?<=&downloaded=)\d+/g)!
+      .at(-1),
+  )
 }
 
 function passkeyOf(user: string): string {
@@ -140,18 +151,19 @@ async function runSite(t: TestContext, part: Part, { replicas, group }: ReturnTy
   // Transmission 3.00 also counts the header of each block that it uploads, so its own figure is expected.
   const uploads = await Promise.all([...seeders, ...leechers].map(({ stop }) => stop()))
   await expectRows(PEERS, [])
+  const bytes = torrents.map(transferredBytesOf)
   await expectRows(
     `SELECT name, substr(info_hash, 1, 8), uploaded, downloaded, ifnull(completed_at BETWEEN ${startedAt} AND unixepoch(), 0) FROM history`,
-    torrents.flatMap(({ seeder, leecher, hash, content }, i) => [
-      `${seeder.name} ${hash.slice(0, 8)} ${uploads[i] ?? content.bytes} 0 0`,
-      `${leecher.name} ${hash.slice(0, 8)} 0 ${content.bytes} 1`,
+    torrents.flatMap(({ seeder, leecher, hash }, i) => [
+      `${seeder.name} ${hash.slice(0, 8)} ${uploads[i] ?? bytes[i]} 0 0`,
+      `${leecher.name} ${hash.slice(0, 8)} 0 ${bytes[i]} 1`,
     ]),
   )
   await expectRows(
     'SELECT name, uploaded, downloaded, can_download FROM users',
-    torrents.flatMap(({ seeder, leecher, content, factor }, i) => [
-      `${seeder.name} ${uploads[i] ?? content.bytes} 0 1`,
-      `${leecher.name} 0 ${content.bytes * factor} ${factor === 0 ? 1 : 0}`,
+    torrents.flatMap(({ seeder, leecher, factor }, i) => [
+      `${seeder.name} ${uploads[i] ?? bytes[i]} 0 1`,
+      `${leecher.name} 0 ${bytes[i]! * factor} ${factor === 0 ? 1 : 0}`,
     ]),
   )
 
