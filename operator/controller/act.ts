@@ -193,7 +193,7 @@ function desiredObjectsOf(
 
 async function applyObjects(
   writer: Writer,
-  { driftedObjects, statefulSet }: ObservedCluster,
+  { driftedObjects, statefulSet, perReplicaServices }: ObservedCluster,
   { objects, objectDecisions }: StepOfKind<'apply'>,
 ): Promise<void> {
   const { api } = writer.context
@@ -216,7 +216,8 @@ async function applyObjects(
     // A restarted pod of the old template must not get options, such as more memory, that need the new one.
     if (drift?.changesOptions && statefulSet !== null)
       await writer.dryRun(desired.find((o) => o.kind === 'StatefulSet')!)
-    const live = drift && kind === 'Service' ? api.getCached(kind, metadata.namespace!, metadata.name) : null
+    const failsOver = kind === 'Service' && perReplicaServices.some(({ name }) => name === metadata.name)
+    const live = drift && failsOver ? api.getCached(kind, metadata.namespace!, metadata.name) : null
     const { selector } = object.spec ?? {}
     const isRerouted = live !== null && findMismatchPath(selector, live.spec?.selector, '') !== null
     await writer
@@ -228,6 +229,7 @@ async function applyObjects(
 
 /**
  * Returns an apply that changes only these fields of `live`, because the rest of `desired` may be refused.
+ * The operator then manages all live fields, so its next apply removes those that have no other manager.
  */
 function withOnlyChanged(
   live: KubeObject,

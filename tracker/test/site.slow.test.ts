@@ -36,7 +36,7 @@ testOnOneAndThreeShards(
           role: `TOKEN_ROLE_${role}`,
         })
         return await callControl(`127.0.0.1:${follower.controlPort}`, text, 'RevokePasskey', {
-          name: 'nobody',
+          name: 'unknown',
         })
       }
       await assert.rejects(revokeAs('READER'), /permission_denied/)
