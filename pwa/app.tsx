@@ -222,12 +222,12 @@ function Header() {
       )}
       {row === null ? null : (
         <>
-          <span class="speed" title={t.down}>
-            <Icon name="down" /> {formatRate(row.downBytesPerSecond, locale)}
-          </span>
-          <span class="speed" title={t.up}>
-            <Icon name="up" /> {formatRate(row.upBytesPerSecond, locale)}
-          </span>
+          {(['down', 'up'] as const).map((direction) => (
+            <span key={direction} class="speed" title={t[direction]}>
+              <Icon name={direction} />{' '}
+              {staleSince.value ? '–' : formatRate(row[`${direction}BytesPerSecond`], locale)}
+            </span>
+          ))}
           <IconButton
             icon="slower"
             aria-pressed={row.alternative}
@@ -241,11 +241,18 @@ function Header() {
       )}
       <p class="connection-state" role="status">
         {linkState.value === 'closed' ? t.offline : staleSince.value && t.connecting}
-        {staleSince.value &&
-          ` ${t.lastUpdated(new Date(staleSince.value).toLocaleTimeString(locale, { timeStyle: 'short' }))}`}
+        {staleSince.value && ` ${t.lastUpdated(formatRecentTime(staleSince.value, locale))}`}
       </p>
     </header>
   )
+}
+
+/** Includes the date unless it is today. */
+function formatRecentTime(atMs: number, locale: string): string {
+  const at = new Date(atMs)
+  return at.toDateString() === new Date().toDateString()
+    ? at.toLocaleTimeString(locale)
+    : at.toLocaleString(locale)
 }
 
 async function setAlternativeSpeed(on: boolean): Promise<void> {

@@ -28,6 +28,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     platforms: ['The npm package under Wine, on arm64, Bun and Deno', 'testing/e2e/platforms/main.ts'],
     'port-mapping': ['The agent behind a router with miniupnpd', 'testing/e2e/agent/port-mapping/main.ts'],
     pwa: ['The web UI in Chromium', 'pwa/e2e/main.ts'],
+    'pwa-faults': ['What the web UI says when its agent or network fails', 'pwa/e2e/faults/main.ts'],
     qbittorrent: [
       "The agent's qBittorrent Web API, beside qBittorrent",
       'testing/e2e/agent/qbittorrent/main.ts',

@@ -8,7 +8,7 @@ import { hasProblem, isSizeUnknown, isStopped } from '../model/selection.ts'
 import { pendingInfoHashes } from '../state/outbox.ts'
 import { language, messages } from '../state/preferences.ts'
 import { openDialog, selectedTorrents, toggleSelected, visibleSelectedTorrents } from '../state/selected.ts'
-import { rowOf } from '../state/store.ts'
+import { rowOf, staleSince } from '../state/store.ts'
 import { describeState, StateButton } from './torrent-state.tsx'
 
 export function TransferRow({ infoHash }: { infoHash: string }) {
@@ -41,14 +41,22 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
           toggleSelected(infoHash, event.shiftKey)
         }}
       >
-        <RowSummary row={row} />
+        <RowSummary row={row} isLive={!staleSince.value} />
       </a>
     </div>
   )
 }
 
 /** A torrent's name and progress, and then `children` and its facts. */
-export function RowSummary({ row, children }: { row: TorrentRow; children?: ComponentChildren }) {
+export function RowSummary({
+  row,
+  isLive,
+  children,
+}: {
+  row: TorrentRow
+  isLive: boolean
+  children?: ComponentChildren
+}) {
   const t = messages.value
   return (
     <>
@@ -57,7 +65,7 @@ export function RowSummary({ row, children }: { row: TorrentRow; children?: Comp
       <span class="details">{describeSize(row)}</span>
       <span class="details facts-line">
         {children}
-        {factsOf(row).map((fact) => fact && <span key={fact}>{fact}</span>)}
+        {factsOf(row, isLive).map((fact) => fact && <span key={fact}>{fact}</span>)}
       </span>
     </>
   )
@@ -73,7 +81,7 @@ export function describeSize(row: TorrentRow): string {
 }
 
 /** Returns the facts in the order of their importance, because those that do not fit are hidden. */
-function factsOf(row: TorrentRow): (string | false)[] {
+function factsOf(row: TorrentRow, isLive: boolean): (string | false)[] {
   const t = messages.value
   const { state, downBytesPerSecond: down, upBytesPerSecond: up, secondsLeft } = row
   if (pendingInfoHashes.value.has(row.infoHash)) return [t.waiting]
@@ -82,7 +90,7 @@ function factsOf(row: TorrentRow): (string | false)[] {
   return [
     (words !== t.state.downloading || down === 0) && words,
     down > 0 && `↓ ${formatRate(down, language.value)}`,
-    !isStopped(row) && state !== 'queued' && t.peers(row.peers),
+    isLive && !isStopped(row) && state !== 'queued' && t.peers(row.peers),
     secondsLeft !== null && row.progress < 1 && t.timeLeft(formatDuration(secondsLeft)),
     up > 0 && `↑ ${formatRate(up, language.value)}`,
     row.progress >= 1 && `${t.orders.ratio} ${formatRatio(shareRatioOf(row), language.value)}`,

@@ -105,6 +105,7 @@ export const lazyEn = {
   noLimit: 'Unlimited',
   alternativeLimits: 'Alternative speed limits',
   freeSpace: 'Free disk space',
+  unknownWhileOffline: 'Peers appear when the agent responds again.',
   noPeers: 'No peers are connected.',
   noTrackers: 'This torrent has no trackers.',
   notificationTexts: {

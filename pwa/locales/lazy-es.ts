@@ -109,6 +109,7 @@ export const lazyEs: LazyMessages = {
   noLimit: 'Sin límite',
   alternativeLimits: 'Límites de velocidad alternativos',
   freeSpace: 'Espacio libre en disco',
+  unknownWhileOffline: 'Los pares aparecerán cuando el agente vuelva a responder.',
   noPeers: 'No hay pares conectados.',
   noTrackers: 'Este torrent no tiene trackers.',
   notificationTexts: {

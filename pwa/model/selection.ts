@@ -36,6 +36,11 @@ export function isStopped({ state }: TorrentRow): boolean {
   return state === 'paused' || state === 'failed'
 }
 
+/** Returns a row without the values that are true only for a moment, to show while the agent is silent. */
+export function withoutActivity(row: TorrentRow): TorrentRow {
+  return { ...row, downBytesPerSecond: 0, upBytesPerSecond: 0, secondsLeft: null, peers: 0 }
+}
+
 function isActive(row: TorrentRow): boolean {
   return row.downBytesPerSecond + row.upBytesPerSecond > 0
 }

@@ -1,5 +1,5 @@
-// The WebSocket connection to an agent. It reconnects with backoff and detects connections that go silent
-// without closing, as happens on mobile networks. Pending commands are kept by the outbox (outbox.ts).
+// The WebSocket connection to an agent. The age of the last message decides whether it counts as open, because
+// a network can drop packets without closing anything. Pending commands are kept by the outbox (outbox.ts).
 
 import type { CommandInput, MessageFromAgent } from '@skep/wire/agent/control.ts'
 import { CLOSE, CONTROL_PATH, PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
@@ -11,110 +11,115 @@ export type LinkHandlers = {
   readonly onStateChange: (state: LinkState) => void
 }
 
-/** Initial reconnect delay in milliseconds. It doubles after each failure. */
-const MIN_RETRY_MS = 500
-const MAX_RETRY_MS = 15_000
-/** After this many milliseconds of silence the agent is pinged, and it then has as long again to reply. */
-const IDLE_TIMEOUT_MS = 12_000
+const TICK_MS = 1000
+/** The agent sends a heartbeat every two seconds, so this allows for several retransmissions. */
+const MAX_SILENCE_MS = 6500
+const PING_INTERVAL_TICKS = 4
+const HIDDEN_DIAL_INTERVAL_TICKS = 15
+/** Attempts overlap, because after many failures Chromium delays each one by up to five seconds. */
+const MAX_ATTEMPTS = 3
+/**
+ * Browsers run one handshake per server at a time. It is abandoned after this long, because TCP waits ever
+ * longer between its retries.
+ */
+const HANDSHAKE_TIMEOUT_TICKS = 6
 /** Command ID for pings, outside the range of real commands. */
 const PING_ID = Number.MAX_SAFE_INTEGER
 
 export class AgentLink {
-  private readonly dial: () => WebSocket
+  /** Unix time of the last message, or else of the first attempt. */
+  lastMessageAtMs = Date.now()
+  private readonly createSocket: () => WebSocket
   private readonly handlers: LinkHandlers
+  private readonly timer = setInterval(() => this.tick(), TICK_MS)
+  private state: LinkState = 'connecting'
+  /** A silent socket is kept until another one works, because it may only be slow. */
   private socket: WebSocket | null = null
-  private timer = 0
-  private retryMs = MIN_RETRY_MS
-  private isPingPending = false
-  private lastBufferedAmount: number | undefined
-  private isEnded = false
+  /** The sockets that have not received a message yet, oldest first. */
+  private attempts: WebSocket[] = []
+  private ticks = 0
+  private handshakeTicks = 0
 
   constructor(url: string, token: string, handlers: LinkHandlers) {
-    this.dial = () =>
+    this.createSocket = () =>
       new WebSocket(`${url.replace('http', 'ws')}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(token)])
     this.handlers = handlers
-    addEventListener('online', this.checkNow)
-    document.addEventListener('visibilitychange', this.checkNow)
-    this.open()
+    this.setState('connecting')
+    this.dial()
   }
 
-  /** Sends a command. Returns false if the socket is not open. */
-  send(command: CommandInput): boolean {
-    if (this.socket?.readyState !== WebSocket.OPEN) return false
-    this.socket.send(JSON.stringify(command))
-    return true
+  /** Sends a command if a socket is open. */
+  send(command: CommandInput): void {
+    if (this.socket?.readyState === WebSocket.OPEN) this.socket.send(JSON.stringify(command))
   }
 
   end(): void {
-    this.isEnded = true
-    clearTimeout(this.timer)
-    removeEventListener('online', this.checkNow)
-    document.removeEventListener('visibilitychange', this.checkNow)
-    this.dropSocket()
+    clearInterval(this.timer)
+    this.keepOnly(null)
   }
 
-  private open(): void {
-    this.handlers.onStateChange('connecting')
-    const socket = this.dial()
-    this.socket = socket
-    this.resetIdleTimer()
+  private tick(): void {
+    this.ticks++
+    if (this.state !== 'closed' && Date.now() - this.lastMessageAtMs > MAX_SILENCE_MS) this.setState('closed')
+    if (this.state === 'open') {
+      // The agent must hear from the page even while its own ping waits behind a long message.
+      if (this.ticks % PING_INTERVAL_TICKS === 0 && this.socket!.bufferedAmount === 0) this.ping()
+      return
+    }
+    if (this.attempts.length > 0 && ++this.handshakeTicks >= HANDSHAKE_TIMEOUT_TICKS)
+      this.abandon(this.attempts[0]!)
+    const isDue = !document.hidden || this.ticks % HIDDEN_DIAL_INTERVAL_TICKS === 0
+    if (isDue && this.attempts.length < MAX_ATTEMPTS) this.dial()
+  }
+
+  private dial(): void {
+    const socket = this.createSocket()
+    const decoder = new TextDecoder()
+    let parts = ''
+    this.attempts.push(socket)
+    socket.binaryType = 'arraybuffer'
     socket.onmessage = ({ data }) => {
-      if (socket !== this.socket) return
-      this.resetIdleTimer()
-      const message = JSON.parse(data as string) as MessageFromAgent
-      if (message.kind === 'welcome') {
-        this.retryMs = MIN_RETRY_MS
-        this.handlers.onStateChange('open')
+      this.lastMessageAtMs = Date.now()
+      if (this.state !== 'open') {
+        this.keepOnly(socket)
+        this.ping()
+        this.setState('open')
       }
+      if (typeof data !== 'string') {
+        parts += decoder.decode(data, { stream: true })
+        return
+      }
+      const message = JSON.parse(parts + data) as MessageFromAgent
+      parts = ''
       if (message.kind !== 'reply' || message.id !== PING_ID) this.handlers.onMessage(message)
     }
     socket.onclose = ({ code }) => {
-      if (socket !== this.socket) return
-      this.socket = null
-      clearTimeout(this.timer)
-      if (code === CLOSE.unauthorized) return this.handlers.onStateChange('refused')
-      this.handlers.onStateChange('closed')
-      this.timer = window.setTimeout(() => this.open(), this.retryMs * (0.75 + Math.random() / 2))
-      this.retryMs = Math.min(this.retryMs * 2, MAX_RETRY_MS)
+      this.abandon(socket)
+      if (code === CLOSE.unauthorized) this.end()
+      this.setState(code === CLOSE.unauthorized ? 'refused' : 'closed')
     }
   }
 
-  /** Restarts the idle timer. */
-  private resetIdleTimer(): void {
-    this.isPingPending = false
-    clearTimeout(this.timer)
-    this.timer = window.setTimeout(() => this.onIdle(), IDLE_TIMEOUT_MS)
+  private ping(): void {
+    this.send({ id: PING_ID, command: 'heartbeat' })
   }
 
-  private onIdle(): void {
-    // A large .torrent file can take minutes, and a reconnect would start it over.
-    if (this.isPingPending && this.socket?.bufferedAmount !== this.lastBufferedAmount) {
-      this.resetIdleTimer()
-      return
-    }
-    if (!this.isPingPending && this.send({ id: PING_ID, command: 'settings' })) {
-      this.isPingPending = true
-      this.lastBufferedAmount = this.socket?.bufferedAmount
-      this.timer = window.setTimeout(() => this.onIdle(), IDLE_TIMEOUT_MS)
-      return
-    }
-    this.dropSocket()
-    if (!this.isEnded) this.open()
+  private setState(state: LinkState): void {
+    this.state = state
+    this.handlers.onStateChange(state)
   }
 
-  private dropSocket(): void {
-    const { socket } = this
-    this.socket = null
-    socket?.close()
+  private keepOnly(socket: WebSocket | null): void {
+    for (const other of [this.socket, ...this.attempts]) if (other && other !== socket) this.abandon(other)
+    this.socket = socket
+    this.attempts = []
+    this.handshakeTicks = 0
   }
 
-  /** Reconnects or pings immediately when the network returns or the tab becomes visible. */
-  private readonly checkNow = (): void => {
-    if (document.visibilityState === 'hidden' || this.isEnded) return
-    this.retryMs = MIN_RETRY_MS
-    if (this.socket === null) {
-      clearTimeout(this.timer)
-      this.open()
-    } else if (this.socket.readyState === WebSocket.OPEN && !this.isPingPending) this.onIdle()
+  private abandon(socket: WebSocket): void {
+    if (socket === this.attempts[0]) this.handshakeTicks = 0
+    this.attempts = this.attempts.filter((other) => other !== socket)
+    socket.onmessage = socket.onclose = null
+    socket.close()
   }
 }

@@ -11,6 +11,7 @@ import {
   filterAndSortTorrents,
   GROUPINGS,
   type Selection,
+  withoutActivity,
 } from '../model/selection.ts'
 import { BASE_URL } from '../storage/base-url.ts'
 import { type PairedAgent, read, readAll, remove, write } from '../storage/indexed-db.ts'
@@ -116,6 +117,8 @@ export const hasSeveralAgents = signal(false)
 
 let agentLink: AgentLink | null = null
 let lastCachedAtMs = 0
+/** True once the current socket has delivered a snapshot. */
+let hasSnapshot = false
 
 /** Starts the app: handles a token or pairing code in the URL, or else connects to the last used agent. */
 export async function startStore(): Promise<void> {
@@ -177,8 +180,8 @@ async function connect(pairedAgent: PairedAgent): Promise<void> {
   const last = await read('states', pairedAgent.id)
   if (last !== undefined && agent.value === null)
     batch(() => {
-      applyChanges(transfers.loadCached(last.agent, last.torrents))
       staleSince.value = last.at
+      applyChanges(transfers.loadCached(last.agent, last.torrents))
     })
   await openOutbox(pairedAgent.id, (command) => agentLink?.send(command))
   // Screens may send commands from here on.
@@ -188,7 +191,10 @@ async function connect(pairedAgent: PairedAgent): Promise<void> {
 
 function onStateChange(state: LinkState): void {
   linkState.value = state
-  if (state === 'closed' && agent.value) staleSince.value ??= Date.now()
+  if (state === 'closed' && agent.value && !staleSince.value) {
+    lastCachedAtMs = 0
+    setStaleSince(agentLink!.lastMessageAtMs)
+  }
   if (state === 'closed' && agentUrl() !== BASE_URL)
     import('./pairing.ts').then(({ reportRejectedOrigin }) => reportRejectedOrigin()).catch(() => {})
   if (state !== 'refused') return
@@ -198,6 +204,14 @@ function onStateChange(state: LinkState): void {
   void remove('states', currentPairedAgent.value!.id)
 }
 
+function setStaleSince(atMs: number | null): void {
+  if (atMs !== staleSince.value)
+    batch(() => {
+      staleSince.value = atMs
+      applyChanges({ changed: [...transfers.torrents.keys()], removed: [] })
+    })
+}
+
 function subscribe(): void {
   agentLink?.send({ id: 0, command: 'subscribe', dataSaver: dataSaverEnabled.peek() })
 }
@@ -205,6 +219,7 @@ function subscribe(): void {
 function onMessage(message: MessageFromAgent): void {
   switch (message.kind) {
     case 'welcome':
+      hasSnapshot = false
       pairingError.value = null
       currentPairedAgent.value = {
         ...currentPairedAgent.value!,
@@ -216,14 +231,18 @@ function onMessage(message: MessageFromAgent): void {
       resendPendingCommands()
       watchCurrentTorrent()
       return
+    case 'heartbeat':
+      if (hasSnapshot) setStaleSince(null)
+      return
     case 'state':
     case 'patch': {
       const taken = transfers.apply(message)
       if (taken === null) subscribe()
       else
         batch(() => {
+          hasSnapshot = true
+          setStaleSince(null)
           applyChanges(taken)
-          staleSince.value = null
         })
       return
     }
@@ -251,7 +270,8 @@ function applyChanges({ changed, removed }: StateChanges): void {
   let moved = removed.length > 0
   for (const infoHash of removed) rowSignals.delete(infoHash)
   for (const infoHash of changed) {
-    const row = transfers.torrents.get(infoHash)!
+    const latest = transfers.torrents.get(infoHash)!
+    const row = staleSince.value ? withoutActivity(latest) : latest
     const known = rowSignals.get(infoHash)
     moved ||= known === undefined || affectsOrder(known.peek(), row, order)
     if (known === undefined) rowSignals.set(infoHash, signal(row))
@@ -272,7 +292,7 @@ function cacheState(): void {
   void write('states', currentPairedAgent.value.id, {
     agent: transfers.agent,
     torrents: allTorrents(),
-    at: now,
+    at: staleSince.value ?? now,
   })
 }
 

@@ -11,7 +11,7 @@ import { Search } from '../components/search-field.tsx'
 import { STATE_ICONS } from '../components/torrent-state.tsx'
 import { RowSummary } from '../components/transfer-row.tsx'
 import { selectAcrossAgents } from '../model/all-agents.ts'
-import { hasProblem, isStopped } from '../model/selection.ts'
+import { hasProblem, isStopped, withoutActivity } from '../model/selection.ts'
 import { AgentLink, type LinkState } from '../state/connection.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { agentDisplayName, agentUrl, switchAgent } from '../state/store.ts'
@@ -26,6 +26,8 @@ type AgentConnection = {
   readonly paired: PairedAgent
   readonly transfers: StateMirror
   state: LinkState
+  /** True once the current socket has delivered a snapshot. */
+  hasSnapshot: boolean
   link: AgentLink | null
 }
 
@@ -33,12 +35,21 @@ type AgentConnection = {
 const renderVersion = signal(0)
 
 async function connectAgent(paired: PairedAgent): Promise<AgentConnection> {
-  const known: AgentConnection = { paired, transfers: new StateMirror(), state: 'connecting', link: null }
+  const known: AgentConnection = {
+    paired,
+    transfers: new StateMirror(),
+    state: 'connecting',
+    hasSnapshot: false,
+    link: null,
+  }
   const last = await read('states', paired.id)
   if (last !== undefined) known.transfers.loadCached(last.agent, last.torrents)
   const onMessage = (message: MessageFromAgent): void => {
-    if (message.kind === 'welcome') known.link?.send({ id: 0, command: 'subscribe' })
-    else if (message.kind === 'state' || message.kind === 'patch') {
+    if (message.kind === 'welcome') {
+      known.hasSnapshot = false
+      known.link?.send({ id: 0, command: 'subscribe' })
+    } else if (message.kind === 'state' || message.kind === 'patch') {
+      known.hasSnapshot = true
       if (known.transfers.apply(message) === null) known.link?.send({ id: 0, command: 'subscribe' })
       renderVersion.value++
     } else if (message.kind === 'reply' && 'error' in message) showToast({ text: message.error.message })
@@ -119,6 +130,7 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
   const t = lazyMessages.value
   const { paired, link, state } = connection
   const action = isStopped(row) ? 'resume' : 'pause'
+  const isLive = state === 'open' && connection.hasSnapshot
   const name = row.name || row.infoHash
   return (
     <div class={`transfer ${row.state}`} data-error={hasProblem(row)}>
@@ -141,7 +153,7 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
           void switchAgent(paired.id, `#/torrent/${row.infoHash}`)
         }}
       >
-        <RowSummary row={row}>
+        <RowSummary row={isLive ? row : withoutActivity(row)} isLive={isLive}>
           <bdi class="agent-name">{agentDisplayName(paired)}</bdi>
         </RowSummary>
       </a>

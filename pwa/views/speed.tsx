@@ -6,7 +6,7 @@ import { formatBytes, formatDuration, formatRate } from '../model/format.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { query } from '../state/outbox.ts'
 import { dataSaverEnabled, language } from '../state/preferences.ts'
-import { agent, allTorrents } from '../state/store.ts'
+import { agent, allTorrents, staleSince } from '../state/store.ts'
 import '../styles/screens.css'
 import './speed.css'
 
@@ -63,7 +63,7 @@ function Graph({ rates, intervalSeconds }: Pick<Statistics, 'rates' | 'intervalS
         {DIRECTIONS.map((direction, i) => (
           <div key={direction} class={direction}>
             <dt>{t[direction]}</dt>
-            <dd>{format(agent.value?.[`${direction}BytesPerSecond`])}</dd>
+            <dd>{staleSince.value ? '–' : format(agent.value?.[`${direction}BytesPerSecond`])}</dd>
             <dd class="hint">{t.peak(format(Math.max(0, ...rates.map((pair) => pair[i]!))))}</dd>
           </div>
         ))}
@@ -87,7 +87,7 @@ function Graph({ rates, intervalSeconds }: Pick<Statistics, 'rates' | 'intervalS
           })}
         </svg>
       </div>
-      <p class="details" aria-hidden="true">
+      <p class="details" aria-hidden="true" hidden={!!staleSince.value}>
         <span>{t.ago(formatDuration(Math.round((width * intervalSeconds) / 60) * 60))}</span>
         <span>{t.now}</span>
       </p>

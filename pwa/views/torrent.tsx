@@ -15,7 +15,7 @@ import { hasProblem, isStopped } from '../model/selection.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError } from '../state/outbox.ts'
 import { language } from '../state/preferences.ts'
-import { rowOf, torrentDetails, visibleTorrents } from '../state/store.ts'
+import { rowOf, staleSince, torrentDetails, visibleTorrents } from '../state/store.ts'
 import { isWideScreen } from '../state/wide-screen.ts'
 import { COLUMNS } from './desktop/columns.tsx'
 import { Conflict } from './details/conflict.tsx'
@@ -153,6 +153,7 @@ function Peers({ infoHash }: { infoHash: string }) {
   const t = lazyMessages.value
   const locale = language.value
   const peers = torrentDetails.value?.peers ?? []
+  if (staleSince.value) return <p class="placeholder">{t.unknownWhileOffline}</p>
   if (peers.length === 0) return <p class="placeholder">{t.noPeers}</p>
   return (
     <ul class="rows">

@@ -25,7 +25,7 @@ const PROGRESS_INTERVAL_MS = process.stdout.isTTY ? 200 : 10_000
 
 const args = process.argv.slice(2)
 const firstPath = relative(ROOT, resolve(ROOT, args[0] ?? ''))
-const isPlaywright = matchesGlob(firstPath, 'pwa/e2e{,/**}')
+const isPlaywright = matchesGlob(firstPath, 'pwa/e2e{,/*}')
 const isSuite = isPlaywright || firstPath.endsWith('main.ts')
 const options = exitOnUsageError(() => parseRunnerOptions(isSuite ? args.slice(1) : args, isSuite))
 const report = new Report()

@@ -39,6 +39,9 @@ const MAX_COMMANDS_IN_FLIGHT = 64
 const BACKPRESSURE_THRESHOLD_BYTES = 1024 * 1024
 /** Polling interval for the watched torrent's details, in milliseconds. */
 const DETAILS_POLL_INTERVAL_MS = 1000
+const HEARTBEAT_INTERVAL_MS = 2000
+/** A client that has asked for heartbeats gets a longer message in parts of this size. */
+const MESSAGE_PART_BYTES = 32 * 1024
 /** The WebSocket close code for an internal server error (RFC 6455, section 7.4.1). */
 const CLOSE_INTERNAL_ERROR = 1011
 
@@ -46,7 +49,7 @@ const DATA_SAVER_DETAILS_PARTS: readonly DetailsPart[] = ['files', 'peers', 'tra
 const ALL_DETAILS_PARTS: readonly DetailsPart[] = [...DATA_SAVER_DETAILS_PARTS, 'pieces']
 
 export type ControlSocket = {
-  send(text: string): void
+  send(message: string | Uint8Array): void
   /** Number of buffered bytes that the client has not read yet. */
   readonly bufferedAmount: number
   close(code: number, reason: string): void
@@ -85,6 +88,7 @@ export class ControlConnection implements FeedSubscriber {
   private commandsInFlight = 0
   /** Polls the details of the watched torrent. */
   private watching: AbortController | undefined
+  private heartbeatTimer: NodeJS.Timeout | undefined
   private readonly closing = new AbortController()
   private readonly handlers: Handlers<Exclude<CommandName, SessionCommandName>>
 
@@ -95,6 +99,7 @@ export class ControlConnection implements FeedSubscriber {
       // The subscription starts after the reply.
       subscribe() {},
       unsubscribe: () => this.unsubscribe(),
+      heartbeat: () => this.startHeartbeats(),
       watch: (fields) => this.watchTorrent(fields),
       statistics: () => speedHistory.statistics,
       media: ({ torrent, file }) => mediaServer.createSignedUrl(torrent, file, principal),
@@ -132,7 +137,15 @@ export class ControlConnection implements FeedSubscriber {
   }
 
   send(message: string): void {
-    if (!this.closing.signal.aborted) this.options.socket.send(message)
+    const { socket } = this.options
+    if (this.closing.signal.aborted) return
+    if (this.heartbeatTimer === undefined || message.length <= MESSAGE_PART_BYTES) socket.send(message)
+    else {
+      const bytes = Buffer.from(message)
+      for (let at = 0; at < bytes.length; at += MESSAGE_PART_BYTES)
+        socket.send(bytes.subarray(at, at + MESSAGE_PART_BYTES))
+      socket.send('')
+    }
   }
 
   isSendBufferFull(ignoredBytes = 0): boolean {
@@ -142,6 +155,11 @@ export class ControlConnection implements FeedSubscriber {
   onClose(): void {
     this.closing.abort(new CommandError('impossible', 'the client has disconnected'))
     this.unsubscribe()
+    clearInterval(this.heartbeatTimer)
+  }
+
+  private startHeartbeats(): void {
+    this.heartbeatTimer ??= setInterval(() => this.sendMessage({ kind: 'heartbeat' }), HEARTBEAT_INTERVAL_MS)
   }
 
   private sendMessage(message: MessageFromAgent): void {

@@ -39,8 +39,8 @@ const MAX_TCP_CONNECTIONS = 256
  * easily.
  */
 const MAX_SEND_BUFFER_BYTES = 64 * 1024 * 1024
-/** The snapshot of 10,000 torrents has 9 MB, which a slow link would not deliver between two pings. */
-const MIN_COMPRESSED_MESSAGE_BYTES = 64 * 1024
+/** The snapshot of 10,000 torrents has 9 MB, and the patches of a few dozen can fill a slow link. */
+const MIN_COMPRESSED_MESSAGE_BYTES = 1024
 /** Ping interval in milliseconds. A connection that has not responded by the next ping is terminated. */
 const PING_INTERVAL_MS = 20_000
 /** Time to wait for the client to complete the close handshake, in milliseconds. */
@@ -290,9 +290,10 @@ export class ControlServer {
     isBrowser: boolean,
   ): void {
     const connection = this.createConnection(principal, {
-      send: (text: string) => {
+      send: (message) => {
         if (webSocket.bufferedAmount > MAX_SEND_BUFFER_BYTES) webSocket.terminate()
-        else webSocket.send(text, { compress: isBrowser && text.length >= MIN_COMPRESSED_MESSAGE_BYTES })
+        else
+          webSocket.send(message, { compress: isBrowser && message.length >= MIN_COMPRESSED_MESSAGE_BYTES })
       },
       get bufferedAmount() {
         return webSocket.bufferedAmount

@@ -397,6 +397,12 @@ const CONTROL_PORT_COMMANDS = {
   /** Subscribes to a `State` followed by `Patch` messages. Sending it again yields a new `State`. */
   subscribe: query({ dataSaver: dataSaverSchema }),
   unsubscribe: query({}),
+  /**
+   * Lets a browser, which sees only whole messages, tell a slow connection from a dead one. From now on, the
+   * agent sends `heartbeat` every two seconds. It also splits a long message into binary messages with its
+   * UTF-8 bytes, which an empty text message ends.
+   */
+  heartbeat: query({}),
   /** Subscribes to one torrent's `Details`, replacing the previous watch. Null stops watching. */
   watch: query({
     torrent: v.nullable(infoHashSchema),
@@ -953,6 +959,7 @@ export type Patch = {
 export type MessageFromAgent =
   /** The first message on a connection. `agentId` is random, and belongs to the agent's data directory. */
   | { readonly kind: 'welcome'; readonly agentId: string; readonly agent: AgentRow }
+  | { readonly kind: 'heartbeat' }
   | Reply
   | State
   | Patch

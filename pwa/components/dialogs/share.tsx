@@ -8,6 +8,7 @@ import { formatPercent } from '../../model/format.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { query } from '../../state/outbox.ts'
 import { closeDialog } from '../../state/selected.ts'
+import { staleSince } from '../../state/store.ts'
 import { CopyButton } from '../copy-button.tsx'
 import { QrCode } from '../qr-code.tsx'
 import { Switch } from '../switch.tsx'
@@ -127,7 +128,8 @@ function Recipients({ torrent }: { torrent: string }) {
   return (
     <p class="recipients">
       {link?.finished.map(t.hasFinished)}
-      {link?.receiving.map(({ address, progress }) => t.isReceiving(address, formatPercent(progress)))}
+      {!staleSince.value &&
+        link?.receiving.map(({ address, progress }) => t.isReceiving(address, formatPercent(progress)))}
     </p>
   )
 }

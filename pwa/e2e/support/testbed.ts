@@ -31,7 +31,7 @@ const REPORT_RUN_ON_SENTENCES = `document.contentType === 'text/html' && new Mut
   }
 }).observe(document, { subtree: true, childList: true, characterData: true })`
 
-type RestartableAgent = Agent & { kill(): void; start(): Promise<void> }
+type RestartableAgent = Agent & { kill(signal?: NodeJS.Signals): void; start(): Promise<void> }
 
 export class Testbed {
   readonly folder = mkdtempSync(join(tmpdir(), 'skep-pwa-'))
@@ -58,7 +58,10 @@ export class Testbed {
     this.defer(() => program?.stop())
     await start()
     const agent = new Agent(join(home, 'data'), join(home, 'downloads'), controlPort, peerPort)
-    return Object.assign(agent, { start, kill: () => program?.kill('SIGKILL') })
+    return Object.assign(agent, {
+      start,
+      kill: (signal: NodeJS.Signals = 'SIGKILL') => program?.kill(signal),
+    })
   }
 
   async newBrowserContext(device: Device, options: BrowserContextOptions = {}): Promise<BrowserContext> {
