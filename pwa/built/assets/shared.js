@@ -1,1 +1,1 @@
-import{Xt as e}from"./page.js";var t=`shared${e}`,n=`take over`;export{n,t};
+import{Zt as e}from"./page.js";var t=`shared${e}`,n=`take over`;export{n,t};
