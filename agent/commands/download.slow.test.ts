@@ -13,6 +13,7 @@ import {
   rmSync,
   statSync,
   symlinkSync,
+  utimesSync,
   writeFileSync,
 } from 'node:fs'
 import { createServer } from 'node:http'
@@ -42,6 +43,7 @@ mkdirSync(join(cwd, 'photos'))
 for (const [name, bytes] of Object.entries({ ...FILES, '.hidden': 'x' }))
   writeFileSync(join(cwd, 'photos', name), bytes)
 mkdirSync(join(cwd, 'photos/void'))
+utimesSync(join(cwd, 'photos/b.jpg'), 0, 1e9)
 const share = skep('share', 'photos')
 const link = await share.nextLine()
 after(async () => {
@@ -60,6 +62,16 @@ function assertOnlyData(dir: string): void {
   for (const [name, bytes] of Object.entries(FILES))
     assert.ok(readFileSync(join(cwd, dir, 'photos', name)).equals(bytes))
 }
+
+test('the files from a short link keep their dates, and so do those that the user had', async () => {
+  const [url] = await share.waitFor('the short link', () => /http:\/\/\S+/.exec(share.text()) ?? undefined)
+  mkdirSync(join(cwd, 'dated/photos'), { recursive: true })
+  writeFileSync(join(cwd, 'dated/photos/a.bin'), FILES['a.bin'])
+  utimesSync(join(cwd, 'dated/photos/a.bin'), 0, 5)
+  assert.equal((await skep('download', url, '-o', 'dated').ended).code, 0)
+  const dates = Object.keys(FILES).map((name) => statSync(join(cwd, 'dated/photos', name)).mtimeMs)
+  assert.deepEqual(dates, [5000, 1e12])
+})
 
 test('lists and selects files, and prints the result as JSON', async () => {
   assert.equal(

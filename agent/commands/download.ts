@@ -22,6 +22,7 @@ import { loadSource } from '../library/source.ts'
 import type { FileFilter, Torrent, TorrentFile } from '../library/torrent.ts'
 import { isUnlistedLink } from '../session/sources.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
+import { fetchDates, setDates } from './dates.ts'
 import { findConflictError } from './existing-files.ts'
 import {
   addNetworkFlags,
@@ -94,6 +95,10 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
   })
   let [torrent, isFinished] = [null as Torrent | null, false]
   try {
+    // The sender may exit as soon as the download is complete.
+    const dates =
+      list || isPiped ? {} : await fetchDates(command.args[0]!, agent.session.context, interrupted)
+    if (dates === null && !interrupted.aborted) line.print('The sender does not give the dates of the files.')
     torrent = await agent.add(
       source,
       list
@@ -158,6 +163,9 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
     else if (!keepBoth) await handle.settleNumberedFiles({ keep: 'downloaded', tempDir: dataDir })
     isFinished = !hasPartialFiles
     if (lateConflict) throw lateConflict
+    await setDates(handle, dates ?? {}).catch(({ message }) =>
+      line.print(sanitizeForTerminal(`cannot set the dates of the files: ${message}`)),
+    )
     const { name, path, sizeBytes } = torrent.status
     const selected = (await torrent.files()).filter(isSelected)
     line.print(

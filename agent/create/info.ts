@@ -20,6 +20,8 @@ export const HASH_KIND_BY_VERSION = { v1: 'sha1', v2: 'merkle', hybrid: 'both' }
 /** The fields of a torrent other than its name and its files. */
 export type TorrentFields = {
   readonly private?: boolean
+  /** Gives the same files another info-hash. */
+  readonly source?: string | undefined
   /** Tracker announce URLs, grouped into tiers (BEP 12). */
   readonly trackerTiers?: readonly (readonly string[])[]
   readonly webSeeds?: readonly string[]
@@ -121,6 +123,7 @@ export function encodeTorrentFile(
     name: contents.name,
     'piece length': contents.pieceLengthBytes,
     private: fields.private ? 1 : undefined,
+    source: fields.source,
     ...(sha1 === null ? {} : { pieces: sha1, ...buildV1FileFields(contents) }),
     ...(merkleRoots === null
       ? {}

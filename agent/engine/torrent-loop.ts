@@ -78,7 +78,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   private readonly events: TorrentRunCallbacks
   private readonly admitsPeer: (address: string) => boolean
   private readonly downloadBucket = new TokenBucket()
-  private readonly uploadBucket = new TokenBucket()
+  readonly uploadBucket = new TokenBucket()
   private readonly effects: TorrentEffects
   readonly torrent: Torrent
   readonly webSeeds: WebSeeds | null
@@ -88,9 +88,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   /** True if another program has changed or removed a file. The files must be closed and opened again. */
   hasChangedFiles = false
   private completionSaveCount = 0
-  /**
-   * Callbacks of media streams. They run when a piece is verified, loaded or lost, and when the files close.
-   */
+  /** Callbacks of readers. They run when a piece is verified, and when the files close. */
   readonly mediaStreamWakeups = new Set<() => void>()
   /** Per-address rate limiters. An entry exists while the address is connected or has a limit. */
   private readonly peerBuckets = new Map<string, { readonly down: TokenBucket; readonly up: TokenBucket }>()
@@ -179,6 +177,11 @@ export class TorrentRun extends Swarm implements PeerOwner {
   /** Checks up to `limit` files for changes by other programs, and returns how many it checked. */
   scanForChangedFiles(limit: number): Promise<number> {
     return this.store.scanFilesForChanges(limit)
+  }
+
+  /** See `TorrentStore.readStoredBytes`. */
+  readStoredBytes(into: Uint8Array, at: number): Promise<number> {
+    return this.store.readStoredBytes(into, at)
   }
 
   async stop(): Promise<void> {
@@ -341,12 +344,10 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   onPieceLoaded(piece: number): void {
-    for (const changed of this.mediaStreamWakeups) changed()
     for (const connection of this.connections.values()) connection.onPieceLoaded(piece)
   }
 
   onPieceLost(piece: number): void {
-    for (const changed of this.mediaStreamWakeups) changed()
     for (const connection of this.connections.values()) connection.onPieceLost(piece)
   }
 

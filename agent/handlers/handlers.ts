@@ -33,15 +33,15 @@ import {
 import type { PublishDirOrigin } from '../session/state/record.ts'
 import { streamableFileOf } from '../session/stream-reader.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
-import { publishPath } from './publish.ts'
 import { torrentHandlersOf } from './torrents.ts'
-import { Uploads } from './upload.ts'
+import type { Uploads } from './upload.ts'
 
 type CommandHandlerOptions = {
   /** Runs the dataset commands. Null without --dataset-dir. */
   readonly datasets: Datasets | null
   /** Free space monitor for the disk of the default download directory. */
   readonly freeSpaceMonitor: FreeSpaceMonitor
+  readonly uploads: Uploads
   readonly name: string
   /** API URLs of the trackers that are configured for all torrents. */
   readonly trackerApiUrls: readonly string[]
@@ -62,13 +62,12 @@ export class CommandHandler implements ControlledAgent {
     this.session = session
     this.options = options
     this.maskedTrackerUrls = session.context.extraTrackerUrls.map(maskPasskeyInUrl)
-    const uploads = new Uploads()
     this.handlers = {
       ...torrentHandlersOf(session),
       list: () => ({ agent: this.getAgentRow(), torrents: [...this.listTorrentRows()] }),
       settings: (fields) => this.updateSettings(fields),
       publish: (fields, call) => this.publish(fields, call),
-      upload: (fields) => uploads.write(session, fields),
+      upload: (fields) => options.uploads.write(fields),
       datasets: (fields) => this.datasets.list(fields),
       'dataset-set': (fields) => this.datasets.set(fields),
       'dataset-remove': (fields) => this.datasets.remove(fields),
@@ -261,8 +260,8 @@ export class CommandHandler implements ControlledAgent {
         `cannot publish ${command.path}: it contains Skep's data directory, with its secret keys`,
       )
     if (!existsSync(path)) throw new CommandError('unknown', `${command.path}: no such file or directory`)
-    const { signal, trackerApiUrls } = this.options
-    return await publishPath(session, {
+    const { signal, trackerApiUrls, uploads } = this.options
+    return await uploads.publish({
       signal,
       ...command,
       path,

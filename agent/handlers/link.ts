@@ -32,7 +32,9 @@ export async function runLinkCommand(
   return { url: shortLinkOf(torrent), ...recipientsOf(torrent.swarm) }
 }
 
-/** Creates the torrent's short link unless it has one, or revokes it. */
+/**
+ * Creates the torrent's short link unless it has one, or revokes it. A link resumes what a goal has stopped.
+ */
 export async function setShortLink(
   session: Session,
   torrent: TorrentHandle,
@@ -43,18 +45,15 @@ export async function setShortLink(
   const { links } = session.context.recordStore
   const saved = enabled ? links.create(torrent.record.infoHash) : links.revoke(torrent.record.infoHash)
   registerShortLink(torrent)
-  await saved
-}
-
-/** Returns the path of the torrent's short link, or null if it has none. */
-export function linkSecretOf({ context, record }: TorrentHandle): string | null {
-  return context.recordStore.links.secretOf(record.infoHash)
+  torrent.onChange()
+  session.scheduler.applyQueue([torrent])
+  await Promise.all([saved, enabled && torrent.record.stoppedByGoal && session.resume([torrent])])
 }
 
 /** Starts to serve the torrent's short link, if it has one. */
 export function registerShortLink(torrent: TorrentHandle): void {
   const { context, swarm } = torrent
-  if (linkSecretOf(torrent) === null || !context.network.isDirect) return
+  if (torrent.linkSecret === null || !context.network.isDirect) return
   swarm.trackRecipients()
   context.peerManager.connectionManager.respondsToHttp = true
 }
@@ -82,7 +81,7 @@ export function withOwnAddresses(torrent: TorrentHandle, magnet: string, peers =
 function shortLinkOf(torrent: TorrentHandle): string | undefined {
   const all = ownEndpointsOf(torrent)
   const best = all.find(({ address }) => scopeOf(address) === 'global') ?? all[0]
-  return best && `http://${best.address}:${best.port}/${linkSecretOf(torrent)}`
+  return best && `http://${best.address}:${best.port}/${torrent.linkSecret}`
 }
 
 /**
@@ -92,7 +91,7 @@ function shortLinkOf(torrent: TorrentHandle): string | undefined {
 export function ownEndpointsOf(torrent: TorrentHandle): Magnet['peers'] {
   const { context, record } = torrent
   const { network, peerManager, portMapper } = context
-  if (linkSecretOf(torrent) === null || !network.isDirect) return []
+  if (torrent.linkSecret === null || !network.isDirect) return []
   const { localAddress, mapping } = portMapper.getReachability()
   const { listenHost, listenPort } = peerManager
   const all = addressesForHost(listenHost === '::' ? '0.0.0.0' : listenHost).filter(

@@ -1,5 +1,6 @@
 // Publishes a file or directory: creates its torrent, seeds it in place, and reports who can download it.
 
+import { randomUUID } from 'node:crypto'
 import type { PublishReport, PublishResult } from '@skep/wire/agent/control.ts'
 import type { ReachabilityState } from '@skep/wire/agent/reachability.ts'
 import { publicUrl, skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
@@ -10,6 +11,8 @@ import { CommandError } from '../session/state/command-error.ts'
 import { errorOfProblem } from '../session/state/errors.ts'
 import type { PublishDirOrigin } from '../session/state/record.ts'
 import { awaitFileClock } from '../storage/fs/file-state.ts'
+import { preferredFilePaths } from '../storage/ownership/place.ts'
+import type { UploadFolder } from '../storage/ownership/upload.ts'
 import { exportForSharing } from './export.ts'
 import { ownEndpointsOf, setShortLink, withOwnAddresses } from './link.ts'
 import { distinctApiEndpoints, reportPublishedTorrent } from './tracker-api.ts'
@@ -19,7 +22,7 @@ const ROUTER_WAIT_MS = 2000
 const MAX_LISTED_SKIPPED_PATHS = 100
 const OPEN_TO_THE_INTERNET: readonly ReachabilityState[] = ['reachable', 'mapped', 'public-address']
 
-type PublishRequest = Omit<CreateTorrentOptions, 'hashPool'> & {
+export type PublishRequest = Omit<CreateTorrentOptions, 'hashPool'> & {
   /** Replaces the agent's trackers. */
   readonly trackers?: readonly string[]
   /** API URLs of the agent's trackers, in addition to those that their announce URLs imply. */
@@ -34,6 +37,8 @@ type PublishRequest = Omit<CreateTorrentOptions, 'hashPool'> & {
   readonly unlisted?: boolean | undefined
   /** Creates a short link, and adds the agent's addresses to the magnet link. */
   readonly link?: boolean | undefined
+  /** The upload at `path`, whose files the torrent owns like those of a download. */
+  readonly upload?: UploadFolder
 }
 
 /** Resolves once the torrent is seeding. The caller must check that `path` is allowed. */
@@ -46,6 +51,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
     passkeys = false,
     origin = null,
     unlisted = false,
+    upload,
   } = request
   const writer = session.torrents.values().find(({ fileManager }) => fileManager?.isDownloadingInto(path))
   if (writer !== undefined)
@@ -61,7 +67,22 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
     createdAtUnixSeconds: Math.floor(context.now() / 1000),
   })
   if (!created.ok) throw new CommandError('impossible', created.reason)
-  const { metainfo: contents, customPaths, skipped } = created
+  const { metainfo: contents, customPaths, skipped, seedDirectory: root } = created
+  const importedFiles = await upload?.toTorrentFiles(
+    contents,
+    {
+      root,
+      paths: await preferredFilePaths(contents, root, { customPaths, published: true }),
+      trustedUntil: hashingStartedAtMs,
+    },
+    context.peerManager.disk.registry,
+  )
+  // An existing torrent has its own copy of the files, and could not own the upload too.
+  if (upload && session.findByInfoHashes(contents).length > 0)
+    return await publishPath(session, { ...request, source: randomUUID() })
+  const ownership = upload
+    ? ({ isUpload: true, files: {}, completedAt: context.now(), completedEvent: 'done' } as const)
+    : { published: true }
   const trackerUrls = trackers.length > 0 || unlisted ? trackers : context.extraTrackerUrls
   const trackerTiers = trackerUrls.map((url) => [url])
   const original = { bytes: created.torrentFileBytes, contents, trackerTiers, isCreatedByThisAgent: true }
@@ -71,15 +92,17 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   const tiers = trackerUrls.map((url) => [skepPasskeyOf(url) === null ? url : publicUrl(url)])
   const { infoHash, known } = await session.add(
     { ...contents, tiers, link: null, file: { bytes, contents } },
-    { folder: created.seedDirectory, published: true, customPaths, trackers, origin, unlisted },
-    { hashingStartedAtMs },
+    { folder: root, ...ownership, customPaths, trackers, origin, unlisted },
+    upload ? { importedFiles } : { hashingStartedAtMs },
   )
+  const entry = session.requireTorrent(infoHash)
+  // Without its link, the torrent could reach a seeding goal as soon as it has started.
+  if (request.link) await setShortLink(session, entry, true)
   // If the torrent was added earlier, its .torrent file may contain passkeys, so replace it with the version
   // made for sharing.
   if (known) await context.recordStore.saveTorrentFile(infoHash, bytes)
   const torrent = await context.recordStore.exportTorrentFile(infoHash, bytes)
   // Wait until the torrent is seeding before its link is handed out.
-  const entry = session.requireTorrent(infoHash)
   if (entry.record.unlisted && !unlisted) await entry.updateRecord({ unlisted })
   if (entry.record.paused && origin === null) await session.resume([entry])
   await entry.whenIdle()
@@ -90,10 +113,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
     })
   const localServices = trackers.length > 0 ? [] : trackerApiUrls
   if (!unlisted) reportPublishedTorrent(context, distinctApiEndpoints(localServices, trackerUrls), contents)
-  if (request.link) {
-    await setShortLink(session, entry, true)
-    if (!unlisted) await context.portMapper.waitForFirstAttempt(ROUTER_WAIT_MS)
-  }
+  if (request.link && !unlisted) await context.portMapper.waitForFirstAttempt(ROUTER_WAIT_MS)
   const { isUnlisted } = entry.swarm
   const dht = context.dht?.isEnabled === true && !isUnlisted
   const addresses = ownEndpointsOf(entry).map(({ address }) => address)

@@ -8,6 +8,7 @@ import { resolveTorrentSource } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
 import type { Handlers } from '../session/state/controlled-agent.ts'
 import { parsePeerAddress } from '../session/state/priorities.ts'
+import { isCreatedHere } from '../session/state/record.ts'
 import { summarizeKeptFiles } from '../session/status.ts'
 import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
 import { exportForSharing } from './export.ts'
@@ -138,12 +139,11 @@ async function exportTorrent(
 ): Promise<ExportResult> {
   const entry = session.requireTorrent(torrent)
   const { contents, bytes } = await entry.readTorrentFile()
-  const { name, tiers, trackers, published } = entry.record
-  const personal = published
-    ? withPersonalUrls(tiers, [...trackers, ...session.context.extraTrackerUrls])
-    : tiers
+  const { name, tiers, trackers } = entry.record
+  const isOwn = isCreatedHere(entry.record)
+  const personal = isOwn ? withPersonalUrls(tiers, [...trackers, ...session.context.extraTrackerUrls]) : tiers
   const { bytes: file, ...sharing } = exportForSharing(
-    { bytes, contents, trackerTiers: personal, isCreatedByThisAgent: published && !contents.private },
+    { bytes, contents, trackerTiers: personal, isCreatedByThisAgent: isOwn && !contents.private },
     passkeys,
   )
   return { ...sharing, ...withOwnAddresses(entry, sharing.magnet), name, torrent: file.toBase64() }

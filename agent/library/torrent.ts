@@ -271,11 +271,8 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     if (!(start >= 0 && Number.isInteger(start) && Number.isInteger(to)))
       throw new RangeError(`cannot stream bytes ${start} to ${end}: expected whole numbers from 0`)
     try {
-      yield* streamableFileOf(this.#handle, await this.#handle.readContents(), file.file)!.read(
-        start,
-        to,
-        signal,
-      )
+      const source = streamableFileOf(this.#handle, await this.#handle.readContents(), file.file)!
+      for await (const chunk of source.read(start, to, signal)) yield Buffer.from(chunk)
     } catch (cause) {
       if (!this.#handle.record.paused) throw toSkepError(cause as Error, AGENT_OPTION_TABLE)
       throw new SkepError('impossible', `cannot stream ${path}: the torrent is paused`, { cause })

@@ -112,7 +112,7 @@ type ConnectAttempt = {
 type PendingIncomingHandshake = { readonly transport: PeerTransport; readonly handshakeTimer: NodeJS.Timeout }
 
 export class ConnectionManager {
-  private readonly limits: ConnectionLimits
+  readonly limits: ConnectionLimits
   /** The policy for new connections. */
   encryption: EncryptionPolicy
   private readonly network: Network

@@ -2,10 +2,12 @@
 // not saved.
 
 import type { ShortLink } from '@skep/wire/agent/control.ts'
+import { dropOldestBeyond } from '@skep/wire/objects.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 
 /** Maximum number of separate byte ranges that are remembered for one address. */
 const MAX_RANGES_PER_ADDRESS = 1000
+const MAX_ADDRESSES = 1000
 
 /** From the first offset up to, but without, the second. */
 type Range = [number, number]
@@ -17,15 +19,17 @@ export class Recipients {
   readonly downloads = new Set<ShortLink['receiving'][number]>()
   private readonly rangesByAddress = new Map<string, Range[]>()
 
-  /** Records that an address has a range of the share's `totalBytes`, with all files laid end to end. */
+  /** Records that an address has a range of `totalBytes`: of the ZIP, or of all files laid end to end. */
   addRange(address: string, range: Range, totalBytes: number): void {
+    const key = `${address} ${totalBytes}`
     const merged: Range[] = []
-    for (const next of [range, ...(this.rangesByAddress.get(address) ?? [])].sort(([a], [b]) => a - b)) {
+    for (const next of [range, ...(this.rangesByAddress.get(key) ?? [])].sort(([a], [b]) => a - b)) {
       const last = merged.at(-1)
       if (last && next[0] <= last[1]) last[1] = Math.max(last[1], next[1])
       else merged.push(next)
     }
-    this.rangesByAddress.set(address, merged.slice(0, MAX_RANGES_PER_ADDRESS))
+    this.rangesByAddress.set(key, merged.slice(0, MAX_RANGES_PER_ADDRESS))
+    dropOldestBeyond(this.rangesByAddress, MAX_ADDRESSES)
     if (merged.some(([from, to]) => to - from === totalBytes)) this.finished.add(address)
   }
 }

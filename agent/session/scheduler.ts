@@ -12,6 +12,7 @@ import type { SessionContext } from './context.ts'
 import { diskOf } from './file-scan.ts'
 import { awaitsHook, hasTemporaryPaths } from './plan/plan.ts'
 import { assignSlots, moveByOnePlace, type QueueEntry } from './policy/queue.ts'
+import { isCreatedHere } from './state/record.ts'
 import { awaitsFinalMove } from './status.ts'
 import type { SharedTorrentState, TorrentHandle } from './torrent-handle.ts'
 
@@ -95,6 +96,7 @@ export class TorrentScheduler {
       entry.progress.sizeBytes > 0 &&
       this.session.context.network.isUp &&
       !hasTemporaryPaths(record) &&
+      (goal.action === 'slow' || !entry.swarm.activity.isBeingRead(this.session.context.now())) &&
       // After a failed hook, the files may not have been copied elsewhere yet.
       !(awaitsHook(record) && (entry.lifecycle.hook !== 'failed' || goal.action.startsWith('remove'))) &&
       // During an outage, nothing shows whether these files are the swarm's only copy.
@@ -107,9 +109,10 @@ export class TorrentScheduler {
 
   private onGoalReached(entry: TorrentHandle, goal: SeedingGoal): void {
     const { context } = this.session
-    const { name: torrent, origin } = entry.record
-    // A torrent from --publish-dir would be published again after its removal.
-    const action = origin !== null && goal.action !== 'slow' ? 'stop' : goal.action
+    const { name: torrent, origin, isUpload } = entry.record
+    // A torrent from --publish-dir would be published again after its removal. An upload may be the only
+    // copy of its files, and only its torrent lets a device delete them.
+    const action = (origin !== null || isUpload) && goal.action !== 'slow' ? 'stop' : goal.action
     entry.eventLog.add('goal-reached')
     context.log.info({ torrent, action }, 'seeding goal reached')
     if (action === 'slow') return
@@ -189,11 +192,14 @@ export class TorrentScheduler {
 
 function queueEntryOf(entry: TorrentHandle, isDiskFull: boolean): QueueEntry {
   const { state, hasAllWantedData: isSeed } = entry
-  const { paused, forced, completedAt, datasetRole, published } = entry.record
+  const { paused, forced, completedAt, datasetRole } = entry.record
   // A download runs until its final check has ended and it has left the incomplete directory.
   const isFinishing = isSeed && (awaitsFinalMove(entry) || (completedAt === null && state === 'checking'))
   const isProtected =
-    published || datasetRole !== null || (state === 'seeding' && isOnlySeedAtLastResponse(entry))
+    isCreatedHere(entry.record) ||
+    (isSeed && entry.linkSecret !== null) ||
+    datasetRole !== null ||
+    (state === 'seeding' && isOnlySeedAtLastResponse(entry))
   return {
     isSeed,
     needsSlot:

@@ -61,6 +61,13 @@ import { type PublicSwarm, TorrentSwarm } from './torrent-swarm.ts'
 import type { WakeUpQueue } from './wake-ups.ts'
 
 const ACTIONS_FROM_MILDEST = ['slow', 'stop', 'remove', 'remove-data']
+const GOAL_OF_LINK: GoalOverrides = {
+  ratio: null,
+  seedingSeconds: null,
+  idleSeconds: null,
+  mode: 'any',
+  action: 'stop',
+}
 const PARTS_WITH_METADATA: readonly DetailsPart[] = ['files', 'info', 'pieces']
 
 type PriorityChanges = Omit<Fields<'prioritize'>, 'torrent'>
@@ -171,11 +178,18 @@ export class TorrentHandle {
     return hasAllWantedData(this.condition)
   }
 
+  /** The path of the torrent's short link, or null if it has none. */
+  get linkSecret(): string | null {
+    return this.context.recordStore.links.secretOf(this.record.infoHash)
+  }
+
   /**
    * The goal of the tracker that decides when seeding ends: one that is not reached yet, or else the one with
-   * the mildest action. For each tracker, the longest host name wins.
+   * the mildest action. For each tracker, the longest host name wins. A short link replaces it with a goal
+   * without limits.
    */
   get trackerGoal(): GoalOverrides | null {
+    if (this.linkSecret !== null) return GOAL_OF_LINK
     const { trackerGoals, seedingGoal } = this.shared.settingsStore.settings
     if (Object.keys(trackerGoals).length === 0) return null
     const goals = [...this.record.tiers.flat(), ...this.record.trackers].flatMap((url) => {

@@ -14,6 +14,7 @@ import { serveShortLinks } from '../api/link/server.ts'
 import { Datasets } from '../datasets/datasets.ts'
 import { CommandHandler } from '../handlers/handlers.ts'
 import { distinctApiEndpoints, startReportingAgentName } from '../handlers/tracker-api.ts'
+import { Uploads } from '../handlers/upload.ts'
 import { watchPublishFolder } from '../handlers/watchers/publish-dir.ts'
 import { startWatchDirPolling } from '../handlers/watchers/watch-dir.ts'
 import { Session } from '../session/session.ts'
@@ -192,7 +193,10 @@ async function openCommandHandler(
     stopping.abort(agentStoppingError())
     return publishing
   })
+  const uploads = new Uploads(session, stopping.signal)
+  await uploads.load()
   const commands = new CommandHandler(session, {
+    uploads,
     datasets,
     freeSpaceMonitor,
     signal: stopping.signal,

@@ -12,7 +12,7 @@ import { FileChangedError, problemOf } from './guard/errors.ts'
 import type { PieceVerifier } from './io/digest.ts'
 import type { MemoryConsumer, SharedDiskResources } from './io/disk.ts'
 import { type DoubtedFileStats, DoubtedFiles } from './io/doubt.ts'
-import type { TorrentFileSet } from './io/file-set.ts'
+import type { ReadCheck, TorrentFileSet } from './io/file-set.ts'
 import { CompletedFileCheck } from './io/final-check.ts'
 import { PieceBuffers } from './io/piece-buffers.ts'
 import { ReadCache } from './io/read-cache.ts'
@@ -113,7 +113,7 @@ export class TorrentStore implements MemoryConsumer {
     this.fileSet = fileSet
     this.resumeWriter = resumeWriter
     const read = (piece: number, begin: number, views: readonly Uint8Array[]): Promise<void> =>
-      this.read(piece, begin, views)
+      this.read([piece], begin, views)
     const pieceBytes = (piece: number): number => fileSet.layout.pieceBytes(piece)
     const { verifier } = found
     this.pieceBuffers = new PieceBuffers(this.slab, {
@@ -225,6 +225,29 @@ export class TorrentStore implements MemoryConsumer {
    */
   loadBlockIntoCache(piece: number, begin: number, length: number): void {
     this.readCache.loadBlockIntoCache(piece, begin, length)
+  }
+
+  /**
+   * Reads from the torrent's offset `at` without the cache, until `into` is full or a piece is missing.
+   * Returns the number of bytes, which is 0 if the store closes or the first piece is lost.
+   */
+  async readStoredBytes(into: Uint8Array, at: number): Promise<number> {
+    const { pieceLengthBytes } = this
+    const [first, begin] = [Math.floor(at / pieceLengthBytes), at % pieceLengthBytes]
+    const pieces: number[] = []
+    for (let piece = first; piece * pieceLengthBytes < at + into.length && this.hasPiece(piece); piece++)
+      pieces.push(piece)
+    if (pieces.length === 0) return 0
+    const bytes = into.subarray(0, pieces.length * pieceLengthBytes - begin)
+    const error = await this.read(pieces, begin, [bytes], 'after').catch((reason: Error) => reason)
+    // The read may have opened a file again.
+    if (this.closeController.signal.aborted) await this.fileSet.close()
+    else if (!error) return pieces.every((piece) => this.hasPiece(piece)) ? bytes.length : 0
+    // Only the piece with the bad sector is lost.
+    else if (pieces.length > 1)
+      return await this.readStoredBytes(into.subarray(0, pieceLengthBytes - begin), at)
+    else this.markPieceLost(first, error.message)
+    return 0
   }
 
   /**
@@ -359,16 +382,23 @@ export class TorrentStore implements MemoryConsumer {
   }
 
   /**
-   * Reads a range of a piece. It waits and retries if another program has changed the file or its
+   * Reads a range of consecutive pieces. It waits and retries if another program has changed the file or its
    * directory. Other errors, such as a bad sector, are thrown.
    */
-  private read(piece: number, begin: number, views: readonly Uint8Array[]): Promise<void> {
+  private read(
+    pieces: number[],
+    begin: number,
+    views: readonly Uint8Array[],
+    check?: ReadCheck,
+  ): Promise<void> {
+    const verify = async () =>
+      (await Promise.all(pieces.map((piece) => this.doubts.verify(piece)))).includes(true)
     return this.retryOnDiskError(
       async () => {
-        await this.doubts.verify(piece)
+        await verify()
         // The read may find a new ctime. Only bytes that are read after the hash check can be trusted.
-        do await this.fileSet.read(piece * this.pieceLengthBytes + begin, views)
-        while (await this.doubts.verify(piece))
+        do await this.fileSet.read(pieces[0]! * this.pieceLengthBytes + begin, views, check)
+        while (await verify())
       },
       async (error) =>
         error instanceof FileChangedError || !(await this.fileSet.fileGuard.isDownloadDirPresent()),

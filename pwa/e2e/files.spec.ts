@@ -52,10 +52,12 @@ test('uploads files after a confirmation, shows their recipients and revokes the
   await expect(page.getByLabel('Piece size')).toBeHidden()
   await checkCurrentScreen(page, 'the confirmation of an upload')
   expect(readdirSync(agent.downloads)).toEqual([])
+  await page.getByLabel('Name that recipients see').fill('Hives')
   await page.getByRole('button', { name: 'Upload and share' }).click()
   const url = await page.getByRole('textbox', { name: 'Short link' }).inputValue()
   const recipient = await (await page.context().browser()!.newContext({ javaScriptEnabled: false })).newPage()
   await recipient.goto(url)
+  await expect(recipient.getByRole('heading')).toHaveText('Hives')
   await expect(recipient.getByRole('listitem')).toHaveCount(3)
   const save = async (name: string | RegExp) => {
     const [download] = await Promise.all([
@@ -70,6 +72,17 @@ test('uploads files after a confirmation, shows their recipients and revokes the
   await page.getByLabel('Link for browsers').click()
   await expect(page.getByRole('textbox', { name: 'Short link' })).toBeHidden()
   expect((await recipient.reload())!.status()).toBe(404)
+  // A revocation also survives a reload while the agent is unreachable.
+  await page.getByLabel('Link for browsers').click()
+  const next = await page.getByRole('textbox', { name: 'Short link' }).inputValue()
+  agent.kill()
+  await page.getByLabel('Link for browsers').click()
+  const address = page.url()
+  await page.goto('about:blank')
+  await agent.start()
+  expect((await fetch(next)).status).toBe(200)
+  await page.goto(address)
+  await expect.poll(async () => (await fetch(next)).status).toBe(404)
   await recipient.context().close()
 })
 

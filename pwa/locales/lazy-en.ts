@@ -369,6 +369,8 @@ export const lazyEn = {
   publishTitle: 'Share a file or folder',
   showTorrent: 'Show the torrent',
   chooseFromDevice: 'Choose files on this device',
+  uploadName: 'Name that recipients see',
+  sharedFiles: 'Shared files',
   uploadAndShare: 'Upload and share',
   uploading: 'Uploading and hashing',
   publishToTracker: 'Publish to the tracker',

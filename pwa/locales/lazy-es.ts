@@ -375,6 +375,8 @@ export const lazyEs: LazyMessages = {
   publishTitle: 'Compartir un archivo o una carpeta',
   showTorrent: 'Ver el torrent',
   chooseFromDevice: 'Elegir archivos de este dispositivo',
+  uploadName: 'Nombre que ven los destinatarios',
+  sharedFiles: 'Archivos compartidos',
   uploadAndShare: 'Subir y compartir',
   uploading: 'Subiendo y calculando hashes',
   publishToTracker: 'Publicar en el tracker',

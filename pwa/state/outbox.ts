@@ -45,8 +45,11 @@ export async function openOutbox(ofAgent: string, sender: typeof transmit): Prom
   updatePending()
 }
 
-/** Sends a query, which is not stored. Without fields, `settings` is one too. */
-export function query<const R extends AgentRequest<QueryName> | { command: 'settings' }>(request: R) {
+/** The commands that only read if they lack their optional fields. */
+type ReadingCommand = { command: 'settings' } | { command: 'link'; torrent: string; enabled?: never }
+
+/** Sends a query, which is not stored. */
+export function query<const R extends AgentRequest<QueryName> | ReadingCommand>(request: R) {
   return client.request(request)
 }
 

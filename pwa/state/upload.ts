@@ -4,24 +4,26 @@ import { commandProgress, send } from './outbox.ts'
 
 const PART_BYTES = 1024 * 1024
 
-/** Uploads files into a new folder. Resolves to the path of that folder, or of the only file. */
-export async function uploadFiles(files: readonly File[]): Promise<string> {
+/**
+ * Uploads files into a new folder named `title`. Resolves to the path of that folder, or of the only file.
+ */
+export async function uploadFiles(files: readonly File[], title: string): Promise<string> {
   const totalBytes = files.reduce((sum, { size }) => sum + size, 0)
   let folder: string | undefined
-  let [name, sentBytes] = ['', 0]
-  for (const [i, file] of files.entries()) {
-    // A phone can give the same name to all of its pictures.
-    name = files.findIndex(({ name }) => name === file.name) < i ? `${i + 1} ${file.name}` : file.name
-    name = name.replace(/^\.|[/\\:]/g, '_')
+  let [path, sentBytes] = ['', 0]
+  for (const file of files) {
+    const name = file.name.replace(/^[\s.]|[/\\:]/g, '_')
+    const fields = { title: title || undefined, totalBytes, name, modifiedAt: Math.max(0, file.lastModified) }
     for (let at = 0; at === 0 || at < file.size; at += PART_BYTES) {
       const part = file.slice(at, at + PART_BYTES)
       const data = await readAsBase64(part)
-      const reply = await send({ command: 'upload', folder, totalBytes, name, append: at > 0, data })
+      const reply = await send({ command: 'upload', folder, ...fields, append: at > 0, data })
       folder = reply.folder
+      path = reply.path
       commandProgress.value = (sentBytes += part.size) / totalBytes
     }
   }
-  return files.length > 1 ? folder! : `${folder}/${name}`
+  return path
 }
 
 export async function readAsBase64(blob: Blob): Promise<string> {

@@ -66,6 +66,7 @@ type CreateFormProps = {
 
 /** The labels of the piece sizes, by their length in bytes. */
 const PIECE_SIZES = { 262144: '256 KiB', 1048576: '1 MiB', 4194304: '4 MiB', 16777216: '16 MiB' }
+const MAX_NAMES_SHOWN = 3
 
 function CreateForm({ source, onError: setError, onBack }: CreateFormProps) {
   const t = lazyMessages.value
@@ -77,14 +78,18 @@ function CreateForm({ source, onError: setError, onBack }: CreateFormProps) {
   const [isListed, setListed] = useState(false)
   const [trackers, setTrackers] = useState<string>()
   const isPath = typeof source === 'string'
-  const path = isPath ? source : source.map(({ name }) => name).join(', ')
+  const isFolder = !isPath && source.length > 1
+  const [title, setTitle] = useState(t.sharedFiles)
+  const names = isPath ? [source] : source.map(({ name }) => name)
+  const moreCount = names.length - MAX_NAMES_SHOWN
+  const path = `${names.slice(0, MAX_NAMES_SHOWN).join(', ')}${moreCount > 0 ? ` ${t.moreFiles(moreCount)}` : ''}`
   const publish = async (): Promise<void> => {
     setError('')
     setCreating(true)
     try {
       const result = await send({
         command: 'publish',
-        path: isPath ? source : await uploadFiles(source),
+        path: isPath ? source : await uploadFiles(source, isFolder ? title : ''),
         unlisted: !isListed,
         link: true,
         private: isPrivate,
@@ -105,6 +110,18 @@ function CreateForm({ source, onError: setError, onBack }: CreateFormProps) {
       <p>
         <bdi>{path}</bdi>
       </p>
+      {isFolder && (
+        <label>
+          {t.uploadName}
+          <input
+            value={title}
+            maxLength={200}
+            disabled={isCreating}
+            onFocus={({ currentTarget }) => currentTarget.select()}
+            onInput={({ currentTarget }) => setTitle(currentTarget.value)}
+          />
+        </label>
+      )}
       {isCreating ? (
         <p role="status">
           <progress value={commandProgress.value ?? 0} aria-label={t.hashing} />{' '}

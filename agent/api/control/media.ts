@@ -3,8 +3,6 @@
 // served inline, and everything else as an attachment. Each URL must carry a signature for its file.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import { Readable } from 'node:stream'
-import { pipeline } from 'node:stream/promises'
 import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
 import type { Media as MediaUrl } from '@skep/wire/agent/control.ts'
 import { CommandError } from '../../session/state/command-error.ts'
@@ -123,10 +121,8 @@ export class MediaServer {
     if (range === null) return true
     if (!this.streamSlots.tryAcquire(response, slotOwnerOf(principal))) response.destroy()
     else
-      await this.streamBody(
-        found.read(range.from, range.to, this.streamAbortSignal(response, principal)),
-        response,
-      )
+      await sendBody(response, found.read(range.from, range.to, this.streamAbortSignal(response, principal)))
+    this.streamSlots.release(response)
     return true
   }
 
@@ -148,42 +144,52 @@ export class MediaServer {
     response.once('close', () => clientClosed.abort())
     return AbortSignal.any([clientClosed.signal, this.stopController.signal, revokedSignal])
   }
+}
 
-  private async streamBody(bytes: AsyncIterable<Uint8Array>, response: ServerResponse): Promise<void> {
-    try {
-      await pipeline(Readable.from(bytes, { objectMode: false }), response)
-    } catch {
-      // The player disconnected or the torrent was removed. The client detects the truncation from
-      // `Content-Length`.
-      response.destroy()
-    } finally {
-      this.streamSlots.release(response)
+/**
+ * Sends the headers, and then each chunk once the socket has taken the previous one. A failure destroys the
+ * response, which the client detects from `Content-Length`.
+ */
+export async function sendBody(response: ServerResponse, chunks: AsyncIterable<Uint8Array>): Promise<void> {
+  let endWait: (value?: unknown) => void = () => {}
+  response.once('close', () => endWait())
+  // mpv waits one minute for the headers, but five for the body.
+  response.flushHeaders()
+  try {
+    for await (const chunk of chunks) {
+      if (!response.destroyed) await new Promise((resolve) => response.write(chunk, (endWait = resolve)))
+      if (response.destroyed) return
     }
+    response.end()
+  } catch {
+    response.destroy()
   }
 }
 
 /**
  * Writes the status and headers for an untrusted file, and returns the range to send. Returns null if that
- * has ended the response.
+ * has ended the response. It applies conditional requests to the validators that the response already has.
  */
 export function writeFileHead(
   response: ServerResponse,
   { name, sizeBytes }: Omit<MediaFile, 'read'>,
   isAttachment: boolean,
-  acceptsRanges = true,
 ): ByteRange | null {
-  const range = parseRange(acceptsRanges ? response.req.headers.range : '', sizeBytes)
+  const { range: wanted, 'if-range': ifRange, 'if-match': ifMatch = '*' } = response.req.headers
+  const [etag, date] = [response.getHeader('etag'), response.getHeader('last-modified')]
+  // Firefox resumes with `If-Match`, and Chromium with `If-Range` (RFC 9110, section 13.1).
+  if (!ifMatch.split(',').some((tag) => [etag, '*'].includes(tag.trim()))) {
+    sendError(response, 412, 'the file has changed; download it again')
+    return null
+  }
+  const range = parseRange([undefined, etag, date].includes(ifRange) ? wanted : undefined, sizeBytes)
   const type = isAttachment ? null : mediaTypeOf(name)
   response
-    .setHeader('accept-ranges', acceptsRanges ? 'bytes' : 'none')
+    .setHeader('accept-ranges', 'bytes')
     .setHeader('cache-control', 'private, no-store')
     .setHeader('content-security-policy', type === null ? ATTACHMENT_CSP : INLINE_MEDIA_CSP)
     .setHeader('cross-origin-resource-policy', 'same-site')
-  if (type === null)
-    response.setHeader(
-      'content-disposition',
-      `attachment; filename*=UTF-8''${encodeURIComponent(name.toWellFormed())}`,
-    )
+  if (type === null) response.setHeader('content-disposition', attachmentOf(name))
   if (range === null) {
     response.setHeader('content-range', `bytes */${sizeBytes}`)
     sendError(response, 416, 'range not satisfiable')
@@ -201,6 +207,15 @@ export function writeFileHead(
 export function mediaTypeOf(name: string): string | null {
   const end = name.slice(name.lastIndexOf('.') + 1).toLowerCase()
   return Object.hasOwn(MEDIA_TYPES_BY_EXTENSION, end) ? MEDIA_TYPES_BY_EXTENSION[end]! : null
+}
+
+/**
+ * Returns a `Content-Disposition` with the name in UTF-8 (RFC 8187), and in ASCII for clients such as curl.
+ */
+function attachmentOf(name: string): string {
+  const percentEncode = (character: string) => `%${character.charCodeAt(0).toString(16)}`
+  const encoded = encodeURIComponent(name.toWellFormed()).replace(/['()*]/g, percentEncode)
+  return `attachment; filename="${name.replace(/[^ -~]|["%/\\]/gu, '_')}"; filename*=UTF-8''${encoded}`
 }
 
 export function sendError(response: ServerResponse, code: number, text: string): true {

@@ -2,11 +2,14 @@
 
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 import { mediaTypeOf } from '../control/media.ts'
-
-/** `offset` is the total size of the files before this one. */
-export type SharedFile = Readonly<{ path: string; size: number; offset: number }>
+import type { SharedFile } from './files.ts'
 
 const FILES_PER_PAGE = 200
+/** A preview is the original picture, so a page shows only as many as fit into this size. */
+const PREVIEW_BYTES_PER_PAGE = 4 * 1024 * 1024
+/** A larger preview waits while its visitor downloads, and holds one of the browser's six connections. */
+export const SMALL_PREVIEW_BYTES = 128 * 1024
+const MAX_LARGE_PREVIEWS = 4
 
 export const PAGE_HEADERS = {
   'content-type': 'text/html; charset=utf-8',
@@ -44,6 +47,8 @@ a[download] { text-decoration: none }
 li > a[download] { display: flex; justify-content: space-between; align-items: baseline; gap: 0 1rem;
   padding: 0.65rem 0.9rem }
 li.image > a[download] { flex-direction: column } li > a[download]:hover bdi { text-decoration: underline }
+li.file { grid-template-columns: 1fr auto }
+.view { align-content: center; padding: 0 0.9rem; border-left: 1px solid var(--border) }
 small { flex: none } footer { margin-top: 1.5rem }`
 
 /** Returns HTML that lists the files from number `from` on. `base` is the path of the short link. */
@@ -56,18 +61,25 @@ export function renderPage(
   from: number,
 ): string {
   const next = from + FILES_PER_PAGE
-  const urlOf = (file: number) =>
-    `${base}/${file}/${encodeURIComponent(files[file]!.path.split('/').pop()!.toWellFormed())}`
-  const items = files.slice(from, next).map(({ path, size }, i) => {
-    const url = urlOf(from + i)
-    const kind = mediaTypeOf(path)?.split('/')[0] ?? 'file'
-    const preview = {
-      image: `<a href="${url}?preview"><img src="${url}?preview" loading="lazy" alt="View ${escapeHtml(path)}"></a>`,
-      video: `<video src="${url}?preview#t=0.001" controls preload="metadata"></video>`,
-    }[kind]
-    return `<li class="${kind}">${preview ?? ''}<a href="${url}" download><bdi>${escapeHtml(path)}</bdi> <small>${formatSize(size)}</small></a></li>`
+  const urlOf = (item: number | string, path: string) =>
+    `${base}/${item}/${encodeURIComponent(path.split('/').pop()!.toWellFormed())}`
+  const shown = files.slice(from, next)
+  const previews = choosePreviews(shown)
+  const items = shown.map((file) => {
+    const [url, path, kind] = [urlOf(file.number, file.path), escapeHtml(file.path), kindOf(file)]
+    const download = `<a href="${url}" download><bdi>${path}</bdi> <small>${formatSize(file.size)}</small></a>`
+    if (previews.has(file))
+      return `<li class="image"><a href="${url}?view"><img src="${url}?preview" loading="lazy" fetchpriority="low" alt="View ${path}"></a>${download}</li>`
+    if (kind === 'video')
+      return `<li class="video"><video src="${url}?view" controls preload="none"></video>${download}</li>`
+    const view =
+      kind === 'image' ? `<a class="view" href="${url}?view" aria-label="View ${path}">View</a>` : ''
+    return `<li class="file">${download}${view}</li>`
   })
-  const [all, label] = files.length === 1 ? [urlOf(0), 'Download'] : [`${base}/zip`, 'Download all as ZIP']
+  const [all, label] =
+    files.length === 1
+      ? [urlOf(files[0]!.number, files[0]!.path), 'Download']
+      : [urlOf('zip', `${name}.zip`), 'Download all as ZIP']
   return `<!doctype html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">
 <title>${escapeHtml(name)} · Skep</title><link rel="icon" href="data:,"><style>${STYLE}</style>
@@ -81,6 +93,22 @@ ${next < files.length ? `<a class="button" href="${base}?from=${next}">More file
 of this page, and verifies and resumes the transfer.</p>
 <p>Other BitTorrent clients take the <a href="${escapeHtml(magnet)}">magnet link</a>. They may announce it to
 other people, who can then download the files too.</p></footer></html>`
+}
+
+function kindOf({ path }: SharedFile): string | undefined {
+  return mediaTypeOf(path)?.split('/')[0]
+}
+
+function choosePreviews(files: readonly SharedFile[]): Set<SharedFile> {
+  const chosen = new Set<SharedFile>()
+  let [leftBytes, largeCount] = [PREVIEW_BYTES_PER_PAGE, 0]
+  for (const file of files) {
+    if (kindOf(file) !== 'image' || file.size > leftBytes) continue
+    if (file.size > SMALL_PREVIEW_BYTES && ++largeCount > MAX_LARGE_PREVIEWS) continue
+    leftBytes -= file.size
+    chosen.add(file)
+  }
+  return chosen
 }
 
 function escapeHtml(text: string): string {

@@ -1,73 +1,29 @@
-// Tests short links and uploads with whole agents on loopback.
+// Tests short links with whole agents on loopback.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import {
-  existsSync,
+  chmodSync,
   mkdirSync,
-  readdirSync,
   readFileSync,
   renameSync,
-  rmSync,
   symlinkSync,
+  utimesSync,
   writeFileSync,
 } from 'node:fs'
 import { createServer } from 'node:http'
-import { type AddressInfo, connect } from 'node:net'
-import { dirname, join } from 'node:path'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { type TestContext, test } from 'node:test'
+import { test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
 import { sortByReach } from '../../handlers/link.ts'
-import { Uploads } from '../../handlers/upload.ts'
 import { TorrentHandle } from '../../session/torrent-handle.ts'
-import type { AgentConfig } from '../../startup/options.ts'
-import {
-  isSeeding,
-  makeTempDir,
-  startTestAgent,
-  startTestSession,
-  waitForTorrent,
-} from '../../test/fixtures/running-agent.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../../test/fixtures/running-agent.ts'
+import { FILES, LARGE_FILE, request, SECRET_TEXT, share } from '../../test/fixtures/share.ts'
 import { renderPage } from './page.ts'
-
-const FILES = {
-  '<b>"&.html': Buffer.from('<script>alert(1)</script>'),
-  'a.jpg': randomBytes(300_000),
-  empty: Buffer.alloc(0),
-  'sub/b.svg': randomBytes(20_000),
-}
-const SECRET_TEXT = 'not shared'
-
-async function share(
-  t: TestContext,
-  config: Partial<AgentConfig> = {},
-  files: Record<string, Buffer> = FILES,
-) {
-  const base = await makeTempDir(t)
-  const agent = await startTestAgent(base, config)
-  const path = join(base, 'files/album')
-  mkdirSync(join(path, 'sub'), { recursive: true })
-  for (const [name, bytes] of Object.entries({ ...files, '.hidden': SECRET_TEXT, '../other': SECRET_TEXT }))
-    writeFileSync(join(path, name), bytes)
-  const { url, infoHash } = await agent.client.request({
-    command: 'publish',
-    path,
-    unlisted: true,
-    link: true,
-  })
-  const link = (enabled?: boolean) => agent.client.request({ command: 'link', torrent: infoHash, enabled })
-  return { ...agent, base, path, infoHash, link, url: url! }
-}
-
-/** Sends a request without normalizing its path. */
-function request(url: string, path: string) {
-  const socket = connect(Number(new URL(url).port), '127.0.0.1')
-  socket.write(`GET ${path} HTTP/1.1\r\nhost: x\r\n\r\n`)
-  return socket
-}
 
 test('serves a page without scripts, files with ranges, and only pictures and videos inline', async (t) => {
   const { url } = await share(t)
@@ -93,7 +49,7 @@ test('serves a page without scripts, files with ranges, and only pictures and vi
 })
 
 test("the download page has the web UI's colors, and pages a long list", () => {
-  const files = Array.from({ length: 201 }, (_, i) => ({ path: `file${i}`, size: 1, offset: i }))
+  const files = Array.from({ length: 201 }, (_, i) => ({ number: i, path: `file${i}`, size: 1, offset: i }))
   const [first, second] = [0, 200].map((from) => renderPage('/s', 'name', files, 201, '', from))
   const tokens = readFileSync(join(import.meta.dirname, '../../../pwa/styles/tokens.css'), 'utf8')
   for (const token of first!.match(/--[\w-]+: [^;]+;/g)!) assert.ok(tokens.includes(token), token)
@@ -101,16 +57,57 @@ test("the download page has the web UI's colors, and pages a long list", () => {
   assert.deepEqual(second!.match(/file\d+<|from=/g), ['file200<'])
 })
 
-test('the ZIP has all files, and ignores a range', async (t) => {
+test('the ZIP has all files, also if it is downloaded in ranges', async (t) => {
   const { url, base, link } = await share(t)
-  const response = await fetch(`${url}/zip`, { headers: { range: 'bytes=5-' } })
-  assert.equal(response.status, 200)
-  writeFileSync(join(base, 'all.zip'), await response.bytes())
+  const get = async (range: string) => (await fetch(`${url}/zip`, { headers: { range } })).bytes()
+  const end = await get('bytes=100000-')
+  writeFileSync(join(base, 'all.zip'), Buffer.concat([await get('bytes=0-99999'), end]))
   execFileSync('python3', ['-m', 'zipfile', '-e', 'all.zip', 'out'], { cwd: base })
   for (const [name, bytes] of Object.entries(FILES))
     assert.ok(readFileSync(join(base, 'out/album', name)).equals(bytes))
   await until('the recipient has finished', 30_000, async () => (await link()).finished[0])
 })
+
+test('the ZIP does not resume after a date or a mode has changed', async (t) => {
+  const { url, path } = await share(t)
+  const head = (headers = {}) =>
+    fetch(`${url}/zip`, { method: 'HEAD', headers: { range: 'bytes=5-', ...headers } })
+  const file = join(path, 'a.jpg')
+  for (const change of [() => chmodSync(file, 0o755), () => utimesSync(file, 0, 1e9)]) {
+    const etag = (await head()).headers.get('etag')
+    const statuses = async () => [
+      (await head({ 'if-range': etag })).status,
+      (await head({ 'if-match': etag })).status,
+    ]
+    assert.deepEqual(await statuses(), [206, 206])
+    change()
+    assert.deepEqual(await statuses(), [200, 412])
+  }
+  assert.equal(Date.parse((await fetch(`${url}/1`)).headers.get('last-modified')!), 1e12)
+})
+
+test('the page and the ZIP leave out skipped files', async (t) => {
+  const { url, client, infoHash: torrent } = await share(t)
+  await client.request({ command: 'prioritize', torrent, files: [{ file: 1, priority: 'skip' }] })
+  for (const item of ['', '/zip'])
+    assert.match(await (await fetch(url + item)).text(), /^(?!.*a\.jpg).*b\.svg/s)
+})
+
+for (const item of ['0', 'zip'])
+  for (const change of ['edited', 'edited with the same mtime', 'replaced'])
+    test(`a file that is ${change} during the download of /${item} gives no wrong byte`, async (t) => {
+      const { url, path, base } = await share(t, {}, { a: LARGE_FILE })
+      const [file, other] = [join(path, 'a'), join(base, 'other')]
+      const wrong = Buffer.alloc(LARGE_FILE.length, SECRET_TEXT)
+      writeFileSync(other, wrong)
+      execFileSync('touch', ['-r', file, other])
+      const socket = request(url, `${new URL(url).pathname}/${item}`)
+      await until('the first bytes', 30_000, () => socket.read(60_000) ?? undefined)
+      if (change === 'replaced') renameSync(other, file)
+      else writeFileSync(file, wrong, { flag: 'r+' })
+      if (change.endsWith('mtime')) execFileSync('touch', ['-r', other, file])
+      assert.ok(!(await text(socket)).includes(SECRET_TEXT))
+    })
 
 test('a link gives no other file, no other share and no control API', async (t) => {
   const { url, base, client, infoHash, control } = await share(t)
@@ -303,47 +300,4 @@ test('neither agent tells its default tracker, until the share is published', as
   assert.equal(requests.join(), '')
   assert.doesNotMatch((await client.request({ command: 'publish', path })).magnet, /unlisted/)
   await until('an announce', 30_000, () => requests.find((url) => url.startsWith('/announce')))
-})
-
-test('an upload goes to a new folder, replaces nothing and has a size limit', async (t) => {
-  const base = await makeTempDir(t)
-  const { client } = await startTestAgent(base)
-  const upload = (fields: object) =>
-    client.request({ command: 'upload', totalBytes: 20, name: 'a', data: btoa('ab'), ...fields })
-  const { folder } = await upload({})
-  assert.equal(dirname(folder), join(base, 'files'))
-  assert.notEqual((await upload({})).folder, folder)
-  await upload({ folder, append: true })
-  writeFileSync(join(folder, 'mine'), 'mine')
-  for (const [fields, message] of [
-    [{ folder }, /EEXIST/],
-    [{ folder, name: 'mine' }, /EEXIST/],
-    [{ folder, name: 'mine', append: true }, /has ended/],
-    [{ folder, name: 'b', data: btoa('x'.repeat(21)) }, /has ended/],
-    [{ folder: dirname(folder) }, /has ended/],
-    [{ totalBytes: 2 ** 32 + 1 }, /at most 4.0 GiB/],
-    ...['../b', '..', 'b\\c', '.skep-b'].map((name) => [{ folder, name }, /rename it/] as const),
-  ] as const)
-    await assert.rejects(upload(fields), message)
-  assert.deepEqual(
-    readdirSync(folder).map((name) => readFileSync(join(folder, name), 'utf8')),
-    ['abab', 'mine'],
-  )
-  rmSync(join(folder, 'a'))
-  symlinkSync('mine', join(folder, 'a'))
-  await assert.rejects(upload({ folder, append: true }), /ELOOP/)
-})
-
-test('an abandoned upload is deleted, but not a complete one or the files of others', async (t) => {
-  const { session } = await startTestSession(await makeTempDir(t))
-  const uploads = new Uploads()
-  const upload = async (totalBytes: number) =>
-    (await uploads.write(session, { totalBytes, name: 'a', append: false, data: btoa('ab') })).folder
-  t.mock.timers.enable({ apis: ['setTimeout'] })
-  const [complete, mixed, abandoned] = [await upload(2), await upload(3), await upload(3)]
-  writeFileSync(join(mixed, 'mine'), 'mine')
-  t.mock.timers.tick(600_000)
-  t.mock.timers.reset()
-  await until('the deletion', 10_000, () => ![abandoned, join(mixed, 'a')].some(existsSync) || undefined)
-  assert.deepEqual([readdirSync(complete), readdirSync(mixed)], [['a'], ['mine']])
 })

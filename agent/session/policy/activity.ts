@@ -1,4 +1,5 @@
-// A torrent's seeding time, idle time and time of the last transfer. The time is an argument.
+// A torrent's seeding time, idle time and time of the last transfer. A reader, such as a stream or the
+// download from a link, uses the torrent like a peer that receives data. The time is an argument.
 
 import { seedingSecondsOf } from '@skep/wire/agent/seeding.ts'
 import type { TorrentRecord } from '../state/record.ts'
@@ -16,6 +17,8 @@ export type ActivitySample = TransferTotals & {
 
 /** A longer gap between two samples means that the machine was suspended or that its clock was set. */
 const MAX_SAMPLE_GAP_MS = 30_000
+/** A player closes its connection before it seeks, and a recipient downloads one file after another. */
+const MAX_GAP_BETWEEN_READERS_MS = 10_000
 
 export class TorrentActivity {
   /** Seeding time before `seedingSince`. */
@@ -33,6 +36,8 @@ export class TorrentActivity {
   private uploadedBytes: number
   private sampledAtMs: number | null = null
   private wasDiscoverable = true
+  private readerCount = 0
+  private lastReadAtMs: number | null = null
 
   constructor(record: SavedTimes & TransferTotals) {
     this.seedingSeconds = record.seedingSeconds
@@ -61,7 +66,7 @@ export class TorrentActivity {
     }
     if (!isDiscoverable) this.nonIdleSeconds = seedingSecondsOf(this, nowMs) - idleBefore
     const hasDownloaded = downloadedBytes > this.downloadedBytes
-    const hasUploaded = uploadedBytes > this.uploadedBytes
+    const hasUploaded = uploadedBytes > this.uploadedBytes || this.isBeingRead(nowMs)
     this.downloadedBytes = downloadedBytes
     this.uploadedBytes = uploadedBytes
     if (hasDownloaded || hasUploaded) {
@@ -72,6 +77,22 @@ export class TorrentActivity {
     else if (!isClockJump) this.inactiveMs += gapMs
     this.isStalled &&= this.inactiveMs > 0
     return hasDownloaded || hasUploaded || this.seedingSince !== sinceBefore
+  }
+
+  openReader(): void {
+    this.readerCount++
+  }
+
+  closeReader(nowMs: number): void {
+    this.readerCount--
+    this.lastReadAtMs = nowMs
+  }
+
+  /** True if a reader is open, or has closed so recently that another may continue its work. */
+  isBeingRead(nowMs: number): boolean {
+    return (
+      this.readerCount > 0 || Math.abs(nowMs - (this.lastReadAtMs ?? Infinity)) < MAX_GAP_BETWEEN_READERS_MS
+    )
   }
 
   resetIdleTime(nowMs: number): void {

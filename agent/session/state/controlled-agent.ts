@@ -49,7 +49,10 @@ export type MediaFile = {
   /** File name without its directory. */
   readonly name: string
   readonly sizeBytes: number
-  /** Streams the byte range [from, to) as it is downloaded. The pieces in the range are prioritized. */
+  /**
+   * Streams the byte range [from, to) as it is downloaded. The pieces in the range are prioritized. A chunk
+   * is valid only until the next one is requested.
+   */
   read(from: number, to: number, signal: AbortSignal): AsyncIterable<Uint8Array>
 }
 

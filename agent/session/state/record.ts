@@ -46,6 +46,11 @@ export function joinRecord(
   return record as TorrentRecord
 }
 
+/** True if this agent has created the torrent, so that it may be the only source. */
+export function isCreatedHere({ published, isUpload }: TorrentRecord): boolean {
+  return published || isUpload
+}
+
 /** Returns the 20-byte handshake info-hashes of a torrent whose metadata is not known yet. */
 export function handshakeInfoHashes({ infoHash, infoHashV2 }: TorrentRecord): Uint8Array[] {
   const names = new Set([infoHash, infoHashV2?.slice(0, 2 * INFO_HASH_BYTES) ?? infoHash])

@@ -32,7 +32,6 @@ const RESOURCES = {
   connectionManager,
   localIdentity: { peerId: new Uint8Array(20) },
   dht: null,
-  disk: { returnBorrowedBlock: nothing },
 }
 
 export class SimulatedProcess {
@@ -58,7 +57,7 @@ export class SimulatedProcess {
       network: { isUp: true },
       dht: null,
       extraTrackerUrls: [],
-      recordStore: this.createRecordStore(),
+      recordStore: { ...this.createRecordStore(), links: { secretOf: () => null } },
       trackerClient: {
         addToAllowlist: nothing,
         startPeriodicScrape: () => nothing,
@@ -227,11 +226,11 @@ export class SimulatedProcess {
       doubts: { isHashing: false },
       setSkippedFiles: () => world.access(files.contentPath),
       scanFilesForChanges: async () => 0,
-      borrowCachedBlock: (piece: number, begin: number, length: number) => {
+      readStoredBytes: async (into: Uint8Array, at: number) => {
         world.check(files.isOpen, 'a stream reads from a closed store')
-        return dataOf(files.owner.record.infoHash)
-          .subarray(piece * PIECE_BYTES + begin)
-          .subarray(0, length)
+        const count = Math.min(into.length, PIECE_BYTES - (at % PIECE_BYTES))
+        into.set(dataOf(files.owner.record.infoHash).subarray(at, at + count))
+        return count
       },
       async close() {
         clearInterval(download)

@@ -241,7 +241,7 @@ class SessionSimulation {
         data.length,
         new AbortController().signal,
       )) {
-        chunks.push(chunk)
+        chunks.push(Buffer.from(chunk))
         await new Promise((resolve) => setTimeout(resolve, world.random.exponential(1000)))
       }
       world.check(Buffer.concat(chunks).equals(data), `the stream of ${label} has wrong bytes`)

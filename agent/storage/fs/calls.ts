@@ -12,7 +12,8 @@ export type { FileHandle } from 'node:fs/promises'
 
 /** One less than the number of I/O threads that Node.js has by default. `skep agent` starts more. */
 const MAX_CALLS_PER_DISK = 3
-const HANDLE_METHODS = 'chmod close datasync read readv stat sync truncate write writev'.split(' ')
+const HANDLE_METHODS =
+  'appendFile chmod close datasync read readv stat sync truncate utimes write writev'.split(' ')
 
 /** Limits the calls on I/O threads. A call must not wait for another one. */
 export const diskCalls = new PerDisk(() => limitConcurrency(MAX_CALLS_PER_DISK))

@@ -114,9 +114,9 @@ function adaptNameToRules(name: string, { hasWindowsRestrictions, isShortEnough 
 }
 
 /** Returns `name (number)`. For a file, the number goes before the extension. */
-export function withNumberSuffix(name: string, number: number, isFile: boolean): string {
+export function withNumberSuffix(name: string, number: number, isFile: boolean, rules = POSIX_RULES): string {
   const [stem, extension] = isFile ? splitExtension(name) : [name, '']
-  return truncateStemToFit(stem, ` (${number})${extension}`, POSIX_RULES.isShortEnough)
+  return truncateStemToFit(stem, ` (${number})${extension}`, rules.isShortEnough)
 }
 
 function splitExtension(name: string): [stem: string, extension: string] {

@@ -113,10 +113,13 @@ export class FileGuard {
     )
   }
 
-  /** Checks an open file before a read. Throws `FileChangedError` if another program has changed it. */
-  async checkOpenFile(file: number, handle: FileHandle): Promise<void> {
+  /**
+   * Checks an open file, unless its last check is younger than `maxAgeMs`. Throws `FileChangedError` if
+   * another program has changed it.
+   */
+  async checkOpenFile(file: number, handle: FileHandle, maxAgeMs = READ_CHECK_INTERVAL_MS): Promise<void> {
     const [stamp, nowMs] = [this.knownStats[file], performance.now()]
-    if (nowMs - (checkedAtMsByHandle.get(handle) ?? 0) < READ_CHECK_INTERVAL_MS) return
+    if (nowMs - (checkedAtMsByHandle.get(handle) ?? 0) < maxAgeMs) return
     if (!this.mayRead(file, stamp, fileStateFromStats(await handle.stat({ bigint: true }))))
       throw new FileChangedError(this.ledger.pathOf(file))
     checkedAtMsByHandle.set(handle, nowMs)

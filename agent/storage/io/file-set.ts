@@ -28,6 +28,12 @@ const MAX_FILES_PER_BATCH = 300
 /** Limits the files in the running batches, because each needs several kilobytes until it is written. */
 const batchedFiles = new PerDisk(() => limitConcurrency(2 * MAX_FILES_PER_BATCH))
 
+/**
+ * When a read looks for changes to its file. A check `before` is skipped if there was one moments ago, which
+ * suffices for peers, because they hash what they get. A check `after` also finds an edit during the read.
+ */
+export type ReadCheck = 'before' | 'after'
+
 export type FileSetResources = {
   readonly hashPool: HashPool
   readonly preallocate: Preallocate | null
@@ -155,27 +161,33 @@ export class TorrentFileSet {
    * Reads a range of the torrent into `views`. Throws `FileChangedError`, ENODATA if a file is too short, or
    * the file system's error.
    */
-  async read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
+  async read(offsetBytes: number, views: readonly Uint8Array[], check?: ReadCheck): Promise<void> {
     const ranges = this.layout.splitRangeByFile(offsetBytes, totalBytesOf(views))
     if (ranges.reduce((sum, range) => sum + range.lengthBytes, 0) < totalBytesOf(views))
       for (const view of views) view.fill(0)
     for (const range of ranges) {
       const { file, offsetInStorageFile } = this.storageLocationOfRange(range)
       try {
-        await this.readFile(file, offsetInStorageFile, sliceViews(views, range))
+        await this.readFile(file, offsetInStorageFile, sliceViews(views, range), check)
       } catch (error) {
-        if (this.hasMoved(range, file)) return this.read(offsetBytes, views)
+        if (this.hasMoved(range, file)) return this.read(offsetBytes, views, check)
         throw error
       }
     }
   }
 
   /** Reads from one file at offset `at`. Throws `FileChangedError` or the file system's error. */
-  async readFile(file: number, at: number, views: readonly Uint8Array[]): Promise<void> {
+  async readFile(
+    file: number,
+    at: number,
+    views: readonly Uint8Array[],
+    check: ReadCheck = 'before',
+  ): Promise<void> {
     try {
       await this.fileGuard.withFileOpenForReading(file, async (handle) => {
-        await this.fileGuard.checkOpenFile(file, handle)
+        if (check === 'before') await this.fileGuard.checkOpenFile(file, handle)
         await readOrWriteFully(handle, 'readv', views, at)
+        if (check === 'after') await this.fileGuard.checkOpenFile(file, handle, 0)
       })
     } catch (error) {
       throw (await this.fileGuard.wasChangedExternally(file))

@@ -33,6 +33,8 @@ export type ImportedFiles = {
   readonly missingPaths: readonly string[]
   readonly existingFileCount: number
   readonly bytesToHash: number
+  /** A directory that the agent has created for the files, which may be `root`. */
+  readonly createdDirectory?: string
 }
 
 /**
@@ -146,11 +148,15 @@ function savedProgressOf(layout: FileLayout, have: Uint8Array, file: number) {
 }
 
 /** Fills the empty ledger of a new torrent, in memory. */
-export function fillLedgerWithImportedFiles(ledger: OwnershipLedger, { root, records }: ImportedFiles): void {
+export function fillLedgerWithImportedFiles(
+  ledger: OwnershipLedger,
+  { root, records, createdDirectory }: ImportedFiles,
+): void {
   ledger.setDownloadDir(root)
   ledger.files = [...records]
   for (const { role, path } of records)
     if (role === 'created')
       for (const parent of parentDirectoriesOf(path)) ledger.directories.add(join(root, parent))
+  if (createdDirectory) ledger.directories.add(createdDirectory)
   ledger.hasFinalPaths = true
 }

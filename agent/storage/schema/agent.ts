@@ -50,6 +50,14 @@ export const StoredKeptFiles = list(
   }),
 )
 
+export const StoredUploadedFile = v.object({
+  path: v.string(),
+  /** `INODE:BTIME`, once the file exists. */
+  id: v.optional(v.string()),
+  /** True if the upload is complete, and this file has received its last byte. */
+  isLast: v.optional(v.boolean()),
+})
+
 export const StoredTrackerCache = v.object({
   /** The resolved IP addresses, by tracker host name. */
   names: v.optional(v.record(v.string(), list(v.string())), {}),

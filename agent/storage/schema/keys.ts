@@ -10,6 +10,7 @@ import {
   StoredPushState,
   StoredSettings,
   StoredTrackerCache,
+  StoredUploadedFile,
   withoutDeletingGoals,
 } from './agent.ts'
 import { LedgerPart, withoutOwnership } from './ledger.ts'
@@ -46,6 +47,8 @@ const KEYS = {
   leftover: define(json(v.object({ at: v.number(), resumeData: v.string() }))),
   totals: define(json(v.object({ downloadedBytes: v.number(), uploadedBytes: v.number() })), keep),
   'kept-files': define(json(StoredKeptFiles), keep),
+  // storage/ownership/upload.ts. `upload/ID/NUMBER` is a file of an upload that has no torrent yet.
+  upload: define(json(StoredUploadedFile)),
   // session/state/settings.ts
   settings: define(json(StoredSettings), withoutDeletingGoals),
   // startup/devices.ts
@@ -69,7 +72,7 @@ const KEYS = {
 }
 
 type Kind = keyof typeof KEYS
-export type Key = Kind | `${keyof typeof TORRENT_KEYS | 'leftover'}/${string}`
+export type Key = Kind | `${keyof typeof TORRENT_KEYS | 'leftover' | 'upload'}/${string}`
 type KindOf<K extends Key> = K extends `${infer First extends Kind}/${string}` ? First : K & Kind
 export type ValueOf<K extends Key> = ReturnType<(typeof KEYS)[KindOf<K>]['decode']>
 type Encoded = string | Uint8Array | null

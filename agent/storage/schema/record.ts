@@ -74,6 +74,8 @@ export const RecordFields = v.object({
   peers: dictionary(PeerSettings),
   /** True if the torrent was created from local files with `publish`. */
   published: flag,
+  /** True if the torrent was created from an upload. The agent owns the files, but no goal removes them. */
+  isUpload: flag,
   /** True if the info-hash is a secret. The torrent then has only the peer sources of a private one. */
   unlisted: flag,
   /** True if the user allows the torrent to overwrite existing files when it first starts. */

@@ -308,20 +308,25 @@ const SESSION_COMMANDS = {
     returns<PublishResult>(),
   ),
   /** Creates or revokes a torrent's short link, or without `enabled` only returns it. */
-  link: query({ torrent: infoHashSchema, enabled: v.optional(v.boolean()) }, returns<ShortLink>()),
+  link: command({ torrent: infoHashSchema, enabled: v.optional(v.boolean()) }, returns<ShortLink>()),
   /**
    * Stores a part of a file. Without `folder`, it starts an upload of `totalBytes` into a new folder. A file
-   * is created, unless `append` continues the upload's latest file.
+   * is created, unless `append` continues the upload's latest file. Names that are too long or taken are
+   * shortened or numbered. `publish` of the last result's `path` adds a torrent that owns the files.
    */
   upload: command(
     {
       folder: v.optional(textSchema),
+      /** The name of the new folder. By default, it is named after the first file. */
+      title: v.optional(textSchema),
       totalBytes: nonNegativeIntegerSchema,
       name: textSchema,
+      /** The file's date, as Unix time in milliseconds. */
+      modifiedAt: v.optional(nonNegativeIntegerSchema),
       append: flagSchema,
       data: base64Schema,
     },
-    returns<{ readonly folder: string }>(),
+    returns<{ readonly folder: string; readonly path: string }>(),
   ),
   export: query(
     {
@@ -571,7 +576,10 @@ export type TorrentRow = {
   /** True if it ignores the queue and its seeding goal. */
   readonly forced: boolean
   readonly goal: GoalOverrides
-  /** The entry of `Settings.trackerGoals` that applies, or null. Unreached goals come first. */
+  /**
+   * The entry of `Settings.trackerGoals` that applies, or null. Unreached goals come first. While the torrent
+   * has a short link, this is a goal without limits, which hides the global one.
+   */
   readonly trackerGoal?: GoalOverrides | null
   /** True if it was stopped or slowed down because it has reached its seeding goal. */
   readonly goalReached: boolean

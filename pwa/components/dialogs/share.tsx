@@ -6,7 +6,7 @@ import type { ComponentChildren } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import { formatPercent } from '../../model/format.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { query } from '../../state/outbox.ts'
+import { query, send } from '../../state/outbox.ts'
 import { closeDialog } from '../../state/selected.ts'
 import { staleSince } from '../../state/store.ts'
 import { CopyButton } from '../copy-button.tsx'
@@ -72,7 +72,7 @@ export function ShareLink({ torrent, children }: { torrent: string; children: Co
             name={t.shortLinkOn}
             on={!!shared.url}
             onChange={(enabled) =>
-              void query({ command: 'link', torrent, enabled }).then(() => load(), onError)
+              void send({ command: 'link', torrent, enabled }).then(() => load(), onError)
             }
           />
           {shared.url && <Recipients torrent={torrent} />}

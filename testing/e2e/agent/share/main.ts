@@ -17,21 +17,22 @@ import { until } from '@skep/testing/harness/wait.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
 import { installClients } from '../../clients/drivers/install.ts'
 import { availableClients, startClient } from '../../clients/drivers/programs.ts'
-import { checkLargeZip } from './large-zip.ts'
 import { checkUnlisted } from './unlisted.ts'
+import { checkZip, ZIP_PACKAGES } from './zip.ts'
 
 const TIMEOUT_MS = 120_000
-const PROGRAMS = ['tcpdump', 'unzip', 'curl']
+const PACKAGES = { tcpdump: 'tcpdump', ...ZIP_PACKAGES }
 const CLIENT_NAMES = ['libtorrent', 'transmission', 'aria2']
 
 const command = suiteCommand(
   'share',
   'Test skep share against real clients on a LAN. Needs Debian and root.',
-).option('--full', 'Also read a ZIP of 5 GiB with two other tools.')
+).option('--full', 'Also read a ZIP of over 4 GiB and 65,535 files.')
 const { folder, options } = await enterSuite<{ full?: true }>(command, {
   namespaces: 'required',
   async prepare() {
-    if (!PROGRAMS.every(hasProgram)) installPackages(PROGRAMS, print)
+    const missing = Object.entries(PACKAGES).flatMap(([program, name]) => (hasProgram(program) ? [] : name))
+    if (missing.length > 0) installPackages(missing, print)
     await installClients(print)
   },
 })
@@ -129,7 +130,10 @@ describe('beside a tracker', () => {
     checkUnlisted(t, folder, skep, quietSender!, quietRecipient!, hosts[0]!, sender!))
 })
 
-if (options.full || HAS_NAME_PATTERN) test('two other tools read a ZIP of 5 GiB', () => checkLargeZip(folder))
+test('other programs read a resumed ZIP', () => checkZip(join(folder, 'zip'), 2 ** 26, 3))
+
+if (options.full || HAS_NAME_PATTERN)
+  test('other programs read a resumed ZIP64', () => checkZip(join(folder, 'zip64'), 2 ** 32 + 2, 65_536))
 
 /** True if the sender has reported that `host` has finished, or if no sender is checked. */
 function hasFinished({ address4 }: Host): boolean {

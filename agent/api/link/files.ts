@@ -1,0 +1,107 @@
+// The files that a short link offers, with their dates and as a ZIP. All visitors of a torrent share these
+// lists, so the memory of a visitor does not grow with the number of files.
+
+import { sep } from 'node:path'
+import { TaskQueues } from '@skep/runtime/concurrency.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import { nonPadFileIndexes } from '../../session/state/priorities.ts'
+import type { TorrentHandle } from '../../session/torrent-handle.ts'
+import { MAX_JOB_FILES } from '../../storage/io/hashing/pool.ts'
+import { Zip } from './zip.ts'
+import type { ZipEntry } from './zip-records.ts'
+
+export type SharedFile = {
+  /** The number in the file's URL, which counts all files except pad files. */
+  readonly number: number
+  readonly path: string
+  readonly size: number
+  /** The total size of the shared files before this one. */
+  readonly offset: number
+}
+
+export type Listing = {
+  readonly contents: Contents
+  /** The index in `contents.files` of each number. */
+  readonly indexes: readonly number[]
+  /** The files that are not skipped. */
+  readonly files: readonly SharedFile[]
+  readonly sizeBytes: number
+}
+
+type StoredFile = ZipEntry & { readonly number: number }
+
+const listings = new WeakMap<Contents, Listing & { readonly priorities: object }>()
+const zips = new WeakMap<TorrentHandle, Zip<StoredFile>>()
+const zipUpdates = new TaskQueues<TorrentHandle>()
+
+/** Rejects with a `CommandError` if the torrent's metadata cannot be read. */
+export async function listingOf(torrent: TorrentHandle): Promise<Listing> {
+  const contents = await torrent.readContents()
+  const priorities = torrent.record.files
+  if (listings.get(contents)?.priorities !== priorities) {
+    const indexes = nonPadFileIndexes(contents)
+    let sizeBytes = 0
+    const files = indexes.flatMap((index, number) => {
+      if (priorities[index] === 'skip') return []
+      const { path, lengthBytes: size } = contents.files[index]!
+      return { number, path: path.join('/'), size, offset: (sizeBytes += size) - size }
+    })
+    listings.set(contents, { contents, indexes, files, sizeBytes, priorities })
+  }
+  return listings.get(contents)!
+}
+
+/**
+ * Returns the paths, dates and modes that files have on disk. The files of an unfinished download have the
+ * date of its start, because each write would change the ZIP.
+ */
+export async function statSharedFiles(
+  { context, record, fileManager }: TorrentHandle,
+  { contents, indexes }: Listing,
+  files: readonly SharedFile[],
+): Promise<StoredFile[]> {
+  const { ledger } = fileManager!
+  const isFinal = ledger.hasFinalPaths && (record.published || record.completedAt !== null)
+  const paths = isFinal ? files.map(({ number }) => ledger.pathOf(indexes[number]!)) : []
+  const states = await context.peerManager.disk.hashPool.statFiles(paths)
+  return files.map(({ number, size }, i) => {
+    const [index, state] = [indexes[number]!, states[i]]
+    return {
+      number,
+      // The paths on disk are sanitized, unlike those in a torrent from elsewhere.
+      path: fileManager!.relativePathOf(index).replaceAll(sep, '/'),
+      size,
+      modifiedAt: state ? Number(state.mtimeNs / 1_000_000n) : record.addedAt,
+      isExecutable: state ? (state.mode & 0o100) !== 0 : contents.files[index]!.executable,
+    }
+  })
+}
+
+/** Returns the ZIP of the files as they are now. It is the previous one, with its CRCs, if none differs. */
+export function zipOf(torrent: TorrentHandle, listing: Listing, signal: AbortSignal) {
+  const { files } = listing
+  return zipUpdates.run(torrent, async () => {
+    const known = zips.get(torrent)?.entries
+    const entries: StoredFile[] = []
+    while (entries.length < files.length) {
+      signal.throwIfAborted()
+      const batch = files.slice(entries.length, entries.length + MAX_JOB_FILES)
+      for (const entry of await statSharedFiles(torrent, listing, batch)) {
+        const before = known?.[entries.length]
+        entries.push(before && isSameFile(before, entry) ? before : entry)
+      }
+    }
+    if (known?.length !== entries.length || entries.some((entry, i) => entry !== known[i]))
+      zips.set(torrent, new Zip(entries))
+    return zips.get(torrent)!
+  })
+}
+
+function isSameFile(a: StoredFile, b: StoredFile): boolean {
+  return (
+    a.number === b.number &&
+    a.path === b.path &&
+    a.modifiedAt === b.modifiedAt &&
+    a.isExecutable === b.isExecutable
+  )
+}

@@ -1,0 +1,47 @@
+// Gives the files from a short link the dates that they have at the sender. A torrent has no dates, because
+// they would change its info-hash.
+
+import { lutimes } from 'node:fs/promises'
+import { mapConcurrently } from '@skep/runtime/concurrency.ts'
+import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
+import * as v from 'valibot'
+import { newAddressPolicy } from '../network/address-policy.ts'
+import { fetchWithLimits } from '../network/fetch.ts'
+import type { SessionContext } from '../session/context.ts'
+import { nonPadFileIndexes } from '../session/state/priorities.ts'
+import type { TorrentHandle } from '../session/torrent-handle.ts'
+
+const SHORT_LINK = /^https?:\/\/[^/]+\/[\w-]{22}(?=\/?(\?|$))/
+const FETCH_TIMEOUT_MS = 60_000
+
+/** The modification time of each file by its number, as Unix time in milliseconds. */
+const Dates = v.pipe(v.string(), v.parseJson(), v.record(v.string(), v.number()))
+type Dates = v.InferOutput<typeof Dates>
+
+/** Returns no dates unless `source` is a short link. Returns null if the sender does not give them. */
+export async function fetchDates(
+  source: string,
+  { network }: SessionContext,
+  signal: AbortSignal,
+): Promise<Dates | null> {
+  const [link] = SHORT_LINK.exec(source) ?? []
+  if (link === undefined) return {}
+  const response = await fetchWithLimits(`${link}/dates`, {
+    addressPolicy: newAddressPolicy([link], network),
+    maxBytes: METAINFO_LIMITS.bytes,
+    timeoutMs: FETCH_TIMEOUT_MS,
+    signal,
+  })
+  const parsed = v.safeParse(Dates, response.ok && new TextDecoder().decode(response.bytes))
+  return parsed.success ? parsed.output : null
+}
+
+/** Sets the dates of the selected files that a paused torrent has created. Other files are the user's. */
+export async function setDates({ fileManager, record }: TorrentHandle, dates: Dates): Promise<void> {
+  const { ledger, outline } = fileManager!
+  await mapConcurrently([...nonPadFileIndexes(outline).entries()], async ([number, index]) => {
+    const date = dates[number]
+    if (date !== undefined && ledger.files[index]!.role === 'created' && record.files[index] !== 'skip')
+      await lutimes(ledger.pathOf(index), new Date(), new Date(date))
+  })
+}
