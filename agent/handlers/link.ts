@@ -28,6 +28,11 @@ export async function runLinkCommand(
       'impossible',
       'cannot create a short link: it would disclose an address that the VPN or proxy hides; use the magnet link',
     )
+  if (enabled && torrent.record.stoppedByGoal && torrent.findReachedGoal(true))
+    throw new CommandError(
+      'impossible',
+      `cannot create a short link: ${torrent.record.name} has reached its own seeding goal; raise the goal, or force the torrent to start`,
+    )
   if (enabled !== undefined) await setShortLink(session, torrent, enabled)
   return { url: shortLinkOf(torrent), ...recipientsOf(torrent.swarm) }
 }

@@ -48,7 +48,8 @@ test('an upload goes to a new folder, replaces nothing and has a size limit', as
     ...['../b', '..', ' .', 'b\\c', '.skep-b'].map((name) => [{ folder, name }, /rename it/] as const),
   ] as const)
     await assert.rejects(write(fields), message)
-  await assert.rejects(client.request({ command: 'publish', path: folder }), /incomplete/)
+  for (const path of [folder, dirname(folder)])
+    await assert.rejects(client.request({ command: 'publish', path }), /incomplete/)
   await write({ folder, name: 'mine' })
   const read = (name: string) => readFileSync(join(folder, name), 'utf8')
   assert.deepEqual(['a', 'mine', 'mine (2)'].map(read), ['abab', 'mine', 'ab'])
@@ -99,6 +100,15 @@ test('removing an upload keeps the files that the user has added or edited', asy
   writeFileSync(join(path, 'edited'), 'xy')
   await client.request({ command: 'remove', torrents: [infoHash], data: true })
   assert.deepEqual(listFiles(base), ['trip', 'trip/edited', 'trip/mine'])
+})
+
+test('the link of an edited upload fails instead of waiting for peers', async (t) => {
+  const { client } = await startTestAgent(await makeTempDir(t))
+  const { path } = await upload(client, ['a', 'b'])
+  const { url } = await client.request({ command: 'publish', path, version: 'v2', link: true })
+  writeFileSync(join(path, 'a'), 'xy')
+  await assert.rejects((await fetch(`${url}/0`)).text())
+  assert.equal(await (await fetch(`${url}/1`)).text(), 'ab')
 })
 
 for (const action of ['remove', 'remove-data'] as const)

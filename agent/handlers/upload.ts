@@ -1,7 +1,7 @@
 // Stores the files that a device uploads in order to share them. Each upload gets a new folder in the
 // download directory, and can only add files there. It ends as a torrent that owns its files, or is deleted.
 
-import { dirname, parse } from 'node:path'
+import { dirname, parse, sep } from 'node:path'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import type { Fields, PublishResult, Result } from '@skep/wire/agent/control.ts'
 import { formatSize } from '@skep/wire/format.ts'
@@ -89,10 +89,11 @@ export class Uploads {
   async publish(request: PublishRequest): Promise<PublishResult> {
     const { path } = request
     const upload = this.byFolder.get(path) ?? this.byFolder.get(dirname(path))
-    if (upload?.folder.isComplete === false)
+    const isAffected = (other: Upload) => other === upload || other.folder.path.startsWith(path + sep)
+    if (this.byFolder.values().some((other) => !other.folder.isComplete && isAffected(other)))
       throw new CommandError(
         'impossible',
-        `cannot publish ${path}: its upload is incomplete; wait until it ends`,
+        `cannot publish ${path}: an upload there is incomplete; wait until it ends`,
       )
     return upload && [upload.folder.path, upload.folder.contentPath].includes(path)
       ? await this.queues.run(upload.folder.path, () => this.addTorrent(upload, request))

@@ -5,7 +5,7 @@
 
 import type { Fields } from '@skep/wire/agent/control.ts'
 import type { SeedingGoal } from '@skep/wire/agent/control-fields.ts'
-import { effectiveGoal, isOnlySeed } from '@skep/wire/agent/seeding.ts'
+import { isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { takeTurns } from '../discovery/turns.ts'
 import type { SessionContext } from './context.ts'
@@ -83,16 +83,9 @@ export class TorrentScheduler {
 
   private applySeedingRules(entry: TorrentHandle, isDiscoverable: boolean): void {
     const { record, slowSeedingLimit } = entry.swarm
-    const goal = effectiveGoal(
-      this.session.settingsStore.settings.seedingGoal,
-      entry.trackerGoal,
-      record.goal,
-    )
+    const goal = !record.forced && entry.state === 'seeding' ? entry.findReachedGoal() : null
     const isReached =
-      !record.forced &&
-      (goal.ratio ?? goal.seedingSeconds ?? goal.idleSeconds) !== null &&
-      entry.state === 'seeding' &&
-      entry.hasReached(goal) &&
+      goal !== null &&
       entry.progress.sizeBytes > 0 &&
       this.session.context.network.isUp &&
       !hasTemporaryPaths(record) &&

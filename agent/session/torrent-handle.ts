@@ -61,6 +61,7 @@ import { type PublicSwarm, TorrentSwarm } from './torrent-swarm.ts'
 import type { WakeUpQueue } from './wake-ups.ts'
 
 const ACTIONS_FROM_MILDEST = ['slow', 'stop', 'remove', 'remove-data']
+/** Takes the place of the tracker's goal, and so hides the global one too. */
 const GOAL_OF_LINK: GoalOverrides = {
   ratio: null,
   seedingSeconds: null,
@@ -185,11 +186,9 @@ export class TorrentHandle {
 
   /**
    * The goal of the tracker that decides when seeding ends: one that is not reached yet, or else the one with
-   * the mildest action. For each tracker, the longest host name wins. A short link replaces it with a goal
-   * without limits.
+   * the mildest action. For each tracker, the longest host name wins.
    */
-  get trackerGoal(): GoalOverrides | null {
-    if (this.linkSecret !== null) return GOAL_OF_LINK
+  private get trackerGoal(): GoalOverrides | null {
     const { trackerGoals, seedingGoal } = this.shared.settingsStore.settings
     if (Object.keys(trackerGoals).length === 0) return null
     const goals = [...this.record.tiers.flat(), ...this.record.trackers].flatMap((url) => {
@@ -204,7 +203,21 @@ export class TorrentHandle {
     return goals.sort((a, b) => rankOf(a) - rankOf(b))[0] ?? null
   }
 
-  hasReached(goal: SeedingGoal): boolean {
+  /**
+   * Returns the seeding goal if it is reached. With a short link, only the torrent's own goal applies, but
+   * never sooner than without the link: an inherited goal with the mode `all` can demand more seeding.
+   */
+  findReachedGoal(hasLink = this.linkSecret !== null): SeedingGoal | null {
+    const { seedingGoal } = this.shared.settingsStore.settings
+    const inherited = effectiveGoal(seedingGoal, this.trackerGoal, this.record.goal)
+    if (!this.hasReached(inherited)) return null
+    if (!hasLink) return inherited
+    const own = effectiveGoal(seedingGoal, GOAL_OF_LINK, this.record.goal)
+    return this.hasReached(own) ? own : null
+  }
+
+  private hasReached(goal: SeedingGoal): boolean {
+    if ((goal.ratio ?? goal.seedingSeconds ?? goal.idleSeconds) === null) return false
     const { activity, transferTotals } = this.swarm
     const nowMs = this.context.now()
     const counters = { ...activity, ...this.progress, ...transferTotals }
@@ -216,7 +229,7 @@ export class TorrentHandle {
     const { condition, cachedRow, swarm, fileManager } = this
     if (cachedRow !== null && isRowAtRest(condition, cachedRow)) return cachedRow
     const row = torrentRow(condition, {
-      trackerGoal: this.trackerGoal,
+      trackerGoal: this.linkSecret === null ? this.trackerGoal : GOAL_OF_LINK,
       path: fileManager?.contentPath ?? null,
       queuePosition: this.model.queueStatus.position,
       peers: swarm.peerCount,

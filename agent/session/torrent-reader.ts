@@ -5,7 +5,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
+import { CommandError } from './state/command-error.ts'
 import { notRunningError } from './state/errors.ts'
+import { isCreatedHere } from './state/record.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
 
 /** While the files are closed, a reader looks for a missing piece at this interval. */
@@ -97,6 +99,12 @@ export class TorrentReader implements Disposable {
     while (run.areFilesOpen) {
       this.signal.throwIfAborted()
       if (run.hasPiece(first)) return await run.readStoredBytes(into, at)
+      // The agent may have had the only copy, so the piece is unlikely to arrive.
+      if (isCreatedHere(this.torrent.record))
+        throw new CommandError(
+          'impossible',
+          `cannot read piece ${first}: its file has changed or is damaged; share it again`,
+        )
       await new Promise<void>((resolve) => {
         this.endWait = resolve
         run.handleEvent({ kind: 'read', reader: this.id, first, last })

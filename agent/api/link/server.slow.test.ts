@@ -86,7 +86,7 @@ test('the ZIP does not resume after a date or a mode has changed', async (t) => 
   assert.equal(Date.parse((await fetch(`${url}/1`)).headers.get('last-modified')!), 1e12)
 })
 
-test('the page and the ZIP leave out skipped files', async (t) => {
+test('the download page and the ZIP leave out skipped files', async (t) => {
   const { url, client, infoHash: torrent } = await share(t)
   await client.request({ command: 'prioritize', torrent, files: [{ file: 1, priority: 'skip' }] })
   for (const item of ['', '/zip'])

@@ -3,7 +3,7 @@
 //   /SECRET                  the download page, or for a torrent client a redirect to the magnet link
 //   /SECRET/zip/NAME         all files
 //   /SECRET/dates            the mtime of each file by its number, in JSON as Unix time in milliseconds
-//   /SECRET/NUMBER/NAME      one file; a picture or video is inline with `?view`, or `?preview` on the page
+//   /SECRET/NUMBER/NAME      one file; a picture or video is inline with `?view` or `?preview`
 //
 // A URL selects a file only by its number, and the bytes come from the torrent, so no path reaches the file
 // system. Each connection carries one request.

@@ -29,6 +29,15 @@ for (const action of ['slow', 'stop', 'remove', 'remove-data'])
     if (action === 'stop') assert.equal((await fetch((await link(true)).url!)).status, 200)
   })
 
+test("a link does not hasten a torrent's own goal, and is refused once that has stopped it", async (t) => {
+  const { client, link, infoHash } = await share(t)
+  await setGlobalGoal(client, { mode: 'all', seedingSeconds: 1e6 })
+  await client.request({ command: 'set-goal', torrents: [infoHash], goal: { ratio: 0 } })
+  assert.equal((await setGlobalGoal(client, {}))?.goalReached, false)
+  assert.equal((await setGlobalGoal(client, { mode: 'any' }))?.goalReached, true)
+  await assert.rejects(link(true), /its own seeding goal/)
+})
+
 for (const kind of ['file', 'zip', 'stream'])
   test(`a torrent's own goal waits for the reader of a ${kind}`, async (t) => {
     const { client, url, infoHash, control } = await share(t, {}, { a: LARGE_FILE })

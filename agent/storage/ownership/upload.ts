@@ -95,6 +95,8 @@ export class UploadFolder {
   /** Syncs the files, because the sender may now delete the originals. */
   async complete(): Promise<void> {
     await mapConcurrently(this.files, ({ path }) => syncPath(path))
+    // Not every file system can sync a directory.
+    await Promise.allSettled([syncPath(this.path), syncPath(dirname(this.path))])
     await this.updateLastFile({ isLast: true })
   }
 

@@ -21,8 +21,8 @@ export const ZIP_PACKAGES = {
 const READERS = {
   'unzip -q ../all.zip': '%p %Ts %m',
   '7z x -bso0 ../all.zip': '%p %Ts %m',
-  'bsdtar -xSf ../all.zip': '%p %Ts %m',
-  'cat ../all.zip | bsdtar -xSf -': '%p %Ts %m',
+  'bsdtar -xf ../all.zip': '%p %Ts %m',
+  'cat ../all.zip | bsdtar -xf -': '%p %Ts %m',
   'cat ../all.zip | jar x': '%p %Ts',
   'python3 -m zipfile -e ../all.zip .': '%p',
 }
