@@ -109,7 +109,8 @@ export function preloadNextScreen(): Promise<unknown> {
 export function App() {
   const current = route.value
   const isPaired = linkState.value !== 'refused' && currentPairedAgent.value !== null
-  const isList = current.screen === 'transfers' || current.screen === 'torrent'
+  const isAddDialog = current.screen === 'add' && isWideScreen.value && isPaired
+  const isList = current.screen === 'transfers' || current.screen === 'torrent' || isAddDialog
   const isSplitView = isWideScreen.value && isPaired && isList && filterCounts.value.all > 0
   return (
     <>
@@ -120,7 +121,7 @@ export function App() {
         key={
           current.screen === 'cluster'
             ? `${current.part} ${current.part === 'swarms' && current.selected}`
-            : isSplitView
+            : isSplitView && !isAddDialog
               ? 'torrent'
               : current.screen
         }
@@ -131,7 +132,8 @@ export function App() {
             <Warning />
           </Lazy>
         )}
-        {(!isSplitView || current.screen === 'torrent') && <Main route={current} />}
+        {isAddDialog && !isSplitView && <Screen route={{ screen: 'transfers' }} />}
+        {(!isSplitView || current.screen !== 'transfers') && <Main route={current} />}
       </main>
       <ToastBar />
       {keptFiles.value && <Lazy load={loadKeptFiles} {...keptFiles.value} />}
@@ -200,7 +202,7 @@ function KeptFiles() {
 function Warning() {
   return (
     agent.value?.warning && (
-      <p class="problem" role="alert">
+      <p class="warning" role="alert">
         {agent.value.warning}
       </p>
     )

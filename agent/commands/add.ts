@@ -17,6 +17,7 @@ import { isOriginUrl, originOptionsFrom } from '@skep/wire/agent/origin.ts'
 import { readInfoHash, sourceOfLink } from '@skep/wire/bittorrent/info-hash.ts'
 import { isLink, linkLabel, splitLinks } from '@skep/wire/bittorrent/source-list.ts'
 import { formatCount } from '@skep/wire/format.ts'
+import { MAX_TORRENT_FILE_BYTES } from '@skep/wire/limits.ts'
 import { readBody } from '../api/control/body.ts'
 import { formatPublishReport } from './reachability.ts'
 import { type AgentSubcommand, type CommandContext, findTorrent, resolvePathForAgent } from './subcommand.ts'
@@ -24,8 +25,6 @@ import { waitForTorrentsToFinish } from './watch.ts'
 
 /** Delay before hashing progress is first printed, in milliseconds. */
 const FIRST_PROGRESS_DELAY_MS = 1500
-/** Maximum size of a .torrent file. It matches the agent's limit in `METAINFO_LIMITS`. */
-const MAX_TORRENT_FILE_BYTES = 32 * 1024 * 1024
 
 const WITH_PASSKEYS_OPTION = [
   '--with-passkeys',

@@ -2,7 +2,8 @@
 // are checked against the allowed directories before they are used.
 
 import type { AddResult, ExportResult, Fields, SessionCommandName } from '@skep/wire/agent/control.ts'
-import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
+import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
+import { shareableUrl, withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
 import type { Session } from '../session/session.ts'
 import { resolveTorrentSource } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
@@ -10,6 +11,7 @@ import type { Handlers } from '../session/state/controlled-agent.ts'
 import { parsePeerAddress } from '../session/state/priorities.ts'
 import { isCreatedHere } from '../session/state/record.ts'
 import { summarizeKeptFiles } from '../session/status.ts'
+import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { conflictChoiceOf } from '../storage/ownership/inspect.ts'
 import { exportForSharing } from './export.ts'
 import { importTorrent } from './import.ts'
@@ -33,6 +35,11 @@ export function torrentHandlersOf(session: Session) {
     'set-listen-port': ({ port }) => context.setListenPort(port),
     show: ({ torrent, parts }) => session.requireTorrent(torrent).readDetails(parts),
     export: (fields) => exportTorrent(session, fields),
+    async magnets({ torrents }) {
+      const magnets: string[] = []
+      for (const entry of session.requireTorrents(torrents)) magnets.push(await magnetOf(session, entry))
+      return { magnets }
+    },
     link: (fields) => runLinkCommand(session, fields),
     browse: ({ path }) => allowedPaths.listDirectory(path),
     async verify(fields) {
@@ -147,4 +154,17 @@ async function exportTorrent(
     passkeys,
   )
   return { ...sharing, ...withOwnAddresses(entry, sharing.magnet), name, torrent: file.toBase64() }
+}
+
+async function magnetOf(session: Session, { record, fileManager }: TorrentHandle): Promise<string> {
+  const { infoHash, infoHashV2, name, unlisted, tiers } = record
+  if (fileManager !== null)
+    return (await exportTorrent(session, { torrent: infoHash, passkeys: false })).magnet
+  return magnetLink({
+    infoHashV1: infoHashV2?.startsWith(infoHash) ? null : Uint8Array.fromHex(infoHash),
+    infoHashV2: infoHashV2 === null ? null : Uint8Array.fromHex(infoHashV2),
+    name,
+    unlisted,
+    trackers: tiers.flat().flatMap((url) => shareableUrl(url) ?? []),
+  })
 }

@@ -12,6 +12,8 @@ import type {
   PeerRow,
   PieceMap,
   Problem,
+  StallReason,
+  TorrentOperation,
   TorrentRow,
   TorrentState,
   TrackerRow,
@@ -61,6 +63,7 @@ type RowValues = Pick<
 /** The further values of a torrent's details. */
 type DetailValues = Required<Pick<Details, 'trackers' | 'dht' | 'log'>> & {
   relativePathOf(file: number): string
+  isUnavailable(file: number): boolean
 }
 
 /** Maximum number of partial pieces listed in a piece map. */
@@ -231,6 +234,9 @@ export function torrentRow(torrent: TorrentCondition, values: RowValues): Torren
     lastActiveAt: activity.lastActiveAt,
     problem: problem?.message ?? null,
     problemCode: problem?.code ?? null,
+    problemPath: problem?.path ?? null,
+    stallReason: state === 'stalled' ? stallReasonOf(run, values) : null,
+    refuses: refusedOperationsOf(torrent),
     hasConflict: values.hasConflict,
     goalReached: record.stoppedByGoal || slowed,
     slowed,
@@ -285,6 +291,30 @@ export function detailsOf(
   }
 }
 
+function stallReasonOf(run: TorrentRun | null, { peers, trackers }: RowValues): StallReason {
+  if (peers > 0)
+    return run?.torrent.peers.values().every((peer) => !peer.amInterested) ? 'no-pieces' : 'no-data'
+  if (trackers.length === 0) return 'no-trackers'
+  if (trackerErrorOf(trackers) !== null) return 'trackers-failing'
+  return trackers.some(({ isAccepting, seeders }) => isAccepting && seeders > 0) ? 'unreachable' : 'no-peers'
+}
+
+/** The lists are constants, because rows are compared by the identity of their fields. */
+const REFUSED_OPERATIONS = {
+  dataset: ['move', 'delete-data', 'select-files', 'edit-trackers', 'link'],
+  publishDir: ['move', 'delete-data', 'repair'],
+  published: ['repair'],
+  withoutMetadata: ['verify', 'export'],
+  download: [],
+} as const
+
+function refusedOperationsOf({ record, outline }: TorrentCondition): readonly TorrentOperation[] {
+  if (record.datasetRole !== null) return REFUSED_OPERATIONS.dataset
+  if (record.origin !== null) return REFUSED_OPERATIONS.publishDir
+  if (record.published) return REFUSED_OPERATIONS.published
+  return outline === null ? REFUSED_OPERATIONS.withoutMetadata : REFUSED_OPERATIONS.download
+}
+
 /** Returns the messages of the first trackers if all trackers fail, or else null. */
 function trackerErrorOf(trackers: readonly TrackerStatus[]): string | null {
   if (trackers.length === 0 || trackers.some(({ isAccepting }) => isAccepting !== false)) return null
@@ -334,7 +364,7 @@ function fileRows(
   contents: Contents,
   have: Uint8Array | null,
   record: TorrentRecord,
-  { relativePathOf }: DetailValues,
+  { relativePathOf, isUnavailable }: DetailValues,
 ): FileRow[] {
   return nonPadFileIndexes(contents).map((at, file) => {
     const { path, lengthBytes, offsetBytes, isLink } = contents.files[at]!
@@ -350,6 +380,7 @@ function fileRows(
       priority: record.files[at] ?? 'normal',
       ...(savedAs !== originalPath && { savedAs }),
       ...(isLink && { isLink }),
+      ...(isUnavailable(at) && { isUnavailable: true as const }),
     }
   })
 }

@@ -15,6 +15,7 @@ import type { GoalOverrides, SeedingGoal } from '@skep/wire/agent/control-fields
 import { effectiveGoal, isGoalReached } from '@skep/wire/agent/seeding.ts'
 import type { Settings } from '@skep/wire/agent/settings.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import { FileLayout } from '../storage/fs/layout.ts'
 import type { ConflictChoice } from '../storage/ownership/inspect.ts'
 import type { FileRename } from '../storage/ownership/move.ts'
 import type { FileDeletionResult } from '../storage/ownership/remove.ts'
@@ -27,7 +28,12 @@ import type { nextStep } from './plan/plan.ts'
 import type { QueueStatus } from './policy/queue.ts'
 import { moveTorrent } from './relocation.ts'
 import { CommandError, UnknownTorrentError } from './state/command-error.ts'
-import { agentStoppingError, errorOfProblem, metadataUnknownError } from './state/errors.ts'
+import {
+  agentStoppingError,
+  errorOfProblem,
+  metadataUnknownError,
+  NOT_RUNNING_MESSAGE,
+} from './state/errors.ts'
 import type { EventLog } from './state/event-log.ts'
 import {
   nonPadFileIndexes,
@@ -251,8 +257,35 @@ export class TorrentHandle {
       dht: swarm.discovery?.dhtStatus?.() ?? null,
       log: this.eventLog.entries,
       relativePathOf: (file: number) => fileManager!.relativePathOf(file),
+      isUnavailable: (file: number) => this.whyUnavailable(contents!, file) !== null,
     }
     return detailsOf({ ...this.condition, contents }, values, parts)
+  }
+
+  /** True if the torrent runs or will run, or if its files may be changing their place. */
+  get mayGetData(): boolean {
+    return this.work.isBusy || (this.shouldRun && this.lifecycle.failure === null)
+  }
+
+  /** Returns why a file cannot be streamed now, or null if it can. `file` counts pad files. */
+  whyUnavailable(contents: Contents, file: number): string | null {
+    const { record, swarm, lifecycle } = this
+    const { problem, unavailableFiles } = lifecycle.failure ?? {}
+    if (unavailableFiles) {
+      const { ledger } = this.fileManager!
+      if (ledger.hasFinalPaths && unavailableFiles.paths.includes(ledger.pathOf(file)))
+        return problem!.message
+    }
+    if (!this.mayGetData) {
+      const have = swarm.run?.torrent.have ?? swarm.bitfieldWhenStopped
+      const hasData = have
+        ? new FileLayout(contents).hasAnyPieceOfFile(file, have)
+        : record.completedAt !== null
+      if (!hasData) return NOT_RUNNING_MESSAGE
+    }
+    return record.files[file] === 'skip' && swarm.run?.torrent.hasAllPieces === false
+      ? 'the file is skipped; change its priority first'
+      : null
   }
 
   /** Like `details`, but it reads the metadata if a part needs it. */

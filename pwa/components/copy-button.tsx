@@ -6,7 +6,9 @@ import { lazyMessages } from '../state/lazy-messages.ts'
 /** Time for which the outcome replaces the label, in milliseconds. */
 const OUTCOME_DURATION_MS = 3000
 
-export function CopyButton({ text, name = lazyMessages.value.copy }: { text: string; name?: string }) {
+type Props = { readonly text: string; readonly name?: string; readonly isPrimary?: boolean }
+
+export function CopyButton({ text, name = lazyMessages.value.copy, isPrimary }: Props) {
   const [outcome, setOutcome] = useState<'copied' | 'copyFailed' | null>(null)
   useEffect(() => {
     const timer = setTimeout(() => setOutcome(null), OUTCOME_DURATION_MS)
@@ -15,6 +17,7 @@ export function CopyButton({ text, name = lazyMessages.value.copy }: { text: str
   return (
     <button
       type="button"
+      class={isPrimary ? 'primary' : undefined}
       aria-live="polite"
       onClick={async () => setOutcome((await copyText(text)) ? 'copied' : 'copyFailed')}
     >
@@ -26,7 +29,7 @@ export function CopyButton({ text, name = lazyMessages.value.copy }: { text: str
 /**
  * Resolves to true on success. The Clipboard API needs a secure context, which an agent on plain HTTP lacks.
  */
-async function copyText(text: string): Promise<boolean> {
+export async function copyText(text: string): Promise<boolean> {
   if (navigator.clipboard)
     return await navigator.clipboard.writeText(text).then(
       () => true,

@@ -1,4 +1,4 @@
-// A torrent's state as an icon and in words, and the torrents that wait to be added.
+// A torrent's state in words, its pause button, and the torrents that wait to be added.
 
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { isStopped } from '../model/selection.ts'
@@ -7,24 +7,12 @@ import { messages } from '../state/preferences.ts'
 import { runAction } from '../state/selected.ts'
 import { Icon, IconButton } from './icon.tsx'
 
-/** A running torrent shows what it does, because a pause symbol would make it look paused. */
-export const STATE_ICONS = {
-  metadata: 'down',
-  downloading: 'down',
-  stalled: 'down',
-  checking: 'verify',
-  seeding: 'up',
-  queued: 'queued',
-  paused: 'resume',
-  failed: 'trouble',
-} as const
-
-/** A button that shows a torrent's state, and pauses or resumes it. */
+/** A button that pauses or resumes a torrent. Its icon is the action, and its color is the state. */
 export function StateButton({ row, tabIndex }: { row: TorrentRow; tabIndex?: number }) {
   const action = isStopped(row) ? 'resume' : 'pause'
   return (
     <IconButton
-      icon={STATE_ICONS[row.state]}
+      icon={action}
       tabIndex={tabIndex}
       title={messages.value[action]}
       label={`${messages.value[action]}: ${row.name || row.infoHash}`}
@@ -41,9 +29,15 @@ export function describeState(row: TorrentRow): string {
     row.trackerError && `${t.columns.tracker}: ${row.trackerError}`,
     row.isDoubted && t.doubted,
     row.forced && !isStopped(row) ? t.forced(t.state[row.state]) : t.state[row.state],
+    row.stallReason && row.stallReason !== 'trackers-failing' && t.stallReasons[row.stallReason],
   ]
     .filter(Boolean)
     .join(' · ')
+}
+
+/** Returns a torrent's problem for a row of the list, or null if it has none. */
+export function describeProblem({ problem, problemCode }: TorrentRow): string | null {
+  return problemCode === 'missing-files' ? messages.value.filesMissing : problem
 }
 
 export function PendingTorrents() {

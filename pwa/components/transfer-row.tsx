@@ -9,7 +9,7 @@ import { pendingInfoHashes } from '../state/outbox.ts'
 import { language, messages } from '../state/preferences.ts'
 import { openDialog, selectedTorrents, toggleSelected, visibleSelectedTorrents } from '../state/selected.ts'
 import { rowOf, staleSince } from '../state/store.ts'
-import { describeState, StateButton } from './torrent-state.tsx'
+import { describeProblem, describeState, StateButton } from './torrent-state.tsx'
 
 export function TransferRow({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)?.value
@@ -85,7 +85,8 @@ function factsOf(row: TorrentRow, isLive: boolean): (string | false)[] {
   const t = messages.value
   const { state, downBytesPerSecond: down, upBytesPerSecond: up, secondsLeft } = row
   if (pendingInfoHashes.value.has(row.infoHash)) return [t.waiting]
-  if (row.problem !== null) return [row.problem]
+  const problem = describeProblem(row)
+  if (problem !== null) return [problem]
   const words = describeState(row) + (state === 'queued' && row.queuePosition ? ` #${row.queuePosition}` : '')
   return [
     (words !== t.state.downloading || down === 0) && words,

@@ -219,18 +219,14 @@ test('plays and saves a file through a URL that the service worker does not inte
   await page.reload()
   await page.getByRole('link', { name: /song.wav/ }).click()
   await page.getByRole('button', { name: 'Play: song.wav' }).click()
-  const opened = page.context().waitForEvent('page')
-  await page.getByRole('link', { name: 'Open in a player' }).click()
-  const player = await opened
-  await player.waitForLoadState()
+  const playlist = page.waitForEvent('download')
+  await page.getByRole('button', { name: 'Save playlist' }).click()
+  const player = await page.context().newPage()
+  await player.goto(readFileSync(await (await playlist).path(), 'utf8').split('\n')[2]!)
   expect(await player.evaluate('document.contentType')).toMatch(/^audio\//)
   const saved = page.waitForEvent('download')
   await page.getByRole('dialog').getByRole('link', { name: 'Save' }).click()
   expect(readFileSync(await (await saved).path())).toEqual(readFileSync(join(agent.downloads, 'song.wav')))
-  await page.getByRole('button', { name: 'Close' }).click()
-  // The agent cannot serve files of a paused torrent.
-  await page.getByRole('button', { name: 'Pause' }).click()
-  await expect(page.getByRole('button', { name: 'Play: song.wav' })).toHaveCount(0)
 })
 
 /** Returns a minute of silence as a WAV file. Chromium detects the format, whatever the file's extension. */

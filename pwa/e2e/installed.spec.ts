@@ -79,7 +79,7 @@ test('adds a .torrent file that another app shares', async ({ testbed }) => {
   const page = await testbed.openPage(agent.url, PHONE)
   await shareWithApp(page, file)
   await expect(page.getByText('1 .torrent file')).toBeVisible()
-  await page.getByRole('button', { name: 'Download' }).click()
+  await page.getByRole('button', { name: 'Download', exact: true }).click()
   await expect(page.getByRole('heading', { name: 'letter.txt' })).toBeVisible()
 })
 

@@ -176,7 +176,7 @@ test('changes agent settings, and adds links with options while offline', async 
   await page.getByLabel('Start paused').check()
   agent.kill()
   await expect(page.getByText('No connection to the agent')).toBeVisible()
-  await page.getByRole('button', { name: 'Download' }).click()
+  await page.getByRole('button', { name: 'Download', exact: true }).click()
   await expect(page.getByText('2 torrents will be added')).toBeVisible()
   const pending = page.getByRole('paragraph').filter({ hasText: 'Waiting for the agent' })
   await expect(pending).toContainText(['1'.repeat(40), '2'.repeat(40)])

@@ -32,7 +32,7 @@ test('downloads a magnet link from another agent on a phone', async ({ testbed }
   await page.getByRole('link', { name: 'Add' }).click()
   await page.getByLabel(/Magnet link/).fill(magnet)
   await page.getByLabel('Select files before downloading').check()
-  await page.getByRole('button', { name: 'Download' }).click()
+  await page.getByRole('button', { name: 'Download', exact: true }).click()
   await expect(page.getByRole('heading', { name: 'film.bin' })).toBeVisible()
   await page.getByRole('button', { name: 'Start (4.0 MiB)' }).click()
   await expect(page.getByText('Seeding')).toBeVisible()
@@ -60,7 +60,7 @@ test('adds several pasted links, and shows the errors of an invalid link and of 
   await field.fill(
     `${'1'.repeat(40)}\nmagnet:?dn=broken\nmagnet:?xt=urn:btih:${infoHash}&ws=${seeder.origin}/gone.bin`,
   )
-  await page.getByRole('button', { name: 'Download' }).click()
+  await page.getByRole('button', { name: 'Download', exact: true }).click()
   await expect(page.getByText(/Added 2 of 3.*\sbroken: /s)).toBeVisible()
   await expect(field).toHaveValue('magnet:?dn=broken')
   await page.evaluate(`location.hash = '#/torrent/${infoHash}/trackers'`)
@@ -121,7 +121,7 @@ test('undoes the removal of a torrent', async ({ testbed }) => {
   await agent.publishRandom('kept.bin', 1 << 18)
   const page = await testbed.openPage(agent.url, DESKTOP)
   await page.getByText('kept.bin').click()
-  await page.getByRole('article').getByRole('button', { name: 'Remove' }).click()
+  await page.getByRole('button', { name: 'Remove' }).click()
   await page.getByRole('dialog').getByRole('button', { name: 'Remove' }).click()
   await page.getByRole('button', { name: 'Undo' }).click()
   await page.getByRole('button', { name: 'Pause: kept.bin' }).click()
@@ -134,7 +134,7 @@ test('no control covers another on a phone while a removal can be undone', async
   const page = await testbed.openPage(agent.url, PHONE)
   const screens = await listScreens(page, 'kept.bin')
   await page.getByText('kept.bin').click()
-  await page.getByRole('article').getByRole('button', { name: 'Remove' }).click()
+  await page.getByRole('button', { name: 'Remove' }).click()
   for (const index of [0, 1]) await page.getByRole('dialog').getByRole('checkbox').nth(index).check()
   await assertNoCoveredControls(page, 'the removal dialog')
   // Keep the undo period open. A stopped clock would also stop the rendering.

@@ -1,9 +1,8 @@
 // Parses and formats the values of form fields: rates, durations and numbers.
 
+import { MIN_RATE_LIMIT_BYTES_PER_SECOND } from '@skep/wire/limits.ts'
 import { formatDuration, formatRate } from './format.ts'
 
-/** The agent's lowest rate limit, in bytes per second. */
-const MIN_RATE = 1024
 /** The CLI's units. A number without a unit is in KiB/s. */
 const RATE_UNITS = new Map(
   Object.entries({
@@ -40,7 +39,7 @@ function parseCount(text: string): number | undefined {
 function parseRate(text: string): number | undefined {
   const [, amount = '', unit = ''] = /^([\d.,]+)\s*([a-z]*)(?:\/s)?$/.exec(text.toLowerCase()) ?? []
   const rate = Math.round((parseDecimal(amount) ?? 0) * (RATE_UNITS.get(unit) ?? 0))
-  return rate >= MIN_RATE && Number.isSafeInteger(rate) ? rate : undefined
+  return rate >= MIN_RATE_LIMIT_BYTES_PER_SECOND && Number.isSafeInteger(rate) ? rate : undefined
 }
 
 /** Returns seconds for `90 min`, `14d` or `1 d 12 h`. */

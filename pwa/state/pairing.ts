@@ -1,6 +1,6 @@
 // Pairs this browser with agents by exchanging a pairing code for a device token, and forgets them again.
 
-import { PAIRING_PATH, type PairingReply } from '@skep/wire/agent/pairing.ts'
+import { PAIRING_PATH, type PairingReply, readPairingCode } from '@skep/wire/agent/pairing.ts'
 import { deviceName } from '../model/device-name.ts'
 import { BASE_URL } from '../storage/base-url.ts'
 import { read, readAll, remove } from '../storage/indexed-db.ts'
@@ -37,7 +37,7 @@ export async function pairWithCode(url: string, code: string): Promise<string | 
     if (response.headers.get('content-type')?.startsWith('text/plain'))
       return t.agentRejected(await response.text())
     const reply = (await response.json()) as PairingReply
-    if ('refused' in reply) return t.pairingErrors[reply.refused]
+    if ('refused' in reply) return t.pairingErrors[readPairingCode(code) ? reply.refused : 'malformed']
     await pair({ id, name: '', token: reply.token })
     return null
   } catch {

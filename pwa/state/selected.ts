@@ -1,6 +1,7 @@
 // The selected torrents, and the commands and dialogs that act on them.
 
 import { signal } from '@preact/signals'
+import type { FileRow } from '@skep/wire/agent/control.ts'
 import { send, showCommandError } from './outbox.ts'
 import { visibleTorrents } from './store.ts'
 
@@ -48,8 +49,20 @@ export function runAction(action: Action, torrents: readonly string[]): void {
 }
 
 export type DialogRequest = {
-  readonly kind: 'menu' | 'remove' | 'share' | 'category' | 'move' | 'options' | 'shortcuts'
+  readonly kind:
+    | 'menu'
+    | 'remove'
+    | 'share'
+    | 'category'
+    | 'move'
+    | 'options'
+    | 'shortcuts'
+    | 'rename'
+    | 'trackers'
+    | 'play'
   readonly torrents: readonly string[]
+  /** For `play`: the torrent's files, and the one to play. */
+  readonly playing?: { readonly files: readonly FileRow[]; readonly file: FileRow }
   /** Position of a menu in the viewport, in CSS pixels. */
   readonly at?: { readonly x: number; readonly y: number }
 }

@@ -3,7 +3,9 @@
 
 import type { AddResult, AgentRequest } from '@skep/wire/agent/control.ts'
 import { linkLabel } from '@skep/wire/bittorrent/source-list.ts'
+import { MAX_TORRENT_FILE_BYTES } from '@skep/wire/limits.ts'
 import { useEffect, useState } from 'preact/hooks'
+import { Dialog } from '../components/dialogs/dialog.tsx'
 import { CategoryInput, FolderInput } from '../components/forms/fields.tsx'
 import { Icon, IconButton } from '../components/icon.tsx'
 import { Switch } from '../components/switch.tsx'
@@ -15,10 +17,9 @@ import { query, send, showCommandError } from '../state/outbox.ts'
 import { categories, linkState } from '../state/store.ts'
 import { showToast } from '../state/toast.ts'
 import { readAsBase64 } from '../state/upload.ts'
+import { isWideScreen } from '../state/wide-screen.ts'
 import '../styles/screens.css'
 
-/** The agent's limit for a .torrent file. */
-const MAX_TORRENT_MIB = 32
 const MAX_LISTED_FILES = 5
 
 type AddOptions = Pick<AgentRequest<'add'>, 'start' | 'folder' | 'category'>
@@ -51,9 +52,10 @@ export function Add({ prefill }: { prefill: string }) {
   const ignoredLines = text
     .split('\n')
     .filter((line) => line.trim() !== '' && parseTorrentLinks(line).length === 0)
-  return (
-    <form class="add" aria-labelledby="title" onSubmit={(event) => void submit(event)}>
-      <h1 id="title">{t.addTorrent}</h1>
+  const isDialog = isWideScreen.value
+  const form = (
+    <form class="add" aria-label={t.addTorrent} onSubmit={(event) => void submit(event)}>
+      {!isDialog && <h1 id="title">{t.addTorrent}</h1>}
       <label>
         {t.magnetOrUrl}
         <textarea
@@ -74,11 +76,32 @@ export function Add({ prefill }: { prefill: string }) {
       <p id="problem" class="problem" role="alert">
         {problem}
       </p>
-      <button type="submit" class="primary" disabled={isBusy}>
-        <Icon name="down" /> {isBusy ? t.waiting : t.download}
-      </button>
+      <div class={isDialog ? 'actions' : 'main-action submit'}>
+        {isDialog && (
+          <button type="button" onClick={cancel}>
+            {t.cancel}
+          </button>
+        )}
+        <button type="submit" class="primary" disabled={isBusy}>
+          <Icon name="down" /> {isBusy ? t.waiting : t.download}
+        </button>
+      </div>
     </form>
   )
+  return isDialog ? (
+    <Dialog title={t.addTorrent} onClose={cancel}>
+      {form}
+    </Dialog>
+  ) : (
+    form
+  )
+}
+
+function cancel(event: Event): void {
+  // The route decides whether the dialog stays. Dropped files lead to the same route.
+  if (event.type === 'hashchange') return
+  files.value = []
+  location.replace(routeToFragment({ screen: 'transfers' }))
 }
 
 function AddOptionFields({
@@ -227,7 +250,7 @@ function FilePicker() {
 
 async function readTorrentSource(file: File): Promise<Source> {
   // The agent would close the connection, and the outbox would send the command again forever.
-  if (file.size > MAX_TORRENT_MIB * 2 ** 20)
-    throw new Error(lazyMessages.value.torrentTooLarge(MAX_TORRENT_MIB))
+  if (file.size > MAX_TORRENT_FILE_BYTES)
+    throw new Error(lazyMessages.value.torrentTooLarge(MAX_TORRENT_FILE_BYTES / 2 ** 20))
   return { kind: 'torrent', torrent: await readAsBase64(file) }
 }

@@ -8,7 +8,6 @@ import { useEffect, useState } from 'preact/hooks'
 import { IconButton } from '../components/icon.tsx'
 import { VirtualList } from '../components/list.tsx'
 import { Search } from '../components/search-field.tsx'
-import { STATE_ICONS } from '../components/torrent-state.tsx'
 import { RowSummary } from '../components/transfer-row.tsx'
 import { selectAcrossAgents } from '../model/all-agents.ts'
 import { hasProblem, isStopped, withoutActivity } from '../model/selection.ts'
@@ -135,7 +134,7 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
   return (
     <div class={`transfer ${row.state}`} data-error={hasProblem(row)}>
       <IconButton
-        icon={STATE_ICONS[row.state]}
+        icon={action}
         disabled={state !== 'open'}
         label={`${t[action]}: ${name}, ${agentDisplayName(paired)}`}
         onClick={() =>

@@ -1,5 +1,6 @@
 // The screen for pairing this browser with an agent, by code or token.
 
+import { TOKEN_PATTERN } from '@skep/wire/agent/pairing.ts'
 import { useState } from 'preact/hooks'
 import { TextInput } from '../components/forms/text-input.tsx'
 import { lazyMessages } from '../state/lazy-messages.ts'
@@ -9,9 +10,6 @@ import { agentUrl, hasSeveralAgents, pair, pairingError } from '../state/store.t
 import { BASE_URL } from '../storage/base-url.ts'
 import { AgentList } from './agents.tsx'
 import '../styles/screens.css'
-
-/** Matches an access token, which is longer than any pairing code. */
-const TOKEN_PATTERN = /^[\w-]{32,}$/
 
 export function Pairing() {
   const t = lazyMessages.value

@@ -187,17 +187,21 @@ function Published({
       <p>
         <bdi>{path}</bdi>
       </p>
-      <ul class="note report" ref={report} tabIndex={-1}>
-        <li>{t.audiences[audience]}</li>
-        <li>{dht ? t.onDht : t.notOnDht}</li>
-        {skippedCount > 0 && (
-          <li>
-            {t.skipped} <bdi>{shown.join(', ')}</bdi>{' '}
-            {skippedCount > shown.length && t.moreFiles(skippedCount - shown.length)}
-          </li>
-        )}
-      </ul>
-      <ShareLink torrent={infoHash}>
+      <ShareLink
+        torrent={infoHash}
+        notes={
+          <ul class="note report" ref={report} tabIndex={-1}>
+            <li>{t.audiences[audience]}</li>
+            <li>{dht ? t.onDht : t.notOnDht}</li>
+            {skippedCount > 0 && (
+              <li>
+                {t.skipped} <bdi>{shown.join(', ')}</bdi>{' '}
+                {skippedCount > shown.length && t.moreFiles(skippedCount - shown.length)}
+              </li>
+            )}
+          </ul>
+        }
+      >
         <a class="button-like" href={routeToFragment({ screen: 'torrent', infoHash, tab: 'files' })}>
           {t.showTorrent}
         </a>

@@ -1,7 +1,8 @@
 // The torrent screen: pieces, files, peers, trackers and actions.
 
+import type { FileRow } from '@skep/wire/agent/control.ts'
 import { isOnlySeed } from '@skep/wire/agent/seeding.ts'
-import { useEffect } from 'preact/hooks'
+import { useEffect, useMemo } from 'preact/hooks'
 import { ActionButton, DialogButton } from '../components/command-button.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
@@ -10,16 +11,19 @@ import { Select } from '../components/select.tsx'
 import { describeState } from '../components/torrent-state.tsx'
 import { describeSize } from '../components/transfer-row.tsx'
 import { formatPercent, formatRate } from '../model/format.ts'
+import { mainFileOf } from '../model/media.ts'
 import { parseRoute, routeToFragment, TABS, type Tab } from '../model/route.ts'
 import { hasProblem, isStopped } from '../model/selection.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError } from '../state/outbox.ts'
+import { play, upNext } from '../state/playback.ts'
 import { language } from '../state/preferences.ts'
+import { isRefused } from '../state/refusals.ts'
 import { rowOf, staleSince, torrentDetails, visibleTorrents } from '../state/store.ts'
 import { isWideScreen } from '../state/wide-screen.ts'
 import { COLUMNS } from './desktop/columns.tsx'
-import { Conflict } from './details/conflict.tsx'
 import { Files } from './details/files.tsx'
+import { Remedy } from './details/remedy.tsx'
 import '../styles/screens.css'
 
 const FIGURES = ['down', 'up', 'timeLeft', 'peers', 'seeders', 'ratio'] as const
@@ -79,8 +83,7 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
           <span>{describeSize(row)}</span>
         </p>
         <Pieces map={currentDetails?.pieces} row={row} label={t.orders.progress} />
-        {row.problem && <p class="note problem">{row.problem}</p>}
-        {row.hasConflict && <Conflict infoHash={infoHash} />}
+        <Remedy row={row} />
         {isOnlySeed(row) ? <p class="note">{t.onlySeed}</p> : null}
         <dl class="figures">
           {FIGURES.map((name) => (
@@ -91,28 +94,44 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
           ))}
         </dl>
         <div class="actions">
-          <ActionButton action={isStopped(row) ? 'resume' : 'pause'} torrents={[infoHash]} />
-          <DialogButton kind="share" torrents={[infoHash]} />
-          <DialogButton kind="remove" torrents={[infoHash]} />
+          {currentDetails?.files && <PlayButton torrent={infoHash} files={currentDetails.files} />}
+          {/* A wide window has these two in the table's toolbar. */}
+          {!isWideScreen.value && (
+            <ActionButton action={isStopped(row) ? 'resume' : 'pause'} torrents={[infoHash]} />
+          )}
+          <DialogButton kind="share" torrents={isRefused('export', [infoHash]) ? [] : [infoHash]} />
+          {!isWideScreen.value && <DialogButton kind="remove" torrents={[infoHash]} />}
           <DialogButton kind="menu" torrents={[infoHash]} />
         </div>
       </div>
-      <div>
-        <nav class="tabs" aria-label={row.name}>
-          {TABS.map((option) => (
-            <a
-              key={option}
-              href={routeToFragment({ screen: 'torrent', infoHash, tab: option })}
-              aria-current={option === tab ? 'page' : undefined}
-              onClick={navigateWithoutHistory}
-            >
-              {t.tabs[option]}
-            </a>
-          ))}
-        </nav>
+      <nav class="tabs" aria-label={row.name}>
+        {TABS.map((option) => (
+          <a
+            key={option}
+            href={routeToFragment({ screen: 'torrent', infoHash, tab: option })}
+            aria-current={option === tab ? 'page' : undefined}
+            onClick={navigateWithoutHistory}
+          >
+            {t.tabs[option]}
+          </a>
+        ))}
+      </nav>
+      <div class="tab-content">
         <TabContent infoHash={infoHash} tab={tab} />
       </div>
     </article>
+  )
+}
+
+function PlayButton({ torrent, files }: { torrent: string; files: readonly FileRow[] }) {
+  const next = upNext.value.get(torrent)
+  const file = useMemo(() => mainFileOf(files, next), [files, next])
+  return (
+    file && (
+      <button type="button" class="primary" title={file.path} onClick={() => play(torrent, files, file)}>
+        <Icon name="play" /> {lazyMessages.value.play}
+      </button>
+    )
   )
 }
 

@@ -23,6 +23,8 @@ const PREFIX_LENGTH = 2
  * with a probability below one in three million.
  */
 const MAX_ATTEMPTS_PER_CODE = 300
+/** Number of earlier codes that are recognized as replaced. */
+const MAX_REPLACED_CODES = 16
 
 /** A pairing code. `issuerDeviceName` is the device that requested it, or null for the local user. */
 type IssuedCode = {
@@ -36,9 +38,12 @@ export class PairingCodeState {
   /** The network of each counted attempt at the current code. */
   private attempts: string[] = []
   private isRedeemed = false
+  private replacedCodes: string[] = []
 
   /** Issues a new code and invalidates the previous one. `expiresAt` is in Unix milliseconds. */
   issueCode(issuerDeviceName: string | null, nowMs: number): IssuedCode {
+    if (this.issuedCode !== null)
+      this.replacedCodes = [...this.replacedCodes, this.issuedCode.code].slice(-MAX_REPLACED_CODES)
     this.issuedCode = {
       code: createPairingCode(randomBytes(PAIRING_CODE_LENGTH)),
       issuerDeviceName,
@@ -57,6 +62,7 @@ export class PairingCodeState {
   ): { readonly issuerDeviceName: string | null } | PairingRefusal {
     const { issuedCode } = this
     const code = readPairingCode(input) ?? ''
+    if (this.replacedCodes.includes(code)) return 'replaced'
     if (issuedCode === null || !code.startsWith(issuedCode.code.slice(0, PREFIX_LENGTH))) return 'wrong'
     if (!this.tryCountAttempt(network)) return 'tries'
     if (!secretsEqual(code, issuedCode.code)) return 'wrong'

@@ -271,9 +271,14 @@ export class ControlConnection implements FeedSubscriber {
       changed[part] = value
     }
     if (files !== undefined) {
-      const rows = files.filter(({ progress, priority, savedAs }, i) => {
+      const rows = files.filter(({ progress, priority, savedAs, isUnavailable }, i) => {
         const sent = watched.lastSentFileRows[i]
-        return sent?.progress !== progress || sent.priority !== priority || sent.savedAs !== savedAs
+        return (
+          sent?.progress !== progress ||
+          sent.priority !== priority ||
+          sent.savedAs !== savedAs ||
+          sent.isUnavailable !== isUnavailable
+        )
       })
       watched.lastSentFileRows = files
       if (rows.length > 0) changed.files = rows

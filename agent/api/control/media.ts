@@ -5,39 +5,12 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
 import type { Media as MediaUrl } from '@skep/wire/agent/control.ts'
+import { mediaTypeOf } from '@skep/wire/agent/media-types.ts'
 import { CommandError } from '../../session/state/command-error.ts'
 import type { ControlledAgent, MediaFile } from '../../session/state/controlled-agent.ts'
 import type { AccessControl } from '../auth/access.ts'
 import { type Principal, slotOwnerOf } from '../auth/devices.ts'
 
-/** Media types by file extension. SVG, HTML and PDF are excluded because they can contain scripts. */
-const MEDIA_TYPES_BY_EXTENSION: Readonly<Record<string, string>> = {
-  avif: 'image/avif',
-  bmp: 'image/bmp',
-  gif: 'image/gif',
-  jpeg: 'image/jpeg',
-  jpg: 'image/jpeg',
-  png: 'image/png',
-  webp: 'image/webp',
-  aac: 'audio/aac',
-  flac: 'audio/flac',
-  m4a: 'audio/mp4',
-  mp3: 'audio/mpeg',
-  oga: 'audio/ogg',
-  ogg: 'audio/ogg',
-  opus: 'audio/ogg',
-  wav: 'audio/wav',
-  avi: 'video/x-msvideo',
-  m4v: 'video/mp4',
-  mkv: 'video/x-matroska',
-  mov: 'video/quicktime',
-  mp4: 'video/mp4',
-  mpeg: 'video/mpeg',
-  mpg: 'video/mpeg',
-  ogv: 'video/ogg',
-  ts: 'video/mp2t',
-  webm: 'video/webm',
-}
 const ATTACHMENT_CONTENT_TYPE = 'application/octet-stream'
 /** Content Security Policy for attachments: no scripts and no subresources. */
 const ATTACHMENT_CSP = "sandbox; default-src 'none'"
@@ -202,11 +175,6 @@ export function writeFileHead(
   if (response.req.method !== 'HEAD' && from < to) return range
   response.end()
   return null
-}
-
-export function mediaTypeOf(name: string): string | null {
-  const end = name.slice(name.lastIndexOf('.') + 1).toLowerCase()
-  return Object.hasOwn(MEDIA_TYPES_BY_EXTENSION, end) ? MEDIA_TYPES_BY_EXTENSION[end]! : null
 }
 
 /**

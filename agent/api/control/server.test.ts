@@ -367,6 +367,7 @@ test('a pairing code expires after two minutes, and a client has five attempts',
   clock.now += 2 * 60_000
   assert.deepEqual(await redeemPairingCode(port, expired), { refused: 'late' })
   const code = await requestPairingCode(port)
+  assert.deepEqual(await redeemPairingCode(port, expired), { refused: 'replaced' })
   const guess = `${code.slice(0, 7)}${code.endsWith('7') ? '8' : '7'}`
   for (let i = 0; i < 5; i++) assert.deepEqual(await redeemPairingCode(port, guess), { refused: 'wrong' })
   assert.deepEqual(await redeemPairingCode(port, code), { refused: 'tries' })

@@ -1,7 +1,7 @@
 // The download page of a short link. It has no scripts, and loads only the share's own files.
 
+import { mediaTypeOf } from '@skep/wire/agent/media-types.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
-import { mediaTypeOf } from '../control/media.ts'
 import type { SharedFile } from './files.ts'
 
 const FILES_PER_PAGE = 200

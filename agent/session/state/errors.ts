@@ -10,11 +10,11 @@ export function metadataUnknownError(): CommandError {
   return new CommandError('impossible', 'the metadata of the torrent has not been downloaded yet')
 }
 
+export const NOT_RUNNING_MESSAGE =
+  'the torrent is not running; start it with skep agent resume, and add --force if it is queued'
+
 export function notRunningError(): CommandError {
-  return new CommandError(
-    'impossible',
-    'the torrent is not running; start it with skep agent resume, and add --force if it is queued',
-  )
+  return new CommandError('impossible', NOT_RUNNING_MESSAGE)
 }
 
 /** Returns the error for a torrent's problem. It has the problem's `code` and `path`. */

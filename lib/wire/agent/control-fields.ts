@@ -2,6 +2,7 @@
 
 import * as v from 'valibot'
 import { integer } from '../json.ts'
+import { MIN_RATE_LIMIT_BYTES_PER_SECOND } from '../limits.ts'
 import { parseIPv4, parseIPv6 } from '../net/ip.ts'
 
 /** Maximum number of torrents per command. */
@@ -31,7 +32,14 @@ export const authorizationSchema = v.pipe(
 export const nonNegativeIntegerSchema = v.pipe(v.number(), v.safeInteger(), v.minValue(0))
 /** A rate limit in bytes per second, or null for no limit. */
 export const rateLimitSchema = v.nullable(
-  v.pipe(v.number(), v.safeInteger(), v.minValue(1024, 'a limit must be at least 1024 bytes per second')),
+  v.pipe(
+    v.number(),
+    v.safeInteger(),
+    v.minValue(
+      MIN_RATE_LIMIT_BYTES_PER_SECOND,
+      `a limit must be at least ${MIN_RATE_LIMIT_BYTES_PER_SECOND} bytes per second`,
+    ),
+  ),
 )
 /** `ADDRESS:PORT`, with an IPv6 address in brackets, as in `PeerRow.peer`. */
 export const peerEndpointSchema = v.pipe(

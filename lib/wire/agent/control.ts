@@ -335,6 +335,8 @@ const SESSION_COMMANDS = {
     },
     returns<ExportResult>(),
   ),
+  /** Returns the magnet links of torrents without passkeys, also before their metadata is known. */
+  magnets: query({ torrents: infoHashListSchema }, returns<{ readonly magnets: readonly string[] }>()),
   /** Moves a torrent's files to another folder on the agent's machine. Replies once they are moved. */
   move: command(
     {
@@ -503,6 +505,21 @@ export type Problem = {
   readonly path?: string | undefined
 }
 
+/**
+ * Why a download gets no data.
+ * - `no-trackers`, `trackers-failing`: no peer is connected, and no tracker can name one.
+ * - `no-peers`: no peer is connected, and the trackers count no seeder.
+ * - `unreachable`: no peer is connected, although a tracker counts seeders.
+ * - `no-pieces`: the connected peers have none of the missing pieces.
+ * - `no-data`: the connected peers send nothing.
+ */
+export type StallReason =
+  'no-trackers' | 'trackers-failing' | 'no-peers' | 'unreachable' | 'no-pieces' | 'no-data'
+
+/** The operations that some torrents do not allow. `repair` is any download over changed or missing files. */
+export type TorrentOperation =
+  'move' | 'delete-data' | 'select-files' | 'edit-trackers' | 'link' | 'repair' | 'verify' | 'export'
+
 /** Summary of one torrent. Rates are averages over the last few seconds. */
 export type TorrentRow = {
   /** 40 hex digits: the v1 infohash if there is one, otherwise the truncated v2 infohash. */
@@ -513,6 +530,12 @@ export type TorrentRow = {
   readonly problem: string | null
   /** The kind of `problem`, or null if there is none. */
   readonly problemCode?: Problem['code'] | null
+  /** The first file or directory that `problem` concerns, or null. */
+  readonly problemPath?: string | null
+  /** Null unless the state is `stalled`. */
+  readonly stallReason?: StallReason | null
+  /** What the agent would refuse, for example because it never changes the files of `--publish-dir`. */
+  readonly refuses?: readonly TorrentOperation[]
   /** True if the torrent has failed because files differ, and `verify` must repair them or keep both. */
   readonly hasConflict?: boolean
   /** What the trackers have said, if the last announce to each has failed. This is untrusted text. */
@@ -639,6 +662,8 @@ export type FileRow = {
   readonly savedAs?: string
   /** True for a symbolic link (BEP 47), which the agent stores as an empty file. */
   readonly isLink?: true
+  /** True if `media` would refuse the file now. */
+  readonly isUnavailable?: true
 }
 
 /** A file that `remove`, `move` or `rename` has left where it was. */

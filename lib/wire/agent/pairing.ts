@@ -5,7 +5,8 @@
 export const PAIRING_PATH = '/pair'
 export const PAIRING_CODE_LENGTH = 8
 const MAX_NAME_LENGTH = 64
-const TOKEN_PATTERN = /^[\w-]{32,128}$/
+/** Matches an access token, which is longer than any pairing code. */
+export const TOKEN_PATTERN = /^[\w-]{32,128}$/
 
 /** Crockford's Base32, which omits letters that look like digits or tend to form words. */
 const CROCKFORD_BASE32 = '0123456789ABCDEFGHJKMNPQRSTVWXYZ'
@@ -20,9 +21,9 @@ export type PairingRequest = {
 
 /**
  * `wrong`: no such code. `late`: expired. `used`: already redeemed. `tries`: this client has made too many
- * attempts.
+ * attempts. `replaced`: a newer code was issued.
  */
-export type PairingRefusal = 'wrong' | 'late' | 'used' | 'tries'
+export type PairingRefusal = 'wrong' | 'late' | 'used' | 'tries' | 'replaced'
 export type PairingReply =
   { readonly token: string; readonly name: string } | { readonly refused: PairingRefusal }
 

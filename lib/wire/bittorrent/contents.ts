@@ -2,6 +2,7 @@
 // pieces and mapped to files. Accepts what libtorrent, Transmission or aria2 accept, if all data can be
 // verified.
 
+import { MAX_TORRENT_FILE_BYTES } from '../limits.ts'
 import {
   type Bencode,
   type BencodeLimits,
@@ -75,7 +76,7 @@ export type ReadContentsResult =
 /** Depth and values are libtorrent's defaults. Each directory level of a v2 torrent adds to the depth. */
 export const METAINFO_LIMITS: BencodeLimits = {
   depth: 100,
-  bytes: 32 * 1024 * 1024,
+  bytes: MAX_TORRENT_FILE_BYTES,
   values: 3_000_000,
   lenient: true,
 }

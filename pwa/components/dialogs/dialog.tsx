@@ -8,7 +8,7 @@ import { closeDialog } from '../../state/selected.ts'
 export type TorrentDialogProps = { readonly torrents: readonly string[]; readonly name: string }
 
 /** Returns the ref for a `<dialog>`. Closing it before it is removed returns the focus to where it was. */
-export function useModal(onClose = closeDialog) {
+export function useModal(onClose: (event: Event) => void = closeDialog) {
   const ref = useRef<HTMLDialogElement>(null)
   useLayoutEffect(() => {
     const dialog = ref.current!
@@ -24,7 +24,7 @@ export function useModal(onClose = closeDialog) {
   return ref
 }
 
-type Props = { title: string; children: ComponentChildren; onClose?: () => void }
+type Props = { title: string; children: ComponentChildren; onClose?: (event: Event) => void }
 
 export function Dialog({ title, children, onClose }: Props) {
   const id = useId()

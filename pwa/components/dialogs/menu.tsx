@@ -1,18 +1,25 @@
 // The menu of all actions on torrents: the table's context menu, and the menu of the More buttons.
 
-import { useLayoutEffect } from 'preact/hooks'
+import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
+import { useLayoutEffect, useMemo, useState } from 'preact/hooks'
+import { mainFileOf } from '../../model/media.ts'
+import { isStopped } from '../../model/selection.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { send, showCommandError } from '../../state/outbox.ts'
+import { query, send, showCommandError } from '../../state/outbox.ts'
+import { play, upNext } from '../../state/playback.ts'
+import { isRefused } from '../../state/refusals.ts'
 import { type Action, closeDialog, type DialogRequest, openDialog, runAction } from '../../state/selected.ts'
-import { rowOf } from '../../state/store.ts'
+import { rowOf, staleSince } from '../../state/store.ts'
 import { showToast } from '../../state/toast.ts'
 import { isWideScreen } from '../../state/wide-screen.ts'
+import { copyText } from '../copy-button.tsx'
 import { useModal } from './dialog.tsx'
 
 /** Minimum distance between the menu and the edge of the window, in CSS pixels. */
 const MARGIN_PX = 8
 
-type Item = readonly [name: string, run: () => void, shortcut?: string | undefined]
+/** An item without `run` is disabled. */
+type Item = readonly [name: string, run: (() => void) | undefined, shortcut?: string | undefined]
 
 export function reannounce(torrents: readonly string[]): void {
   send({ command: 'reannounce', torrents: [...torrents] }).then(
@@ -21,8 +28,29 @@ export function reannounce(torrents: readonly string[]): void {
   )
 }
 
-function menuSections(torrents: readonly string[]): Item[][] {
+async function copyLines(lines: readonly string[]): Promise<void> {
+  showToast({ text: lazyMessages.value[(await copyText(lines.join('\n'))) ? 'copied' : 'copyFailed'] })
+}
+
+/** Returns the function that plays a single torrent, once its files are known to have something to play. */
+function usePlay([torrent = '', other]: readonly string[]): Item[1] {
+  const [files, setFiles] = useState<readonly FileRow[]>([])
+  useLayoutEffect(() => {
+    if (other === undefined)
+      query({ command: 'show', torrent, parts: ['files'] }).then(
+        (details) => setFiles(details.files!),
+        () => {},
+      )
+  }, [])
+  const file = useMemo(() => mainFileOf(files, upNext.value.get(torrent)), [files])
+  return file && (() => play(torrent, files, file))
+}
+
+function useMenuSections(torrents: readonly string[]): Item[][] {
   const t = lazyMessages.value
+  const playMainFile = usePlay(torrents)
+  // The items must not move under the pointer when a state changes.
+  const rows = useMemo(() => torrents.flatMap((infoHash) => rowOf(infoHash)?.peek() ?? []), [torrents])
   const names = { ...t.actions, resume: t.resume, pause: t.pause, verify: t.verify }
   const action = (name: Action, shortcut?: string): Item => [
     names[name],
@@ -34,9 +62,27 @@ function menuSections(torrents: readonly string[]): Item[][] {
     () => openDialog(kind, torrents),
     shortcut,
   ]
-  const isInQueue = torrents.some((infoHash) => rowOf(infoHash)?.peek().queuePosition)
+  const copy = (name: string, textOf: (row: TorrentRow) => string): Item => [
+    name,
+    () => void copyLines(rows.map(textOf)),
+  ]
+  const copyMagnets = (): void =>
+    void query({ command: 'magnets', torrents: [...torrents] }).then(
+      ({ magnets }) => copyLines(magnets),
+      showCommandError,
+    )
+  const only = (condition: boolean, item: Item): Item[] => (condition ? [item] : [])
+  const isSingle = torrents.length === 1
+  const isInQueue = rows.some((row) => row.queuePosition)
   return [
-    [action('resume'), action('pause'), action('force', 'F')],
+    [
+      ...only(rows.some(isStopped), action('resume')),
+      ...only(!rows.every(isStopped), action('pause')),
+      rows.every((row) => row.forced && !isStopped(row))
+        ? [names.unforce, () => runAction('resume', torrents)]
+        : action('force', 'F'),
+      ...only(isSingle, [t.play, playMainFile]),
+    ],
     ...(isInQueue
       ? [
           [
@@ -47,11 +93,24 @@ function menuSections(torrents: readonly string[]): Item[][] {
           ],
         ]
       : []),
-    [dialog('category', 'C'), dialog('options', 'L'), dialog('move', 'M')],
     [
-      action('verify'),
+      [names.copyMagnet, staleSince.value ? undefined : copyMagnets],
+      copy(names.copyName, (row) => row.name || row.infoHash),
+      copy(names.copyInfoHash, (row) =>
+        row.infoHashV2?.startsWith(row.infoHash) ? row.infoHashV2 : row.infoHash,
+      ),
+      copy(names.copyPath, (row) => row.path ?? row.folder),
+    ],
+    [
+      ...only(isSingle, dialog('rename')),
+      dialog('category', 'C'),
+      dialog('options', 'L'),
+      ...only(!isRefused('move', torrents), dialog('move', 'M')),
+    ],
+    [
+      ...only(!isRefused('verify', torrents), action('verify')),
       [names.reannounce, () => reannounce(torrents)],
-      ...(torrents.length === 1 ? [dialog('share', 'S')] : []),
+      ...only(isSingle && !isRefused('export', torrents), dialog('share', 'S')),
     ],
     [dialog('remove', 'Del')],
   ]
@@ -63,6 +122,7 @@ export function Menu({
   at = { x: 0, y: 0 },
 }: Omit<DialogRequest, 'kind'> & { name: string }) {
   const dialog = useModal()
+  const sections = useMenuSections(torrents)
   useLayoutEffect(() => {
     // In a narrow window, it opens at the bottom like other dialogs.
     if (!isWideScreen.value) return
@@ -89,16 +149,17 @@ export function Menu({
         </h2>
       )}
       <div role="menu" aria-label={name}>
-        {menuSections(torrents).flatMap((items, section) => [
+        {sections.flatMap((items, section) => [
           section > 0 && <hr key={items[0]![0].concat(' separator')} />,
           ...items.map(([label, run, shortcut]) => (
             <button
               key={label}
               type="button"
               role="menuitem"
+              disabled={!run}
               onClick={() => {
                 closeDialog()
-                run()
+                run?.()
               }}
             >
               {label} <kbd>{shortcut}</kbd>
@@ -111,7 +172,7 @@ export function Menu({
 }
 
 function moveFocus(event: KeyboardEvent): void {
-  const items = [...(event.currentTarget as Element).querySelectorAll('button')]
+  const items = [...(event.currentTarget as Element).querySelectorAll<HTMLElement>('button:enabled')]
   const at = items.indexOf(event.target as HTMLButtonElement)
   const next = { ArrowDown: (at + 1) % items.length, ArrowUp: at - 1, Home: 0, End: -1 }[event.key]
   if (next === undefined) return

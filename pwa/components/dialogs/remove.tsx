@@ -3,6 +3,7 @@
 import { useState } from 'preact/hooks'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { send, showCommandError, undoLastCommand } from '../../state/outbox.ts'
+import { isRefused } from '../../state/refusals.ts'
 import { closeDialog, selectedTorrents } from '../../state/selected.ts'
 import { route } from '../../state/store.ts'
 import { showToast, TOAST_DURATION_MS } from '../../state/toast.ts'
@@ -27,16 +28,20 @@ export function RemoveDialog({ torrents, name }: TorrentDialogProps) {
       <p>
         <bdi>{name}</bdi>
       </p>
-      <Switch name={t.removeData} on={data} onChange={setData} />
-      <label class="switch">
-        <input
-          type="checkbox"
-          checked={data && adopted}
-          disabled={!data}
-          onChange={() => setAdopted(!adopted)}
-        />{' '}
-        {t.removeAdopted}
-      </label>
+      {!isRefused('delete-data', torrents) && (
+        <>
+          <Switch name={t.removeData} on={data} onChange={setData} />
+          <label class="switch">
+            <input
+              type="checkbox"
+              checked={data && adopted}
+              disabled={!data}
+              onChange={() => setAdopted(!adopted)}
+            />{' '}
+            {t.removeAdopted}
+          </label>
+        </>
+      )}
       <div class="actions">
         <button type="button" onClick={closeDialog}>
           {t.cancel}

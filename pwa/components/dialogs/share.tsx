@@ -7,8 +7,10 @@ import { useEffect, useState } from 'preact/hooks'
 import { formatPercent } from '../../model/format.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { query, send } from '../../state/outbox.ts'
+import { isRefused } from '../../state/refusals.ts'
 import { closeDialog } from '../../state/selected.ts'
 import { staleSince } from '../../state/store.ts'
+import { saveFile } from '../../storage/save-file.ts'
 import { CopyButton } from '../copy-button.tsx'
 import { QrCode } from '../qr-code.tsx'
 import { Switch } from '../switch.tsx'
@@ -17,8 +19,6 @@ import { Dialog, type TorrentDialogProps } from './dialog.tsx'
 const RECIPIENTS_INTERVAL_MS = 1000
 /** A longer link makes a QR code that is too dense to scan. */
 const MAX_QR_CODE_LENGTH = 1500
-/** Time that the browser has to start a download, in milliseconds. */
-const DOWNLOAD_URL_LIFETIME_MS = 60_000
 
 export function ShareDialog({ torrents, name }: TorrentDialogProps) {
   return (
@@ -32,8 +32,16 @@ export function ShareDialog({ torrents, name }: TorrentDialogProps) {
   )
 }
 
-/** `children` follow the buttons. */
-export function ShareLink({ torrent, children }: { torrent: string; children: ComponentChildren }) {
+/** `notes` follow the main button, and `children` follow the other buttons. */
+export function ShareLink({
+  torrent,
+  notes,
+  children,
+}: {
+  torrent: string
+  notes?: ComponentChildren
+  children: ComponentChildren
+}) {
   const t = lazyMessages.value
   const [shared, setShared] = useState<(ExportResult & { passkeys: boolean }) | null>(null)
   const [problem, setProblem] = useState('')
@@ -47,6 +55,8 @@ export function ShareLink({ torrent, children }: { torrent: string; children: Co
   const link = shared?.url ?? shared?.magnet ?? ''
   return (
     <>
+      <div class="main-action">{shared && <CopyButton isPrimary text={link} name={t.copyLink} />}</div>
+      {notes}
       {shared === null ? (
         problem === '' && <p aria-busy="true">{t.waiting}</p>
       ) : (
@@ -68,13 +78,15 @@ export function ShareLink({ torrent, children }: { torrent: string; children: Co
                 />
               ),
           )}
-          <Switch
-            name={t.shortLinkOn}
-            on={!!shared.url}
-            onChange={(enabled) =>
-              void send({ command: 'link', torrent, enabled }).then(() => load(), onError)
-            }
-          />
+          {!isRefused('link', [torrent]) && (
+            <Switch
+              name={t.shortLinkOn}
+              on={!!shared.url}
+              onChange={(enabled) =>
+                void send({ command: 'link', torrent, enabled }).then(() => load(), onError)
+              }
+            />
+          )}
           {shared.url && <Recipients torrent={torrent} />}
           {(shared.passkeys || shared.omittedTrackersCount > 0) && (
             <>
@@ -90,7 +102,6 @@ export function ShareLink({ torrent, children }: { torrent: string; children: Co
         {problem}
       </p>
       <div class="actions">
-        {shared && <CopyButton text={link} name={t.copyLink} />}
         {shared && (
           <button type="button" onClick={() => saveTorrentFile(shared)}>
             {t.saveTorrent}
@@ -136,7 +147,5 @@ function Recipients({ torrent }: { torrent: string }) {
 
 function saveTorrentFile({ name, torrent }: ExportResult): void {
   const bytes = Uint8Array.from(atob(torrent), (character) => character.charCodeAt(0))
-  const href = URL.createObjectURL(new Blob([bytes], { type: 'application/x-bittorrent' }))
-  Object.assign(document.createElement('a'), { href, download: `${name}.torrent` }).click()
-  setTimeout(() => URL.revokeObjectURL(href), DOWNLOAD_URL_LIFETIME_MS)
+  saveFile(`${name}.torrent`, 'application/x-bittorrent', bytes)
 }

@@ -1,14 +1,17 @@
 // Shows the menu or dialog that `openDialog` has requested.
 
 import type { ComponentChildren } from 'preact'
-import { useState } from 'preact/hooks'
+import { useId, useState } from 'preact/hooks'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { send } from '../../state/outbox.ts'
+import { isRefused } from '../../state/refusals.ts'
 import { closeDialog, type DialogRequest, openedDialog } from '../../state/selected.ts'
 import { rowOf } from '../../state/store.ts'
 import { showToast } from '../../state/toast.ts'
 import { CategoryInput, FolderInput } from '../forms/fields.tsx'
+import { TextInput } from '../forms/text-input.tsx'
 import { TorrentOptions } from '../forms/torrent-options.tsx'
+import { Player } from '../player/player.tsx'
 import { Switch } from '../switch.tsx'
 import { Dialog, type TorrentDialogProps } from './dialog.tsx'
 import { Menu } from './menu.tsx'
@@ -28,6 +31,9 @@ export function TorrentDialogs({ kind, ...request }: DialogRequest) {
     share: ShareDialog,
     category: CategoryDialog,
     move: MoveDialog,
+    rename: RenameDialog,
+    trackers: AddTrackerDialog,
+    play: Player,
     options: OptionsDialog,
     shortcuts: ShortcutsDialog,
   }[kind]
@@ -98,9 +104,50 @@ function CategoryDialog({ torrents, name }: TorrentDialogProps) {
         }
       >
         <CategoryInput value={category} onChange={setCategory} />
-        <Switch name={t.moveToCategory} on={move} onChange={setMove} />
+        {!isRefused('move', torrents) && <Switch name={t.moveToCategory} on={move} onChange={setMove} />}
       </CommandForm>
     </Dialog>
+  )
+}
+
+function RenameDialog({ torrents, name }: TorrentDialogProps) {
+  const t = lazyMessages.value
+  const [text, setText] = useState(name)
+  return (
+    <Dialog title={name}>
+      <CommandForm
+        name={t.save}
+        onSubmit={() => send({ command: 'set-name', torrent: torrents[0]!, name: text.trim() })}
+      >
+        <RequiredText name={t.columns.name} value={text} onText={setText} />
+        <p class="hint">{t.renameText}</p>
+      </CommandForm>
+    </Dialog>
+  )
+}
+
+function AddTrackerDialog({ torrents, name }: TorrentDialogProps) {
+  const t = lazyMessages.value
+  const [url, setUrl] = useState('')
+  return (
+    <Dialog title={name}>
+      <CommandForm
+        name={t.add}
+        onSubmit={() => send({ command: 'trackers', torrent: torrents[0]!, add: [url.trim()] })}
+      >
+        <RequiredText name={t.newTracker} value={url} onText={setUrl} />
+      </CommandForm>
+    </Dialog>
+  )
+}
+
+function RequiredText({ name, ...input }: { name: string; value: string; onText(text: string): void }) {
+  const id = useId()
+  return (
+    <div class="value-field wide">
+      <label for={id}>{name}</label>
+      <TextInput id={id} required pattern=".*\S.*" {...input} />
+    </div>
   )
 }
 

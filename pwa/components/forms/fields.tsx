@@ -149,14 +149,7 @@ export function CategoryInput({ value, onChange }: InputProps) {
   return (
     <div class="value-field wide">
       <label for={id}>{t.columns.category}</label>
-      <TextInput
-        id={id}
-        list={`${id}-list`}
-        value={value}
-        maxLength={100}
-        placeholder={t.none}
-        onText={onChange}
-      />
+      <TextInput id={id} list={`${id}-list`} value={value} placeholder={t.none} onText={onChange} />
       <datalist id={`${id}-list`}>
         {categories.value.map(({ name }) => (
           <option key={name} value={name} />

@@ -3,7 +3,7 @@
 
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { expect, type Page } from '@playwright/test'
+import { expect, type Page, test } from '@playwright/test'
 import { DESKTOP, type Device, PHONE, type Testbed } from './testbed.ts'
 
 /** Maximum cumulative layout shift of a screen. 0.1 is the Web Vitals threshold for "good". */
@@ -51,6 +51,18 @@ export async function checkCurrentScreen(page: Page, name: string): Promise<void
   await assertNoOverflow(page)
   await assertControlsAreDrawnWell(page, name)
   await assertNoCoveredControls(page, name)
+}
+
+/** Checks the current screen in both themes, and leaves screenshots in the test's output directory. */
+export async function checkInBothThemes(page: Page, name: string): Promise<void> {
+  for (const colorScheme of ['dark', 'light'] as const) {
+    await page.emulateMedia({ colorScheme })
+    await page.screenshot({ path: test.info().outputPath(`${name}-${colorScheme}.png`) })
+    expect.soft(await findAxeViolations(page, name)).toEqual([])
+  }
+  await assertNoOverflow(page)
+  await assertControlsAreDrawnWell(page, name)
+  if (page.viewportSize()!.width === PHONE.viewport.width) await assertNoCoveredControls(page, name)
 }
 
 async function findAxeViolations(page: Page, name: string): Promise<string[]> {

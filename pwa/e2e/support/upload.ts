@@ -20,7 +20,7 @@ export async function uploadLargeTorrent(page: Page, folder: string): Promise<vo
   const upload = async (name: string, bytes: Uint8Array): Promise<void> => {
     writeFileSync(join(folder, name), bytes)
     await page.locator('form.add input[type=file]').setInputFiles(join(folder, name))
-    await page.getByRole('button', { name: 'Download' }).click()
+    await page.getByRole('button', { name: 'Download', exact: true }).click()
   }
   await page.getByRole('link', { name: 'Add' }).click()
   await upload('film.mkv', new Uint8Array(32 * 2 ** 20 + 1))

@@ -4,7 +4,7 @@ import { computed, signal } from '@preact/signals'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { shareRatioOf } from '@skep/wire/agent/seeding.ts'
 import type { ComponentChildren } from 'preact'
-import { describeState, StateButton } from '../../components/torrent-state.tsx'
+import { describeProblem, describeState, StateButton } from '../../components/torrent-state.tsx'
 import {
   formatBytes,
   formatDate,
@@ -67,7 +67,7 @@ export const COLUMNS: Readonly<Record<ColumnName, Column>> = {
     (row) =>
       pendingInfoHashes.value.has(row.infoHash)
         ? messages.value.waiting
-        : (row.problem ?? describeState(row)),
+        : (describeProblem(row) ?? describeState(row)),
   ],
   seeders: [4.75, AMOUNT, (row) => row.seeders],
   peers: [3.5, AMOUNT, (row) => row.peers || null],

@@ -11,14 +11,15 @@ import {
   visibleNodes,
 } from '../../model/file-tree.ts'
 import { formatBytes, formatPercent } from '../../model/format.ts'
-import { mediaKindOf } from '../../model/media.ts'
-import { isSizeUnknown, isStopped } from '../../model/selection.ts'
+import { isExtra, mediaKindOf } from '../../model/media.ts'
+import { isSizeUnknown } from '../../model/selection.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { send, showCommandError } from '../../state/outbox.ts'
+import { mediaUrlOf, play } from '../../state/playback.ts'
 import { language } from '../../state/preferences.ts'
+import { isRefused } from '../../state/refusals.ts'
 import { runAction } from '../../state/selected.ts'
 import { rowOf, torrentDetails } from '../../state/store.ts'
-import { mediaUrlOf, Player } from './player.tsx'
 
 /** The folders of a torrent with more files than this start collapsed. */
 const MAX_EXPANDED_FILES = 20
@@ -30,16 +31,14 @@ export function Files({ infoHash }: { infoHash: string }) {
   const { root, choose } = useFileTree(infoHash)
   const [toggled, setToggled] = useState<ReadonlyMap<string, boolean>>(new Map())
   const [maxRows, setMaxRows] = useState(ROWS_PER_PAGE)
-  const [playing, setPlaying] = useState<FileRow | null>(null)
   const isExpanded = ({ path, files }: FileNode): boolean =>
-    toggled.get(path) ?? (root.files.length <= MAX_EXPANDED_FILES || files.length === root.files.length)
+    toggled.get(path) ??
+    ((root.files.length <= MAX_EXPANDED_FILES && !isExtra({ path })) || files.length === root.files.length)
   const nodes = useMemo(() => visibleNodes(root, isExpanded), [root, toggled])
   if (root.files.length === 0)
     return isSizeUnknown(row) ? <p class="placeholder">{t.noFiles}</p> : <div aria-busy="true" />
-  // The agent serves only the files of a running torrent.
-  const canPlay = !isStopped(row) && row.state !== 'queued'
   const open = (file: FileRow): void => {
-    if (mediaKindOf(file)) setPlaying(file)
+    if (mediaKindOf(file)) play(infoHash, root.files, file)
     else
       mediaUrlOf(infoHash, file).then(
         (url) =>
@@ -50,16 +49,17 @@ export function Files({ infoHash }: { infoHash: string }) {
   return (
     <>
       {row.state === 'paused' && row.downloadedBytes === 0 && row.progress < 1 && (
-        <button type="button" class="primary start" onClick={() => runAction('resume', [infoHash])}>
+        <div class="main-action start"><button type="button" class="primary" onClick={() => runAction('resume', [infoHash])}>
           <Icon name="down" /> {t.startDownload(formatBytes(row.sizeBytes, language.value))}
-        </button>
+        </button></div>
       )}
       <ul class="file-tree" aria-label={t.tabs.files}>
         {[...(root.files.length > 1 ? [root] : []), ...nodes.slice(0, maxRows)].map((node) => (
           <Entry
             key={`${node.path} ${node.files[0]!.file}`}
             node={node}
-            onOpen={canPlay ? open : null}
+            onOpen={open}
+            isFixed={isRefused('select-files', [infoHash])}
             isExpanded={isExpanded(node)}
             onToggle={() => setToggled(new Map(toggled).set(node.path, !isExpanded(node)))}
             onChoose={(choice) => choose(node, choice)}
@@ -72,9 +72,6 @@ export function Files({ infoHash }: { infoHash: string }) {
             {t.showMore}
           </button>
         </div>
-      )}
-      {playing && (
-        <Player torrent={infoHash} torrentName={row.name} root={root} file={playing} onPlay={setPlaying} />
       )}
     </>
   )
@@ -113,14 +110,16 @@ function useFileTree(torrent: string) {
 
 type EntryProps = {
   readonly node: FileNode
-  /** Plays or saves a file. Null if that is not possible now. */
-  readonly onOpen: ((file: FileRow) => void) | null
+  /** Plays or saves a file. */
+  readonly onOpen: (file: FileRow) => void
+  /** True if the priorities cannot be changed. */
+  readonly isFixed: boolean
   readonly isExpanded: boolean
   readonly onToggle: () => void
   readonly onChoose: (choice: FilePriority | 'select') => void
 }
 
-function Entry({ node, onOpen, isExpanded, onToggle, onChoose }: EntryProps) {
+function Entry({ node, onOpen, isFixed, isExpanded, onToggle, onChoose }: EntryProps) {
   const t = lazyMessages.value
   const { files, depth } = node
   const { selectedCount, sizeBytes, progress, priority } = summarizeFiles(files)
@@ -152,6 +151,7 @@ function Entry({ node, onOpen, isExpanded, onToggle, onChoose }: EntryProps) {
         <input
           type="checkbox"
           aria-label={label}
+          disabled={isFixed}
           checked={isAllSelected}
           indeterminate={selectedCount > 0 && !isAllSelected}
           onChange={() => onChoose(isAllSelected ? 'skip' : 'select')}
@@ -164,15 +164,16 @@ function Entry({ node, onOpen, isExpanded, onToggle, onChoose }: EntryProps) {
       ) : (
         <span class="entry">{description}</span>
       )}
-      {file && onOpen && (progress === 1 || isMedia) && (
+      {file && !file.isUnavailable && (progress === 1 || isMedia) && (
         <IconButton
-          icon={isMedia ? 'resume' : 'down'}
+          icon={isMedia ? 'play' : 'down'}
           label={`${isMedia ? t.play : t.save}: ${file.path}`}
           onClick={() => onOpen(file)}
         />
       )}
       <select
         aria-label={t.priorityOf(label)}
+        disabled={isFixed}
         value={priority}
         onChange={({ currentTarget }) => onChoose(currentTarget.value as FilePriority)}
       >

@@ -4,6 +4,7 @@ import { TorrentOptions } from '../../components/forms/torrent-options.tsx'
 import { Switch } from '../../components/switch.tsx'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { send, showCommandError } from '../../state/outbox.ts'
+import { isRefused } from '../../state/refusals.ts'
 import { openDialog } from '../../state/selected.ts'
 import { rowOf } from '../../state/store.ts'
 
@@ -17,7 +18,11 @@ export function Options({ infoHash }: { infoHash: string }) {
         <span>
           {t.folder}: <bdi>{row.folder}</bdi>
         </span>
-        <button type="button" onClick={() => openDialog('move', [infoHash])}>
+        <button
+          type="button"
+          disabled={isRefused('move', [infoHash])}
+          onClick={() => openDialog('move', [infoHash])}
+        >
           {t.move}
         </button>
       </div>

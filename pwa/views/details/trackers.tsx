@@ -9,6 +9,7 @@ import { IconButton } from '../../components/icon.tsx'
 import { formatDuration } from '../../model/format.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { send, showCommandError } from '../../state/outbox.ts'
+import { isRefused } from '../../state/refusals.ts'
 import { agent, torrentDetails } from '../../state/store.ts'
 
 export function Trackers({ infoHash }: { infoHash: string }) {
@@ -20,7 +21,12 @@ export function Trackers({ infoHash }: { infoHash: string }) {
         <button type="button" onClick={() => reannounce([infoHash])}>
           {t.actions.reannounce}
         </button>
-        <button type="button" aria-pressed={isEditing} onClick={() => setEditing(!isEditing)}>
+        <button
+          type="button"
+          disabled={isRefused('edit-trackers', [infoHash])}
+          aria-pressed={isEditing}
+          onClick={() => setEditing(!isEditing)}
+        >
           {t.editTrackers}
         </button>
       </div>

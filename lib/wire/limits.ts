@@ -1,0 +1,4 @@
+// Limits that the agent enforces and that its clients check first. This module also runs in browsers.
+
+export const MAX_TORRENT_FILE_BYTES = 32 * 1024 * 1024
+export const MIN_RATE_LIMIT_BYTES_PER_SECOND = 1024

@@ -1,0 +1,82 @@
+// Loads a file into a media element, and finds out why it does not play, or plays only in part.
+
+import type { FileRow } from '@skep/wire/agent/control.ts'
+import { useEffect, useRef, useState } from 'preact/hooks'
+import { mediaUrlOf } from '../../state/playback.ts'
+import { linkState, rowOf } from '../../state/store.ts'
+
+/** An `Error` is the agent's refusal. */
+type StreamProblem = 'noPicture' | 'noSound' | 'unsupported' | 'interrupted' | Error
+
+/** Browsers tell in different ways whether they decode a sound track: Firefox, Safari and Chromium. */
+type MediaElement = HTMLVideoElement & {
+  readonly mozHasAudio?: boolean
+  readonly audioTracks?: { readonly length: number }
+  captureStream?(): MediaStream
+}
+
+/** `attributes` belong on the media element. `retry` is set if another attempt can help. */
+export function useStream(torrent: string, file: FileRow) {
+  const [url, setUrl] = useState<string>()
+  const [problem, setProblem] = useState<StreamProblem | null>(null)
+  const [isWaiting, setWaiting] = useState(true)
+  const [attempt, setAttempt] = useState(0)
+  const interruptedAt = useRef({ file, seconds: 0 })
+  const canRetry = problem === 'interrupted' || problem instanceof Error
+  const retry = canRetry ? () => setAttempt(attempt + 1) : undefined
+  useEffect(() => {
+    setUrl(undefined)
+    setProblem(null)
+    setWaiting(true)
+    mediaUrlOf(torrent, file).then(setUrl, setProblem)
+  }, [file, attempt])
+  useEffect(() => retry?.(), [linkState.value, rowOf(torrent)?.value.state])
+  const attributes = {
+    src: url,
+    onWaiting: () => setWaiting(true),
+    onCanPlay: () => setWaiting(false),
+    onLoadedData({ target }: Event) {
+      const media = target as MediaElement
+      const { file: interrupted, seconds } = interruptedAt.current
+      if (interrupted === file && seconds > 0) media.currentTime = seconds
+      interruptedAt.current.seconds = 0
+      // Browsers drop a track that they cannot decode, without an error.
+      setProblem(media.videoWidth === 0 ? 'noPicture' : hasSound(media) ? null : 'noSound')
+    },
+    async onError({ target }: Event) {
+      const media = target as MediaElement
+      if (media.currentTime > 0) interruptedAt.current = { file, seconds: media.currentTime }
+      // If a request fails before playback, browsers report an unsupported format.
+      const isFormat = media.error?.code !== MediaError.MEDIA_ERR_NETWORK && (await deliversBothEnds(url!))
+      if (media.error) setProblem(isFormat ? 'unsupported' : 'interrupted')
+    },
+  }
+  return { url, problem, isWaiting: isWaiting && problem !== 'unsupported', retry, attributes }
+}
+
+/** True also if the browser does not tell. */
+function hasSound(media: MediaElement): boolean {
+  if (media.mozHasAudio !== undefined) return media.mozHasAudio
+  if (media.audioTracks) return media.audioTracks.length > 0
+  const tracks = media.captureStream?.().getTracks()
+  for (const track of tracks ?? []) track.stop()
+  return tracks?.some(({ kind }) => kind === 'audio') ?? true
+}
+
+/** The agent ends a response at once if it cannot get the data. A longer wait means that it is downloading. */
+const PROBE_TIMEOUT_MS = 1000
+
+/** False if the agent fails to send the start or the end of a file, which players read first. */
+async function deliversBothEnds(url: string): Promise<boolean> {
+  const signal = AbortSignal.timeout(PROBE_TIMEOUT_MS)
+  try {
+    for (const range of ['bytes=0-0', 'bytes=-1']) {
+      const response = await fetch(url, { headers: { range }, signal })
+      await response.arrayBuffer()
+      if (!response.ok) return false
+    }
+    return true
+  } catch {
+    return signal.aborted && linkState.value === 'open'
+  }
+}
