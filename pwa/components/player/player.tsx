@@ -90,11 +90,10 @@ export function Player({ torrents, name, playing }: Omit<DialogRequest, 'kind'> 
           <SubtitleTrack key={subtitle.file} torrent={torrent} file={subtitle} onError={setSubtitleError} />
         )}
       </Media>
-        <p class="note warning" role="alert">
-          {typeof problem === 'string' ? t.playbackProblems[problem] : (problem ?? subtitleError)?.message}
-        </p>
-<div class="player-notes">{(isWaiting || retry) && <WaitingNote torrent={torrent} />}
-      </div>
+      <p class="note warning" role="alert">
+        {typeof problem === 'string' ? t.playbackProblems[problem] : (problem ?? subtitleError)?.message}
+      </p>
+      <div class="player-notes">{(isWaiting || retry) && <WaitingNote torrent={torrent} />}</div>
       <div class="actions">
         {retry && (
           <button type="button" onClick={retry}>

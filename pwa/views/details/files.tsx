@@ -49,9 +49,11 @@ export function Files({ infoHash }: { infoHash: string }) {
   return (
     <>
       {row.state === 'paused' && row.downloadedBytes === 0 && row.progress < 1 && (
-        <div class="main-action start"><button type="button" class="primary" onClick={() => runAction('resume', [infoHash])}>
-          <Icon name="down" /> {t.startDownload(formatBytes(row.sizeBytes, language.value))}
-        </button></div>
+        <div class="main-action start">
+          <button type="button" class="primary" onClick={() => runAction('resume', [infoHash])}>
+            <Icon name="down" /> {t.startDownload(formatBytes(row.sizeBytes, language.value))}
+          </button>
+        </div>
       )}
       <ul class="file-tree" aria-label={t.tabs.files}>
         {[...(root.files.length > 1 ? [root] : []), ...nodes.slice(0, maxRows)].map((node) => (
