@@ -30,11 +30,6 @@ export async function* chunksOf(read: ReadAt, from: number, to: number): AsyncIt
   }
 }
 
-/** True if the torrent runs or will run, or if its files may be changing their place. */
-export function mayGetData({ work, shouldRun, lifecycle }: TorrentHandle): boolean {
-  return work.isBusy || (shouldRun && lifecycle.failure === null)
-}
-
 /** The torrent is in use until the reader is disposed. A reader runs one read at a time. */
 export class TorrentReader implements Disposable {
   private readonly id = ++lastReaderId
@@ -76,7 +71,7 @@ export class TorrentReader implements Disposable {
         : this.readClosedFiles(into, at))
       if (count > 0) return count
       this.hashed = null
-      misses = mayGetData(torrent) || this.run !== null ? 0 : misses + 1
+      misses = torrent.mayGetData || this.run !== null ? 0 : misses + 1
       this.leaveRun()
       await sleep(RETRY_INTERVAL_MS)
     }

@@ -3,7 +3,6 @@
 import { existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from '@playwright/test'
-import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { checkInBothThemes } from './support/accessibility.ts'
 import { encodeFilm } from './support/media.ts'
 import { test } from './support/test.ts'
@@ -79,7 +78,7 @@ for (const [name, device] of Object.entries({ phone: PHONE, desktop: DESKTOP }))
 
   test(`${name}: explains and repairs a stall and missing files`, async ({ testbed }) => {
     const [seeder, agent] = [await testbed.startAgent('seeder'), await testbed.startAgent()]
-    const client = await AgentClient.open('127.0.0.1', Number(new URL(agent.origin).port), agent.dataDir)
+    const client = await agent.connect()
     const { queue } = await client.request({ command: 'settings' })
     await client.request({ command: 'settings', queue: { ...queue, stalledAfterSeconds: 10 } })
     const magnet = `magnet:?xt=urn:btih:${'1'.repeat(40)}&dn=rare`

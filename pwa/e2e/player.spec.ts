@@ -67,7 +67,7 @@ test('says what playback waits for, and continues after a pause and a restart of
   const [seeder, agent] = [await testbed.startAgent('seeder'), await testbed.startAgent()]
   const [film, torrent] = [join(seeder.downloads, 'film.mkv'), join(testbed.folder, 'film.torrent')]
   encodeFilm(film)
-  const magnet = await seeder.publish(film)
+  await seeder.publish(film)
   await seeder.run('export', 'film.mkv', torrent)
   await agent.run('add', torrent)
   const page = await testbed.openPage(agent.url, PHONE, { bypassCSP: true })
@@ -85,7 +85,9 @@ test('says what playback waits for, and continues after a pause and a restart of
   await expect(player).toContainText('No connection to the agent')
   await expect(player).not.toContainText(/cannot play|B\/s/)
   await agent.start()
-  await agent.run('add', magnet)
+  const client = await agent.connect()
+  const { infoHash } = (await client.list()).torrents[0]!
+  await client.request({ command: 'add-peers', torrent: infoHash, peers: [`127.0.0.1:${seeder.peerPort}`] })
   expect(await (await page.waitForFunction(OBSERVED)).jsonValue()).toBe('plays')
   await expect(player.getByRole('alert')).toBeEmpty()
 })

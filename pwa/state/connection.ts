@@ -1,4 +1,4 @@
-// The WebSocket connection to an agent. The age of the last message decides whether it counts as open, because
+// The WebSocket connection to an agent. The age of the last message decides whether it is open, because
 // a network can drop packets without closing anything. Pending commands are kept by the outbox (outbox.ts).
 
 import type { CommandInput, MessageFromAgent } from '@skep/wire/agent/control.ts'

@@ -7,7 +7,6 @@ import { globSync, readFileSync } from 'node:fs'
 import { after, describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { chromium, type Page } from '@playwright/test'
-import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { findChromium, launchOptions } from '@skep/testing/harness/chromium.ts'
 import { runIpCommand } from '@skep/testing/harness/network.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
@@ -124,7 +123,7 @@ async function openScene(t: TestContext) {
   t.after(() => testbed.close())
   const agent = await testbed.startAgent()
   const port = Number(new URL(agent.origin).port)
-  const client = await AgentClient.open('127.0.0.1', port, agent.dataDir)
+  const client = await agent.connect()
   const page = await testbed.openPage(agent.url, PHONE)
   await page.getByText('No torrents').waitFor()
   await page.evaluate('navigator.serviceWorker.ready.then(() => true)')
@@ -189,10 +188,8 @@ function noticeOf(page: Page): Promise<string> {
   return page.getByRole('banner').getByRole('status').innerText()
 }
 
-function isServing({ port, agent }: Scene): Promise<boolean> {
-  const listed = AgentClient.connect('127.0.0.1', port, agent.dataDir).then((client) =>
-    client.list().finally(() => client.close()),
-  )
+function isServing({ agent }: Scene): Promise<boolean> {
+  const listed = agent.connect().then((client) => client.list().finally(() => client.close()))
   return withTimeout('list', 2000, listed).then(Boolean, () => false)
 }
 

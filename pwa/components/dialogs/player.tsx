@@ -20,11 +20,11 @@ import { closeDialog, type DialogRequest, runAction } from '../../state/selected
 import { rowOf, staleSince } from '../../state/store.ts'
 import { saveFile } from '../../storage/save-file.ts'
 import { CopyButton } from '../copy-button.tsx'
-import { useModal } from '../dialogs/dialog.tsx'
 import { Icon, IconButton } from '../icon.tsx'
 import { Select } from '../select.tsx'
 import { describeState } from '../torrent-state.tsx'
-import { useStream } from './stream.ts'
+import { useModal } from './dialog.tsx'
+import { useStream } from './player-stream.ts'
 
 export function Player({ torrents, name, playing }: Omit<DialogRequest, 'kind'> & { name: string }) {
   const t = lazyMessages.value
@@ -145,8 +145,9 @@ function WaitingNote({ torrent }: { torrent: string }) {
   return (
     <p class="note field">
       <span>
+        <strong>{t.waitingForData}</strong>
+        <br />
         {[
-          t.waitingForData,
           describeState(row),
           t.peers(row.peers),
           `↓ ${formatRate(row.downBytesPerSecond, language.value)}`,

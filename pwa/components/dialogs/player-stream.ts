@@ -1,7 +1,8 @@
 // Loads a file into a media element, and finds out why it does not play, or plays only in part.
 
 import type { FileRow } from '@skep/wire/agent/control.ts'
-import { useEffect, useRef, useState } from 'preact/hooks'
+import { useEffect, useMemo, useState } from 'preact/hooks'
+import { isStopped } from '../../model/selection.ts'
 import { mediaUrlOf } from '../../state/playback.ts'
 import { linkState, rowOf } from '../../state/store.ts'
 
@@ -17,41 +18,60 @@ type MediaElement = HTMLVideoElement & {
 
 /** `attributes` belong on the media element. `retry` is set if another attempt can help. */
 export function useStream(torrent: string, file: FileRow) {
-  const [url, setUrl] = useState<string>()
+  const [source, setSource] = useState<{ file: FileRow; url: string }>()
+  const url = source?.file === file ? source.url : undefined
   const [problem, setProblem] = useState<StreamProblem | null>(null)
   const [isWaiting, setWaiting] = useState(true)
   const [attempt, setAttempt] = useState(0)
-  const interruptedAt = useRef({ file, seconds: 0 })
+  /** Where a new attempt continues. */
+  const position = useMemo(() => ({ seconds: 0 }), [file])
   const canRetry = problem === 'interrupted' || problem instanceof Error
-  const retry = canRetry ? () => setAttempt(attempt + 1) : undefined
+  const retry = (): void => setAttempt(attempt + 1)
+  const row = rowOf(torrent)?.value
+  const isRunning = row && !isStopped(row) && row.state !== 'queued'
+  const isConnected = linkState.value === 'open'
   useEffect(() => {
-    setUrl(undefined)
+    setSource(undefined)
     setProblem(null)
     setWaiting(true)
-    mediaUrlOf(torrent, file).then(setUrl, setProblem)
+    mediaUrlOf(torrent, file).then((url) => setSource({ file, url }), setProblem)
   }, [file, attempt])
-  useEffect(() => retry?.(), [linkState.value, rowOf(torrent)?.value.state])
+  // The request of a waiting player may be on a dead connection.
+  useEffect(() => {
+    if (isConnected && (canRetry || (url && isWaiting))) retry()
+  }, [isConnected, isRunning])
   const attributes = {
     src: url,
     onWaiting: () => setWaiting(true),
     onCanPlay: () => setWaiting(false),
+    onTimeUpdate({ target }: Event) {
+      const { readyState, currentTime } = target as MediaElement
+      if (readyState >= HTMLMediaElement.HAVE_CURRENT_DATA && url) position.seconds = currentTime
+    },
+    onLoadedMetadata({ target }: Event) {
+      if (position.seconds > 0) (target as MediaElement).currentTime = position.seconds
+    },
     onLoadedData({ target }: Event) {
       const media = target as MediaElement
-      const { file: interrupted, seconds } = interruptedAt.current
-      if (interrupted === file && seconds > 0) media.currentTime = seconds
-      interruptedAt.current.seconds = 0
       // Browsers drop a track that they cannot decode, without an error.
       setProblem(media.videoWidth === 0 ? 'noPicture' : hasSound(media) ? null : 'noSound')
     },
     async onError({ target }: Event) {
       const media = target as MediaElement
-      if (media.currentTime > 0) interruptedAt.current = { file, seconds: media.currentTime }
+      if (!url) return
       // If a request fails before playback, browsers report an unsupported format.
-      const isFormat = media.error?.code !== MediaError.MEDIA_ERR_NETWORK && (await deliversBothEnds(url!))
-      if (media.error) setProblem(isFormat ? 'unsupported' : 'interrupted')
+      const isFormat = media.error?.code !== MediaError.MEDIA_ERR_NETWORK && (await deliversBothEnds(url))
+      if (media.error && media.getAttribute('src') === url)
+        setProblem(isFormat ? 'unsupported' : 'interrupted')
     },
   }
-  return { url, problem, isWaiting: isWaiting && problem !== 'unsupported', retry, attributes }
+  return {
+    url,
+    problem,
+    isWaiting: isWaiting && problem !== 'unsupported',
+    retry: canRetry ? retry : undefined,
+    attributes,
+  }
 }
 
 /** True also if the browser does not tell. */
@@ -63,7 +83,7 @@ function hasSound(media: MediaElement): boolean {
   return tracks?.some(({ kind }) => kind === 'audio') ?? true
 }
 
-/** The agent ends a response at once if it cannot get the data. A longer wait means that it is downloading. */
+/** The agent ends a response at once if it cannot get the data. Otherwise it is downloading. */
 const PROBE_TIMEOUT_MS = 1000
 
 /** False if the agent fails to send the start or the end of a file, which players read first. */
