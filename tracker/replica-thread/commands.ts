@@ -12,6 +12,7 @@ import { startOrCancelDrain } from './drain.ts'
 import type { InjectedReplicaFault, ReplicaCommand } from './messages.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
 import { collectReplicaStatus, isServingOrWaiting, type MainLoopState } from './status.ts'
+import type { MemberReport } from './status-report.ts'
 
 export type ReplicaCommands = ReturnType<typeof createCommands>
 
@@ -70,8 +71,9 @@ export function createCommands(
      * can lead. Resolves with a human-readable result.
      */
     setDraining: (on: boolean) => startOrCancelDrain(components, on),
-    /** Tells the other members now whether this one serves. */
-    reportServing: () => {
+    /** Tells the other members now whether this one serves, and its ports with the next report. */
+    reportServing: (ports: MemberReport['ports']) => {
+      components.statusReports.ports = ports
       const nowMs = components.clock.now()
       components.statusReports.send(nowMs, false, isServingOrWaiting(components, nowMs))
     },

@@ -202,6 +202,7 @@ export function memberStatusesOf(parts: ReplicaComponents, diskError: string, no
         ? isServingOrWaiting(parts, nowMs)
         : reachable && report?.serving === true && (isReportRecent || peerState!.diskFailing),
       fault: report?.fault ?? '',
+      ...(report?.ports && { ports: report.ports }),
       /** How far the member's wall clock is ahead of this replica's, or 0 if that is unknown. */
       clockOffsetMs: isReportRecent ? clockOffsetOf(report) : 0,
       /** True if the member reports that its disk writes fail. */

@@ -51,8 +51,11 @@ export class ClusterProxy {
       const at = (preferredReplicaIndex + tried) % replicaOrigins.length
       const upstreamResponse = await this.callReplica(replicaOrigins[at]!, request, body, clientClosed.signal)
       if (upstreamResponse === null) continue
-      // If this replica did not respond, later calls try the next one first, even if this client has left.
-      this.preferredReplicaIndex = upstreamResponse === 'no-response' ? (at + 1) % replicaOrigins.length : at
+      // If this replica failed, later calls try the next one first, even if this client has left. A call that
+      // names a member proves nothing, because that member may be the one that failed.
+      const hasFailed = upstreamResponse === 'no-response' || upstreamResponse.statusCode === 503
+      if (!request.headers[MEMBER_HEADER] && this.preferredReplicaIndex === preferredReplicaIndex)
+        this.preferredReplicaIndex = (at + Number(hasFailed)) % replicaOrigins.length
       if (clientClosed.signal.aborted) return
       if (upstreamResponse === 'no-response')
         return sendConnectError(response, 504, 'deadline_exceeded', 'the tracker did not respond in time')

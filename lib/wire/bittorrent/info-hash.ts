@@ -1,19 +1,22 @@
 // Parses an infohash from hex, base32 or a magnet link (BEP 9, 52).
 
-import { hexOfBase32, readMagnet } from './magnet.ts'
+import { hexOfBase32, readMagnetHashes } from './magnet.ts'
 
 /** Size of an infohash. Trackers see v2 hashes truncated to this length (BEP 52). */
 export const INFO_HASH_BYTES = 20
 
 /** Returns the infohash as 40 lowercase hex digits, or null if the text is invalid. */
 export function readInfoHash(entry: string): string | null {
-  if (/^[0-9a-f]{40}$/i.test(entry)) return entry.toLowerCase()
-  if (/^[a-z2-7]{32}$/i.test(entry)) return hexOfBase32(entry)
-  if (/^[0-9a-f]{64}$/i.test(entry)) return entry.slice(0, 2 * INFO_HASH_BYTES).toLowerCase()
-  const read = readMagnet(entry)
-  if (!read.ok) return null
-  const { infoHashV1, infoHashV2 } = read.magnet
-  return (infoHashV1 ?? infoHashV2!.subarray(0, INFO_HASH_BYTES)).toHex()
+  return readInfoHashes(entry)[0] ?? null
+}
+
+/** Like `readInfoHash`, but returns both hashes of a hybrid torrent's link, and none for invalid text. */
+export function readInfoHashes(entry: string): string[] {
+  const truncate = (hex: string): string => hex.slice(0, 2 * INFO_HASH_BYTES).toLowerCase()
+  if (/^([0-9a-f]{40}|[0-9a-f]{64})$/i.test(entry)) return [truncate(entry)]
+  if (/^[a-z2-7]{32}$/i.test(entry)) return [hexOfBase32(entry)]
+  const read = readMagnetHashes(entry)
+  return read.ok ? [read.v1, read.v2].filter((hex) => hex !== undefined).map(truncate) : []
 }
 
 /** Returns the source that the agent's command `add` takes for an HTTP URL, a magnet link or an info-hash. */

@@ -85,7 +85,22 @@ export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & P
 
 /** Parses a magnet link. Never throws. */
 export function readMagnet(link: string): ReadMagnetResult {
-  const failure = (reason: string): ReadMagnetResult => ({ ok: false, reason })
+  const read = readMagnetHashes(link)
+  if (!read.ok) return read
+  const bytesOf = (hex?: string) => (hex === undefined ? null : Uint8Array.fromHex(hex))
+  return {
+    ok: true,
+    magnet: {
+      infoHashV1: bytesOf(read.v1),
+      infoHashV2: bytesOf(read.v2),
+      ...parseOptionalFields(read.query),
+    },
+  }
+}
+
+/** Returns a link's infohashes in lowercase hex, and its query. It also runs in browsers without `fromHex`. */
+export function readMagnetHashes(link: string) {
+  const failure = (reason: string) => ({ ok: false, reason }) as const
   if (link.length > MAX_LINK_LENGTH)
     return failure(`the link has ${link.length} characters; the limit is ${MAX_LINK_LENGTH}`)
   if (!/^magnet:\?/i.test(link)) return failure('the link does not start with "magnet:?"')
@@ -93,17 +108,14 @@ export function readMagnet(link: string): ReadMagnetResult {
   const query = link.slice('magnet:?'.length).replaceAll('&amp;', '&')
   const topics = parameterValues(new URLSearchParams(query), 'xt')
   const hashes = topics.map(parseExactTopic).filter((hash) => hash !== null)
-  const [first, second] = [20, 32].map((length) => hashes.filter((hash) => hash.length === length))
+  const [first, second] = [40, 64].map((length) => hashes.filter((hash) => hash.length === length))
   if (hashes.length === 0)
     return failure(
       `"xt" is ${topics.length === 0 ? 'missing' : quoteForError(topics[0]!)}; expected ${XT_FORMATS}`,
     )
-  if ([first!, second!].some(([one, ...more]) => more.some((hash) => hash.toHex() !== one!.toHex())))
+  if ([first!, second!].some(([one, ...more]) => more.some((hash) => hash !== one)))
     return failure('the "xt" parameters name different torrents; use one link for each')
-  return {
-    ok: true,
-    magnet: { infoHashV1: first![0] ?? null, infoHashV2: second![0] ?? null, ...parseOptionalFields(query) },
-  }
+  return { ok: true, v1: first![0], v2: second![0], query } as const
 }
 
 function parseOptionalFields(query: string): Omit<Magnet, 'infoHashV1' | 'infoHashV2'> {
@@ -132,14 +144,13 @@ function parameterValues(members: URLSearchParams, key: string): string[] {
     .map(([, value]) => value)
 }
 
-/** Returns the 20- or 32-byte hash in an `xt` value, or null if it is invalid or not a BitTorrent hash. */
-function parseExactTopic(topic: string): Uint8Array | null {
-  const [, kind, hash] = /^urn:(btih|btmh):(\w+)$/i.exec(topic) ?? []
+/** Returns the hex digits of the hash in an `xt` value, or null if it is invalid or not a BitTorrent hash. */
+function parseExactTopic(topic: string): string | null {
+  const [, kind, hash] = /^urn:(btih|btmh):(\w+)$/.exec(topic.toLowerCase()) ?? []
   if (kind === undefined) return null
-  if (kind.toLowerCase() === 'btmh')
-    return /^1220[0-9a-f]{64}$/i.test(hash!) ? Uint8Array.fromHex(hash!.slice(4)) : null
-  if (/^[0-9a-f]{40}$/i.test(hash!)) return Uint8Array.fromHex(hash!)
-  return /^[a-z2-7]{32}$/i.test(hash!) ? Uint8Array.fromHex(hexOfBase32(hash!)) : null
+  if (kind === 'btmh') return /^1220[0-9a-f]{64}$/i.test(hash!) ? hash!.slice(4) : null
+  if (/^[0-9a-f]{40}$/i.test(hash!)) return hash!
+  return /^[a-z2-7]{32}$/i.test(hash!) ? hexOfBase32(hash!) : null
 }
 
 /** Converts a 32-character base32 infohash (RFC 4648), as older links use, to 40 hex digits. */

@@ -7,6 +7,9 @@ export type AnnouncePorts = {
   readonly requiresTls?: boolean
 }
 
+/** Stands for the passkey in the `passkey_urls` of a status. */
+export const PASSKEY_PLACEHOLDER = '{passkey}'
+
 const HOST_PATTERN = /^(\[[\da-f:.]+\]|[\p{L}\p{M}\p{N}._-]+)$/iu
 
 /** True for a host without a port, an HTTP(S) URL without credentials or query, or a UDP URL with a port. */

@@ -100,6 +100,13 @@ export function isRoleAtLeast(role: Role, required: Role): boolean {
   return ROLES_ASCENDING.indexOf(role) >= ROLES_ASCENDING.indexOf(required)
 }
 
+/** Returns the names of the methods that a caller's role does not permit, such as `AddToken`. */
+export function deniedMethodsOf({ role }: Caller): string[] {
+  return Object.entries(METHOD_ACCESS_RULES)
+    .filter(([, { requiredRole }]) => !isRoleAtLeast(role, requiredRole))
+    .map(([name]) => name[0]!.toUpperCase() + name.slice(1))
+}
+
 /** Returns a PermissionDenied error that names the required role, or null if the caller may make the call. */
 export function permissionErrorOf({ name, role }: Caller, method: DescMethod): ConnectError | null {
   const required = methodRuleOf(method)?.requiredRole

@@ -24,11 +24,13 @@ export function accessHandlers(editor: () => ClusterStateEditor): Partial<Servic
   /** The parts of the unfinished upload. Each part changes its ID, so that none can be lost or repeated. */
   let upload = { id: 0, parts: [] as Uint8Array[] }
   return {
-    getAccess({ list, pageSize, pageToken }) {
+    getAccess({ list, pageSize, pageToken, prefix }) {
+      if (!/^[\da-f]{0,40}$/i.test(prefix))
+        throw new ConnectError('prefix must be at most 40 hex digits', Code.InvalidArgument)
       const number = accessListIdOf(list)
-      const { active, revision } = editor().accessListSummary(number)
+      const { active, revision, entries: totalCount } = editor().accessListSummary(number)
       const size = Math.min(pageSize || MAX_ACCESS_PAGE_SIZE, MAX_ACCESS_PAGE_SIZE)
-      return { active, revision, ...editor().readAccessList(number, pageToken, size) }
+      return { active, revision, totalCount, ...editor().readAccessList(number, pageToken, size, prefix) }
     },
     async changeAccess({ list, operation, entries, expectedRevision, more, uploadId }) {
       const number = accessListIdOf(list)

@@ -102,8 +102,8 @@ export function createClusterStateEditor(
       }),
     accessListSummary: (list: AccessOrNetworkList) => accessListSummaryOf(store, list),
     leaderHint,
-    readAccessList: (list: AccessOrNetworkList, pageToken: number, pageSize: number) =>
-      readAccessList(store, list, pageToken, pageSize),
+    readAccessList: (list: AccessOrNetworkList, pageToken: number, pageSize: number, prefix = '') =>
+      readAccessList(store, list, pageToken, pageSize, prefix),
     checkAccessCapacity: (count: number) => checkAccessCapacity(store, count),
     /** Resolves with true if a list is active and has exactly these sorted 20-byte entries. */
     async isAccessListEqual(list: AccessOrNetworkList, bytes: Uint8Array): Promise<boolean> {
@@ -142,10 +142,16 @@ export function createClusterStateEditor(
 }
 
 /** Returns a page of sorted 20-byte entries: info hashes, or all networks (lib/wire/net/network.ts). */
-function readAccessList(store: Store, list: AccessOrNetworkList, pageToken: number, pageSize: number) {
+function readAccessList(
+  store: Store,
+  list: AccessOrNetworkList,
+  pageToken: number,
+  pageSize: number,
+  prefix: string,
+) {
   if (list === DENIED_NETWORKS_LIST) return { entries: deniedNetworks(store), nextPageToken: 0 }
   const [hashes, nextPageToken = 0] = readUnderSeqlock(store, () => {
-    const records = access.listedRecords(store, list, pageToken, pageSize + 1)
+    const records = access.listedRecords(store, list, pageToken, pageSize + 1, prefix)
     return [access.infoHashesOf(store, records.slice(0, pageSize)), records[pageSize]] as const
   })
   const entries = Array.from(

@@ -1,25 +1,33 @@
 // Implements the control API service, skep.cluster.v1.Cluster, on top of a replica. Transport and
 // authentication are handled in server.ts.
 
-import type { MessageInitShape } from '@bufbuild/protobuf'
-import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from '@connectrpc/connect'
+import { create, type MessageInitShape } from '@bufbuild/protobuf'
+import {
+  Code,
+  ConnectError,
+  type ConnectRouter,
+  type HandlerContext,
+  type ServiceImpl,
+} from '@connectrpc/connect'
 import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import {
   Cluster,
   type HistoryResponseSchema,
-  type StatusResponseSchema,
+  StatusResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { OverridableConfig } from '../../config/overrides.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { ShardAccounting } from '../../shard/api/accounting.ts'
 import type { ShardAdmin } from '../../shard/api/admin.ts'
-import type { Caller } from '../auth/roles.ts'
+import { type Caller, deniedMethodsOf } from '../auth/roles.ts'
 import { accessHandlers } from './access-handlers.ts'
 import { accountingHandlers } from './accounting.ts'
 import { CALLER_CONTEXT_KEY } from './audit.ts'
 import type { ClusterStateEditor } from './changes.ts'
 import { credentialHandlers } from './credential-handlers.ts'
+import { clusterUrlsOf } from './endpoints.ts'
 import { assertChangeSucceeded } from './errors.ts'
+import { InjectedFaults } from './injected-faults.ts'
 import { type MembershipOperations, membershipHandlers } from './membership-handlers.ts'
 import { changedSettingsOf, toSettingsMessage } from './settings.ts'
 import { awaitingAllShards, shardHandlers } from './shards.ts'
@@ -88,9 +96,20 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
       Code.Unavailable,
     )
   }
+  const injectedFaults = new InjectedFaults()
+  const statusFor = async ({ values }: HandlerContext): Promise<StatusMessage> => {
+    const status = create(StatusResponseSchema, await replica.status())
+    return {
+      ...status,
+      ...(status.httpPort !== 0 && clusterUrlsOf(status)),
+      injectedFaults: injectedFaults.list(),
+      deniedMethods: deniedMethodsOf(values.get(CALLER_CONTEXT_KEY).caller),
+    }
+  }
   const handlers: Partial<ServiceImpl<typeof Cluster>> = {
-    status: () => replica.status(),
-    async *watch({ periodMs }, { signal }) {
+    status: (_, context) => statusFor(context),
+    async *watch({ periodMs }, context) {
+      const { signal } = context
       const period = periodMs === 0 ? DEFAULT_STATUS_WATCH_PERIOD_MS : periodMs
       if (period < MIN_STATUS_WATCH_PERIOD_MS || period > MAX_STATUS_WATCH_PERIOD_MS)
         throw new ConnectError(
@@ -98,7 +117,7 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
           Code.InvalidArgument,
         )
       while (!signal.aborted) {
-        yield { status: await replica.status() }
+        yield { status: await statusFor(context) }
         await sleepUnlessAborted(period, signal)
       }
     },
@@ -117,7 +136,7 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
       () => requireMember().shardAdmin,
     ),
     ...shardHandlers(() => requireMember().shardAdmin),
-    ...membershipHandlers(() => requireMember().replica),
+    ...membershipHandlers(() => requireMember().replica, injectedFaults),
     ...credentialHandlers(
       () => requireMember().stateEditor.credentials,
       (found) => requireMember().shardAccounting.withTotals(found),
@@ -136,7 +155,7 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
       const { torrentCount, peerCount } = stateEditor.store
       return { torrents: BigInt(torrentCount), peers: BigInt(peerCount), preview: result.preview }
     },
-    ...lifecycleHandlers(replica, requireMember),
+    ...lifecycleHandlers(replica, requireMember, injectedFaults),
   }
   return awaitingAllShards(handlers, () => requireMember().shardAdmin)
 }
@@ -166,6 +185,7 @@ async function* backupMessages(
 function lifecycleHandlers(
   replica: ControlledReplica,
   requireMember: () => JoinedReplicaOperations,
+  injectedFaults: InjectedFaults,
 ): Partial<ServiceImpl<typeof Cluster>> {
   return {
     async drain({ forMs, undo }, { signal }) {
@@ -185,6 +205,7 @@ function lifecycleHandlers(
       // yet a member has no state to restart from, and the other replicas may need it to bootstrap.
       if (keepControl && !replica.isInStandby()) requireMember()
       replica.stop(purge, keepControl)
+      injectedFaults.clear()
       return {}
     },
     start() {

@@ -18,6 +18,8 @@ import { assertChangeSucceeded } from './errors.ts'
 /** Adds the usage on the other shards to credentials. */
 type WithTotals = (credentials: readonly Credential[]) => Promise<readonly Credential[]>
 
+const MAX_FILTER_LENGTH = 255
+
 export const PROTO_ROLE_BY_NAME: { readonly [R in Role]: TokenRole } = {
   reader: TokenRole.READER,
   operator: TokenRole.OPERATOR,
@@ -105,8 +107,10 @@ export function credentialHandlers(
 function readPage(
   credentials: CredentialManager,
   kind: 'passkey' | 'key',
-  { pageSize, pageToken }: { pageSize: number; pageToken: string },
+  { pageSize, pageToken, filter = '' }: { pageSize: number; pageToken: string; filter?: string },
 ) {
+  if (filter.length > MAX_FILTER_LENGTH)
+    throw new ConnectError(`filter must have at most ${MAX_FILTER_LENGTH} characters`, Code.InvalidArgument)
   if (!/^\d{0,7}$/.test(pageToken))
     throw new ConnectError(
       'page_token must be the next_page_token of the previous page',
@@ -116,6 +120,7 @@ function readPage(
     kind,
     Number(pageToken),
     pageSize || undefined,
+    filter,
   )
   return { found, nextPageToken: nextPageSlot === 0 ? '' : String(nextPageSlot) }
 }

@@ -4,6 +4,7 @@
 
 import { randomBytes, randomInt } from 'node:crypto'
 import { clientKeyLine } from '@skep/wire/crypto/signing.ts'
+import { nameMatcher } from '@skep/wire/search.ts'
 import { deriveClientKeySecret, encodePasskey } from '../../announce/auth/passkey.ts'
 import {
   addCredentialEntry,
@@ -73,8 +74,9 @@ export class CredentialManager {
    * Returns one page of passkeys or client keys, starting at index `slot` of the credential table. Listing
    * all passkeys or keys at once would block the event loop.
    */
-  readPage(kind: 'passkey' | 'key', slot: number, limit = MAX_PAGE_SIZE): CredentialPage {
-    return readCredentialPage(this.editor.store, kind, slot, Math.min(limit, MAX_PAGE_SIZE))
+  readPage(kind: 'passkey' | 'key', slot: number, limit = MAX_PAGE_SIZE, filter = ''): CredentialPage {
+    const matchesName = filter === '' ? undefined : nameMatcher(normalizeName(filter))
+    return readCredentialPage(this.editor.store, kind, slot, Math.min(limit, MAX_PAGE_SIZE), matchesName)
   }
 
   /** Returns the credential with this name, or null if there is none. */

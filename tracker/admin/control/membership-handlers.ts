@@ -8,6 +8,7 @@ import { type Cluster, Cut, OwnFault } from '@skep/wire/proto/gen/skep/cluster/v
 import { notLeaderMessage } from '../../replica/membership/requests.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import type { InjectedFaults } from './injected-faults.ts'
 
 export type MembershipOperations = Pick<
   ReplicaHandle,
@@ -30,6 +31,7 @@ const LINK_CUT_DIRECTIONS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'bot
  */
 export function membershipHandlers(
   replica: () => MembershipOperations,
+  injectedFaults: InjectedFaults,
 ): Partial<ServiceImpl<typeof Cluster>> {
   const submit = async (
     request: Parameters<MembershipOperations['changeMembership']>[0],
@@ -54,7 +56,8 @@ export function membershipHandlers(
         if (follow) await sleepUnlessAborted(EVENT_LOG_POLL_INTERVAL_MS, signal)
       } while (follow && !signal.aborted)
     },
-    async injectFault({ member, cut, delayMs, loss, durationMs, own }) {
+    async injectFault(fault) {
+      const { member, cut, delayMs, loss, durationMs, own } = fault
       const linkFault = {
         ...(cut !== Cut.UNSPECIFIED && { cut: LINK_CUT_DIRECTIONS[cut] }),
         ...(delayMs > 0 && { delayMs }),
@@ -77,6 +80,7 @@ export function membershipHandlers(
         const request = own === OwnFault.PAUSE ? ({ kind: 'pause', durationMs } as const) : slow
         if (!(await replica().injectLocalFault(request)))
           throw new ConnectError(FAULTS_DISABLED_MESSAGE, Code.FailedPrecondition)
+        injectedFaults.add(fault)
         return {}
       }
       if (durationMs > 0 && Object.keys(linkFault).length === 1)
@@ -89,6 +93,7 @@ export function membershipHandlers(
         throw new ConnectError(`there is no other member named ${member}`, Code.InvalidArgument)
       if (!(await replica().injectNetworkFault(other.id, durationMs === 0 ? null : linkFault)))
         throw new ConnectError(FAULTS_DISABLED_MESSAGE, Code.FailedPrecondition)
+      injectedFaults.add({ ...fault, member: other.name })
       return {}
     },
   }

@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import { create } from '@bufbuild/protobuf'
 import { StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { healthOf } from '@skep/wire/tracker/health.ts'
+import { announceTiersOf, memberAnnounceEndpoints } from '../../admin/control/endpoints.ts'
 import { dnsTxtRecordsByHost, parseAnnounceEndpoint } from './announce-list.ts'
-import { announceTiersOf, memberAnnounceEndpoints } from './endpoints.ts'
 import { formatStatusTable } from './format.ts'
 
 const DEFAULT_ANNOUNCE_PORTS = { udpPort: 6969, httpPort: 8168 }

@@ -13,7 +13,7 @@ import {
   announcePortsOf,
   announceTiersOf,
   clusterAnnounceTiers,
-} from './endpoints.ts'
+} from '../../admin/control/endpoints.ts'
 import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './subcommand.ts'
 
 export const ANNOUNCE_LIST_COMMANDS: readonly CtlSubcommand[] = [

@@ -17,7 +17,7 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { describeHealth, type Health } from '@skep/wire/tracker/health.ts'
 import type { AnnouncePorts } from '@skep/wire/tracker/public-urls.ts'
-import { announcePortsOf, clusterAnnounceTiers } from './endpoints.ts'
+import { announcePortsOf, clusterAnnounceTiers } from '../../admin/control/endpoints.ts'
 
 /** Returns a message as protobuf JSON, in which 64-bit numbers are strings and enums are names. */
 export function protoJson<Schema extends DescMessage>(schema: Schema, message: MessageShape<Schema>) {

@@ -8,8 +8,9 @@ import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import { formatRounded, formatSize } from '@skep/wire/format.ts'
 import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { PASSKEY_PLACEHOLDER } from '@skep/wire/tracker/public-urls.ts'
 import { readInfoHash } from '../../admin/access/info-hash-list.ts'
-import { announcePortsOf, announceTiersOf, clusterAnnounceTiers } from './endpoints.ts'
+import { announcePortsOf, clusterAnnounceTiers, clusterUrlsOf } from '../../admin/control/endpoints.ts'
 import { FEED_OPTIONS, printSessions, printTransferFeed } from './feed.ts'
 import {
   EXPIRES_OPTION,
@@ -174,33 +175,20 @@ async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolea
       `the passkey of ${sanitizeForTerminal(name)} was imported and is stored hashed, so its URLs cannot be shown; to issue a new one, revoke it and add the name again`,
     )
   const status = await client.status({})
-  const ports = announcePortsOf(status)
-  const known = clusterAnnounceTiers(status, ports)
-  // A standalone replica has no advertised address, so fall back to loopback.
-  const urls = (known.length > 0 ? known : announceTiersOf([{ ...ports, host: '127.0.0.1' }])).flat()
-  const tiers = ['http', 'udp'].flatMap((protocol) =>
-    urls.filter((url) => url.startsWith(protocol)).map((url) => [withPasskey(url, text)]),
-  )
+  // The status of release 0.7.0 has no URLs, so derive them here.
+  const tiers = clusterUrlsOf(status).passkeyUrls.map((url) => [url.replace(PASSKEY_PLACEHOLDER, text)])
   printResult(
     { ...passkeyJson(passkey!), passkey: text, announce: tiers[0]![0], 'announce-list': tiers },
     tiers.join('\n\n'),
   )
   printToStderr(`keep these URLs private: anyone who has one can announce as ${sanitizeForTerminal(name)}`)
-  if (known.length === 0)
+  if (clusterAnnounceTiers(status, announcePortsOf(status)).length === 0)
     printToStderr('replace 127.0.0.1 with the public host name, or start the replica with --public-url')
   printToStderr(
     'only libtorrent-based clients, such as qBittorrent, send a passkey over udp://; other clients need http://',
   )
   if (status.passkeys === PasskeyMode.OFF)
     printToStderr('passkeys are off; enable them with skep ctl settings set passkeys=required (or optional)')
-}
-
-/**
- * Adds a passkey to an announce URL: `/t/PASSKEY/announce` for HTTP, and `?t=PASSKEY` as URL data for UDP
- * (BEP 41).
- */
-function withPasskey(url: string, passkey: string): string {
-  return url.startsWith('udp') ? `${url}?t=${passkey}` : url.replace(/\/announce$/, `/t/${passkey}/announce`)
 }
 
 async function fetchPasskey({ client }: CtlContext, name: string) {

@@ -37,7 +37,6 @@ async function setUpRelay(t: TestContext) {
       { name: 'r1', isLocalReplica: false, controlAddress: `127.0.0.1:${r1.port}` },
       { name: 'r2', isLocalReplica: false, controlAddress: '127.0.0.1:1' },
     ],
-    findConfigLeader: async () => null,
     pinnedCertificate: null,
   })
   t.after(() => relay.stop())

@@ -1,7 +1,6 @@
 // Relays control API calls from the web UI through the HTTP port. Each call is forwarded with the caller's
 // token to this replica's control API, or to that of the member it names, which authorizes it. Rejects
-// plaintext calls from other machines, tokens derived from the network key, and cross-origin requests. With
-// several shards, calls about the configuration go to the leader of shard 0 instead.
+// plaintext calls from other machines, tokens derived from the network key, and cross-origin requests.
 
 import { Agent, type IncomingMessage, type OutgoingHttpHeaders, request as requestPlain } from 'node:http'
 import { request as requestSecure } from 'node:https'
@@ -33,8 +32,6 @@ const LOOPBACK_ADDRESS_PATTERN = /^127\.|^::1$/
 /** Request headers that are forwarded to the control API. */
 const FORWARDED_HEADER_PATTERN = /^(authorization|content-type|accept|connect-.*|x-grpc-web|grpc-timeout)$/
 const STREAMING_CONTENT_TYPE_PATTERN = /^application\/(connect\+|grpc-web)/
-/** The calls that change the configuration, and those that must show such a change at once. */
-const CONFIG_CALL_PATTERN = /\/\w+(Passkeys?|Keys?|Tokens?|Settings|Access|HybridPairs)$/
 
 type Member = { readonly name: string; readonly isLocalReplica: boolean; readonly controlAddress: string }
 
@@ -46,8 +43,6 @@ export type ControlRelayOptions = {
   readonly localControlEndpoint: string
   /** Returns the replicas among which to look for the one with this name. */
   readonly listMembers: (name: string) => Promise<readonly Member[]>
-  /** Returns the leader of shard 0, or null if there are no other shards or it is unreachable. */
-  readonly findConfigLeader: () => Promise<Member | null>
   /** If set, members on other machines are called over TLS and must present this same certificate. */
   readonly pinnedCertificate: Pick<WatchedCertificate, 'pem'> | null
 }
@@ -125,14 +120,10 @@ export class ControlRelay {
   }
 
   private async endpointOrError(request: RpcRequest): Promise<string | CallResponse> {
-    const { findConfigLeader, listMembers, localControlEndpoint } = this.options
-    const configLeader = CONFIG_CALL_PATTERN.test(request.path)
-      ? await findConfigLeader().catch(() => null)
-      : null
-    const name = configLeader?.name ?? headerOf(request, MEMBER_HEADER)
+    const { listMembers, localControlEndpoint } = this.options
+    const name = headerOf(request, MEMBER_HEADER)
     if (name === '') return localControlEndpoint
-    const member =
-      configLeader ?? (await listMembers(name).catch(() => [])).find((each) => each.name === name)
+    const member = (await listMembers(name).catch(() => [])).find((each) => each.name === name)
     if (member === undefined)
       return connectErrorResponse(404, 'not_found', `there is no member named ${name}`)
     if (member.isLocalReplica) return localControlEndpoint

@@ -15,7 +15,6 @@ import { startWebFrontEnd } from '../../frontend/ws/front-end.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { ShardAdmin } from '../../shard/api/admin.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
-import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { ApiAuthenticator } from './api-auth.ts'
 import type { ControlListener } from './control-listener.ts'
@@ -27,7 +26,7 @@ type HttpPortOptions = Omit<HttpOptions, 'rpc' | 'webUiFile' | 'webSockets'> & {
   readonly httpPort: number
   readonly namedPeers: NamedPeers
   readonly shards: ShardClient
-  readonly shardAdmin: Pick<ShardAdmin, 'list' | 'findConfigLeader'>
+  readonly shardAdmin: Pick<ShardAdmin, 'list'>
   readonly log: Logger
   /** Ring buffers that carry browser peers' changes to the replica thread. */
   readonly webSocketRingBuffers: FrontEndRingBuffers
@@ -43,7 +42,6 @@ export type Member = Awaited<ReturnType<ControlRelayOptions['listMembers']>>[num
 export function createControlRelay(
   { tls, overridableConfig: { config }, watchedNetworkKeys, tokens, server: { port } }: ControlListener,
   listMembers: ControlRelayOptions['listMembers'],
-  findConfigLeader: ControlRelayOptions['findConfigLeader'] = async () => null,
 ) {
   const authenticator = new ApiAuthenticator(watchedNetworkKeys, tokens)
   const permissionOf = (authorization: string, address: string): RpcPermission =>
@@ -53,7 +51,6 @@ export function createControlRelay(
     permissionOf,
     pinnedCertificate: tls?.certificate ?? null,
     listMembers,
-    findConfigLeader,
     localControlEndpoint: formatEndpoint({ host: connectAddressOf(config.controlHost), port }),
   })
   return { relay, permissionOf, authenticator }
@@ -66,25 +63,18 @@ export async function openHttp(
   replica: ReplicaHandle,
 ) {
   const listMembers = async (name: string): Promise<readonly Member[]> => {
-    const { members } = await replica.status()
-    if (members.some((member) => member.name === name)) return members
+    // Unlike the replica thread's status, this one responds while that thread is frozen.
+    const { raft, name: ownName } = await controlListener.status()
+    if (name === ownName) return [{ name, controlAddress: '', isLocalReplica: true }]
+    const member = raft?.members?.find((each) => each.name === name)
+    if (member) return [{ name, controlAddress: member.controlAddress ?? '', isLocalReplica: false }]
     // A load balancer may send the calls of one web UI to replicas of different shards.
     const { shards = [] } = await options.shardAdmin.list(false)
     return shards
       .flatMap(({ replicas = [] }) => replicas)
       .map(({ name = '', controlAddress = '' }) => ({ name, controlAddress, isLocalReplica: false }))
   }
-  const findConfigLeader = async (): Promise<Member | null> => {
-    const leader = await options.shardAdmin.findConfigLeader()
-    if (leader === null) return null
-    const { members } = options.shards.queue.routes.localShard === CONFIG_SHARD ? await replica.status() : {}
-    return members?.find(({ name }) => name === leader.name) ?? { ...leader, isLocalReplica: false }
-  }
-  const { relay, permissionOf, authenticator } = createControlRelay(
-    controlListener,
-    listMembers,
-    findConfigLeader,
-  )
+  const { relay, permissionOf, authenticator } = createControlRelay(controlListener, listMembers)
   const listing = new ListingThread(
     replica.swarmTableBuffers,
     (error) =>

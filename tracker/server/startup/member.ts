@@ -107,7 +107,8 @@ export async function ownShortId({ status }: Pick<ReplicaHandle, 'status'>): Pro
   return (await status()).members.find((m) => m.isLocalReplica)?.shortMemberId ?? 0
 }
 
-function allowsFaults({
+/** True if the replica accepts injected faults. */
+export function allowsFaults({
   overridableConfig: { config, sources },
   allowFaultsOnLoopback = false,
 }: BaseServices): boolean {

@@ -36,7 +36,7 @@ import { startStatusReporter } from '../stats/report.ts'
 import type { StatsSources } from '../stats/stats.ts'
 import { createPeerTotalsScanner } from '../stats/table-scan.ts'
 import { type BaseServices, openBaseServices, type ReplicaRunOptions } from './base-services.ts'
-import { ownShortId, startMember } from './member.ts'
+import { allowsFaults, ownShortId, startMember } from './member.ts'
 import { startRecordingReplicas } from './record-replicas.ts'
 import { enterStandby, type StandbyReplica } from './standby.ts'
 
@@ -207,7 +207,7 @@ async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: Sto
   const { config, log, controlListener, tls, forMainThread, replica, httpPort, store, shared, udp } = core
   const peerTotals = createPeerTotalsScanner(store)
   const readTotals = serveSwarmTotals(store, shared.shards.channels, peerTotals)
-  const statsSources: StatsSources = { ...core, peerTotals, readTotals }
+  const statsSources: StatsSources = { ...core, peerTotals, readTotals, allowsFaults: allowsFaults(core) }
   const report = startStatusReporter(statsSources, (): Promise<Health> => shardOperations.shardAdmin.health())
   stops.push(report.stop)
   const namedPeers = new NamedPeers()
@@ -229,7 +229,7 @@ async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: Sto
   statsSources.http = http
   stops.push(() => http.stop())
   core.servingState.setOpeningPorts(false)
-  replica.reportServing().catch(() => {})
+  replica.reportServing({ udpPort: udp.ports.udp, httpPort: http.port }).catch(() => {})
 
   // Attach the running member, so that the control API serves all calls, not only status, drain and stop.
   const redirect = async () =>

@@ -14,7 +14,7 @@ function startReplica(period: HistoryPeriod) {
   const history = new History(period, () => {
     state.reads++
     const udp = 2 * state.seconds
-    const counts = { announces: { udp }, requests: { served: udp }, clients: { Deluge: udp } }
+    const counts = { announces: { udp }, requests: { served: udp }, commits: {}, clients: { Deluge: udp } }
     return { ...counts, peers: { ipv4: state.seconds }, torrents: {}, replicaCount: 1, shardCount: 0 }
   })
   const run = (from: number, to: number) => {

@@ -6,10 +6,14 @@ import { HISTORY_PERIODS, type HistoryPeriod, stepStartOf } from '@skep/wire/tra
 type Counts = Readonly<Record<string, number>>
 
 /**
- * The fields are those of `HistorySample`, but `announces`, `requests` and `clients` count from the start.
+ * The fields are those of `HistorySample`, but `announces`, `requests`, `commits` and `clients` count from
+ * the start.
  */
-export type Reading = Record<'announces' | 'requests' | 'clients' | 'peers' | 'torrents', Counts> &
-  Record<'replicaCount' | 'shardCount', number>
+export type Reading = Record<
+  'announces' | 'requests' | 'commits' | 'clients' | 'peers' | 'torrents',
+  Counts
+> &
+  Record<'replicaCount' | 'shardCount', number> & { readonly fill?: number }
 
 /** All times are in Unix seconds. */
 export class History {
@@ -46,6 +50,7 @@ export class History {
         start: first.start,
         seconds: Math.min(end, first.start + HISTORY_PERIODS[this.period].stepSeconds) - first.time,
         announces: subtract(last.announces, first.announces),
+        commits: subtract(last.commits, first.commits),
         requests: subtract(last.requests, first.requests),
       }
     })

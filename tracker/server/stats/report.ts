@@ -36,6 +36,7 @@ export function startStatusReporter(sources: StatsSources, readHealth: () => Pro
         hosts: [...sources.http.hosts],
       }),
       httpsOnly: controlListener.tls?.mode === 'required',
+      faultsDisabled: !sources.allowsFaults,
       publicUrls: [...config.publicUrls],
     }),
     stop() {

@@ -25,6 +25,7 @@ import type { SwarmTotals } from '../../shard/api/totals.ts'
 import { PASSKEYS_OFF, passkeyMode } from '../../swarm/credentials/credentials.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { settingsConflictOf } from '../../swarm/slots/ring/topology.ts'
+import { fillOf } from '../../swarm/slots/slot-data.ts'
 import { usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
 import { bufferSizesOf, UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
@@ -46,6 +47,7 @@ export type StatsSources = {
   readonly config: TrackerConfig
   readonly version: string
   readonly log: Logger
+  readonly allowsFaults: boolean
   readonly store: Store
   readonly servingState: SharedReplicaState
   readonly peerTotals: PeerTotalsScanner
@@ -83,7 +85,7 @@ export function countersOf(sources: StatsSources) {
 }
 
 /** Returns what the history records. The table of a replica that is not serving may be far behind. */
-export function readingOf(sources: StatsSources, isServing: boolean, replicaCount: number): Reading {
+export function readingOf(sources: StatsSources, isServing: boolean, status?: ReplicaStatus): Reading {
   const counters = countersOf(sources)
   const table = tableStatsOf(sources)
   // The scan is older than the count.
@@ -98,7 +100,9 @@ export function readingOf(sources: StatsSources, isServing: boolean, replicaCoun
       ? { ipv4: table.ipv4PeerCount, ipv6: table.ipv6PeerCount, webrtc: table.webTorrentPeerCount }
       : {},
     torrents: isServing ? { seeded: table.torrentCount - unseeded, unseeded } : {},
-    replicaCount,
+    ...(isServing && { fill: fillOf(sources.store) }),
+    commits: { batches: status?.committedBatchCount ?? 0, waitMs: status?.commitLatencySumMs ?? 0 },
+    replicaCount: status?.members.length ?? 0,
     shardCount: new ShardRoutes(sources.store).shards().length,
   }
 }
@@ -288,6 +292,7 @@ function memberMessageOf(member: MemberStatus): MessageInitShape<typeof MemberSc
     reachable: member.reachable,
     serving: member.serving,
     fault: member.fault,
+    ...member.ports,
     ...(member.appliedIndex !== null && { appliedIndex: BigInt(member.appliedIndex) }),
     ...(member.diskUsageBytes !== null && { diskBytes: BigInt(member.diskUsageBytes) }),
     ...(member.matchIndex !== null && { matchIndex: BigInt(member.matchIndex) }),

@@ -114,10 +114,10 @@ export function startTicker(sources: StatsSources) {
   const warnOfRejectedPeers = createRejectedReplicaWarner(log)
   let ticks = 0
   const warnOfRejections = createRiseWarner()
-  let memberCount = 0
+  let lastStatus: ReplicaStatus | undefined
   let lastReadinessReason = ''
   const warnOfStalls = createRiseWarner()
-  const read = () => readingOf(sources, monotonicMs() - lastServingAtMs < readyGraceMs, memberCount)
+  const read = () => readingOf(sources, monotonicMs() - lastServingAtMs < readyGraceMs, lastStatus)
   const histories = [new History('hour', read), new History('day', read)]
   const advanceHistories = (): void => {
     for (const history of histories) history.advance(Date.now() / SECOND_MS)
@@ -200,7 +200,7 @@ export function startTicker(sources: StatsSources) {
   let growthPendingReason = ''
   const onStatus = (status: ReplicaStatus): void => {
     const { fault } = results
-    memberCount = status.members.length
+    lastStatus = status
     // Replaying the log repeats the table's old events.
     if (lastServingAtMs !== Number.NEGATIVE_INFINITY) results.update(countersOf(sources), store, status)
     // A blocked Raft loop sends no status reports by itself.

@@ -383,6 +383,9 @@ export function listCredentials(store: Store, kind: CredentialKind): Credential[
   )
 }
 
+/** Few enough that a search does not delay HTTP announces for long. */
+const MAX_SEARCHED_SLOTS_PER_PAGE = 16_384
+
 /**
  * One page of credentials. `nextPageSlot` is the table slot where the next page starts, or 0 on the last
  * page.
@@ -391,13 +394,14 @@ export type CredentialPage = { readonly credentials: Credential[]; readonly next
 
 /**
  * Returns up to `limit` credentials of a kind, starting at table slot `from`. A credential that exists during
- * the whole listing appears on exactly one page.
+ * the whole listing appears on exactly one page. With `matchesName`, a page before the last may be short.
  */
 export function readCredentialPage(
   store: Store,
   kind: CredentialKind,
   from: number,
   limit: number,
+  matchesName?: (name: string) => boolean,
 ): CredentialPage {
   const words = new Int32Array(CREDENTIAL_WORDS)
   const credentials: Credential[] = []
@@ -408,8 +412,10 @@ export function readCredentialPage(
     const k = slot * CREDENTIAL_WORDS
     if ((C[k + CREDENTIAL_KIND_OFFSET]! & 0xff) !== wanted) continue
     if (isHiddenRecord(store, C, k)) continue
-    if (credentials.length === limit) return { credentials, nextPageSlot: slot }
-    const credential = tryReadCredentialRecord(store, k, words) ? decodeCredential(store, words) : null
+    if (credentials.length === limit || (matchesName && slot - from >= MAX_SEARCHED_SLOTS_PER_PAGE))
+      return { credentials, nextPageSlot: slot }
+    if (!tryReadCredentialRecord(store, k, words) || matchesName?.(decodeName(words)) === false) continue
+    const credential = decodeCredential(store, words)
     if (credential?.kind === kind) credentials.push(credential)
   }
   return { credentials, nextPageSlot: 0 }

@@ -35,7 +35,7 @@ export function capacityOf({ limits }: Store): TableUsage {
 /** Returns the used fraction of the fullest part of the table. */
 export function fillOf(store: Store): number {
   const used = [store.torrentCount, store.peers4.storedPeerOrTagCount, store.peers6.storedPeerOrTagCount]
-  return Math.max(...capacityOf(store).map((capacity, part) => used[part]! / capacity))
+  return Math.max(...capacityOf(store).map((capacity, part) => used[part]! / (capacity || 1)))
 }
 
 /** Returns the offsets of the torrents among the records of one step, starting at record number `first`. */

@@ -66,21 +66,35 @@ export function accessEntryCount(store: Store): number {
   return accessListStatus(store, ALLOW_LIST).entries + accessListStatus(store, DENY_LIST).entries
 }
 
-/** Returns the numbers of up to `max` records that are on any of `lists`, from the record `from` on. */
+/**
+ * Returns the numbers of up to `max` records that are on any of `lists`, from the record `from` on. Their
+ * info_hashes start with the hex digits of `prefix`.
+ */
 export function listedRecords(
   store: Store,
   lists: number,
   from = 0,
   max = Number.POSITIVE_INFINITY,
+  prefix = '',
 ): number[] {
+  const digits = Array.from(prefix, (digit) => Number.parseInt(digit, 16))
   const found: number[] = []
   for (
     let record = from;
     record < store.controlWords[ACCESS_HIGH_WATER_OFFSET]! && found.length < max;
     record++
   )
-    if ((listsOf(store, record) & lists) !== 0) found.push(record)
+    if ((listsOf(store, record) & lists) !== 0 && startsWithDigits(store, record, digits)) found.push(record)
   return found
+}
+
+function startsWithDigits({ accessRecords }: Store, record: number, digits: readonly number[]): boolean {
+  for (let i = 0; i < digits.length; i++) {
+    // A word is little-endian, and the first digit of a byte is its high half.
+    const word = accessRecords[record * ACCESS_RECORD_WORDS + (i >> 3)]!
+    if (((word >>> (4 * ((i % 8) ^ 1))) & 15) !== digits[i]) return false
+  }
+  return true
 }
 
 /** Returns the info_hashes of records, with five words each. */

@@ -50,6 +50,9 @@ const COMPATIBLE_ADDITIONS = {
     'keepalive.leaderRequest',
     'keepalive.offeredMiB',
     'keepalive.penalties',
+    'keepalive.ports',
+    'keepalive.ports.httpPort',
+    'keepalive.ports.udpPort',
     'keepalive.trustedIds',
     'keepalive.wallClockMs',
     'shard-control gossip request.body.peerDetails',
@@ -62,6 +65,9 @@ const COMPATIBLE_ADDITIONS = {
   '0.7.0': [
     'keepalive.offeredMiB',
     'keepalive.penalties',
+    'keepalive.ports',
+    'keepalive.ports.httpPort',
+    'keepalive.ports.udpPort',
     'shard-control report response.result.members[].draining',
   ],
 }

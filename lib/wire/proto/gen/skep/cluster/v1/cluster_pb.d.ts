@@ -168,6 +168,48 @@ export declare type StatusResponse = Message<"skep.cluster.v1.StatusResponse"> &
   publicUrls: string[];
 
   /**
+   * The announce URLs of this shard's replicas, one for each tier. Their host is 127.0.0.1 if none is known.
+   *
+   * @generated from field: repeated string announce_urls = 23;
+   */
+  announceUrls: string[];
+
+  /**
+   * The same for a user, with "{passkey}" in place of the passkey.
+   *
+   * @generated from field: repeated string passkey_urls = 24;
+   */
+  passkeyUrls: string[];
+
+  /**
+   * The active injected faults. Their duration_ms is the remaining time.
+   *
+   * @generated from field: repeated skep.cluster.v1.InjectFaultRequest injected_faults = 25;
+   */
+  injectedFaults: InjectFaultRequest[];
+
+  /**
+   * The replica rejects InjectFault, because --allow-faults is off.
+   *
+   * @generated from field: bool faults_disabled = 26;
+   */
+  faultsDisabled: boolean;
+
+  /**
+   * The methods that the caller's role does not permit.
+   *
+   * @generated from field: repeated string denied_methods = 27;
+   */
+  deniedMethods: string[];
+
+  /**
+   * The URLs of the web UI, by the name of the member or by the public host and port.
+   *
+   * @generated from field: map<string, string> web_ui_urls = 28;
+   */
+  webUiUrls: { [key: string]: string };
+
+  /**
    * This replica's shard. Absent in a cluster that no other shard has joined.
    *
    * @generated from field: skep.cluster.v1.LocalShard shard = 30;
@@ -310,6 +352,48 @@ export declare type StatusResponseJson = {
    * @generated from field: repeated string public_urls = 22;
    */
   publicUrls?: string[];
+
+  /**
+   * The announce URLs of this shard's replicas, one for each tier. Their host is 127.0.0.1 if none is known.
+   *
+   * @generated from field: repeated string announce_urls = 23;
+   */
+  announceUrls?: string[];
+
+  /**
+   * The same for a user, with "{passkey}" in place of the passkey.
+   *
+   * @generated from field: repeated string passkey_urls = 24;
+   */
+  passkeyUrls?: string[];
+
+  /**
+   * The active injected faults. Their duration_ms is the remaining time.
+   *
+   * @generated from field: repeated skep.cluster.v1.InjectFaultRequest injected_faults = 25;
+   */
+  injectedFaults?: InjectFaultRequestJson[];
+
+  /**
+   * The replica rejects InjectFault, because --allow-faults is off.
+   *
+   * @generated from field: bool faults_disabled = 26;
+   */
+  faultsDisabled?: boolean;
+
+  /**
+   * The methods that the caller's role does not permit.
+   *
+   * @generated from field: repeated string denied_methods = 27;
+   */
+  deniedMethods?: string[];
+
+  /**
+   * The URLs of the web UI, by the name of the member or by the public host and port.
+   *
+   * @generated from field: map<string, string> web_ui_urls = 28;
+   */
+  webUiUrls?: { [key: string]: string };
 
   /**
    * This replica's shard. Absent in a cluster that no other shard has joined.
@@ -799,6 +883,18 @@ export declare type Member = Message<"skep.cluster.v1.Member"> & {
    * @generated from field: string fault = 22;
    */
   fault: string;
+
+  /**
+   * The announce ports that the member last reported. 0 if they are unknown.
+   *
+   * @generated from field: uint32 udp_port = 23;
+   */
+  udpPort: number;
+
+  /**
+   * @generated from field: uint32 http_port = 24;
+   */
+  httpPort: number;
 };
 
 /**
@@ -953,6 +1049,18 @@ export declare type MemberJson = {
    * @generated from field: string fault = 22;
    */
   fault?: string;
+
+  /**
+   * The announce ports that the member last reported. 0 if they are unknown.
+   *
+   * @generated from field: uint32 udp_port = 23;
+   */
+  udpPort?: number;
+
+  /**
+   * @generated from field: uint32 http_port = 24;
+   */
+  httpPort?: number;
 };
 
 /**
@@ -1953,6 +2061,13 @@ export declare type GetAccessRequest = Message<"skep.cluster.v1.GetAccessRequest
    * @generated from field: uint32 page_token = 3;
    */
   pageToken: number;
+
+  /**
+   * Selects the info-hashes that start with these hex digits. It does not apply to networks.
+   *
+   * @generated from field: string prefix = 4;
+   */
+  prefix: string;
 };
 
 /**
@@ -1977,6 +2092,13 @@ export declare type GetAccessRequestJson = {
    * @generated from field: uint32 page_token = 3;
    */
   pageToken?: number;
+
+  /**
+   * Selects the info-hashes that start with these hex digits. It does not apply to networks.
+   *
+   * @generated from field: string prefix = 4;
+   */
+  prefix?: string;
 };
 
 /**
@@ -2014,6 +2136,13 @@ export declare type GetAccessResponse = Message<"skep.cluster.v1.GetAccessRespon
    * @generated from field: uint32 next_page_token = 4;
    */
   nextPageToken: number;
+
+  /**
+   * The number of entries on the whole list.
+   *
+   * @generated from field: uint32 total_count = 5;
+   */
+  totalCount: number;
 };
 
 /**
@@ -2045,6 +2174,13 @@ export declare type GetAccessResponseJson = {
    * @generated from field: uint32 next_page_token = 4;
    */
   nextPageToken?: number;
+
+  /**
+   * The number of entries on the whole list.
+   *
+   * @generated from field: uint32 total_count = 5;
+   */
+  totalCount?: number;
 };
 
 /**
@@ -2362,6 +2498,20 @@ export declare type HistorySample = Message<"skep.cluster.v1.HistorySample"> & {
    * @generated from field: uint32 shard_count = 8;
    */
   shardCount: number;
+
+  /**
+   * The batches of changes that this replica has committed (batches), and the sum of their waits (waitMs).
+   *
+   * @generated from field: map<string, double> commits = 9;
+   */
+  commits: { [key: string]: number };
+
+  /**
+   * As in Shard, at the end of the step. Absent if the replica was not serving.
+   *
+   * @generated from field: optional double fill = 10;
+   */
+  fill?: number | undefined;
 };
 
 /**
@@ -2421,6 +2571,20 @@ export declare type HistorySampleJson = {
    * @generated from field: uint32 shard_count = 8;
    */
   shardCount?: number;
+
+  /**
+   * The batches of changes that this replica has committed (batches), and the sum of their waits (waitMs).
+   *
+   * @generated from field: map<string, double> commits = 9;
+   */
+  commits?: { [key: string]: number | "NaN" | "Infinity" | "-Infinity" };
+
+  /**
+   * As in Shard, at the end of the step. Absent if the replica was not serving.
+   *
+   * @generated from field: optional double fill = 10;
+   */
+  fill?: number | "NaN" | "Infinity" | "-Infinity";
 };
 
 /**
@@ -4136,6 +4300,13 @@ export declare type ListPasskeysRequest = Message<"skep.cluster.v1.ListPasskeysR
    * @generated from field: string page_token = 2;
    */
   pageToken: string;
+
+  /**
+   * Words of the name, in any order and case. With a filter, a page before the last may be short or empty.
+   *
+   * @generated from field: string filter = 3;
+   */
+  filter: string;
 };
 
 /**
@@ -4155,6 +4326,13 @@ export declare type ListPasskeysRequestJson = {
    * @generated from field: string page_token = 2;
    */
   pageToken?: string;
+
+  /**
+   * Words of the name, in any order and case. With a filter, a page before the last may be short or empty.
+   *
+   * @generated from field: string filter = 3;
+   */
+  filter?: string;
 };
 
 /**

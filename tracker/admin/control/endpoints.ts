@@ -1,14 +1,48 @@
-// Derives the announce endpoints and tiers (BEP 12) of a cluster from its members.
+// Derives a cluster's URLs from its members, for the status and for `skep ctl`.
 
 import type { StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { type AnnouncePorts, publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
+import {
+  type AnnouncePorts,
+  PASSKEY_PLACEHOLDER,
+  publicAnnounceUrls,
+} from '@skep/wire/tracker/public-urls.ts'
 
 export type AnnounceEndpoint = AnnouncePorts & { readonly host: string }
 
-type Member = { readonly id: bigint; readonly name: string; readonly address: string }
+type Member = Partial<AnnouncePorts> & {
+  readonly id: bigint
+  readonly name: string
+  readonly address: string
+}
 
 /** The cluster membership as reported by one replica. */
 type Membership = { readonly members: readonly Member[]; readonly memberId: bigint }
+
+/** Returns the fields of the status that have URLs. */
+export function clusterUrlsOf(status: StatusResponse) {
+  const ports = announcePortsOf(status)
+  const known = clusterAnnounceTiers(status, ports)
+  // A standalone replica has no advertised address, so fall back to loopback.
+  const announceUrls = (known.length > 0 ? known : announceTiersOf([{ ...ports, host: '127.0.0.1' }])).flat()
+  const httpBases = announceUrls.flatMap((url) => /^(http.*)\/announce$/.exec(url)?.[1] ?? [])
+  const scheme = status.certificate ? 'https' : 'http'
+  return {
+    announceUrls,
+    passkeyUrls: [
+      ...httpBases.map((base) => `${base}/t/${PASSKEY_PLACEHOLDER}/announce`),
+      // UDP carries the passkey as URL data (BEP 41).
+      ...announceUrls.filter((url) => url.startsWith('udp')).map((url) => `${url}?t=${PASSKEY_PLACEHOLDER}`),
+    ],
+    webUiUrls: Object.fromEntries([
+      ...memberAnnounceEndpoints(status.raft, ports).map(
+        ({ name, host, httpPort }) => [name, `${scheme}://${host}:${httpPort}/app`] as const,
+      ),
+      ...(status.publicUrls.length > 0 ? httpBases : []).map(
+        (base) => [base.split('/')[2]!, `${base}/app`] as const,
+      ),
+    ]),
+  }
+}
 
 /** Returns the announce ports from a replica's status. */
 export function announcePortsOf(
@@ -22,21 +56,24 @@ export function announcePortsOf(
 }
 
 /**
- * Returns the client endpoints of all members. `ports` are those of the queried replica. Members on the same
- * host are assumed to have all ports shifted by the same offset, as with `skep start --replicas`.
+ * Returns the client endpoints of all members. `ports` are those of the queried replica. If a member on the
+ * same host has not reported its ports, all are assumed to be shifted by the same offset, as with
+ * `skep start --replicas`.
  */
 export function memberAnnounceEndpoints(
   raft: Membership | undefined,
   ports: AnnouncePorts,
-): AnnounceEndpoint[] {
+): (AnnounceEndpoint & { readonly name: string })[] {
   const { members, memberId } = raft ?? { members: [], memberId: 0n }
   const local = splitHostPort(members.find((m) => m.id === memberId)?.address ?? '')
   const named = [...members].sort((a, b) => (a.name < b.name ? -1 : 1))
-  return named.flatMap(({ address }) => {
+  return named.flatMap(({ name, address, udpPort = 0, httpPort }) => {
     const at = splitHostPort(address)
     if (at === null) return []
+    const endpoint = { ...ports, name, host: at.host }
+    if (httpPort) return [{ ...endpoint, udpPort, httpPort }]
     const offset = local !== null && local.host === at.host ? at.port - local.port : 0
-    return [{ ...ports, host: at.host, udpPort: ports.udpPort + offset, httpPort: ports.httpPort + offset }]
+    return [{ ...endpoint, udpPort: ports.udpPort + offset, httpPort: ports.httpPort + offset }]
   })
 }
 
