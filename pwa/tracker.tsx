@@ -2,8 +2,7 @@
 // cluster token and is not installable.
 
 import { render } from 'preact'
-import { openCluster } from './cluster/entry.ts'
-import { ClusterSignIn } from './cluster/sign-in.tsx'
+import { openCluster, signInToCluster } from './cluster/entry.ts'
 import { ToastBar } from './components/toast.tsx'
 import { openPreferences } from './state/preferences.ts'
 import './styles/tokens.css'
@@ -11,7 +10,8 @@ import './styles/frame.css'
 import './styles/transfers.css'
 import './styles/screens.css'
 
-await openPreferences()
+// A static import would put the modules of the cluster screens into the agent's first load (build.ts).
+const [{ ClusterSignIn }] = await Promise.all([import('./cluster/sign-in.tsx'), openPreferences()])
 await openCluster()
 render(
   <>
@@ -21,7 +21,7 @@ render(
       </a>
     </header>
     <main class="scroll-area">
-      <ClusterSignIn />
+      <ClusterSignIn onToken={signInToCluster} />
     </main>
     <ToastBar />
   </>,

@@ -14,6 +14,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     clients: ['Third-party BitTorrent clients against the tracker', 'testing/e2e/clients/main.ts'],
     cluster: ['Real clusters under load and injected faults', 'testing/e2e/cluster/main.ts'],
     compose: ['The commands of the Docker guide on a Docker daemon', 'testing/e2e/compose/main.ts'],
+    'console-faults': ["The tracker's web UI while replicas fail", 'pwa/e2e/console-faults/main.ts'],
     crash: [
       'Tracker recovery after kill -9, full disks and damaged files',
       'testing/e2e/tracker/crash/main.ts',

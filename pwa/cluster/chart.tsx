@@ -23,18 +23,25 @@ type Props = {
 
 export function Chart({ metric, period, steps, cursor, onCursor }: Props) {
   const t = clusterMessages.value
-  const isShare = metric === 'failures'
-  const isRate = isShare || metric === 'announces'
+  const isShare = metric === 'failures' || metric === 'fill'
+  const isMean = metric === 'failures' || metric === 'commitTime'
+  const isRate = isMean || metric === 'announces'
   const format = (value: number, notation?: 'compact'): string =>
     formatMeasure(value, { notation, style: isShare ? 'percent' : 'decimal' })
   const labels = Object.entries(t.series[metric])
   const columns = steps.map((step) => labels.map(([name]) => step[metric].parts?.[name] ?? 0))
-  const top = roundUp(Math.max(...columns.map(sumOf), isShare ? MIN_TOP_SHARE : 1))
+  const top = roundUp(Math.max(...columns.map(sumOf), metric === 'failures' ? MIN_TOP_SHARE : 1))
   const last = steps.length - 1
   const at = Math.min(cursor ?? last, last)
   const { parts, isPartial } = steps[at]![metric]
-  const sum = `${isPartial ? (isShare ? '≈ ' : '≥ ') : ''}${format(sumOf(columns[at]!))}`
-  const total = !parts ? t.noData : metric === 'announces' ? t.perSecond(sum) : sum
+  const sum = `${isPartial ? (isMean ? '≈ ' : '≥ ') : ''}${format(sumOf(columns[at]!))}`
+  const total = !parts
+    ? t.noData
+    : metric === 'announces'
+      ? t.perSecond(sum)
+      : metric === 'commitTime'
+        ? `${sum} ms`
+        : sum
   const time = new Date(steps[at]!.start * 1000).toLocaleString(language.value, {
     weekday: period === 'day' && at < last ? 'short' : undefined,
     hour: '2-digit',

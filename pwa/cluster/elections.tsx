@@ -4,7 +4,7 @@ import { useState } from 'preact/hooks'
 import { type LeaderTerm, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from '../model/elections.ts'
 import { language } from '../state/preferences.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
-import { events, instances } from './state/watch.ts'
+import { connection, events, gatewayError, homeShard, instances, updatedAtMs } from './state/watch.ts'
 
 /** Time span of the timeline, in milliseconds. */
 const TIMELINE_SPAN_MS = 10 * 60_000
@@ -17,10 +17,15 @@ export function Elections() {
   /** Slider steps back from the present. */
   const [cursorOffset, setCursorOffset] = useState(0)
   const t = clusterMessages.value
-  const eventLogs = [...events.value.values()]
-  // Subscribe to this signal so that the timeline advances on every poll.
-  instances.value
-  const terms = mergeLeaderTerms(eventLogs.map(leaderTermsOf))
+  const eventLogs = instances.value.map(
+    ({ name, shard }) => (shard === homeShard.value && events.value.get(name)) || [],
+  )
+  // Each failed poll sets the error anew, and so advances the timeline.
+  const knownUntilMs = gatewayError.value && connection.value === 'lost' ? updatedAtMs.value : null
+  const terms = mergeLeaderTerms(eventLogs.map(leaderTermsOf)).map((term) => ({
+    ...term,
+    to: term.to ?? knownUntilMs,
+  }))
   if (terms.length === 0) return null
   const to = Math.max(Date.now(), terms.at(-1)!.from)
   const from = Math.max(to - TIMELINE_SPAN_MS, terms[0]!.from)
@@ -29,7 +34,7 @@ export function Elections() {
   const termAtCursor = leaderTermAt(terms, at)
   const description =
     termAtCursor === null
-      ? t.noLeaderAt(clock(at))
+      ? (at >= (knownUntilMs ?? Infinity) ? t.unknownLeaderAt : t.noLeaderAt)(clock(at))
       : t.leaderAt(termAtCursor.leader, termAtCursor.term, clock(at))
   return (
     <section class="elections" aria-labelledby="elections">

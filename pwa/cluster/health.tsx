@@ -1,41 +1,142 @@
 // The health of all shards in words, and the warning before an action that takes a replica out of service.
 
-import { describeHealth, healthOf, spareVotersOf } from '@skep/wire/tracker/health.ts'
-import { messages } from '../state/preferences.ts'
+import { describeHealth, healthOf, isOutOfService, spareVotersOf } from '@skep/wire/tracker/health.ts'
+import type { ComponentChildren } from 'preact'
+import { Icon } from '../components/icon.tsx'
+import { type Instance, isLoopback, visibleMinorityOf, withPageHost } from '../model/cluster.ts'
+import { currentPairedAgent } from '../state/paired-agent.ts'
+import { language, messages } from '../state/preferences.ts'
+import { agent, linkState } from '../state/store.ts'
+import { Warning } from './controls.tsx'
+import { NO_RESPONSE } from './state/api.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
-import { instances, pollError, shardList, shownShard } from './state/watch.ts'
+import { isSilent } from './state/silence.ts'
+import {
+  clusterStatus,
+  connection,
+  gatewayError,
+  gatewayName,
+  homeShard,
+  instances,
+  shardList,
+  updatedAtMs,
+} from './state/watch.ts'
 
 export function HealthSummary() {
   const t = clusterMessages.value
+  if (connection.value === 'lost') return <LostConnection />
+  if (shardList.value === undefined)
+    return <Headline state="connecting" title={messages.value.connecting} lines={[]} />
   const health = healthOf(shardList.value?.shards)
   const [summary, ...problems] = describeHealth(health, t.health, formatNumber)
+  const minority = visibleMinorityOf(instances.value.filter(({ shard }) => shard === homeShard.value))
+  // From one side of a partition, the other side looks the same as failed replicas.
+  if (health.state === 'outage' && minority.length > 0)
+    return (
+      <Headline
+        state="outage"
+        title={t.hasNoQuorum(minority.map(({ name }) => name).join(', '))}
+        lines={[...problems, t.mayBeCutOff]}
+      >
+        <OtherConsoles />
+      </Headline>
+    )
   const { leader = '', replicas = [] } = shardList.value?.shards?.[0] ?? {}
-  const stopped = instances.value.find(({ role }) => role === 'stopped')
+  const stopped = instances.value.filter(({ role }) => role === 'stopped')
   const details = {
-    healthy: health.isSharded ? [] : [t.leaderSummary(leader, replicas.length)],
-    unknown: [pollError.value || (stopped ? t.isStopped(stopped.name) : '')],
+    healthy: health.isSharded || leader === '' ? [] : [t.leaderSummary(leader, replicas.length)],
+    unknown: stopped.map(({ name }) => t.isStopped(name)),
   }[health.state as string]
+  const gateway = instances.value.find(({ name, status }) => status && name === gatewayName.value)
+  const isGatewayBehind = health.state === 'degraded' && gateway !== undefined && !gateway.observed.serving
+  if (isGatewayBehind) problems.push(t.swarmsMayBeOld(gateway.name))
   return (
-    <div class="note health" data-state={health.state} role="status">
-      <b>{shardList.value === undefined ? messages.value.connecting : summary}</b>
-      {(details ?? problems).map((text) => (
+    <Headline state={health.state} title={summary} lines={details ?? problems}>
+      {(health.state === 'unknown' || isGatewayBehind) && <OtherConsoles />}
+    </Headline>
+  )
+}
+
+function LostConnection() {
+  const t = clusterMessages.value
+  const error = gatewayError.value
+  const time = new Date(updatedAtMs.value).toLocaleTimeString(language.value, { hourCycle: 'h23' })
+  const lines = [
+    ...(updatedAtMs.value > 0 ? [messages.value.lastUpdated(time)] : []),
+    ...(error && error.code !== NO_RESPONSE ? [error.message] : []),
+  ]
+  if (agent.value && linkState.value === 'open' && !isSilent())
+    return <Headline state="unknown" title={t.agentReachesNone} lines={lines} />
+  const title = agent.value ? messages.value.offline : t.lostReplica(gatewayName.value || location.host)
+  return (
+    <Headline
+      state="unknown"
+      title={title}
+      lines={[instances.value.length > 1 ? t.clusterMayServe : t.stateIsUnknown, ...lines]}
+    >
+      <OtherConsoles />
+    </Headline>
+  )
+}
+
+type HeadlineProps = { state: string; title: string; lines: readonly string[]; children?: ComponentChildren }
+
+function Headline({ state, title, lines, children }: HeadlineProps) {
+  const isWarning = state === 'degraded' || state === 'unknown'
+  return (
+    <div class={isWarning ? 'note warning health' : 'note health'} data-state={state} role="status">
+      <b class="with-icon">
+        {(isWarning || state === 'outage') && <Icon name="trouble" />}
+        <span>{title}</span>
+      </b>
+      {lines.map((text) => (
         <div key={text}>{text}</div>
+      ))}
+      {children}
+    </div>
+  )
+}
+
+/** Links to the web UI at the other replicas. An agent's page has no token for them. */
+function OtherConsoles() {
+  const { webUiUrls = {}, raft } = clusterStatus.value
+  const links = Object.entries(webUiUrls)
+    .map(([name, url]) => ({ name, url: new URL(withPageHost(url, location.hostname)) }))
+    .filter(({ name, url }) => name !== gatewayName.value && url.origin !== location.origin)
+    .filter(({ url }, i, all) => all.findIndex((other) => other.url.host === url.host) === i)
+  if (agent.value || links.length === 0) return null
+  // Each origin has its own storage. Only a member gets the token, and never in a page from a plain network.
+  const signInAt = (name: string, { href, protocol, hostname }: URL, event: Event): void => {
+    if (
+      !raft?.members?.some((member) => member.name === name) ||
+      (protocol !== 'https:' && !isLoopback(hostname))
+    )
+      return
+    event.preventDefault()
+    location.assign(`${href}#token=${currentPairedAgent.value!.token}`)
+  }
+  return (
+    <div class="actions">
+      {links.map(({ name, url }) => (
+        <a key={name} class="button-like" href={url.href} onClick={(event) => signInAt(name, url, event)}>
+          {clusterMessages.value.openAt(name)}
+        </a>
       ))}
     </div>
   )
 }
 
 /** Says what happens to the cluster while the replica `name` is out of service. */
-export function OutageWarning({ name }: { name: string }) {
+export function OutageWarning({ name, shard }: Instance) {
   const t = clusterMessages.value
-  const { replicas = [] } = shardList.value?.shards?.find(({ id = 0 }) => id === shownShard.value) ?? {}
-  const failed = replicas.filter((one) => one.name === name || !one.reachable || one.diskFailing)
+  const { replicas = [] } = shardList.value?.shards?.find(({ id = 0 }) => id === shard) ?? {}
+  const failed = replicas.filter((one) => one.name === name || isOutOfService(one))
   const spare = spareVotersOf(replicas, failed)
   if (spare < 0)
     return <p class="note problem">{replicas.length === 1 ? t.stopsTracker : t.losesQuorum(name)}</p>
   return (
-    <p class="note">
+    <Warning>
       {t.othersTakeOver(name)} {spare === 0 && t.noSpare}
-    </p>
+    </Warning>
   )
 }

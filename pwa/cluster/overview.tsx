@@ -1,4 +1,5 @@
-// The tracker's activity in the last hour or day: announces, clients, peers, torrents and failures.
+// The tracker's activity in the last hour or day: announces, clients, peers, torrents, failures, latency and
+// capacity.
 
 import { computed } from '@preact/signals'
 import type { HistoryResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
@@ -8,7 +9,9 @@ import { type Counts, type Metric, mergeHistories, type Step, sumCounts, sumOf }
 import { Chart } from './chart.tsx'
 import { callClusterApi } from './state/api.ts'
 import { clusterMessages, formatMeasure } from './state/language.ts'
-import { instances, pollWhileVisible, shardList, shownShard } from './state/watch.ts'
+import { pollWhileVisible } from './state/poll.ts'
+import { connection, instances, shardList } from './state/watch.ts'
+import { AnnounceUrls } from './urls.tsx'
 
 /** The interval grows with the number of shards, which keeps the traffic constant. */
 const POLL_INTERVAL_MS_PER_SHARD = 5000
@@ -30,7 +33,8 @@ export function Overview() {
         if (!signal.aborted) setLoaded({ period, steps, clients: sumCounts(histories, 'clients') })
       })
   }, [period, shardCount.value])
-  if (loaded === undefined) return <div aria-busy="true" />
+  if (connection.value === 'lost') return <AnnounceUrls />
+  if (loaded === undefined || shardCount.value === 0) return <div aria-busy="true" />
   const { steps, clients } = loaded
   const chart = (metric: Metric) => (
     <Chart metric={metric} period={loaded.period} steps={steps} cursor={cursor} onCursor={setCursor} />
@@ -50,6 +54,9 @@ export function Overview() {
       {chart('torrents')}
       {chart('failures')}
       <Clients counts={clients} />
+      {chart('commitTime')}
+      {chart('fill')}
+      <AnnounceUrls />
     </div>
   )
 }
@@ -57,11 +64,12 @@ export function Overview() {
 /** Returns the histories of the replicas that respond. A replica of release 0.6.0 has none. */
 async function fetchHistories(period: HistoryPeriod): Promise<HistoryResponseJson[]> {
   const histories: HistoryResponseJson[] = []
-  const shards = shardList.value?.shards ?? [{ id: shownShard.value, replicas: instances.value }]
+  const shards = Map.groupBy(instances.value, ({ shard }) => shard)
   // One shard at a time, because a replica relays only a few calls at once.
-  for (const { id = 0, replicas = [] } of shards) {
+  for (const [id, replicas] of shards) {
     const calls = replicas.map(
-      ({ name }) => name && callClusterApi('History', { day: period === 'day' }, name).catch(() => null),
+      ({ name, role }) =>
+        role !== 'lost' && callClusterApi('History', { day: period === 'day' }, name).catch(() => null),
     )
     // Another shard may have a replica of the same name.
     for (const history of await Promise.all(calls))

@@ -1,108 +1,102 @@
-// Lists, creates and revokes the passkeys of a private tracker.
+// The passkeys of a private tracker: its settings, and a searchable list of the users.
 
-import type {
-  ListPasskeysResponseJson,
-  PasskeyJson,
-} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { useEffect, useState } from 'preact/hooks'
-import { ConfirmButton } from '../components/confirm-button.tsx'
-import { CopyButton } from '../components/copy-button.tsx'
+import type { PasskeyJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { useState } from 'preact/hooks'
 import { AddField } from '../components/forms/fields.tsx'
-import { announceUrlWithPasskey } from '../model/cluster.ts'
-import { formatBytes, formatDate, formatDuration } from '../model/format.ts'
-import { language } from '../state/preferences.ts'
-import { callClusterApi, reportOutcome } from './state/api.ts'
-import { clusterMessages } from './state/language.ts'
-import { instances } from './state/watch.ts'
-import { Pager } from './swarms.tsx'
+import { Search } from '../components/search-field.tsx'
+import { formatBytes, formatDate, formatDuration, formatRatio } from '../model/format.ts'
+import { base64ToHex } from '../model/swarms.ts'
+import { language, messages } from '../state/preferences.ts'
+import { Permitted, PollState, RoleHint, usePages, Warning } from './controls.tsx'
+import { PasskeyDialog } from './passkey-dialog.tsx'
+import { Settings } from './settings.tsx'
+import { callClusterApi, changeCluster } from './state/api.ts'
+import { clusterMessages, formatNumber } from './state/language.ts'
+import { usePolled } from './state/poll.ts'
+import { clusterStatus } from './state/watch.ts'
 
 const PAGE_SIZE = 25
-/** Timeout of a change, which waits for a commit, in milliseconds. */
-const CHANGE_TIMEOUT_MS = 15_000
 
 export function Passkeys() {
   const t = clusterMessages.value
-  const leader = instances.value.find(({ role }) => role === 'leader')
-  /** Stack of page tokens, ending with that of the current page. A new array reloads the page. */
-  const [pages, setPages] = useState<readonly string[]>([''])
-  const [page, setPage] = useState<ListPasskeysResponseJson | Error | null>(null)
-  const [created, setCreated] = useState<{ name: string; text: string } | null>(null)
-  useEffect(() => {
-    callClusterApi('ListPasskeys', { pageSize: PAGE_SIZE, pageToken: pages.at(-1) }, leader?.name).then(
-      setPage,
-      setPage,
-    )
-  }, [pages, leader?.name])
-  const change = async (method: 'AddPasskey' | 'RevokePasskey', name: string): Promise<void> => {
-    const response = await callClusterApi(method, { name }, leader?.name, CHANGE_TIMEOUT_MS)
-    setCreated('text' in response ? { name, text: response.text! } : null)
-    setPages([...pages])
-  }
-  const { passkeys = [], nextPageToken = '' } = page instanceof Error || page === null ? {} : page
-  const url = created && announceUrlWithPasskey(leader?.status ?? {}, location.hostname, created.text)
+  const [filter, setFilter] = useState('')
+  const [opened, setOpened] = useState<PasskeyJson>()
+  const [pageToken, pager] = usePages<string>('', filter)
+  const page = usePolled((signal) => fetchPage(filter.trim(), pageToken, signal), [filter, pageToken])
+  const add = async (name: string) => setOpened((await changeCluster('AddPasskey', { name })).passkey)
   return (
-    <section aria-labelledby="passkeys" aria-busy={page === null}>
-      <h2 id="passkeys">{t.passkeys}</h2>
-      {leader?.status?.passkeys === 'PASSKEY_MODE_OFF' && <p class="hint">{t.passkeysOff}</p>}
-      <AddField name={t.newPasskey} onAdd={(name) => change('AddPasskey', name)} />
-      {url && (
-        <div class="note field" role="status">
-          <span>
-            {t.passkeyCreated(created.name)}
-            <br />
-            <code>{url}</code>
-          </span>
-          <CopyButton text={url} />
-        </div>
-      )}
-      {page instanceof Error && <p class="problem">{page.message}</p>}
-      <ul class="rows" aria-label={t.passkeys}>
-        {passkeys
-          .toSorted((a, b) => a.name!.localeCompare(b.name!))
-          .map((passkey) => (
-            <PasskeyRow
-              key={passkey.name}
-              passkey={passkey}
-              onRevoke={() =>
-                reportOutcome(change('RevokePasskey', passkey.name!), t.passkeyRevoked(passkey.name!))
-              }
-            />
-          ))}
-      </ul>
-      {(pages.length > 1 || nextPageToken !== '') && (
-        <Pager
-          onPrevious={pages.length === 1 ? null : () => setPages(pages.slice(0, -1))}
-          onNext={nextPageToken === '' ? null : () => setPages([...pages, nextPageToken])}
-        />
-      )}
-    </section>
+    <div class="cards with-side">
+      <RoleHint method="AddPasskey" />
+      {clusterStatus.value.passkeys === 'PASSKEY_MODE_OFF' && <Warning>{t.passkeysOff}</Warning>}
+      <Settings title={t.rules} names={['passkeys', 'hideOwnPeers', 'presence']} />
+      <section>
+        <h2>{t.users}</h2>
+        <Permitted method="AddPasskey">
+          <AddField name={t.newPasskey} onAdd={add} />
+        </Permitted>
+        <search class="toolbar">
+          <Search value={filter} onText={setFilter} />
+        </search>
+        <PollState {...page} />
+        {page.value?.passkeys.length === 0 && <p class="hint">{filter ? t.noMatches : t.noPasskeys}</p>}
+        <Permitted method="GetPasskey">
+          <ul class="rows" aria-label={t.passkeys}>
+            {page.value?.passkeys.map((passkey) => (
+              <li key={passkey.name}>
+                <bdi class="name">{passkey.name}</bdi>
+                <PasskeyFacts {...passkey} />
+                <button
+                  type="button"
+                  aria-label={`${t.manage} ${passkey.name}`}
+                  onClick={() => setOpened(passkey)}
+                >
+                  {t.manage}
+                </button>
+              </li>
+            ))}
+          </ul>
+        </Permitted>
+        {pager(page.value?.pageToken)}
+      </section>
+      {opened && <PasskeyDialog passkey={opened} onClose={() => setOpened(undefined)} />}
+    </div>
   )
 }
 
-function PasskeyRow({ passkey, onRevoke }: { passkey: PasskeyJson; onRevoke: () => void }) {
+/** Returns a full page and the token of the next one. One call searches only a part of a large table. */
+async function fetchPage(filter: string, pageToken: string, signal: AbortSignal) {
+  const passkeys: PasskeyJson[] = []
+  do {
+    const part = await callClusterApi('ListPasskeys', {
+      filter,
+      pageToken,
+      pageSize: PAGE_SIZE - passkeys.length,
+    })
+    passkeys.push(...(part.passkeys ?? []))
+    pageToken = part.nextPageToken ?? ''
+  } while (pageToken !== '' && passkeys.length < PAGE_SIZE && !signal.aborted)
+  passkeys.sort((a, b) => a.name!.localeCompare(b.name!, language.value, { numeric: true }))
+  return { passkeys, pageToken }
+}
+
+function PasskeyFacts(passkey: PasskeyJson) {
   const t = clusterMessages.value
-  const { name, expiresAt, uploadedBytes, downloadedBytes, seenSecondsAgo } = passkey
-  const size = (bytes = '0'): string => formatBytes(Number(bytes), language.value)
+  const { expiresAt, seenSecondsAgo, peers, maxPeers, infoHash } = passkey
+  const [up, down] = [Number(passkey.uploadedBytes ?? 0), Number(passkey.downloadedBytes ?? 0)]
   return (
-    <li class="passkey">
-      <bdi class="name">{name}</bdi>
-      <span class="details">
-        <span>↑ {size(uploadedBytes)}</span>
-        <span>↓ {size(downloadedBytes)}</span>
-        <span>
-          {seenSecondsAgo === undefined ? t.neverUsed : t.ago(formatDuration(Number(seenSecondsAgo)))}
-        </span>
-        {Number(expiresAt) > 0 && (
-          <span>{t.expires(formatDate(Number(expiresAt) * 1000, language.value))}</span>
-        )}
+    <span class="details">
+      {passkey.canDownload === false && <b>{t.seedOnly}</b>}
+      {maxPeers && <b>{t.peerLimitOf(formatNumber(maxPeers))}</b>}
+      <span>↑ {formatBytes(up, language.value)}</span>
+      <span>↓ {formatBytes(down, language.value)}</span>
+      {down > 0 && <span>{`${messages.value.columns.ratio} ${formatRatio(up / down, language.value)}`}</span>}
+      {peers && <span>{`${t.peers}: ${formatNumber(peers)}`}</span>}
+      <span>
+        {seenSecondsAgo === undefined ? t.neverUsed : t.ago(formatDuration(Number(seenSecondsAgo)))}
       </span>
-      <ConfirmButton
-        icon="remove"
-        name={t.revoke}
-        question={t.revokeQuestion(name!)}
-        text={t.revokeText}
-        onConfirm={onRevoke}
-      />
-    </li>
+      {expiresAt && <span>{t.expires(formatDate(Number(expiresAt) * 1000, language.value))}</span>}
+      {passkey.imported && <span>{t.imported}</span>}
+      {infoHash && <span class="swarm-hash">{t.onlyFor(base64ToHex(infoHash))}</span>}
+    </span>
   )
 }

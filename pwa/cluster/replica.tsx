@@ -1,5 +1,7 @@
 // One replica's configuration and actions, including fault injection.
 
+import { computed } from '@preact/signals'
+import type { ReplicaFault } from '@skep/wire/tracker/health.ts'
 import type { ComponentChild } from 'preact'
 import { useRef, useState } from 'preact/hooks'
 import { ConfirmButton } from '../components/confirm-button.tsx'
@@ -7,73 +9,143 @@ import { Icon } from '../components/icon.tsx'
 import type { Instance } from '../model/cluster.ts'
 import { formatBytes, formatDuration } from '../model/format.ts'
 import { language, messages } from '../state/preferences.ts'
+import { agent } from '../state/store.ts'
+import { Permitted, RoleHint, Warning } from './controls.tsx'
 import { OutageWarning } from './health.tsx'
-import { InjectFault } from './inject-fault.tsx'
+import { describeInjectedFaults, InjectFault } from './inject-fault.tsx'
 import { ReplicaConfigForm } from './setup.tsx'
-import { callClusterApi, reportOutcome } from './state/api.ts'
+import { changeCluster, reportOutcome } from './state/api.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
-import { instances } from './state/watch.ts'
+import { connection, gatewayName, instances } from './state/watch.ts'
+
+/** The replicas, without their last states while the page has no connection. */
+export const shownInstances = computed(() =>
+  instances.value.map((one): Instance => {
+    if (connection.value === 'live') return one
+    const isSick =
+      connection.value === 'lost' && !agent.value && one.isAddressable && one.name === gatewayName.value
+    return { ...one, isSick, role: isSick ? 'disconnected' : 'unknown', status: null, observed: {} }
+  }),
+)
+
+/** Returns what is wrong with a replica, apart from its role. */
+export function problemsOf({ name, status, observed }: Instance): string[] {
+  const { problems } = clusterMessages.value.health
+  const { reachable, fault, diskFailing, draining } = observed
+  const kinds = [
+    fault as ReplicaFault | undefined,
+    diskFailing && 'disk_failing',
+    draining && 'draining',
+  ] as const
+  return [
+    ...describeInjectedFaults(status?.injectedFaults ?? []),
+    ...kinds.flatMap((kind) => (reachable && kind ? (problems[kind]?.(name) ?? kind) : [])),
+  ]
+}
+
+/** Returns the rows of a replica's card. */
+export function measurementsOf({
+  status,
+  lastContactSeconds,
+  lag,
+  commitMs,
+  term,
+  diskBytes,
+  version,
+}: Instance) {
+  const t = clusterMessages.value
+  return {
+    [t.responses]: status && t.perSecond(formatNumber(Number(status.load?.responsesPerSecond ?? 0))),
+    [t.commitTime]: status && commitMs !== null && `${formatNumber(commitMs, 1)} ms`,
+    [t.lag]: lag !== null && t.entries(formatNumber(lag)),
+    [t.lastHeartbeat]: lastContactSeconds !== null && t.ago(`${formatNumber(lastContactSeconds, 1)} s`),
+    [t.term]: term,
+    [t.disk]: diskBytes !== null && formatBytes(diskBytes, language.value),
+    [messages.value.version]: version,
+  }
+}
 
 export function Replica({ name }: { name: string }) {
   const t = clusterMessages.value
-  const current = instances.value.find((instance) => instance.name === name)
+  const current = shownInstances.value.find((one) => one.name === name && one.isAddressable)
   /** The last successful status, so that one missed poll does not unmount a form that is being edited. */
   const lastKnown = useRef<Instance | undefined>(undefined)
   if (current?.status) lastKnown.current = current
   const instance = lastKnown.current
-  const status = instance?.status ?? null
+  const { notReady = '', warnings = [] } = current?.status ?? {}
+  const problems = current
+    ? [...problemsOf(current), current.role === 'stopped' ? '' : notReady, ...warnings]
+    : []
   return (
     <article class="replica" aria-labelledby="replica">
-      <h2 id="replica">
-        <bdi>{name}</bdi>
-      </h2>
-      <p class="details" role="status">
-        {t.roles[current?.role ?? 'lost']}
-      </p>
-      {[instance?.role === 'stopped' ? '' : (status?.notReady ?? ''), ...(status?.warnings ?? [])]
-        .filter((text) => text !== '')
-        .map((text) => (
-          <p key={text} class="note">
-            {text}
-          </p>
-        ))}
-      {status !== null && instance?.role === 'stopped' ? (
-        <>
+      <div class={current?.isSick ? 'title-bar sick' : 'title-bar'}>
+        <a class="icon-button back" href="#/cluster/replicas" aria-label={messages.value.back}>
+          <Icon name="back" />
+        </a>
+        <h2 id="replica">
+          <bdi>{name}</bdi>
+        </h2>
+        <span class="role" role="status">
+          {t.roles[current?.role ?? 'unknown']}
+        </span>
+      </div>
+      {[...new Set(problems)].map((text) => text && <Warning key={text}>{text}</Warning>)}
+      {current && !current.status && connection.value === 'live' && (
+        <p class="hint">{t.noStatusFrom(name)}</p>
+      )}
+      <RoleHint method="Stop" />
+      {instance?.role === 'stopped' ? (
+        <Permitted method="Start">
           <div class="actions">
             <button
               type="button"
               class="primary"
-              onClick={() => reportOutcome(callClusterApi('Start', {}, name), t.started(name))}
+              onClick={() => reportOutcome(changeCluster('Start', {}, name), t.started(name))}
             >
               <Icon name="resume" /> {t.start}
             </button>
           </div>
           <ReplicaConfigForm name={name} number={instance.number} />
-        </>
-      ) : status === null || instance?.role === 'starting' ? null : (
-        <>
-          <div class="actions">
-            {instance?.role === 'leader' && instances.value.length > 1 ? (
-              <button
-                type="button"
-                onClick={() =>
-                  reportOutcome(callClusterApi('TransferLeadership', {}, name), t.leadershipTransferred(name))
-                }
-              >
-                <Icon name="share" /> {t.transferLeadership}
-              </button>
-            ) : null}
-            <InjectFault name={name} />
-            <StopReplicaButton name={name} />
-          </div>
-          <Configuration name={name} />
-        </>
+        </Permitted>
+      ) : (
+        current?.status?.raft && (
+          <>
+            <Actions {...current} />
+            <Configuration {...current} />
+          </>
+        )
       )}
     </article>
   )
 }
 
-function StopReplicaButton({ name }: { name: string }) {
+function Actions(instance: Instance) {
+  const t = clusterMessages.value
+  const { name, role, status } = instance
+  const transfer = () =>
+    reportOutcome(changeCluster('TransferLeadership', {}, name), t.leadershipTransferred(name))
+  return (
+    <>
+      <div class="actions">
+        {role === 'leader' && status?.raft?.members?.some(({ voter, self }) => voter && !self) && (
+          <Permitted method="TransferLeadership">
+            <button type="button" onClick={transfer}>
+              <Icon name="share" /> {t.transferLeadership}
+            </button>
+          </Permitted>
+        )}
+        <Permitted method="InjectFault">{!status?.faultsDisabled && <InjectFault {...instance} />}</Permitted>
+        <Permitted method="Stop">
+          <StopReplicaButton {...instance} />
+        </Permitted>
+      </div>
+      {status?.faultsDisabled && <p class="hint">{t.faultsDisabled}</p>}
+    </>
+  )
+}
+
+function StopReplicaButton(instance: Instance) {
+  const { name } = instance
   const t = clusterMessages.value
   const [keepControl, setKeepControl] = useState(true)
   return (
@@ -82,9 +154,9 @@ function StopReplicaButton({ name }: { name: string }) {
       name={t.stop}
       question={t.stopQuestion(name)}
       text={t.stopText}
-      onConfirm={() => reportOutcome(callClusterApi('Stop', { keepControl }, name), t.stopped(name))}
+      onConfirm={() => reportOutcome(changeCluster('Stop', { keepControl }, name), t.stopped(name))}
     >
-      <OutageWarning name={name} />
+      <OutageWarning {...instance} />
       {[true, false].map((each) => (
         <label key={String(each)} class="switch">
           <input
@@ -100,11 +172,9 @@ function StopReplicaButton({ name }: { name: string }) {
   )
 }
 
-function Configuration({ name }: { name: string }) {
+function Configuration(instance: Instance) {
   const t = clusterMessages.value
-  const instance = instances.value.find((instance) => instance.name === name)
-  const status = instance?.status
-  if (!instance || !status) return null
+  const status = instance.status!
   return (
     <Facts
       rows={{
@@ -113,7 +183,7 @@ function Configuration({ name }: { name: string }) {
         [t.udpPort]: status.udpPort,
         [t.httpPort]: status.httpPort,
         [t.uptime]: formatDuration(Number(status.uptimeSeconds ?? 0)),
-        [messages.value.version]: instance.version,
+        ...measurementsOf(instance),
         [t.torrents]: formatNumber(Number(status.table?.torrents ?? 0)),
         [t.peers]: formatNumber(Number(status.table?.peers ?? 0)),
         [t.freeSpace]: formatBytes(Number(status.disk?.freeBytes ?? 0), language.value),

@@ -1,15 +1,14 @@
 // The ring of a sharded deployment: each shard's arcs, leader and load, and the migrations in progress. The
-// table has everything that the drawing shows. It loads lazily, and only if there are several shards.
+// table has everything that the drawing shows.
 
 import type { ListShardsResponseJson, ShardJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { SLOT_COUNT } from '@skep/wire/tracker/health.ts'
 import { ringEn } from '../locales/ring-en.ts'
 import { ringEs } from '../locales/ring-es.ts'
 import { language } from '../state/preferences.ts'
 import { formatNumber } from './state/language.ts'
 import { shardList } from './state/watch.ts'
 import './ring.css'
-
-const SLOT_COUNT = 1024
 
 function ringMessages() {
   return language.value === 'es' ? ringEs : ringEn

@@ -4,19 +4,20 @@ import { useState } from 'preact/hooks'
 import { TextInput } from '../components/forms/text-input.tsx'
 import { currentPairedAgent } from '../state/paired-agent.ts'
 import { messages } from '../state/preferences.ts'
-import { signInToCluster } from './entry.ts'
 import { Cluster } from './screen.tsx'
 import { clusterMessages } from './state/language.ts'
-import { tokenRejected } from './state/watch.ts'
+import { gatewayError } from './state/watch.ts'
 
-export function ClusterSignIn() {
+export function ClusterSignIn({ onToken }: { onToken: (token: string) => unknown }) {
   const [token, setToken] = useState('')
   const t = clusterMessages.value
-  if (currentPairedAgent.value !== null && !tokenRejected.value) return <Cluster />
+  const { code, message } = gatewayError.value ?? {}
+  const rejection = code === 'unauthenticated' ? t.invalidToken : code === 'permission_denied' && message
+  if (currentPairedAgent.value !== null && !rejection) return <Cluster />
   const submit = (event: Event): void => {
     event.preventDefault()
-    tokenRejected.value = false
-    void signInToCluster(token.trim())
+    gatewayError.value = null
+    onToken(token.trim())
   }
   return (
     <form class="add" aria-labelledby="title" onSubmit={submit}>
@@ -28,7 +29,7 @@ export function ClusterSignIn() {
         <TextInput value={token} required aria-describedby="problem" onText={setToken} />
       </label>
       <p id="problem" class="problem" role="alert">
-        {tokenRejected.value ? t.invalidToken : ''}
+        {rejection}
       </p>
       <button type="submit" class="primary">
         {messages.value.connect}

@@ -2,17 +2,23 @@
 
 import { clientNameOf, formatPeerId } from '@skep/wire/bittorrent/peer-id.ts'
 import { useEffect, useState } from 'preact/hooks'
+import { ConfirmButton } from '../components/confirm-button.tsx'
+import { CopyButton } from '../components/copy-button.tsx'
 import { Icon } from '../components/icon.tsx'
 import { formatBytes } from '../model/format.ts'
-import { hexToBase64, type ListedSwarm, nameSwarms } from '../model/swarms.ts'
+import { base64ToHex, hexToBase64, type ListedSwarm, nameSwarms, swarmHashesOf } from '../model/swarms.ts'
 import { language, messages } from '../state/preferences.ts'
 import { allTorrents } from '../state/store.ts'
 import { isWideScreen } from '../state/wide-screen.ts'
+import { Permitted, usePages, Warning } from './controls.tsx'
 import { DataTable } from './data-table.tsx'
-import { type SwarmPeer, watchSwarm } from './state/api.ts'
+import { HealthSummary } from './health.tsx'
+import { changeAccess, fetchAccessPage } from './state/access.ts'
+import { reportOutcome, type SwarmPeer, watchSwarm } from './state/api.ts'
 import { clusterMessages } from './state/language.ts'
-import { pollWhileVisible } from './state/watch.ts'
-import { Pager, SwarmFacts } from './swarms.tsx'
+import { pollWhileVisible, usePolled } from './state/poll.ts'
+import { clusterStatus, connection } from './state/watch.ts'
+import { SwarmFacts } from './swarms.tsx'
 
 const PAGE_SIZE = 50
 /** Delay before reopening an ended stream, in milliseconds. */
@@ -26,10 +32,11 @@ type SwarmPage = {
 
 export function Swarm({ infoHash }: { infoHash: string }) {
   const t = clusterMessages.value
-  const [from, setFrom] = useState(0)
+  const [from, pager] = usePages<number>(0, infoHash)
   const { seen, problem } = useSwarm(infoHash, from)
   const { swarm, peers, total } = seen ?? { swarm: null, peers: [], total: 0 }
   const [named] = nameSwarms(swarm ? [swarm] : [], allTorrents())
+  const isLoading = seen === null && problem === '' && connection.value !== 'lost'
   return (
     <article class="cluster swarm" aria-labelledby="title">
       <div class="title-bar">
@@ -40,24 +47,52 @@ export function Swarm({ infoHash }: { infoHash: string }) {
           <bdi>{named?.name || infoHash}</bdi>
         </h1>
       </div>
+      <HealthSummary />
       {problem === '' ? null : <p class="note problem">{problem}</p>}
-      <p class="details" role="status" aria-busy={seen === null}>
-        {seen === null ? (
-          messages.value.connecting
-        ) : named === undefined ? (
-          t.noSwarm
-        ) : (
-          <SwarmFacts swarm={named} />
-        )}
+      <p class="details" role="status" aria-busy={isLoading}>
+        {isLoading ? messages.value.connecting : named ? <SwarmFacts swarm={named} /> : seen && t.noSwarm}
       </p>
+      <Actions infoHash={infoHash} swarm={swarm} />
       {peers.length > 0 && <Peers peers={peers} />}
-      {total <= PAGE_SIZE ? null : (
-        <Pager
-          onPrevious={from === 0 ? null : () => setFrom(from - PAGE_SIZE)}
-          onNext={from + PAGE_SIZE >= total ? null : () => setFrom(from + PAGE_SIZE)}
-        />
-      )}
+      {pager(from + PAGE_SIZE < total ? from + PAGE_SIZE : 0)}
     </article>
+  )
+}
+
+function Actions({ infoHash, swarm }: { infoHash: string; swarm: ListedSwarm | null }) {
+  const t = clusterMessages.value
+  const { value: denied } = usePolled(() => fetchAccessPage('deny', infoHash), [infoHash])
+  const isBlocked = denied?.active && denied.entries.includes(infoHash)
+  const change = (operation: 'ADD' | 'REMOVE', outcome: string): void => {
+    // A hybrid torrent has two swarms.
+    const ofAgent = allTorrents()
+      .map(swarmHashesOf)
+      .find((hashes) => hashes.includes(infoHash))
+    const registered = swarm?.hybridInfoHashV1 ? [base64ToHex(swarm.hybridInfoHashV1)] : []
+    reportOutcome(changeAccess('deny', operation, ofAgent ?? [infoHash, ...registered]), outcome)
+  }
+  return (
+    <>
+      {isBlocked && <Warning>{t.isBlocked}</Warning>}
+      <div class="actions">
+        <CopyButton text={infoHash} name={t.copyInfoHash} />
+        <Permitted method="ChangeAccess">
+          {isBlocked ? (
+            <button type="button" onClick={() => change('REMOVE', t.entryRemoved)}>
+              {t.unblock}
+            </button>
+          ) : (
+            <ConfirmButton
+              icon="close"
+              name={t.block}
+              question={t.blockQuestion}
+              text={t.blockText}
+              onConfirm={() => change('ADD', t.entryAdded)}
+            />
+          )}
+        </Permitted>
+      </div>
+    </>
   )
 }
 
@@ -134,7 +169,11 @@ function Peers({ peers }: { peers: readonly SwarmPeer[] }) {
 function useSwarm(infoHash: string, from: number) {
   const [seen, setSeen] = useState<SwarmPage | null>(null)
   const [problem, setProblem] = useState('')
+  const isLost = connection.value === 'lost'
+  // A stream stays silent if its replica is frozen or cut off, so it is opened again when that may be so.
+  const source = `${clusterStatus.value.name} ${clusterStatus.value.state}`
   useEffect(() => {
+    if (isLost) return setSeen(null)
     const watch = async (signal: AbortSignal): Promise<void> => {
       const request = {
         infoHashes: [hexToBase64(infoHash)],
@@ -156,6 +195,6 @@ function useSwarm(infoHash: string, from: number) {
       }
     }
     return pollWhileVisible(RECONNECT_DELAY_MS, watch)
-  }, [infoHash, from])
-  return { seen, problem }
+  }, [infoHash, from, isLost, source])
+  return { seen: problem ? null : seen, problem: isLost ? '' : problem }
 }

@@ -1,8 +1,9 @@
 // A paginated list of the cluster's swarms, sorted and filtered by the server. The search also finds the
 // names that only the paired agent knows.
 
+import { readInfoHashes } from '@skep/wire/bittorrent/info-hash.ts'
 import { nameMatcher } from '@skep/wire/search.ts'
-import { useEffect, useState } from 'preact/hooks'
+import { useState } from 'preact/hooks'
 import { Search } from '../components/search-field.tsx'
 import { Select } from '../components/select.tsx'
 import { formatBytes } from '../model/format.ts'
@@ -11,16 +12,16 @@ import { hexToBase64, matchesOnTracker, type NamedSwarm, nameSwarms, swarmHashes
 import { language, messages } from '../state/preferences.ts'
 import { allTorrents } from '../state/store.ts'
 import { isWideScreen } from '../state/wide-screen.ts'
+import { PollState, usePages } from './controls.tsx'
 import { DataTable } from './data-table.tsx'
 import { findSwarms, type ListedSwarms, listSwarms } from './state/api.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
-import { pollWhileVisible } from './state/watch.ts'
+import { usePolled } from './state/poll.ts'
+import { connection, gatewayName } from './state/watch.ts'
 
 const PAGE_SIZE = 50
 /** The limit of one WatchSwarms call. */
 const MAX_LOOKED_UP_SWARMS = 100
-/** Refresh interval in milliseconds. */
-const REFRESH_INTERVAL_MS = 2000
 const SORT_ORDERS = {
   largest: 'ORDER_UNSPECIFIED',
   seeders: 'ORDER_SEEDERS',
@@ -43,83 +44,38 @@ export function Swarms() {
   const t = clusterMessages.value
   const [order, setOrder] = useState<Order>('largest')
   const [filter, setFilter] = useState('')
-  /** Stack of page tokens, ending with that of the current page. */
-  const [pages, setPages] = useState<readonly string[]>([''])
-  const { found, problem } = useSwarmPage(order, filter, pages.at(-1)!)
-  const fromFirstPage = (change: () => void): void => {
-    setPages([''])
-    change()
-  }
+  const [pageToken, pager] = usePages<string>('', `${order} ${filter}`)
+  const isLost = connection.value === 'lost'
+  const page = usePolled(
+    () => fetchSwarmPage(order, filter, pageToken),
+    [order, filter, pageToken, isLost, gatewayName.value],
+  )
+  const found = !isLost && !page.error && page.value
   return (
     <>
       <search class="toolbar">
-        <Search value={filter} maxLength={60} onText={(text) => fromFirstPage(() => setFilter(text))} />
-        <Select
-          name={t.sortBy}
-          value={order}
-          choices={t.orders}
-          onChange={(chosen) => fromFirstPage(() => setOrder(chosen))}
-        />
+        <Search value={filter} placeholder={t.swarmSearch} onText={setFilter} />
+        <Select name={t.sortBy} value={order} choices={t.orders} onChange={setOrder} />
       </search>
-      {problem === '' ? null : <p class="note problem">{problem}</p>}
-      {found === null ? (
-        <p class="placeholder" aria-busy="true">
-          {problem === '' ? messages.value.connecting : ''}
-        </p>
-      ) : (
-        <SwarmListPage found={found} order={order} filtered={filter !== ''} />
-      )}
-      {found === null || (pages.length === 1 && found.nextPageToken === '') ? null : (
-        <Pager
-          onPrevious={pages.length === 1 ? null : () => setPages(pages.slice(0, -1))}
-          onNext={found.nextPageToken === '' ? null : () => setPages([...pages, found.nextPageToken])}
-        />
-      )}
+      <PollState {...page} />
+      {found && <SwarmListPage found={found} order={order} filtered={filter !== ''} />}
+      {found && pager(found.nextPageToken)}
     </>
   )
-}
-
-/** Previous and next buttons. A null handler disables its button. */
-export function Pager({
-  onPrevious,
-  onNext,
-}: {
-  onPrevious: (() => void) | null
-  onNext: (() => void) | null
-}) {
-  const t = clusterMessages.value
-  return (
-    <div class="actions">
-      <button type="button" disabled={onPrevious === null} onClick={() => onPrevious?.()}>
-        {t.previous}
-      </button>
-      <button type="button" disabled={onNext === null} onClick={() => onNext?.()}>
-        {t.next}
-      </button>
-    </div>
-  )
-}
-
-/** Polls one page of the list. The previous result stays visible until a new one arrives. */
-function useSwarmPage(order: Order, filter: string, pageToken: string) {
-  const [found, setFound] = useState<SwarmPage | null>(null)
-  const [problem, setProblem] = useState('')
-  useEffect(
-    () =>
-      pollWhileVisible(REFRESH_INTERVAL_MS, async (signal) => {
-        const result = await fetchSwarmPage(order, filter, pageToken).catch((error: Error) => error)
-        if (signal.aborted) return
-        setProblem(result instanceof Error ? result.message : '')
-        if (!(result instanceof Error)) setFound(result)
-      }),
-    [order, filter, pageToken],
-  )
-  return { found, problem }
 }
 
 /** The first page also has the swarms that match only by the agent's names. */
 async function fetchSwarmPage(order: Order, filter: string, pageToken: string): Promise<SwarmPage> {
   const text = filter.trim().toLowerCase()
+  const linked = readInfoHashes(text)
+  if (text.startsWith('magnet:') && linked.length === 0)
+    throw new Error(clusterMessages.value.invalidInfoHash(filter))
+  if (linked.length > 0) {
+    const swarms = await findSwarms(linked.map(hexToBase64))
+    // A name of 32 letters looks like a hash in base32.
+    if (swarms.length > 0 || text.length > 32)
+      return { swarms, totalCount: swarms.length, nextPageToken: '', isIncomplete: false }
+  }
   const matches = nameMatcher(text)
   const hashes = allTorrents()
     .filter(({ name }) => text !== '' && matches(name))

@@ -35,7 +35,9 @@ export function ConfirmButton({ icon, name, iconLabel, question, text, children,
           <p>{text}</p>
           {children}
           <div class="actions">
-            <button type="submit">{messages.value.cancel}</button>
+            <button type="button" onClick={() => dialog.current?.close()}>
+              {messages.value.cancel}
+            </button>
             <button type="submit" class="danger" onClick={onConfirm}>
               {name}
             </button>

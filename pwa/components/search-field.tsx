@@ -4,7 +4,7 @@ import { messages } from '../state/preferences.ts'
 import { changeSelection, selection } from '../state/store.ts'
 import { Icon } from './icon.tsx'
 
-type Props = { value: string; onText(text: string): void; maxLength?: number; title?: string }
+type Props = { value: string; onText(text: string): void; placeholder?: string; title?: string }
 
 export function Search({ onText, ...attributes }: Props) {
   return (

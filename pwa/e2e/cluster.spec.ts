@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { expect, type Page } from '@playwright/test'
 import { freePort, freePorts } from '@skep/testing/harness/ports.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
-import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
+import { callControl, startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { assertNoCoveredControls, checkAccessibility, checkCurrentScreen } from './support/accessibility.ts'
 import { type Agent, startCluster } from './support/agent.ts'
@@ -53,6 +53,11 @@ async function confirmAction(page: Page, action: string, choice: string): Promis
   await dialog.getByLabel(choice).check()
   await assertNoCoveredControls(page, action)
   await dialog.getByRole('button', { name: action }).click()
+}
+
+async function openOnlyReplica(page: Page): Promise<void> {
+  await page.getByRole('link', { name: 'Replicas' }).click()
+  await page.getByRole('list', { name: 'Replicas' }).getByRole('link').click()
 }
 
 /** Publishes a new file. Returns its decoded magnet link, or the error while the agent restarts. */
@@ -163,12 +168,13 @@ test('a tracker without an agent shows its cluster only with a valid token, and 
   await expect(page.getByText('Invalid token.')).toBeVisible()
   await enter(token)
   await expect(page.getByText(/is the only replica/)).toBeVisible()
-  // The reader role may only view, so the tracker rejects the action.
+  // The reader role may only view, so the action is disabled.
   await page.getByRole('link', { name: 'Replicas' }).click()
   await page.getByRole('list', { name: 'Replicas' }).getByRole('link').click()
-  await page.getByRole('button', { name: 'Stop' }).click()
-  await page.getByRole('dialog').getByRole('button', { name: 'Stop' }).click()
-  await expect(page.getByText(/role.*admin|admin.*role/)).toBeVisible()
+  await expect(page.getByRole('button', { name: 'Stop' })).toBeDisabled()
+  await expect(page.getByText(/role of your token/)).toBeVisible()
+  await expect(page.getByText(/start the replica with --allow-faults/)).toBeVisible()
+  await expect(callControl(`127.0.0.1:${http}`, token, 'Stop', {})).rejects.toThrow(/admin role/)
   const address = `http://127.0.0.1:${http}/app`
   // The link of `skep open` signs in, and its token leaves the address bar.
   const linked = await testbed.openPage(`${address}#token=${token.trim()}`, PHONE)
@@ -178,7 +184,7 @@ test('a tracker without an agent shows its cluster only with a valid token, and 
     await fresh.getByLabel('Token').fill(token)
     await fresh.getByRole('button', { name: 'Connect' }).click()
     await expect(fresh.getByText(/is the only replica/)).toBeVisible()
-    return ['#/cluster', '#/cluster/swarms', '#/cluster/configuration']
+    return ['#/cluster', '#/cluster/swarms', '#/cluster/passkeys', '#/cluster/configuration']
   })
 })
 
@@ -212,7 +218,7 @@ test('stops, reconfigures, restarts and freezes a replica, and shows its swarms 
     await fresh.getByRole('link', { name: 'Cluster' }).click()
     await fresh.getByRole('link', { name: 'Replicas' }).click()
     await expect(fresh.getByRole('link', { name })).toBeVisible()
-    return [`#/cluster/configuration/${name}`]
+    return [`#/cluster/replicas/${name}`]
   })
   await page.getByRole('button', { name: 'Start' }).click()
   await expect(role('Follower')).toBeVisible()
@@ -250,14 +256,15 @@ test('after a plain skep start, manages passkeys, labels a hybrid torrent and fr
   await page.getByRole('link', { name: 'Cluster' }).click()
   await page.getByRole('link', { name: 'Swarms' }).click()
   for (const version of [1, 2]) await expect(page.getByText(`Hybrid, v${version} hash`)).toBeVisible()
-  await page.getByRole('link', { name: 'Configuration' }).click()
+  await page.getByRole('link', { name: 'Passkeys' }).click()
   await page.getByLabel('User name for a new passkey').fill('ada')
   await page.keyboard.press('Enter')
   await expect(page.getByText(/\/t\/[\w-]+\/announce/)).toBeVisible()
   await page.getByRole('button', { name: 'Revoke' }).click()
-  await page.getByRole('dialog').getByRole('button', { name: 'Revoke' }).click()
+  await page.getByRole('dialog').last().getByRole('button', { name: 'Revoke' }).click()
   await expect(page.getByText('Passkey of ada revoked')).toBeVisible()
   await expect(page.getByRole('list', { name: 'Passkeys' }).getByRole('listitem')).toHaveCount(0)
+  await openOnlyReplica(page)
   await page.getByRole('button', { name: 'Inject a fault' }).click()
   const dialog = page.getByRole('dialog')
   await expect(dialog.getByLabel('Network partition')).toHaveCount(0)
@@ -265,7 +272,7 @@ test('after a plain skep start, manages passkeys, labels a hybrid torrent and fr
   await dialog.getByRole('button', { name: 'Inject a fault' }).click()
   await expect(page.getByText(/^Fault injected into/)).toBeVisible()
   await expect(page.getByText(/is the only replica/)).toBeHidden()
-  await expect(page.getByRole('navigation', { name: 'Replicas' })).toContainText('Unreachable')
+  await expect(page.getByRole('article')).toContainText(/Frozen.*Injected freeze, \d+ s left/)
 })
 
 test('names and finds the swarms of torrents that only the agent knows', async ({ testbed }) => {
@@ -275,7 +282,7 @@ test('names and finds the swarms of torrents that only the agent knows', async (
   const infoHash = await addSeries(client)
   const page = await testbed.openPage(agent.url, DESKTOP, { bypassCSP: true })
   await page.getByRole('link', { name: 'Cluster' }).click()
-  await page.getByRole('link', { name: 'Configuration' }).click()
+  await openOnlyReplica(page)
   const http = Number(await page.getByText('HTTP port').locator('+ dd').textContent())
   for (const hash of [infoHash, INFO_HASH]) await announce(http, 7001, hash)
   await page.getByRole('link', { name: 'Swarms' }).click()
@@ -303,13 +310,15 @@ test("names the user of a swarm's peer", async ({ testbed }) => {
   const { agent } = await startCluster(testbed, { SKEP_PASSKEYS: 'optional' }, 1)
   const page = await testbed.openPage(agent.url, DESKTOP)
   await page.getByRole('link', { name: 'Cluster' }).click()
-  await page.getByRole('link', { name: 'Configuration' }).click()
+  await openOnlyReplica(page)
   const http = Number(await page.getByText('HTTP port').locator('+ dd').textContent())
+  await page.getByRole('link', { name: 'Passkeys' }).click()
   await page.getByLabel('User name for a new passkey').fill('ada')
   await page.keyboard.press('Enter')
   const pathPattern = /\/t\/[\w-]+\/announce/
   const [path] = pathPattern.exec((await page.getByText(pathPattern).textContent())!)!
   await announce(http, 7001, INFO_HASH, '-qB5140-', path)
+  await page.keyboard.press('Escape')
   await page.getByRole('link', { name: 'Swarms' }).click()
   await page.getByRole('table', { name: 'Swarms' }).getByRole('link').click()
   await expect(page.getByRole('row', { name: '127.0.0.1:7001' })).toContainText('ada')
@@ -321,7 +330,7 @@ test('shows a stopped single replica, and new links name its new ports', async (
   const { agent } = await startCluster(testbed, {}, 1)
   const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('link', { name: 'Cluster' }).click()
-  await page.getByRole('link', { name: 'Configuration' }).click()
+  await openOnlyReplica(page)
   await confirmAction(page, 'Stop', 'Standby: you can start it again here')
   const id = page.getByRole('textbox', { name: /^ID/ })
   await id.waitFor()

@@ -40,6 +40,7 @@ test('shows the slots and the leader of each shard', async ({ testbed }) => {
   await page.getByRole('link', { name: 'Overview' }).click()
   await expect(page.locator('.peers strong')).toHaveText('16')
   await expect(page.locator('.clients li')).toHaveText(['Deluge 25%', 'Others 75%'])
+  await expect(page.locator('.fill strong')).toHaveText(/\d%$/)
   await checkAccessibility(
     testbed,
     address,

@@ -142,7 +142,11 @@ const SCREENS = {
   devices: '#/settings/devices',
   cluster: '#/cluster',
   replicas: '#/cluster/replicas',
-  replica: '#/cluster/configuration',
+  replica: '#/cluster/replicas/r0',
+  passkeys: '#/cluster/passkeys',
+  access: '#/cluster/access',
+  events: '#/cluster/events',
+  configuration: '#/cluster/configuration',
   swarms: '#/cluster/swarms',
   swarm: '#/cluster/swarms/',
 } as const
@@ -211,8 +215,8 @@ const DETAILS: Record<string, readonly [Screen, (page: Page) => Promise<unknown>
   'remove-category': ['folders', (page) => click(page, 'Remove category')],
   stop: ['replica', (page) => click(page, 'Stop')],
   fault: ['replica', (page) => click(page, 'Inject a fault')],
-  passkeys: [
-    'replica',
+  passkey: [
+    'passkeys',
     async (page) => {
       await page.getByLabel('User name for a new passkey').fill(`user-${page.viewportSize()!.width}`)
       await page.keyboard.press('Enter')

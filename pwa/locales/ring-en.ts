@@ -1,4 +1,4 @@
-// English messages of the ring of shards, which load together with it.
+// English messages of the ring of shards.
 
 export const ringEn = {
   title: 'Shards',

@@ -2,7 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Instance, instancesFromStatuses, memberNameAtEndpoint, type Status } from './cluster.ts'
+import {
+  type Instance,
+  instancesFromStatuses,
+  memberNameAtEndpoint,
+  type Status,
+  withPageHost,
+} from './cluster.ts'
 import { type ClusterEvent, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from './elections.ts'
 
 function makeMember(i: number, more: object = {}) {
@@ -11,6 +17,8 @@ function makeMember(i: number, more: object = {}) {
     name: `r${i}`,
     number: i + 1,
     voter: true,
+    reachable: true,
+    serving: true,
     ...more,
   }
 }
@@ -28,7 +36,7 @@ test('marks an unresponsive replica as lost and takes lag from the leader', () =
       role: 'ROLE_LEADER',
       term: '7',
       members: [
-        makeMember(2, { lag: '12', lastContactMsAgo: 3400 }),
+        makeMember(2, { lag: '12', lastContactMsAgo: 3400, reachable: false }),
         makeMember(0, { lag: '0' }),
         makeMember(1, { self: true }),
       ],
@@ -155,4 +163,10 @@ test('computes the commit time from the latest changes, and keeps it while there
     return instances[0]!.commitMs
   }
   assert.deepEqual([poll(0, 0), poll(4, 1), poll(104, 1.5), poll(104, 1.5)], [null, 250, 5, 5])
+})
+
+test("replaces a URL's loopback host only on a remote page", () => {
+  assert.equal(withPageHost('udp://127.0.0.1:6969/announce', 'nas.lan'), 'udp://nas.lan:6969/announce')
+  assert.equal(withPageHost('http://[::1]:8168/app', 'localhost'), 'http://[::1]:8168/app')
+  assert.equal(withPageHost('http://10.0.0.1:8168/app', 'nas.lan'), 'http://10.0.0.1:8168/app')
 })

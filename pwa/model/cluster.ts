@@ -1,19 +1,42 @@
 // Combines the replicas' status responses into one cluster view. Each replica is the best source for its own
 // state, and only the leader knows replication lag.
 
-import type { MemberJson, StatusResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type {
+  MemberJson,
+  ShardJson,
+  StatusResponseJson,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { type ReplicaState, spareVotersOf } from '@skep/wire/tracker/health.ts'
 
 /** A `Status` response in protobuf JSON: 64-bit integers are strings, and zero values are omitted. */
 export type Status = StatusResponseJson
 
-export type Role = 'starting' | 'stopped' | 'leader' | 'follower' | 'candidate' | 'learner' | 'lost'
+const WORKING_ROLES = ['leader', 'follower', 'learner'] as const
+/** The last two describe the page's own connection. */
+export type Role =
+  | (typeof WORKING_ROLES)[number]
+  | 'starting'
+  | 'stopped'
+  | 'candidate'
+  | 'waiting'
+  | 'isolated'
+  | 'frozen'
+  | 'lost'
+  | 'disconnected'
+  | 'unknown'
 
 export type Instance = {
   readonly name: string
   readonly id: string
   /** The replica's short numeric ID, or 0 if unknown. */
   readonly number: number
+  readonly shard: number
+  /** False if its name is unknown, or if a replica of another shard would get the calls to that name. */
+  readonly isAddressable: boolean
   readonly role: Role
+  readonly isSick: boolean
+  /** Its state according to the cluster, on which the health is based. */
+  readonly observed: ReplicaState
   /** Null if the replica did not respond. */
   readonly status: Status | null
   readonly term: number | null
@@ -27,13 +50,45 @@ export type Instance = {
   readonly diskBytes: number | null
 }
 
+export function shardOf({ shard }: Status): number {
+  return shard?.id ?? 0
+}
+
+/** Returns the replicas of all shards. Without `shards`, only those of the shard `home` are known. */
+export function instancesOfShards(
+  statuses: readonly Status[],
+  shards: readonly ShardJson[] | undefined,
+  home: number,
+  earlier: readonly Instance[],
+): Instance[] {
+  const all = (shards ?? [{ id: home }]).flatMap((listed) => {
+    const { id = 0, replicas } = listed
+    // A stopped replica does not report its shard.
+    const own = statuses.filter((status) =>
+      status.raft
+        ? shardOf(status) === id
+        : (replicas?.some(({ name }) => name === status.name) ?? id === home),
+    )
+    return instancesFromStatuses(
+      new Map(own.map((status) => [status.name!, status])),
+      earlier.filter(({ shard }) => shard === id),
+      listed,
+    )
+  })
+  const byName = Map.groupBy(all, ({ name }) => name)
+  return all.map((one) =>
+    one.shard === home || byName.get(one.name)!.length === 1 ? one : { ...one, isAddressable: false },
+  )
+}
+
 /**
- * Returns the replicas, sorted by number. `statuses` maps names to responses, with null for no response. A
- * stopped replica does not report its number, which is then taken from the `earlier` result.
+ * Returns the replicas of a shard, sorted by name. `statuses` maps names to responses, with null for no
+ * response. A stopped replica does not report its number, which is then taken from the `earlier` result.
  */
 export function instancesFromStatuses(
   statuses: ReadonlyMap<string, Status | null>,
   earlier: readonly Instance[] = [],
+  listed: ShardJson = {},
 ): Instance[] {
   const all = [...statuses.values()].filter((status) => status !== null)
   const running = all.filter(({ state }) => !INACTIVE_STATES.test(state ?? ''))
@@ -41,6 +96,7 @@ export function instancesFromStatuses(
   const views = running.length > 0 ? running : all
   const leader = leaderOf(views)
   const members = new Map<string, MemberJson>()
+  for (const replica of listed.replicas ?? []) members.set(replica.name || replica.address!, replica)
   for (const view of views) for (const member of view.raft?.members ?? []) members.set(member.name!, member)
   for (const member of leader?.raft?.members ?? []) members.set(member.name!, member)
   for (const [name, status] of statuses)
@@ -56,22 +112,19 @@ export function instancesFromStatuses(
         .flatMap(({ raft }) => raft?.members ?? [])
         .filter((other) => other.name === name && !other.self && other.lastContactMsAgo !== undefined)
         .map(({ lastContactMsAgo }) => Number(lastContactMsAgo) / 1000)
+      const observed: ReplicaState = listed.replicas?.find((replica) => replica.name === name) ?? member
+      const role = roleOf(status, observed, status ? status === leader : name === listed.leader)
+      const hasProblem = observed.fault || observed.diskFailing || observed.draining || status?.injectedFaults
       return {
         name,
-        id: member.id!,
+        id: member.id ?? '',
         number: member.number ?? before?.number ?? 0,
+        shard: listed.id ?? 0,
+        isAddressable: Boolean(member.name),
         status,
-        role:
-          // A replica whose Raft thread is frozen still responds, but without a role.
-          status === null || (status.state === 'STATE_WAITING' && status.raft && !status.raft.role)
-            ? 'lost'
-            : INACTIVE_STATES.test(status.state ?? '')
-              ? inactiveRole(status)
-              : !member.voter
-                ? 'learner'
-                : status === leader
-                  ? 'leader'
-                  : roleOf(status),
+        observed,
+        role,
+        isSick: Boolean(hasProblem) || !WORKING_ROLES.some((working) => working === role),
         term: status?.raft?.term === undefined ? null : Number(status.raft.term),
         lastContactSeconds: lastContacts.length === 0 ? null : Math.min(...lastContacts),
         lag: member.lag === undefined ? null : Number(member.lag),
@@ -81,29 +134,43 @@ export function instancesFromStatuses(
         diskBytes: parseOptionalNumber(status?.disk?.logBytes ?? member.diskBytes),
       } satisfies Instance
     })
-    .sort((a, b) => a.number - b.number || a.name.localeCompare(b.name))
+    .sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }))
 }
 
-/** Returns what is still known about a replica when no replica responds. */
-export function asUnreachable(instance: Instance): Instance {
-  return {
-    ...instance,
-    role: 'lost',
-    status: null,
-    lag: null,
-    lastContactSeconds: null,
-  }
+/**
+ * Returns the running replica to ask about the cluster. One on the smaller side of a partition would report
+ * an outage. Of those that serve, `preferred` is taken, because it needs no relay.
+ */
+export function bestInformedOf(statuses: readonly Status[], preferred: string): Status | undefined {
+  const reachOf = ({ raft }: Status): number =>
+    (raft?.role && raft.members?.filter(({ reachable }) => reachable).length) || 0
+  const isServing = ({ state }: Status): number => Number(state === 'STATE_SERVING')
+  return statuses
+    .filter(({ raft }) => raft)
+    .sort(
+      (a, b) =>
+        isServing(b) - isServing(a) ||
+        (isServing(a) ? 0 : reachOf(b) - reachOf(a)) ||
+        Number(b.name === preferred) - Number(a.name === preferred),
+    )[0]
 }
 
-/** Returns the HTTP announce URL for a passkey. `hostname` is used if the replica has no `--public-url`. */
-export function announceUrlWithPasskey(
-  { publicUrls = [], httpsOnly, httpPort }: Status,
-  hostname: string,
-  passkey: string,
-): string {
-  const base = publicUrls.find((url) => /^https?:/.test(url))
-  const host = publicUrls.find((url) => !url.includes('://')) ?? hostname
-  return `${base?.replace(/\/$/, '') ?? `${httpsOnly ? 'https' : 'http'}://${host}:${httpPort}`}/t/${passkey}/announce`
+/** Returns the replicas of a shard that the page knows about, if the others alone could have a quorum. */
+export function visibleMinorityOf(replicas: readonly Instance[]): Instance[] {
+  const statesOf = (some: readonly Instance[]) => some.map(({ observed }) => observed)
+  const visible = replicas.filter(({ role }) => role !== 'lost')
+  return spareVotersOf(statesOf(replicas), statesOf(visible)) < 0 ? [] : visible
+}
+
+export function isLoopback(hostname: string): boolean {
+  return /^(localhost|127\.[\d.]+|\[::1\])$/.test(hostname)
+}
+
+/** A loopback address in a server's URL means the server's machine, which a remote page knows by its host. */
+export function withPageHost(url: string, pageHostname: string): string {
+  return url.replace(/(?<=:\/\/)[^/]+(?=:\d+\/)/, (host) =>
+    isLoopback(host) && !isLoopback(pageHostname) ? pageHostname : host,
+  )
 }
 
 const WILDCARD_HOSTS = ['0.0.0.0', '::']
@@ -125,10 +192,6 @@ export function memberNameAtEndpoint(endpoint: string, views: Iterable<Status | 
 /** States in which a replica does not take part in Raft. */
 const INACTIVE_STATES = /^STATE_(STOPPED|STARTING)$/
 
-function inactiveRole({ state }: Status): Role {
-  return state === 'STATE_STOPPED' ? 'stopped' : 'starting'
-}
-
 /** A partitioned leader may still claim leadership briefly, so use the highest term. */
 function leaderOf(views: readonly Status[]): Status | undefined {
   return views
@@ -140,6 +203,15 @@ function parseOptionalNumber(text: string | undefined): number | null {
   return text === undefined ? null : Number(text)
 }
 
-function roleOf({ raft }: Status): Role {
-  return raft?.role === 'ROLE_FOLLOWER' ? 'follower' : 'candidate'
+/** A replica whose control API the page cannot reach may still serve, so `observed` then decides. */
+function roleOf(status: Status | null, { reachable, serving, voter }: ReplicaState, isLeader: boolean): Role {
+  if (status?.state === 'STATE_STOPPED') return 'stopped'
+  if (status?.state === 'STATE_STARTING') return 'starting'
+  if (status?.raft && !status.raft.role) return 'frozen'
+  // The last status of a replica that has just failed still says that it serves.
+  if (!reachable) return status?.state === 'STATE_WAITING' ? 'isolated' : 'lost'
+  if (!serving) return 'waiting'
+  if (!voter) return 'learner'
+  if (isLeader) return 'leader'
+  return status?.raft?.role?.endsWith('CANDIDATE') ? 'candidate' : 'follower'
 }

@@ -13,6 +13,8 @@ const SAMPLE = {
   requests: { served: 3, rejected: 1 },
   peers: { ipv4: 10 },
   torrents: { seeded: 2 },
+  commits: { batches: 4, waitMs: 20 },
+  fill: 0.25,
   replicaCount: 3,
 }
 
@@ -32,6 +34,8 @@ test('adds up the requests of all replicas, and counts their peers once', () => 
     announces: { parts: { udp: 3, http: 6 }, isPartial: false },
     failures: { parts: { served: 0.875, rejected: 0.125 }, isPartial: false },
     peers: { parts: { ipv4: 10 }, isPartial: false },
+    commitTime: { parts: { mean: 5 }, isPartial: false },
+    fill: { parts: { fullest: 0.25 }, isPartial: false },
     torrents: { parts: { seeded: 2 }, isPartial: false },
   })
 })

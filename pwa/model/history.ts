@@ -8,7 +8,7 @@ import type {
 import { HISTORY_PERIODS, type HistoryPeriod, stepStartOf } from '@skep/wire/tracker/history.ts'
 
 export type Counts = Readonly<Record<string, number>>
-export type Metric = 'announces' | 'peers' | 'torrents' | 'failures'
+export type Metric = 'announces' | 'peers' | 'torrents' | 'failures' | 'commitTime' | 'fill'
 
 /** A metric in one step. */
 export type Point = {
@@ -18,7 +18,10 @@ export type Point = {
   readonly isPartial: boolean
 }
 
-/** `start` is in Unix seconds, `announces` are per second, and `failures` are fractions of all requests. */
+/**
+ * `start` is in Unix seconds, `announces` are per second, and `failures` are fractions of all requests.
+ * `commitTime` is a mean in milliseconds, and `fill` is the used fraction of the fullest shard.
+ */
 export type Step = Record<Metric, Point> & { readonly start: number }
 
 /**
@@ -58,12 +61,19 @@ function mergeSamples(shards: readonly HistorySampleJson[][]): Record<Metric, Po
     parts: serving.length === 0 ? null : sumCounts(serving, field),
     isPartial: serving.length < shardCount,
   })
+  const { batches, waitMs = 0 } = sumCounts(all, 'commits')
+  const fills = serving.flatMap(({ fill }) => (fill === undefined ? [] : Number(fill)))
   return {
     // A replica that started during the step took requests from the others, so all share one duration.
     announces: ofReplicas('announces', Math.max(...all.map(({ seconds = 0 }) => Number(seconds)))),
     failures: ofReplicas('requests', sumOf(Object.values(sumCounts(all, 'requests')))),
     peers: ofShards('peers'),
     torrents: ofShards('torrents'),
+    commitTime: { parts: batches ? { mean: waitMs / batches } : null, isPartial: lacksReplica },
+    fill: {
+      parts: fills.length > 0 ? { fullest: Math.max(...fills) } : null,
+      isPartial: fills.length < shardCount,
+    },
   }
 }
 

@@ -4,13 +4,21 @@
 export const TABS = ['files', 'peers', 'trackers', 'info', 'log', 'options'] as const
 export type Tab = (typeof TABS)[number]
 
-export const CLUSTER_TABS = ['overview', 'replicas', 'swarms', 'configuration'] as const
+export const CLUSTER_TABS = [
+  'overview',
+  'replicas',
+  'swarms',
+  'passkeys',
+  'access',
+  'events',
+  'configuration',
+] as const
 
 export type Route =
   | { readonly screen: 'transfers' | 'speed' | 'publish' | 'agents' }
   /** An unknown `section` shows the first one. */
   | { readonly screen: 'settings'; readonly section: string }
-  /** `selected` is the selected replica's name or swarm's infohash, or empty for the list. */
+  /** `selected` is a replica's name, a swarm's infohash or an access list, or else empty. */
   | { readonly screen: 'cluster'; readonly part: (typeof CLUSTER_TABS)[number]; readonly selected: string }
   /** `prefill` is a magnet link or URL to prefill. */
   | { readonly screen: 'add'; readonly prefill: string }

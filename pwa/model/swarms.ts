@@ -57,7 +57,7 @@ export function matchesOnTracker({ infoHash, publication }: ListedSwarm, text: s
   return base64ToHex(infoHash).startsWith(text) || nameMatcher(text)(publication?.name ?? '')
 }
 
-function base64ToHex(base64: string): string {
+export function base64ToHex(base64: string): string {
   return Array.from(atob(base64), (one) => one.charCodeAt(0).toString(16).padStart(2, '0')).join('')
 }
 

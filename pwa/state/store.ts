@@ -308,3 +308,8 @@ dataSaverEnabled.subscribe(() => {
   subscribe()
   watchCurrentTorrent()
 })
+
+/** Returns the Unix time of the agent's last message, or 0 on a page without an agent. */
+export function lastAgentMessageAtMs(): number {
+  return agentLink?.lastMessageAtMs ?? 0
+}

@@ -28,7 +28,7 @@ const reportSchema = v.object({
   diskBytes: count,
   /** host:port of the control API, or '' if it listens on loopback only. */
   control: text,
-  /** The announce ports, once they are open. Release 0.7.0 sends none. */
+  /** The announce ports, or 0 until they are open. Release 0.7.0 sends none. */
   ports: v.optional(v.object({ udpPort: integer(0, 65_535), httpPort: integer(0, 65_535) })),
   draining: flag,
   /** True while the member serves announces, or its requests wait briefly for a lease. */
@@ -105,7 +105,7 @@ export class MemberReports {
   private readonly sentAtByMember = new Map<number, { localMs: number; senderUs: number }>()
   draining = false
   fault = ''
-  ports: MemberReport['ports']
+  ports: MemberReport['ports'] = { udpPort: 0, httpPort: 0 }
   /** The last time at which this member was seen to hold a lease. */
   servedAtMs = Number.NEGATIVE_INFINITY
   /** The serving state in the last report that was sent. */

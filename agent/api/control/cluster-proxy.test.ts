@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { type TestContext, test } from 'node:test'
+import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { ClusterProxy } from './cluster-proxy.ts'
 
 async function startHttpServer(t: TestContext, listener: RequestListener): Promise<string> {
@@ -32,4 +33,14 @@ test('a call goes to the next replica if the first one is unreachable', async (t
 
 test('a call that one replica has received is not retried on another replica', async (t) => {
   assert.equal(await statusOfProxiedCall(t, await startHttpServer(t, ({ socket }) => socket.destroy())), 504)
+})
+
+test('a failed call makes the next replica preferred only if it names no member', async (t) => {
+  const replicas = [503, 200].map((status) =>
+    startHttpServer(t, (_, response) => response.writeHead(status).end()),
+  )
+  const proxy = new ClusterProxy(await Promise.all(replicas), 'token')
+  const origin = await startHttpServer(t, (request, response) => void proxy.proxyCall(request, response))
+  const call = async (headers = {}) => (await fetch(origin, { method: 'POST', headers })).status
+  assert.deepEqual([await call({ [MEMBER_HEADER]: 'r2' }), await call(), await call()], [503, 503, 200])
 })

@@ -98,7 +98,9 @@ export function readMagnet(link: string): ReadMagnetResult {
   }
 }
 
-/** Returns a link's infohashes in lowercase hex, and its query. It also runs in browsers without `fromHex`. */
+/**
+ * Returns a link's infohashes in lowercase hex, and its query. It also runs in browsers without `fromHex`.
+ */
 export function readMagnetHashes(link: string) {
   const failure = (reason: string) => ({ ok: false, reason }) as const
   if (link.length > MAX_LINK_LENGTH)

@@ -115,7 +115,7 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
       // A single voter is a choice, and not a fault.
       if (
         replicas.filter(({ voter }) => voter).length > 1 &&
-        spareVotersOf(replicas, [...down, ...failing]) < 1
+        spareVotersOf(replicas, replicas.filter(isOutOfService)) < 1
       )
         add('not_fault_tolerant')
     }
@@ -136,6 +136,11 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
       ({ kind }) => !(hasCause && known === 'outage' && OUTAGE_SYMPTOMS.includes(kind)),
     ),
   }
+}
+
+/** True if the replica does not count toward fault tolerance. */
+export function isOutOfService({ serving, diskFailing = false }: ReplicaState): boolean {
+  return !serving || diskFailing
 }
 
 /** True if the replica cannot commit changes in time, although it may have a lease. */

@@ -2,6 +2,7 @@
 // the target replica.
 
 import type { MessageJsonType } from '@bufbuild/protobuf'
+import { signal as createSignal } from '@preact/signals'
 import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type {
   ListSwarmsResponseJson,
@@ -15,9 +16,13 @@ import { currentPairedAgent } from '../../state/paired-agent.ts'
 import { agentUrl } from '../../state/store.ts'
 import { showToast } from '../../state/toast.ts'
 import { clusterMessages } from './language.ts'
+import { changeCount } from './poll.ts'
+import { admitCall, recordResponse, recordTimeout } from './silence.ts'
 
-/** Default call timeout in milliseconds. */
-export const CALL_TIMEOUT_MS = 3000
+/** Default call timeout in milliseconds. It ends just before the third poll after the call. */
+const CALL_TIMEOUT_MS = 2900
+/** Timeout of a change, which waits for a commit, in milliseconds. */
+const CHANGE_TIMEOUT_MS = 15_000
 /** Timeout for listing swarms, in milliseconds. The first listing after startup can be slow. */
 const LIST_TIMEOUT_MS = 15_000
 const CLUSTER_SERVICE_PATH = '/skep.cluster.v1.Cluster/'
@@ -25,6 +30,12 @@ const LIST_SWARMS_PATH = '/skep.tracker.v1.Tracker/ListSwarms'
 const WATCH_SWARMS_PATH = '/skep.tracker.v1.Tracker/WatchSwarms'
 
 type Methods = typeof Cluster.method
+export type Method = Capitalize<keyof Methods>
+
+/** The code of a call to which the page's own server has not responded. */
+export const NO_RESPONSE = 'no_response'
+/** The target of calls that name none. It is empty unless the replica that receives them knows too little. */
+export const defaultMember = createSignal('')
 
 /** A failed call. `code` is a Connect error code such as `permission_denied`. */
 export class CallError extends Error {
@@ -41,8 +52,11 @@ async function postRequest(
   type: string,
   body: BodyInit,
   member: string,
-  signal: AbortSignal = AbortSignal.timeout(CALL_TIMEOUT_MS),
+  signal: AbortSignal,
 ): Promise<Response> {
+  const noResponse = () => new CallError(NO_RESPONSE, clusterMessages.value.noResponse)
+  if (!admitCall()) throw noResponse()
+  const sentAtMs = Date.now()
   const response = await fetch(`${agentUrl()}${path}`, {
     method: 'POST',
     headers: {
@@ -53,10 +67,15 @@ async function postRequest(
     body,
     signal,
   }).catch(() => {
-    throw new CallError('unavailable', clusterMessages.value.notResponding)
+    if (signal.reason?.name === 'TimeoutError') recordTimeout(sentAtMs)
+    throw noResponse()
   })
+  recordResponse()
   if (response.ok) return response
-  const { code = 'unknown', message = response.statusText } = (await response.json().catch(() => ({}))) as {
+  // An error without a code comes from a reverse proxy.
+  const { code = NO_RESPONSE, message = `HTTP ${response.status}` } = (await response
+    .json()
+    .catch(() => ({}))) as {
     code?: string
     message?: string
   }
@@ -67,10 +86,10 @@ async function postRequest(
  * Calls a method of the Cluster service. `member` names the target replica, and empty means any. Rejects with
  * `CallError`, or with the error from reading the response.
  */
-export async function callClusterApi<M extends Capitalize<keyof Methods>>(
+export async function callClusterApi<M extends Method>(
   method: M,
   request: object = {},
-  member = '',
+  member = defaultMember.peek(),
   timeoutMs = CALL_TIMEOUT_MS,
 ): Promise<MessageJsonType<Methods[Uncapitalize<M> & keyof Methods]['output']>> {
   const body = JSON.stringify(request)
@@ -80,10 +99,23 @@ export async function callClusterApi<M extends Capitalize<keyof Methods>>(
   ).json()
 }
 
+/** Like `callClusterApi`, for a call that changes something. It then refreshes what the page shows. */
+export async function changeCluster<M extends Method>(method: M, request: object, member?: string) {
+  try {
+    return await callClusterApi(method, request, member, CHANGE_TIMEOUT_MS)
+  } catch (error) {
+    throw (error as CallError).code === NO_RESPONSE
+      ? new Error(clusterMessages.value.changeUnconfirmed)
+      : error
+  } finally {
+    changeCount.value++
+  }
+}
+
 /** Shows `text` when the promise resolves, or the error message when it rejects. */
-export function reportOutcome(action: Promise<unknown>, text: string): void {
+export function reportOutcome(action: Promise<unknown>, text: string, undo?: () => void): void {
   action.then(
-    () => showToast({ text }),
+    () => showToast({ text, ...(undo && { undo }) }),
     (error: Error) => showToast({ text: error.message }),
   )
 }

@@ -8,7 +8,7 @@ import { callClusterApi } from './api.ts'
  * no member responds.
  */
 export async function memberNameResolver(): Promise<(endpoint: string) => string> {
-  const first = await callClusterApi('Status')
+  const first = await callClusterApi('Status', {}, '')
   const others = (first.raft?.members ?? []).filter(({ name }) => name !== first.name)
   const statuses = await Promise.all(
     others.map(({ name }) => callClusterApi('Status', {}, name).catch(() => null)),

@@ -1,141 +1,181 @@
-// Polls the list of shards, and the status of one shard's replicas, once per second while the cluster screen
-// is visible. Any replica that responds supplies the member list.
+// Polls the list of shards, and the replicas' statuses and events, once per second while the cluster screen
+// is visible. No call waits for another, and the age of a response decides whether it is shown.
 
-import { batch, signal } from '@preact/signals'
+import { batch, computed, signal } from '@preact/signals'
 import type { ListShardsResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { asUnreachable, type Instance, instancesFromStatuses, type Status } from '../../model/cluster.ts'
+import {
+  bestInformedOf,
+  type Instance,
+  instancesOfShards,
+  type Status,
+  shardOf,
+} from '../../model/cluster.ts'
 import type { ClusterEvent } from '../../model/elections.ts'
-import { CALL_TIMEOUT_MS, CallError, callClusterApi, fetchEventsSince } from './api.ts'
+import { route } from '../../state/store.ts'
+import { type CallError, callClusterApi, defaultMember, fetchEventsSince, NO_RESPONSE } from './api.ts'
+import { pollWhileVisible } from './poll.ts'
 
-/** Polling interval in milliseconds. */
 const POLL_INTERVAL_MS = 1000
-const UNREACHABLE_TIMEOUT_MS = 800
+/** This leaves time for a second call after a timeout. */
+const MAX_AGE_MS = 6000
+/** A replica whose status is this much older than the latest one is not asked about the cluster. */
+const MAX_SOURCE_LAG_MS = 2000
+/** Calls to these may hang, and a browser has only six connections. */
+const MAX_POLLED_SICK_OF_OTHER_SHARDS = 2
+/** A replica keeps no more than this. */
+const MAX_EVENTS = 1000
 
+/** The state of the page's own connection. Unless it is `live`, nothing is known about the cluster. */
+export const connection = signal<'connecting' | 'live' | 'lost'>('connecting')
+/** Unix time of the latest status, or 0. */
+export const updatedAtMs = signal(0)
+/** The name of the replica that has last received the page's calls. */
+export const gatewayName = signal('')
+/** The error of the last call to that replica, or null. */
+export const gatewayError = signal<CallError | null>(null)
+/** The last status of the replica that knows its shard best. It outlasts the connection. */
+export const clusterStatus = signal<Status>({})
+/** The shard whose replicas are all polled. */
+export const homeShard = computed(() => shardOf(clusterStatus.value))
+/** The replicas of all shards. */
 export const instances = signal<readonly Instance[]>([])
-/** The shard to which `instances` belong. */
-export const shownShard = signal(0)
-/** Null if the last poll failed, and undefined without a recent poll: an old list must not look healthy. */
+/** Undefined until the first call has ended, and null without a recent list. */
 export const shardList = signal<ListShardsResponseJson | null | undefined>()
 /** Each responding replica's event log, by name. */
 export const events = signal<ReadonlyMap<string, readonly ClusterEvent[]>>(new Map())
-/** The replicas of the last successful poll. */
-let lastPolled: readonly Instance[] = []
-let stoppedAtMs = 0
-/** True if the cluster rejected the token. */
-export const tokenRejected = signal(false)
-/** The error of the last poll, or empty. */
-export const pollError = signal('')
+
+const statuses = new Map<string, { readonly status: Status; readonly atMs: number }>()
+const pendingCalls = new Set<string>()
+let listedAtMs = 0
+let polledAtMs = 0
+let resumedAtMs = 0
 
 /** Starts polling. Returns a function that stops it. */
 export function startPollingCluster(): () => void {
-  // Every change of tab restarts the polls, and must not replace the health with "Connecting".
-  if (Date.now() - stoppedAtMs > POLL_INTERVAL_MS) shardList.value = undefined
-  // Each poll has its own loop, so that slow replicas do not delay the health.
-  const stops = [
-    pollWhileVisible(POLL_INTERVAL_MS, pollShards, () => (shardList.value = undefined)),
-    pollWhileVisible(POLL_INTERVAL_MS, pollReplicas),
-  ]
-  return () => {
-    stoppedAtMs = Date.now()
-    for (const stop of stops) stop()
+  return pollWhileVisible(POLL_INTERVAL_MS, poll)
+}
+
+function poll(): void {
+  if (Date.now() - polledAtMs > MAX_AGE_MS) {
+    resumedAtMs = listedAtMs = Date.now()
+    shardList.value = undefined
   }
+  polledAtMs = Date.now()
+  updateView()
+  callUnlessPending('gateway', pollGateway)
+  if (connection.value === 'live') pollThroughGateway()
 }
 
-/**
- * Calls `poll` now and `intervalMs` after each call has ended, or `onHidden` while the tab is hidden.
- * Returns a function that stops this and aborts `signal`.
- */
-export function pollWhileVisible(
-  intervalMs: number,
-  poll: (signal: AbortSignal) => Promise<void>,
-  onHidden?: () => void,
-): () => void {
-  const end = new AbortController()
-  const repeat = async (): Promise<void> => {
-    if (end.signal.aborted) return
-    await (document.hidden ? onHidden?.() : poll(end.signal))
-    setTimeout(repeat, intervalMs)
+function callUnlessPending(key: string, call: () => Promise<unknown>): void {
+  if (pendingCalls.has(key)) return
+  pendingCalls.add(key)
+  const end = (): void => {
+    pendingCalls.delete(key)
+    updateView()
   }
-  void repeat()
-  return () => end.abort()
+  call().then(end, end)
 }
 
-async function pollShards(): Promise<void> {
-  // The replica that serves the web UI may be stopped, so name one that runs.
-  const isAnyStopped = instances.value.some(({ status }) => status && !status.raft)
-  const running = isAnyStopped ? instances.value.find(({ status }) => status?.raft) : undefined
-  shardList.value = await callClusterApi('ListShards', {}, running?.name).catch(() => null)
-}
-
-/**
- * Returns the status of any replica. Behind a load balancer, that may be one of another shard, so the screen
- * then asks a replica that it already shows.
- */
-async function fetchStatusOfShownShard(): Promise<Status> {
-  const ask = (): Promise<Status> => callClusterApi('Status')
-  const shown = lastPolled.filter((one) => one.status !== null)
-  // After a frozen replica, the agent sends the next call to another one.
-  const status = await (shown.length > 1 ? ask().catch(ask) : ask())
-  if (shown.every((one) => (one.status?.shard?.id ?? 0) === (status.shard?.id ?? 0))) return status
-  return await Promise.any(instances.value.map(({ name }) => callClusterApi('Status', {}, name))).catch(
-    (error: AggregateError) => Promise.reject(error.errors[0]),
-  )
-}
-
-async function pollReplicas(): Promise<void> {
+async function pollGateway(): Promise<void> {
   try {
-    const first = await fetchStatusOfShownShard()
-    const ownName = first.name ?? ''
-    const known = [
-      ...(first.raft?.members ?? []),
-      ...instances.value.map(({ name }) => ({ name, connection: '' })),
-    ]
-    const others = known.filter(
-      ({ name }, i) => name !== ownName && known.findIndex((candidate) => candidate.name === name) === i,
-    )
-    const statuses = await Promise.all(
-      others.map(async ({ name = '', connection }) => {
-        // A replica that its peers cannot reach may still respond to us. Use a short timeout if it did not
-        // last time.
-        const wasResponding = instances.value.some(
-          (instance) => instance.name === name && instance.status !== null,
-        )
-        const timeoutMs =
-          wasResponding || connection === 'connected' ? CALL_TIMEOUT_MS : UNREACHABLE_TIMEOUT_MS
-        const endMs = Date.now() + timeoutMs
-        const ask = () => callClusterApi('Status', {}, name, Math.max(0, endMs - Date.now()))
-        // The call also fails if the replica that relays it has just died. Another one relays the next call.
-        const status = wasResponding ? ask().catch(ask) : ask()
-        return [name, await status.catch(() => null)] as const
-      }),
-    )
-    const all = new Map([[ownName, first] as const, ...statuses])
-    const polled = instancesFromStatuses(all, instances.value)
-    const seen = await Promise.all(
-      [...all]
-        .filter(([, status]) => status !== null)
-        .map(async ([name]) => [name, await fetchEvents(name)] as const),
-    )
-    batch(() => {
-      pollError.value = ''
-      tokenRejected.value = false
-      instances.value = lastPolled = polled
-      events.value = new Map(seen)
-      shownShard.value = first.raft ? (first.shard?.id ?? 0) : shownShard.value
-    })
+    const status = await callClusterApi('Status', {}, '')
+    const isNew = connection.value !== 'live' || gatewayName.value !== status.name
+    gatewayName.value = status.name!
+    gatewayError.value = null
+    // Behind a load balancer, this may be a replica of another shard, which can have the same name.
+    if (!status.raft || shardOf(status) === homeShard.value || !isHomeShardResponding()) recordStatus(status)
+    else updatedAtMs.value = Date.now()
+    updateView()
+    if (isNew) pollThroughGateway()
   } catch (error) {
-    instances.value = instances.value.map(asUnreachable)
-    tokenRejected.value = error instanceof CallError && error.code === 'unauthenticated'
-    pollError.value = error instanceof CallError ? error.message : String((error as Error).message)
+    gatewayError.value = error as CallError
   }
 }
 
+function pollThroughGateway(): void {
+  callUnlessPending(`shards ${defaultMember.value || gatewayName.value}`, async () => {
+    const sentAtMs = Date.now()
+    const list = await callClusterApi('ListShards').catch(() => null)
+    if (sentAtMs < listedAtMs) return
+    if (list) listedAtMs = sentAtMs
+    shardList.value = list ?? shardList.value ?? null
+  })
+  for (const name of namesToPoll())
+    callUnlessPending(`status ${name}`, () =>
+      callClusterApi('Status', {}, name).then(
+        recordStatus,
+        // Without any response, the fault may be that of the page's connection.
+        ({ code }: CallError) => code !== NO_RESPONSE && statuses.delete(name),
+      ),
+    )
+}
+
+function namesToPoll(): Set<string> {
+  const selected = route.value.screen === 'cluster' && route.value.selected
+  const others = instances.value.filter(
+    ({ shard, isAddressable }) => shard !== homeShard.value && isAddressable,
+  )
+  const polled = [
+    ...(clusterStatus.value.raft?.members ?? []).filter(({ name }) => name !== gatewayName.value),
+    ...others.filter(({ name }) => name === selected),
+    ...others.filter(({ isSick }) => isSick).slice(0, MAX_POLLED_SICK_OF_OTHER_SHARDS),
+  ]
+  return new Set(polled.map(({ name }) => name!))
+}
+
+function recordStatus(status: Status): void {
+  const name = status.name!
+  const hasRestarted =
+    Number(status.uptimeSeconds) < Number(statuses.get(name)?.status.uptimeSeconds ?? Infinity)
+  if (hasRestarted) events.value = new Map([...events.value].filter(([other]) => other !== name))
+  statuses.set(name, { status, atMs: Date.now() })
+  updatedAtMs.value = Date.now()
+  if (status.raft?.role) callUnlessPending(`events ${name}`, () => pollEvents(name))
+}
+
+async function pollEvents(name: string): Promise<void> {
+  const known = events.value.get(name)
+  const more = await fetchEventsSince(Number(known?.at(-1)?.number ?? 0), name)
+  if (more.length > 0 && known === events.value.get(name))
+    events.value = new Map(events.value).set(name, [...(known ?? []), ...more].slice(-MAX_EVENTS))
+}
+
+function updateView(): void {
+  const isRecent = (atMs: number): boolean => Date.now() - atMs < MAX_AGE_MS
+  batch(() => {
+    const wasLive = connection.value === 'live'
+    connection.value = isRecent(updatedAtMs.value) ? 'live' : isRecent(resumedAtMs) ? 'connecting' : 'lost'
+    if (connection.value !== 'live') {
+      statuses.clear()
+      shardList.value = undefined
+      return
+    }
+    if (!wasLive) listedAtMs = Date.now()
+    // Ages count up to the latest status, so that no replica is blamed while the page receives nothing.
+    const isCurrent = (atMs: number): boolean => updatedAtMs.value - atMs < MAX_AGE_MS
+    for (const [name, { atMs }] of statuses) if (!isCurrent(atMs)) statuses.delete(name)
+    chooseSource()
+    const all = [...statuses.values()].map(({ status }) => status)
+    if (!isCurrent(listedAtMs) || !all.some(({ raft }) => raft)) shardList.value = null
+    instances.value = instancesOfShards(all, shardList.value?.shards, homeShard.value, instances.value)
+    const logs = [...events.value].filter(([name]) => statuses.get(name)?.status.raft?.role)
+    if (logs.length < events.value.size) events.value = new Map(logs)
+  })
+}
+
+function isHomeShardResponding(): boolean {
+  return [...statuses.values()].some(({ status }) => status.raft && shardOf(status) === homeShard.value)
+}
+
 /**
- * Returns a replica's event log with new events appended. The log of an unreachable replica is dropped and
- * fetched in full later, since it may have restarted.
+ * Chooses the replica to ask about the cluster. It belongs to the same shard for as long as that responds.
  */
-async function fetchEvents(name: string): Promise<readonly ClusterEvent[]> {
-  const known = events.value.get(name) ?? []
-  const more = await fetchEventsSince(Number(known.at(-1)?.number ?? 0), name).catch(() => [])
-  return more.length === 0 ? known : [...known, ...more]
+function chooseSource(): void {
+  const candidates = [...statuses.values()]
+    .filter(({ atMs }) => updatedAtMs.value - atMs < MAX_SOURCE_LAG_MS)
+    .map(({ status }) => status)
+    .filter((status) => shardOf(status) === homeShard.value || !isHomeShardResponding())
+  const best = bestInformedOf(candidates, gatewayName.value)
+  if (best) clusterStatus.value = best
+  defaultMember.value = best && best.name !== gatewayName.value ? best.name! : ''
 }

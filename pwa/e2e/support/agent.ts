@@ -13,8 +13,8 @@ import { httpGet, LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import type { Testbed } from './testbed.ts'
 
 const CLUSTER_START_TIMEOUT_MS = 170_000
-/** Matches a replica's row in the output of `skep start`, and captures its name, process ID and HTTP port. */
-const REPLICA_ROW = /^ +(r\d) +\d +(\d+) +(\d+) +(\d+) +\d+ /gm
+/** Matches a replica's row in the output of `skep start`, and captures its name, process ID and ports. */
+const REPLICA_ROW = /^ +(r\d) +\d +(\d+) +(\d+) +(\d+) +(\d+) /gm
 
 /** The directories and ports of an agent. */
 export class Agent {
@@ -57,7 +57,12 @@ export class Agent {
   }
 }
 
+export type ClusterReplica = { name: string } & Record<'pid' | 'udpPort' | 'httpPort' | 'controlPort', number>
+
 export type Cluster = {
+  readonly replicas: readonly ClusterReplica[]
+  /** Creates a token with this role, and returns it. It needs several replicas. */
+  addToken(role: string): Promise<string>
   readonly agent: Agent
   /** Process IDs by replica name. */
   readonly pids: ReadonlyMap<string, number>
@@ -110,12 +115,19 @@ export async function startCluster(
       )
     },
   )
-  const trackers = rows.map(([, name, , udp, http]) => ({
+  const trackers = rows.map(([, name, pid, udp, http, control]) => ({
     name: name!,
     udpPort: Number(udp),
     httpPort: Number(http),
+    controlPort: Number(control),
+    pid: Number(pid),
   }))
   return {
+    replicas: trackers,
+    async addToken(role) {
+      const access = toFlags({ 'control-port': trackers[0]!.controlPort, 'data-dir': dataDir })
+      return (await runSkep(['ctl', 'token', 'add', role, '--role', role, ...access])).trim()
+    },
     watchHealth: () => testbed.defer(watchLocalHealth(trackers)),
     agent,
     pids: new Map(rows.map(([, name, pid]) => [name!, Number(pid)])),

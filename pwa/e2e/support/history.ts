@@ -46,6 +46,8 @@ function sampleAt(start: number, age: number, seconds: number, hasIncident: bool
     requests: { served: count(520), rejected: count(2.1, 4), overloaded: count(hasIncident ? 9 : 0, 5) },
     peers: { ipv4: size(1_730_000), ipv6: size(590_000), webrtc: size(9000) },
     torrents: { seeded: 301_200 + size(60_000), unseeded: 71_300 + size(9000) },
+    commits: { batches: count(20), waitMs: count(hasIncident ? 260 : 70, 6) },
+    fill: 0.46 * level,
     replicaCount: 3,
   }
 }

@@ -1,5 +1,5 @@
-// The faults that were injected into this replica, for its status. The main thread keeps them, because a fault
-// can freeze the replica thread.
+// The faults that were injected into this replica, for its status. The main thread keeps them, because a
+// fault can freeze the replica thread.
 
 import type { InjectFaultRequest } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { monotonicMs } from '../../threads/state.ts'

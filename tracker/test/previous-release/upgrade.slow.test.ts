@@ -51,8 +51,6 @@ const COMPATIBLE_ADDITIONS = {
     'keepalive.offeredMiB',
     'keepalive.penalties',
     'keepalive.ports',
-    'keepalive.ports.httpPort',
-    'keepalive.ports.udpPort',
     'keepalive.trustedIds',
     'keepalive.wallClockMs',
     'shard-control gossip request.body.peerDetails',
@@ -66,8 +64,6 @@ const COMPATIBLE_ADDITIONS = {
     'keepalive.offeredMiB',
     'keepalive.penalties',
     'keepalive.ports',
-    'keepalive.ports.httpPort',
-    'keepalive.ports.udpPort',
     'shard-control report response.result.members[].draining',
   ],
 }

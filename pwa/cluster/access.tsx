@@ -1,0 +1,112 @@
+// The rules for clients, and the lists of blocked torrents, allowed torrents and blocked networks.
+
+import { splitLinks } from '@skep/wire/bittorrent/source-list.ts'
+import { useState } from 'preact/hooks'
+import { ConfirmButton } from '../components/confirm-button.tsx'
+import { AddField } from '../components/forms/fields.tsx'
+import { IconButton } from '../components/icon.tsx'
+import { Search } from '../components/search-field.tsx'
+import { routeToFragment } from '../model/route.ts'
+import { messages } from '../state/preferences.ts'
+import { showToast } from '../state/toast.ts'
+import { Confirmation, Permitted, PollState, RoleHint, usePages, Warning } from './controls.tsx'
+import { Settings } from './settings.tsx'
+import { ACCESS_LISTS, type AccessList, changeAccess, encodeEntry, fetchAccessPage } from './state/access.ts'
+import { reportOutcome } from './state/api.ts'
+import { clusterMessages, formatNumber } from './state/language.ts'
+import { usePolled } from './state/poll.ts'
+
+export function Access({ selected }: { selected: string }) {
+  const t = clusterMessages.value
+  const list = ACCESS_LISTS.find((each) => each === selected) ?? 'deny'
+  return (
+    <div class="cards with-side">
+      <RoleHint method="ChangeAccess" />
+      <Settings title={t.clientLists} names={['allowClients', 'denyClients']} hint={t.clientListsText} />
+      <section>
+        <nav class="sections" aria-label={t.access}>
+          {ACCESS_LISTS.map((each) => (
+            <a
+              key={each}
+              href={routeToFragment({ screen: 'cluster', part: 'access', selected: each })}
+              aria-current={each === list || undefined}
+            >
+              {t.accessLists[each]}
+            </a>
+          ))}
+        </nav>
+        <Entries key={list} list={list} />
+      </section>
+    </div>
+  )
+}
+
+function Entries({ list }: { list: AccessList }) {
+  const t = clusterMessages.value
+  const [search, setSearch] = useState('')
+  const [unconfirmed, setUnconfirmed] = useState<string[]>()
+  const [pageToken, pager] = usePages<number>(0, search)
+  const page = usePolled(() => fetchAccessPage(list, search.trim(), pageToken), [search, pageToken])
+  if (page.value === undefined) return <PollState {...page} />
+  const { active, entries, totalCount = 0, nextPageToken } = page.value
+  const add = async (text: string): Promise<void> => {
+    const texts = /magnet:/i.test(text) ? splitLinks(text) : text.split(/[\s,]+/)
+    // Report invalid text before asking.
+    for (const each of texts) encodeEntry(list, each)
+    if (list === 'networks' || (list === 'allow' && !active)) return setUnconfirmed(texts)
+    await changeAccess(list, 'ADD', texts)
+    showToast({ text: t.entryAdded })
+  }
+  const addNow = (texts: string[]) => reportOutcome(changeAccess(list, 'ADD', texts), t.entryAdded)
+  const remove = (entry: string) =>
+    reportOutcome(changeAccess(list, 'REMOVE', [entry]), t.entryRemoved, () => addNow([entry]))
+  return (
+    <>
+      <Permitted method="ChangeAccess">
+        <div class="field">
+          <span>
+            {active ? `${t.entries(formatNumber(totalCount))}. ${t.listEffects[list]}` : t.listIsOff}
+          </span>
+          {active && (
+            <ConfirmButton
+              icon="close"
+              name={t.turnOff}
+              question={t.turnOffQuestion}
+              text={t.turnOffText}
+              onConfirm={() => reportOutcome(changeAccess(list, 'OFF'), t.listIsOff)}
+            />
+          )}
+        </div>
+        {list === 'allow' && active && totalCount === 0 && <Warning>{t.allowsNothing}</Warning>}
+        <AddField name={list === 'networks' ? t.newNetwork : t.newTorrent} onAdd={add} />
+      </Permitted>
+      {unconfirmed && list !== 'deny' && (
+        <Confirmation
+          {...t.confirmations[list]}
+          onConfirm={() => addNow(unconfirmed)}
+          onClose={() => setUnconfirmed(undefined)}
+        />
+      )}
+      <search class="toolbar" hidden={totalCount === 0 && search === ''}>
+        <Search value={search} onText={setSearch} />
+      </search>
+      <PollState {...page} />
+      {search && entries.length === 0 && <p class="hint">{t.noMatches}</p>}
+      <Permitted method="ChangeAccess">
+        <ul class="entries" aria-label={t.accessLists[list]}>
+          {entries.map((entry) => (
+            <li key={entry}>
+              <code>{entry}</code>
+              <IconButton
+                icon="remove"
+                label={`${messages.value.remove} ${entry}`}
+                onClick={() => remove(entry)}
+              />
+            </li>
+          ))}
+        </ul>
+      </Permitted>
+      {pager(nextPageToken)}
+    </>
+  )
+}

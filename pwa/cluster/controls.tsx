@@ -1,0 +1,95 @@
+// Parts that several cluster screens share: warnings, pages of lists, and controls that need a role.
+
+import type { ComponentChildren } from 'preact'
+import { useState } from 'preact/hooks'
+import { Dialog } from '../components/dialogs/dialog.tsx'
+import { Icon } from '../components/icon.tsx'
+import { messages } from '../state/preferences.ts'
+import type { Method } from './state/api.ts'
+import { clusterMessages } from './state/language.ts'
+import { clusterStatus, connection } from './state/watch.ts'
+
+export function Warning({ children }: { children: ComponentChildren }) {
+  return (
+    <p class="note warning with-icon">
+      <Icon name="trouble" /> <span>{children}</span>
+    </p>
+  )
+}
+
+type ConfirmationProps = Record<'question' | 'text' | 'action', string> &
+  Record<'onConfirm' | 'onClose', () => void>
+
+/** Asks before a change that can lock clients out. */
+export function Confirmation({ question, text, action, onConfirm, onClose }: ConfirmationProps) {
+  return (
+    <Dialog title={question} onClose={onClose}>
+      <p>{text}</p>
+      <form method="dialog" class="actions">
+        <button type="submit">{messages.value.cancel}</button>
+        <button type="submit" class="danger" onClick={onConfirm}>
+          {action}
+        </button>
+      </form>
+    </Dialog>
+  )
+}
+
+/** Marks a polled value as loading, or shows its error unless the headline explains it. */
+export function PollState({ value, error }: { value?: unknown; error?: Error }) {
+  if (connection.value === 'lost') return null
+  if (error) return <p class="note problem">{error.message}</p>
+  return value === undefined && <div aria-busy="true" />
+}
+
+export function isPermitted(method: Method): boolean {
+  return !clusterStatus.value.deniedMethods?.includes(method)
+}
+
+/**
+ * Disables its controls while the page has no connection, or if the token's role does not permit `method`.
+ */
+export function Permitted({ method, children }: { method: Method; children: ComponentChildren }) {
+  return (
+    <fieldset class="permitted" role="none" disabled={connection.value !== 'live' || !isPermitted(method)}>
+      {children}
+    </fieldset>
+  )
+}
+
+/** Says why controls are disabled, if the token's role does not permit `method`. */
+export function RoleHint({ method }: { method: Method }) {
+  return !isPermitted(method) && <p class="hint">{clusterMessages.value.roleTooLow}</p>
+}
+
+/**
+ * Returns the token of a list's current page, and a function that renders the buttons to the previous page
+ * and to the page `next`. Another `query` starts at the first page, whose token also means that none follows.
+ */
+export function usePages<Token>(first: Token, query: string) {
+  const [state, setState] = useState({ query, tokens: [first] })
+  if (state.query !== query) setState({ query, tokens: [first] })
+  const tokens = state.query === query ? state.tokens : [first]
+  const token = tokens.at(-1)!
+  const t = clusterMessages.value
+  const pager = (next = first) =>
+    (token !== first || next !== first) && (
+      <div class="actions">
+        <button
+          type="button"
+          disabled={token === first}
+          onClick={() => setState({ query, tokens: tokens.slice(0, -1) })}
+        >
+          {t.previous}
+        </button>
+        <button
+          type="button"
+          disabled={next === first}
+          onClick={() => next !== token && setState({ query, tokens: [...tokens, next] })}
+        >
+          {t.next}
+        </button>
+      </div>
+    )
+  return [token, pager] as const
+}

@@ -1,0 +1,98 @@
+// A dialog with one passkey's URLs and rules, from which it can be reset or revoked.
+
+import type { PasskeyJson, PasskeyRowJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { useEffect, useState } from 'preact/hooks'
+import { ConfirmButton } from '../components/confirm-button.tsx'
+import { Dialog } from '../components/dialogs/dialog.tsx'
+import { ValueField } from '../components/forms/fields.tsx'
+import { TextInput } from '../components/forms/text-input.tsx'
+import { Switch } from '../components/switch.tsx'
+import { lazyMessages } from '../state/lazy-messages.ts'
+import { showToast } from '../state/toast.ts'
+import { callClusterApi, changeCluster } from './state/api.ts'
+import { clusterMessages } from './state/language.ts'
+import { AnnounceUrls } from './urls.tsx'
+
+export function PasskeyDialog({ passkey, onClose }: { passkey: PasskeyJson; onClose: () => void }) {
+  const t = clusterMessages.value
+  const { name = '', imported } = passkey
+  const [rules, setRules] = useState<PasskeyRowJson>(passkey)
+  const [secret, setSecret] = useState('')
+  const [replacement, setReplacement] = useState('')
+  const [outcome, setOutcome] = useState<string | Error>('')
+  const report = (action: Promise<unknown>, text = '') =>
+    action.then(
+      () => setOutcome(text),
+      (error: Error) => {
+        setOutcome(error)
+        // Leaving a field can also close the dialog.
+        showToast({ text: error.message })
+      },
+    )
+  const readSecret = async () => setSecret((await callClusterApi('GetPasskey', { name })).text ?? '')
+  useEffect(() => {
+    if (!imported) void report(readSecret())
+  }, [])
+  const importRow = (row: PasskeyRowJson) => changeCluster('ImportPasskeys', { rows: [{ name, ...row }] })
+  const changeRule = (rule: PasskeyRowJson) =>
+    report(
+      importRow(rule).then(() => setRules((last) => ({ ...last, ...rule }))),
+      t.settingSaved,
+    )
+  const reset = async (): Promise<void> => {
+    setSecret('')
+    if (!imported) return await changeCluster('ResetPasskey', { name }).then(readSecret)
+    await importRow({ passkey: replacement, replace: true })
+    setSecret(replacement)
+  }
+  const revoke = async (): Promise<void> => {
+    await changeCluster('RevokePasskey', { name })
+    showToast({ text: t.passkeyRevoked(name) })
+    onClose()
+  }
+  return (
+    <Dialog title={t.passkeyOf(name)} onClose={onClose}>
+      {secret ? <AnnounceUrls passkey={secret} /> : imported && <p class="hint">{t.importedText}</p>}
+      <Switch
+        name={t.seedOnly}
+        on={rules.canDownload === false}
+        onChange={(isOn) => changeRule({ canDownload: !isOn })}
+      />
+      <ValueField
+        kind="count"
+        name={t.peerLimit}
+        value={rules.maxPeers || null}
+        onChange={(limit) => changeRule({ maxPeers: limit ?? 0 })}
+      />
+      <p class={outcome instanceof Error ? 'outcome problem' : 'outcome'} role="status">
+        {outcome instanceof Error ? outcome.message : outcome}
+      </p>
+      <div class="actions">
+        <ConfirmButton
+          icon="verify"
+          name={t.reset}
+          question={t.resetQuestion(name)}
+          text={t.resetText}
+          onConfirm={() => (!imported || replacement) && report(reset(), t.passkeyReset)}
+        >
+          {imported && (
+            <label class="field">
+              {t.replacement}
+              <TextInput required value={replacement} onText={(text) => setReplacement(text.trim())} />
+            </label>
+          )}
+        </ConfirmButton>
+        <ConfirmButton
+          icon="remove"
+          name={t.revoke}
+          question={t.revokeQuestion(name)}
+          text={t.revokeText}
+          onConfirm={() => report(revoke())}
+        />
+        <button type="button" onClick={onClose}>
+          {lazyMessages.value.close}
+        </button>
+      </div>
+    </Dialog>
+  )
+}

@@ -1,0 +1,98 @@
+// Fields for the cluster's replicated settings. The tracker validates the values.
+
+import type { SettingsJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { useState } from 'preact/hooks'
+import { ChoiceField, ValueField } from '../components/forms/fields.tsx'
+import { Switch } from '../components/switch.tsx'
+import { showToast } from '../state/toast.ts'
+import { Confirmation, Permitted, PollState, RoleHint } from './controls.tsx'
+import { callClusterApi, changeCluster, reportOutcome } from './state/api.ts'
+import { clusterMessages } from './state/language.ts'
+import { usePolled } from './state/poll.ts'
+import { AnnounceUrls } from './urls.tsx'
+
+type Name = keyof SettingsJson
+
+export function Configuration() {
+  return (
+    <div class="cards">
+      <RoleHint method="ChangeSettings" />
+      <Settings
+        title={clusterMessages.value.clusterSettings}
+        names={[
+          'intervalSeconds',
+          'intervalMaxSeconds',
+          'numwantDefault',
+          'numwantMax',
+          'allowPrivateIps',
+          'publish',
+        ]}
+        hint={clusterMessages.value.clusterSettingsText}
+      />
+      <AnnounceUrls />
+    </div>
+  )
+}
+
+export function Settings({ title, names, hint }: { title: string; names: readonly Name[]; hint?: string }) {
+  const polled = usePolled(() => callClusterApi('GetSettings'), [])
+  const settings = polled.value?.settings
+  return (
+    <section>
+      <h2>{title}</h2>
+      {hint && <p class="hint">{hint}</p>}
+      <PollState {...polled} />
+      <Permitted method="ChangeSettings">
+        {settings && names.map((name) => <Setting key={name} name={name} settings={settings} />)}
+      </Permitted>
+    </section>
+  )
+}
+
+function Setting({ name, settings }: { name: Name; settings: SettingsJson }) {
+  const t = clusterMessages.value
+  const [isConfirming, setConfirming] = useState(false)
+  const label = t.settings[name]
+  const save = (value: unknown) => changeCluster('ChangeSettings', { [name]: value })
+  const choose = (value: unknown) => reportOutcome(save(value), t.settingSaved)
+  // A text field shows its own errors.
+  const enter = (value: unknown) => save(value ?? '').then(() => showToast({ text: t.settingSaved }))
+  switch (name) {
+    case 'presence':
+    case 'hideOwnPeers':
+      return <Switch name={label} on={settings[name] ?? false} onChange={choose} />
+    case 'allowClients':
+    case 'denyClients':
+      return (
+        <ValueField
+          kind="text"
+          name={label}
+          value={settings[name] ?? null}
+          placeholder={t.emptyClientList[name]}
+          onChange={enter}
+        />
+      )
+    case 'passkeys':
+    case 'allowPrivateIps':
+    case 'publish':
+      return (
+        <>
+          <ChoiceField<string>
+            name={label}
+            value={settings[name]!}
+            choices={t.choices[name]}
+            onChange={(value) => (value === 'PASSKEY_MODE_REQUIRED' ? setConfirming(true) : choose(value))}
+          />
+          {isConfirming && (
+            <Confirmation
+              {...t.confirmations.passkeys}
+              onConfirm={() => choose('PASSKEY_MODE_REQUIRED')}
+              onClose={() => setConfirming(false)}
+            />
+          )}
+        </>
+      )
+    default:
+      return <ValueField kind="count" name={label} value={settings[name] ?? 0} isRequired onChange={enter} />
+  }
+}

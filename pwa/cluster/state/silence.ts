@@ -1,0 +1,57 @@
+// Holds calls back while the page's server is silent. An aborted fetch leaves its connection attempt running,
+// with ever longer pauses, and six of them block all later calls. A closed WebSocket ends its attempt, so
+// WebSockets find out when the server is back.
+
+import { agent, agentUrl, lastAgentMessageAtMs } from '../../state/store.ts'
+
+/** Probes overlap, because after many failures Chromium delays each one by up to five seconds. */
+const PROBE_INTERVAL_MS = 1900
+const PROBE_TIMEOUT_MS = 6000
+/** A few calls still pass. After ten idle seconds, one makes Chromium test a stuck HTTP/2 connection. */
+const FIRST_TRIAL_AFTER_MS = 10_000
+const TRIAL_INTERVAL_MS = 60_000
+
+let heardAtMs = 0
+let unansweredAtMs = 0
+let nextProbeAtMs = 0
+let nextTrialAtMs = 0
+
+export function recordResponse(): void {
+  heardAtMs = Date.now()
+}
+
+export function recordTimeout(sentAtMs: number): void {
+  if (!isSilent()) nextTrialAtMs = sentAtMs + FIRST_TRIAL_AFTER_MS
+  unansweredAtMs = Math.max(unansweredAtMs, sentAtMs)
+}
+
+/** True if nothing has arrived since a call was sent that has timed out. */
+export function isSilent(): boolean {
+  return Math.max(heardAtMs, lastAgentMessageAtMs()) < unansweredAtMs
+}
+
+/** Returns whether a call may be sent now. If not, it starts a probe when one is due. */
+export function admitCall(): boolean {
+  if (!isSilent()) return true
+  const nowMs = Date.now()
+  if (nowMs >= nextTrialAtMs) {
+    nextTrialAtMs = nowMs + TRIAL_INTERVAL_MS
+    return true
+  }
+  // An agent's page already has a WebSocket that redials.
+  if (agent.peek() === null && nowMs >= nextProbeAtMs) {
+    nextProbeAtMs = nowMs + PROBE_INTERVAL_MS
+    probe()
+  }
+  return false
+}
+
+function probe(): void {
+  const socket = new WebSocket(`${agentUrl().replace('http', 'ws')}/announce`)
+  // A refusal also ends the silence.
+  socket.onopen = socket.onerror = recordResponse
+  setTimeout(() => {
+    socket.onerror = null
+    socket.close()
+  }, PROBE_TIMEOUT_MS)
+}

@@ -1,0 +1,189 @@
+// Tests the pages for passkeys, access and events against what clients get, at the second of two shards.
+
+import { hash } from 'node:crypto'
+import { join } from 'node:path'
+import { expect, type Page } from '@playwright/test'
+import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
+import { runSkep } from '@skep/testing/harness/skep.ts'
+import { checkAccessibility, checkCurrentScreen } from './support/accessibility.ts'
+import { test } from './support/test.ts'
+import { DESKTOP, PHONE, type Testbed } from './support/testbed.ts'
+
+const ROW_COUNT = 20_000
+const ROWS_PER_IMPORT = 2000
+const INFO_HASH = 'ab'.repeat(20)
+const MAGNET = `magnet:?dn=${'a+long+name'.repeat(30)}&xt=urn:btih:${INFO_HASH.toUpperCase()}`
+
+async function openConsole(testbed: Testbed, replicaCount: number) {
+  const cluster = new ShardedCluster(join(testbed.folder, 'shards'), {
+    extraFlags: ['--memory=64MiB', '--allow-faults=on'],
+  })
+  testbed.defer(() => cluster.stop())
+  await cluster.startShard(0, 1)
+  await cluster.startShard(1, replicaCount)
+  await cluster.addShards([1])
+  await cluster.waitUntilBalanced()
+  const { text } = await cluster.control<{ text: string }>('AddToken', {
+    name: 'anna',
+    role: 'TOKEN_ROLE_ADMIN',
+  })
+  const origin = `http://127.0.0.1:${cluster.replicas[1]!.httpPort}`
+  const url = `${origin}/app#token=${text}`
+  const page = await testbed.openPage(url, DESKTOP, {
+    bypassCSP: true,
+    permissions: ['clipboard-read', 'clipboard-write'],
+  })
+  return { cluster, origin, url, page }
+}
+
+/** Waits until the tracker serves or rejects a leecher. */
+async function expectAnnounce(url: string, outcome: 'served' | 'rejected', port = 7001): Promise<void> {
+  const query = `info_hash=${INFO_HASH.replace(/../g, '%$&')}&peer_id=-qB5140-00000000${port}&port=${port}&left=1`
+  await expect
+    .poll(async () => (await fetch(`${url}?${query}`)).text())
+    .toContain(outcome === 'served' ? '5:peers' : 'failure reason')
+}
+
+async function enter(page: Page, label: string, text: string): Promise<void> {
+  await page.getByLabel(label).fill(text)
+  await page.keyboard.press('Enter')
+}
+
+/** Clicks a button of the topmost dialog. */
+function confirm(page: Page, name: string): Promise<void> {
+  return page.getByRole('dialog').last().getByRole('button', { name }).click()
+}
+
+test("gives a passkey the CLI's URLs, and changes the rules of one among 20,000", async ({ testbed }) => {
+  test.slow()
+  const { cluster, origin, url, page } = await openConsole(testbed, 3)
+  for (let from = 0; from < ROW_COUNT; from += ROWS_PER_IMPORT) {
+    const rows = Array.from({ length: ROWS_PER_IMPORT }, (_, i) => ({
+      name: `user${from + i}`,
+      passkey: `passkey-${from + i}`,
+    }))
+    await cluster.control('ImportPasskeys', { rows })
+  }
+  await page.getByRole('link', { name: 'Passkeys' }).click()
+  await page.getByLabel('Passkey mode').selectOption('Required')
+  await confirm(page, 'Cancel')
+  await expect(page.getByLabel('Passkey mode')).toHaveValue('PASSKEY_MODE_OFF')
+  await page.getByLabel('Passkey mode').selectOption('Required')
+  await confirm(page, 'Require')
+  await expectAnnounce(`${origin}/announce`, 'rejected')
+  for (const name of ['own peers', 'presence']) await page.getByLabel(name).click()
+  await expect
+    .poll(() => cluster.control('GetSettings'))
+    .toMatchObject({ settings: { hideOwnPeers: true, presence: true } })
+
+  await enter(page, 'User name for a new passkey', 'ada')
+  await confirm(page, 'Copy all')
+  const { keyFile, all } = cluster.shards.get(1)!
+  const printed = await runSkep([
+    'ctl',
+    'passkeys',
+    'show',
+    'ada',
+    `--control-port=${all[0]!.controlPort}`,
+    `--network-key-file=${keyFile}`,
+  ])
+  expect(await page.evaluate('navigator.clipboard.readText()')).toBe(printed.trim())
+  const urls = page.getByRole('dialog').locator('code')
+  await expect(urls).toHaveCount(6)
+  const issued = (await urls.allTextContents()).slice(0, 3)
+  for (const each of issued) await expectAnnounce(each, 'served')
+  await page.setViewportSize(PHONE.viewport)
+  await checkCurrentScreen(page, "a passkey's dialog")
+  await enter(page, 'Peer limit', '1')
+  await expect(page.getByRole('dialog')).toContainText('Saved')
+  await expectAnnounce(issued[0]!, 'rejected', 7002)
+  await confirm(page, 'Reset')
+  await confirm(page, 'Reset')
+  await expectAnnounce(issued[0]!, 'rejected')
+  await expectAnnounce(await urls.first().innerText(), 'served')
+  await confirm(page, 'Close')
+
+  const rows = page.getByRole('list', { name: 'Passkeys' }).getByRole('listitem')
+  await page.getByRole('button', { name: 'Next' }).click()
+  await expect(rows.first()).toContainText('user25')
+  await page.getByRole('searchbox').fill('ER19999')
+  await expect(rows).toHaveCount(1)
+  await rows.getByRole('button').click()
+  await confirm(page, 'Reset')
+  await enter(page, 'Replacement', 'another-passkey')
+  await expectAnnounce(`${origin}/t/another-passkey/announce`, 'served', 7003)
+  await page.getByLabel('Seed only').click()
+  await expectAnnounce(`${origin}/t/another-passkey/announce`, 'rejected', 7003)
+  await confirm(page, 'Close')
+  await expect(rows).toContainText('Seed only')
+  await checkAccessibility(testbed, url, async () => ['#/cluster/passkeys'], true)
+})
+
+test('blocks torrents, clients and networks, and shows the events and faults of another shard', async ({
+  testbed,
+}) => {
+  test.slow()
+  const { cluster, origin, url, page } = await openConsole(testbed, 1)
+  const announceUrl = `${origin}/announce`
+  const entries = Array.from({ length: ROW_COUNT }, (_, i) => hash('sha1', String(i), 'base64'))
+  await cluster.control('ChangeAccess', {
+    list: 'ACCESS_LIST_DENY',
+    operation: 'ACCESS_OPERATION_ADD',
+    entries,
+  })
+  await expect(page.getByRole('list', { name: 'Announce URLs' })).toContainText(announceUrl)
+  await expectAnnounce(announceUrl, 'served')
+  await page.getByRole('link', { name: 'Swarms' }).click()
+  await page.getByRole('searchbox').fill(`magnet:?xt=urn:btih:${'0'.repeat(40)}`)
+  await expect(page.locator('.placeholder')).toBeVisible()
+  await page.getByRole('searchbox').fill(MAGNET)
+  await page.getByRole('link', { name: INFO_HASH }).click()
+  await page.getByRole('button', { name: 'Block' }).click()
+  await confirm(page, 'Block')
+  await expect(page.getByText('This torrent is blocked.')).toBeVisible()
+  await expectAnnounce(announceUrl, 'rejected')
+
+  await page.getByRole('link', { name: 'Back' }).click()
+  await page.getByRole('link', { name: 'Access' }).click()
+  await expect(page.getByText('20,001 entries')).toBeVisible()
+  const listed = page.locator('.entries code')
+  const last = hash('sha1', String(ROW_COUNT - 1))
+  await page.getByRole('searchbox').fill(last.slice(0, 11))
+  await expect(listed).toHaveText([last])
+  await page.getByRole('searchbox').fill(MAGNET)
+  await page.getByRole('button', { name: `Remove ${INFO_HASH}` }).click()
+  await expectAnnounce(announceUrl, 'served')
+  await enter(page, 'Blocked clients', '-qB')
+  await expectAnnounce(announceUrl, 'rejected')
+  await enter(page, 'Blocked clients', '')
+  await expectAnnounce(announceUrl, 'served')
+  await page.getByRole('link', { name: 'Allowed torrents' }).click()
+  await page.getByText('The list is off.').waitFor()
+  await enter(page, 'Info-hashes', `${last} typo`)
+  await expect(page.getByText('"typo" is not an info-hash')).toBeVisible()
+  await enter(page, 'Info-hashes', last)
+  await confirm(page, 'Turn on')
+  await expectAnnounce(announceUrl, 'rejected')
+  await page.getByRole('button', { name: 'Clear' }).click()
+  await confirm(page, 'Clear')
+  await expectAnnounce(announceUrl, 'served')
+  await page.getByRole('link', { name: 'Blocked networks' }).click()
+  await enter(page, 'Addresses or networks', '192.0.2.7/24, 2001:db8::/32')
+  await confirm(page, 'Block')
+  await expect(listed).toHaveText(['192.0.2.0/24', '2001:db8::/32'])
+
+  await page.getByRole('link', { name: 'Events' }).click()
+  await page.getByLabel('Replica').selectOption('s0-r0')
+  await page.getByRole('searchbox').fill('anna -qB')
+  await expect(page.getByRole('list', { name: 'Events' }).getByRole('listitem')).toHaveCount(1)
+  await page.getByRole('link', { name: 'Replicas' }).click()
+  await page.getByRole('link', { name: 's0-r0' }).click()
+  await page.getByRole('button', { name: 'Inject a fault' }).click()
+  await page.getByLabel('disk latency').check()
+  await confirm(page, 'Inject a fault')
+  await expect(page.getByText(/Injected disk latency, \d+ s left/)).toBeVisible()
+  await checkCurrentScreen(page, 'a replica with a fault')
+  await page.getByRole('button', { name: 'End the fault' }).click()
+  await expect(page.getByText('Injected disk latency')).toBeHidden()
+  await checkAccessibility(testbed, url, async () => ['#/cluster/access', '#/cluster/events/s0-r0'], true)
+})
