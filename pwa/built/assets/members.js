@@ -1,1 +1,1 @@
-import{f as e,r}from"./api.js";async function n(){let n=await r(`Status`),t=(n.raft?.members??[]).filter(({name:e})=>e!==n.name),i=await Promise.all(t.map(({name:e})=>r(`Status`,{},e).catch(()=>null)));return r=>e(r,[n,...i])??r}export{n as memberNameResolver};
+import{g as e,n}from"./api.js";async function t(){let t=await n(`Status`,{},``),r=(t.raft?.members??[]).filter(({name:e})=>e!==t.name),i=await Promise.all(r.map(({name:e})=>n(`Status`,{},e).catch(()=>null)));return n=>e(n,[t,...i])??n}export{t as memberNameResolver};

@@ -1,1 +1,1 @@
-import{Zt as e}from"./page.js";var t=`shared${e}`,n=`take over`;export{n,t};
+import{Ht as e}from"./page.js";var t=`shared${e}`,n=`take over`;export{n,t};
