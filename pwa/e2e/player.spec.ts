@@ -88,6 +88,6 @@ test('says what playback waits for, and continues after a pause and a restart of
   const client = await agent.connect()
   const { infoHash } = (await client.list()).torrents[0]!
   await client.request({ command: 'add-peers', torrent: infoHash, peers: [`127.0.0.1:${seeder.peerPort}`] })
-  expect(await (await page.waitForFunction(OBSERVED)).jsonValue()).toBe('plays')
+  await expect.poll(() => page.evaluate(OBSERVED)).toBe('plays')
   await expect(player.getByRole('alert')).toBeEmpty()
 })

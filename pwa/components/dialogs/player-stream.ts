@@ -29,7 +29,7 @@ export function useStream(torrent: string, file: FileRow) {
   const retry = (): void => setAttempt(attempt + 1)
   const row = rowOf(torrent)?.value
   const isRunning = row && !isStopped(row) && row.state !== 'queued'
-  const isConnected = linkState.value === 'open'
+  const canGetData = linkState.value === 'open' && (isRunning || file.progress === 1 || row?.leftBytes === 0)
   useEffect(() => {
     setSource(undefined)
     setProblem(null)
@@ -38,8 +38,8 @@ export function useStream(torrent: string, file: FileRow) {
   }, [file, attempt])
   // The request of a waiting player may be on a dead connection.
   useEffect(() => {
-    if (isConnected && (canRetry || (url && isWaiting))) retry()
-  }, [isConnected, isRunning])
+    if (canGetData && (canRetry || (url && isWaiting))) retry()
+  }, [canGetData])
   const attributes = {
     src: url,
     onWaiting: () => setWaiting(true),
