@@ -45,7 +45,6 @@ test('an upload goes to a new folder, replaces nothing and has a size limit', as
     [{ folder, name: 'b', data: btoa('x'.repeat(21)) }, /has ended/],
     [{ folder: dirname(folder) }, /has ended/],
     [{ totalBytes: 2 ** 32 + 1 }, /at most 4.0 GiB/],
-    ...['../b', '..', ' .', 'b\\c', '.skep-b'].map((name) => [{ folder, name }, /rename it/] as const),
   ] as const)
     await assert.rejects(write(fields), message)
   for (const path of [folder, dirname(folder)])
@@ -57,6 +56,13 @@ test('an upload goes to a new folder, replaces nothing and has a size limit', as
   symlinkSync('mine', join(folder, 'mine (2)'))
   await assert.rejects(write({ folder, name: 'mine', append: true }), /cannot upload mine/)
   assert.equal(read('mine'), 'mine')
+})
+
+test('no name hides a file or leads out of the folder', async (t) => {
+  const base = await makeTempDir(t)
+  const { client } = await startTestAgent(base)
+  await upload(client, ['../b', '..', ' ', '/c', '.skep-d', 'e\nf'], { title: 'a' })
+  assert.deepEqual(listFiles(base), ['a', 'a/_', 'a/_.', 'a/_._b', 'a/_c', 'a/_skep-d', 'a/e_f'])
 })
 
 test('long and taken names are shortened and numbered, and files keep their dates', async (t) => {

@@ -16,8 +16,6 @@ const MAX_FILES_PER_UPLOAD = 20_000
 const MAX_UPLOADS = 100
 /** An upload ends after this long without a part. */
 const IDLE_TIMEOUT_MS = 600_000
-/** The name of a file that is not hidden, in the folder itself. On Windows, a colon would name a stream. */
-const FILE_NAME = /^\s*[^\s./\\:\0][^/\\:\0]*$/
 
 type Upload = {
   readonly folder: UploadFolder
@@ -52,7 +50,6 @@ export class Uploads {
   async write(fields: Fields<'upload'>): Promise<Result<'upload'>> {
     const { name, title, totalBytes, append, modifiedAt } = fields
     const refuse = (reason: string) => new CommandError('impossible', `cannot upload ${name}: ${reason}`)
-    if (!FILE_NAME.test(name)) throw refuse('the name starts with a dot or has a slash or colon; rename it')
     if (totalBytes === 0) throw refuse('the files are empty; choose others')
     if (totalBytes > MAX_UPLOAD_BYTES)
       throw refuse(`an upload can have at most ${formatSize(MAX_UPLOAD_BYTES)}; choose fewer files`)
@@ -111,11 +108,7 @@ export class Uploads {
         )
       await allowedPaths.boundary.requireDisk(parent)
       await requireFreeSpace(parent, totalBytes)
-      const folder = await UploadFolder.create(
-        context.recordStore.database,
-        parent,
-        title.replace(/^\./, '_'),
-      )
+      const folder = await UploadFolder.create(context.recordStore.database, parent, title)
       // The user may have deleted the folder of an earlier upload.
       const earlier = this.byFolder.get(folder.path)
       if (earlier) this.forget(earlier)

@@ -12,7 +12,7 @@ export async function uploadFiles(files: readonly File[], title: string): Promis
   let folder: string | undefined
   let [path, sentBytes] = ['', 0]
   for (const file of files) {
-    const name = file.name.replace(/^[\s.]|[/\\:]/g, '_')
+    const { name } = file
     const fields = { title: title || undefined, totalBytes, name, modifiedAt: Math.max(0, file.lastModified) }
     for (let at = 0; at === 0 || at < file.size; at += PART_BYTES) {
       const part = file.slice(at, at + PART_BYTES)

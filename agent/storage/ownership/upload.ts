@@ -148,7 +148,8 @@ export class UploadFolder {
 /** Tries `name` with the numbers from `number` on. The number 1 stands for the name itself. */
 async function findUnusedPath(parent: string, name: string, isFile: boolean, number: number) {
   const rules = await detectFileNameRules(parent, [[name]])
-  const valid = sanitizeFileName(name, rules)
+  // A leading dot would hide the file, and some clients reject a name of only spaces and dots.
+  const valid = sanitizeFileName(name.replace(/^[\s.]/, '_'), rules)
   for (; ; number++) {
     const path = join(parent, number === 1 ? valid : withNumberSuffix(valid, number, isFile, rules))
     if (!(await exists(path))) return { path, number }
