@@ -38,7 +38,7 @@ a { color: var(--accent) } :focus-visible { outline: 3px solid var(--accent); ou
 ul { display: grid; grid-template-columns: repeat(auto-fill, minmax(min(10rem, 40vw), 1fr)); gap: 0.5rem;
   margin: 1.5rem 0; padding: 0 }
 li { display: grid; grid-column: 1 / -1; overflow: hidden } li.image { grid-column: auto; align-content: start }
-li.video { grid-column: span 2; align-content: start } video { aspect-ratio: 16 / 9 }
+video { aspect-ratio: 16 / 9 }
 small::before { content: "\\2193\\a0" / ""; color: var(--accent) }
 li:only-child { grid-column: 1 / -1 } li:only-child img { aspect-ratio: auto; object-fit: contain }
 img, video { display: block; width: 100%; max-height: 26rem; background: var(--sunken) }
@@ -70,10 +70,11 @@ export function renderPage(
     const download = `<a href="${url}" download><bdi>${path}</bdi> <small>${formatSize(file.size)}</small></a>`
     if (previews.has(file))
       return `<li class="image"><a href="${url}?view"><img src="${url}?preview" loading="lazy" fetchpriority="low" alt="View ${path}"></a>${download}</li>`
-    if (kind === 'video')
-      return `<li class="video"><video src="${url}?view" controls preload="none"></video>${download}</li>`
+    if (kind === 'video' && files.length === 1)
+      return `<li><video src="${url}?view" controls preload="none"></video>${download}</li>`
+    const verb = kind === 'image' ? 'View' : 'Play'
     const view =
-      kind === 'image' ? `<a class="view" href="${url}?view" aria-label="View ${path}">View</a>` : ''
+      kind !== undefined ? `<a class="view" href="${url}?view" aria-label="${verb} ${path}">${verb}</a>` : ''
     return `<li class="file">${download}${view}</li>`
   })
   const [all, label] =

@@ -22,8 +22,8 @@ const READERS = {
   'unzip -q ../all.zip': '%p %Ts %m',
   '7z x -bso0 ../all.zip': '%p %Ts %m',
   'bsdtar -xf ../all.zip': '%p %Ts %m',
-  'cat ../all.zip | bsdtar -xf -': '%p %Ts %m',
-  'cat ../all.zip | jar x': '%p %Ts',
+  'bsdtar -xf - < <(cat ../all.zip)': '%p %Ts %m',
+  'jar x < <(cat ../all.zip)': '%p %Ts',
   'python3 -m zipfile -e ../all.zip .': '%p',
 }
 
