@@ -99,16 +99,17 @@ function Headline({ state, title, lines, children }: HeadlineProps) {
 
 /** Links to the web UI at the other replicas. An agent's page has no token for them. */
 function OtherConsoles() {
-  const { webUiUrls = {}, raft } = clusterStatus.value
-  const links = Object.entries(webUiUrls)
+  const statuses = [...instances.value.map(({ status }) => status), clusterStatus.value]
+  const webUiUrls = new Map(statuses.flatMap((status) => Object.entries(status?.webUiUrls ?? {})))
+  const links = [...webUiUrls]
     .map(([name, url]) => ({ name, url: new URL(withPageHost(url, location.hostname)) }))
     .filter(({ name, url }) => name !== gatewayName.value && url.origin !== location.origin)
     .filter(({ url }, i, all) => all.findIndex((other) => other.url.host === url.host) === i)
   if (agent.value || links.length === 0) return null
-  // Each origin has its own storage. Only a member gets the token, and never in a page from a plain network.
+  // Each origin has its own storage. Only a member gets the token, and only over HTTPS or loopback.
   const signInAt = (name: string, { href, protocol, hostname }: URL, event: Event): void => {
     if (
-      !raft?.members?.some((member) => member.name === name) ||
+      !instances.value.some((member) => member.name === name) ||
       (protocol !== 'https:' && !isLoopback(hostname))
     )
       return

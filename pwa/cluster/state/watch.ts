@@ -14,10 +14,13 @@ import type { ClusterEvent } from '../../model/elections.ts'
 import { route } from '../../state/store.ts'
 import { type CallError, callClusterApi, defaultMember, fetchEventsSince, NO_RESPONSE } from './api.ts'
 import { pollWhileVisible } from './poll.ts'
+import { isSilent } from './silence.ts'
 
 const POLL_INTERVAL_MS = 1000
 /** This leaves time for a second call after a timeout. */
 const MAX_AGE_MS = 6000
+/** Calls that fail at once need no time for a timeout. */
+const MAX_AGE_IF_REFUSED_MS = 2500
 /** A replica whose status is this much older than the latest one is not asked about the cluster. */
 const MAX_SOURCE_LAG_MS = 2000
 /** Calls to these may hang, and a browser has only six connections. */
@@ -49,6 +52,7 @@ const pendingCalls = new Set<string>()
 let listedAtMs = 0
 let polledAtMs = 0
 let resumedAtMs = 0
+let isRefused = false
 
 /** Starts polling. Returns a function that stops it. */
 export function startPollingCluster(): () => void {
@@ -77,11 +81,13 @@ function callUnlessPending(key: string, call: () => Promise<unknown>): void {
 }
 
 async function pollGateway(): Promise<void> {
+  const sentAtMs = Date.now()
   try {
     const status = await callClusterApi('Status', {}, '')
     const isNew = connection.value !== 'live' || gatewayName.value !== status.name
     gatewayName.value = status.name!
     gatewayError.value = null
+    isRefused = false
     // Behind a load balancer, this may be a replica of another shard, which can have the same name.
     if (!status.raft || shardOf(status) === homeShard.value || !isHomeShardResponding()) recordStatus(status)
     else updatedAtMs.value = Date.now()
@@ -89,6 +95,7 @@ async function pollGateway(): Promise<void> {
     if (isNew) pollThroughGateway()
   } catch (error) {
     gatewayError.value = error as CallError
+    isRefused = Date.now() - sentAtMs < POLL_INTERVAL_MS && !isSilent()
   }
 }
 
@@ -118,6 +125,8 @@ function namesToPoll(): Set<string> {
   const polled = [
     ...(clusterStatus.value.raft?.members ?? []).filter(({ name }) => name !== gatewayName.value),
     ...others.filter(({ name }) => name === selected),
+    // The only replica of a shard knows no other web UI to which the page could link.
+    ...(clusterStatus.value.raft?.members?.length === 1 ? others.slice(0, 1) : []),
     ...others.filter(({ isSick }) => isSick).slice(0, MAX_POLLED_SICK_OF_OTHER_SHARDS),
   ]
   return new Set(polled.map(({ name }) => name!))
@@ -141,7 +150,8 @@ async function pollEvents(name: string): Promise<void> {
 }
 
 function updateView(): void {
-  const isRecent = (atMs: number): boolean => Date.now() - atMs < MAX_AGE_MS
+  const isRecent = (atMs: number): boolean =>
+    Date.now() - atMs < (isRefused ? MAX_AGE_IF_REFUSED_MS : MAX_AGE_MS)
   batch(() => {
     const wasLive = connection.value === 'live'
     connection.value = isRecent(updatedAtMs.value) ? 'live' : isRecent(resumedAtMs) ? 'connecting' : 'lost'
