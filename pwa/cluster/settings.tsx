@@ -37,23 +37,29 @@ export function Configuration() {
 export function Settings({ title, names, hint }: { title: string; names: readonly Name[]; hint?: string }) {
   const polled = usePolled(() => callClusterApi('GetSettings'), [])
   const settings = polled.value?.settings
+  // Without the response, a field would show its old value until the next poll.
+  const change = (values: object) => changeCluster('ChangeSettings', values).then(polled.setValue)
   return (
     <section>
       <h2>{title}</h2>
       {hint && <p class="hint">{hint}</p>}
       <PollState {...polled} />
       <Permitted method="ChangeSettings">
-        {settings && names.map((name) => <Setting key={name} name={name} settings={settings} />)}
+        {settings &&
+          names.map((name) => (
+            <Setting key={name} name={name} settings={settings} save={(value) => change({ [name]: value })} />
+          ))}
       </Permitted>
     </section>
   )
 }
 
-function Setting({ name, settings }: { name: Name; settings: SettingsJson }) {
+type SettingProps = { name: Name; settings: SettingsJson; save: (value: unknown) => Promise<void> }
+
+function Setting({ name, settings, save }: SettingProps) {
   const t = clusterMessages.value
   const [isConfirming, setConfirming] = useState(false)
   const label = t.settings[name]
-  const save = (value: unknown) => changeCluster('ChangeSettings', { [name]: value })
   const choose = (value: unknown) => reportOutcome(save(value), t.settingSaved)
   // A text field shows its own errors.
   const enter = (value: unknown) => save(value ?? '').then(() => showToast({ text: t.settingSaved }))

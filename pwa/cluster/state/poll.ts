@@ -36,5 +36,5 @@ export function usePolled<T>(read: (signal: AbortSignal) => Promise<T>, inputs: 
       ),
     [...inputs, changeCount.value],
   )
-  return result
+  return { ...result, setValue: (value: T) => setResult({ value }) }
 }
