@@ -42,12 +42,12 @@ export function PollState({ value, error }: { value?: unknown; error?: Error }) 
   return value === undefined && <div aria-busy="true" />
 }
 
-export function isPermitted(method: Method): boolean {
+function isPermitted(method: Method): boolean {
   return !clusterStatus.value.deniedMethods?.includes(method)
 }
 
 /**
- * Disables its controls while the page has no connection, or if the token's role does not permit `method`.
+ * Disables its controls while the web UI has no connection, or if the token's role does not permit `method`.
  */
 export function Permitted({ method, children }: { method: Method; children: ComponentChildren }) {
   return (

@@ -18,7 +18,7 @@ import { changeCluster, reportOutcome } from './state/api.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
 import { connection, gatewayName, instances } from './state/watch.ts'
 
-/** The replicas, without their last states while the page has no connection. */
+/** The replicas, without their last states while the web UI has no connection. */
 export const shownInstances = computed(() =>
   instances.value.map((one): Instance => {
     if (connection.value === 'live') return one

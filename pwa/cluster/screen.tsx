@@ -1,5 +1,5 @@
-// The live cluster screen: its health and its tabs. The tabs load together, because the page's server may be
-// gone when one is opened.
+// The live cluster screen: its health and its tabs. The tabs load together, because the web UI's server may
+// be gone when one is opened.
 
 import { useEffect } from 'preact/hooks'
 import { CLUSTER_TABS, routeToFragment } from '../model/route.ts'

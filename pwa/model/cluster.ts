@@ -12,7 +12,7 @@ import { type ReplicaState, spareVotersOf } from '@skep/wire/tracker/health.ts'
 export type Status = StatusResponseJson
 
 const WORKING_ROLES = ['leader', 'follower', 'learner'] as const
-/** The last two describe the page's own connection. */
+/** The last two describe the web UI's own connection. */
 export type Role =
   | (typeof WORKING_ROLES)[number]
   | 'starting'
@@ -155,7 +155,7 @@ export function bestInformedOf(statuses: readonly Status[], preferred: string): 
     )[0]
 }
 
-/** Returns the replicas of a shard that the page knows about, if the others alone could have a quorum. */
+/** Returns the replicas of a shard that the web UI knows about, if the others alone could have a quorum. */
 export function visibleMinorityOf(replicas: readonly Instance[]): Instance[] {
   const statesOf = (some: readonly Instance[]) => some.map(({ observed }) => observed)
   const visible = replicas.filter(({ role }) => role !== 'lost')
@@ -203,7 +203,7 @@ function parseOptionalNumber(text: string | undefined): number | null {
   return text === undefined ? null : Number(text)
 }
 
-/** A replica whose control API the page cannot reach may still serve, so `observed` then decides. */
+/** A replica whose control API the web UI cannot reach may still serve, so `observed` then decides. */
 function roleOf(status: Status | null, { reachable, serving, voter }: ReplicaState, isLeader: boolean): Role {
   if (status?.state === 'STATE_STOPPED') return 'stopped'
   if (status?.state === 'STATE_STARTING') return 'starting'

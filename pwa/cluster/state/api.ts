@@ -32,7 +32,7 @@ const WATCH_SWARMS_PATH = '/skep.tracker.v1.Tracker/WatchSwarms'
 type Methods = typeof Cluster.method
 export type Method = Capitalize<keyof Methods>
 
-/** The code of a call to which the page's own server has not responded. */
+/** The code of a call to which the web UI's own server has not responded. */
 export const NO_RESPONSE = 'no_response'
 /** The target of calls that name none. It is empty unless the replica that receives them knows too little. */
 export const defaultMember = createSignal('')
@@ -99,7 +99,7 @@ export async function callClusterApi<M extends Method>(
   ).json()
 }
 
-/** Like `callClusterApi`, for a call that changes something. It then refreshes what the page shows. */
+/** Like `callClusterApi`, for a call that changes something. It then refreshes what the web UI shows. */
 export async function changeCluster<M extends Method>(method: M, request: object, member?: string) {
   try {
     return await callClusterApi(method, request, member, CHANGE_TIMEOUT_MS)

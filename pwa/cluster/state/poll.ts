@@ -1,4 +1,4 @@
-// Repeats a call while the page is visible.
+// Repeats a call while the web UI is visible.
 
 import { signal } from '@preact/signals'
 import { useEffect, useState } from 'preact/hooks'

@@ -1,6 +1,6 @@
-// Holds calls back while the page's server is silent. An aborted fetch leaves its connection attempt running,
-// with ever longer pauses, and six of them block all later calls. A closed WebSocket ends its attempt, so
-// WebSockets find out when the server is back.
+// Holds calls back while the web UI's server is silent. An aborted fetch leaves its connection attempt
+// running, with ever longer pauses, and six of them block all later calls. A closed WebSocket ends its
+// attempt, so WebSockets find out when the server is back.
 
 import { agent, agentUrl, lastAgentMessageAtMs } from '../../state/store.ts'
 

@@ -28,11 +28,11 @@ const MAX_POLLED_SICK_OF_OTHER_SHARDS = 2
 /** A replica keeps no more than this. */
 const MAX_EVENTS = 1000
 
-/** The state of the page's own connection. Unless it is `live`, nothing is known about the cluster. */
+/** The state of the web UI's own connection. Unless it is `live`, nothing is known about the cluster. */
 export const connection = signal<'connecting' | 'live' | 'lost'>('connecting')
 /** Unix time of the latest status, or 0. */
 export const updatedAtMs = signal(0)
-/** The name of the replica that has last received the page's calls. */
+/** The name of the replica that has last received the web UI's calls. */
 export const gatewayName = signal('')
 /** The error of the last call to that replica, or null. */
 export const gatewayError = signal<CallError | null>(null)
@@ -111,7 +111,7 @@ function pollThroughGateway(): void {
     callUnlessPending(`status ${name}`, () =>
       callClusterApi('Status', {}, name).then(
         recordStatus,
-        // Without any response, the fault may be that of the page's connection.
+        // Without any response, the fault may be that of the web UI's connection.
         ({ code }: CallError) => code !== NO_RESPONSE && statuses.delete(name),
       ),
     )
@@ -125,7 +125,7 @@ function namesToPoll(): Set<string> {
   const polled = [
     ...(clusterStatus.value.raft?.members ?? []).filter(({ name }) => name !== gatewayName.value),
     ...others.filter(({ name }) => name === selected),
-    // The only replica of a shard knows no other web UI to which the page could link.
+    // The only replica of a shard knows no other web UI to which the web UI could link.
     ...(clusterStatus.value.raft?.members?.length === 1 ? others.slice(0, 1) : []),
     ...others.filter(({ isSick }) => isSick).slice(0, MAX_POLLED_SICK_OF_OTHER_SHARDS),
   ]
@@ -161,7 +161,7 @@ function updateView(): void {
       return
     }
     if (!wasLive) listedAtMs = Date.now()
-    // Ages count up to the latest status, so that no replica is blamed while the page receives nothing.
+    // Ages count up to the latest status, so that no replica is blamed while the web UI receives nothing.
     const isCurrent = (atMs: number): boolean => updatedAtMs.value - atMs < MAX_AGE_MS
     for (const [name, { atMs }] of statuses) if (!isCurrent(atMs)) statuses.delete(name)
     chooseSource()
