@@ -236,7 +236,7 @@ export function torrentRow(torrent: TorrentCondition, values: RowValues): Torren
     problemCode: problem?.code ?? null,
     problemPath: problem?.path ?? null,
     stallReason: state === 'stalled' ? stallReasonOf(run, values) : null,
-    refuses: refusedOperationsOf(torrent),
+    refusedOperations: refusedOperationsOf(torrent),
     hasConflict: values.hasConflict,
     goalReached: record.stoppedByGoal || slowed,
     slowed,

@@ -4,6 +4,7 @@ import { existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:f
 import { join } from 'node:path'
 import { expect } from '@playwright/test'
 import { checkInBothThemes } from './support/accessibility.ts'
+import { connectTo } from './support/library.ts'
 import { encodeFilm } from './support/media.ts'
 import { test } from './support/test.ts'
 import { DESKTOP, PHONE } from './support/testbed.ts'
@@ -78,7 +79,7 @@ for (const [name, device] of Object.entries({ phone: PHONE, desktop: DESKTOP }))
 
   test(`${name}: explains and repairs a stall and missing files`, async ({ testbed }) => {
     const [seeder, agent] = [await testbed.startAgent('seeder'), await testbed.startAgent()]
-    const client = await agent.connect()
+    const client = await connectTo(agent)
     const { queue } = await client.request({ command: 'settings' })
     await client.request({ command: 'settings', queue: { ...queue, stalledAfterSeconds: 10 } })
     const magnet = `magnet:?xt=urn:btih:${'1'.repeat(40)}&dn=rare`

@@ -5,6 +5,7 @@ import { mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect } from '@playwright/test'
 import { checkInBothThemes } from './support/accessibility.ts'
+import { connectTo } from './support/library.ts'
 import { encodeFilm } from './support/media.ts'
 import { test } from './support/test.ts'
 import { PHONE } from './support/testbed.ts'
@@ -85,7 +86,7 @@ test('says what playback waits for, and continues after a pause and a restart of
   await expect(player).toContainText('No connection to the agent')
   await expect(player).not.toContainText(/cannot play|B\/s/)
   await agent.start()
-  const client = await agent.connect()
+  const client = await connectTo(agent)
   const { infoHash } = (await client.list()).torrents[0]!
   await client.request({ command: 'add-peers', torrent: infoHash, peers: [`127.0.0.1:${seeder.peerPort}`] })
   await expect.poll(() => page.evaluate(OBSERVED)).toBe('plays')

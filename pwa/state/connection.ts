@@ -62,7 +62,7 @@ export class AgentLink {
     this.ticks++
     if (this.state !== 'closed' && Date.now() - this.lastMessageAtMs > MAX_SILENCE_MS) this.setState('closed')
     if (this.state === 'open') {
-      // The agent must hear from the page even while its own ping waits behind a long message.
+      // The agent must hear from the web UI even while its own ping waits behind a long message.
       if (this.ticks % PING_INTERVAL_TICKS === 0 && this.socket!.bufferedAmount === 0) this.ping()
       return
     }

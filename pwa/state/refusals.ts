@@ -5,5 +5,5 @@ import { rowOf } from './store.ts'
 
 /** True if the agent refuses the operation for any of the torrents. */
 export function isRefused(operation: TorrentOperation, torrents: readonly string[]): boolean {
-  return torrents.some((infoHash) => rowOf(infoHash)?.value.refuses?.includes(operation))
+  return torrents.some((infoHash) => rowOf(infoHash)?.value.refusedOperations?.includes(operation))
 }

@@ -1,4 +1,4 @@
-// Saves data from the page as a file on the device.
+// Saves data from the web UI as a file on the device.
 
 /** Time that the browser has to start a download, in milliseconds. */
 const DOWNLOAD_URL_LIFETIME_MS = 60_000

@@ -54,7 +54,7 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
         ({ selectShownTorrent }) => selectShownTorrent(infoHash),
         () => {},
       )
-  }, [infoHash, row === undefined])
+  }, [infoHash, row === undefined, isWideScreen.value])
   if (row === undefined) return <p class="placeholder">{t.noResults}</p>
   const currentDetails = torrentDetails.value?.infoHash === infoHash ? torrentDetails.value : null
   return (

@@ -535,7 +535,7 @@ export type TorrentRow = {
   /** Null unless the state is `stalled`. */
   readonly stallReason?: StallReason | null
   /** What the agent would refuse, for example because it never changes the files of `--publish-dir`. */
-  readonly refuses?: readonly TorrentOperation[]
+  readonly refusedOperations?: readonly TorrentOperation[]
   /** True if the torrent has failed because files differ, and `verify` must repair them or keep both. */
   readonly hasConflict?: boolean
   /** What the trackers have said, if the last announce to each has failed. This is untrusted text. */

@@ -1,5 +1,5 @@
 // Entry point of `npm run e2e -- pwa-faults`. It runs the web UI in Chromium against a real agent, injects
-// faults, and compares what the page says with what a new client of the agent gets.
+// faults, and compares what the web UI says with what a new client of the agent gets.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -7,16 +7,18 @@ import { globSync, readFileSync } from 'node:fs'
 import { after, describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { chromium, type Page } from '@playwright/test'
+import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { findChromium, launchOptions } from '@skep/testing/harness/chromium.ts'
 import { runIpCommand } from '@skep/testing/harness/network.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { enterSuite, numberRangeParser, print, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { until, withTimeout } from '@skep/testing/harness/wait.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
+import { connectTo } from '../support/library.ts'
 import { dropPackets, limitRate } from '../support/link-faults.ts'
 import { PHONE, Testbed } from '../support/testbed.ts'
 
-/** The page may disagree with the clients for this long. It leaves room for a busy machine. */
+/** The web UI may disagree with the clients for this long. It leaves room for a busy machine. */
 const MAX_DISAGREEMENT_MS = 20_000
 const UPLOAD_TIMEOUT_MS = 120_000
 
@@ -82,7 +84,7 @@ test('an idle page stays live, also during short losses', async (t) => {
   })
 })
 
-test('the page stays live while long messages cross a slow link', async (t) => {
+test('the web UI stays live while long messages cross a slow link', async (t) => {
   const scene = await openScene(t)
   const { page, client } = scene
   t.after(limitRate('500kbit'))
@@ -123,14 +125,14 @@ async function openScene(t: TestContext) {
   t.after(() => testbed.close())
   const agent = await testbed.startAgent()
   const port = Number(new URL(agent.origin).port)
-  const client = await agent.connect()
+  const client = await connectTo(agent)
   const page = await testbed.openPage(agent.url, PHONE)
   await page.getByText('No torrents').waitFor()
   await page.evaluate('navigator.serviceWorker.ready.then(() => true)')
   return { testbed, agent, port, client, page }
 }
 
-/** Injects a fault and ends it, and prints what the page said and when. */
+/** Injects a fault and ends it, and prints what the web UI said and when. */
 async function checkFault(name: string, scene: Scene, fault: Fault): Promise<void> {
   const { page } = scene
   assert.equal(await noticeOf(page), '')
@@ -139,7 +141,7 @@ async function checkFault(name: string, scene: Scene, fault: Fault): Promise<voi
   let report: string
   try {
     const notice = await until(
-      'the page is stale',
+      'the web UI is stale',
       MAX_DISAGREEMENT_MS,
       async () => (await noticeOf(page)) || false,
     )
@@ -155,7 +157,7 @@ async function checkFault(name: string, scene: Scene, fault: Fault): Promise<voi
     await heal()
   }
   const healedAtMs = Date.now()
-  await until('the page is live', MAX_DISAGREEMENT_MS, async () => (await noticeOf(page)) === '')
+  await until('the web UI is live', MAX_DISAGREEMENT_MS, async () => (await noticeOf(page)) === '')
   print(`${name} | ${report} | live after ${secondsSince(healedAtMs)}`)
   await until('a client gets a response', MAX_DISAGREEMENT_MS, () => isServing(scene))
 }
@@ -188,8 +190,10 @@ function noticeOf(page: Page): Promise<string> {
   return page.getByRole('banner').getByRole('status').innerText()
 }
 
-function isServing({ agent }: Scene): Promise<boolean> {
-  const listed = agent.connect().then((client) => client.list().finally(() => client.close()))
+function isServing({ port, agent }: Scene): Promise<boolean> {
+  const listed = AgentClient.connect('127.0.0.1', port, agent.dataDir).then((client) =>
+    client.list().finally(() => client.close()),
+  )
   return withTimeout('list', 2000, listed).then(Boolean, () => false)
 }
 

@@ -3,7 +3,6 @@
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { watchLocalHealth } from '@skep/testing/harness/cluster/health.ts'
 import { environmentWithoutSkepVariables } from '@skep/testing/harness/environment.ts'
 import { freePortSeries, freePorts } from '@skep/testing/harness/ports.ts'
@@ -33,10 +32,6 @@ export class Agent {
   /** The web UI's URL, including the token. */
   get url(): string {
     return `${this.origin}/#token=${readFileSync(join(this.dataDir, 'control-token'), 'utf8').trim()}`
-  }
-
-  connect(): Promise<AgentClient> {
-    return AgentClient.connect('127.0.0.1', Number(new URL(this.origin).port), this.dataDir)
   }
 
   /** Runs `skep agent ARGS` against this agent and returns its output. */
