@@ -64,7 +64,7 @@ export function RoleHint({ method }: { method: Method }) {
 
 /**
  * Returns the token of a list's current page, and a function that renders the buttons to the previous page
- * and to the page `next`. Another `query` starts at the first page, whose token also means that none follows.
+ * and to `next`. Another `query` starts at the first page, whose token also means that none follows.
  */
 export function usePages<Token>(first: Token, query: string) {
   const [state, setState] = useState({ query, tokens: [first] })

@@ -20,7 +20,7 @@ export function Elections() {
   const eventLogs = instances.value.map(
     ({ name, shard }) => (shard === homeShard.value && events.value.get(name)) || [],
   )
-  // Each failed poll sets the error anew, and so advances the timeline.
+  // Each failed poll sets a new error, and so advances the timeline.
   const knownUntilMs = gatewayError.value && connection.value === 'lost' ? updatedAtMs.value : null
   const terms = mergeLeaderTerms(eventLogs.map(leaderTermsOf)).map((term) => ({
     ...term,
