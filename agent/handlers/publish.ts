@@ -10,9 +10,11 @@ import type { Session } from '../session/session.ts'
 import { CommandError } from '../session/state/command-error.ts'
 import { errorOfProblem } from '../session/state/errors.ts'
 import type { PublishDirOrigin } from '../session/state/record.ts'
+import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { awaitFileClock } from '../storage/fs/file-state.ts'
+import { fullPath } from '../storage/guard/ledger.ts'
 import { preferredFilePaths } from '../storage/ownership/place.ts'
-import type { UploadFolder } from '../storage/ownership/upload.ts'
+import { inspectUploadedFiles, type UploadFolder } from '../storage/ownership/upload.ts'
 import { exportForSharing } from './export.ts'
 import { ownEndpointsOf, setShortLink, withOwnAddresses } from './link.ts'
 import { distinctApiEndpoints, reportPublishedTorrent } from './tracker-api.ts'
@@ -68,19 +70,23 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   })
   if (!created.ok) throw new CommandError('impossible', created.reason)
   const { metainfo: contents, customPaths, skipped, seedDirectory: root } = created
-  const importedFiles = await upload?.toTorrentFiles(
-    contents,
-    {
-      root,
-      paths: await preferredFilePaths(contents, root, { customPaths, published: true }),
-      trustedUntil: hashingStartedAtMs,
-    },
-    context.peerManager.disk.registry,
-  )
+  // A further share of uploaded files inherits them if the first is removed. Published files would stay.
+  const isUpload = upload !== undefined || session.torrents.values().some((other) => hasUploadAt(other, path))
+  const paths = isUpload
+    ? await preferredFilePaths(contents, root, { customPaths, published: true })
+    : undefined
+  const importedFiles =
+    paths &&
+    (await inspectUploadedFiles(
+      contents,
+      { root, paths, trustedUntil: hashingStartedAtMs },
+      context.peerManager.disk.registry,
+      upload,
+    ))
   // An existing torrent has its own copy of the files, and could not own the upload too.
   if (upload && session.findByInfoHashes(contents).length > 0)
     return await publishPath(session, { ...request, source: randomUUID() })
-  const ownership = upload
+  const ownership = isUpload
     ? ({ isUpload: true, files: {}, completedAt: context.now(), completedEvent: 'done' } as const)
     : { published: true }
   const trackerUrls = trackers.length > 0 || unlisted ? trackers : context.extraTrackerUrls
@@ -93,7 +99,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   const { infoHash, known } = await session.add(
     { ...contents, tiers, link: null, file: { bytes, contents } },
     { folder: root, ...ownership, customPaths, trackers, origin, unlisted },
-    upload ? { importedFiles } : { hashingStartedAtMs },
+    isUpload ? { importedFiles } : { hashingStartedAtMs },
   )
   const entry = session.requireTorrent(infoHash)
   // Without its link, the torrent could reach a seeding goal as soon as it has started.
@@ -134,6 +140,13 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
     skipped: skipped.slice(0, MAX_LISTED_SKIPPED_PATHS),
     skippedCount: skipped.length,
   }
+}
+
+/** True if `path` is the folder of a torrent's upload, or one of its files. */
+function hasUploadAt({ record, fileManager }: TorrentHandle, path: string): boolean {
+  if (!record.isUpload || fileManager === null) return false
+  const { directories, files } = fileManager.ledger
+  return directories.has(path) || files.some((file) => fullPath(file) === path)
 }
 
 /** The ways in which a link leads to the agent. `hosts` are the trackers and peers that it names. */

@@ -97,6 +97,21 @@ for (const version of ['v1', 'v2', 'hybrid'] as const)
     assert.deepEqual(listFiles(base), [])
   })
 
+for (const order of ['oldest', 'newest'])
+  test(`the last share of an upload deletes it: ${order} first`, async (t) => {
+    const base = await makeTempDir(t)
+    const { client } = await startTestAgent(base)
+    const { path } = await upload(client, ['a', 'b'])
+    const shares = []
+    for (const fields of [{ path }, { path, private: true }, { path: join(path, 'b') }])
+      shares.push(await client.request({ command: 'publish', ...fields }))
+    for (const { infoHash } of order === 'oldest' ? shares : shares.toReversed()) {
+      assert.ok(existsSync(join(path, 'b')))
+      await client.request({ command: 'remove', torrents: [infoHash], data: true })
+    }
+    assert.deepEqual(listFiles(base), [])
+  })
+
 test('removing an upload keeps the files that the user has added or edited', async (t) => {
   const base = await makeTempDir(t)
   const { client } = await startTestAgent(base)

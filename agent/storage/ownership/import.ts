@@ -34,7 +34,7 @@ export type ImportedFiles = {
   readonly existingFileCount: number
   readonly bytesToHash: number
   /** A directory that the agent has created for the files, which may be `root`. */
-  readonly createdDirectory?: string
+  readonly createdDirectory?: string | undefined
 }
 
 /**

@@ -100,24 +100,6 @@ export class UploadFolder {
     await this.updateLastFile({ isLast: true })
   }
 
-  /** Returns the ledger and resume data of the upload's torrent. A file from elsewhere stays the user's. */
-  async toTorrentFiles(
-    contents: Contents,
-    hashed: Pick<OtherClientFiles, 'root' | 'paths' | 'trustedUntil'>,
-    registry: LedgerRegistry,
-  ): Promise<ImportedFiles> {
-    const history = { addedAt: 0, downloadedBytes: 0, incompleteSuffix: '', isFileWanted: () => true }
-    const have = fullBitfield(contents.piecesCount)
-    const found = await inspectImportedFiles(contents, { ...hashed, ...history, have }, registry)
-    const own = new Set(await this.listOwnPaths())
-    const records = found.records.map((record) =>
-      record.role === 'created' && !own.has(fullPath(record))
-        ? { ...record, role: 'adopted' as const }
-        : record,
-    )
-    return { ...found, records, createdDirectory: this.path }
-  }
-
   /** Returns the paths that still have the files that the upload has created. */
   async listOwnPaths(): Promise<string[]> {
     const paths = await mapConcurrently(this.files, async ({ path, id }) => {
@@ -143,6 +125,27 @@ export class UploadFolder {
     const row = put(`${this.key}/${this.files.length}`, file)
     return this.database.write([row], { isDurable: file.isLast === true })
   }
+}
+
+/**
+ * Returns the ledger and resume data of a torrent that was just created. It owns only the files of `folder`.
+ */
+export async function inspectUploadedFiles(
+  contents: Contents,
+  hashed: Pick<OtherClientFiles, 'root' | 'paths' | 'trustedUntil'>,
+  registry: LedgerRegistry,
+  folder?: UploadFolder,
+): Promise<ImportedFiles> {
+  const history = { addedAt: 0, downloadedBytes: 0, incompleteSuffix: '', isFileWanted: () => true }
+  const have = fullBitfield(contents.piecesCount)
+  const found = await inspectImportedFiles(contents, { ...hashed, ...history, have }, registry)
+  const own = new Set(await folder?.listOwnPaths())
+  const records = found.records.map((record) =>
+    record.role === 'created' && !own.has(fullPath(record))
+      ? { ...record, role: 'adopted' as const }
+      : record,
+  )
+  return { ...found, records, createdDirectory: folder?.path }
 }
 
 /** Tries `name` with the numbers from `number` on. The number 1 stands for the name itself. */
