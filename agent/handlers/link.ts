@@ -10,7 +10,6 @@ import { recipientsOf } from '../session/recipients.ts'
 import type { Session } from '../session/session.ts'
 import { requireMagnet } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
-import { metadataUnknownError } from '../session/state/errors.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 
 /** Limits the length of the magnet link on a machine with many interfaces. */
@@ -45,8 +44,7 @@ export async function setShortLink(
   torrent: TorrentHandle,
   enabled: boolean,
 ): Promise<void> {
-  torrent.throwIfInDataset('link to')
-  if (torrent.fileManager === null) throw metadataUnknownError()
+  torrent.throwIfRefused('link')
   const { links } = session.context.recordStore
   const saved = enabled ? links.create(torrent.record.infoHash) : links.revoke(torrent.record.infoHash)
   registerShortLink(torrent)

@@ -37,7 +37,7 @@ export async function assignCategory(
   entries: readonly TorrentHandle[],
   { category, autoManaged = false, move = autoManaged }: Fields<'set-category'>,
 ): Promise<KeptFiles> {
-  if (move) for (const entry of entries) entry.throwIfInPublishDir('move')
+  if (move) for (const entry of entries) entry.throwIfRefused('move')
   const given = defaultFolderOf(session, category, autoManaged)
   const folder = move ? await session.allowedPaths.resolveDestination(given) : null
   if (category !== null) await session.settingsStore.ensureCategory(category)
@@ -75,7 +75,7 @@ export async function editTrackers(
 ): Promise<TrackerList> {
   const removes = edit.replace !== undefined || edit.remove?.length
   const changes = removes || edit.add?.length
-  if (changes) entry.throwIfInDataset('edit the trackers of')
+  if (changes) entry.throwIfRefused('edit-trackers')
   const lists = applyTrackerEdit(entry.record, extraTrackerUrls, edit)
   // A private torrent must drop the peers of a tracker that it leaves (BEP 27).
   if (removes && entry.swarm.isPrivate) await entry.replaceUrls(lists)

@@ -145,6 +145,7 @@ async function exportTorrent(
   { torrent, passkeys }: Fields<'export'>,
 ): Promise<ExportResult> {
   const entry = session.requireTorrent(torrent)
+  entry.throwIfRefused('export')
   const { contents, bytes } = await entry.readTorrentFile()
   const { name, tiers, trackers } = entry.record
   const isOwn = isCreatedHere(entry.record)

@@ -18,7 +18,13 @@ import type { SessionContext } from './context.ts'
 import { diskOf, scanFiles } from './file-scan.ts'
 import { nextStep } from './plan/plan.ts'
 import { TorrentScheduler } from './scheduler.ts'
-import { initialFilePriorities, isUnlistedLink, readStoredMetadata, type TorrentSource } from './sources.ts'
+import {
+  initialFilePriorities,
+  isUnlistedLink,
+  peersInMagnetLink,
+  readStoredMetadata,
+  type TorrentSource,
+} from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
 import { CommandError, UnknownTorrentError } from './state/command-error.ts'
 import { agentStoppingError } from './state/errors.ts'
@@ -255,7 +261,7 @@ export class Session {
     return all.sort((a, b) => Number(!a.fileManager) - Number(!b.fileManager))
   }
 
-  /** Gives an existing torrent what it lacks: metadata, trackers, web seeds and labels. */
+  /** Gives an existing torrent what it lacks: metadata, trackers, peers, web seeds and labels. */
   private async mergeIntoExisting(
     entry: TorrentHandle,
     duplicates: readonly TorrentHandle[],
@@ -264,8 +270,7 @@ export class Session {
     options: AddOptions,
   ): Promise<AddResult> {
     const { folder, published, customPaths, origin } = added
-    // More trackers or web seeds would disclose a dataset.
-    entry.throwIfInDataset('add')
+    entry.throwIfRefused('merge')
     // A hybrid torrent can have been added twice, by one magnet link for each hash.
     const waiting = duplicates.filter(({ fileManager }) => fileManager === null)
     await this.remove(waiting, false)
@@ -285,7 +290,8 @@ export class Session {
     const { infoHash, name } = entry.record
     const result = { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }
     if (options.keepsExisting) return result
-    // A private torrent accepts new trackers only from the user.
+    // A private torrent accepts new trackers and peers only from the user.
+    if (!entry.swarm.isPrivate) entry.swarm.addManualPeers(peersInMagnetLink(added.link))
     const urls = entry.swarm.isPrivate ? RECORD_DEFAULTS : found
     const more = mergeNewTrackers(entry.record, added.trackers, urls.tiers)
     if (more !== null) await entry.updateRecord(more)
@@ -359,10 +365,7 @@ export class Session {
    * are removed even then.
    */
   async remove(entries: readonly TorrentHandle[], data: boolean, adopted = false): Promise<Removed> {
-    for (const entry of data ? entries : []) {
-      entry.throwIfInPublishDir('delete the data of')
-      entry.throwIfInDataset('delete the data of')
-    }
+    if (data) for (const entry of entries) entry.throwIfRefused('delete-data')
     for (const { record } of entries) this.torrents.delete(record.infoHash)
     const removals = [...new Set(entries)].map((entry) => {
       const { infoHash } = entry.record

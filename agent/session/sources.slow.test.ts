@@ -232,3 +232,17 @@ test('DHT nodes of a torrent are contacted, unless it is private or their addres
   )
   await contacted
 })
+
+for (const start of ['now', 'paused'] as const)
+  test(`adding a known magnet link again supplies its peers (start: ${start})`, async (t) => {
+    const origin = await startHttpServer(t, (_, response) => response.end(FILE_CONTENT))
+    const seed = await startTestAgent(await makeTempDir(t), { trackers: [`${origin}/all`] })
+    const { client } = await startTestAgent(await makeTempDir(t))
+    const { bytes, infoHash, magnet } = makeTorrentFile('film', { 'url-list': `${origin}/data` })
+    await addTorrentFile(seed.client, bytes)
+    await waitForTorrent(seed.client, isSeeding)
+    await addMagnetLink(client, magnet, start)
+    assert.equal((await addMagnetLink(client, `${magnet}&x.pe=${seed.peer}`)).known, true)
+    if (start === 'paused') await client.request({ command: 'resume', torrents: [infoHash] })
+    await waitForTorrent(client, isSeeding)
+  })

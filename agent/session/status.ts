@@ -13,7 +13,6 @@ import type {
   PieceMap,
   Problem,
   StallReason,
-  TorrentOperation,
   TorrentRow,
   TorrentState,
   TrackerRow,
@@ -34,6 +33,7 @@ import type { Lifecycle } from './plan/lifecycle.ts'
 import { type Facts, hasTemporaryPaths } from './plan/plan.ts'
 import { nonPadFileIndexes, numericFilePriorities, unskippedFilesBytes } from './state/priorities.ts'
 import type { TorrentRecord } from './state/record.ts'
+import { refusedOperationsOf } from './state/refusals.ts'
 import type { KnownMetadata } from './torrent-files.ts'
 
 /** The values that decide a torrent's state and progress. */
@@ -236,7 +236,7 @@ export function torrentRow(torrent: TorrentCondition, values: RowValues): Torren
     problemCode: problem?.code ?? null,
     problemPath: problem?.path ?? null,
     stallReason: state === 'stalled' ? stallReasonOf(run, values) : null,
-    refusedOperations: refusedOperationsOf(torrent),
+    refusedOperations: refusedOperationsOf(record, outline !== null),
     hasConflict: values.hasConflict,
     goalReached: record.stoppedByGoal || slowed,
     slowed,
@@ -291,28 +291,14 @@ export function detailsOf(
   }
 }
 
-function stallReasonOf(run: TorrentRun | null, { peers, trackers }: RowValues): StallReason {
+function stallReasonOf(run: TorrentRun | null, { peers, trackers }: RowValues): StallReason | null {
   if (peers > 0)
     return run?.torrent.peers.values().every((peer) => !peer.amInterested) ? 'no-pieces' : 'no-data'
   if (trackers.length === 0) return 'no-trackers'
   if (trackerErrorOf(trackers) !== null) return 'trackers-failing'
-  return trackers.some(({ isAccepting, seeders }) => isAccepting && seeders > 0) ? 'unreachable' : 'no-peers'
-}
-
-/** The lists are constants, because rows are compared by the identity of their fields. */
-const REFUSED_OPERATIONS = {
-  dataset: ['move', 'delete-data', 'select-files', 'edit-trackers', 'link'],
-  publishDir: ['move', 'delete-data', 'repair'],
-  published: ['repair'],
-  withoutMetadata: ['verify', 'export'],
-  download: [],
-} as const
-
-function refusedOperationsOf({ record, outline }: TorrentCondition): readonly TorrentOperation[] {
-  if (record.datasetRole !== null) return REFUSED_OPERATIONS.dataset
-  if (record.origin !== null) return REFUSED_OPERATIONS.publishDir
-  if (record.published) return REFUSED_OPERATIONS.published
-  return outline === null ? REFUSED_OPERATIONS.withoutMetadata : REFUSED_OPERATIONS.download
+  const accepting = trackers.filter(({ isAccepting }) => isAccepting)
+  if (accepting.length === 0) return null
+  return accepting.some(({ seeders }) => seeders > 0) ? 'unreachable' : 'no-peers'
 }
 
 /** Returns the messages of the first trackers if all trackers fail, or else null. */

@@ -8,6 +8,7 @@ import type {
   Fields,
   KeptFile,
   Problem,
+  TorrentOperation,
   TorrentRow,
   TorrentState,
 } from '@skep/wire/agent/control.ts'
@@ -42,6 +43,7 @@ import {
   withPeerSettings,
 } from './state/priorities.ts'
 import type { DormantOutline, PeerSettings, TorrentRecord } from './state/record.ts'
+import { refusalOf } from './state/refusals.ts'
 import { throwAsUnsaved } from './state/save.ts'
 import {
   awaitsFinalMove,
@@ -438,12 +440,7 @@ export class TorrentHandle {
    * the metadata is unknown, or if a published torrent is to be repaired.
    */
   async requestRecheck(onConflict?: ConflictChoice): Promise<void> {
-    if (this.fileManager === null) throw metadataUnknownError()
-    if (onConflict === 'repair' && this.record.published)
-      throw new CommandError(
-        'impossible',
-        `cannot overwrite the files of ${this.record.name}: published files are read-only`,
-      )
+    this.throwIfRefused(onConflict === 'repair' ? 'repair' : 'verify')
     this.send({ kind: 'verify', onConflict })
     await this.updateRecord({ verifying: true, ...(onConflict === 'keep-both' && { overwrite: false }) })
   }
@@ -454,8 +451,7 @@ export class TorrentHandle {
    */
   async move(folder: string): Promise<KeptFile[]> {
     const { record, executor } = this
-    this.throwIfInPublishDir('move')
-    this.throwIfInDataset('move')
+    this.throwIfRefused('move')
     // The permission to overwrite must not spread to the files of another directory.
     if (record.overwrite && folder !== record.folder)
       void this.model.updateRecordQuietly({ overwrite: false })
@@ -479,10 +475,8 @@ export class TorrentHandle {
    * example for another torrent. Rejects if the rename is not allowed or fails.
    */
   async rename({ file, ...target }: FileRename): Promise<KeptFile[]> {
-    this.throwIfInPublishDir('rename a file of')
-    this.throwIfInDataset('rename a file of')
-    if (this.fileManager === null) throw metadataUnknownError()
-    const at = nonPadFileIndexes(this.fileManager.outline)[file]
+    this.throwIfRefused('rename-file')
+    const at = nonPadFileIndexes(this.fileManager!.outline)[file]
     if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
     const onPlanned = (paths: Map<number, string>): Promise<void> =>
       this.updateRecord({ customPaths: { ...this.record.customPaths, ...Object.fromEntries(paths) } })
@@ -524,21 +518,10 @@ export class TorrentHandle {
     return executor.request('move', move, target).finally(() => executor.whenIdle())
   }
 
-  /** Throws a `forbidden` error for a torrent of a dataset, which controls its files and trackers. */
-  throwIfInDataset(operation: string): void {
-    const { datasetRole, name } = this.record
-    if (datasetRole !== null)
-      throw new CommandError('forbidden', `cannot ${operation} ${name}: it belongs to a Torrent resource`)
-  }
-
-  /** Throws a `forbidden` error for a torrent from --publish-dir, whose files the agent never changes. */
-  throwIfInPublishDir(operation: string): void {
-    const { origin, name } = this.record
-    if (origin === null) return
-    throw new CommandError(
-      'forbidden',
-      `cannot ${operation} ${name}: the agent never changes files in --publish-dir. Move or delete ${origin.path} yourself, and the torrent follows`,
-    )
+  /** Throws a `CommandError` if the torrent does not allow the operation. */
+  throwIfRefused(operation: TorrentOperation): void {
+    const refusal = refusalOf(operation, this.record, this.fileManager !== null)
+    if (refusal !== null) throw refusal
   }
 
   /** Returns the .torrent file and its metadata. Rejects like `readContents`. */
@@ -558,9 +541,9 @@ export class TorrentHandle {
   }
 
   private async selectFiles(changes: NonNullable<PriorityChanges['files']>): Promise<void> {
-    const { fileManager, record, executor, swarm } = this
-    this.throwIfInDataset('select files of')
-    if (fileManager === null) throw metadataUnknownError()
+    this.throwIfRefused('select-files')
+    const { record, executor, swarm } = this
+    const fileManager = this.fileManager!
     const files = withFilePriorityChanges(fileManager.outline, record.files, changes)
     // A small file can be complete at once, because its pieces came with its neighbors.
     const addsFile = fileManager.ledger.files.some(

@@ -222,6 +222,11 @@ export class TorrentSwarm {
   /** Connects to peers that the user specified. Throws if the torrent is paused. */
   connectToPeers(peers: readonly Candidate[]): void {
     if (!this.model.shouldRun) throw notRunningError()
+    this.addManualPeers(peers)
+  }
+
+  /** Connects to the peers now if the torrent runs, and whenever it starts in this process. */
+  addManualPeers(peers: readonly Candidate[]): void {
     this.manualPeers = peers.concat(this.manualPeers ?? []).slice(0, TARGET_PEER_COUNT)
     this.addCandidatePeers('manual', peers)
   }

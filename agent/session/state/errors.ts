@@ -6,8 +6,10 @@ import { problemOf } from '../../storage/guard/errors.ts'
 import type { Failure } from '../plan/lifecycle.ts'
 import { CommandError } from './command-error.ts'
 
+export const METADATA_UNKNOWN_MESSAGE = 'the metadata of the torrent has not been downloaded yet'
+
 export function metadataUnknownError(): CommandError {
-  return new CommandError('impossible', 'the metadata of the torrent has not been downloaded yet')
+  return new CommandError('impossible', METADATA_UNKNOWN_MESSAGE)
 }
 
 export const NOT_RUNNING_MESSAGE =

@@ -516,9 +516,21 @@ export type Problem = {
 export type StallReason =
   'no-trackers' | 'trackers-failing' | 'no-peers' | 'unreachable' | 'no-pieces' | 'no-data'
 
-/** The operations that some torrents do not allow. `repair` is any download over changed or missing files. */
+/**
+ * The operations that some torrents do not allow. `repair` is any download over changed or missing files.
+ * `merge` is an `add` of a torrent that the agent already has.
+ */
 export type TorrentOperation =
-  'move' | 'delete-data' | 'select-files' | 'edit-trackers' | 'link' | 'repair' | 'verify' | 'export'
+  | 'move'
+  | 'rename-file'
+  | 'merge'
+  | 'delete-data'
+  | 'select-files'
+  | 'edit-trackers'
+  | 'link'
+  | 'repair'
+  | 'verify'
+  | 'export'
 
 /** Summary of one torrent. Rates are averages over the last few seconds. */
 export type TorrentRow = {
@@ -532,7 +544,7 @@ export type TorrentRow = {
   readonly problemCode?: Problem['code'] | null
   /** The first file or directory that `problem` concerns, or null. */
   readonly problemPath?: string | null
-  /** Null unless the state is `stalled`. */
+  /** Null unless the state is `stalled`, and while the trackers have yet to respond. */
   readonly stallReason?: StallReason | null
   /** What the agent would refuse, for example because it never changes the files of `--publish-dir`. */
   readonly refusedOperations?: readonly TorrentOperation[]
