@@ -153,8 +153,8 @@ test("does not overwrite a user's file, and lists the files that a removal leave
   for (const name of ['unwanted.bin', 'own.bin']) {
     await page.getByRole('list').getByText(name).click()
     await page.getByRole('button', { name: 'Remove' }).click()
-    await dialog.getByLabel('Also delete downloaded files').check()
-    if (name === 'unwanted.bin') await dialog.getByLabel('Include files that Skep did not download').check()
+    await dialog.getByLabel('Also delete downloaded or uploaded files').check()
+    if (name === 'unwanted.bin') await dialog.getByLabel('Include files that Skep did not create').check()
     await dialog.getByRole('button', { name: 'Remove' }).click()
   }
   await expect(dialog.getByRole('heading', { name: '1 file was left in place' })).toBeVisible()

@@ -137,3 +137,62 @@ test('does not offer what the agent refuses for a file of --publish-dir', async 
   await expect(page.getByRole('dialog', { name: 'Remove' })).not.toContainText('delete')
   await expect(agent.run('remove', 'notes.txt', '--data')).rejects.toThrow(/never changes/)
 })
+
+test('says that the link of a paused torrent does not work, and why a missing film does not play', async ({
+  testbed,
+}) => {
+  const agent = await testbed.startAgent()
+  const film = join(testbed.folder, 'film.mkv')
+  encodeFilm(film)
+  const page = await testbed.openPage(agent.url, PHONE, OPTIONS)
+  const button = (name: string) => page.getByRole('button', { name, exact: true }).last()
+  const dialog = page.getByRole('dialog')
+  await page.getByRole('link', { name: 'Share' }).click()
+  await page.getByLabel('Choose files on this device').setInputFiles(film)
+  await button('Upload and share').click()
+  const link = await page.getByLabel('Short link').inputValue()
+  await page.getByRole('link', { name: 'Show the torrent' }).click()
+  await button('Pause').click()
+  await button('Share').click()
+  await expect(dialog).toContainText('Recipients cannot download')
+  expect((await fetch(link)).ok).toBe(false)
+  await checkInBothThemes(page, 'paused')
+  await dialog.getByRole('button', { name: 'Resume' }).click()
+  await expect(page.getByRole('article')).toContainText('Seeding')
+  await expect(dialog).not.toContainText('Recipients cannot download')
+  expect((await fetch(link)).ok).toBe(true)
+  await button('Close').click()
+
+  // The agent's periodic scan must not take Play away before the click.
+  await page.route('**/media/**', async (route) => {
+    rmSync(join(agent.downloads, 'film/film.mkv'), { force: true })
+    await route.continue()
+  })
+  await button('Play').click()
+  await expect(dialog).toContainText('Files are missing')
+})
+
+test('uploads and copies a magnet link when the agent has only the commands of 0.7.0', async ({
+  testbed,
+}) => {
+  const agent = await testbed.startAgent()
+  const page = await (await testbed.newBrowserContext(PHONE, OPTIONS)).newPage()
+  await page.routeWebSocket(/./, (socket) => {
+    const server = socket.connectToServer()
+    socket.onMessage((text) =>
+      server.send(String(text).replace(/"(heartbeat|magnets|title|modifiedAt)"/g, '"new-$1"')),
+    )
+    server.onMessage((text) =>
+      socket.send(String(text).replace(/("result":\{"folder":"[^"]*"),"path":"[^"]*"/, '$1')),
+    )
+  })
+  await page.goto(agent.url)
+  await page.getByRole('link', { name: 'Share' }).click()
+  const file = { name: 'notes.txt', mimeType: 'text/plain', buffer: Buffer.alloc(1_500_000) }
+  await page.getByLabel('Choose files on this device').setInputFiles(file)
+  await page.getByRole('button', { name: 'Upload and share' }).click()
+  await page.getByRole('link', { name: 'Show the torrent' }).click()
+  await page.getByRole('button', { name: 'More' }).click()
+  await page.getByRole('menuitem', { name: 'Copy magnet link' }).click()
+  await expect.poll(() => page.evaluate('navigator.clipboard.readText()')).toMatch(/^magnet:.*dn=notes.txt/)
+})

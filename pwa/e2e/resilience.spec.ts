@@ -162,7 +162,7 @@ test('a second tab does not run a removal that the first tab has undone', async 
   await first.goto(agent.url)
   await first.getByRole('link', { name: /kept.bin/ }).click()
   await first.getByRole('button', { name: 'Remove' }).click()
-  await first.getByLabel('Also delete downloaded files').check()
+  await first.getByLabel('Also delete downloaded or uploaded files').check()
   // Stop the clock, so that the undo period does not end while a slow machine opens the second tab.
   await context.clock.pauseAt(Date.now() + 10_000)
   await first.getByRole('dialog').getByRole('button', { name: 'Remove' }).click()

@@ -17,7 +17,8 @@ export const lazyEn = {
   hashing: 'Hashing',
   removing: (name: string) => `Removing: ${name}`,
   close: 'Close',
-  qrCode: 'QR code of the magnet link',
+  qrCode: 'QR code of the link',
+  sharePaused: 'Recipients cannot download from you while the torrent is paused.',
   magnet: 'Magnet link',
   play: 'Play',
   playbackProblems: {
@@ -51,7 +52,7 @@ export const lazyEn = {
   encrypted: 'encrypted',
   noFiles: 'Files appear after the metadata is downloaded.',
   removeQuestion: 'Remove from the transfer list?',
-  removeData: 'Also delete downloaded files',
+  removeData: 'Also delete downloaded or uploaded files',
   verify: 'Verify',
   tabs: {
     files: 'Files',
@@ -177,7 +178,7 @@ export const lazyEn = {
   newLabel: 'New label',
   removeLabel: (label: string) => `Remove label ${label}`,
   save: 'Save',
-  removeAdopted: 'Include files that Skep did not download',
+  removeAdopted: 'Include files that Skep did not create',
   filesKept: (n: number) => (n === 1 ? '1 file was left in place' : `${n} files were left in place`),
   keptReasons: {
     adopted: 'Not downloaded by Skep',

@@ -20,7 +20,8 @@ export const lazyEs: LazyMessages = {
   hashing: 'Calculando hashes',
   removing: (name) => `Eliminando: ${name}`,
   close: 'Cerrar',
-  qrCode: 'Código QR del enlace magnet',
+  qrCode: 'Código QR del enlace',
+  sharePaused: 'Los destinatarios no pueden descargar de ti mientras el torrent esté en pausa.',
   magnet: 'Enlace magnet',
   play: 'Reproducir',
   playbackProblems: {
@@ -54,7 +55,7 @@ export const lazyEs: LazyMessages = {
   encrypted: 'cifrado',
   noFiles: 'Los archivos aparecerán cuando se descarguen los metadatos.',
   removeQuestion: '¿Eliminar de la lista de transferencias?',
-  removeData: 'Eliminar también los archivos descargados',
+  removeData: 'Eliminar también los archivos descargados o subidos',
   verify: 'Verificar',
   tabs: {
     files: 'Archivos',
@@ -182,7 +183,7 @@ export const lazyEs: LazyMessages = {
   newLabel: 'Etiqueta nueva',
   removeLabel: (label) => `Quitar la etiqueta ${label}`,
   save: 'Guardar',
-  removeAdopted: 'Incluir los archivos que Skep no descargó',
+  removeAdopted: 'Incluir los archivos que Skep no creó',
   filesKept: (n) => (n === 1 ? '1 archivo se quedó en su sitio' : `${n} archivos se quedaron en su sitio`),
   keptReasons: {
     adopted: 'No los descargó Skep',

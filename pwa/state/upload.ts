@@ -1,6 +1,7 @@
 // Sends files of this device to the agent, in parts that fit a control message.
 
-import { commandProgress, send } from './outbox.ts'
+import type { Result } from '@skep/wire/agent/control.ts'
+import { commandProgress, ifUnsupported, send } from './outbox.ts'
 
 const PART_BYTES = 1024 * 1024
 
@@ -11,15 +12,21 @@ export async function uploadFiles(files: readonly File[], title: string): Promis
   const totalBytes = files.reduce((sum, { size }) => sum + size, 0)
   let folder: string | undefined
   let [path, sentBytes] = ['', 0]
+  // An agent of 0.7.0 accepts neither a title nor dates, and returns no path.
+  let isOldAgent = false
   for (const file of files) {
     const { name } = file
-    const fields = { title: title || undefined, totalBytes, name, modifiedAt: Math.max(0, file.lastModified) }
+    const fields = { title: title || undefined, modifiedAt: Math.max(0, file.lastModified) }
     for (let at = 0; at === 0 || at < file.size; at += PART_BYTES) {
       const part = file.slice(at, at + PART_BYTES)
       const data = await readAsBase64(part)
-      const reply = await send({ command: 'upload', folder, ...fields, append: at > 0, data })
+      const request = { command: 'upload', folder, totalBytes, name, append: at > 0, data } as const
+      const reply: Result<'upload'> = await send(isOldAgent ? request : { ...request, ...fields }).catch(
+        ifUnsupported(() => send(request)),
+      )
+      isOldAgent = !reply.path
       folder = reply.folder
-      path = reply.path
+      path = reply.path ?? (files.length > 1 ? folder : `${folder}/${name}`)
       commandProgress.value = (sentBytes += part.size) / totalBytes
     }
   }

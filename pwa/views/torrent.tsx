@@ -74,7 +74,10 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
           </h1>
         </div>
         <p class="details">
-          <span class="state">{describeState(row)}</span>
+          {/* `Remedy` shows the error of the trackers. */}
+          <span class="state">
+            {describeState(row.stallReason === 'trackers-failing' ? { ...row, trackerError: null } : row)}
+          </span>
           {row.queuePosition && (
             <span>
               {t.queue} #{row.queuePosition}

@@ -5,7 +5,7 @@ import { useLayoutEffect, useMemo, useState } from 'preact/hooks'
 import { mainFileOf } from '../../model/media.ts'
 import { isStopped } from '../../model/selection.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { query, send, showCommandError } from '../../state/outbox.ts'
+import { ifUnsupported, query, send, showCommandError } from '../../state/outbox.ts'
 import { play, upNext } from '../../state/playback.ts'
 import { isRefused } from '../../state/refusals.ts'
 import { type Action, closeDialog, type DialogRequest, openDialog, runAction } from '../../state/selected.ts'
@@ -25,6 +25,15 @@ export function reannounce(torrents: readonly string[]): void {
   send({ command: 'reannounce', torrents: [...torrents] }).then(
     (result) => showToast({ text: lazyMessages.value.reannounced(result.torrents.length) }),
     showCommandError,
+  )
+}
+
+function magnetsOf(torrents: readonly string[]): Promise<readonly string[]> {
+  const exportEach = () =>
+    Array.fromAsync(torrents, async (torrent) => (await query({ command: 'export', torrent })).magnet)
+  return query({ command: 'magnets', torrents: [...torrents] }).then(
+    ({ magnets }) => magnets,
+    ifUnsupported(exportEach),
   )
 }
 
@@ -66,11 +75,7 @@ function useMenuSections(torrents: readonly string[]): Item[][] {
     name,
     () => void copyLines(rows.map(textOf)),
   ]
-  const copyMagnets = (): void =>
-    void query({ command: 'magnets', torrents: [...torrents] }).then(
-      ({ magnets }) => copyLines(magnets),
-      showCommandError,
-    )
+  const copyMagnets = (): void => void magnetsOf(torrents).then(copyLines, showCommandError)
   const only = (condition: boolean, item: Item): Item[] => (condition ? [item] : [])
   const isSingle = torrents.length === 1
   const isInQueue = rows.some((row) => row.queuePosition)

@@ -22,7 +22,7 @@ import { saveFile } from '../../storage/save-file.ts'
 import { CopyButton } from '../copy-button.tsx'
 import { Icon, IconButton } from '../icon.tsx'
 import { Select } from '../select.tsx'
-import { describeState } from '../torrent-state.tsx'
+import { describeProblem, describeState } from '../torrent-state.tsx'
 import { useModal } from './dialog.tsx'
 import { useStream } from './player-stream.ts'
 
@@ -140,6 +140,7 @@ function WaitingNote({ torrent }: { torrent: string }) {
   const t = lazyMessages.value
   const row = rowOf(torrent)?.value
   if (staleSince.value) return <p class="note warning">{t.offline}</p>
+  if (row?.problem) return <p class="note warning">{describeProblem(row)}</p>
   if (row === undefined || row.leftBytes === 0) return null
   const isQueued = row.state === 'queued'
   return (

@@ -9,8 +9,9 @@ import { lazyMessages } from '../../state/lazy-messages.ts'
 import { query, send } from '../../state/outbox.ts'
 import { isRefused } from '../../state/refusals.ts'
 import { closeDialog } from '../../state/selected.ts'
-import { staleSince } from '../../state/store.ts'
+import { rowOf, staleSince } from '../../state/store.ts'
 import { saveFile } from '../../storage/save-file.ts'
+import { ActionButton } from '../command-button.tsx'
 import { CopyButton } from '../copy-button.tsx'
 import { QrCode } from '../qr-code.tsx'
 import { Switch } from '../switch.tsx'
@@ -56,6 +57,14 @@ export function ShareLink({
   return (
     <>
       <div class="main-action">{shared && <CopyButton isPrimary text={link} name={t.copyLink} />}</div>
+      {rowOf(torrent)?.value.state === 'paused' && (
+        <div class="note warning remedy">
+          <p>{t.sharePaused}</p>
+          <div class="actions">
+            <ActionButton action="resume" torrents={[torrent]} />
+          </div>
+        </div>
+      )}
       {notes}
       {shared === null ? (
         problem === '' && <p aria-busy="true">{t.waiting}</p>

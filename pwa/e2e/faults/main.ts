@@ -17,6 +17,7 @@ import { installPackages } from '@skep/testing/tools/packages.ts'
 import { connectTo } from '../support/library.ts'
 import { dropPackets, limitRate } from '../support/link-faults.ts'
 import { PHONE, Testbed } from '../support/testbed.ts'
+import { UiProxy } from '../support/ui-proxy.ts'
 
 /** The web UI may disagree with the clients for this long. It leaves room for a busy machine. */
 const MAX_DISAGREEMENT_MS = 20_000
@@ -82,6 +83,17 @@ test('an idle page stays live, also during short losses', async (t) => {
       await sleep(3000)
     }
   })
+})
+
+test('the web UI connects when each handshake takes 8 s', async (t) => {
+  const { page, agent } = await openScene(t)
+  const proxy = new UiProxy(agent.origin, 8000)
+  t.after(() => proxy.close())
+  await agent.publishRandom('film.bin', 1)
+  const startedAtMs = Date.now()
+  await page.goto(agent.url.replace(agent.origin, await proxy.open()))
+  await page.getByRole('link', { name: /film.bin/ }).waitFor({ timeout: 60_000 })
+  print(`handshakes of 8 s | live after ${secondsSince(startedAtMs)}`)
 })
 
 test('the web UI stays live while long messages cross a slow link', async (t) => {
