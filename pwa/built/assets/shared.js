@@ -1,1 +1,1 @@
-import{Ht as e}from"./page.js";var t=`shared${e}`,n=`take over`;export{n,t};
+import{Ut as e}from"./page.js";var t=`shared${e}`,n=`take over`;export{n,t};

@@ -1,1 +1,1 @@
-import{Kt as e}from"./page.js";function t({name:t,on:n,onChange:r}){return e(`label`,{class:`switch`,children:[e(`input`,{type:`checkbox`,checked:n,onChange:({currentTarget:e})=>r(e.checked)}),t]})}export{t};
+import{qt as e}from"./page.js";function t({name:t,on:n,onChange:r}){return e(`label`,{class:`switch`,children:[e(`input`,{type:`checkbox`,checked:n,onChange:({currentTarget:e})=>r(e.checked)}),t]})}export{t};
