@@ -28,7 +28,7 @@ import { GRANTING_METHODS, RESTRICTING_METHODS } from './shards.ts'
 
 const SERVICE = 'control-call'
 /** The leader of shard 0 serves these methods, and the leader of the replica's own shard the others. */
-const CONFIG_METHODS = [...GRANTING_METHODS, ...RESTRICTING_METHODS, 'stagePasskeys'] as const
+export const CONFIG_METHODS = [...GRANTING_METHODS, ...RESTRICTING_METHODS, 'stagePasskeys'] as const
 const FORWARDED_METHODS = [
   ...CONFIG_METHODS,
   'promoteMembers',

@@ -11,6 +11,7 @@ import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { type Caller, slotOwnerOf } from '../../admin/auth/roles.ts'
 import { ROOT_TOKEN_NAME, type TokenAuthenticator } from '../../admin/auth/tokens.ts'
+import { CONFIG_METHODS } from '../../admin/control/leader-forwarding.ts'
 import { addressText } from '../../frontend/http/request/address.ts'
 import {
   type CallResponse,
@@ -32,6 +33,8 @@ const LOOPBACK_ADDRESS_PATTERN = /^127\.|^::1$/
 /** Request headers that are forwarded to the control API. */
 const FORWARDED_HEADER_PATTERN = /^(authorization|content-type|accept|connect-.*|x-grpc-web|grpc-timeout)$/
 const STREAMING_CONTENT_TYPE_PATTERN = /^application\/(connect\+|grpc-web)/
+/** The calls that change the configuration, and the one that must show a new passkey at once. */
+const CONFIG_CALL_PATTERN = new RegExp(`/(${CONFIG_METHODS.join('|')}|getPasskey)$`, 'i')
 
 type Member = { readonly name: string; readonly isLocalReplica: boolean; readonly controlAddress: string }
 
@@ -43,6 +46,8 @@ export type ControlRelayOptions = {
   readonly localControlEndpoint: string
   /** Returns the replicas among which to look for the one with this name. */
   readonly listMembers: (name: string) => Promise<readonly Member[]>
+  /** Returns the leader of shard 0, or null if it is unknown or the control API forwards changes itself. */
+  readonly findConfigLeader?: (() => Promise<Member | null>) | undefined
   /** If set, members on other machines are called over TLS and must present this same certificate. */
   readonly pinnedCertificate: Pick<WatchedCertificate, 'pem'> | null
 }
@@ -120,10 +125,17 @@ export class ControlRelay {
   }
 
   private async endpointOrError(request: RpcRequest): Promise<string | CallResponse> {
-    const { listMembers, localControlEndpoint } = this.options
-    const name = headerOf(request, MEMBER_HEADER)
+    const { findConfigLeader, listMembers, localControlEndpoint } = this.options
+    const leader = CONFIG_CALL_PATTERN.test(request.path)
+      ? await findConfigLeader?.().catch(() => null)
+      : null
+    const name = leader?.name ?? headerOf(request, MEMBER_HEADER)
     if (name === '') return localControlEndpoint
-    const member = (await listMembers(name).catch(() => [])).find((each) => each.name === name)
+    const members = leader ? [leader] : await listMembers(name).catch(() => [])
+    const member = members.find((each) => each.name === name)
+    // The replicas of a shard that does not respond are listed without names.
+    if (member === undefined && members.some((each) => each.name === ''))
+      return connectErrorResponse(503, 'unavailable', `no shard that responds has a member named ${name}`)
     if (member === undefined)
       return connectErrorResponse(404, 'not_found', `there is no member named ${name}`)
     if (member.isLocalReplica) return localControlEndpoint

@@ -172,7 +172,7 @@ export class ShardAdmin {
   }
 
   /** Returns the leader of shard 0, or null if there are no other shards or it is unreachable. */
-  private async findConfigLeader(): Promise<Pick<ReplicaReport, 'name' | 'controlAddress'> | null> {
+  async findConfigLeader(): Promise<Pick<ReplicaReport, 'name' | 'controlAddress'> | null> {
     const { replicas } = await this.collectLoad()
     return replicas.find(({ shard, report }) => shard === CONFIG_SHARD && report?.isLeader)?.report ?? null
   }

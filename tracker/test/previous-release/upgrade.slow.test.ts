@@ -12,6 +12,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { messageInfo } from '@skep/raft/message.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { decodeJson, encodeJson } from '@skep/wire/json.ts'
 import {
   decodeMembershipQuery,
@@ -27,7 +28,7 @@ import { bootstrappedStore } from '../../swarm/accounting/fixtures/site.ts'
 import { backupOf } from '../../swarm/backup/fixtures/backup.ts'
 import { assertForeignEntry } from '../../swarm/slots/foreign-entry.ts'
 import { createTempDir, ctl, spawnSkep } from '../fixtures/process.ts'
-import { Deployment } from './deployment.ts'
+import { Deployment, WAIT_MS } from './deployment.ts'
 import { unpackFixture } from './fixture.ts'
 import { findUnmatched, parseHeader, readFrames, readMessages } from './messages.ts'
 import { readEntryTypes, replayLog } from './replay.ts'
@@ -115,6 +116,35 @@ for (const [release, additions] of Object.entries(COMPATIBLE_ADDITIONS)) {
     )
   })
 }
+
+test("the web UI's changes work at every replica before the cluster version is raised", async (t) => {
+  await using d = await Deployment.open(unpackFixture(t, '0.7.0').folder)
+  await d.start(['r0', 'r1', 'r2', 's1'])
+  await d.waitForPreferredLeader()
+  const token = await d.ctl('r2', 'token add web-ui --role operator')
+  const headers = {
+    authorization: `Bearer ${token}`,
+    'content-type': 'application/json',
+    'x-forwarded-for': '192.0.2.1',
+    'x-forwarded-proto': 'https',
+  }
+  for (const name of ['r0', 'r2', 's1'] as const) {
+    const call = async (method: string) => {
+      const url = d.url(name, `/skep.cluster.v1.Cluster/${method}`)
+      const response = await fetch(url, { method: 'POST', headers, body: JSON.stringify({ name }) })
+      const body = (await response.json()) as { text?: string; message?: string }
+      assert.ok(response.ok, `${method} at ${name}: ${body.message}`)
+      return body
+    }
+    await until(
+      `${name} has the token`,
+      WAIT_MS,
+      () => d.control(name, 'Status', {}, token).catch(() => false),
+      1000,
+    )
+    assert.equal((await call('AddPasskey')).text, (await call('GetPasskey')).text)
+  }
+})
 
 /** Each decoder returns null if it rejects a frame's body. */
 const DECODERS: Record<number, (body: Uint8Array) => unknown> = {
