@@ -1,4 +1,4 @@
-// The rule by which the tracker and the web UI search the names of torrents.
+// The rules by which the tracker and the web UI search names and swarms.
 
 /** Returns a test for names that contain every word of `query`, in any order and any case. */
 export function nameMatcher(query: string): (name: string) => boolean {
@@ -6,5 +6,24 @@ export function nameMatcher(query: string): (name: string) => boolean {
   return (name) => {
     const lowercase = name.toLowerCase()
     return words.every((word) => lowercase.includes(word))
+  }
+}
+
+/**
+ * Returns a test for swarms whose info hash starts with `query`, or whose published name matches it. It calls
+ * `hexOf` and `nameOf` only if necessary, because a tracker searches millions of swarms.
+ */
+export function swarmMatcher<Swarm>(
+  query: string,
+  hexOf: (swarm: Swarm) => string,
+  nameOf: (swarm: Swarm) => string | undefined,
+): (swarm: Swarm) => boolean {
+  const text = query.trim().toLowerCase()
+  const isHex = /^[\da-f]+$/.test(text)
+  const matchesName = nameMatcher(text)
+  return (swarm) => {
+    if (text === '' || (isHex && hexOf(swarm).startsWith(text))) return true
+    const name = nameOf(swarm)
+    return name !== undefined && matchesName(name)
   }
 }

@@ -2,13 +2,20 @@
 // names that only the paired agent knows.
 
 import { readInfoHashes } from '@skep/wire/bittorrent/info-hash.ts'
-import { nameMatcher } from '@skep/wire/search.ts'
+import { nameMatcher, swarmMatcher } from '@skep/wire/search.ts'
 import { useState } from 'preact/hooks'
 import { Search } from '../components/search-field.tsx'
 import { Select } from '../components/select.tsx'
 import { formatBytes } from '../model/format.ts'
 import { routeToFragment } from '../model/route.ts'
-import { hexToBase64, matchesOnTracker, type NamedSwarm, nameSwarms, swarmHashesOf } from '../model/swarms.ts'
+import {
+  base64ToHex,
+  hexToBase64,
+  type ListedSwarm,
+  type NamedSwarm,
+  nameSwarms,
+  swarmHashesOf,
+} from '../model/swarms.ts'
 import { language, messages } from '../state/preferences.ts'
 import { allTorrents } from '../state/store.ts'
 import { isWideScreen } from '../state/wide-screen.ts'
@@ -84,7 +91,12 @@ async function fetchSwarmPage(order: Order, filter: string, pageToken: string): 
     listSwarms({ pageSize: PAGE_SIZE, order: SORT_ORDERS[order], filter, pageToken }),
     findSwarms(hashes.slice(0, MAX_LOOKED_UP_SWARMS).map(hexToBase64)),
   ])
-  const more = known.filter((swarm) => !matchesOnTracker(swarm, text))
+  const isListed = swarmMatcher<ListedSwarm>(
+    filter,
+    ({ infoHash }) => base64ToHex(infoHash),
+    ({ publication }) => publication?.name,
+  )
+  const more = known.filter((swarm) => !isListed(swarm))
   return {
     ...page,
     swarms: pageToken === '' ? [...page.swarms, ...more] : page.swarms,

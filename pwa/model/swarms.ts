@@ -3,7 +3,6 @@
 
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import type { ListedSwarmJson } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { nameMatcher } from '@skep/wire/search.ts'
 
 /** A response of the Tracker service. It has all fields, except those that the .proto file makes optional. */
 export type WithZeroValues<T> = T extends (infer Item)[]
@@ -50,11 +49,6 @@ export function nameSwarms(swarms: readonly ListedSwarm[], torrents: readonly Kn
       hybridVersion: hashes.length === 2 ? hashes.indexOf(hex) + 1 : registeredVersion,
     }
   })
-}
-
-/** True if the tracker's own search finds the swarm. `text` is in lower case. */
-export function matchesOnTracker({ infoHash, publication }: ListedSwarm, text: string): boolean {
-  return base64ToHex(infoHash).startsWith(text) || nameMatcher(text)(publication?.name ?? '')
 }
 
 export function base64ToHex(base64: string): string {
