@@ -345,3 +345,23 @@ test('shows a stopped single replica, and new links name its new ports', async (
   await expect.poll(() => linkOfNewTorrent(agent)).toContain(`:${udp}/announce`)
   await expect(page.getByText(/is the only replica/)).toBeVisible()
 })
+
+test('leaves a stuck connection, and returns to it if a proxy needs cookies', async ({ testbed }) => {
+  const { replicas, addToken } = await startCluster(testbed)
+  const url = `http://127.0.0.1:${replicas[0]!.httpPort}`
+  const page = await testbed.openPage(`${url}/app#token=${await addToken('reader')}`, PHONE)
+  await page.context().addCookies([{ name: 'session', value: '1', url }])
+  let isStuck = true
+  const served = { withCookies: 0, without: 0 }
+  await page.route('**/skep.cluster.v1.Cluster/*', async (route) => {
+    const hasCookies = 'cookie' in (await route.request().allHeaders())
+    if (isStuck && hasCookies) return
+    if (!isStuck && !hasCookies) return await route.fulfill({ status: 401, body: 'Sign in' })
+    served[hasCookies ? 'withCookies' : 'without']++
+    await route.continue()
+  })
+  await expect.poll(() => served.without).toBeGreaterThan(10)
+  isStuck = false
+  await expect.poll(() => served.withCookies).toBeGreaterThan(10)
+  await expect(page.locator('.health')).toHaveAttribute('data-state', 'healthy')
+})

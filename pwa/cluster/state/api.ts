@@ -17,7 +17,7 @@ import { agentUrl } from '../../state/store.ts'
 import { showToast } from '../../state/toast.ts'
 import { clusterMessages } from './language.ts'
 import { changeCount } from './poll.ts'
-import { admitCall, recordResponse, recordTimeout } from './silence.ts'
+import { admitCall, recordCookiesNeeded, recordResponse, recordTimeout, sendsCookies } from './silence.ts'
 
 /** Default call timeout in milliseconds. It ends just before the third poll after the call. */
 const CALL_TIMEOUT_MS = 2900
@@ -57,8 +57,10 @@ async function postRequest(
   const noResponse = () => new CallError(NO_RESPONSE, clusterMessages.value.noResponse)
   if (!admitCall()) throw noResponse()
   const sentAtMs = Date.now()
+  const hasCookies = sendsCookies()
   const response = await fetch(`${agentUrl()}${path}`, {
     method: 'POST',
+    credentials: hasCookies ? 'same-origin' : 'omit',
     headers: {
       authorization: `Bearer ${currentPairedAgent.value?.token ?? ''}`,
       'content-type': type,
@@ -68,9 +70,13 @@ async function postRequest(
     signal,
   }).catch(() => {
     if (signal.reason?.name === 'TimeoutError') recordTimeout(sentAtMs)
+    if (!hasCookies && !signal.aborted) recordCookiesNeeded()
     throw noResponse()
   })
   recordResponse()
+  const isRejected =
+    [401, 403].includes(response.status) || !response.headers.get('content-type')?.includes('json')
+  if (!hasCookies && isRejected) recordCookiesNeeded()
   if (response.ok) return response
   // An error without a code comes from a reverse proxy.
   const { code = NO_RESPONSE, message = `HTTP ${response.status}` } = (await response

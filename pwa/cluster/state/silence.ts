@@ -1,6 +1,9 @@
 // Holds calls back while the web UI's server is silent. An aborted fetch leaves its connection attempt
 // running, with ever longer pauses, and six of them block all later calls. A closed WebSocket ends its
 // attempt, so WebSockets find out when the server is back.
+//
+// HTTP/2 sends all calls over one connection, which stays stuck until TCP's next retransmission. The Fetch
+// standard gives calls without cookies their own connection, so each silence switches between the two.
 
 import { agent, agentUrl, lastAgentMessageAtMs } from '../../state/store.ts'
 
@@ -15,14 +18,28 @@ let heardAtMs = 0
 let unansweredAtMs = 0
 let nextProbeAtMs = 0
 let nextTrialAtMs = 0
+let prefersCookies = true
+
+/** Returns whether the next call sends cookies. A trial uses the stuck connection, to keep the other free. */
+export function sendsCookies(): boolean {
+  return isSilent() ? !prefersCookies : prefersCookies
+}
+
+/** Records that a call without cookies was rejected. Skep needs none, but a reverse proxy may. */
+export function recordCookiesNeeded(): void {
+  prefersCookies = true
+}
 
 export function recordResponse(): void {
   heardAtMs = Date.now()
 }
 
 export function recordTimeout(sentAtMs: number): void {
-  if (!isSilent()) nextTrialAtMs = sentAtMs + FIRST_TRIAL_AFTER_MS
+  const wasSilent = isSilent()
   unansweredAtMs = Math.max(unansweredAtMs, sentAtMs)
+  if (wasSilent || !isSilent()) return
+  nextTrialAtMs = sentAtMs + FIRST_TRIAL_AFTER_MS
+  prefersCookies = !prefersCookies
 }
 
 /** True if nothing has arrived since a call was sent that has timed out. */
