@@ -52,7 +52,7 @@ export function Chart({ metric, period, steps, cursor, onCursor }: Props) {
     <section class={`panel chart ${metric}`}>
       <h2>{t[metric]}</h2>
       <p>
-        <strong>{total}</strong> {at < last ? time : isRate ? t.averageSince(time) : t.now}
+        <strong>{total}</strong> {at < last ? time : isRate ? parts && t.averageSince(time) : t.now}
       </p>
       <ul>
         {labels.map(

@@ -3,7 +3,7 @@
 import { describeHealth, healthOf, isOutOfService, spareVotersOf } from '@skep/wire/tracker/health.ts'
 import type { ComponentChildren } from 'preact'
 import { Icon } from '../components/icon.tsx'
-import { type Instance, isLoopback, visibleMinorityOf, withPageHost } from '../model/cluster.ts'
+import { type Instance, visibleMinorityOf, webUiLinksOf } from '../model/cluster.ts'
 import { currentPairedAgent } from '../state/paired-agent.ts'
 import { language, messages } from '../state/preferences.ts'
 import { agent, linkState } from '../state/store.ts'
@@ -99,31 +99,35 @@ function Headline({ state, title, lines, children }: HeadlineProps) {
 
 /** Links to the web UI at the other replicas. An agent's page has no token for them. */
 function OtherConsoles() {
+  if (agent.value) return null
+  const t = clusterMessages.value
   const statuses = [...instances.value.map(({ status }) => status), clusterStatus.value]
   const webUiUrls = new Map(statuses.flatMap((status) => Object.entries(status?.webUiUrls ?? {})))
-  const links = [...webUiUrls]
-    .map(([name, url]) => ({ name, url: new URL(withPageHost(url, location.hostname)) }))
-    .filter(({ name, url }) => name !== gatewayName.value && url.origin !== location.origin)
-    .filter(({ url }, i, all) => all.findIndex((other) => other.url.host === url.host) === i)
-  if (agent.value || links.length === 0) return null
-  // Each origin has its own storage. Only a member gets the token, and only over HTTPS or loopback.
-  const signInAt = (name: string, { href, protocol, hostname }: URL, event: Event): void => {
-    if (
-      !instances.value.some((member) => member.name === name) ||
-      (protocol !== 'https:' && !isLoopback(hostname))
-    )
-      return
+  const { links, isDirect } = webUiLinksOf(webUiUrls, gatewayName.value, new URL(location.href))
+  const members = [...webUiUrls.keys()].filter(
+    (name) => name !== gatewayName.value && instances.value.some((one) => one.name === name),
+  )
+  // Each origin has its own storage. Only a member gets the token.
+  const signInAt = (name: string, href: string, event: Event): void => {
+    if (!members.includes(name)) return
     event.preventDefault()
     location.assign(`${href}#token=${currentPairedAgent.value!.token}`)
   }
   return (
-    <div class="actions">
-      {links.map(({ name, url }) => (
-        <a key={name} class="button-like" href={url.href} onClick={(event) => signInAt(name, url, event)}>
-          {clusterMessages.value.openAt(name)}
-        </a>
-      ))}
-    </div>
+    <>
+      {members.length > 0 && (!isDirect || links.length === 0) && (
+        <div>{t.forwardToOthers(members.join(', '))}</div>
+      )}
+      {links.length > 0 && (
+        <div class="actions">
+          {links.map(({ name, href }) => (
+            <a key={name} class="button-like" href={href} onClick={(event) => signInAt(name, href, event)}>
+              {t.openAt(name)}
+            </a>
+          ))}
+        </div>
+      )}
+    </>
   )
 }
 

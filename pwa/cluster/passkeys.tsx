@@ -2,7 +2,7 @@
 
 import type { PasskeyJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { useState } from 'preact/hooks'
-import { AddField } from '../components/forms/fields.tsx'
+import { AddField, ChoiceField } from '../components/forms/fields.tsx'
 import { Search } from '../components/search-field.tsx'
 import { formatBytes, formatDate, formatDuration, formatRatio } from '../model/format.ts'
 import { base64ToHex } from '../model/swarms.ts'
@@ -16,14 +16,19 @@ import { usePolled } from './state/poll.ts'
 import { clusterStatus } from './state/watch.ts'
 
 const PAGE_SIZE = 25
+/** With 0, a passkey does not expire. */
+const LIFETIMES_IN_DAYS = [0, 1, 7, 30, 90, 365]
+const SECONDS_PER_DAY = 86_400
 
 export function Passkeys() {
   const t = clusterMessages.value
   const [filter, setFilter] = useState('')
+  const [lifetimeSeconds, setLifetimeSeconds] = useState('0')
   const [opened, setOpened] = useState<PasskeyJson>()
   const [pageToken, pager] = usePages<string>('', filter)
   const page = usePolled((signal) => fetchPage(filter.trim(), pageToken, signal), [filter, pageToken])
-  const add = async (name: string) => setOpened((await changeCluster('AddPasskey', { name })).passkey)
+  const add = async (name: string) =>
+    setOpened((await changeCluster('AddPasskey', { name, lifetimeSeconds })).passkey)
   return (
     <div class="cards with-side">
       <RoleHint method="AddPasskey" />
@@ -32,6 +37,14 @@ export function Passkeys() {
       <section>
         <h2>{t.users}</h2>
         <Permitted method="AddPasskey">
+          <ChoiceField
+            name={t.lifetime}
+            value={lifetimeSeconds}
+            choices={Object.fromEntries(
+              LIFETIMES_IN_DAYS.map((days) => [days * SECONDS_PER_DAY, t.lifetimeOf(days)]),
+            )}
+            onChange={setLifetimeSeconds}
+          />
           <AddField name={t.newPasskey} onAdd={add} />
         </Permitted>
         <search class="toolbar">

@@ -91,7 +91,7 @@ export function Replica({ name }: { name: string }) {
       </div>
       {[...new Set(problems)].map((text) => text && <Warning key={text}>{text}</Warning>)}
       {current && !current.status && connection.value === 'live' && (
-        <p class="hint">{t.noStatusFrom(name)}</p>
+        <p class="hint">{current.role === 'lost' ? t.checkReplica(name) : t.noStatusFrom(name)}</p>
       )}
       <RoleHint method="Stop" />
       {instance?.role === 'stopped' ? (

@@ -37,8 +37,13 @@ export function Configuration() {
 export function Settings({ title, names, hint }: { title: string; names: readonly Name[]; hint?: string }) {
   const polled = usePolled(() => callClusterApi('GetSettings'), [])
   const settings = polled.value?.settings
-  // Without the response, a field would show its old value until the next poll.
-  const change = (values: object) => changeCluster('ChangeSettings', values).then(polled.setValue)
+  const change = async (name: Name, value: unknown): Promise<void> => {
+    const response = await changeCluster('ChangeSettings', { [name]: value })
+    // Without the response, a field would show its old value until the next poll.
+    polled.setValue(response)
+    // A leader of an older release ignores a setting that it does not know.
+    if (value && !response.settings?.[name]) throw new Error(clusterMessages.value.settingNeedsUpgrade)
+  }
   return (
     <section>
       <h2>{title}</h2>
@@ -47,7 +52,7 @@ export function Settings({ title, names, hint }: { title: string; names: readonl
       <Permitted method="ChangeSettings">
         {settings &&
           names.map((name) => (
-            <Setting key={name} name={name} settings={settings} save={(value) => change({ [name]: value })} />
+            <Setting key={name} name={name} settings={settings} save={(value) => change(name, value)} />
           ))}
       </Permitted>
     </section>
@@ -75,7 +80,7 @@ function Setting({ name, settings, save }: SettingProps) {
           name={label}
           value={settings[name] ?? null}
           placeholder={t.emptyClientList[name]}
-          onChange={enter}
+          onChange={(text) => enter(text?.match(/[^\s,]+/g)?.join())}
         />
       )
     case 'passkeys':

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { expect, type Page } from '@playwright/test'
 import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
+import type { GetPasskeyResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { checkAccessibility, checkCurrentScreen } from './support/accessibility.ts'
 import { test } from './support/test.ts'
 import { DESKTOP, PHONE, type Testbed } from './support/testbed.ts'
@@ -76,8 +77,11 @@ test("gives a passkey the CLI's URLs, and changes the rules of one among 20,000"
     .poll(() => cluster.control('GetSettings'))
     .toMatchObject({ settings: { hideOwnPeers: true, presence: true } })
 
+  await page.getByLabel('Lifetime').selectOption('30 days')
   await enter(page, 'User name for a new passkey', 'ada')
   await confirm(page, 'Copy all')
+  const { passkey } = await cluster.control<GetPasskeyResponseJson>('GetPasskey', { name: 'ada' })
+  expect((Number(passkey!.expiresAt) - Number(passkey!.createdAt)) / 86_400).toBeCloseTo(30)
   const { keyFile, all } = cluster.shards.get(1)!
   const printed = await runSkep([
     'ctl',
@@ -93,6 +97,8 @@ test("gives a passkey the CLI's URLs, and changes the rules of one among 20,000"
   const issued = (await urls.allTextContents()).slice(0, 3)
   await page.setViewportSize(PHONE.viewport)
   await checkCurrentScreen(page, "a passkey's dialog")
+  await enter(page, 'Peer limit', '99999')
+  await expect(page.locator('.outcome')).toHaveText(/^invalid peer limit.*no limit$/)
   await enter(page, 'Peer limit', '1')
   await expect(page.getByRole('dialog')).toContainText('Saved')
   for (const each of issued) await expectAnnounce(each, 'served')
@@ -116,6 +122,10 @@ test("gives a passkey the CLI's URLs, and changes the rules of one among 20,000"
   await expectAnnounce(`${origin}/t/another-passkey/announce`, 'rejected', 7003)
   await confirm(page, 'Close')
   await expect(rows).toContainText('Seed only')
+  await page.getByRole('link', { name: 'Events' }).click()
+  await page.getByLabel('Replica').selectOption('s0-r0')
+  await expect(page.locator('.events')).toContainText('replace=true')
+  await expect(page.locator('.events')).not.toContainText(/another-passkey|passkey-\d/)
   await checkAccessibility(testbed, url, async () => ['#/cluster/passkeys'], true)
 })
 
@@ -153,7 +163,7 @@ test('blocks torrents, clients and networks, and shows the events and faults of 
   await page.getByRole('searchbox').fill(MAGNET)
   await page.getByRole('button', { name: `Remove ${INFO_HASH}` }).click()
   await expectAnnounce(announceUrl, 'served')
-  await enter(page, 'Blocked clients', '-qB')
+  await enter(page, 'Blocked clients', '-TR, -qB,')
   await expectAnnounce(announceUrl, 'rejected')
   await enter(page, 'Blocked clients', '')
   await expectAnnounce(announceUrl, 'served')

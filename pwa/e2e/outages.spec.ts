@@ -121,6 +121,9 @@ for (const shardCount of [1, 3])
     await kill(follower)
     await check('follower', 'degraded', /not serving: s0-r1.*one more failure/, /^SkepDown SkepUnhealthy$/)
     await restartAll()
+    await page.goto(new URL('#/cluster/events/s0-r0', page.url()).href)
+    await expect(page.locator('.events')).toContainText(/Reachable again: s0-r1.*Unreachable: s0-r1/)
+    await page.getByRole('link', { name: 'Replicas' }).click()
     await kill(await first.transferLeadershipTo(leader).then(() => leader))
     await check('leader', 'degraded', /not serving: s0-r2/, /^SkepDown SkepUnhealthy$/)
     if (shardCount > 1) {
@@ -139,7 +142,7 @@ for (const shardCount of [1, 3])
     }
     expect(testbed.browserErrors).toEqual([])
     await kill(...cluster.runningReplicas)
-    await check('everything', 'unknown', /unknown/i, /^SkepDown$/)
+    await check('everything', 'unknown', new RegExp(`^No connection to ${observer.name}`), /^SkepDown$/)
     // This kills the replica that serves the web UI. If it had just read a request, the browser gets
     // an empty response instead of a reset, and logs that.
     const errors = testbed.browserErrors.splice(0)

@@ -78,7 +78,7 @@ export const clusterEn = {
   series: {
     announces: { udp: 'UDP', http: 'HTTP', websocket: 'WebSocket', rpc: 'API', multicast: 'Multicast' },
     peers: { ipv4: 'IPv4', ipv6: 'IPv6', webrtc: 'WebRTC' },
-    torrents: { seeded: 'With a seeder', unseeded: 'Without' },
+    torrents: { seeded: 'With a seeder', unseeded: 'Without a seeder' },
     commitTime: { mean: 'Mean, in ms' },
     fill: { fullest: 'Fullest table' },
     failures: { rejected: 'Rejected', overloaded: 'Overload', unserved: 'Unavailable' },
@@ -134,6 +134,8 @@ export const clusterEn = {
   passkeys: 'Passkeys',
   passkeysOff: 'The tracker ignores passkeys. To turn them on, choose a passkey mode below.',
   newPasskey: 'User name for a new passkey',
+  lifetime: 'Lifetime of a new passkey',
+  lifetimeOf: (days: number) => (days === 0 ? 'Unlimited' : days === 1 ? '1 day' : `${days} days`),
   passkeyRevoked: (name: string) => `Passkey of ${name} revoked`,
   revokeQuestion: (name: string) => `Revoke the passkey of ${name}?`,
   revokeText: 'Clients can no longer announce with it. This cannot be undone.',
@@ -165,6 +167,10 @@ export const clusterEn = {
   mayBeCutOff: 'If the others are only cut off, they may still serve clients.',
   swarmsMayBeOld: (name: string) => `the swarms here come from ${name}, and may be outdated`,
   openAt: (name: string) => `Open ${name}`,
+  forwardToOthers: (names: string) =>
+    `If you use a port forward or a proxy, point it at another replica: ${names}.`,
+  checkReplica: (name: string) =>
+    `The other replicas cannot reach ${name}. Check that its process runs, and then its network.`,
   unknownLeaderAt: (time: string) => `${time}: leader unknown`,
   noStatusFrom: (name: string) =>
     `Waiting for the control API of ${name}. The other replicas must be able to reach it (--control-host).`,
@@ -186,9 +192,10 @@ export const clusterEn = {
   urlsText: 'Give a torrent all of them, so that its clients can fail over.',
   urlsNeedPasskey: 'Passkeys are required, so give users their own URLs from Passkeys.',
   passkeyUrlsText: 'Keep them secret. Only libtorrent-based clients send a passkey over UDP.',
-  noPublicUrl: 'To use a public host name, set --public-url.',
+  noPublicUrl: "If clients use another address, such as a load balancer's, set --public-url.",
   clusterSettings: 'Cluster settings',
   clusterSettingsText: 'They apply to all replicas. Open a replica for its own options.',
+  settingNeedsUpgrade: 'Not saved. Upgrade all replicas to use this setting.',
   settingSaved: 'Saved',
   settings: {
     intervalSeconds: 'Announce interval (s)',
@@ -214,7 +221,7 @@ export const clusterEn = {
       ALLOW_PRIVATE_IPS_ON: 'Always',
       ALLOW_PRIVATE_IPS_OFF: 'Never',
     },
-    publish: { PUBLISHERS_ANYONE: 'Anyone', PUBLISHERS_TOKEN: 'Token holders', PUBLISHERS_NOBODY: 'Nobody' },
+    publish: { PUBLISHERS_ANYONE: 'Anyone', PUBLISHERS_TOKEN: 'Token holders', PUBLISHERS_NOBODY: 'No one' },
   },
   confirmations: {
     passkeys: {
@@ -287,6 +294,8 @@ export const clusterEn = {
     campaign: 'Election started',
     elected: 'Elected',
     leader: 'New leader',
+    unreachable: 'Unreachable',
+    'reachable again': 'Reachable again',
     'leader lost': 'Leader lost',
     unserved: 'Not served by the leader',
     transfer: 'Leadership transfer',

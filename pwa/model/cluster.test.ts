@@ -3,10 +3,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
+  bestInformedOf,
   type Instance,
   instancesFromStatuses,
   memberNameAtEndpoint,
   type Status,
+  webUiLinksOf,
   withPageHost,
 } from './cluster.ts'
 import { type ClusterEvent, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from './elections.ts'
@@ -169,4 +171,28 @@ test("replaces a URL's loopback host only on a remote page", () => {
   assert.equal(withPageHost('udp://127.0.0.1:6969/announce', 'nas.lan'), 'udp://nas.lan:6969/announce')
   assert.equal(withPageHost('http://[::1]:8168/app', 'localhost'), 'http://[::1]:8168/app')
   assert.equal(withPageHost('http://10.0.0.1:8168/app', 'nas.lan'), 'http://10.0.0.1:8168/app')
+})
+
+test('links only to web UIs that may get a token', () => {
+  const linksAt = (page: string, ...origins: string[]) => {
+    const urls = new Map(origins.map((origin, i) => [`r${i}`, `${origin}/app`]))
+    const { isDirect, links } = webUiLinksOf(urls, 'r0', new URL(page))
+    return [isDirect ? 'direct' : 'forwarded', ...links.map(({ href }) => href)].join(' ')
+  }
+  const local = ['http://127.0.0.1:8168', 'http://127.0.0.1:8178', 'http://127.0.0.1:70000']
+  const pods = ['http://r0.svc:8168', 'http://r1.svc:8168']
+  const withTls = (origins: string[]) => origins.map((origin) => origin.replace('http', 'https'))
+  assert.equal(linksAt('http://localhost:8168', ...local), 'direct http://127.0.0.1:8178/app')
+  assert.equal(linksAt('https://nas.lan:8168', ...withTls(local)), 'direct https://nas.lan:8178/app')
+  assert.equal(linksAt('http://localhost:9000', ...local), 'forwarded')
+  assert.equal(linksAt('https://proxy.example', ...withTls(local)), 'forwarded')
+  assert.equal(linksAt('http://localhost:8168', ...pods), 'forwarded')
+  assert.equal(linksAt('https://proxy.example', ...withTls(pods)), 'forwarded https://r1.svc:8168/app')
+})
+
+test('prefers a serving replica that reports URLs to one of release 0.7.0', () => {
+  const old: Status = { name: 'r0', state: 'STATE_SERVING', raft: {} }
+  const current: Status = { ...old, name: 'r1', announceUrls: ['udp://r1:6969/announce'] }
+  assert.equal(bestInformedOf([old, current], 'r0'), current)
+  assert.equal(bestInformedOf([old, { ...current, state: 'STATE_WAITING' }], 'r1'), old)
 })

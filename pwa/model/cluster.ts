@@ -151,6 +151,8 @@ export function bestInformedOf(statuses: readonly Status[], preferred: string): 
       (a, b) =>
         isServing(b) - isServing(a) ||
         (isServing(a) ? 0 : reachOf(b) - reachOf(a)) ||
+        // Release 0.7.0 reports no URLs, and ignores the filters of lists.
+        Number('announceUrls' in b) - Number('announceUrls' in a) ||
         Number(b.name === preferred) - Number(a.name === preferred),
     )[0]
 }
@@ -162,7 +164,33 @@ export function visibleMinorityOf(replicas: readonly Instance[]): Instance[] {
   return spareVotersOf(statesOf(replicas), statesOf(visible)) < 0 ? [] : visible
 }
 
-export function isLoopback(hostname: string): boolean {
+/**
+ * Returns the links from `page`, which the replica `gateway` serves, to the other web UIs. `isDirect` is true
+ * if the browser uses the gateway's own address, and so can probably reach the others.
+ */
+export function webUiLinksOf(urlsByName: ReadonlyMap<string, string>, gateway: string, page: URL) {
+  const all = [...urlsByName]
+    .filter(([, url]) => URL.canParse(url))
+    .map(([name, url]) => ({
+      name,
+      url: new URL(withPageHost(url, page.hostname)),
+      isLocal: isLoopback(new URL(url).hostname),
+    }))
+  const isDirect = all.some(
+    ({ name, url, isLocal }) =>
+      name === gateway && (isLocal ? url.port === page.port : url.host === page.host),
+  )
+  const links = all
+    .filter(({ name, url }) => name !== gateway && url.origin !== page.origin)
+    // Behind a forwarded port, the server's local ports belong to other programs.
+    .filter(({ isLocal }) => isDirect || !isLocal)
+    // Signing in would send the token in plaintext.
+    .filter(({ url }) => url.protocol === 'https:' || isLoopback(url.hostname))
+    .filter(({ url }, i, kept) => kept.findIndex((other) => other.url.host === url.host) === i)
+  return { isDirect, links: links.map(({ name, url }) => ({ name, href: url.href })) }
+}
+
+function isLoopback(hostname: string): boolean {
   return /^(localhost|127\.[\d.]+|\[::1\])$/.test(hostname)
 }
 

@@ -58,6 +58,14 @@ export function createCommands(
     /** Adds an audit event. With `replicate`, it is replicated to the event logs of all members. */
     recordAuditEvent: (detail: string, replicate: boolean) =>
       recordAuditEvent(member, detail, replicate ? propose : null),
+    /** Adds the event that another member has become unreachable, or reachable again. */
+    recordReachability: (id: number, isReachable: boolean) =>
+      member.events.add(
+        components.clock.now(),
+        isReachable ? 'reachable again' : 'unreachable',
+        member.term,
+        id,
+      ),
     /**
      * Injects a network fault between this replica and `member`, or clears it if `fault` is null. Returns
      * false if the member is unknown or fault injection is disabled.

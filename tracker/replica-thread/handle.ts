@@ -203,6 +203,7 @@ function createCommandMethods(remote: Remote, control: SharedReplicaState) {
     injectNetworkFault: remote('injectNetworkFault'),
     setDraining: remote('setDraining'),
     reportServing: remote('reportServing'),
+    recordReachability: remote('recordReachability'),
     reportFault: remote('reportFault'),
     recordAuditEvent: (detail: string, replicate: boolean): void =>
       void remote('recordAuditEvent')(detail, replicate).catch(() => {}),

@@ -7,6 +7,8 @@ export type EventKind =
   | 'elected'
   | 'leader'
   | 'leader lost'
+  | 'unreachable'
+  | 'reachable again'
   | 'unserved'
   | 'transfer'
   | 'transfer delayed'

@@ -34,9 +34,10 @@ export function clusterUrlsOf(status: StatusResponse) {
       ...announceUrls.filter((url) => url.startsWith('udp')).map((url) => `${url}?t=${PASSKEY_PLACEHOLDER}`),
     ],
     webUiUrls: Object.fromEntries([
-      ...memberAnnounceEndpoints(status.raft, ports).map(
-        ({ name, host, httpPort }) => [name, `${scheme}://${host}:${httpPort}/app`] as const,
-      ),
+      // A link signs the user in, so it must not lead to a port that another program may have.
+      ...memberAnnounceEndpoints(status.raft, ports)
+        .filter(({ isShifted }) => !isShifted)
+        .map(({ name, host, httpPort }) => [name, `${scheme}://${host}:${httpPort}/app`] as const),
       ...(status.publicUrls.length > 0 ? httpBases : []).map(
         (base) => [base.split('/')[2]!, `${base}/app`] as const,
       ),
@@ -63,7 +64,7 @@ export function announcePortsOf(
 export function memberAnnounceEndpoints(
   raft: Membership | undefined,
   ports: AnnouncePorts,
-): (AnnounceEndpoint & { readonly name: string })[] {
+): (AnnounceEndpoint & { readonly name: string; readonly isShifted?: boolean })[] {
   const { members, memberId } = raft ?? { members: [], memberId: 0n }
   const local = splitHostPort(members.find((m) => m.id === memberId)?.address ?? '')
   const named = [...members].sort((a, b) => (a.name < b.name ? -1 : 1))
@@ -73,7 +74,14 @@ export function memberAnnounceEndpoints(
     const endpoint = { ...ports, name, host: at.host }
     if (httpPort) return [{ ...endpoint, udpPort, httpPort }]
     const offset = local !== null && local.host === at.host ? at.port - local.port : 0
-    return [{ ...endpoint, udpPort: ports.udpPort + offset, httpPort: ports.httpPort + offset }]
+    return [
+      {
+        ...endpoint,
+        udpPort: ports.udpPort + offset,
+        httpPort: ports.httpPort + offset,
+        isShifted: offset !== 0,
+      },
+    ]
   })
 }
 

@@ -124,7 +124,8 @@ async function importInOneEntry(
   } while (passkeyImportStatusOf(store).isDiscarding)
   if (passkeyImportStatusOf(store).openId !== 0) return ANOTHER_IMPORT_IS_OPEN
   const hashed = checkAndHashRows(store, rows, 0)
-  if ('kind' in hashed) return { ...hashed, reason: `${hashed.reason}; nothing was imported` }
+  if ('kind' in hashed)
+    return isSingleRuleChange(rows) ? hashed : { ...hashed, reason: `${hashed.reason}; nothing was imported` }
   const committed = await commitEntry(
     passkeyImportEntry({ action: 'stage', id, isFirst: true, isLast: true, ...hashed, createdAtSeconds }),
   )
@@ -170,7 +171,7 @@ function checkAndHashRows(
     const name = rawName.normalize()
     const failure = (kind: 'invalid' | 'full', problem: string) => ({
       kind,
-      reason: `line ${line || i + 1}: ${problem}`,
+      reason: isSingleRuleChange(rows) ? problem : `line ${line || i + 1}: ${problem}`,
     })
     const invalid = validateImportRow(name, passkey, rowOptions)
     if (invalid !== null) return failure('invalid', invalid)
@@ -200,6 +201,11 @@ function checkAndHashRows(
     names,
     hashes: Buffer.from(hashes.buffer, 0, names.length * PASSKEY_HASH_BYTES).toString('base64'),
   }
+}
+
+/** True for a change of one user's rules that comes from no file, so that its errors have no line. */
+function isSingleRuleChange(rows: readonly ImportRow[]): boolean {
+  return rows.length === 1 && !rows[0]!.line && rows[0]!.passkey === ''
 }
 
 const CONFLICT_MESSAGES: { readonly [E in ImportRowEffect]?: (name: string) => string } = {

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { create } from '@bufbuild/protobuf'
 import { StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { healthOf } from '@skep/wire/tracker/health.ts'
-import { announceTiersOf, memberAnnounceEndpoints } from '../../admin/control/endpoints.ts'
+import { announceTiersOf, clusterUrlsOf, memberAnnounceEndpoints } from '../../admin/control/endpoints.ts'
 import { dnsTxtRecordsByHost, parseAnnounceEndpoint } from './announce-list.ts'
 import { formatStatusTable } from './format.ts'
 
@@ -143,4 +143,18 @@ test('`skep ctl status` lists the announce URL tiers with the ports actually in 
     /announce +UDP port 7969, HTTP port 9168; for URLs, run skep ctl announce-list HOST/,
   )
   assert.doesNotMatch(statusText(['10.0.0.1:5560'], 0), /^announce/m)
+})
+
+test('lists no web UI for a member on the same host that has not reported its ports', () => {
+  const members = [0, 9000, 0].map((httpPort, i) => ({
+    id: BigInt(i),
+    name: `r${i}`,
+    address: `127.0.0.1:${5560 + i}`,
+    httpPort,
+  }))
+  const status = create(StatusResponseSchema, { ...DEFAULT_ANNOUNCE_PORTS, raft: { members } })
+  assert.deepEqual(clusterUrlsOf(status).webUiUrls, {
+    r0: 'http://127.0.0.1:8168/app',
+    r1: 'http://127.0.0.1:9000/app',
+  })
 })

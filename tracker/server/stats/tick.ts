@@ -200,6 +200,12 @@ export function startTicker(sources: StatsSources) {
   let growthPendingReason = ''
   const onStatus = (status: ReplicaStatus): void => {
     const { fault } = results
+    for (const { id, reachable } of status.members) {
+      const before = lastStatus?.members.find((member) => member.id === id)
+      // The first contact with a member is no event.
+      if (before?.reachable === !reachable && before.msSinceContact !== null)
+        replica.recordReachability(id, reachable).catch(() => {})
+    }
     lastStatus = status
     // Replaying the log repeats the table's old events.
     if (lastServingAtMs !== Number.NEGATIVE_INFINITY) results.update(countersOf(sources), store, status)
