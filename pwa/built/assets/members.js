@@ -1,1 +1,1 @@
-import{g as e,n}from"./api.js";async function t(){let t=await n(`Status`,{},``),r=(t.raft?.members??[]).filter(({name:e})=>e!==t.name),i=await Promise.all(r.map(({name:e})=>n(`Status`,{},e).catch(()=>null)));return n=>e(n,[t,...i])??n}export{t as memberNameResolver};
+import{h as e,n}from"./api.js";async function t(){let t=await n(`Status`,{},``),r=(t.raft?.members??[]).filter(({name:e})=>e!==t.name),i=await Promise.all(r.map(({name:e})=>n(`Status`,{},e).catch(()=>null)));return n=>e(n,[t,...i])??n}export{t as memberNameResolver};
