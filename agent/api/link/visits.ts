@@ -72,7 +72,7 @@ export class Visit {
   isDownload = false
   private readonly closed = new AbortController()
   /** Aborts when the connection closes. */
-  readonly signal = this.closed.signal
+  readonly signal: AbortSignal = this.closed.signal
   /** When the agent began to wait for the client, or Infinity while the client waits for the agent. */
   private waitingSinceMs = Infinity
 
