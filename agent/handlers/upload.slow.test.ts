@@ -119,6 +119,10 @@ test('removing an upload keeps the files that the user has added or edited', asy
   writeFileSync(join(path, 'mine'), 'mine')
   const { infoHash } = await client.request({ command: 'publish', path, version: 'v2' })
   writeFileSync(join(path, 'edited'), 'xy')
+  await assert.rejects(
+    client.request({ command: 'verify', torrents: [infoHash], overwrite: true }),
+    /read-only/,
+  )
   await client.request({ command: 'remove', torrents: [infoHash], data: true })
   assert.deepEqual(listFiles(base), ['trip', 'trip/edited', 'trip/mine'])
 })

@@ -150,10 +150,11 @@ export class Uploads {
     upload.lastName = null
     return this.queues.run(folder.path, async () => {
       if (signal.aborted || this.byFolder.get(folder.path) !== upload) return
+      if (this.hasTorrent(folder)) return this.forget(upload)
       try {
         await session.allowedPaths.boundary.requireDisk(folder.path)
         if (!folder.isComplete || (await folder.listOwnPaths()).length === 0) await folder.delete()
-        else if (!this.hasTorrent(folder))
+        else
           await this.addTorrent(upload, { path: folder.contentPath, version: 'v1', unlisted: true, signal })
         this.forget(upload)
       } catch (error) {

@@ -4,7 +4,7 @@
 import type { TorrentOperation } from '@skep/wire/agent/control.ts'
 import { CommandError } from './command-error.ts'
 import { METADATA_UNKNOWN_MESSAGE } from './errors.ts'
-import type { TorrentRecord } from './record.ts'
+import { isCreatedHere, type TorrentRecord } from './record.ts'
 
 type Rule = {
   readonly operations: readonly TorrentOperation[]
@@ -35,7 +35,7 @@ const RULES: readonly Rule[] = [
   {
     operations: ['repair'],
     code: 'impossible',
-    reasonFor: ({ published }) => published && 'published files are read-only',
+    reasonFor: (record) => isCreatedHere(record) && 'published files are read-only',
   },
 ]
 
