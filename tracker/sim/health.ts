@@ -1,5 +1,5 @@
 // Reads the health that each simulated replica would display, once per second, and compares it with what the
-// clients get (testing/health-checker.ts). It schedules no events, so it does not change a run.
+// clients get (testing/health-checker.ts).
 
 import { HealthChecker, type Probe } from '@skep/testing/health-checker.ts'
 import { describeHealth, healthOf, SLOT_COUNT } from '@skep/wire/tracker/health.ts'

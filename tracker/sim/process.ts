@@ -131,8 +131,8 @@ export class SimulatedProcess {
     const { components, results } = this
     const status = this.transport!.withConnectionStates(() => collectReplicaStatus(components!, this.loop!))
     this.hasServed ||= status.serving
-    if (this.hasServed) results.update(counters, components!.swarmTable, status)
-    components!.statusReports.fault = results.fault
+    if (results.measure(counters, components!.swarmTable, status, this.hasServed))
+      void this.call('reportFault', results.fault)
     return status.members.map((m) => ({
       ...m,
       voter: m.isVoter,
@@ -230,7 +230,9 @@ export class SimulatedProcess {
     if (event.kind === 'open' && this.isStopping) this.stopGracefully()
     if (event.kind === 'removed') this.observer!.onToldOfOwnRemoval()
     if (event.kind === 'response') this.resolversByCommandId.get(event.commandId)?.(event.value as never)
-    if (event.kind === 'error') this.environment.onProcessFailed(new Error(event.message))
+    // No simulated fault damages a synced file, so such a warning is false.
+    if (event.kind === 'error' || (event.kind === 'warning' && event.message.includes('damaged')))
+      this.environment.onProcessFailed(new Error(event.message))
   }
 
   /** Reports the start, and from now on each applied entry, snapshot and change of role or members. */

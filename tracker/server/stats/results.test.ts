@@ -24,7 +24,7 @@ function meterOf({ store }: TestSite, webSocket = { refusedFull: 0 }) {
   const meter = new ResultMeter()
   const counters = { ...sumRequestCounts([]), udp: sumCounters([]), http: undefined, webSocket }
   return (seconds = 1) => {
-    for (let i = 0; i < seconds; i++) meter.update(counters, store, IDLE_STATUS)
+    for (let i = 0; i < seconds; i++) meter.measure(counters, store, IDLE_STATUS, true)
     assert.equal(meter.isStalled, false)
     return meter.fault
   }

@@ -43,18 +43,26 @@ export class ResultMeter {
   private readonly failureCountsWhileStarting: number[] = []
 
   /**
-   * Call it once per second until the replica first serves. It looks only at requests, because replaying the
-   * log repeats the table's old events.
+   * Call it once per second. `hasServed` is false until the replica first serves. Returns true if the other
+   * members must be told the fault now.
    */
-  updateWhileStarting(counters: ResultCounters): void {
+  measure(counters: ResultCounters, store: Store, status: ReplicaStatus, hasServed: boolean): boolean {
+    const { fault } = this
+    if (hasServed) this.update(counters, store, status)
+    else this.updateWhileStarting(counters)
+    // A blocked Raft loop sends no status reports by itself.
+    return this.fault !== fault || fault === 'disk_stalled'
+  }
+
+  /** Looks only at requests, because replaying the log repeats the table's old events. */
+  private updateWhileStarting(counters: ResultCounters): void {
     const { overloaded, unserved } = requestResultsOf(counters)
     const counts = this.failureCountsWhileStarting
     if (counts.push(overloaded + unserved) > WINDOW_UPDATES + 1) counts.shift()
     this.fault = counts.at(-1)! > counts[0]! ? 'requests_failing' : ''
   }
 
-  /** Call it once per second, from the time that the replica first serves. */
-  update(counters: ResultCounters, store: Store, status: ReplicaStatus): void {
+  private update(counters: ResultCounters, store: Store, status: ReplicaStatus): void {
     const { changeWaitMs, diskWaitMs, requestTimeoutMs } = status
     const sample = sampleOf(counters, store, status)
     if (this.samples.push(sample) > WINDOW_UPDATES + 1) this.samples.shift()

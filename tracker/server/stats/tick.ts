@@ -212,10 +212,7 @@ export function startTicker(sources: StatsSources) {
         replica.recordReachability(id, reachable).catch(() => {})
     }
     lastStatus = status
-    if (lastServingAtMs === Number.NEGATIVE_INFINITY) results.updateWhileStarting(countersOf(sources))
-    else results.update(countersOf(sources), store, status)
-    // A blocked Raft loop sends no status reports by itself.
-    if (results.fault !== fault || fault === 'disk_stalled')
+    if (results.measure(countersOf(sources), store, status, lastServingAtMs > Number.NEGATIVE_INFINITY))
       replica.reportFault(results.fault).catch(() => {})
     readyGraceMs = readinessGraceMsOf(status.members, sources.config.keepaliveMs)
     warnOfCopies(status.copiedDataDirRejectionCount, () =>
