@@ -106,11 +106,8 @@ export class TransferSender {
   }
 
   private async attemptTransfer(s: OutgoingSnapshot): Promise<void> {
-    const { log, transport } = this.options
-    if (log.snapshot === null || !isSameSnapshot(log.snapshot, s.record)) {
-      if (this.sendSchedule.dropOutdatedTransfer(s)) this.reportTransferFailed(s.to)
-      return
-    }
+    if (this.dropIfReplaced(s)) return
+    const { transport } = this.options
     let out: OutgoingStream | null = null
     try {
       out = transport.openStream(s.to, encodeStreamHeader(s.record, s.message), s.record.bytes)
@@ -151,11 +148,24 @@ export class TransferSender {
     return this.sendSchedule.isTransferStillActive(s)
   }
 
+  /** Drops the transfer and returns true if the log has a newer snapshot. */
+  private dropIfReplaced(s: OutgoingSnapshot): boolean {
+    const { snapshot } = this.options.log
+    if (snapshot !== null && isSameSnapshot(snapshot, s.record)) return false
+    if (this.sendSchedule.dropOutdatedTransfer(s)) this.reportTransferFailed(s.to)
+    return true
+  }
+
   private onAttemptFailed(s: OutgoingSnapshot, error: unknown): void {
-    const message = errorMessageOf(error)
+    const isUnreadable = error instanceof LogDamaged
+    // The log deletes a replaced snapshot's file, which can happen while the stream opens.
+    if (isUnreadable && this.dropIfReplaced(s)) return
+    const message = isUnreadable
+      ? `the snapshot is damaged (${error.location}), so this replica takes a new one`
+      : errorMessageOf(error)
     if (message !== this.sendSchedule.lastErrorOf(s.to)) this.options.onNewError?.(s.to, message)
     const retryable = error instanceof StreamFailed && !error.wasRejectedByReceiver
-    if (error instanceof LogDamaged) this.options.retakeSnapshot(error)
+    if (isUnreadable) this.options.retakeSnapshot(error)
     if (this.sendSchedule.recordFailure(s, !retryable, message, this.options.now()))
       this.reportTransferFailed(s.to)
   }

@@ -186,6 +186,16 @@ test('a snapshot that a newer one has replaced is not sent, and a corrupt one is
     [damaged.resultsReportedToRaft, damaged.snapshotRetakeCount, damaged.installedSnapshots.length],
     [[false], 1, 0],
   )
+  assert.match(damaged.loggedErrors[0]!, /is damaged .*, so this replica takes a new one$/)
+})
+
+test('a snapshot that is replaced while its stream opens causes no error and no backoff', async () => {
+  const w = await fixtureWithQueuedSnapshot(makeDistinctChunks(3, 400))
+  w.beforeFirstResponse = () => writeSnapshotToLog(w.senderLog, 12, makeDistinctChunks(4, 400))
+  await runTransfer(w)
+  assert.deepEqual([w.resultsReportedToRaft, w.loggedErrors, w.snapshotRetakeCount], [[false], [], 0])
+  w.sender.queueSnapshotTransfer(2, encodeMsgSnap(w.senderLog.snapshot!, 1))
+  assert.ok(w.sender.nextDueMs() <= w.nowMs)
 })
 
 test('a full disk at the receiver is reported and leaves no partial file', async () => {
