@@ -1,4 +1,5 @@
-// The members that have failed to serve this one as its leader, or to take over from it.
+// The members that have failed to serve this one as its leader, or to take over from it. A leader that
+// cannot serve its own clients lists itself.
 
 import { backoffMs } from './backoff.ts'
 

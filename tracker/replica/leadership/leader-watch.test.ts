@@ -94,6 +94,23 @@ test('a follower retries a leader that gave it no lease only after it has held l
   assert.deepEqual([trustedIds(Infinity), trustedIds(5800)], [[FOLLOWER], []])
 })
 
+test('a failed leader that its successor cannot serve asks for no other, until that fault has ended', () => {
+  // This member leads until 4 s, and holds a lease only between the two times.
+  const trustedIds = (fromMs: number, toMs: number) =>
+    runWithoutLease(
+      SERVED,
+      (nowMs) => ({
+        ...(nowMs < 4000 ? { leaderId: SELF } : { term: 2 }),
+        leaseUntilMs: nowMs < fromMs ? 0 : toMs,
+      }),
+      200,
+      12_000,
+    ).verdict.trustedIds
+  assert.deepEqual(trustedIds(0, 0), [])
+  assert.deepEqual(trustedIds(0, 4000), [FOLLOWER])
+  assert.deepEqual(trustedIds(5000, 9000), [FOLLOWER])
+})
+
 test('a served follower offers to lead for an unserved one, unless it is draining', () => {
   const request = (isDraining: boolean) =>
     runWithoutLease(UNSERVED, () => ({ leaseUntilMs: Infinity, isDraining })).verdict.leaderRequest

@@ -47,7 +47,7 @@ const MAX_UPDATE_GAP = 0.75
 const WRITES_PER_COMMIT = 4
 const CATCH_UP_LAG_ENTRIES = 100
 
-type Condition = 'judging' | 'leased' | 'served' | 'wants election' | `asked by ${number}`
+type Condition = 'judging' | 'leading' | 'leased' | 'served' | 'wants election' | `asked by ${number}`
 
 export class LeaderWatch {
   verdict: LeaderVerdict = { leaderRequest: '', trustedIds: null }
@@ -80,16 +80,23 @@ export class LeaderWatch {
     const heard = voterIds.filter((id) => this.others.reportOf(id, nowMs) !== null)
     const followers = heard.filter((id) => id !== leaderId)
     const judgedFor = this.track('judging', followers.length > 0 && this.canJudgeLeader(input), nowMs)
-    const waitedMs = Math.min(this.measureWaitMs(input), judgedFor * this.intervalMs)
-    const isUnserved = waitedMs > this.maxWaitMs(input.writeTimeMs)
+    const ledFor = this.track('leading', leaderId === this.memberId, nowMs)
+    const waitedMs = this.measureWaitMs(input)
+    const hasWaitedTooLongIn = (intervals: number): boolean =>
+      Math.min(waitedMs, intervals * this.intervalMs) > this.maxWaitMs(input.writeTimeMs)
+    const isUnserved = hasWaitedTooLongIn(judgedFor)
     const asking = followers.filter(
       (id) => !input.isDraining && this.others.asks(id, this.memberId, term, nowMs),
     )
     const offeredFor = this.updateOffer(input, judgedFor >= 0 ? asking : [])
     this.last = input
 
-    if (isUnserved && input.isLeaderHeard) this.failedLeaders.add(leaderId, term, nowMs)
-    const failed = voterIds.filter((id) => this.failedLeaders.has(id, nowMs, isUnserved))
+    if ((isUnserved && input.isLeaderHeard) || hasWaitedTooLongIn(ledFor))
+      this.failedLeaders.add(leaderId, term, nowMs)
+    // This member's own failure as leader counts only while the same fault lasts.
+    const failed = voterIds.filter(
+      (id) => (isUnserved || id !== this.memberId) && this.failedLeaders.has(id, nowMs, isUnserved),
+    )
     // If a majority has failed as leader, the fault is this member's own or that of all members.
     const trustedIds = 2 * failed.length > voterIds.length ? [] : heard.filter((id) => !failed.includes(id))
     const hasAlternative = asking.length > 0 || followers.some((id) => trustedIds.includes(id))

@@ -29,9 +29,11 @@ test('three members keep all invariants under faults and recover afterwards', ()
 test('five members keep all invariants under faults and recover afterwards', () => runSeedRange(1, 16, 5, 25))
 
 test('a healthy majority keeps serving joins while the other members are sick', async () => {
-  // The first ten seeds once found bugs: stale offers to lead, expired leases, flapping, a damaged log, a
-  // skipped transfer to the preferred leader, and a follower that never learned the current term.
-  for (const seed of [15, 33, 102, 144, 265, 732, 2071, 1955, 4285, 1545, 4, 5, 17, 28, 29, 43])
+  // These seeds once found bugs: stale offers to lead, expired leases, flapping, a damaged log, a skipped
+  // transfer to the preferred leader, a follower that never learned the current term, a replaced snapshot
+  // that counted as damaged, a fault that counted twice, and a fault that was reported late.
+  const regressions = [15, 33, 102, 144, 265, 732, 2071, 1955, 4285, 1545, 30, 3800, 4440]
+  for (const seed of [...regressions, 4, 5, 17, 28, 29, 43])
     await runOneSeed(seed, seed % 3 === 0 ? 5 : 3, 0, null, 'liveness')
 })
 
