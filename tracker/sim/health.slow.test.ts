@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Random } from '@skep/testing/sim/random.ts'
-import { Cluster } from './cluster.ts'
-import { runUntil, sharedRaftCoreWithRandom } from './runner/run.ts'
+import type { Cluster } from './cluster.ts'
+import { startCluster } from './fixtures/cluster.ts'
+import { runUntil } from './runner/run.ts'
 
 const FAULT_STARTS_AT_MS = 5000
 const FAULT_ENDS_AT_MS = 28_000
@@ -33,26 +33,7 @@ function cutFollowerFromFollowers(cluster: Cluster): void {
 
 for (const [fault, [memberCount, start]] of Object.entries(FAULTS))
   test(`the health agrees with the clients if ${fault}`, async () => {
-    const cluster = new Cluster({
-      seed: 1,
-      memberCount,
-      clientCount: 8 * memberCount,
-      swarmCount: 2,
-      meanClientPauseMs: 200,
-      silentPeersExpire: false,
-      snapshotLogBytes: 2 ** 20,
-      preferHighest: false,
-      batchDelayMs: 50,
-      performsRollingUpgrade: false,
-      maxVoters: memberCount,
-      diskLatency: { syncMs: 1, syncJitterMs: 0 },
-      maxClockDriftFraction: 0,
-      injectedBug: null,
-      floodThreshold: 0,
-      raftCore: await sharedRaftCoreWithRandom(new Random(1)),
-      printTraceLine: null,
-    })
-    cluster.startNodesAndClients()
+    const cluster = await startCluster(memberCount, 8 * memberCount)
     await runUntil(cluster, () => cluster.clock.now() > FAULT_STARTS_AT_MS)
     assert.equal(cluster.healthDisplays.lastText, 'healthy')
     start(cluster)

@@ -24,7 +24,7 @@ export class FailedLeaders {
     for (const failure of this.failures.values()) if (failure.atMs <= sinceMs) failure.count = 0
   }
 
-  /** Forgets a member that has restarted, which may have repaired it. */
+  /** Forgets a member's failure, for example because a restart may have repaired it. */
   delete(id: number): void {
     this.failures.delete(id)
   }

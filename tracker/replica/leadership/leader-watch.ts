@@ -80,7 +80,7 @@ export class LeaderWatch {
     const heard = voterIds.filter((id) => this.others.reportOf(id, nowMs) !== null)
     const followers = heard.filter((id) => id !== leaderId)
     const judgedFor = this.track('judging', followers.length > 0 && this.canJudgeLeader(input), nowMs)
-    const ledFor = this.track('leading', leaderId === this.memberId, nowMs)
+    const ledFor = this.track('leading', leaderId === this.memberId && heard.length > 0, nowMs)
     const waitedMs = this.measureWaitMs(input)
     const hasWaitedTooLongIn = (intervals: number): boolean =>
       Math.min(waitedMs, intervals * this.intervalMs) > this.maxWaitMs(input.writeTimeMs)
@@ -91,9 +91,11 @@ export class LeaderWatch {
     const offeredFor = this.updateOffer(input, judgedFor >= 0 ? asking : [])
     this.last = input
 
-    if ((isUnserved && input.isLeaderHeard) || hasWaitedTooLongIn(ledFor))
-      this.failedLeaders.add(leaderId, term, nowMs)
-    // This member's own failure as leader counts only while the same fault lasts.
+    if (isUnserved && input.isLeaderHeard) this.failedLeaders.add(leaderId, term, nowMs)
+    if (hasWaitedTooLongIn(ledFor)) this.failedLeaders.add(this.memberId, term, nowMs)
+    // An isolation has ended once this member hears another, so it explains no later failure.
+    if (heard.length === 0) this.failedLeaders.delete(this.memberId)
+    // This member's own failure as leader counts only until it has been served again.
     const failed = voterIds.filter(
       (id) => (isUnserved || id !== this.memberId) && this.failedLeaders.has(id, nowMs, isUnserved),
     )
