@@ -148,6 +148,19 @@ test('a failed leader is trusted again after ten minutes or a restart, and a sil
   assert.ok(runWithoutLease(SERVED, () => ({ isLeaderHeard: false })).isTrusted(LEADER, 10_000))
 })
 
+test('a follower that has offered to lead lets the others campaign before that leader', () => {
+  const watch = runWithoutLease(UNSERVED, () => ({ leaseUntilMs: Infinity }))
+  watch.others.recordReport(FOLLOWER, 2, { ...SERVED, applied: 0 }, 5000)
+  watch.update({ ...inputAt(5200), term: 2, leaderId: 0 })
+  const ignores = (from: number, nowMs: number) => watch.ignores(MSG_PRE_VOTE, from, 2, 7000, nowMs)
+  assert.deepEqual(
+    [ignores(LEADER, 7100), ignores(FOLLOWER, 7100), ignores(LEADER, 8000)],
+    [true, false, false],
+  )
+  watch.update({ ...inputAt(5400), term: 2, leaderId: FOLLOWER })
+  assert.equal(ignores(LEADER, 7100), false)
+})
+
 test('a failed member that has missed a term gets a response to its pre-vote', () => {
   const watch = runWithoutLease(SERVED, () => ({ term: 5, leaseUntilMs: Infinity }))
   watch.failedLeaders.add(FOLLOWER, 3, 5000)

@@ -62,6 +62,7 @@ export class LeaderWatch {
   private readonly intervalMs: number
   private readonly policy: Pick<TransferPolicy, 'offerBackoffMs'>
   private last: LeaderWatchInput | null = null
+  private lastLeader = { id: 0, term: 0 }
   /** The time since which each of the conditions that `track` knows has held. */
   private readonly heldSinceMs = new Map<Condition, number>()
   /** The end of the last lease that had not already expired when it arrived. */
@@ -90,6 +91,7 @@ export class LeaderWatch {
     )
     const offeredFor = this.updateOffer(input, judgedFor >= 0 ? asking : [])
     this.last = input
+    if (leaderId !== 0) this.lastLeader = { id: leaderId, term }
 
     if (isUnserved && input.isLeaderHeard) this.failedLeaders.add(leaderId, term, nowMs)
     if (hasWaitedTooLongIn(ledFor)) this.failedLeaders.add(this.memberId, term, nowMs)
@@ -175,8 +177,11 @@ export class LeaderWatch {
    */
   ignores(type: number, from: number, term: number, timeoutEndsAtMs: number, nowMs: number): boolean {
     if (term < (this.last?.term ?? 0)) return false
-    if (type === MSG_PRE_VOTE)
-      return nowMs < timeoutEndsAtMs + this.intervalMs && this.failedLeaders.has(from, nowMs)
+    if (type === MSG_PRE_VOTE) {
+      const hasFailedAnother = from === this.lastLeader.id && this.lastOffer.term === this.lastLeader.term
+      const hasFailed = hasFailedAnother || this.failedLeaders.has(from, nowMs)
+      return hasFailed && nowMs < timeoutEndsAtMs + this.intervalMs
+    }
     return (
       this.state === 'ignoring' && term === this.last?.term && (type === MSG_APP || type === MSG_HEARTBEAT)
     )

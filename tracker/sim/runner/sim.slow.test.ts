@@ -31,8 +31,8 @@ test('five members keep all invariants under faults and recover afterwards', () 
 test('a healthy majority keeps serving joins while the other members are sick', async () => {
   // These seeds once found bugs: stale offers to lead, expired leases, flapping, a damaged log, a skipped
   // transfer to the preferred leader, a follower that never learned the current term, a replaced snapshot
-  // that counted as damaged, a fault that counted twice, and a fault that was reported late.
-  const regressions = [15, 33, 102, 144, 265, 732, 2071, 1955, 4285, 1545, 30, 3800, 4440]
+  // that counted as damaged, a fault that counted twice or was reported late, and a re-elected sick leader.
+  const regressions = [15, 33, 102, 144, 265, 732, 2071, 1955, 4285, 1545, 30, 3800, 4440, 465]
   for (const seed of [...regressions, 4, 5, 17, 28, 29, 43])
     await runOneSeed(seed, seed % 3 === 0 ? 5 : 3, 0, null, 'liveness')
 })
