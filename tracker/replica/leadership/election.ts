@@ -80,7 +80,7 @@ export class ElectionTimer {
     return this.lastLeaderContactAtMs + this.timeoutMs
   }
 
-  /** Resets the election timer: the leader was heard, or this member has voted or is the leader. */
+  /** Resets the election timer: the leader was heard, or this member is the leader. */
   resetTimer(nowMs: number): void {
     this.lastLeaderContactAtMs = nowMs
     this.campaignAttempts = 0
