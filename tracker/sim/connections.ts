@@ -1,5 +1,6 @@
 // The network between simulated members: datagrams and ordered connections. A connection breaks when it loses
-// a message or when either process ends. It carries nothing until it has been redialed.
+// a message or when either process ends. It carries nothing until it has been redialed. A stuck connection
+// carries nothing either, but its sender does not know that until the liveness check closes it.
 
 import type { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { Network, RELIABLE_CONDITIONS } from '@skep/testing/sim/network.ts'
@@ -11,6 +12,8 @@ import type { SimulatedProcess } from './process.ts'
 
 /** Interval between reconnection attempts. */
 const REDIAL_INTERVAL_MS = 150
+/** The mean time after which the TCP transport closes a silent connection. */
+const STUCK_CONNECTION_TIMEOUT_MS = 3500
 
 /** The state of a simulated node that decides whether connections to it work. */
 export type NodeConnectionState = {
@@ -19,10 +22,12 @@ export type NodeConnectionState = {
   readonly member: SimulatedProcess | null
 }
 
-/** A fault of one direction of a link. Its functions get the type in each message's trace fields. */
+/** A fault of one direction of a link. `messageType` is the type in a message's trace fields. */
 export type LinkFault = {
   readonly delayMs?: (messageType: number) => number
   readonly loses?: (messageType: number) => boolean
+  /** Returns true if a frame never arrives, so that it blocks the frames behind it on its connection. */
+  readonly blocks?: (frame: Frame) => boolean
 }
 
 export type ConnectionsOptions = {
@@ -44,7 +49,8 @@ export class Connections {
   private readonly nodesThatHaveSentFrames = new Set<number>()
   /** Connections that are broken and being redialed. */
   private readonly brokenConnectionKeys = new Set<string>()
-  private readonly faultsByLink = new Map<string, LinkFault>()
+  private readonly stuckConnectionKeys = new Set<string>()
+  private readonly linkFaults = new Set<{ readonly links: ReadonlySet<string>; readonly fault: LinkFault }>()
 
   constructor(options: ConnectionsOptions) {
     this.options = options
@@ -61,30 +67,25 @@ export class Connections {
     this.network.conditions = RELIABLE_CONDITIONS
   }
 
-  /** Gives each link the fault in place of an earlier one. Returns a function that removes it. */
+  /** Adds a fault to each link. Returns a function that removes it. */
   addLinkFault(links: readonly (readonly [from: number, to: number])[], fault: LinkFault): () => void {
-    const keys = links.map((link) => link.join(' '))
-    for (const key of keys) this.faultsByLink.set(key, fault)
-    return () => {
-      for (const key of keys) if (this.faultsByLink.get(key) === fault) this.faultsByLink.delete(key)
-    }
+    const entry = { links: new Set(links.map((link) => link.join(' '))), fault }
+    this.linkFaults.add(entry)
+    return () => void this.linkFaults.delete(entry)
   }
 
   /** Repairs all links. */
   heal(): void {
-    this.faultsByLink.clear()
+    this.linkFaults.clear()
     this.network.heal()
     this.network.conditions = RELIABLE_CONDITIONS
   }
 
   send(from: number, to: number, frame: Frame): void {
-    const fault = this.faultsByLink.size === 0 ? undefined : this.faultsByLink.get(`${from} ${to}`)
-    if (fault?.loses?.(frame.traceFields[0])) {
+    if (!this.passesFaults(from, to, frame)) {
       this.options.trace.recordEvent(from, 'lost', to, ...frame.traceFields)
-      if (frame.channel !== null) this.network.break(from, to, frame.channel)
       return
     }
-    if (fault?.delayMs) this.network.stallLink(from, to, fault.delayMs(frame.traceFields[0]))
     const { channel } = frame
     this.nodesThatHaveSentFrames.add(from)
     if (channel === null) this.network.send(from, to, frame)
@@ -94,6 +95,34 @@ export class Connections {
       this.intendedProcessByFrame.set(frame, this.nodeListeningAtAddressOf(to).member)
       this.network.sendInOrder(from, to, frame, channel)
     }
+  }
+
+  /** Applies the faults of a link to a frame. Returns false if the frame is lost. */
+  private passesFaults(from: number, to: number, frame: Frame): boolean {
+    if (this.linkFaults.size + this.stuckConnectionKeys.size === 0) return true
+    const { channel, tcpChannel, traceFields } = frame
+    const faults = [...this.linkFaults].flatMap(({ links, fault }) =>
+      links.has(`${from} ${to}`) ? fault : [],
+    )
+    if (tcpChannel !== undefined) {
+      const key = this.connectionKey(from, to, tcpChannel)
+      if (this.stuckConnectionKeys.has(key)) return false
+      if (!this.brokenConnectionKeys.has(key) && faults.some(({ blocks }) => blocks?.(frame))) {
+        this.stuckConnectionKeys.add(key)
+        this.options.clock.after(STUCK_CONNECTION_TIMEOUT_MS, () => {
+          this.stuckConnectionKeys.delete(key)
+          if (key === this.connectionKey(from, to, tcpChannel)) this.network.break(from, to, tcpChannel)
+        })
+        return false
+      }
+    }
+    if (faults.some(({ loses }) => loses?.(traceFields[0]))) {
+      if (channel !== null) this.network.break(from, to, channel)
+      return false
+    }
+    const delaysMs = faults.flatMap(({ delayMs }) => delayMs?.(traceFields[0]) ?? [])
+    if (delaysMs.length > 0) this.network.stallLink(from, to, Math.max(...delaysMs))
+    return true
   }
 
   /** Returns true if a connection is down and the sender knows it. */

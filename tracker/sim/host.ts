@@ -5,6 +5,7 @@ import type { MemberClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { ProposalOutcome } from '../replica/batches/proposals.ts'
 import type { LogDisk } from '../replica/log/disk.ts'
+import type { Channel } from '../replica/transport/frames/types.ts'
 import type { ReplicaOptions } from '../replica-thread/messages.ts'
 import type { Store } from '../swarm/table/store.ts'
 import type { SharedReplicaState } from '../threads/state.ts'
@@ -50,6 +51,10 @@ export type InjectedBug = keyof typeof INJECTED_BUG_DESCRIPTIONS
 export interface Frame {
   /** The channel of the connection that delivers it once and in order, or null for a datagram. */
   readonly channel: number | null
+  /** The connection that it would use in the TCP transport, even if it is simulated as a datagram. */
+  readonly tcpChannel?: Channel
+  /** Its size under real load, where one batch holds the changes of many clients. */
+  readonly sizeBytes?: number
   /**
    * True for a response, which goes to the requesting node even if another node has taken over its address.
    */

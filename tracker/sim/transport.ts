@@ -2,7 +2,8 @@
 // replica's own callbacks decide on admission. TLS, the WebSocket relay and links to other shards are not
 // simulated.
 
-import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
+import { MSG_APP, MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
+import { MAX_EMPTY_APPEND_BYTES } from '../replica/outgoing.ts'
 import { FrameWriter } from '../replica/transport/frame-writer.ts'
 import { raftMessageType, WireClock } from '../replica/transport/frames/echo.ts'
 import {
@@ -25,6 +26,7 @@ import {
   type Address,
   APPENDS_CHANNEL,
   BULK_CHANNEL,
+  channelOfRaftMessage,
   type LocalIdentity,
   type OutgoingStream,
   type Peer,
@@ -86,6 +88,9 @@ const PER_PROCESS_REJECTION_CODES: readonly string[] = ['stale copy', 'possible 
  * with the same member ID, as in the real transport.
  */
 const SILENT_PROCESS_DEAD_AFTER_MS = KEEPALIVE_INTERVAL_MS * (MAX_MISSED_KEEPALIVES + 1)
+
+/** Each change of the few simulated clients stands for this many. */
+const REAL_LOAD_FACTOR = 100
 
 /** How long a simulated node waits for the response to a bootstrap or join query. */
 const QUERY_TIMEOUT_MS = 1000
@@ -379,6 +384,8 @@ export class SimulatedTransport implements ReplicaTransport {
           bytes,
           traceFields,
           channel,
+          tcpChannel: channel ?? channelOfRaftMessage(traceFields[0]),
+          sizeBytes: sizeUnderRealLoad(traceFields[0], bytes),
         } as SentFrame)
         return true
       },
@@ -427,6 +434,13 @@ export class SimulatedTransport implements ReplicaTransport {
     for (const [id, nodes] of this.nodesById)
       if (nodes.includes(member)) this.callbacks.onChannelUp(id, channel)
   }
+}
+
+function sizeUnderRealLoad(traceType: number, frame: Uint8Array): number {
+  const hasChanges =
+    traceType === BATCH_TRACE_TYPE ||
+    (traceType === MSG_APP && frame.length - HEADER_BYTES >= MAX_EMPTY_APPEND_BYTES)
+  return frame.length * (hasChanges ? REAL_LOAD_FACTOR : 1)
 }
 
 function nodeAt(address: Address | undefined): number {

@@ -2,7 +2,6 @@
 // messages are dropped and counted if the channel is full or down, because Raft retransmits. For batches, the
 // caller is told.
 
-import { MSG_APP, MSG_APP_RESP } from '@skep/raft/message.ts'
 import { encodeJson } from '@skep/wire/json.ts'
 import { type FramedConnection, newTrafficCounters } from './connection.ts'
 import type { FrameWriter } from './frame-writer.ts'
@@ -28,6 +27,7 @@ import {
   CHANNELS,
   type Channel,
   CONTROL_CHANNEL,
+  channelOfRaftMessage,
   type InjectedNetworkFault,
   type Peer,
   type PeerState,
@@ -120,12 +120,7 @@ export class PeerConnections {
   }
 
   sendRaftMessage(message: Uint8Array): void {
-    const type = raftMessageType(message)
-    this.sendDroppableFrame(
-      type === MSG_APP || type === MSG_APP_RESP ? APPENDS_CHANNEL : CONTROL_CHANNEL,
-      RAFT_MESSAGE_FRAME,
-      message,
-    )
+    this.sendDroppableFrame(channelOfRaftMessage(raftMessageType(message)), RAFT_MESSAGE_FRAME, message)
   }
 
   /** Queues a batch. Returns false if it was not accepted. */

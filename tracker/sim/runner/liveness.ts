@@ -4,11 +4,9 @@
 // would hide every such failure, so the checks run before that.
 
 import { Random } from '@skep/testing/sim/random.ts'
-import type { Cluster } from '../cluster.ts'
 import { MemberFaults, randomSyncMs, repeat } from './member-faults.ts'
+import { CHECK_INTERVAL_MS, MAX_JOIN_GAP_MS, Scenario } from './scenario.ts'
 
-/** Maximum time without a successful join at a member of the healthy majority. */
-const MAX_JOIN_GAP_MS = 10_000
 /**
  * A join is slow after this time. A client may wait longer for a fixed time per fault, and a share of the
  * run.
@@ -31,25 +29,8 @@ const MAX_SYNC_MS_FOR_ELECTION = 1000
 /** A member with this sync time must give up the leadership in this time, and never get it back. */
 const [MIN_UNFIT_SYNC_MS, MAX_HANDOVER_MS] = [300, 6000]
 const SICK_LEADER_ROUNDS = 6
-const CHECK_INTERVAL_MS = 100
 
-type RunUntil = (done: () => boolean) => Promise<void>
-
-export class LivenessScenario {
-  /** The faults so far, for a failure report. */
-  readonly faultDescriptions: string[] = []
-  /** The longest time without a successful join at a healthy member. */
-  longestJoinGapMs = 0
-  private readonly cluster: Cluster
-  private readonly random: Random
-  private readonly runUntil: RunUntil
-
-  constructor(cluster: Cluster, random: Random, runUntil: RunUntil) {
-    this.cluster = cluster
-    this.random = random
-    this.runUntil = runUntil
-  }
-
+export class LivenessScenario extends Scenario {
   /** Runs lasting faults on a cluster that has a leader. */
   async runLastingFaults(): Promise<void> {
     const { random } = this
@@ -119,25 +100,6 @@ export class LivenessScenario {
       await this.runFor(HEALTHY_PERIOD_RANGE_MS[1])
       await this.runUntil(() => cluster.leaderNodeNumber() !== 0)
     }
-  }
-
-  private async runFor(ms: number): Promise<void> {
-    const { clock } = this.cluster
-    const endMs = clock.now() + ms
-    await this.runUntil(() => clock.nextDueMs() > endMs)
-  }
-
-  /** Calls `check` at short intervals for `ms`, or until there is a violation. */
-  private async runChecking(ms: number, check: () => void): Promise<void> {
-    const { clock, checkers } = this.cluster
-    for (const endMs = clock.now() + ms; clock.now() < endMs && checkers.firstViolation === null; check()) {
-      clock.after(CHECK_INTERVAL_MS, () => {})
-      await this.runFor(CHECK_INTERVAL_MS)
-    }
-  }
-
-  private get electionCount(): number {
-    return this.cluster.trace.eventCountsByKind.get('elected') ?? 0
   }
 
   /** Checks that a leader whose disk is as slow as all others stays, and that it has a successor. */

@@ -1,9 +1,9 @@
-// Partial faults of one member, for the scenarios in liveness.ts. Each can start and end repeatedly.
+// Partial faults of one member, for the scenarios in liveness.ts and sequences.ts. Each can start and end repeatedly.
 
 import type { Random } from '@skep/testing/sim/random.ts'
+import { CHANNEL_NAMES, CHANNELS } from '../../replica/transport/frames/types.ts'
 import { type Cluster, MAX_AWAITED_SYNC_MS } from '../cluster.ts'
 import type { LinkFault } from '../connections.ts'
-import { messageName } from '../env/trace.ts'
 
 export type MemberFault = {
   readonly description: string
@@ -11,15 +11,11 @@ export type MemberFault = {
   start(): () => void
 }
 
+type Direction = 'to' | 'from' | 'to and from'
+
 const HUNG_SYNC_MS = 1e9
-/** Messages that belong together because they share a connection or a purpose. */
-const MESSAGE_GROUPS = [
-  ['MsgApp', 'MsgAppResp', 'Batch', 'Notice'],
-  ['MsgApp', 'Batch'],
-  ['MsgHeartbeat', 'MsgHeartbeatResp', 'MsgTimeoutNow', 'Keepalive'],
-  ['MsgVote', 'MsgVoteResp', 'MsgPreVote', 'MsgPreVoteResp'],
-]
-const MESSAGE_NAMES = [...new Set(MESSAGE_GROUPS.flat())]
+/** Packets above these sizes are lost on paths that are too narrow for Ethernet's and for jumbo frames. */
+const PATH_MTUS = [1400, 1400, 8500]
 /** TCP's first retransmission timeout on Linux, and the delay after which a new connection has taken over. */
 const [RETRANSMISSION_TIMEOUT_MS, MAX_RETRANSMISSION_DELAY_MS] = [200, 6000]
 
@@ -31,7 +27,7 @@ export function randomSyncMs(random: Random): number {
 export class MemberFaults {
   private readonly cluster: Cluster
   private readonly random: Random
-  private readonly node: number
+  readonly node: number
 
   constructor(cluster: Cluster, random: Random, node: number) {
     this.cluster = cluster
@@ -69,7 +65,16 @@ export class MemberFaults {
     return this.onLinks(`loses ${100 * loss} % of its packets`, { delayMs })
   }
 
-  private slowDisk(syncMs: number): MemberFault {
+  delay(ms: number, direction?: Direction, others?: readonly number[]): MemberFault {
+    return this.onLinks(`has a delay of ${ms} ms`, { delayMs: () => ms }, direction, others)
+  }
+
+  largePacketLoss(mtu: number, direction?: Direction, others?: readonly number[]): MemberFault {
+    const blocks = ({ sizeBytes = 0 }) => sizeBytes > mtu
+    return this.onLinks(`loses packets above ${mtu} bytes`, { blocks }, direction, others)
+  }
+
+  slowDisk(syncMs: number): MemberFault {
     const { cluster, node } = this
     const start = () => {
       cluster.setDiskSyncTime(node, syncMs)
@@ -119,22 +124,31 @@ export class MemberFaults {
     const { random } = this
     const others = random.shuffle(this.otherNodes)
     if (maySpareLinks && random.chance(0.5)) others.length = random.between(1, others.length - 1)
-    const direction = random.pick(['to', 'from', 'to and from'])
-    const kind = random.pick(['slow', 'lossy', 'cut', 'selective', 'selective'])
-    if (kind === 'slow') {
-      const ms = random.between(100, 3000)
-      return this.onLinks(`has a delay of ${ms} ms`, { delayMs: () => ms }, direction, others)
-    }
-    if (kind === 'selective') {
-      const names = random.chance(0.5) ? random.pick(MESSAGE_GROUPS) : [random.pick(MESSAGE_NAMES)]
-      const loses = (type: number): boolean => names.includes(messageName(type))
-      return this.onLinks(`loses ${names.join(' ')}`, { loses }, direction, others)
+    return this.faultOfLinksTo(others)
+  }
+
+  faultOfLinksTo(others: readonly number[]): MemberFault {
+    const { random } = this
+    const direction = random.pick<Direction>(['to', 'from', 'to and from'])
+    const kind = random.pick(['slow', 'lossy', 'cut', 'large packets', 'stuck'])
+    if (kind === 'slow') return this.delay(random.between(100, 3000), direction, others)
+    if (kind === 'large packets') return this.largePacketLoss(random.pick(PATH_MTUS), direction, others)
+    if (kind === 'stuck') {
+      // Each new connection gets stuck too, for as long as the fault lasts.
+      const channel = random.pick(CHANNELS)
+      const fault: LinkFault = { blocks: ({ tcpChannel }) => tcpChannel === channel }
+      return this.onLinks(`has a stuck ${CHANNEL_NAMES[channel]} connection`, fault, direction, others)
     }
     const loss = kind === 'cut' ? 1 : random.pick([0.3, 0.6, 0.8, 0.9])
     return this.onLinks(`loses ${100 * loss} %`, { loses: () => random.chance(loss) }, direction, others)
   }
 
-  private onLinks(what: string, fault: LinkFault, direction = 'to and from', others = this.otherNodes) {
+  private onLinks(
+    what: string,
+    fault: LinkFault,
+    direction: Direction = 'to and from',
+    others: readonly number[] = this.otherNodes,
+  ) {
     const { cluster, node } = this
     const links = [
       ...(direction === 'from' ? [] : others.map((other) => [node, other] as const)),

@@ -23,6 +23,7 @@ Runs tracker clusters in a deterministic simulation with injected faults. The se
   --members M    Cluster size: 3, 5 or mixed, which uses 5 for every third seed (default: mixed).
   --mode M       safety: random faults. liveness: faults of a minority last, and joins at the majority
                  must succeed. intermittent: those faults come and go, and elections must stay rare.
+                 sequences: faults overlap, move between members and follow faults of all members.
                  mixed: liveness for every fifth seed, and intermittent for every tenth (default: mixed).
   --ticks N      Duration of the fault period, in ticks of 100 ms (default: 100; intermittent: at least 800).
   --jobs N       Number of worker processes (default: one per core).
@@ -37,7 +38,7 @@ ${Object.entries(INJECTED_BUG_DESCRIPTIONS)
 Exit codes: 0 if all seeds passed, 1 if any seed failed, 2 for invalid options.
 `
 
-const MODES = ['safety', 'liveness', 'intermittent', 'mixed'] as const
+const MODES = ['safety', 'liveness', 'intermittent', 'sequences', 'mixed'] as const
 
 export type SimOptions = {
   readonly firstSeed: number
@@ -121,7 +122,7 @@ function parseMembersOption(text: string): 3 | 5 | 'mixed' {
 function parseModeOption(text: string): SimOptions['mode'] {
   const mode = MODES.find((m) => m === text)
   if (mode === undefined)
-    throw new RangeError(`--mode must be safety, liveness, intermittent or mixed, got "${text}"`)
+    throw new RangeError(`--mode must be safety, liveness, intermittent, sequences or mixed, got "${text}"`)
   return mode
 }
 
@@ -171,8 +172,8 @@ type ReplayableRunOptions = Omit<RunOptions, 'printTraceLine'>
 export function formatReplayCommand(run: ReplayableRunOptions): string {
   return (
     `npm run sim -- tracker --seed ${run.seed} --members ${run.memberCount} ` +
-    (run.mode === 'liveness'
-      ? '--mode liveness'
+    (run.mode === 'liveness' || run.mode === 'sequences'
+      ? `--mode ${run.mode}`
       : `--mode ${run.mode ?? 'safety'} --ticks ${run.faultPeriodTicks}`) +
     `${run.injectedBug === null ? '' : ` --canary ${run.injectedBug}`}` +
     `${run.faults === null ? '' : ` --faults ${run.faults.join(',')}`} --trace`

@@ -10,8 +10,9 @@ import type { InjectedBug } from '../host.ts'
 import { SimulatedImport } from '../passkeys.ts'
 import { describePlan, type Fault, FaultInjector, type FaultPlan, randomFaultPlan } from './faults.ts'
 import { LivenessScenario } from './liveness.ts'
+import { SequenceScenario } from './sequences.ts'
 
-export type RunMode = 'safety' | 'liveness' | 'intermittent'
+export type RunMode = 'safety' | 'liveness' | 'intermittent' | 'sequences'
 
 export type RunOptions = {
   readonly seed: number
@@ -21,7 +22,7 @@ export type RunOptions = {
   readonly injectedBug: InjectedBug | null
   /** The faults to inject, or null to draw them from the seed. */
   readonly faults: readonly Fault[] | null
-  /** `safety`, the default, has the faults of faults.ts. The other modes have those of liveness.ts. */
+  /** `safety`, the default, has the faults of faults.ts. The other modes have those of member-faults.ts. */
   readonly mode?: RunMode
   readonly printTraceLine: ((line: string) => void) | null
 }
@@ -105,6 +106,7 @@ export async function runSimulation(options: RunOptions): Promise<SimulationResu
     // Clock jumps already use up the clock error that leases tolerate, so runs with jumps have no drift.
     maxClockDriftFraction: jumps ? 0 : random.pick([0, 0.005, 0.04]),
     ...(mode === 'intermittent' && LIGHT_WORKLOAD),
+    ...(mode === 'sequences' && { ...LIGHT_WORKLOAD, clientCount: options.memberCount }),
     injectedBug: options.injectedBug,
     floodThreshold: 0,
     raftCore: await sharedRaftCoreWithRandom(random.fork()),
@@ -150,8 +152,10 @@ async function runPassingFaults(cluster: Cluster, plan: FaultPlan, random: Rando
 }
 
 async function runLivenessScenario(cluster: Cluster, random: Random, { mode, faultPeriodTicks }: RunOptions) {
-  const scenario = new LivenessScenario(cluster, random, (done) => runUntil(cluster, done))
-  if (mode === 'liveness') await scenario.runLastingFaults()
+  const Kind = mode === 'sequences' ? SequenceScenario : LivenessScenario
+  const scenario = new Kind(cluster, random, (done) => runUntil(cluster, done))
+  if (scenario instanceof SequenceScenario) await scenario.runRandomSequence()
+  else if (mode === 'liveness') await scenario.runLastingFaults()
   else await scenario.runIntermittentFaults(faultPeriodTicks * RAFT_TICK_MS)
   const { faultDescriptions: faults, longestJoinGapMs } = scenario
   return { description: `faults: ${faults.join('; ')}`, faultCount: faults.length, longestJoinGapMs }

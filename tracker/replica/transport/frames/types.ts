@@ -2,6 +2,7 @@
 // simulator. Raft messages may be lost, duplicated and reordered. Batches keep their order on a connection
 // and are never lost silently: either `sendBatch` returns false or `onChannelDown` is called.
 
+import { MSG_APP, MSG_APP_RESP } from '@skep/raft/message.ts'
 import type { Frame, RaftHeaderFields } from './frame.ts'
 import type { Hello, IncarnationInfo, Rejection } from './frame-body.ts'
 
@@ -23,6 +24,11 @@ export const BULK_CHANNEL = 2
 export const CHANNELS = [CONTROL_CHANNEL, APPENDS_CHANNEL, BULK_CHANNEL] as const
 export type Channel = (typeof CHANNELS)[number]
 export const CHANNEL_NAMES = ['control', 'appends', 'bulk'] as const
+
+/** Returns the channel for a Raft message of this type. */
+export function channelOfRaftMessage(type: number): Channel {
+  return type === MSG_APP || type === MSG_APP_RESP ? APPENDS_CHANNEL : CONTROL_CHANNEL
+}
 
 export type Address = { readonly host: string; readonly port: number }
 

@@ -1,0 +1,59 @@
+// Sequences of faults that once left a healthy majority unserved, and some seeds of the sequences mode.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
+import { startCluster } from '../fixtures/cluster.ts'
+import { runUntil } from './run.ts'
+import { type FaultKind, SequenceScenario } from './sequences.ts'
+
+const SEED_COUNT = 3
+
+/** Declares a test that runs `script` with several seeds. The scenario checks the bounds meanwhile. */
+function testSequence(name: string, script: (scenario: SequenceScenario) => Promise<void>): void {
+  test(name, async (t) => {
+    for (let seed = 1; seed <= SEED_COUNT; seed++) {
+      const cluster = await startCluster(3, 3, seed)
+      t.after(() => cluster.destroyRaftGroups())
+      const scenario = new SequenceScenario(cluster, new Random(seed), (done) => runUntil(cluster, done))
+      await scenario.begin()
+      await script(scenario)
+      await scenario.runUntilServed()
+      assert.equal(cluster.checkers.firstViolation, null, scenario.faultDescriptions.join('; '))
+      t.diagnostic(`seed ${seed}: the majority waited for up to ${Math.round(scenario.longestJoinGapMs)} ms`)
+    }
+  })
+}
+
+function moveFaultToLeader(scenario: SequenceScenario, kind: FaultKind): void {
+  scenario.endFaults()
+  scenario.startFault(scenario.leader, kind)
+}
+
+testSequence(
+  'the majority serves when slow links move from each leader to its successor',
+  async (scenario) => {
+    for (let round = 0; round < 4; round++) {
+      const { leader } = scenario
+      moveFaultToLeader(scenario, (faults) => faults.delay(900))
+      await scenario.runCheckingBounds(Number.POSITIVE_INFINITY, () => scenario.leader !== leader)
+    }
+  },
+)
+
+testSequence(
+  "the majority serves when all links lose large packets, and then only the leader's",
+  async (scenario) => {
+    const kind: FaultKind = (faults) => faults.largePacketLoss(1400)
+    await scenario.faultAll(kind, 200_000)
+    moveFaultToLeader(scenario, kind)
+  },
+)
+
+testSequence(
+  "the majority serves when all links lose packets, and then the leader's are slow",
+  async (scenario) => {
+    await scenario.faultAll((faults) => faults.packetLoss(0.25), 60_000)
+    moveFaultToLeader(scenario, (faults) => faults.delay(600))
+  },
+)
