@@ -105,8 +105,10 @@ export class LeaderWatch {
     const trustedIds = 2 * failed.length > voterIds.length ? [] : heard.filter((id) => !failed.includes(id))
     const hasAlternative = asking.length > 0 || followers.some((id) => trustedIds.includes(id))
     const requestCount = 1 + followers.filter((id) => this.others.requestOf(id, term, nowMs) !== '').length
+    // An unserved majority needs no trusted alternative. The members that failed earlier may have healed.
     const wantsElection =
-      (isUnserved || offeredFor >= IGNORE_AFTER_OFFER) && hasAlternative && 2 * requestCount > voterIds.length
+      (isUnserved || (offeredFor >= IGNORE_AFTER_OFFER && hasAlternative)) &&
+      2 * requestCount > voterIds.length
     const wantedFor = this.track('wants election', wantsElection, nowMs)
 
     if (wantsElection && wantedFor % IGNORE_PERIOD < IGNORE_FOR) this.state = 'ignoring'
