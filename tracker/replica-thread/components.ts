@@ -185,7 +185,7 @@ function createServices(parts: MemberComponents, executorRings: FrontEndRingBuff
 
 /** Creates the Raft member and its snapshot transfers, which are null for a standalone replica. */
 function createRaftMember(base: StateComponents) {
-  const { options, identity, network, roster, statusReports, incarnations } = base
+  const { options, identity, network, roster, incarnations } = base
   const member: Member<PendingRingBatch> = new Member(
     {
       ...base,
@@ -195,13 +195,14 @@ function createRaftMember(base: StateComponents) {
       transport: network?.transport ?? NULL_TRANSPORT,
       snapshotTransport: {
         sendSnapshot: (to, m) => snapshotTransfers?.sender.queueSnapshotTransfer(to, m),
+        isMoving: (id) => snapshotTransfers?.isMoving(id, base.clock.now()) === true,
       },
       snapshotLogBytes: options.snapshotLogBytes,
       isFirstStart: base.incarnation === 1,
       clusterVersion: () => base.swarmTable.clusterVersion,
       leaderPriorityOf: (id) => roster.leaderPriorityOf(id),
       preferHighest: options.cluster?.preferHighest ?? false,
-      isLeaderByRequestedTransfer: () => statusReports.becameLeaderByTransfer(member.term),
+      nameOf: (id) => roster.nameOf(id),
       onLeaseReleased: base.mainLoopCallbacks.publishServingState,
       onLeadershipChange: (isLeader) => {
         incarnations.onLeadershipChange(
@@ -260,10 +261,6 @@ function createStatusReports(
     onObservedAddress: (observed) => network?.recordAdvertisedAddress(observed),
     warn: (message) => emitToMainThread({ kind: 'warning', message }),
     ownReport: () => ({
-      ...member().leaderWatch.verdict,
-      // The verdict is not updated during a write.
-      ...(member().diskStallHandler.isStalled(clock.now()) && { leaderRequest: '' }),
-      penalties: member().transferPolicy.penalties.report(member().voterIds, clock.now()),
       version: options.softwareVersion ?? '',
       applied: member().replica.appliedIndex,
       diskBytes: log.bytes + (log.snapshot?.bytes ?? 0),
@@ -281,17 +278,14 @@ function createStatusReports(
 }
 
 function createMembershipController(parts: MemberComponents): MembershipController {
-  const { identity, clock, swarmTable, member, statusReports } = parts
+  const { identity, clock, swarmTable, member } = parts
   return new MembershipController({
     identity,
     bootstrapRecord: () => withGrownSize(identity.bootstrapRecord, swarmTable),
     clusterView: () => buildClusterView(parts),
     clusterVersion: () => swarmTable.clusterVersion,
     proposeConfChange: (change) => member.proposeConfChange(change),
-    transferLeadership: (to) => {
-      statusReports.announceTransfer(member.term, to, clock.now())
-      return member.transferLeadership(to, clock.now())
-    },
+    transferLeadership: (to, cause) => member.transferLeadership(to, cause, clock.now()),
     onMembershipChanged: (message) => {
       member.events.add(clock.now(), 'members changed', member.term, 0, message)
     },
@@ -335,11 +329,7 @@ export function routeNetworkEvents(parts: ReplicaComponents, network: Network): 
     onFrame: (frame) => {
       if (parts.webSocketRelay.tryDeliverRelayFrame(frame)) return
       const report = statusReports.storeReportFromFrame(frame, clock.now())
-      if (report !== null) {
-        mergeIncarnations(parts, network, frame, report.incarnations)
-        member.leaderWatch.others.recordReport(frame.from, frame.term, report, clock.now())
-        member.transferPolicy.penalties.merge(report.penalties, clock.now())
-      }
+      if (report !== null) mergeIncarnations(parts, network, frame, report.incarnations)
       member.receiveFrame(frame, clock.now())
     },
     onReadFinished: () => mainLoopCallbacks.runAndWakeLoop(mainLoopCallbacks.publishServingState),
@@ -406,5 +396,6 @@ const NULL_TRANSPORT = {
   sendBatch: () => false,
   sendBatchRejection() {},
   sendKeepalive() {},
+  sendProbe() {},
   flush() {},
 }

@@ -42,11 +42,10 @@ export async function startOrCancelDrain(parts: ReplicaComponents, on: boolean):
  * reason.
  */
 export async function transferLeadershipForDrain(parts: ReplicaComponents): Promise<string> {
-  const { clock, statusReports, member, mainLoopCallbacks } = parts
+  const { clock, member, mainLoopCallbacks } = parts
   const to = pickNextLeaderId(parts)
   if (to === 0) return 'all other voters are unreachable, behind or draining'
-  statusReports.announceTransfer(member.term, to, clock.now())
-  return await mainLoopCallbacks.runAndWakeLoop(() => member.transferLeadership(to, clock.now()))
+  return await mainLoopCallbacks.runAndWakeLoop(() => member.transferLeadership(to, 'drain', clock.now()))
 }
 
 /** Returns the best target for a leadership transfer, or 0 if no member is eligible. */

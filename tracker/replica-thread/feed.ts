@@ -159,7 +159,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     return Math.min(changes > 0 ? this.delayEndsAtMs : Number.POSITIVE_INFINITY, this.refreshFlushDueAtMs)
   }
 
-  buildNextBatch(number: number, nowMs: number, mayBeEmpty = false): FeedBatch<PendingRingBatch> | null {
+  buildNextBatch(number: number, nowMs: number): FeedBatch<PendingRingBatch> | null {
     const { batchWriter, frontEndRings } = this
     const changeRanges: FrontEndChangeRange[] = []
     batchWriter.beginBatch(this.options.memberId, this.options.incarnation, number)
@@ -192,7 +192,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     if (size > 0) this.batchDelay = nextBatchDelay(this.batchDelay, size, nowMs)
     this.roundRobinStartIndex++
     this.refreshFlushDueAtMs = Number.POSITIVE_INFINITY
-    if (batchWriter.isEmpty && !mayBeEmpty) return null
+    if (batchWriter.isEmpty) return null
     const content = {
       changeRanges,
       oldestChangeAtMs,

@@ -172,8 +172,7 @@ export class MainLoop implements MainLoopState {
     this.components.webSocketRelay.reportReachableMembers()
     if (isServing(this.components, nowMs)) statusReports.servedAtMs = nowMs
     // Report a member's restart at once, so that all members can detect an old copy of its data directory.
-    const isUrgent =
-      member.watchLeader(snapshotTransfers.receiver.isReceiving, nowMs) || incarnations.saveUrgency === 'now'
+    const isUrgent = incarnations.saveUrgency === 'now'
     statusReports.send(nowMs, isUrgent, isServingOrWaiting(this.components, nowMs))
     void incarnations.save(log)
     if (!member.replica.isLeader) return
@@ -185,22 +184,28 @@ export class MainLoop implements MainLoopState {
   }
 
   /**
-   * Checks for changes that were not committed in time, and runs the shard controller's tick. Loop iterations
-   * call it, so that it needs no wake-up of its own. A timer takes over while the loop waits for the disk,
+   * Runs the member's periodic checks and probes, and the shard controller's tick. Loop iterations call it,
+   * so that it rarely needs a wake-up of its own. A timer takes over while the loop waits for the disk,
    * and pauses only while a standalone replica sleeps.
    */
   private checkCommitTimeouts(): void {
     const { clock, member, network, keepaliveMs } = this.components
     const nowMs = clock.now()
     this.nextCommitTimeoutCheckAtMs = nowMs + MIN_COMMIT_CHECK_INTERVAL_MS
+    member.checkTimeouts(nowMs)
+    // A probe that is overdue belongs to a member whose disk hangs, and which sends none.
+    const probeInMs = member.links.nextProbeAtMs > nowMs ? member.links.nextProbeAtMs - nowMs : Infinity
     clock.clearTimeout(this.commitTimeoutCheck)
     if (network !== null || !this.sleeper.isSleeping)
       this.commitTimeoutCheck = clock.setTimeout(
         () => this.checkCommitTimeouts(),
-        Math.min(MAX_COMMIT_CHECK_INTERVAL_MS, keepaliveMs / COMMIT_CHECKS_PER_KEEPALIVE),
+        Math.min(
+          MAX_COMMIT_CHECK_INTERVAL_MS,
+          keepaliveMs / COMMIT_CHECKS_PER_KEEPALIVE,
+          Math.ceil(probeInMs),
+        ),
       )
     else this.nextCommitTimeoutCheckAtMs = nowMs
-    member.checkTimeouts(nowMs)
     this.shardController?.tick()
   }
 

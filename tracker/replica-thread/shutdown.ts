@@ -53,6 +53,7 @@ export class ReplicaShutdown {
       void this.leaveCluster(stop)
     }
     this.stopRequest = stop
+    member.links.announceStop(clock.now())
   }
 
   /** Removes this member from the cluster, which must happen before its data is deleted. */
@@ -88,7 +89,7 @@ export class ReplicaShutdown {
     if (stopRequest.leaveClusterError !== '' && !stopRequest.isTransferStartedOrUnneeded) return false
     if (!stopRequest.isTransferStartedOrUnneeded && member.replica.isLeader && !member.replica.isSoleVoter) {
       stopRequest.isTransferStartedOrUnneeded = true
-      void member.transferLeadership(0, nowMs)
+      void member.transferLeadership(0, 'stop', nowMs)
     }
     if (member.isTransferringLeadership) return false
     return changeFeed.idle || member.isRemovedFromCluster

@@ -46,16 +46,6 @@ const reportSchema = v.object({
   /** Members that the sender has seen at an address other than the one that the cluster has recorded. */
   observedAddresses: v.pipe(v.array(advertisedAddressSchema), v.maxLength(MAX_ADDRESSES_PER_REPORT)),
   /**
-   * The Raft term in which the sender last started a requested leadership transfer, or 0 if it never did.
-   */
-  transferTerm: count,
-  transferTarget: count,
-  /** The sender's verdict on the leader (see leader-watch.ts). Release 0.6.0 sends none. */
-  leaderRequest: v.optional(v.picklist(['', 'unserved', 'offer']), ''),
-  trustedIds: v.nullish(v.array(memberId), null),
-  /** The voters that have recently caused elections (see backoff.ts). Release 0.7.0 sends none. */
-  penalties: v.optional(v.array(v.tuple([memberId, count, count])), []),
-  /**
    * The current incarnation (process start) of each member as known to the sender, its own first. Arrays save
    * space, because every report lists every member.
    */
@@ -88,10 +78,7 @@ export type MemberReportsOptions = {
   /** Called for the first malformed report of each member. */
   readonly warn: (message: string) => void
   /** Returns this replica's current status. */
-  readonly ownReport: () => Omit<
-    MemberReport,
-    'draining' | 'serving' | 'fault' | 'wallClockMs' | 'transferTerm' | 'transferTarget'
-  >
+  readonly ownReport: () => Omit<MemberReport, 'draining' | 'serving' | 'fault' | 'wallClockMs'>
 }
 
 /** Sends this member's status reports and stores the latest report of every other member. */
@@ -100,7 +87,6 @@ export class MemberReports {
   private readonly reportsByMember = new Map<number, MemberReport>()
   private readonly malformedReportSenders = new Set<number>()
   private lastReportSentAtMs = Number.NEGATIVE_INFINITY
-  private lastLeadershipTransfer = { term: 0, to: 0 }
   /** When each member's latest report was sent at the latest, on this member's clock and on the sender's. */
   private readonly sentAtByMember = new Map<
     number,
@@ -170,25 +156,10 @@ export class MemberReports {
     return nowMs < (this.sentAtByMember.get(id)?.localMs ?? -Infinity) + MAX_SILENCE_MS
   }
 
-  /** Announces a requested leadership transfer that is about to start. */
-  announceTransfer(term: number, to: number, nowMs: number): void {
-    this.lastLeadershipTransfer = { term, to }
-    this.send(nowMs, true)
-  }
-
   /** Discards the report of a member that has restarted. */
   discardReportOf(id: number): void {
     this.reportsByMember.delete(id)
     this.sentAtByMember.delete(id)
-  }
-
-  /** Returns true if this member became leader in `term` through a requested transfer. */
-  becameLeaderByTransfer(term: number): boolean {
-    const { memberId } = this.options
-    // Accept a leadership transfer from up to two terms ago, because its election may have been repeated.
-    return [...this.reportsByMember.values()].some(
-      (n) => n.transferTarget === memberId && n.transferTerm < term && n.transferTerm >= term - 2,
-    )
   }
 
   /** Unlike `reportOf`, this builds no report, so it is cheap enough for every tick. */
@@ -201,7 +172,6 @@ export class MemberReports {
   }
 
   private ownReport(): MemberReport {
-    const { term, to } = this.lastLeadershipTransfer
     return {
       ...this.options.ownReport(),
       draining: this.draining,
@@ -209,8 +179,6 @@ export class MemberReports {
       fault: this.fault,
       ports: this.ports,
       wallClockMs: Date.now(),
-      transferTerm: term,
-      transferTarget: to,
     }
   }
 }

@@ -165,7 +165,7 @@ function nextClusterVersionUpgrade(
 
 export function memberStatusesOf(parts: ReplicaComponents, diskError: string, nowMs: number) {
   const { identity, network, statusReports, roster, membersMachine } = parts
-  const { replica, peers } = parts.member
+  const { replica, peers, links } = parts.member
   const { voters, votersOutgoing, learners, learnersNext } = replica.confState
   const { status } = replica
   const progress = new Map(replica.progress().map((p) => [p.id, p]))
@@ -229,7 +229,16 @@ export function memberStatusesOf(parts: ReplicaComponents, diskError: string, no
       /** Connection state: connected, connecting, dialing, refused or cut. '' for this replica itself. */
       connectionState: isLocalReplica ? '' : (connection?.state ?? ''),
       connectionDetail: connection?.detail ?? '',
-      rttMs: connection?.rttMs ?? null,
+      rttMs: links.recordOf(id)?.measure(nowMs).rttMs ?? null,
+      /** The member's links as it measures them. Another member reports only those to voters. */
+      links: links.measuredBy(id, nowMs).map(({ id, state, cause, rttMs, faultAgesMs }) => ({
+        id,
+        name: roster.nameOf(id),
+        state,
+        cause,
+        rttMs,
+        faultCount: faultAgesMs.length,
+      })),
       sentBytes: connection?.sentBytes ?? 0,
       receivedBytes: connection?.receivedBytes ?? 0,
     }

@@ -1,5 +1,6 @@
 // Builds this member's current view of the cluster, which is the input to membership decisions.
 
+import { priorityOf } from '../replica/leadership/connectivity.ts'
 import type { ClusterView } from '../replica/membership/view.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import type { MemberComponents } from './components.ts'
@@ -7,7 +8,7 @@ import type { MemberComponents } from './components.ts'
 export function buildClusterView(parts: MemberComponents): ClusterView {
   const { identity, options, statusReports, keepaliveMs } = parts
   const { directory } = parts.membersMachine
-  const { replica, peers, transferPolicy } = parts.member
+  const { replica, peers } = parts.member
   const nowMs = parts.clock.now()
   const msSinceContact = new Map<number, number>()
   for (const { id } of directory.members) {
@@ -32,7 +33,7 @@ export function buildClusterView(parts: MemberComponents): ClusterView {
       ? (parts.network?.changedMemberAddresses() ?? [])
       : [],
     desiredNumbers: new Map(directory.members.map(({ id }) => [id, statusReports.reportOf(id)?.number ?? 0])),
-    leaderPriorityOf: (id) => transferPolicy.priorityOf(id, nowMs),
+    leaderPriorityOf: (id) => priorityOf(parts.member.connectivity(nowMs), id),
     controlAddressOf: (id) => statusReports.reportOf(id)?.control ?? '',
   }
 }

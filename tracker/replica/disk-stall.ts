@@ -1,25 +1,18 @@
 // Handles a member whose disk is slow, hangs or fails. The member's Raft core is blocked until a write
 // succeeds, so this class sends the messages that need no persistence. A follower reports that it is alive. A
-// leader transfers leadership if the others can do better. Otherwise it keeps sending heartbeats, so that
-// reads continue and no election starts. This class also decides whether a majority can write.
+// leader keeps sending heartbeats until it transfers leadership (transfers.ts), so that reads continue and no
+// election starts. This class also decides whether a majority can write.
 
-import type { ConfState, Progress, Status } from '@skep/raft'
+import type { ConfState, Status } from '@skep/raft'
 import { WriteTimer } from './leadership/write-time.ts'
 import type { Member } from './member.ts'
 import { TICKS_PER_HEARTBEAT } from './member-options.ts'
-import { encodeHeartbeat, encodeHeartbeatResponse, encodeTimeoutNow } from './ready-loop/raft-message.ts'
+import { encodeHeartbeat, encodeHeartbeatResponse } from './ready-loop/raft-message.ts'
 
-/**
- * How long a leader with a failed disk waits before it transfers leadership, so that its last appends arrive
- * first. TimeoutNow uses another connection, and a target that lacks an entry cannot win the election.
- */
-const LEADERSHIP_TRANSFER_DELAY_MS = 20
 /** After a write has taken this long, the messages of the Raft core count as held back. */
 const MAX_PROMPT_WRITE_MS = 100
 /** After this long, a member falls silent, because its core keeps every response until the write ends. */
 const HUNG_AFTER_MS = 60_000
-/** The assumed write time of a release that reports none, so that only a stalled leader yields to it. */
-const UNKNOWN_WRITE_TIME_MS = 250
 
 export class DiskStallHandler<T> {
   private readonly member: Member<T>
@@ -59,47 +52,34 @@ export class DiskStallHandler<T> {
     forwarder.timeOutChanges(Number.POSITIVE_INFINITY)
     feed.notifyFrontEnds()
     if (nowMs < this.membersNotifiedAtMs + TICKS_PER_HEARTBEAT * tickMs) return
-    if (status.role === 'leader' && nowMs < this.failingSinceMs! + LEADERSHIP_TRANSFER_DELAY_MS) return
     this.membersNotifiedAtMs = nowMs
-    const hasSuccessor = status.role === 'leader' && !this.lacksWritableMajority
-    this.notifyMembers(
-      status,
-      hasSuccessor ? this.member.leadershipTransfers.pickNextLeaderId(nowMs) : 0,
-      nowMs,
-    )
+    this.notifyMembers(status, nowMs)
   }
 
-  /**
-   * Transfers leadership if a majority has much faster disks, or else sends the heartbeats that a long write
-   * holds back. Called periodically, also during a write.
-   */
-  checkWriteTime(status: Status, nowMs: number): void {
-    const { writeTimer, member } = this
-    if (status.role !== 'leader' || this.isDiskFailing || this.isHung(nowMs)) return
-    const successor = writeTimer.isMuchSlowerThan(0, nowMs)
-      ? member.leadershipTransfers.successorForSlowDisk(nowMs)
-      : 0
-    if (successor !== 0 && !member.leadershipTransfers.timeoutNowSent) {
-      const reason = `log writes take ${Math.round(writeTimer.writeTimeMs(nowMs))} ms here`
-      member.events.add(nowMs, 'transfer', status.term, successor, reason)
-    }
-    if (successor !== 0 || this.isStalled(nowMs)) this.notifyMembers(status, successor, nowMs)
+  /** Sends the heartbeats that a long write holds back. Called periodically, also during a write. */
+  sendHeldHeartbeats(status: Status, nowMs: number): void {
+    if (status.role === 'leader' && !this.isDiskFailing && this.isStalled(nowMs))
+      this.notifyMembers(status, nowMs)
   }
 
   /** Returns the voters with much faster disks, or none if commits need this disk under any leader. */
-  fasterMajority(progress: readonly Progress[], nowMs: number): readonly Progress[] {
-    const { replica, peers, voterIds, options } = this.member
-    const faster = progress.filter(({ id, match, isLearner }) => {
-      if (isLearner || match < replica.appliedIndex) return false
+  fasterMajority(nowMs: number): readonly number[] {
+    const { peers, voterIds, options } = this.member
+    const fasterIds = voterIds.filter((id) => {
       const contact = peers.wasHeardSince(id, nowMs - options.keepaliveMs) && peers.contactOf(id)
       if (!contact || contact.diskFailing) return false
       // The other disk may have stalled since, so compare the two as they were then.
-      return this.writeTimer.isMuchSlowerThan(
-        contact.writeTimeMs || UNKNOWN_WRITE_TIME_MS,
-        contact.lastContactAtMs,
-      )
+      return this.writeTimer.isMuchSlowerThan(contact.writeTimeMs, contact.lastContactAtMs)
     })
-    return 2 * faster.length > voterIds.length ? faster : []
+    return 2 * fasterIds.length > voterIds.length ? fasterIds : []
+  }
+
+  /** Returns true if this disk has failed, or has stalled while a majority has much faster ones. */
+  isDiskUnfit(nowMs: number): boolean {
+    return (
+      this.isDiskFailing ||
+      (this.writeTimer.speed(nowMs) === 'stalled' && this.fasterMajority(nowMs).length > 0)
+    )
   }
 
   /** Returns true if the Raft core has been waiting for the disk for a while. */
@@ -127,12 +107,11 @@ export class DiskStallHandler<T> {
     for (const to of this.member.otherMemberIds) transport.sendKeepalive(to)
   }
 
-  private notifyMembers({ role, term }: Status, successor: number, nowMs: number): void {
-    const { options, outgoingMessages, otherMemberIds } = this.member
+  private notifyMembers({ role, term }: Status, nowMs: number): void {
+    const { options, outgoingMessages, otherMemberIds, leadershipTransfers } = this.member
     const { transport, memberId } = options
-    if (successor !== 0) outgoingMessages.send(successor, encodeTimeoutNow(successor, memberId, term), nowMs)
     for (const to of otherMemberIds) {
-      if (role === 'leader' && successor === 0)
+      if (role === 'leader' && !leadershipTransfers.timeoutNowSent)
         outgoingMessages.send(to, encodeHeartbeat(to, memberId, term), nowMs)
       else transport.sendKeepalive(to)
     }

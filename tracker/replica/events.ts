@@ -9,7 +9,11 @@ export type EventKind =
   | 'leader lost'
   | 'unreachable'
   | 'reachable again'
-  | 'unserved'
+  | 'handed over'
+  | 'leader ignored'
+  | 'election delayed'
+  | 'link bad'
+  | 'link good'
   | 'transfer'
   | 'transfer delayed'
   | 'transfer failed'
@@ -42,10 +46,12 @@ export type ClusterEvent = {
 
 /** Maximum number of events kept. */
 const MAX_EVENTS = 1000
-/**
- * Maximum number of audit events kept, so that many control API requests cannot evict the election events.
- */
-const MAX_AUDIT_EVENTS = 500
+/** Maximum numbers of the kinds that can be frequent, so that they cannot evict the election events. */
+const MAX_EVENTS_BY_KIND: Partial<Record<EventKind, number>> = {
+  audit: 500,
+  'link bad': 100,
+  'link good': 100,
+}
 
 export class EventLog {
   private readonly events: ClusterEvent[] = []
@@ -53,11 +59,9 @@ export class EventLog {
 
   add(atMs: number, kind: EventKind, term: number, member = 0, detail = ''): void {
     this.events.push({ number: ++this.totalEventCount, atMs, kind, term, member, detail })
-    if (kind === 'audit' && this.events.filter((e) => e.kind === 'audit').length > MAX_AUDIT_EVENTS)
-      this.events.splice(
-        this.events.findIndex((e) => e.kind === 'audit'),
-        1,
-      )
+    const ofKind = this.events.filter((e) => e.kind === kind)
+    if (ofKind.length > (MAX_EVENTS_BY_KIND[kind] ?? MAX_EVENTS))
+      this.events.splice(this.events.indexOf(ofKind[0]!), 1)
     if (this.events.length > MAX_EVENTS) this.events.shift()
   }
 

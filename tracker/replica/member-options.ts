@@ -17,7 +17,7 @@ export const TICKS_PER_HEARTBEAT = 2
 /** The part of the transport that a member uses. */
 export type MemberTransport = Pick<
   ClusterTransport,
-  'send' | 'sendBatch' | 'sendBatchRejection' | 'sendKeepalive' | 'flush'
+  'send' | 'sendBatch' | 'sendBatchRejection' | 'sendKeepalive' | 'sendProbe' | 'flush'
 >
 
 /**
@@ -30,6 +30,8 @@ export interface SnapshotTransport {
    * `Member.reportSnapshotResult`.
    */
   sendSnapshot(to: number, message: Uint8Array): void
+  /** Returns true while a snapshot to or from member `id` makes progress. */
+  isMoving(id: number): boolean
 }
 
 export type MemberOptions<T> = {
@@ -51,11 +53,8 @@ export type MemberOptions<T> = {
   readonly leaderPriorityOf?: (id: number) => number
   /** If true, the leader transfers leadership to a caught-up member with a higher preference. */
   readonly preferHighest?: boolean
-  /**
-   * Returns true if this member became leader through a requested transfer. It then ignores leadership
-   * preferences until the next election or membership change.
-   */
-  readonly isLeaderByRequestedTransfer?: () => boolean
+  /** Returns a member's name for events. */
+  readonly nameOf?: (id: number) => string
   /**
    * Returns the current cluster version. Members whose release does not support it are ignored. If this
    * option is absent, no member is ignored.

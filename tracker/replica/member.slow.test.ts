@@ -229,9 +229,10 @@ test('a restarted voter neither votes nor campaigns for one election timeout', a
   // hears the leader, so it does not vote for 12.
   await c.runFor(500)
   old.member.batcher.isPausedForTransfer = true
+  old.member.leadershipTransfers.applyRules = () => {}
   c.partition([old.id], [12])
   await c.runFor(4000)
-  assert.equal(c.leader, old)
+  assert.equal(c.leader?.id, old.id)
   // Now member 11 restarts and is cut off from the leader too. It must still withhold its vote, because the
   // leader's lease depends on it.
   c.partition([old.id], [11])
@@ -251,7 +252,7 @@ test('a requested leadership transfer loses and rejects nothing, and delays chan
     const c = await Cluster.of(THREE_MEMBER_IDS, { seed })
     await waitForLeases(c)
     await submitTraffic(c, 10)
-    const moved = c.leader!.member.transferLeadership(11, c.leader!.localNowMs)
+    const moved = c.leader!.member.transferLeadership(11, 'request', c.leader!.localNowMs)
     let done: string | null = null
     void moved.then((reason) => (done = reason))
     await submitTraffic(c, 30)
@@ -274,7 +275,7 @@ test('changes continue while the target of a transfer may not campaign after its
   c.kill(11)
   await c.restart(11)
   await c.runFor(300)
-  const moved = leader.member.transferLeadership(11, leader.localNowMs)
+  const moved = leader.member.transferLeadership(11, 'request', leader.localNowMs)
   for (let i = 0; i < 100; i++) {
     c.submitChange(12)
     await c.runFor(30)
@@ -295,7 +296,7 @@ test('a transfer to a new member does not wait, because a first start allows it 
   const steps = [{ type: 'add-voter', id: 20 }] as const
   void leader.member.proposeConfChange({ steps, transition: 'auto', context: new Uint8Array() })
   await c.runFor(600)
-  void leader.member.transferLeadership(20, leader.localNowMs)
+  void leader.member.transferLeadership(20, 'request', leader.localNowMs)
   await c.runFor(300)
   assert.equal(c.leader!.id, 20)
   c.assertConsistent()
@@ -305,41 +306,35 @@ test('a failed leadership transfer reports the reason, and the leader continues'
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   const leader = c.leader!
-  const unknown = leader.member.transferLeadership(99, leader.localNowMs)
+  const unknown = leader.member.transferLeadership(99, 'request', leader.localNowMs)
   await c.runFor(10)
   assert.match(await unknown, /not a voter/)
   c.partition([11], [12, 13])
   c.submitChange(13)
   await c.runFor(20)
-  const behind = leader.member.transferLeadership(11, leader.localNowMs)
+  const behind = leader.member.transferLeadership(11, 'request', leader.localNowMs)
   const waits = c.submitChange(13)
   await c.runFor(900)
   assert.equal(c.requestsBySubmittedValue.get(waits)!.outcome, null)
-  // The pause ends before the followers count as unserved, which they do after 1.5 s.
   await c.runFor(400)
   assert.equal(c.leader!.member.isTransferringLeadership, false)
   assert.match(await behind, /behind and did not catch up|is not responding/)
   assert.equal(c.requestsBySubmittedValue.get(waits)!.outcome, 'applied', 'the cluster still commits changes')
-  assert.equal(await c.nodesById.get(12)!.member.transferLeadership(0, 0), 'this member is not the leader')
+  assert.equal(
+    await c.nodesById.get(12)!.member.transferLeadership(0, 'request', 0),
+    'this member is not the leader',
+  )
 })
 
 test('a requested transfer overrides the leadership preference until the membership changes', async () => {
-  // The term and target of the last requested transfer.
-  const request = { term: 0, to: 0 }
-  const c = await Cluster.of(THREE_MEMBER_IDS, {
-    memberOptions: {
-      preferHighest: true,
-      isLeaderByRequestedTransfer: () => c.leader?.id === request.to && c.leader.member.term > request.term,
-    },
-  })
+  const c = await Cluster.of(THREE_MEMBER_IDS, { memberOptions: { preferHighest: true } })
   await waitForLeases(c)
   assert.ok(
     await c.runUntil(() => c.leader?.id === 13),
     'the member with the highest preference becomes the leader automatically',
   )
   const leader = c.leader!
-  Object.assign(request, { term: leader.member.term, to: 11 })
-  const moved = leader.member.transferLeadership(11, leader.localNowMs)
+  const moved = leader.member.transferLeadership(11, 'request', leader.localNowMs)
   await c.runFor(1000)
   assert.equal(await moved, '')
   await c.runFor(15_000)
@@ -373,7 +368,7 @@ test('a lost TimeoutNow is resent', async () => {
     if (asks && lost < 2) lost++
     return !asks || lost >= 2
   }
-  const moved = c.leader!.member.transferLeadership(12, c.leader!.localNowMs)
+  const moved = c.leader!.member.transferLeadership(12, 'request', c.leader!.localNowMs)
   await c.runFor(1000)
   assert.equal(await moved, '')
   assert.equal(lost, 2)
@@ -391,7 +386,7 @@ test('if the target of a leadership transfer dies, the leader, which gave up its
     }
     return true
   }
-  const moved = old.member.transferLeadership(12, old.localNowMs)
+  const moved = old.member.transferLeadership(12, 'request', old.localNowMs)
   await c.runFor(20)
   assert.equal(c.leader, null)
   await waitForLeader(c)

@@ -4,14 +4,7 @@
 // outside.
 
 import type { ConfChange, ConfState, Entry, Status } from '@skep/raft'
-import {
-  MSG_APP,
-  MSG_HEARTBEAT,
-  MSG_HEARTBEAT_RESP,
-  MSG_SNAP,
-  MSG_TIMEOUT_NOW,
-  messageInfo,
-} from '@skep/raft/message.ts'
+import { MSG_APP, MSG_HEARTBEAT, MSG_HEARTBEAT_RESP, MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import { unpackBatchNumber, unpackRejectionEpoch } from './batches/batches.ts'
 import { BatchForwarder } from './batches/forward.ts'
@@ -26,35 +19,41 @@ import {
 import { DiskStallHandler } from './disk-stall.ts'
 import { EventLog } from './events.ts'
 import { Candidacy } from './leadership/candidacy.ts'
+import { type Connectivity, IgnoredVoters, priorityOf } from './leadership/connectivity.ts'
 import { DiskHealth } from './leadership/disk-health.ts'
 import { LeaveJointGuard } from './leadership/joint-exit.ts'
-import { LeaderWatch } from './leadership/leader-watch.ts'
 import { leaseDurationMs } from './leadership/lease.ts'
 import { ReadLeaseTracker } from './leadership/leases.ts'
-import { TransferPolicy } from './leadership/transfer-policy.ts'
+import { LinkMonitor } from './links/link-monitor.ts'
+import { SETTLED_AFTER, timeUnitMs } from './links/link-record.ts'
 import type { SnapshotRecord } from './log/log.ts'
 import { type MemberOptions, TICKS_PER_HEARTBEAT, TICKS_PER_KEEPALIVE } from './member-options.ts'
 import { MAX_EMPTY_APPEND_BYTES, OutgoingMessages } from './outgoing.ts'
 import { MemberContacts } from './peers.ts'
-import { LeadershipTransfers } from './planned-transfers.ts'
 import { ITERATION_AWAITS_WRITE, Replica } from './ready-loop/replica.ts'
+import { LeadershipTransfers, type TransferCause } from './transfers.ts'
 import { isEchoedByFollower, raftMessageType } from './transport/frames/echo.ts'
 import {
   BATCH_FRAME,
   BATCH_REJECT_FRAME,
   type Frame,
+  PROBE_FRAME,
   RAFT_MESSAGE_FRAME,
   type RaftHeaderFields,
 } from './transport/frames/frame.ts'
 import { decodeBatch, decodeBatchRejection } from './transport/frames/frame-body.ts'
+
+const CUT_OFF_TEXT = 'its links to a majority are bad'
 
 export class Member<T> {
   readonly options: MemberOptions<T>
   readonly diskHealth: DiskHealth
   readonly outgoingMessages: OutgoingMessages<T> = new OutgoingMessages(this)
   readonly candidacy: Candidacy
-  readonly leaderWatch: LeaderWatch
-  readonly transferPolicy: TransferPolicy
+  readonly links: LinkMonitor
+  readonly ignoredVoters: IgnoredVoters
+  /** The kind and term of the last event about a leader that is cut off, which is not repeated. */
+  private lastCutOffEvent = ''
   raftStatus: Status
   /** The current time, as last passed in by the caller. The member has no clock of its own. */
   private nowMs: number
@@ -64,7 +63,6 @@ export class Member<T> {
    */
   private hasJustReceivedEntries = false
   readonly tickMs: number
-  readonly leaderPriorityOf: (id: number) => number
   leaveJointGuard: LeaveJointGuard
   readonly leadershipTransfers: LeadershipTransfers<T> = new LeadershipTransfers(this)
   readonly diskStallHandler: DiskStallHandler<T> = new DiskStallHandler(this)
@@ -89,15 +87,14 @@ export class Member<T> {
     this.nowMs = nowMs
     const { memberId, transport } = options
     this.tickMs = options.keepaliveMs / TICKS_PER_KEEPALIVE
-    this.leaderPriorityOf = options.leaderPriorityOf ?? ((id) => id)
-    const { tickMs, leaderPriorityOf } = this
+    const { tickMs } = this
     const electionTicks = TICKS_PER_KEEPALIVE * MAX_MISSED_KEEPALIVES
     this.leaseTracker = new ReadLeaseTracker(memberId, leaseDurationMs(electionTicks, tickMs), (to) =>
       transport.sendKeepalive(to),
     )
     this.diskHealth = new DiskHealth(electionTicks * tickMs)
-    this.transferPolicy = new TransferPolicy({ ...options, leaderPriorityOf })
-    this.leaderWatch = new LeaderWatch(memberId, options.keepaliveMs, this.transferPolicy)
+    this.links = this.createLinkMonitor()
+    this.ignoredVoters = new IgnoredVoters(electionTicks * tickMs)
     this.forwarder = this.createForwarder()
     this.batcher = this.createBatcher()
     this.replica = new Replica(
@@ -118,7 +115,7 @@ export class Member<T> {
         memberId,
         tickMs,
         electionTicks,
-        leaderPriorityOf: (id) => this.transferPolicy.priorityOf(id, this.nowMs),
+        leaderPriorityOf: (id) => priorityOf(this.connectivity(this.nowMs), id),
         canVoteRightAfterStart,
       },
       nowMs,
@@ -128,6 +125,19 @@ export class Member<T> {
     this.memberIds = new Set(memberIdsOf(this.replica.confState))
     this.leaseTracker.updateTerm(this.raftStatus)
     this.events.add(nowMs, 'started', this.raftStatus.term, options.memberId)
+  }
+
+  private createLinkMonitor(): LinkMonitor {
+    const { options } = this
+    return new LinkMonitor({
+      ...options,
+      voterIds: () => this.voterIds,
+      otherMemberIds: () => this.otherMemberIds,
+      term: () => this.term,
+      isSnapshotMoving: (id) => options.snapshotTransport?.isMoving(id) === true,
+      sendProbe: (to, channel, body) => options.transport.sendProbe(to, channel, body),
+      addEvent: (kind, id, detail) => this.events.add(this.nowMs, kind, this.term, id, detail),
+    })
   }
 
   private createForwarder(): BatchForwarder<T> {
@@ -165,6 +175,17 @@ export class Member<T> {
   /** IDs of all other members, including learners. */
   get otherMemberIds(): number[] {
     return [...this.memberIds].filter((id) => id !== this.options.memberId)
+  }
+
+  /** Returns the voters and the links between them, as they are now. */
+  connectivity(nowMs: number): Connectivity {
+    const { voters, votersOutgoing } = this.replica.confState
+    return {
+      voterSets: [voters, votersOutgoing].filter((ids) => ids.length > 0),
+      voterIds: this.voterIds,
+      linkBetween: this.links.snapshot(nowMs),
+      rankOf: this.options.leaderPriorityOf ?? ((id) => id),
+    }
   }
 
   get term(): number {
@@ -206,7 +227,7 @@ export class Member<T> {
     this.refreshStatus()
     this.diskStallHandler.checkMajority(this.replica.confState, this.raftStatus.term, nowMs)
     this.maybeCampaign()
-    this.leadershipTransfers.advanceOrStartTransfer(this.raftStatus, nowMs)
+    this.leadershipTransfers.advance(this.raftStatus, nowMs)
     if (!this.hasJustReceivedEntries) this.forwarder.sendDueBatches(nowMs)
     this.hasJustReceivedEntries = false
     const didWork = this.replica.runOnce(nowMs)
@@ -283,7 +304,9 @@ export class Member<T> {
       )
     if (frame.kind === RAFT_MESSAGE_FRAME && !this.stepRaftMessage(frame)) return
     this.refreshStatus()
-    if (frame.kind === BATCH_FRAME) {
+    if (frame.kind === PROBE_FRAME) {
+      if (!this.diskStallHandler.isHung(nowMs)) this.links.receive(from, frame.body, nowMs)
+    } else if (frame.kind === BATCH_FRAME) {
       const batch = decodeBatch(frame.body)
       // Ignore batches from removed members. A late one would recreate the member's state in every table.
       if (batch !== null && this.memberIds.has(from) && !this.wasDelayedInTransit(frame))
@@ -319,8 +342,8 @@ export class Member<T> {
     if (this.candidacy.ignoresAfterRestart(type, nowMs)) return false
     if (this.candidacy.breaksPromise(type, frame.body, nowMs)) return false
     if (this.diskStallHandler.isHung(nowMs) && frame.term <= this.term) return false
-    const { timeoutEndsAtMs } = this.candidacy.electionTimer
-    if (this.leaderWatch.ignores(type, frame.from, frame.term, timeoutEndsAtMs, nowMs)) return false
+    // A sender in an earlier term gets Raft's response, which may be its only way to learn the current term.
+    if (frame.term >= this.term && this.ignoredVoters.ignores(type, frame.from)) return false
     // A MsgSnap is valid only at the head of a stream, which carries its data.
     if (type === MSG_SNAP) return false
     if (type === MSG_HEARTBEAT)
@@ -328,7 +351,6 @@ export class Member<T> {
     if (this.duplicateOrStaleReason !== '') return false
     if (type === MSG_APP && frame.body.length >= MAX_EMPTY_APPEND_BYTES) this.hasJustReceivedEntries = true
     if (type === MSG_HEARTBEAT_RESP) this.peers.respondedAtMs.set(frame.from, nowMs)
-    if (type === MSG_TIMEOUT_NOW) this.leadershipTransfers.onTimeoutNow(frame)
     this.replica.step(frame.body, nowMs)
     if (type === MSG_HEARTBEAT && frame.term === this.raftStatus.term)
       this.diskStallHandler.respondToHeartbeat(frame.from, frame.term, nowMs)
@@ -397,27 +419,26 @@ export class Member<T> {
   }
 
   private onStatusChange(was: Status): void {
-    const { raftStatus, nowMs, events, peers } = this
-    if (raftStatus.leader !== was.leader) {
-      if (raftStatus.leader === 0)
-        events.add(
-          nowMs,
-          'leader lost',
-          raftStatus.term,
-          was.leader,
-          peers.describeLastContact(was.leader, nowMs),
-        )
-      else
-        events.add(
-          nowMs,
-          raftStatus.leader === this.options.memberId ? 'elected' : 'leader',
-          raftStatus.term,
-          raftStatus.leader,
-        )
+    const { raftStatus, nowMs, events } = this
+    const { leader, term } = raftStatus
+    if (leader !== was.leader) {
+      if (was.leader !== 0) this.addEventForFormerLeader(was)
+      if (leader !== 0)
+        events.add(nowMs, leader === this.options.memberId ? 'elected' : 'leader', term, leader)
+      if (leader !== 0) this.leadershipTransfers.onLeaderKnown(raftStatus, nowMs)
     }
-    this.leadershipTransfers.onLeaderKnown(raftStatus, nowMs)
     this.candidacy.setLeader(raftStatus.leader, raftStatus.term)
     this.forwarder.setLeader(raftStatus.term, raftStatus.role === 'follower' ? raftStatus.leader : 0)
+  }
+
+  private addEventForFormerLeader({ leader, term }: Status): void {
+    const { nowMs, events, peers } = this
+    const { handover } = this.links
+    if (handover?.term === term) events.add(nowMs, 'handed over', this.term, leader, handover.reason)
+    else if (this.raftStatus.leader === 0) {
+      const detail = this.ignoredVoters.has(leader) ? CUT_OFF_TEXT : peers.describeLastContact(leader, nowMs)
+      events.add(nowMs, 'leader lost', this.term, leader, detail)
+    }
   }
 
   private onLeadershipChange(isLeader: boolean): void {
@@ -445,7 +466,6 @@ export class Member<T> {
 
   /** Gives up the lease, because TimeoutNow is about to be sent. */
   releaseLease(): void {
-    this.leadershipTransfers.timeoutNowSent = true
     this.renewLease()
     this.options.onLeaseReleased?.()
   }
@@ -454,8 +474,8 @@ export class Member<T> {
    * Transfers leadership to `to`, or to the best candidate if `to` is 0. Resolves with '' on success,
    * otherwise with the reason.
    */
-  transferLeadership(to: number, nowMs: number): Promise<string> {
-    return this.leadershipTransfers.transfer(to, nowMs)
+  transferLeadership(to: number, cause: TransferCause, nowMs: number): Promise<string> {
+    return this.leadershipTransfers.transfer(to, cause, nowMs)
   }
 
   /** Must be called periodically while the log has failed and not yet recovered. */
@@ -468,6 +488,7 @@ export class Member<T> {
     )
     this.diskStallHandler.checkMajority(this.replica.confState, this.raftStatus.term, nowMs)
     this.refreshStatus()
+    this.leadershipTransfers.applyRules(nowMs)
     this.diskStallHandler.rejectAndNotify(this.raftStatus, nowMs)
   }
 
@@ -478,13 +499,34 @@ export class Member<T> {
   }
 
   /**
-   * Reports the outcome of timed-out changes as unknown, and reacts to a slow disk. Must be called
-   * periodically, also during a write.
+   * Reports the outcome of timed-out changes as unknown, measures the links and the disk, and applies the
+   * leadership rules. Must be called periodically and at `links.nextProbeAtMs`, also during a write.
    */
   checkTimeouts(nowMs: number): void {
+    const { diskStallHandler } = this
     this.nowMs = nowMs
     this.forwarder.timeOutChanges(nowMs)
-    this.diskStallHandler.checkWriteTime(this.raftStatus, nowMs)
+    diskStallHandler.writeTimer.expireIfIdle(nowMs)
+    if (diskStallHandler.isHung(nowMs)) return
+    this.links.update(nowMs, diskStallHandler.isDiskUnfit(nowMs))
+    this.judgeLeader(nowMs)
+    this.leadershipTransfers.applyRules(nowMs)
+    diskStallHandler.sendHeldHeartbeats(this.raftStatus, nowMs)
+    this.options.transport.flush()
+  }
+
+  /** Decides which voters to ignore, and adds an event if the leader is cut off from a majority. */
+  private judgeLeader(nowMs: number): void {
+    const { ignoredVoters, options } = this
+    const { leader, term } = this.raftStatus
+    ignoredVoters.update(this.connectivity(nowMs), leader, nowMs)
+    if (leader === options.memberId || !ignoredVoters.cutOffIds.includes(leader)) return
+    const kind = ignoredVoters.has(leader) ? 'leader ignored' : 'election delayed'
+    if (this.lastCutOffEvent === `${kind} ${term}`) return
+    this.lastCutOffEvent = `${kind} ${term}`
+    const seconds = (SETTLED_AFTER * timeUnitMs(options.keepaliveMs)) / 1000
+    const wait = kind === 'election delayed' ? `, but another voter must have good ones for ${seconds} s` : ''
+    this.events.add(nowMs, kind, term, leader, CUT_OFF_TEXT + wait)
   }
 
   /** Returns true if this member's disk is slow, or if one of its changes has waited for a keepalive. */
@@ -499,39 +541,6 @@ export class Member<T> {
     return this.forwarder.inFlightBatches.oldestBatch?.timeoutStartMs ?? nowMs
   }
 
-  /** Judges the leader (see leader-watch.ts). Returns true if a status report must be sent now. */
-  watchLeader(isReceivingSnapshot: boolean, nowMs: number): boolean {
-    const { leaderWatch, term, peers, options } = this
-    const leaderId = this.candidacy.leaderOf(term)
-    // A leader that is already in a later term has handed over, and has not failed.
-    const isLeaderHeard =
-      peers.wasHeardSince(leaderId, nowMs - options.keepaliveMs) && peers.contactOf(leaderId)!.term === term
-    const hasChanged = leaderWatch.update({
-      nowMs,
-      term,
-      leaderId,
-      isLeaderHeard,
-      voterIds: this.voterIds,
-      appliedIndex: this.replica.appliedIndex,
-      leaseUntilMs: this.leaseUntilMs,
-      oldestChangeAtMs: this.oldestChangeAtMs(nowMs),
-      writeTimeMs: this.diskStallHandler.writeTimer.writeTimeMs(nowMs),
-      isReceivingSnapshot,
-      echoedByLeaderMs: this.leaseTracker.timestampEchoes.echoedTimeMsByMember.get(leaderId) ?? -Infinity,
-      isDraining: this.leaderPriorityOf(this.options.memberId) < 0,
-    })
-    if (leaderWatch.needsProbe) this.forwarder.probeLeader(nowMs)
-    if (hasChanged && isLeaderHeard && leaderWatch.verdict.leaderRequest === 'unserved')
-      this.events.add(
-        nowMs,
-        'unserved',
-        term,
-        leaderId,
-        'this replica gets no timely service from that leader',
-      )
-    return hasChanged
-  }
-
   /**
    * Called when the connection to `member` is established. Earlier batches may have been lost and are resent.
    */
@@ -539,11 +548,11 @@ export class Member<T> {
     if (member === this.raftStatus.leader) this.forwarder.scheduleResend()
   }
 
-  /** Records that `member` has started, and discards its lease timestamps and its failures. */
+  /** Records that `member` has started, and discards its timestamps. */
   onMemberStarted(member: number, incarnation: number, nowMs: number): void {
     if (incarnation > 1) this.peers.restartedAtMs.set(member, nowMs)
     this.leaseTracker.forgetMemberTimestamps(member)
-    this.leaderWatch.failedLeaders.delete(member)
+    this.links.recordOf(member)?.recordRestart(nowMs)
   }
 
   /**
@@ -582,7 +591,7 @@ export class Member<T> {
     const is = this.memberIds.has(this.options.memberId)
     if (was && !is && entry !== null) this.markRemovedFromCluster(this.nowMs)
     if (is) this.isRemovedFromCluster = false
-    if (entry !== null) this.transferPolicy.onMembershipChange()
+    if (entry !== null) this.leadershipTransfers.isPinned = false
     this.batcher.dropBatchesOfNonMembers(this.memberIds)
     if (entry === null) this.leaveJointGuard = new LeaveJointGuard(confState, this.replica.appliedIndex)
     else this.leaveJointGuard.onConfigurationChange(confState, entry.index)

@@ -62,7 +62,7 @@ export class OutgoingMessages<T> {
       }
       case MSG_TIMEOUT_NOW:
         this.lastTimeoutNow = { to, message: Uint8Array.from(message) }
-        member.releaseLease()
+        member.leadershipTransfers.beforeTimeoutNow(nowMs)
     }
     this.sendNow(to, message)
   }

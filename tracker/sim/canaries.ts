@@ -1,6 +1,7 @@
 // Canaries: deliberately planted bugs that the simulator must detect. Each changes a method or an option of
 // the production components of one simulated process. host.ts describes them.
 
+import type { LinkMonitor, LinkQuality } from '../replica/links/link-monitor.ts'
 import type { LogStore } from '../replica/log/log.ts'
 import type { ReplicaComponents } from '../replica-thread/components.ts'
 import type { ReplicaHost } from '../replica-thread/host.ts'
@@ -76,22 +77,10 @@ const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents
     }),
   'records-copy-address': ({ incarnations }) => (incarnations.incarnationState = () => 'current'),
   'resends-expired-changes': ({ member }) => (member.forwarder.timeOutChanges = () => {}),
-  'trusts-any-leader': ({ member }) => (member.leaderWatch.update = () => false),
-  'heartbeats-await-disk': ({ member }) => (member.diskStallHandler.checkWriteTime = () => {}),
-  'prefers-sick-members': ({ member }) => {
-    // The back-off would hide the bug for longer than a run lasts.
-    member.transferPolicy.penalties.add = () => {}
-    replaceMethod(
-      member.transferPolicy,
-      'decide',
-      (decide) => (view) =>
-        decide({
-          ...view,
-          voters: view.voters.map((voter) => ({ ...voter, isFit: true, isTroubled: false })),
-        }),
-    )
-  },
-  'never-backs-off': ({ member }) => (member.transferPolicy.penalties.add = () => {}),
+  'trusts-any-leader': ({ member }) => (member.ignoredVoters.has = () => false),
+  'heartbeats-await-disk': ({ member }) => (member.diskStallHandler.sendHeldHeartbeats = () => {}),
+  'prefers-sick-members': ({ member }) => distortLinks(member.links, { state: 'good', faultAgesMs: [] }),
+  'never-backs-off': ({ member }) => distortLinks(member.links, { faultAgesMs: [], transferCount: 0 }),
   'breaks-lease-promise': ({ member }) => (member.candidacy.promiseSupport = () => {}),
   'snapshot-not-isolated': ({ swarmMachine, swarmTable }) =>
     callAfter(swarmMachine, 'snapshot', () => (swarmTable.cow.isSnapshotActive = false)),
@@ -139,6 +128,14 @@ const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents
             : check(...hello),
     )
   },
+}
+
+/** Makes the leadership rules see every link with these values. */
+function distortLinks(links: LinkMonitor, values: Partial<LinkQuality>): void {
+  replaceMethod(links, 'snapshot', (snapshot) => (nowMs) => {
+    const linkBetween = snapshot(nowMs)
+    return (a, b) => ({ ...linkBetween(a, b), ...values })
+  })
 }
 
 /** Gives the member an endless lease while it is the leader, or while it is not. */

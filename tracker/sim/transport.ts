@@ -14,6 +14,7 @@ import {
   HEADER_BYTES,
   KEEPALIVE_FRAME,
   MAX_FRAME_BYTES,
+  PROBE_FRAME,
   RAFT_MESSAGE_FRAME,
   type RaftHeaderFields,
   STREAM_ACK_FRAME,
@@ -26,6 +27,8 @@ import {
   type Address,
   APPENDS_CHANNEL,
   BULK_CHANNEL,
+  type Channel,
+  CONTROL_CHANNEL,
   channelOfRaftMessage,
   type LocalIdentity,
   type OutgoingStream,
@@ -78,6 +81,7 @@ const QUERY_RESPONSE_TRACE_TYPE = FIRST_NON_RAFT_MESSAGE_TYPE + 5
 const REJECTION_TRACE_TYPE = FIRST_NON_RAFT_MESSAGE_TYPE + 6
 const STREAM_ACK_TRACE_TYPE = FIRST_NON_RAFT_MESSAGE_TYPE + 7
 const PING_TRACE_TYPE = FIRST_NON_RAFT_MESSAGE_TYPE + 8
+const PROBE_TRACE_TYPE = FIRST_NON_RAFT_MESSAGE_TYPE + 9
 /**
  * Rejection codes that apply to one process of a member rather than to the member itself: its disk is stale,
  * its admission is deferred, or it duplicates a running process.
@@ -199,6 +203,10 @@ export class SimulatedTransport implements ReplicaTransport {
 
   sendKeepalive(to: number, body?: Uint8Array): void {
     this.sendFrameWithRaftState(null, KEEPALIVE_FRAME, to, body)
+  }
+
+  sendProbe(to: number, channel: Channel, body: Uint8Array): void {
+    this.sendFrameWithRaftState(channel === CONTROL_CHANNEL ? null : channel, PROBE_FRAME, to, body)
   }
 
   flush(): void {
@@ -471,6 +479,7 @@ function traceFieldsOfFrame(
   if (kind === BATCH_FRAME) return [BATCH_TRACE_TYPE, term, prefix.length + body.length, 0]
   if (kind === BATCH_REJECT_FRAME) return [BATCH_NOTICE_TRACE_TYPE, term, 0, 0]
   if (kind === KEEPALIVE_FRAME) return [KEEPALIVE_TRACE_TYPE, term, 0, 0]
+  if (kind === PROBE_FRAME) return [PROBE_TRACE_TYPE, term, 0, 0]
   if (isStreamFrameKind(kind))
     return [
       kind === STREAM_ACK_FRAME ? STREAM_ACK_TRACE_TYPE : STREAM_TRACE_TYPE,

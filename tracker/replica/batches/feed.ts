@@ -22,11 +22,8 @@ export interface ChangeFeed<T> {
    * that nothing is waiting.
    */
   nextDueMs(nowMs: number): number
-  /**
-   * Builds this member's batch `number` from as many waiting changes as fit. Returns null if there are none,
-   * unless `mayBeEmpty` is set.
-   */
-  buildNextBatch(number: number, nowMs: number, mayBeEmpty?: boolean): FeedBatch<T> | null
+  /** Builds this member's batch `number` from as many waiting changes as fit, or null if there are none. */
+  buildNextBatch(number: number, nowMs: number): FeedBatch<T> | null
   /** Encodes this member's batch `number` without any changes. It replaces a batch that has timed out. */
   encodeEmptyBatch(number: number): Uint8Array
   /**

@@ -76,11 +76,11 @@ export class BatchForwarder<T> {
    * Builds the next batch from the waiting changes. Returns null if there are none or too many batches are in
    * flight.
    */
-  createBatch(nowMs: number, mayBeEmpty = false): { number: number; encodedBatch: Uint8Array } | null {
+  createBatch(nowMs: number): { number: number; encodedBatch: Uint8Array } | null {
     const { inFlightBatches } = this
     if (!inFlightBatches.canAddBatch()) return null
     this.timeOutChanges(nowMs)
-    const feedBatch = this.options.feed.buildNextBatch(inFlightBatches.nextBatchNumber, nowMs, mayBeEmpty)
+    const feedBatch = this.options.feed.buildNextBatch(inFlightBatches.nextBatchNumber, nowMs)
     if (feedBatch === null) return null
     // Copy the encoded batch, because it may have to be resent to another leader.
     const batch = { encodedBatch: Uint8Array.from(feedBatch.encodedBatch), content: feedBatch.content }
@@ -88,11 +88,6 @@ export class BatchForwarder<T> {
     // A front end that has just resumed from a freeze can publish an expired change after the check above.
     if (feedBatch.oldestChangeAtMs < nowMs - this.options.requestTimeoutMs) this.timeOutChanges(nowMs)
     return { number, encodedBatch: batch.encodedBatch }
-  }
-
-  /** Ensures that a batch is in flight, if need be an empty one. Its age shows whether the leader commits. */
-  probeLeader(nowMs: number): void {
-    if (this.leaderId !== 0 && this.inFlightBatches.inFlightCount === 0) this.createBatch(nowMs, true)
   }
 
   /** Returns this member's unapplied batches, in order. Those that have timed out are empty. */

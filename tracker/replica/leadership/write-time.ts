@@ -10,11 +10,14 @@ const SLOW_MARGIN_MS = 100
 const STALLED_MS = 250
 /** A single write may take this much longer, because a healthy disk or thread also stalls now and then. */
 const STALL_ALLOWANCE_MS = 900
+/** After this long without a write, only the last one counts, and after the second time none does. */
+const [AVERAGE_EXPIRY_MS, LAST_WRITE_EXPIRY_MS] = [1000, 3000]
 
 export class WriteTimer {
   /** Ignores a slow write between two fast ones. */
   private averageMs = 0
   private lastMs = 0
+  private endedAtMs = 0
   /** Start of the unfinished write, or Infinity if there is none. */
   startedAtMs = Number.POSITIVE_INFINITY
 
@@ -22,7 +25,18 @@ export class WriteTimer {
     const ms = Math.max(0, nowMs - this.startedAtMs)
     this.averageMs += (Math.min(ms, this.lastMs) - this.averageMs) * NEWEST_WRITE_WEIGHT
     this.lastMs = ms
+    this.endedAtMs = nowMs
     this.startedAtMs = Number.POSITIVE_INFINITY
+  }
+
+  /**
+   * Forgets the writes of an idle disk. If all disks were slow and only the leader's still is, the followers
+   * get few entries or none. Their old figures would then keep that leader in office.
+   */
+  expireIfIdle(nowMs: number): void {
+    const idleMs = Number.isFinite(this.startedAtMs) ? 0 : nowMs - this.endedAtMs
+    if (idleMs > LAST_WRITE_EXPIRY_MS) this.lastMs = 0
+    if (idleMs > AVERAGE_EXPIRY_MS) this.averageMs = Math.min(this.averageMs, this.lastMs)
   }
 
   /** Returns the greatest of the average write time, the last one and the age of the unfinished write. */
@@ -30,7 +44,7 @@ export class WriteTimer {
     return Math.max(this.averageMs, this.lastMs, nowMs - this.startedAtMs)
   }
 
-  /** Returns the speed of this disk as the transfer policy needs it. */
+  /** Returns the speed of this disk as the transfer rules need it. */
   speed(nowMs: number): 'fast' | 'slow' | 'stalled' {
     if (this.sustainedMs(nowMs) > STALLED_MS) return 'stalled'
     return this.isMuchSlowerThan(0, nowMs) ? 'slow' : 'fast'
@@ -43,11 +57,6 @@ export class WriteTimer {
   /** Returns true if this disk is so much slower than one with `otherMs` that this member should not lead. */
   isMuchSlowerThan(otherMs: number, nowMs: number): boolean {
     return this.sustainedMs(nowMs) > SLOW_FACTOR * otherMs + SLOW_MARGIN_MS
-  }
-
-  /** Returns true if a member with `otherMs` had reason to hand leadership to this one. */
-  isMuchFasterThan(otherMs: number): boolean {
-    return otherMs >= SLOW_MARGIN_MS && !this.isMatchedBy(otherMs)
   }
 
   /** Returns true if a member with `otherMs` is far from having to hand leadership back to this one. */

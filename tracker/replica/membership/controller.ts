@@ -25,7 +25,7 @@ export type MembershipControllerOptions = {
   /** Proposes a configuration change (`Member.proposeConfChange`). */
   readonly proposeConfChange: (change: ConfChange) => Promise<ProposalOutcome>
   /** Transfers leadership to member `to`. Resolves with '' on success, otherwise with the reason. */
-  readonly transferLeadership: (to: number) => Promise<string>
+  readonly transferLeadership: (to: number, cause: 'request' | 'removal') => Promise<string>
   /** Records a committed change in the event log. */
   readonly onMembershipChanged: (message: string) => void
 }
@@ -107,7 +107,7 @@ export class MembershipController {
     step: Extract<MembershipStep, { kind: 'transfer' }>,
     requested: boolean,
   ): Promise<MembershipReply> {
-    const error = await this.options.transferLeadership(step.to)
+    const error = await this.options.transferLeadership(step.to, requested ? 'request' : 'removal')
     if (error !== '') return membershipReply(false, error, true)
     const to = memberDisplayName(this.options.clusterView().directory, step.to)
     return requested

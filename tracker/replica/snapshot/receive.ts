@@ -26,6 +26,8 @@ const MAX_PARTS_AWAITING_DISK_WRITE = 8
 const PARTIAL_SNAPSHOT_TTL_MS = 10 * 60_000
 
 export type TransferReceiverOptions = {
+  /** Called for each part that arrives from member `from`. */
+  readonly onPart?: (from: number) => void
   readonly log: LogStore
   readonly now: () => number
   /**
@@ -148,7 +150,10 @@ export class TransferReceiver {
     }
     return {
       firstNeededChunk: p.nextPartNumber,
-      write: (part) => this.enqueueDiskOperation(p, assertOwner, () => this.writePart(p, part)),
+      write: (part) => {
+        this.options.onPart?.(p.senderMemberId)
+        return this.enqueueDiskOperation(p, assertOwner, () => this.writePart(p, part))
+      },
       end: () => this.enqueueDiskOperation(p, assertOwner, () => this.finishSnapshot(p, message)),
       onStreamBroken: (reason) => {
         if (p.activeStreamToken !== owner) return
@@ -166,10 +171,6 @@ export class TransferReceiver {
       end: async () => this.options.installSnapshot(message, null),
       onStreamBroken: () => {},
     }
-  }
-
-  get isReceiving(): boolean {
-    return Boolean(this.partialSnapshot?.activeStreamToken)
   }
 
   /** Returns the time at which the partly received snapshot may expire, or Infinity if there is none. */

@@ -12,6 +12,9 @@ import { type Frame, REJECTED_FRAME, WELCOME_FRAME } from './frames/frame.ts'
 import { decodeRejection, isTransientRejection, type Rejection } from './frames/frame-body.ts'
 import type { Address } from './frames/types.ts'
 
+/** Multiplier of the liveness timeout during a stream. */
+const STREAMING_TIMEOUT_FACTOR = 10
+
 export type LinkOptions = DialOptions & {
   readonly address: Address
   /** An alternative address, which every second dial uses. */
@@ -22,8 +25,11 @@ export type LinkOptions = DialOptions & {
   readonly maxBackoffMs?: number
   /** A connection that is silent for this long is closed. */
   readonly deadAfterSilenceMs: number
-  /** True if a finished write also ends the silence, for a connection whose pings queue behind much data. */
-  readonly countsWritesAsActivity?: boolean
+  /**
+   * Returns true while pings queue behind much data. A finished write then also ends the silence, and the
+   * silence may last longer.
+   */
+  readonly isStreaming?: () => boolean
   /** Sends the first frame. The peer responds with WELCOME or REJECTED. */
   readonly sendHello: (connection: FramedConnection) => void
   readonly sendPing: (connection: FramedConnection) => void
@@ -134,10 +140,12 @@ export class Link {
   checkLiveness(nowMs: number, wasPaused: boolean): void {
     const { connection } = this
     if (connection === null) return
-    const { countsWritesAsActivity, deadAfterSilenceMs, sendPing } = this.options
-    const lastWriteMs = countsWritesAsActivity ? connection.lastWriteFinishedAtMs : Number.NEGATIVE_INFINITY
+    const { deadAfterSilenceMs, sendPing } = this.options
+    const isStreaming = this.options.isStreaming?.() === true
+    const lastWriteMs = isStreaming ? connection.lastWriteFinishedAtMs : Number.NEGATIVE_INFINITY
     const silentMs = nowMs - Math.max(connection.lastReceivedAtMs, lastWriteMs)
-    if (wasPaused || silentMs <= deadAfterSilenceMs) sendPing(connection)
+    if (wasPaused || silentMs <= deadAfterSilenceMs * (isStreaming ? STREAMING_TIMEOUT_FACTOR : 1))
+      sendPing(connection)
     else connection.close(`no data received for ${Math.round(silentMs)} ms`)
   }
 

@@ -5,7 +5,7 @@
 import { encodeJson } from '@skep/wire/json.ts'
 import { type FramedConnection, newTrafficCounters } from './connection.ts'
 import type { FrameWriter } from './frame-writer.ts'
-import { raftMessageType, type WireClock } from './frames/echo.ts'
+import { raftMessageType } from './frames/echo.ts'
 import {
   BATCH_FRAME,
   BATCH_REJECT_FRAME,
@@ -13,7 +13,7 @@ import {
   HELLO_FRAME,
   KEEPALIVE_FRAME,
   PING_FRAME,
-  PONG_FRAME,
+  PROBE_FRAME,
   RAFT_MESSAGE_FRAME,
   STREAM_ACK_FRAME,
   WEBSOCKET_RELAY_FRAME,
@@ -49,15 +49,12 @@ const MAX_QUEUED_BYTES_BY_CHANNEL: Record<Channel, number> = {
 export const BATCH_SEND_QUEUE_LIMIT_BYTES = 8 * 1024 * 1024
 /** Relayed WebSocket messages are dropped while this much is queued, because they are useless when late. */
 const WS_RELAY_SEND_QUEUE_LIMIT_BYTES = 256 * 1024
-/** Multiplier of the bulk channel's liveness timeout, because its responses queue behind chunks. */
-const BULK_LIVENESS_TIMEOUT_FACTOR = 10
 
 export type PeerOptions = Omit<
   LinkOptions,
   'address' | 'maxQueuedBytes' | 'sendHello' | 'sendPing' | 'onUp' | 'onReplyFrame'
 > & {
   readonly frameWriter: FrameWriter
-  readonly wireClock: WireClock
   readonly onChannelUp: (channel: Channel) => void
   readonly onChannelDown: (channel: Channel, reason: string) => void
 }
@@ -70,7 +67,6 @@ export class PeerConnections {
   private readonly links: readonly Link[]
   private faultExpiryTimer: ReturnType<typeof setTimeout> | undefined
   injectedFault: InjectedNetworkFault | null = null
-  rttMs: number | null = null
   maxClusterVersion = 0
   droppedFrames = 0
   rejectedBatches = 0
@@ -149,6 +145,10 @@ export class PeerConnections {
     this.sendDroppableFrame(CONTROL_CHANNEL, KEEPALIVE_FRAME, body)
   }
 
+  sendProbe(channel: Channel, body: Uint8Array): void {
+    this.sendDroppableFrame(channel, PROBE_FRAME, body)
+  }
+
   /**
    * Queues a relay frame on the bulk channel, so that it never delays Raft messages. Returns false if it was
    * dropped.
@@ -198,7 +198,6 @@ export class PeerConnections {
       state,
       detail: describeConnectionState(state, downChannel, this.links[downChannel]?.lastError),
       lastError: this.links.find((l) => l.lastError !== '')?.lastError ?? '',
-      rttMs: this.rttMs,
       maxClusterVersion: this.maxClusterVersion,
       queuedBytes: this.links.reduce((sum, l) => sum + (l.connection?.queuedBytes ?? 0), 0),
       droppedFrames: this.droppedFrames,
@@ -230,15 +229,14 @@ export class PeerConnections {
 
   private createLink(channel: Channel): Link {
     const { peer, options } = this
-    const { frameWriter, deadAfterSilenceMs } = options
+    const { frameWriter } = options
     const isBulk = channel === BULK_CHANNEL
     return new Link({
       ...options,
       ...peer,
       name: frameWriter.localIdentity.name,
       maxQueuedBytes: MAX_QUEUED_BYTES_BY_CHANNEL[channel],
-      deadAfterSilenceMs: deadAfterSilenceMs * (isBulk ? BULK_LIVENESS_TIMEOUT_FACTOR : 1),
-      countsWritesAsActivity: isBulk,
+      isStreaming: () => isBulk && this.outgoingStreams.hasAcceptedStream,
       sendHello: (connection) => {
         const { id: from, ...identity } = frameWriter.localIdentity
         const hello: Hello = {
@@ -256,26 +254,18 @@ export class PeerConnections {
       onUp: () => options.onChannelUp(channel),
       onDown: (reason) => {
         if (isBulk) this.outgoingStreams.onConnectionLost(reason)
-        if (channel === CONTROL_CHANNEL) this.rttMs = null
         options.onChannelDown(channel, reason)
       },
-      onReplyFrame: (frame, connection) => this.handleReplyFrame(channel, frame, connection),
+      onReplyFrame: (frame, connection) => this.handleReplyFrame(frame, connection),
     })
   }
 
-  private handleReplyFrame(channel: Channel, frame: Frame, connection: FramedConnection): void {
+  private handleReplyFrame(frame: Frame, connection: FramedConnection): void {
     // The peer pings when another process connects with this member ID, to check whether this one is alive.
     if (frame.kind === PING_FRAME)
       return void this.options.frameWriter.writePong(connection, this.peer.id, frame.senderTimestampUs)
-    const now = this.options.now()
     this.maxClusterVersion = frame.maxClusterVersion
     if (frame.kind === STREAM_ACK_FRAME) this.outgoingStreams.handleAck(frame)
-    else if (frame.kind === PONG_FRAME && channel === CONTROL_CHANNEL) {
-      const sent = this.options.wireClock.toLocalTimeMs(frame.echoedTimestampUs, now)
-      const first = this.rttMs === null
-      if (Number.isFinite(sent)) this.rttMs = now - sent
-      if (first) this.options.onStateChanged()
-    }
   }
 }
 

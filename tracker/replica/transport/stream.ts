@@ -49,6 +49,7 @@ function createDeferred<T>(): PromiseWithResolvers<T> {
 type OutgoingStreamState = {
   readonly firstNeededChunk: PromiseWithResolvers<number>
   readonly completion: PromiseWithResolvers<void>
+  isAccepted: boolean
   failure: StreamFailed | null
 }
 
@@ -68,6 +69,11 @@ export class OutgoingStreams {
     this.connection = connection
   }
 
+  /** True while a stream is open whose receiver has responded. */
+  get hasAcceptedStream(): boolean {
+    return this.openStreamsById.values().some(({ isAccepted }) => isAccepted)
+  }
+
   open(head: Uint8Array, totalBytes: number): OutgoingStream {
     if (head.length > MAX_STREAM_METADATA_BYTES)
       throw new RangeError(
@@ -77,6 +83,7 @@ export class OutgoingStreams {
     const s: OutgoingStreamState = {
       firstNeededChunk: createDeferred(),
       completion: createDeferred(),
+      isAccepted: false,
       failure: null,
     }
     const connection = this.connection()
@@ -135,6 +142,7 @@ export class OutgoingStreams {
     const ack = decodeStreamAck(frame.body)
     const s = ack === null ? undefined : this.openStreamsById.get(ack.streamId)
     if (ack === null || s === undefined) return
+    s.isAccepted = true
     if (ack.status === STREAM_STATUS_CONTINUE) s.firstNeededChunk.resolve(ack.nextChunkNumber)
     else if (ack.status === STREAM_STATUS_COMPLETE) {
       s.completion.resolve()

@@ -339,11 +339,9 @@ test('falls back to the host name if another replica listens at the observed add
     true,
   ))
 
-test('measures the round-trip time with every keepalive', () =>
+test('learns the cluster version of a member from its response to a ping', () =>
   withMembers([{ keepaliveMs: 5 }, {}], async (a) => {
-    await a!.waitUntil(() => a!.peerStatusOf(2)!.rttMs !== null)
-    assert.ok(a!.peerStatusOf(2)!.rttMs! >= 0)
-    assert.equal(a!.peerStatusOf(2)!.maxClusterVersion, 1)
+    await a!.waitUntil(() => a!.peerStatusOf(2)!.maxClusterVersion === 1)
   }))
 
 function localIdentityOf(id: number) {

@@ -11,6 +11,7 @@ import { clusterIdPrefixWords, type Frame } from './frames/frame.ts'
 import type { Rejection } from './frames/frame-body.ts'
 import {
   type Address,
+  type Channel,
   type ClusterTransport,
   type InjectedNetworkFault,
   type LocalIdentity,
@@ -167,6 +168,10 @@ export class TcpTransport implements ClusterTransport {
     this.connections.get(to)?.sendKeepalive(body)
   }
 
+  sendProbe(to: number, channel: Channel, body: Uint8Array): void {
+    this.connections.get(to)?.sendProbe(channel, body)
+  }
+
   /** Sends a message to another member's front end. Returns false if it was dropped. */
   sendWebSocketRelay(to: number, body: Uint8Array): boolean {
     return this.connections.get(to)?.sendWebSocketRelay(body) ?? false
@@ -251,7 +256,6 @@ export class TcpTransport implements ClusterTransport {
     const connection: PeerConnections = new PeerConnections(peer, {
       ...this.options,
       frameWriter: this.frameWriter,
-      wireClock: this.wireClock,
       // Allow one extra keepalive interval, because the first ping can be sent up to one interval after the
       // last frame.
       deadAfterSilenceMs: keepaliveMs * (maxMissedKeepalives + 1),

@@ -89,6 +89,7 @@ const NON_RAFT_MESSAGE_NAMES = [
   'Rejection',
   'StreamAck',
   'Ping',
+  'Probe',
 ] as const
 /** Number of events kept per member. */
 const RECENT_EVENTS_PER_MEMBER = 60

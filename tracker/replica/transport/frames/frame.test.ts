@@ -8,11 +8,11 @@ import {
   BATCH_FRAME,
   type BaseHeaderFields,
   bodyLengthOrHeaderError,
-  CLOSE_CHANNEL_FRAME,
   clusterIdPrefixWords,
   type Frame,
   HEADER_BYTES,
   MAX_FRAME_BYTES,
+  PROBE_FRAME,
   RAFT_MESSAGE_FRAME,
   type RaftHeaderFields,
   writeHeader,
@@ -191,7 +191,7 @@ test('an oversized, unknown or malformed frame stops decoding', () => {
   })
   const faults: [string, (b: Buffer) => void][] = [
     ['too long', (b) => b.writeUInt32LE(11, 0)],
-    ['unknown kind', (b) => b.writeUInt8(CLOSE_CHANNEL_FRAME + 1, 4)],
+    ['unknown kind', (b) => b.writeUInt8(PROBE_FRAME + 1, 4)],
     ['unknown kind', (b) => b.writeUInt8(0, 4)],
     ['unknown flags', (b) => b.writeUInt8(8, 6)],
     ['not a frame', (b) => b.write('GET / HTTP/1.1')],

@@ -184,8 +184,6 @@ export type PeerStatus = {
   /** Human-readable state, such as `refused: wrong network key`, with advice where possible. */
   readonly detail: string
   readonly lastError: string
-  /** Round-trip time of the control channel, or null if it is not measured yet. */
-  readonly rttMs: number | null
   /** The highest cluster version that the peer supports, or 0 if it has not been heard from. */
   readonly maxClusterVersion: number
   readonly queuedBytes: number
@@ -227,6 +225,8 @@ export interface ClusterTransport extends Transport {
    * dropped.
    */
   sendKeepalive(to: number, body?: Uint8Array): void
+  /** Sends a PROBE frame behind everything that is queued on `channel`. It may be dropped. */
+  sendProbe(to: number, channel: Channel, body: Uint8Array): void
   /**
    * Sends all queued frames, with one write per channel. Without this call they are flushed in a microtask.
    */

@@ -1,0 +1,88 @@
+// Compares voters by their measured links (links/). Raft replaces only a silent leader. The rule here also
+// replaces one that is heard but cannot serve, for example because its links are slow or its disk has stalled.
+
+import { MSG_APP, MSG_HEARTBEAT, MSG_PRE_VOTE } from '@skep/raft/message.ts'
+import { MAX_MEMBER_NUMBER } from '../directory/numbers.ts'
+import type { LinkQuality } from '../links/link-monitor.ts'
+
+/** While no election succeeds, voters are ignored for the first number of election timeouts in the second. */
+const [IGNORE_FOR, IGNORE_PERIOD] = [4, 5]
+
+export type Connectivity = {
+  /** The voters, with one list for each half of a joint configuration. */
+  readonly voterSets: readonly (readonly number[])[]
+  readonly voterIds: readonly number[]
+  readonly linkBetween: (a: number, b: number) => LinkQuality
+  /** Returns a member's `--id`, or a negative number while it drains. */
+  readonly rankOf: (id: number) => number
+}
+
+/** Returns true if voter `id` and the voters to which it has a usable link are a majority. */
+export function reachesMajority(
+  { voterSets, linkBetween }: Connectivity,
+  id: number,
+  isUsable: (link: LinkQuality) => boolean,
+): boolean {
+  const isReached = (other: number): boolean => other === id || isUsable(linkBetween(id, other))
+  return voterSets.every((voters) => 2 * voters.filter(isReached).length > voters.length)
+}
+
+/** Returns a voter's priority as the next leader: by good links, then by few faults on them, then by ID. */
+export function priorityOf({ voterIds, linkBetween, rankOf }: Connectivity, id: number): number {
+  const rank = rankOf(id)
+  if (rank < 0) return Number.MIN_SAFE_INTEGER
+  const links = voterIds.filter((other) => other !== id).map((other) => linkBetween(id, other))
+  // The faults of other links do not count. The members notice a leader's death at different times, and
+  // would then disagree about the order of the candidates.
+  const score = links.reduce(
+    (sum, link) => sum + (link.state === 'good' ? 100 - link.faultAgesMs.length : 0),
+    0,
+  )
+  return score * (MAX_MEMBER_NUMBER + 1) + rank
+}
+
+/**
+ * The rule "cut off": a voter with bad links to a majority is ignored while another has good links to one.
+ * Ignoring a leader is the same as a partition, so the leases end before the election. The rule uses no
+ * earlier fault, and so no history can delay it.
+ *
+ * It needs the other voter, because an election repairs nothing if all links are equally bad.
+ */
+export class IgnoredVoters {
+  /** The voters with bad links to a majority. */
+  cutOffIds: readonly number[] = []
+  private hasAlternative = false
+  private leaderlessSinceMs = Number.POSITIVE_INFINITY
+  private isListening = false
+  private readonly electionTimeoutMs: number
+
+  constructor(electionTimeoutMs: number) {
+    this.electionTimeoutMs = electionTimeoutMs
+  }
+
+  /** `leaderId` is 0 if there is no leader. */
+  update(connectivity: Connectivity, leaderId: number, nowMs: number): void {
+    const { voterIds } = connectivity
+    this.cutOffIds = voterIds.filter(
+      (id) => !reachesMajority(connectivity, id, ({ state }) => state !== 'bad'),
+    )
+    this.hasAlternative =
+      this.cutOffIds.length > 0 &&
+      voterIds.some((id) => reachesMajority(connectivity, id, ({ state }) => state === 'good'))
+    // Of five voters, the only well-connected one may lack entries, so that it cannot win. It can get them
+    // only from a voter that is cut off, so it listens to those from time to time.
+    const isLeaderless = this.hasAlternative && (leaderId === 0 || this.cutOffIds.includes(leaderId))
+    this.leaderlessSinceMs = isLeaderless ? Math.min(this.leaderlessSinceMs, nowMs) : Number.POSITIVE_INFINITY
+    const timeouts = (nowMs - this.leaderlessSinceMs) / this.electionTimeoutMs
+    this.isListening = isLeaderless && timeouts % IGNORE_PERIOD >= IGNORE_FOR
+  }
+
+  has(id: number): boolean {
+    return this.hasAlternative && !this.isListening && this.cutOffIds.includes(id)
+  }
+
+  /** Returns true if a Raft message must be ignored, because it would keep or make `from` the leader. */
+  ignores(type: number, from: number): boolean {
+    return this.has(from) && (type === MSG_APP || type === MSG_HEARTBEAT || type === MSG_PRE_VOTE)
+  }
+}

@@ -1,0 +1,168 @@
+// Probes the links from this member to all others, and collects what the others measure. Every member thus
+// knows every link between voters, without electing anyone to find out.
+
+import { BULK_CHANNEL, CHANNELS, type Channel, CONTROL_CHANNEL } from '../transport/frames/types.ts'
+import { LinkRecord, PROBE_INTERVAL, timeUnitMs } from './link-record.ts'
+import {
+  decodeProbe,
+  encodeProbe,
+  type Handover,
+  LINK_CAUSE_TEXTS,
+  LINK_STATES,
+  type LinkMeasurement,
+  type LinkReport,
+} from './probe.ts'
+
+/**
+ * Sizes of the probes on the bulk channel, which need full packets on Ethernet and with jumbo frames. The
+ * other channels carry small probes, so that a path which loses large packets still passes small requests.
+ */
+const [ETHERNET_PROBE_BYTES, JUMBO_PROBE_BYTES] = [1500, 9216]
+
+/** A link as both of its ends have measured it. The worse result counts. */
+export type LinkQuality = Omit<LinkMeasurement, 'id' | 'cause' | 'rttMs'>
+const NO_HISTORY = { badMs: 0, cleanMs: 0, faultAgesMs: [], transferCount: 0 }
+
+export type LinkMonitorOptions = {
+  readonly memberId: number
+  readonly keepaliveMs: number
+  readonly voterIds: () => readonly number[]
+  readonly otherMemberIds: () => readonly number[]
+  readonly term: () => number
+  /** Returns true while a snapshot between this member and `id` makes progress. */
+  readonly isSnapshotMoving: (id: number) => boolean
+  readonly sendProbe: (to: number, channel: Channel, body: Uint8Array) => void
+  readonly addEvent: (kind: 'link bad' | 'link good', id: number, detail: string) => void
+}
+
+export class LinkMonitor {
+  /** The latest transfer that this member has heard of. */
+  handover: Handover | undefined
+  nextProbeAtMs = Number.NEGATIVE_INFINITY
+  private readonly options: LinkMonitorOptions
+  private readonly records = new Map<number, LinkRecord>()
+  /** The members whose last event was `link bad`. */
+  private readonly reportedBadIds = new Set<number>()
+  private isDiskUnfit = false
+  private isStopping = false
+
+  constructor(options: LinkMonitorOptions) {
+    this.options = options
+  }
+
+  /** Judges each link, and sends the probes that are due. Call it at `nextProbeAtMs`, and in between. */
+  update(nowMs: number, isDiskUnfit: boolean): void {
+    const { keepaliveMs, otherMemberIds, isSnapshotMoving } = this.options
+    const ids = otherMemberIds()
+    this.isDiskUnfit = isDiskUnfit
+    for (const id of this.records.keys()) if (!ids.includes(id)) this.records.delete(id)
+    for (const id of ids) {
+      const record = this.records.getOrInsertComputed(id, () => new LinkRecord(id, keepaliveMs, nowMs))
+      record.update(nowMs, isDiskUnfit, isSnapshotMoving(id))
+      this.addEventOnChange(record.measure(nowMs))
+    }
+    if (nowMs < this.nextProbeAtMs) return
+    this.nextProbeAtMs = nowMs + PROBE_INTERVAL * timeUnitMs(keepaliveMs)
+    this.sendProbes(CHANNELS, nowMs)
+  }
+
+  /** Handles the body of a PROBE frame. */
+  receive(from: number, body: Uint8Array, nowMs: number): void {
+    const record = this.records.get(from)
+    const probe = record && decodeProbe(body)
+    if (!probe) return
+    // An immediate echo lets the other end see a repair up to one interval sooner.
+    if (record.receive(probe, nowMs)) this.sendProbes([probe.channel as Channel], nowMs, [record])
+    const handover = probe.report?.handover
+    if (handover && handover.term > (this.handover?.term ?? 0)) this.announceHandover(handover, nowMs)
+  }
+
+  /**
+   * Tells all members about a transfer. Each passes that on before it sends anything else, so a member knows
+   * the reason when the target's vote request arrives on the same connection.
+   */
+  announceHandover(handover: Handover, nowMs: number): void {
+    this.handover = handover
+    this.sendProbes([CONTROL_CHANNEL], nowMs)
+  }
+
+  /** Tells all members that the coming silence is a clean stop. */
+  announceStop(nowMs: number): void {
+    this.isStopping = true
+    this.sendProbes([CONTROL_CHANNEL], nowMs)
+  }
+
+  /** Returns the record of the link to member `id`, unless that is no member. */
+  recordOf(id: number): LinkRecord | undefined {
+    return this.records.get(id)
+  }
+
+  /** Returns the links that member `id` has measured. Another member reports only those to voters. */
+  measuredBy(id: number, nowMs: number): readonly LinkMeasurement[] {
+    if (id === this.options.memberId) return [...this.records.values()].map((record) => record.measure(nowMs))
+    return this.records.get(id)?.report(nowMs)?.links ?? []
+  }
+
+  /** Returns a function that gives the link between any two voters, as it is now. */
+  snapshot(nowMs: number): (a: number, b: number) => LinkQuality {
+    const rows = new Map<number, readonly LinkMeasurement[]>()
+    const measured = (from: number, to: number) =>
+      rows.getOrInsertComputed(from, () => this.measuredBy(from, nowMs)).find(({ id }) => id === to)
+    return (a, b) => {
+      const [one, other] = [measured(a, b), measured(b, a)]
+      if (one && other) return worseOf(one, other)
+      // A link that nobody reports is bad only if this member cannot hear its ends. Otherwise an end may just
+      // have a newer list of voters.
+      const isUnheard = [a, b].every((id) => measured(this.options.memberId, id)?.state === 'bad')
+      return one ?? other ?? { state: isUnheard ? 'bad' : 'unsteady', ...NO_HISTORY }
+    }
+  }
+
+  private sendProbes(
+    channels: readonly Channel[],
+    nowMs: number,
+    records = [...this.records.values()],
+  ): void {
+    const { memberId, voterIds, term, sendProbe } = this.options
+    const voters = voterIds()
+    const report: LinkReport = {
+      links: this.measuredBy(memberId, nowMs).filter(({ id }) => voters.includes(id)),
+      isDiskUnfit: this.isDiskUnfit,
+      isStopping: this.isStopping,
+      handover: this.handover?.term === term() ? this.handover : undefined,
+    }
+    // Jumbo probes cost bandwidth, so they are sent only while another leader may be needed. Without them, a
+    // path that loses only jumbo frames would look good until it carried a leader's entries.
+    const isAnyLate = voters.some((id) => this.measuredBy(id, nowMs).some(({ state }) => state !== 'good'))
+    const bulkBytes = isAnyLate ? JUMBO_PROBE_BYTES : ETHERNET_PROBE_BYTES
+    for (const record of records)
+      for (const channel of channels) {
+        const probe = { channel, sentAtMs: nowMs, echo: record.echoOn(channel, nowMs) }
+        const body = encodeProbe(
+          channel === CONTROL_CHANNEL ? { ...probe, report } : probe,
+          channel === BULK_CHANNEL ? bulkBytes : 0,
+        )
+        sendProbe(record.id, channel, body)
+      }
+  }
+
+  private addEventOnChange({ id, state, cause }: LinkMeasurement): void {
+    const { addEvent } = this.options
+    if (state === 'good' && this.reportedBadIds.delete(id)) addEvent('link good', id, '')
+    if (state !== 'bad' || cause === '' || this.reportedBadIds.has(id)) return
+    this.reportedBadIds.add(id)
+    addEvent('link bad', id, LINK_CAUSE_TEXTS[cause])
+  }
+}
+
+function worseOf(a: LinkQuality, b: LinkQuality): LinkQuality {
+  // An end that has restarted has forgotten the earlier faults.
+  const [longer, shorter] = a.faultAgesMs.length > b.faultAgesMs.length ? [a, b] : [b, a]
+  return {
+    state: LINK_STATES.indexOf(a.state) > LINK_STATES.indexOf(b.state) ? a.state : b.state,
+    badMs: Math.max(a.badMs, b.badMs),
+    cleanMs: Math.min(a.cleanMs, b.cleanMs),
+    faultAgesMs: longer.faultAgesMs.map((ms, i) => Math.min(ms, shorter.faultAgesMs[i] ?? ms)),
+    transferCount: a.transferCount + b.transferCount,
+  }
+}

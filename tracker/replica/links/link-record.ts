@@ -1,0 +1,182 @@
+// What a member knows about its link to one other member. These records are the only memory of failures that
+// the choice of a leader has (leadership/testdata/rules.txt has examples).
+//
+// Each probe echoes the other end's latest one on the same channel, so the age of an echo covers both
+// directions, and both ends reach the same result. A link is *late* while any echo is too old. A *spell* of
+// lateness lasts until the link has been on time for a while, so that a lossy link has one long spell.
+
+import { BULK_CHANNEL, CHANNELS, CONTROL_CHANNEL } from '../transport/frames/types.ts'
+import type { LinkCause, LinkMeasurement, LinkReport, Probe } from './probe.ts'
+
+/**
+ * The longest acceptable round trip, in keepalive intervals. A follower's lease takes two round trips, and
+ * has gaps if they are longer than about 0.5.
+ */
+const MAX_ROUND_TRIP = 0.4
+// Durations in the unit that `timeUnitMs` returns.
+export const PROBE_INTERVAL = 0.5
+const SPELL_ENDS_AFTER = 1
+/** A shorter spell delays no request noticeably, and leaves no trace. */
+const FAULT_AFTER = 1
+/** A link is bad once a spell has lasted this long, and good once it has been on time for this long. */
+export const SETTLED_AFTER = 2
+
+const FAULT_MEMORY_MS = 3_600_000
+const MAX_REMEMBERED_FAULTS = 3
+
+/** Returns the unit of the durations above. A keepalive below 1 s does not make probes more frequent. */
+export function timeUnitMs(keepaliveMs: number): number {
+  return Math.max(1000, keepaliveMs)
+}
+
+type ChannelRecord = {
+  /** The other end's latest probe, which the next one of this member echoes. */
+  received: { readonly sentAtMs: number; readonly atMs: number } | null
+  /** The last local time from which a probe is known to have made the round trip. */
+  confirmedAtMs: number
+  rttMs: number
+}
+
+export class LinkRecord {
+  readonly id: number
+  private readonly maxRttMs: number
+  private readonly unitMs: number
+  private channels = CHANNELS.map(newChannelRecord)
+  private lastReport: LinkReport | null = null
+  private lateAtMs: number
+  private cause: LinkCause = 'silent'
+  private lastSeenCause = { cause: '' as LinkCause, sinceMs: 0 }
+  /** `fault` says whether the spell has added a fault, or is `excused` from that. */
+  private spell: { readonly sinceMs: number; fault: 'not yet' | 'added' | 'excused' } | null
+  /** The end of each recent fault, newest first. */
+  private faultsAtMs: number[] = []
+  private transfersAtMs: number[] = []
+  private cleanStopAtMs = Number.NEGATIVE_INFINITY
+
+  constructor(id: number, keepaliveMs: number, nowMs: number) {
+    this.id = id
+    this.maxRttMs = MAX_ROUND_TRIP * keepaliveMs
+    this.unitMs = timeUnitMs(keepaliveMs)
+    this.lateAtMs = nowMs
+    // Members start at different times, so a link that has never worked has not failed.
+    this.spell = { sinceMs: nowMs, fault: 'excused' }
+  }
+
+  /** Returns the echo for the next probe on a channel. */
+  echoOn(channel: number, nowMs: number): Probe['echo'] {
+    const { received } = this.channels[channel]!
+    return received ? [received.sentAtMs, nowMs - received.atMs] : undefined
+  }
+
+  /** Records a probe from the other end. Returns true if it ends a silence of its channel. */
+  receive({ channel, sentAtMs, echo, report }: Probe, nowMs: number): boolean {
+    const record = this.channels[channel]!
+    const endsSilence = nowMs - (record.received?.atMs ?? -Infinity) > this.maxEchoAgeMs
+    record.received = { sentAtMs, atMs: nowMs }
+    if (report) this.lastReport = report
+    // An echo from the future is one of an earlier process, whose clock had another origin.
+    if (echo && echo[0] <= nowMs) {
+      const [echoedMs, heldMs] = echo
+      record.rttMs = Math.max(0, nowMs - echoedMs - heldMs)
+      // The other end holds an echo for longer than an interval only if this member's probes do not arrive.
+      record.confirmedAtMs = echoedMs + Math.min(heldMs, PROBE_INTERVAL * this.unitMs)
+    }
+    return endsSilence
+  }
+
+  /** Returns the other end's latest report, or null if it may be outdated. */
+  report(nowMs: number): LinkReport | null {
+    const isFresh = nowMs - this.channels[CONTROL_CHANNEL]!.confirmedAtMs < SETTLED_AFTER * this.unitMs
+    return isFresh ? this.lastReport : null
+  }
+
+  /**
+   * Judges the link. Call it several times per second. While `isSnapshotMoving`, the bulk channel does not
+   * count, because its probes wait behind the snapshot.
+   */
+  update(nowMs: number, isOwnDiskUnfit: boolean, isSnapshotMoving: boolean): void {
+    const cause =
+      this.networkCause(nowMs, isSnapshotMoving) ||
+      (isOwnDiskUnfit || this.lastReport?.isDiskUnfit ? 'disk' : '')
+    if (cause !== this.lastSeenCause.cause) this.lastSeenCause = { cause, sinceMs: nowMs }
+    if (cause !== '') {
+      // The connections to a member that stops or returns change one by one, which is not a stuck connection.
+      if (this.spell === null || nowMs - this.lastSeenCause.sinceMs >= FAULT_AFTER * this.unitMs)
+        this.cause = cause
+      this.recordLateness(nowMs, false)
+    } else if (nowMs - this.lateAtMs >= SPELL_ENDS_AFTER * this.unitMs) this.spell = null
+    for (const times of [this.faultsAtMs, this.transfersAtMs])
+      if (nowMs - (times.at(-1) ?? nowMs) > FAULT_MEMORY_MS) times.pop()
+  }
+
+  /** Records a fault that the probes may not show, such as a failed transfer. A spell adds at most one. */
+  recordFault(nowMs: number): void {
+    this.recordLateness(nowMs, true)
+  }
+
+  /** Records that this member has given up the leadership because of this link. */
+  recordTransfer(nowMs: number): void {
+    this.transfersAtMs = [nowMs, ...this.transfersAtMs].slice(0, MAX_REMEMBERED_FAULTS)
+  }
+
+  /** Records that the other end has restarted, which is a fault however brief it was. */
+  recordRestart(nowMs: number): void {
+    this.recordFault(nowMs)
+    this.channels = CHANNELS.map(newChannelRecord)
+    this.lastReport = null
+  }
+
+  measure(nowMs: number): LinkMeasurement {
+    const settledMs = SETTLED_AFTER * this.unitMs
+    const cleanMs = Math.max(0, Math.floor(nowMs - this.lateAtMs))
+    const badMs = Math.floor(this.lateAtMs - (this.spell?.sinceMs ?? Infinity) - settledMs)
+    const state = badMs >= 0 ? 'bad' : this.spell === null && cleanMs >= settledMs ? 'good' : 'unsteady'
+    return {
+      id: this.id,
+      state,
+      cause: state === 'good' ? '' : this.cause,
+      rttMs: this.isSilent(nowMs) ? null : Math.round(1000 * this.channels[CONTROL_CHANNEL]!.rttMs) / 1000,
+      badMs: Math.max(0, badMs),
+      cleanMs,
+      faultAgesMs: this.faultsAtMs.map((atMs) => Math.max(0, Math.floor(nowMs - atMs))),
+      transferCount: this.transfersAtMs.length,
+    }
+  }
+
+  private get maxEchoAgeMs(): number {
+    return (PROBE_INTERVAL + MAX_ROUND_TRIP) * this.unitMs
+  }
+
+  /** Returns true if no echo on the control channel has been new for as long as a round trip has taken. */
+  private isSilent(nowMs: number): boolean {
+    const { confirmedAtMs, rttMs } = this.channels[CONTROL_CHANNEL]!
+    return nowMs - confirmedAtMs - rttMs > this.maxEchoAgeMs
+  }
+
+  private networkCause(nowMs: number, isSnapshotMoving: boolean): LinkCause {
+    const judged = CHANNELS.filter((channel) => channel !== BULK_CHANNEL || !isSnapshotMoving)
+    const late = judged.filter((channel) => {
+      const { confirmedAtMs, rttMs } = this.channels[channel]!
+      return nowMs - confirmedAtMs > this.maxEchoAgeMs || rttMs > this.maxRttMs
+    })
+    if (late.length === 0) return ''
+    if (late.length === judged.length) return this.isSilent(nowMs) ? 'silent' : 'slow'
+    return late.includes(BULK_CHANNEL) && !late.includes(CONTROL_CHANNEL) ? 'large packets' : 'connection'
+  }
+
+  private recordLateness(nowMs: number, isFault: boolean): void {
+    this.lateAtMs = nowMs
+    const spell = (this.spell ??= { sinceMs: nowMs, fault: 'not yet' })
+    if (spell.fault === 'added') this.faultsAtMs[0] = nowMs
+    if (spell.fault !== 'not yet' || !(isFault || nowMs - spell.sinceMs >= FAULT_AFTER * this.unitMs)) return
+    // One clean stop is an upgrade. More of them are a restart loop, which would cause two elections each time.
+    const isStop = this.lastReport?.isStopping === true
+    spell.fault = isStop && nowMs - this.cleanStopAtMs > FAULT_MEMORY_MS ? 'excused' : 'added'
+    if (isStop) this.cleanStopAtMs = nowMs
+    if (spell.fault === 'added') this.faultsAtMs = [nowMs, ...this.faultsAtMs].slice(0, MAX_REMEMBERED_FAULTS)
+  }
+}
+
+function newChannelRecord(): ChannelRecord {
+  return { received: null, confirmedAtMs: Number.NEGATIVE_INFINITY, rttMs: 0 }
+}

@@ -1,0 +1,79 @@
+// The body of a PROBE frame, which every member sends to every other on each of its three connections. A
+// probe may be lost, so safety must not depend on it.
+
+import { count, encodeJson, flag, integer, type Parsed, text, tryDecodeJson } from '@skep/wire/json.ts'
+import * as v from 'valibot'
+import { memberId } from '../transport/frames/frame-body.ts'
+import { CHANNELS } from '../transport/frames/types.ts'
+
+/** From best to worst. See link-record.ts. */
+export const LINK_STATES = ['good', 'unsteady', 'bad'] as const
+
+/** Why the probes of a link are late. */
+export const LINK_CAUSE_TEXTS = {
+  silent: 'no probe returns',
+  slow: 'the round trip is too slow',
+  connection: 'one of the connections is stuck',
+  'large packets': 'large packets are lost',
+  disk: 'the disk at one end has stalled or failed',
+}
+export type LinkCause = keyof typeof LINK_CAUSE_TEXTS | ''
+
+const linkSchema = v.object({
+  /** The member at the other end. */
+  id: memberId,
+  state: v.picklist(LINK_STATES),
+  cause: v.picklist(['', ...Object.keys(LINK_CAUSE_TEXTS)] as LinkCause[]),
+  /** The round-trip time, or null if no probe returns. */
+  rttMs: v.nullable(v.number()),
+  /** How long the state has been `bad`. */
+  badMs: count,
+  /** The time since a probe was last late. */
+  cleanMs: count,
+  /** The time since the end of each recent fault, newest first. */
+  faultAgesMs: v.array(count),
+  /** The number of recent leadership transfers that this end has made because of the link. */
+  transferCount: count,
+})
+/** What one end has measured of a link. */
+export type LinkMeasurement = Parsed<typeof linkSchema>
+
+const handoverSchema = v.object({ term: count, targetId: memberId, reason: text, isRequested: flag })
+/** A leadership transfer for which the leader of `term` has sent TimeoutNow. */
+export type Handover = Parsed<typeof handoverSchema>
+
+const reportSchema = v.object({
+  /** The sender's links to the voters. */
+  links: v.array(linkSchema),
+  /** True if the sender's disk has failed, or has stalled while a majority has faster ones. */
+  isDiskUnfit: flag,
+  isStopping: flag,
+  /** The transfer of the sender's current term, if there is one. */
+  handover: v.optional(handoverSchema),
+})
+export type LinkReport = Parsed<typeof reportSchema>
+
+const probeSchema = v.object({
+  channel: integer(0, CHANNELS.length - 1),
+  /** On the sender's clock. The recipient only echoes it. */
+  sentAtMs: v.number(),
+  /** The `sentAtMs` of the recipient's latest probe on this channel, and the time since that arrived. */
+  echo: v.optional(v.tuple([v.number(), v.number()])),
+  /** Only on the control channel. */
+  report: v.optional(reportSchema),
+})
+export type Probe = Parsed<typeof probeSchema>
+
+/** Returns a probe as JSON, padded with spaces to at least `minBytes`. */
+export function encodeProbe(probe: Probe, minBytes: number): Uint8Array {
+  const json = encodeJson(probe)
+  if (json.length >= minBytes) return json
+  const padded = new Uint8Array(minBytes).fill(0x20)
+  padded.set(json)
+  return padded
+}
+
+/** Returns null if the probe is malformed. */
+export function decodeProbe(body: Uint8Array): Probe | null {
+  return tryDecodeJson(probeSchema, body)
+}

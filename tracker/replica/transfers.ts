@@ -1,0 +1,250 @@
+// The one owner of leadership transfers. It runs those that a caller requests and those that
+// leadership/transfer-rules.ts decides, and collects the facts for those rules.
+
+import type { Status } from '@skep/raft'
+import { LeadershipTransfer } from './leadership/transfer.ts'
+import {
+  isDue,
+  type LeaderView,
+  planTransfer,
+  successorsOf,
+  type TransferPlan,
+  type TransferRule,
+} from './leadership/transfer-rules.ts'
+import { timeUnitMs } from './links/link-record.ts'
+import type { Member } from './member.ts'
+import { encodeTimeoutNow } from './ready-loop/raft-message.ts'
+
+/** Maximum number of entries by which an automatically chosen next leader may be behind. */
+const MAX_NEXT_LEADER_LAG_ENTRIES = 10_000
+/** A new leader ignores `--prefer-highest` for this many keepalive intervals. */
+const MIN_TENURE_KEEPALIVES = 10
+/**
+ * How long a leader with a failed disk waits before it transfers leadership, so that its last appends arrive
+ * first. TimeoutNow uses another connection, and a target that lacks an entry cannot win the election.
+ */
+const FAILED_DISK_DELAY_MS = 20
+
+/** Why a caller requests a transfer. */
+export type TransferCause = 'request' | 'drain' | 'stop' | 'removal'
+
+const REASONS: Record<TransferRule | TransferCause, (follower: string) => string> = {
+  request: () => 'requested by an administrator',
+  drain: () => 'the leader drains',
+  stop: () => 'the leader stops',
+  removal: () => 'the leader is leaving the voters',
+  'failed disk': () => 'the leader cannot write to its disk',
+  'slow disk': () => "the leader's disk is slow",
+  'lease released': () => 'an earlier transfer has failed',
+  'bad link': (follower) => `the leader's link to ${follower} is bad`,
+  'unsteady link': (follower) => `the leader's link to ${follower} keeps failing`,
+  'highest ID': () => 'a voter with a higher ID is ready to lead',
+}
+
+export class LeadershipTransfers<T> {
+  private readonly member: Member<T>
+  private activeTransfer: {
+    readonly transfer: LeadershipTransfer
+    readonly onFinished: (error: string) => void
+  } | null = null
+  /** The last transfer that has begun, until the next leader is known. */
+  private unconfirmed: { targetId: number; reason: string; isRequested: boolean } | null = null
+  private timeoutNowSentAtMs = 0
+  private electedAtMs = 0
+  /** A leader that was chosen on request ignores `--prefer-highest` until the members change. */
+  isPinned = false
+  private diskSlowSinceMs = Number.POSITIVE_INFINITY
+  /** The detail of this term's last `transfer delayed` event, which is not repeated. */
+  private lastDelayText = ''
+  /** True if TimeoutNow was sent in this term, so that another member may be elected before any timeout. */
+  timeoutNowSent = false
+
+  constructor(member: Member<T>) {
+    this.member = member
+  }
+
+  get inProgress(): boolean {
+    return this.activeTransfer !== null
+  }
+
+  /** Call it when the leader changes. */
+  onLeaderKnown({ leader, term }: Status, nowMs: number): void {
+    const { options, links } = this.member
+    const { unconfirmed } = this
+    // A target that cannot win would otherwise be tried again and again.
+    if (unconfirmed && leader !== unconfirmed.targetId)
+      links.recordOf(unconfirmed.targetId)?.recordFault(nowMs)
+    this.unconfirmed = null
+    if (leader !== options.memberId) return
+    const { handover } = links
+    // The election of a transfer may have been repeated once.
+    this.isPinned =
+      handover?.isRequested === true && handover.targetId === leader && term <= handover.term + 2
+    this.electedAtMs = nowMs
+    this.diskSlowSinceMs = Number.POSITIVE_INFINITY
+    this.lastDelayText = ''
+  }
+
+  /** Gives up the lease and tells all members the reason. Call it before TimeoutNow is sent. */
+  beforeTimeoutNow(nowMs: number): void {
+    const { links, term } = this.member
+    this.timeoutNowSent = true
+    this.member.releaseLease()
+    if (this.unconfirmed) links.announceHandover({ term, ...this.unconfirmed }, nowMs)
+  }
+
+  /**
+   * Transfers leadership to `to`, or to the best candidate if `to` is 0. Resolves with '' on success,
+   * otherwise with the error.
+   */
+  transfer(to: number, cause: TransferCause, nowMs: number): Promise<string> {
+    const { replica, diskHealth, options } = this.member
+    if (!replica.isLeader) return Promise.resolve('this member is not the leader')
+    if (this.activeTransfer !== null) return Promise.resolve('a leadership transfer is already in progress')
+    const target = to === 0 ? this.pickNextLeaderId(nowMs) : to
+    if (target === 0) return Promise.resolve('no other voter is reachable and up to date')
+    if (target === options.memberId) return Promise.resolve('')
+    if (!diskHealth.canWriteToDisk(target, nowMs))
+      return Promise.resolve(`member ${target} cannot write to its disk`)
+    return this.begin(target, REASONS[cause](''), cause === 'request', nowMs)
+  }
+
+  /** Returns the best member among the `wanted` ones to take over leadership, or 0 if none is available. */
+  pickNextLeaderId(nowMs: number, wanted = (_id: number) => true): number {
+    return successorsOf(this.observe(nowMs)).find(({ id }) => wanted(id))?.id ?? 0
+  }
+
+  /** Starts the transfer that the rules call for, if any. Call it periodically, also during a write. */
+  applyRules(nowMs: number): void {
+    const { replica, raftStatus, links } = this.member
+    if (raftStatus.role !== 'leader') return
+    if (replica.isSoleVoter) {
+      // The target of an earlier transfer is no longer a voter and cannot campaign, so a lease is safe again.
+      this.timeoutNowSent = false
+      return
+    }
+    const plan = planTransfer(this.observe(nowMs))
+    if (plan === null) return
+    const reason = REASONS[plan.rule](this.member.options.nameOf?.(plan.followerId ?? 0) ?? 'a follower')
+    if (!isDue(plan)) this.addDelayEvent(plan, reason, nowMs)
+    else if (plan.rule === 'failed disk' || plan.rule === 'slow disk')
+      this.leaveDisk(plan.targetId, reason, nowMs)
+    else if (replica.isLeader && !this.inProgress)
+      void this.begin(plan.targetId, reason, false, nowMs).then((error) => {
+        if (error === '') links.recordOf(plan.followerId ?? 0)?.recordTransfer(nowMs)
+      })
+  }
+
+  /** Advances the transfer in progress. `status` is the core's current status. */
+  advance(status: Status, nowMs: number): void {
+    if (this.activeTransfer === null) return
+    const { replica, outgoingMessages, events, options, batcher, links } = this.member
+    const { transfer, onFinished } = this.activeTransfer
+    batcher.isPausedForTransfer = nowMs >= transfer.startAtMs
+    const step = transfer.nextStep({
+      nowMs,
+      isLeader: status.role === 'leader',
+      term: status.term,
+      appliedIndex: replica.appliedIndex,
+      lastIndex: status.lastIndex,
+      transferee: status.transferee,
+      progress: replica.progress(),
+    })
+    if (step.kind === 'move') {
+      replica.transferLeadership(step.targetId)
+      this.timeoutNowSentAtMs = nowMs
+    } else if (step.kind === 'wait') {
+      // Resend TimeoutNow, because it may be lost and Raft sends it only once.
+      if (!this.timeoutNowSent || nowMs < this.timeoutNowSentAtMs + options.keepaliveMs / 10) return
+      this.timeoutNowSentAtMs = nowMs
+      outgoingMessages.resendTimeoutNow()
+    } else {
+      this.activeTransfer = null
+      batcher.isPausedForTransfer = false
+      if (step.kind === 'failed') {
+        events.add(nowMs, 'transfer failed', status.term, transfer.targetId, step.reason)
+        links.recordOf(transfer.targetId)?.recordFault(nowMs)
+        this.unconfirmed = null
+      }
+      onFinished(step.kind === 'failed' ? step.reason : '')
+    }
+  }
+
+  private begin(targetId: number, reason: string, isRequested: boolean, nowMs: number): Promise<string> {
+    const { events, candidacy, diskStallHandler, peers, options, term } = this.member
+    const { timeoutMs } = candidacy.electionTimer
+    // Changes wait while the target catches up, which takes a few round trips and writes.
+    const writeMs = diskStallHandler.writeTimer.writeTimeMs(nowMs)
+    const pauseMs = Math.min(timeoutMs, timeUnitMs(options.keepaliveMs) + 3 * writeMs)
+    // A restarted member ignores TimeoutNow for one election timeout (leadership/candidacy.ts).
+    const startAtMs = Math.max(nowMs, (peers.restartedAtMs.get(targetId) ?? -Infinity) + timeoutMs)
+    const transfer = new LeadershipTransfer(targetId, term, startAtMs, startAtMs + pauseMs)
+    this.member.batcher.isPausedForTransfer = nowMs >= startAtMs
+    this.unconfirmed = { targetId, reason, isRequested }
+    events.add(nowMs, 'transfer', term, targetId, reason)
+    if (startAtMs > nowMs) {
+      const text = `the target has just restarted, and may campaign in ${Math.ceil(startAtMs - nowMs)} ms`
+      events.add(nowMs, 'transfer delayed', term, targetId, text)
+    }
+    return new Promise((onFinished) => {
+      this.activeTransfer = { transfer, onFinished }
+    })
+  }
+
+  /** Sends TimeoutNow without the Raft core, which waits for the disk. Each call sends it again. */
+  private leaveDisk(targetId: number, reason: string, nowMs: number): void {
+    const { options, events, links, outgoingMessages, diskStallHandler, otherMemberIds, term } = this.member
+    if (nowMs < (diskStallHandler.failingSinceMs ?? -Infinity) + FAILED_DISK_DELAY_MS) return
+    if (!this.timeoutNowSent) events.add(nowMs, 'transfer', term, targetId, reason)
+    // Without a fault on record, `--prefer-highest` would bring the leadership back whenever the disk is fast.
+    for (const id of otherMemberIds) links.recordOf(id)?.recordFault(nowMs)
+    this.unconfirmed = { targetId, reason, isRequested: false }
+    outgoingMessages.send(targetId, encodeTimeoutNow(targetId, options.memberId, term), nowMs)
+  }
+
+  private addDelayEvent({ targetId, wait }: TransferPlan, reason: string, nowMs: number): void {
+    const text = `${reason}, but after recent faults that must last for ${wait!.requiredMs / 1000} s`
+    if (text !== this.lastDelayText)
+      this.member.events.add(nowMs, 'transfer delayed', this.member.term, targetId, text)
+    this.lastDelayText = text
+  }
+
+  private observe(nowMs: number): LeaderView {
+    const { options, replica, peers, diskHealth, diskStallHandler } = this.member
+    const { writeTimer, isDiskFailing, lacksWritableMajority } = diskStallHandler
+    const fasterIds = diskStallHandler.fasterMajority(nowMs)
+    const disk = isDiskFailing && !lacksWritableMajority ? 'failed' : writeTimer.speed(nowMs)
+    this.diskSlowSinceMs = disk === 'fast' ? Number.POSITIVE_INFINITY : Math.min(this.diskSlowSinceMs, nowMs)
+    const voters = replica.progress().filter(({ id, isLearner }) => id !== options.memberId && !isLearner)
+    return {
+      ...this.member.connectivity(nowMs),
+      leaderId: options.memberId,
+      others: voters.map(({ id, match, recentActive }) => {
+        const silentMs = nowMs - (peers.respondedAtMs.get(id) ?? -Infinity)
+        const isSimilar = writeTimer.isMatchedBy(peers.contactOf(id)?.writeTimeMs ?? 0)
+        return {
+          id,
+          // Raft's quorum check marks every member as inactive until its next response arrives.
+          isAvailable:
+            (recentActive || silentMs < options.keepaliveMs / 2) &&
+            match + MAX_NEXT_LEADER_LAG_ENTRIES >= replica.status.lastIndex &&
+            diskHealth.canWriteToDisk(id, nowMs),
+          disk:
+            fasterIds.includes(id) && match >= replica.appliedIndex
+              ? 'faster'
+              : isSimilar
+                ? 'similar'
+                : 'slower',
+          isReceivingSnapshot: options.snapshotTransport?.isMoving(id) === true,
+        }
+      }),
+      disk,
+      diskSlowMs: Math.max(0, nowMs - this.diskSlowSinceMs),
+      hasReleasedLease: this.timeoutNowSent,
+      prefersHighest:
+        options.preferHighest === true &&
+        !this.isPinned &&
+        nowMs >= this.electedAtMs + MIN_TENURE_KEEPALIVES * options.keepaliveMs,
+    }
+  }
+}
