@@ -31,7 +31,8 @@ export function createShardController(
     memberAddresses: () => members().map(({ address }) => address),
     memberStates: () =>
       memberStatusesOf(components, components.log.writeFailure?.message ?? '', monotonicMs()).map(
-        ({ name, address, isVoter, reachable, serving, diskFailing, fault, draining }) => ({
+        ({ id, name, address, isVoter, reachable, serving, diskFailing, fault, draining, links }) => ({
+          id,
           name,
           address,
           voter: isVoter,
@@ -40,6 +41,7 @@ export function createShardController(
           diskFailing,
           fault,
           draining,
+          links,
         }),
       ),
     propose: async (entry) =>

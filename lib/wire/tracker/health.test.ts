@@ -102,6 +102,71 @@ test('a shard that is behind on the configuration is not healthy', () => {
   assert.equal(summaryOf(shard('U', 512), cutOff), 'outage 512 unreachable config_behind')
 })
 
+/**
+ * Returns a shard whose replicas measure these links. A row is one replica's view, and is '' if it has sent
+ * no report. Links by letter: good, unsteady, and the bad ones: silent, slow, connection, MTU, disk.
+ */
+function linkedShard(letters: string, rows: readonly string[], slots = 1024, id = 0): ShardState {
+  const causes: Record<string, string> = {
+    x: 'silent',
+    s: 'slow',
+    c: 'connection',
+    m: 'large packets',
+    d: 'disk',
+  }
+  const linkOf = (letter: string) =>
+    letter in causes
+      ? { state: 'bad', cause: causes[letter]! }
+      : { state: letter === 'g' ? 'good' : 'unsteady' }
+  const replicas = shard(letters).replicas!.map((replica, i) => ({
+    ...replica,
+    id: `${i + 1}`,
+    links: [...rows[i]!].flatMap((letter, j) => (i === j ? [] : { id: `${j + 1}`, ...linkOf(letter) })),
+  }))
+  return { id, slots, replicas }
+}
+
+for (const [name, letters, rows, expected] of [
+  ['all links are good or unsteady', 'UUP', ['-ug', 'u-g', 'gg-'], []],
+  ['two followers cannot reach each other', 'UUP', ['-xg', 'x-g', 'gg-'], ['r0 and r1 is down']],
+  ['this follower cannot reach the other', 'UdP', ['-xg', '', 'gg-'], ['r0 and r1 is down']],
+  ['only one end has noticed', 'UUP', ['-ug', 'c-g', 'gg-'], ['r0 and r1 has a stuck connection']],
+  ['the ends disagree on the cause', 'UUP', ['-mg', 's-g', 'gg-'], ['r0 and r1 is slow']],
+  ['a replica has no lease behind it', 'UwP', ['-gg', 'g-s', 'gs-'], ['r1 and r2 is slow']],
+  [
+    'a replica sends, but receives nothing',
+    'UwP',
+    ['-xg', 'x-x', 'gx-'],
+    ['r0 and r1 is down', 'r1 and r2 is down'],
+  ],
+  ['there is no leader', 'ww', ['-m', ''], ['r0 and r1 loses large packets; check the MTU']],
+  ['a replica is down', 'UdP', ['-xg', '', 'gx-'], []],
+  ['a replica has just frozen', 'UUP', ['-xg', 'g-g', 'gx-'], []],
+  ['a replica has just started', 'UwP', ['-ug', 'u-u', 'gx-'], []],
+  ['this replica is cut off', 'wdd', ['-xx', '', ''], []],
+  ['a disk fails', 'UfP', ['-dg', 'd-d', 'gs-'], []],
+] as const)
+  test(`names ${expected.length} bad link(s) when ${name}`, () => {
+    const lines = describeHealth(healthOf([linkedShard(letters, rows)]))
+    assert.deepEqual(
+      lines.flatMap((line) => /^the link between (.*)/.exec(line)?.[1] ?? []),
+      expected,
+    )
+  })
+
+test('a bad link between followers degrades the health of a shard, but fails no requests', () => {
+  assert.deepEqual(
+    describeHealth(healthOf([shard('U', 512), linkedShard('UUP', ['-sg', 's-g', 'gg-'], 512, 1)])),
+    ['degraded, but all torrents are served', 'shard 1: the link between r0 and r1 is slow'],
+  )
+})
+
+test('does not take the links to a lost replica for those of its replacement', () => {
+  const { replicas } = linkedShard('UdPL', ['-xgg', '', 'gx-', 'gxg'])
+  const renamed = replicas!.with(3, { ...replicas![3], name: 'r1' })
+  assert.equal(summaryOf({ slots: 1024, replicas: renamed }), 'degraded 0 replica_down not_fault_tolerant')
+})
+
 test('missing knowledge is not healthy', () => {
   assert.equal(summaryOf(), 'unknown 0')
   assert.equal(summaryOf(shard('UUU', 512)), 'outage 512')

@@ -5,6 +5,7 @@
 // when no replica responds. Any replica collects that input, because shard 0 is down in the worst outages.
 
 import { formatNumber } from '../format.ts'
+import { LINK_CAUSES, type LinkCause, type LinkEnd, linkFrom, linksBetween } from './links.ts'
 
 export const SLOT_COUNT = 1024
 
@@ -12,7 +13,8 @@ export const SLOT_COUNT = 1024
 export type ReplicaState = Partial<
   Record<'name' | 'address' | 'fault', string> &
     Record<'voter' | 'reachable' | 'serving' | 'draining' | 'diskFailing' | 'isLeader', boolean>
->
+> &
+  LinkEnd
 
 /** The fields of `Shard` that matter for health. */
 export type ShardState = {
@@ -53,6 +55,8 @@ type Problem = {
   readonly shard: number
   /** The names of the affected replicas, or their addresses if no replica of the shard responds. */
   readonly replicas: readonly string[]
+  /** The cause of a `bad_link`, whose ends are the two replicas. */
+  readonly cause?: LinkCause
 }
 
 /** These causes of an outage explain its symptoms, which are then not listed. */
@@ -68,6 +72,7 @@ export const HEALTH_MESSAGES = {
   unknown: 'unknown: the state of the replicas cannot be read',
   slots: (n: string, all: string) => `outage: ${n} of ${all} slots are unavailable`,
   shard: 'shard',
+  linkCauses: LINK_CAUSES,
   problems: {
     unreachable: (names: string) => `no replica responds (${names})`,
     no_quorum: (names: string) => `no quorum without ${names}`,
@@ -78,6 +83,7 @@ export const HEALTH_MESSAGES = {
     all_draining: () => 'every replica that serves is draining, so a load balancer has none left',
     disk_failing: (names: string) => `the disk is full or failing on ${names}`,
     not_fault_tolerant: () => 'one more failure loses the quorum',
+    bad_link: (one: string, other: string, cause: string) => `the link between ${one} and ${other} ${cause}`,
     config_behind: () => 'the latest configuration is not in effect yet',
     ...FAULT_MESSAGES,
   },
@@ -92,7 +98,7 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
     // Only a removed shard has neither slots nor replicas.
     if (slots + replicas.length === 0) continue
     const add = (kind: Problem['kind'], affected: readonly ReplicaState[] = []) =>
-      problems.push({ kind, shard: id, replicas: affected.map(({ name, address = '' }) => name || address) })
+      problems.push({ kind, shard: id, replicas: affected.map(nameOf) })
     const down = replicas.filter(({ serving }) => !serving)
     const failing = replicas.filter(({ diskFailing }) => diskFailing)
     const draining = replicas.filter((replica) => replica.serving && replica.draining)
@@ -123,6 +129,10 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
       const affected = replicas.filter(({ reachable, fault }) => reachable && fault === kind)
       if (affected.length > 0) add(kind, affected)
     }
+    // A replica that is down and a disk that fails are problems of their own, and not of the network.
+    for (const { ends, state, cause } of linksBetween(replicas))
+      if (state === 'bad' && cause && cause !== 'disk' && ends.every((end) => isRunning(end, replicas)))
+        problems.push({ kind: 'bad_link', shard: id, replicas: ends.map(nameOf), cause })
     // A shard that is cut off may still serve clients by its old configuration.
     if (configBehind) add('config_behind')
   }
@@ -166,9 +176,31 @@ export function describeHealth(
     isSharded && state === 'outage'
       ? messages.slots(format(unavailableSlots), format(SLOT_COUNT))
       : messages[failsRequests ? 'failing' : state],
-    ...problems.map(
-      ({ kind, shard, replicas }) =>
-        `${isSharded ? `${messages.shard} ${shard}: ` : ''}${messages.problems[kind](replicas.join(', '))}`,
-    ),
+    ...problems.map(({ kind, shard, replicas, cause }) => {
+      const text =
+        kind === 'bad_link'
+          ? messages.problems[kind](replicas[0]!, replicas[1]!, messages.linkCauses[cause!])
+          : messages.problems[kind](replicas.join(', '))
+      return isSharded ? `${messages.shard} ${shard}: ${text}` : text
+    }),
   ]
+}
+
+function nameOf({ name, address = '' }: ReplicaState): string {
+  return name || address
+}
+
+/**
+ * True if the probes prove that the replica runs: it reports a bad link, or it responds to another member.
+ * `reachable` and its reports of good links are no proof, because they outlast a crash by a moment. Neither
+ * is an unsteady link, because the other members may not have noticed yet that the replica has started.
+ */
+function isRunning(replica: ReplicaState, replicas: readonly ReplicaState[]): boolean {
+  return (
+    replica.links?.some(({ state }) => state === 'bad') ||
+    replicas.some((other) => {
+      const link = linkFrom(other, replica)
+      return link !== undefined && link.state !== 'unsteady' && link.cause !== 'silent'
+    })
+  )
 }

@@ -35,6 +35,10 @@ const SAMPLE_REPLICA_STATS = {
   lastIndex: 1001,
   snapshotIndex: 500,
   logBytes: 4096,
+  links: [
+    { name: 'r1', state: 'good', rttMs: 2 },
+    { name: 'r2', state: 'bad', rttMs: null },
+  ] as unknown as ReplicaStats['links'],
   memberTrafficBytes: { sent: 700, received: 300 },
   busyLoopIterationCount: 12,
   logSyncCount: 10,
@@ -110,7 +114,7 @@ test('every metric is exported under its name, also on a second scrape', async (
   try {
     await metrics.text()
     const found = parseSamples(await metrics.text())
-    const expected: Record<string, number> = {
+    const expected: Record<string, number | undefined> = {
       'skep_info{version="1.2.3"}': 1,
       'skep_peers{family="ipv6"}': 4,
       'skep_udp_events_total{event="bad_connection_id"}': 5,
@@ -128,6 +132,11 @@ test('every metric is exported under its name, also on a second scrape', async (
       skep_raft_commit_index: 1000,
       skep_log_sync_seconds_total: 0.25,
       skep_serving: 1,
+      'skep_link_state{member="r1",state="good"}': 1,
+      'skep_link_state{member="r2",state="good"}': 0,
+      'skep_link_state{member="r2",state="bad"}': 1,
+      'skep_link_round_trip_seconds{member="r1"}': 0.002,
+      'skep_link_round_trip_seconds{member="r2"}': undefined,
       'skep_health{state="outage"}': 1,
       'skep_health{state="healthy"}': 0,
       'skep_health_problems{problem="unreachable"}': 1,
@@ -162,6 +171,17 @@ test('each event counter metric exports exactly its declared values of the `even
   } finally {
     metrics.stop()
   }
+})
+
+test('counts a shard with several bad links once', async (t) => {
+  const problem = { kind: 'bad_link', shard: 0, replicas: [] } as const
+  const metrics = createMetrics(
+    readLocalStats,
+    async () => SAMPLE_REPLICA_STATS,
+    async () => ({ ...HALF_UNREACHABLE, problems: [problem, problem, { ...problem, shard: 1 }] }),
+  )
+  t.after(() => metrics.stop())
+  assert.equal(parseSamples(await metrics.text()).get('skep_health_problems{problem="bad_link"}'), 2)
 })
 
 test('if the replica thread does not respond, its Raft metrics are omitted and the others are still exported', async () => {

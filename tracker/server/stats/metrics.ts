@@ -14,6 +14,7 @@ import {
 import { usedHeapBytes } from '@skep/runtime/system-state.ts'
 import { mapValues } from '@skep/wire/objects.ts'
 import { HEALTH_MESSAGES, HEALTH_STATES, type Health } from '@skep/wire/tracker/health.ts'
+import { LINK_STATES } from '@skep/wire/tracker/links.ts'
 import type { LocalStats, ReplicaStats } from './stats.ts'
 
 type MetricValues = LocalStats & {
@@ -201,7 +202,8 @@ export const METRICS: readonly Metric<MetricValues>[] = [
     ({ health }) =>
       mapValues(
         HEALTH_MESSAGES.problems,
-        (_, problem) => health.problems.filter(({ kind }) => kind === problem).length,
+        (_, problem) =>
+          new Set(health.problems.filter(({ kind }) => kind === problem).map(({ shard }) => shard)).size,
       ),
     'problem',
   ),
@@ -273,6 +275,30 @@ export const METRICS: readonly Metric<MetricValues>[] = [
     'skep_log_bytes',
     'Bytes of entries in the log on disk',
     fromReplica((r) => r.logBytes),
+  ),
+  defineGauge(
+    'skep_link_state',
+    '1 for the state of the link to another member (good, unsteady or bad), 0 for the other states',
+    ({ replicaStats }) =>
+      replicaStats &&
+      Object.fromEntries(
+        replicaStats.links.map(({ name, state }) => [
+          name,
+          Object.fromEntries(LINK_STATES.map((each) => [each, Number(each === state)])),
+        ]),
+      ),
+    'member',
+    'state',
+  ),
+  defineGauge(
+    'skep_link_round_trip_seconds',
+    'Round-trip time to another member; absent while no probe returns',
+    ({ replicaStats }) =>
+      replicaStats &&
+      Object.fromEntries(
+        replicaStats.links.flatMap(({ name, rttMs }) => (rttMs === null ? [] : [[name, rttMs / 1000]])),
+      ),
+    'member',
   ),
   defineCounter(
     'skep_link_bytes_total',

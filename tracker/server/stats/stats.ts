@@ -21,7 +21,7 @@ import type { UdpWorkers } from '../../frontend/udp/start.ts'
 import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
-import { localShardStatusOf } from '../../shard/api/admin.ts'
+import { linkMessageOf, localShardStatusOf } from '../../shard/api/admin.ts'
 import type { SwarmTotals } from '../../shard/api/totals.ts'
 import { PASSKEYS_OFF, passkeyMode } from '../../swarm/credentials/credentials.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -291,6 +291,7 @@ function memberMessageOf(member: MemberStatus): MessageInitShape<typeof MemberSc
     reachable: member.reachable,
     serving: member.serving,
     fault: member.fault,
+    links: member.links.map(linkMessageOf),
     ...member.ports,
     ...(member.appliedIndex !== null && { appliedIndex: BigInt(member.appliedIndex) }),
     ...(member.diskUsageBytes !== null && { diskBytes: BigInt(member.diskUsageBytes) }),
@@ -362,6 +363,7 @@ export function replicaStatsOf(status: ReplicaStatus) {
     ...status,
     memberCount: status.members.length,
     shortId: shortIdOfMember(status, status.id),
+    links: status.members.find((m) => m.isLocalReplica)?.links ?? [],
     memberTrafficBytes: {
       sent: status.members.reduce((sum, { sentBytes }) => sum + sentBytes, 0),
       received: status.members.reduce((sum, { receivedBytes }) => sum + receivedBytes, 0),

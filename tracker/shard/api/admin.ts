@@ -15,7 +15,7 @@ import { findShard, type ShardInfo, type SlotMove } from '../../swarm/slots/ring
 import { fillOf } from '../../swarm/slots/slot-data.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { type AdminRequest, type ReplicaReport, ShardCaller } from '../control/calls.ts'
+import { type AdminRequest, type LinkReport, type ReplicaReport, ShardCaller } from '../control/calls.ts'
 import { awaitConfig } from '../control/config-sync.ts'
 import { handleRequestWithoutShards } from '../control/coordinator.ts'
 import { sendCallsOver } from '../control/encoding.ts'
@@ -228,6 +228,11 @@ export class ShardAdmin {
   }
 }
 
+/** Returns a link as the control API reports it. */
+export function linkMessageOf({ id, rttMs, ...link }: LinkReport): MessageInitShape<typeof proto.LinkSchema> {
+  return { ...link, id: BigInt(id), ...(rttMs !== null && { roundTripMs: rttMs }) }
+}
+
 function connectednessOf(members: ReplicaReport['members']): number {
   return members.reduce((sum, { reachable, serving }) => sum + Number(reachable) + Number(serving), 0)
 }
@@ -236,9 +241,15 @@ function shardMessageOf(shard: ShardInfo, owners: readonly number[], load: Deplo
   const replicas = load.replicas.filter((replica) => replica.shard === shard.id)
   const leader = replicas.find(({ report }) => report?.isLeader)?.report
   // A replica on the smaller side of a partition, even a former leader, must not speak for its shard.
-  const [members = replicas.map(({ address }) => ({ address }))] = replicas
+  const [bestView] = replicas
     .flatMap(({ report }) => (report ? [report.members] : []))
     .sort((a, b) => connectednessOf(b) - connectednessOf(a))
+  const members =
+    bestView?.map(({ id = 0, links = [], ...member }) => ({
+      ...member,
+      id: BigInt(id),
+      links: links.map(linkMessageOf),
+    })) ?? replicas.map(({ address }) => ({ address }))
   const slots = ALL_SLOTS.filter((slot) => owners[slot] === shard.id)
   return {
     id: shard.id,

@@ -60,6 +60,17 @@ const gossipSchema = v.object({
 /** What the leaders of two shards tell each other. */
 export type Gossip = Message<typeof gossipSchema>
 
+const linkSchema = v.object({
+  id: count,
+  name: text,
+  state: text,
+  cause: text,
+  rttMs: v.nullable(v.number()),
+  faultCount: count,
+})
+/** A link as one of its ends measures it. `id` and `name` are those of the other end. */
+export type LinkReport = Message<typeof linkSchema>
+
 const replicaReportSchema = v.object({
   name: text,
   controlAddress: text,
@@ -74,6 +85,8 @@ const replicaReportSchema = v.object({
       diskFailing: flag,
       fault: v.exactOptional(text),
       draining: v.exactOptional(flag),
+      id: v.exactOptional(count),
+      links: v.exactOptional(v.array(linkSchema)),
     }),
   ),
   torrents: count,

@@ -895,6 +895,14 @@ export declare type Member = Message<"skep.cluster.v1.Member"> & {
    * @generated from field: uint32 http_port = 24;
    */
   httpPort: number;
+
+  /**
+   * The member's links, as it measures them. The responding replica lists all other members. Another member
+   * lists the voters, or nothing if none of its probes has arrived lately.
+   *
+   * @generated from field: repeated skep.cluster.v1.Link links = 25;
+   */
+  links: Link[];
 };
 
 /**
@@ -1061,6 +1069,14 @@ export declare type MemberJson = {
    * @generated from field: uint32 http_port = 24;
    */
   httpPort?: number;
+
+  /**
+   * The member's links, as it measures them. The responding replica lists all other members. Another member
+   * lists the voters, or nothing if none of its probes has arrived lately.
+   *
+   * @generated from field: repeated skep.cluster.v1.Link links = 25;
+   */
+  links?: LinkJson[];
 };
 
 /**
@@ -1068,6 +1084,118 @@ export declare type MemberJson = {
  * Use `create(MemberSchema)` to create a new message.
  */
 export declare const MemberSchema: GenMessage<Member, {jsonType: MemberJson}>;
+
+/**
+ * The link from one member to another, measured with probes.
+ *
+ * @generated from message skep.cluster.v1.Link
+ */
+export declare type Link = Message<"skep.cluster.v1.Link"> & {
+  /**
+   * The member at the other end.
+   *
+   * @generated from field: uint64 id = 1;
+   */
+  id: bigint;
+
+  /**
+   * @generated from field: string name = 2;
+   */
+  name: string;
+
+  /**
+   * "bad" if the probes have been late for two seconds, "good" if they have been on time for two seconds, and
+   * otherwise "unsteady".
+   *
+   * @generated from field: string state = 3;
+   */
+  state: string;
+
+  /**
+   * Why the probes are late. Empty if they are not.
+   * "silent": No probe returns.
+   * "slow": The round trip takes more than 0.4 times --keepalive.
+   * "connection": One of the connections is stuck.
+   * "large packets": Only large probes fail, as with a wrong MTU.
+   * "disk": The network works, but the disk at one end has stalled or failed.
+   *
+   * @generated from field: string cause = 4;
+   */
+  cause: string;
+
+  /**
+   * Absent while the link is silent.
+   *
+   * @generated from field: optional double round_trip_ms = 5;
+   */
+  roundTripMs?: number | undefined;
+
+  /**
+   * The number of faults in the last hour, counted up to 3.
+   *
+   * @generated from field: uint32 fault_count = 6;
+   */
+  faultCount: number;
+};
+
+/**
+ * The link from one member to another, measured with probes.
+ *
+ * @generated from message skep.cluster.v1.Link
+ */
+export declare type LinkJson = {
+  /**
+   * The member at the other end.
+   *
+   * @generated from field: uint64 id = 1;
+   */
+  id?: string;
+
+  /**
+   * @generated from field: string name = 2;
+   */
+  name?: string;
+
+  /**
+   * "bad" if the probes have been late for two seconds, "good" if they have been on time for two seconds, and
+   * otherwise "unsteady".
+   *
+   * @generated from field: string state = 3;
+   */
+  state?: string;
+
+  /**
+   * Why the probes are late. Empty if they are not.
+   * "silent": No probe returns.
+   * "slow": The round trip takes more than 0.4 times --keepalive.
+   * "connection": One of the connections is stuck.
+   * "large packets": Only large probes fail, as with a wrong MTU.
+   * "disk": The network works, but the disk at one end has stalled or failed.
+   *
+   * @generated from field: string cause = 4;
+   */
+  cause?: string;
+
+  /**
+   * Absent while the link is silent.
+   *
+   * @generated from field: optional double round_trip_ms = 5;
+   */
+  roundTripMs?: number | "NaN" | "Infinity" | "-Infinity";
+
+  /**
+   * The number of faults in the last hour, counted up to 3.
+   *
+   * @generated from field: uint32 fault_count = 6;
+   */
+  faultCount?: number;
+};
+
+/**
+ * Describes the message skep.cluster.v1.Link.
+ * Use `create(LinkSchema)` to create a new message.
+ */
+export declare const LinkSchema: GenMessage<Link, {jsonType: LinkJson}>;
 
 /**
  * A snapshot transfer to a member that lags too far to catch up from the log.
@@ -3110,7 +3238,7 @@ export declare type EventsResponse = Message<"skep.cluster.v1.EventsResponse"> &
   at: string;
 
   /**
-   * For example "elected", "leader lost", "transfer" or "members changed".
+   * For example "elected", "leader lost", "handed over", "link bad" or "members changed".
    *
    * @generated from field: string kind = 3;
    */
@@ -3165,7 +3293,7 @@ export declare type EventsResponseJson = {
   at?: string;
 
   /**
-   * For example "elected", "leader lost", "transfer" or "members changed".
+   * For example "elected", "leader lost", "handed over", "link bad" or "members changed".
    *
    * @generated from field: string kind = 3;
    */
@@ -6355,7 +6483,7 @@ export declare type ShardReplica = Message<"skep.cluster.v1.ShardReplica"> & {
 
   /**
    * These fields are as in Member, from the best connected replica of the shard that responded. They are false
-   * if none did.
+   * or empty if none did.
    *
    * @generated from field: bool voter = 5;
    */
@@ -6385,6 +6513,16 @@ export declare type ShardReplica = Message<"skep.cluster.v1.ShardReplica"> & {
    * @generated from field: bool draining = 10;
    */
   draining: boolean;
+
+  /**
+   * @generated from field: uint64 id = 11;
+   */
+  id: bigint;
+
+  /**
+   * @generated from field: repeated skep.cluster.v1.Link links = 12;
+   */
+  links: Link[];
 };
 
 /**
@@ -6419,7 +6557,7 @@ export declare type ShardReplicaJson = {
 
   /**
    * These fields are as in Member, from the best connected replica of the shard that responded. They are false
-   * if none did.
+   * or empty if none did.
    *
    * @generated from field: bool voter = 5;
    */
@@ -6449,6 +6587,16 @@ export declare type ShardReplicaJson = {
    * @generated from field: bool draining = 10;
    */
   draining?: boolean;
+
+  /**
+   * @generated from field: uint64 id = 11;
+   */
+  id?: string;
+
+  /**
+   * @generated from field: repeated skep.cluster.v1.Link links = 12;
+   */
+  links?: LinkJson[];
 };
 
 /**
