@@ -7,6 +7,7 @@ import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import { formatCount, formatNumber, formatRounded, formatSize } from '@skep/wire/format.ts'
 import {
   AllowPrivateIps,
+  type Link,
   type Member,
   PasskeyMode,
   Publishers,
@@ -16,6 +17,7 @@ import {
   type StatusResponse,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { describeHealth, type Health } from '@skep/wire/tracker/health.ts'
+import { LINK_CAUSES, linkFrom, linksBetween } from '@skep/wire/tracker/links.ts'
 import type { AnnouncePorts } from '@skep/wire/tracker/public-urls.ts'
 import { announcePortsOf, clusterAnnounceTiers } from '../../admin/control/endpoints.ts'
 
@@ -48,11 +50,12 @@ export function formatStatusTable(
   health: Health,
 ): string {
   const share = (used = 0n, capacity = 0n): string => `${formatNumber(used)} of ${formatNumber(capacity)}`
+  const self = raft?.members.find((m) => m.self)
   const rows = [
     ...describeHealth(health).map((line, i) => [i === 0 ? 'health' : '', line]),
     [
       'replica',
-      `${name}${formatMemberIdSuffix(raft?.members.find((m) => m.self))}, version ${version}, up ${formatMilliseconds(Math.floor(uptimeSeconds) * 1000)}`,
+      `${name}${formatMemberIdSuffix(self)}, version ${version}, up ${formatMilliseconds(Math.floor(uptimeSeconds) * 1000)}`,
     ],
     ['state', `${State[state].toLowerCase()}${draining ? ', draining' : ''}`],
     ...(notReady === '' || draining ? [] : [['not ready', notReady]]),
@@ -99,7 +102,7 @@ export function formatStatusTable(
       'member',
       [
         `${member.name || '?'}${formatMemberIdSuffix(member)}`,
-        ...describeMember(member, raft?.leaderId ?? 0n),
+        ...describeMember(member, raft?.leaderId ?? 0n, self && linkFrom(self, member)),
       ].join(', '),
     ]),
     ...announceTierRows({ raft, publicUrls }, announcePortsOf({ udpPort, httpPort, httpsOnly })),
@@ -149,8 +152,8 @@ function announceTierRows(
   return tiers.map(([url], i) => [i === 0 ? 'announce' : '', `tier ${i + 1}: ${url}`])
 }
 
-/** Returns phrases that describe a member's role and health. */
-function describeMember(m: Member, leader: bigint): string[] {
+/** Returns phrases that describe a member's role and health, and this replica's link to it. */
+function describeMember(m: Member, leader: bigint, link: Link | undefined): string[] {
   return [
     m.voter ? 'voter' : 'learner',
     ...(m.id === leader ? ['leader'] : []),
@@ -158,6 +161,8 @@ function describeMember(m: Member, leader: bigint): string[] {
     ...(m.lag === undefined || m.self ? [] : [`${formatCount(m.lag, 'entry', 'entries')} behind`]),
     ...(m.matchIndex !== undefined && m.lag === undefined ? ['lag unknown'] : []),
     ...(m.diskFailing ? ['disk writes failing'] : []),
+    ...(link === undefined ? [] : [`link ${link.state}${link.cause && ` (${link.cause})`}`]),
+    ...(link?.roundTripMs === undefined ? [] : [`round trip ${formatRounded(link.roundTripMs)} ms`]),
   ]
 }
 
@@ -188,20 +193,21 @@ export function formatMembersTable({ raft, warnings }: StatusResponse): string {
         ? 'never'
         : '-'
       : `${(m.lastContactMsAgo / 1000).toFixed(1)} s ago`
-  const rows = [...members]
-    .sort((a, b) => a.number - b.number || a.name.localeCompare(b.name, 'en', { numeric: true }))
-    .map((m) => [
-      m.number === 0 ? '-' : String(m.number),
-      `${m.name || '?'}${m.self ? ' *' : ''}`,
-      m.id === leaderId ? 'leader' : m.voter ? 'voter' : 'learner',
-      m.address || '-',
-      m.lag === undefined || !isLeader ? '-' : formatNumber(m.lag),
-      m.self ? '-' : lastContact(m),
-      `${m.self ? '-' : m.connection}${m.diskFailing ? ', disk failing' : ''}${m.draining ? ', draining' : ''}`,
-      m.diskBytes === undefined ? '-' : formatSize(m.diskBytes),
-      m.version || '-',
-      String(m.id),
-    ])
+  const sorted = members.toSorted(
+    (a, b) => a.number - b.number || a.name.localeCompare(b.name, 'en', { numeric: true }),
+  )
+  const rows = sorted.map((m) => [
+    m.number === 0 ? '-' : String(m.number),
+    `${m.name || '?'}${m.self ? ' *' : ''}`,
+    m.id === leaderId ? 'leader' : m.voter ? 'voter' : 'learner',
+    m.address || '-',
+    m.lag === undefined || !isLeader ? '-' : formatNumber(m.lag),
+    m.self ? '-' : lastContact(m),
+    `${m.self ? '-' : m.connection}${m.diskFailing ? ', disk failing' : ''}${m.draining ? ', draining' : ''}`,
+    m.diskBytes === undefined ? '-' : formatSize(m.diskBytes),
+    m.version || '-',
+    String(m.id),
+  ])
   const name = (id: bigint): string => members.find((m) => m.id === id)?.name ?? String(id)
   const lines = [
     formatColumns([MEMBER_COLUMN_TITLES, ...rows]),
@@ -218,8 +224,40 @@ export function formatMembersTable({ raft, warnings }: StatusResponse): string {
         (t.secondsLeft === undefined ? '' : `, ${Math.ceil(t.secondsLeft)} s left`),
     ),
     ...warnings.map((warning) => `Warning: ${warning}`),
+    ...(members.length > 1 ? ['', formatLinkMatrix(sorted), ...describeLinkFaults(sorted)] : []),
   ]
   return lines.join('\n')
+}
+
+/**
+ * Formats each member's round-trip time to each voter, with the state of the link unless it is good. `?`
+ * marks a link without a recent report. The columns have IDs as titles, because names can be long.
+ */
+function formatLinkMatrix(members: readonly Member[]): string {
+  const voters = members.filter((m) => m.voter)
+  const cellOf = (link: Link | undefined): string => {
+    if (link === undefined) return '?'
+    if (link.roundTripMs === undefined) return link.state
+    return `${formatRounded(link.roundTripMs)} ms${link.state === 'good' ? '' : ` ${link.state}`}`
+  }
+  return formatColumns([
+    ['link from', ...voters.map((m) => `to ${m.number === 0 ? m.name || '?' : `ID ${m.number}`}`)],
+    ...members.map((from) => [
+      `${from.name || '?'}${formatMemberIdSuffix(from)}`,
+      ...voters.map((to) => (to === from ? '-' : cellOf(linkFrom(from, to)))),
+    ]),
+  ])
+}
+
+/** Returns a sentence for each link that is late, or that has failed repeatedly. */
+function describeLinkFaults(members: readonly Member[]): string[] {
+  return linksBetween(members).flatMap(({ ends: [one, other], cause, faultCount }) => {
+    const facts = [
+      ...(cause === undefined ? [] : [LINK_CAUSES[cause]]),
+      ...(faultCount < 2 ? [] : [`failed at least ${faultCount} times in the last hour`]),
+    ]
+    return facts.map((fact) => `The link between ${one.name} and ${other.name} ${fact}.`)
+  })
 }
 
 function formatTransferProgress(bytes: bigint, total: bigint): string {

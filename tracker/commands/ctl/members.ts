@@ -19,7 +19,7 @@ import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 export const MEMBERS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'members',
-    summary: 'List the members with their roles and replication lag.',
+    summary: 'List the members with their roles, replication lag and links.',
     run: listMembers,
   },
   {
