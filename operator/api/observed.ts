@@ -3,6 +3,7 @@
 // about the cluster. The planner (plan/) decides whether a replica is lost or has caught up.
 
 import type { Health } from '@skep/wire/tracker/health.ts'
+import type { MeasuredLink } from '@skep/wire/tracker/links.ts'
 import type { TlsMode, TrackerCluster } from './types.ts'
 
 export type ObservedCluster = {
@@ -353,6 +354,8 @@ export type RaftMember = {
   readonly replacedMemberID: string
   readonly isDiskFailing: boolean
   readonly isDraining: boolean
+  /** The member's links to other members. They appear in the health, but no step depends on them. */
+  readonly links?: readonly MeasuredLink[]
 }
 
 /** A shard as the routing table describes it. */

@@ -253,6 +253,7 @@ function toStatusReport(s: StatusResponse): ReplicaStatusReport {
         replacedMemberID: String(m.replaces),
         isDiskFailing: m.diskFailing,
         isDraining: m.draining,
+        links: m.links.map(({ id, state, cause }) => ({ id: String(id), state, cause })),
       }),
     ),
     // This 0 is a placeholder. The caller computes the announce rate from two samples of the counter.

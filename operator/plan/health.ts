@@ -35,7 +35,10 @@ export function clusterHealthOf(v: PlannerView, own: TrackerClusterStatus) {
       health.state === 'outage'
         ? (report(/unreachable|no_quorum/, 'QuorumLost') ?? report(/no_leader/, 'NoLeader') ?? uncommitted)
         : null,
-    /** A problem that no restart of a pod explains. */
+    /**
+     * A problem that no restart of a pod explains. A bad link is not one: the cluster works around it, or the
+     * replica that it cuts off is reported.
+     */
     fault:
       uncommitted ??
       report(/config_behind/, 'ConfigBehind') ??
@@ -57,6 +60,8 @@ function observedHealthOf(v: PlannerView, own: TrackerClusterStatus) {
   const members = v.raftMembers.map((m) => {
     const { isDiskFull = false, fault = '' } = v.reports.get(m.podOrdinal!) ?? {}
     return {
+      id: m.id,
+      links: m.links ?? [],
       name: m.podOrdinal === null ? m.name : podAndNodeOf(v, m.podOrdinal),
       voter: m.isVoter,
       reachable: m.isReachableFromLeader,

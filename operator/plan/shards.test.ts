@@ -268,6 +268,26 @@ test('no condition is green during an outage, even if the status of the failed s
   }
 })
 
+test('a bad link between followers appears in the Ready message, and changes no condition or step', () => {
+  const replicas = [
+    { ...SERVING, id: '1', name: 'a', links: [{ id: '2', state: 'bad', cause: 'slow' }] },
+    { ...SERVING, id: '2', name: 'b' },
+    { ...SERVING, id: '3', name: 'c', links: [{ id: '1', state: 'good' }] },
+  ]
+  const health = healthOf([
+    { slots: 512, replicas: [SERVING] },
+    { id: 1, slots: 512, replicas },
+  ])
+  for (const shardCount of [1, 2, 3]) {
+    const planned = plan(shardCount, [shard(1)], ['Active'], {}, '', health)
+    const healthy = plan(shardCount, [shard(1)], ['Active'])
+    assert.deepEqual([planned.step, planned.reason], [healthy.step, healthy.reason])
+    const [ready, ...others] = healthConditionsOf(planned)
+    assert.match(ready!, /^True .*shard 1: the link between a and b is slow$/)
+    assert.deepEqual(others, healthConditionsOf(healthy).slice(1))
+  }
+})
+
 test('counts the unavailable slots from the statuses while shard 0 is down', () => {
   const lost = observe('status voters=3\npods 0:lost(1m) 1:lost(1m) 2:lost(1m)\nraft')
   const slots = [342, 341, 341].map((slots, id) => ({ id, slots }))
