@@ -58,12 +58,18 @@ export function Elections() {
         {terms
           .slice(-MAX_LISTED_TERMS)
           .reverse()
-          .map(({ leader, from: electedAt, gapMs }) => (
+          .map(({ leader, from: electedAt, gapMs, transferReason }) => (
             <li key={electedAt}>
               <time dateTime={new Date(electedAt).toISOString()}>{clock(electedAt)}</time>{' '}
               {gapMs === null
                 ? t.becameLeader(leader)
                 : t.electedAfter(leader, `${formatNumber(gapMs / 1000, 1)} s`)}
+              {transferReason && (
+                <>
+                  {' '}
+                  ({t.plannedTransfer}: <span lang="en">{transferReason}</span>)
+                </>
+              )}
             </li>
           ))}
       </ol>

@@ -13,7 +13,7 @@ import { clusterMessages } from './state/language.ts'
 import { clusterStatus, events, instances } from './state/watch.ts'
 
 const PAGE_SIZE = 50
-const WARNING_KIND_PATTERN = /lost|unreachable|failed|rejected|unserved|fault/
+const WARNING_KIND_PATTERN = /lost|unreachable|failed|rejected|ignored|link bad|election delayed|fault/
 
 export function Events({ selected }: { selected: string }) {
   const t = clusterMessages.value

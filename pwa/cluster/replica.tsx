@@ -112,6 +112,7 @@ export function Replica({ name }: { name: string }) {
           <>
             <Actions {...current} />
             <Configuration {...current} />
+            <Links {...current} />
           </>
         )
       )}
@@ -191,6 +192,31 @@ function Configuration(instance: Instance) {
         [t.clusterId]: status.raft?.clusterId,
       }}
     />
+  )
+}
+
+/** The links to the other members, as this replica measures them. */
+function Links({ name: ownName, status }: Instance) {
+  const t = clusterMessages.value
+  const { links = [] } = status?.raft?.members?.find(({ self }) => self) ?? {}
+  if (links.length === 0) return null
+  const states: Record<string, string> = t.linkStates
+  const causes: Record<string, string> = t.health.linkCauses
+  const rows = links.map(({ name, state = '', roundTripMs }) => {
+    const time = roundTripMs === undefined ? '' : `, ${formatNumber(Number(roundTripMs), 1)} ms`
+    return [name, `${states[state] ?? state}${time}`]
+  })
+  return (
+    <>
+      <h3>{t.memberLinks}</h3>
+      <Facts rows={Object.fromEntries(rows)} />
+      {links.map(
+        ({ id, name = '', cause = '' }) =>
+          causes[cause] && (
+            <Warning key={id}>{t.health.problems.bad_link(ownName, name, causes[cause])}</Warning>
+          ),
+      )}
+    </>
   )
 }
 

@@ -120,6 +120,31 @@ test("measures a leaderless gap from the lost leader's last message", () => {
   assert.equal(leaderTermAt(terms, 95_000)?.leader, 'r2')
 })
 
+test('a planned transfer has its reason, even if only one replica has learned it', () => {
+  const termsAfter = (...events: ClusterEvent[]) =>
+    leaderTermsOf([makeEvent(2, 'leader', 'r0', 1), ...events])
+  const handOver = makeEvent(60, 'handed over', 'r0', 1, 'requested by an administrator')
+  const informed = termsAfter(handOver, makeEvent(60.02, 'leader', 'r1', 2), makeEvent(90, 'leader', 'r2', 3))
+  const uninformed = termsAfter(makeEvent(60.01, 'leader', 'r1', 2))
+  for (const seen of [[informed], [informed, uninformed], [uninformed, informed]])
+    assert.deepEqual(
+      mergeLeaderTerms(seen).map(({ gapMs, transferReason }) => [gapMs, transferReason]),
+      [
+        [null, ''],
+        [null, 'requested by an administrator'],
+        [null, ''],
+      ],
+    )
+})
+
+test('a failed transfer leaves a gap, and its reason does not go to the next leader', () => {
+  for (const next of [makeEvent(63, 'leader', 'r0', 2), makeEvent(63, 'leader', 'r2', 3)]) {
+    const events = [makeEvent(2, 'leader', 'r0', 1), makeEvent(60, 'handed over', 'r0', 2, 'draining'), next]
+    const { gapMs, transferReason } = leaderTermsOf(events)[1]!
+    assert.deepEqual([gapMs, transferReason], [3000, ''])
+  }
+})
+
 test("a partitioned former leader's late view does not lengthen the gap", () => {
   const others = leaderTermsOf([
     makeEvent(2, 'leader', 'r2', 1),
