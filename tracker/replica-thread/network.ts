@@ -254,7 +254,7 @@ export class Network {
       networkKeys: this.networkKeys,
       now: this.host.clock.now,
       name: this.localIdentity.name,
-      onWrongKey: (address, key) => this.transport.recordWrongKey(address, key),
+      onIncompatible: (address, failure, key) => this.transport.recordIncompatible(address, failure, key),
     }
   }
 

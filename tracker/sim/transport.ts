@@ -126,7 +126,7 @@ export class SimulatedTransport implements ReplicaTransport {
   relayReachableMemberIds = () => []
   setFault = () => false
   status = (): PeerStatus[] => []
-  recordWrongKey = () => {}
+  recordIncompatible = () => {}
 
   constructor(environment: NodeEnvironment, { localIdentity, callbacks, now, random }: TcpOptions) {
     this.environment = environment

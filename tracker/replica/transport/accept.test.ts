@@ -30,7 +30,7 @@ import {
 } from './frames/frame.ts'
 import type { Hello } from './frames/frame-body.ts'
 import { APPENDS_CHANNEL, CONTROL_CHANNEL } from './frames/types.ts'
-import { derivePsk, NetworkKeys, pskClientOptions } from './psk.ts'
+import { derivePsk, NetworkKeys, pskClientOptions, pskServerOptions } from './psk.ts'
 
 function setDialTarget(a: TestMember, b: TestMember, change = {}): void {
   a.transport.setPeers([{ ...b.peer, ...change }])
@@ -208,13 +208,26 @@ test('dialing a port that does not speak TLS reports an error', () =>
     assert.match(a!.peerStatusOf(2)!.lastError, /does not use TLS/)
   }))
 
-test('rejects a replica with frame format 1, and says that its release is too old', () =>
+for (const format of [1, 2])
+  test(`rejects a replica with frame format ${format}, and says that its release is too old`, () =>
+    withMembers([{}], async (a) => {
+      const old = await openRawConnection(a!.address.port)
+      // Byte 7 of the header is the format version.
+      old.write(new Uint8Array(64).with(4, HELLO_FRAME).with(7, format))
+      assert.equal(await old.nextFrameKind(), 'closed')
+      assert.match(a!.transport.rejectedConnections[0]!.message, /0\.8\.0 or older.*Stop all replicas/)
+    }))
+
+test('a dial of a replica that chooses no ALPN protocol says that its release is too old', () =>
   withMembers([{}], async (a) => {
-    const old = await openRawConnection(a!.address.port)
-    // Byte 7 of the header is the format version.
-    old.write(new Uint8Array(64).with(4, HELLO_FRAME).with(7, 1))
-    assert.equal(await old.nextFrameKind(), 'closed')
-    assert.match(a!.transport.rejectedConnections[0]!.message, /runs a release before 0\.6\.0.*upgrades\.md/)
+    const tls = { ...pskServerOptions(networkKeysOf(NETWORK_KEY)), ALPNProtocols: undefined }
+    await using old = createTlsServer(tls, (socket) => socket.destroy())
+    await once(old.listen(0, '127.0.0.1'), 'listening')
+    const { port } = old.address() as AddressInfo
+    a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port } }])
+    await a!.waitUntil(() => a!.peerStatusOf(2)!.lastError !== '')
+    assert.match(a!.peerStatusOf(2)!.detail, /^refused: .*0\.8\.0 or older.*Stop all replicas/)
+    assert.partialDeepStrictEqual(a!.transport.rejectedConnections, [{ name: 'r2', outgoing: true }])
   }))
 
 function encodeTestHello(change: Partial<Hello> = {}): Uint8Array {

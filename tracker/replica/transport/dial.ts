@@ -4,10 +4,11 @@
 import type { LookupFunction, Socket } from 'node:net'
 import { connect } from 'node:tls'
 import { FramedConnection } from './connection.ts'
-import type { Frame } from './frames/frame.ts'
+import { type Frame, OLD_RELEASE_ERROR } from './frames/frame.ts'
 import type { Address } from './frames/types.ts'
 import {
   didHandshakeUsePsk,
+  isServerOfOldRelease,
   isWrongNetworkKeyError,
   type NetworkKeys,
   type Psk,
@@ -37,8 +38,11 @@ export type DialOptions = {
   readonly name?: string
   /** Time limit for each TLS handshake, and then again for the first frame from the peer. */
   readonly timeoutMs?: number
-  /** Called if the peer accepts none of the network keys. `key` is the last one that was tried. */
-  readonly onWrongKey?: (address: Address, key: Psk) => void
+  /**
+   * Called if the peer accepts none of the network keys, or runs an old release. `key` is the last one that
+   * was tried.
+   */
+  readonly onIncompatible?: (address: Address, failure: DialFailure, key: Psk) => void
 }
 
 export type DialEvents = {
@@ -97,12 +101,15 @@ export class Dial {
         this.timer.refresh()
         return void this.connect(nextKey)
       }
-      if (wrongKey) options.onWrongKey?.(address, key)
+      const failure = { message, wrongKey }
+      if (isIncompatible(failure)) options.onIncompatible?.(address, failure, key)
       this.fail(message, wrongKey)
     }
     socket.once('secureConnect', () => {
-      if (didHandshakeUsePsk(socket)) this.open()
-      else failHandshake('the peer did not authenticate with the network key', true)
+      if (!didHandshakeUsePsk(socket))
+        failHandshake('the peer did not authenticate with the network key', true)
+      else if (isServerOfOldRelease(socket)) failHandshake(OLD_RELEASE_ERROR)
+      else this.open()
     })
     socket.on('error', (error) => {
       if (isWrongNetworkKeyError(error)) failHandshake('wrong network key', true)
@@ -131,6 +138,11 @@ export class Dial {
     this.cancel(message)
     this.options.onFailure({ message, wrongKey })
   }
+}
+
+/** Returns true if the peer has another network key or runs an old release. An administrator must act. */
+export function isIncompatible({ message, wrongKey }: DialFailure): boolean {
+  return wrongKey || message === OLD_RELEASE_ERROR
 }
 
 export function errorCodeOf(error: Error): string {

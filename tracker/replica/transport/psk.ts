@@ -11,6 +11,7 @@
 import { constants, hkdfSync } from 'node:crypto'
 import type { Socket } from 'node:net'
 import type { TLSSocket, ConnectionOptions as TlsConnectOptions, TlsOptions } from 'node:tls'
+import { FRAME_FORMAT_VERSION } from './frames/frame.ts'
 
 export type Psk = {
   /** The PSK identity, sent in plaintext. It is a hash that does not reveal the key. */
@@ -79,6 +80,7 @@ const COMMON_TLS_OPTIONS = {
   minVersion: 'TLSv1.3',
   maxVersion: 'TLSv1.3',
   ciphers: PSK_TLS_CIPHER_SUITE,
+  ALPNProtocols: [`skep/${FRAME_FORMAT_VERSION}`],
 } as const
 
 /** The PSK identity that each incoming connection presented. */
@@ -119,6 +121,14 @@ export function pskClientOptions(psk: Psk, name = ''): TlsConnectOptions {
 /** Returns true if the handshake used the PSK. Otherwise TLS 1.3 has fallen back to certificates. */
 export function didHandshakeUsePsk(socket: TLSSocket): boolean {
   return socket.isSessionReused()
+}
+
+/**
+ * Returns true if the server chose no ALPN protocol, as releases up to 0.8.0 do. The dialing side has no
+ * other evidence, because those releases close the connection without a response to a newer frame.
+ */
+export function isServerOfOldRelease(socket: TLSSocket): boolean {
+  return !socket.alpnProtocol
 }
 
 const WRONG_KEY_ERROR_CODES = new Set([

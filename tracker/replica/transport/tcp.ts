@@ -4,7 +4,7 @@
 import { once } from 'node:events'
 import type { AddressInfo, LookupFunction } from 'node:net'
 import { type AcceptOptions, Acceptor } from './accept.ts'
-import { formatAddress } from './dial.ts'
+import { type DialFailure, formatAddress } from './dial.ts'
 import { FrameWriter } from './frame-writer.ts'
 import { WireClock } from './frames/echo.ts'
 import { clusterIdPrefixWords, type Frame } from './frames/frame.ts'
@@ -229,10 +229,10 @@ export class TcpTransport implements ClusterTransport {
     return this.rejectionLog.recentRejections
   }
 
-  /** Records an outgoing connection that failed because the peer has a different network key. */
-  recordWrongKey(address: Address, { identity }: Psk, name = ''): void {
-    const dial = { from: formatAddress(address), name, identity, message: 'wrong network key' }
-    this.rejectionLog.add({ ...dial, outgoing: true, wrongKey: true }, this.options.now())
+  /** Records a dial that failed because the peer has a different network key or runs an old release. */
+  recordIncompatible(address: Address, failure: DialFailure, { identity }: Psk, name = ''): void {
+    const dial = { from: formatAddress(address), name, identity, outgoing: true }
+    this.rejectionLog.add({ ...dial, ...failure }, this.options.now())
   }
 
   private handleFrame(frame: Frame): void {
@@ -267,7 +267,7 @@ export class TcpTransport implements ClusterTransport {
       },
       onChannelDown: (channel, reason) => callbacks.onChannelDown(peer.id, channel, reason),
       onRejectedByPeer: (rejection: Rejection) => callbacks.onRejectedByMember(peer.id, rejection),
-      onWrongKey: (address, key) => this.recordWrongKey(address, key, peer.name),
+      onIncompatible: (address, failure, key) => this.recordIncompatible(address, failure, key, peer.name),
       onStateChanged: () => callbacks.onConnectionStateChanged(peer.id),
     })
     return connection

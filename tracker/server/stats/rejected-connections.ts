@@ -1,7 +1,7 @@
 // Formats and logs warnings about rejected replica-to-replica connections, with suggested fixes.
 
 import type { Logger } from '@skep/runtime/log.ts'
-import { OLD_RELEASE_ERROR } from '../../replica/transport/frames/frame.ts'
+import { isIncompatible } from '../../replica/transport/dial.ts'
 import type { RejectedConnectionRecord } from '../../replica/transport/frames/types.ts'
 import type { ReplicaStatus } from '../../replica-thread/status.ts'
 import { monotonicMs } from '../../threads/state.ts'
@@ -50,7 +50,7 @@ export function createRejectedReplicaWarner(log: Logger): (status: ReplicaStatus
   let loggedMs = Number.NEGATIVE_INFINITY
   return ({ rejectedConnections, networkKeyFingerprint }) => {
     const rejected = rejectedConnections
-      .filter((rejection) => rejection.wrongKey || rejection.message === OLD_RELEASE_ERROR)
+      .filter(isIncompatible)
       .map((rejection) => ({ dial: rejection, who: rejectionKey(rejection) }))
     // Forget replicas that are no longer among the rejected connections, so that they can be logged again.
     for (const key of logged) if (!rejected.some((k) => k.who === key)) logged.delete(key)

@@ -44,7 +44,7 @@ export type ShardNetworkOptions = ShardFrontEnds & {
   readonly isSlow: () => boolean
   /** The rings through which the executor's changes enter the log. */
   readonly rings: FrontEndRingBuffers
-  readonly transport: Pick<TcpTransport, 'acceptShardLink' | 'recordWrongKey'>
+  readonly transport: Pick<TcpTransport, 'acceptShardLink' | 'recordIncompatible'>
   readonly networkKeys: NetworkKeys
   readonly requestTimeoutMs: number
 }
@@ -84,7 +84,7 @@ export class ShardNetwork {
       isServing: () => options.servingState.canServeReads(monotonicMs()),
       isSlow: options.isSlow,
       onChannel: (address, channel) => this.channels.accept(address, channel),
-      onWrongKey: (address, key) => options.transport.recordWrongKey(address, key),
+      onIncompatible: (address, failure, key) => options.transport.recordIncompatible(address, failure, key),
       onRequests: (words, sink) => this.execute(words, words.length, sink),
       onResponses: this.receiveResponses,
       onLinkLost: (linkNumber) => {

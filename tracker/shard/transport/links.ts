@@ -31,7 +31,7 @@ const MAX_WAITING_CHANNELS = 16_384
 const UNUSED_LINK_TIMEOUT_MS = 30_000
 const OTHER_DEPLOYMENT = 'the replica belongs to another deployment; check --shard-join'
 
-export type LinksOptions = Pick<DialOptions, 'networkKeys' | 'onWrongKey'> & {
+export type LinksOptions = Pick<DialOptions, 'networkKeys' | 'onIncompatible'> & {
   readonly routes: {
     readonly isSharded: boolean
     readonly localShard: number

@@ -48,7 +48,7 @@ const FLAGS_BY_NAME = {
 }
 export type ReplicaName = keyof typeof FLAGS_BY_NAME
 
-/** Each replica's data directory is FOLDER/NAME, and FOLDER/sent has the frames that the replicas sent. */
+/** Each replica's data directory is FOLDER/NAME. */
 export class Deployment implements AsyncDisposable {
   readonly folder: string
   private readonly running = new Map<ReplicaName, Tracker & { controlPort: number }>()
@@ -57,7 +57,7 @@ export class Deployment implements AsyncDisposable {
   readonly token: string
 
   private constructor(folder: string) {
-    mkdirSync(join(folder, 'sent'), { recursive: true })
+    mkdirSync(folder, { recursive: true })
     this.folder = folder
     this.keyFile = join(folder, 'network.key')
     this.token = writeNetworkKey(this.keyFile)
@@ -73,7 +73,6 @@ export class Deployment implements AsyncDisposable {
 
   /** Starts replicas, and waits until they are ready. */
   async start(names: readonly ReplicaName[], ...moreFlags: string[]): Promise<void> {
-    const tap = `NODE_OPTIONS=--import=${new URL('tap.ts', import.meta.url)}`
     for (const name of names) {
       const controlPort = await freePort()
       const flags = toFlags({
@@ -87,11 +86,10 @@ export class Deployment implements AsyncDisposable {
         memory: '16MiB',
         'trusted-proxies': '127.0.0.1/32',
         'full-scrape': 'on',
-        // Replicas of the previous release can be members only while the cluster version stays.
+        // The recorded responses are those of the recorded cluster version.
         'raise-cluster-version-after': 'never',
       })
       const tracker = startTracker({
-        commandPrefix: ['env', tap, `TAP_DIR=${join(this.folder, 'sent')}`],
         dataDir: join(this.folder, name),
         log: join(this.folder, `${name}.log`),
         udpPort: 0,

@@ -1,4 +1,4 @@
-// Unpacks what an earlier release wrote and sent (see upgrade.slow.test.ts).
+// Unpacks what an earlier release wrote (see upgrade.slow.test.ts).
 
 import { execFileSync } from 'node:child_process'
 import * as fs from 'node:fs'

@@ -9,19 +9,10 @@ import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { constants, zstdCompressSync } from 'node:zlib'
-import {
-  CLOSE_CHANNEL_FRAME,
-  PING_FRAME,
-  PONG_FRAME,
-  RAFT_MESSAGE_FRAME,
-  STREAM_CHUNK_FRAME,
-} from '../../replica/transport/frames/frame.ts'
 import { Deployment, type ReplicaName } from './deployment.ts'
-import { readFrames } from './messages.ts'
 import { replayLog } from './replay.ts'
 import { announceOverWebSocket, populate, runCluster, runSingle, type Secrets } from './scenario.ts'
 
-const FREQUENT_KINDS = [RAFT_MESSAGE_FRAME, STREAM_CHUNK_FRAME, PING_FRAME, PONG_FRAME, CLOSE_CHANNEL_FRAME]
 const [output, backup] = process.argv.slice(2)
 const base = fs.mkdtempSync(join(tmpdir(), 'skep-record-'))
 const folder = join(base, 'fixture')
@@ -29,7 +20,7 @@ const folder = join(base, 'fixture')
 /** Returns a new copy of the fixture, because opening a data directory changes it. */
 function copyOfFixture(): string {
   const copy = fs.mkdtempSync(join(base, 'copy-'))
-  fs.cpSync(folder, copy, { recursive: true, filter: (path) => path !== join(folder, 'sent') })
+  fs.cpSync(folder, copy, { recursive: true })
   return copy
 }
 
@@ -65,20 +56,9 @@ async function saveBackups(): Promise<void> {
     await d.ctl(name, `snapshot save ${folder}/${name}.skep --with-credentials --shard-only`)
 }
 
-/** Copies captured frames. Of the frequent kinds without a compared body, each connection keeps two. */
-function keepFrames(from: string, to: string): void {
-  fs.mkdirSync(to)
-  for (const [connection, frames] of readFrames(from)) {
-    const counts = new Uint32Array(256)
-    const kept = frames.filter((frame) => !FREQUENT_KINDS.includes(frame[4]!) || counts[frame[4]!]!++ < 2)
-    fs.writeFileSync(join(to, connection), Buffer.concat(kept))
-  }
-}
-
 const secrets = await fillDataDirs()
 await saveBackups()
-keepFrames(join(folder, 'sent'), join(folder, 'sent-at-bootstrap'))
-for (const path of fs.globSync(join(folder, '{*.log,*.csv,round0.skep,sent,**/LOG*,**/owner}')))
+for (const path of fs.globSync(join(folder, '{*.log,*.csv,round0.skep,**/LOG*,**/owner}')))
   fs.rmSync(path, { recursive: true })
 
 const digests: Partial<Record<ReplicaName, string[]>> = {}
@@ -91,7 +71,6 @@ for (const name of ['single', 'r0', 's1'] as const)
     cluster: await runCluster(d, secrets.cluster),
   }
   fs.writeFileSync(join(folder, 'expected.json'), JSON.stringify({ secrets, observed, digests }, null, 1))
-  keepFrames(join(d.folder, 'sent'), join(folder, 'sent-by-release'))
 }
 
 const tar = execFileSync('tar', ['-c', '--owner=0', '--group=0', '--numeric-owner', '-C', folder, '.'], {

@@ -56,15 +56,3 @@ export async function replayLog(dataDir: string): Promise<string[]> {
   await log.close()
   return lines
 }
-
-/** Returns the first 32-bit words of the state machine's entries in a data directory's log. */
-export async function readEntryTypes(dataDir: string): Promise<Set<number>> {
-  const log = await openLog(levelDbDisk(join(dataDir, 'replica')))
-  const types = new Set<number>()
-  for (let index = log.firstIndex; index <= log.lastIndex; index++) {
-    const { type, data } = log.readEntries(index, index + 1, 0)![0]!
-    if (type === 0 && data.length > 0) types.add(Buffer.from(data).readUInt32LE())
-  }
-  await log.close()
-  return types
-}

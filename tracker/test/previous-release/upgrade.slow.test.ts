@@ -1,75 +1,27 @@
-// Tests this tree against what releases 0.6.0 and 0.7.0 wrote and sent (docs/development/testing.md).
+// Tests this tree against what releases 0.6.0 and 0.7.0 wrote (docs/development/testing.md).
 //
 // testdata/0.6.0.tar.zst is the output of record.ts, run in a checkout of 0.6.0. It has the data
 // directories of a standalone tracker and of two shards, each with a snapshot and later log entries. It also
-// has backups, the frames that the replicas sent, and the responses and tables that 0.6.0 produced from those
-// directories. The standalone tracker was restored from a backup with an unsalted passkey. Never record the
-// file again to make a test pass. testdata/0.7.0.tar.zst is the same for 0.7.0, without that backup.
+// has backups, and the responses and tables that 0.6.0 produced from those directories. The standalone
+// tracker was restored from a backup with an unsalted passkey. Never record the file again to make a test
+// pass. testdata/0.7.0.tar.zst is the same for 0.7.0, without that backup.
 
 import assert from 'node:assert/strict'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { messageInfo } from '@skep/raft/message.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { decodeJson, encodeJson } from '@skep/wire/json.ts'
-import {
-  decodeMembershipQuery,
-  decodeMembershipResponse,
-} from '../../replica/membership/bootstrap/messages.ts'
-import { decodeStreamHeader } from '../../replica/snapshot/transfer.ts'
-import * as frames from '../../replica/transport/frames/frame.ts'
-import * as bodies from '../../replica/transport/frames/frame-body.ts'
-import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
 import { encodeBackup, writeBackup } from '../../replica-thread/backup-file.ts'
-import { callSchema, responseSchemaOf, type ShardMethod } from '../../shard/control/calls.ts'
 import { bootstrappedStore } from '../../swarm/accounting/fixtures/site.ts'
 import { backupOf } from '../../swarm/backup/fixtures/backup.ts'
-import { assertForeignEntry } from '../../swarm/slots/foreign-entry.ts'
 import { createTempDir, ctl, spawnSkep } from '../fixtures/process.ts'
 import { Deployment, WAIT_MS } from './deployment.ts'
 import { unpackFixture } from './fixture.ts'
-import { findUnmatched, parseHeader, readFrames, readMessages } from './messages.ts'
-import { readEntryTypes, replayLog } from './replay.ts'
+import { replayLog } from './replay.ts'
 import { announce, observe, runCluster, runSingle } from './scenario.ts'
 
 const UNSALTED_PASSKEY = 'AAEAAJrdwzRXiThcqk1UtE4VbgI'
-/** The labels of the messages that only some runs have: refreshes, probes, retries and temporary failures. */
-const TIMING_DEPENDENT = [
-  /^(batch part of type 1|verdict of 12 bytes|rejected|query identity|query-response( redirect| retry| empty)?)$/,
-  /^response 0a000000 (?!0[017])/,
-]
-/**
- * What this tree sends at a release's cluster version although the release does not, such as `hello.newKey`.
- * Add an item only if the release ignores it and this tree works without it, and check that with
- * `npm run e2e -- upgrade --from`.
- */
-const COMPATIBLE_ADDITIONS = {
-  '0.6.0': [
-    'keepalive.fault',
-    'keepalive.leaderRequest',
-    'keepalive.offeredMiB',
-    'keepalive.penalties',
-    'keepalive.ports',
-    'keepalive.trustedIds',
-    'keepalive.wallClockMs',
-    'shard-control gossip request.body.peerDetails',
-    'shard-control gossip request.body.wallClockMs',
-    'shard-control gossip response.result.peerDetails',
-    'shard-control gossip response.result.wallClockMs',
-    'shard-control report response.result.members[].draining',
-    'shard-control report response.result.members[].fault',
-  ],
-  '0.7.0': [
-    'keepalive.offeredMiB',
-    'keepalive.penalties',
-    'keepalive.ports',
-    'shard-control report response.result.members[].draining',
-  ],
-}
-/** The first word of the log entries that 0.6.0 applies: the kind, and the format version 1. */
-const ENTRY_TYPES = new Set([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15].map((kind) => kind | (1 << 8)))
 
 test("a tracker's data directory opens and serves the same as under 0.6.0", async (t) => {
   const { folder, secrets, observed } = unpackFixture(t)
@@ -82,7 +34,7 @@ test("a tracker's data directory opens and serves the same as under 0.6.0", asyn
   )
 })
 
-for (const [release, additions] of Object.entries(COMPATIBLE_ADDITIONS)) {
+for (const release of ['0.6.0', '0.7.0']) {
   test(`each log entry and the passing of time give the same table as under ${release}`, async (t) => {
     const { folder, digests } = unpackFixture(t, release)
     for (const [name, expected] of Object.entries(digests)) {
@@ -96,24 +48,10 @@ for (const [release, additions] of Object.entries(COMPATIBLE_ADDITIONS)) {
     }
   })
 
-  test(`a cluster's data directories open, and its replicas send the same messages as under ${release}`, async (t) => {
+  test(`a cluster's data directories open and serve the same as under ${release}`, async (t) => {
     const { folder, secrets, observed } = unpackFixture(t, release)
-    {
-      await using d = await Deployment.open(folder)
-      assert.deepEqual(await runCluster(d, secrets.cluster), observed.cluster)
-    }
-    for (const name of ['r0', 's1'])
-      assert.deepEqual((await readEntryTypes(join(folder, name))).difference(ENTRY_TYPES), new Set())
-    const recorded = readMessages(join(folder, 'sent-by-release'))
-    const sent = readMessages(join(folder, 'sent'))
-    const isCertain = (item: string): boolean => !TIMING_DEPENDENT.some((pattern) => pattern.test(item))
-    assert.deepEqual(
-      {
-        removed: findUnmatched(recorded, sent).filter(isCertain),
-        added: findUnmatched(sent, recorded).filter(isCertain),
-      },
-      { removed: [], added: additions },
-    )
+    await using d = await Deployment.open(folder)
+    assert.deepEqual(await runCluster(d, secrets.cluster), observed.cluster)
   })
 }
 
@@ -144,58 +82,6 @@ test("the web UI's changes work at every replica before the cluster version is r
     )
     assert.equal((await call('AddPasskey')).text, (await call('GetPasskey')).text)
   }
-})
-
-/** Each decoder returns null if it rejects a frame's body. */
-const DECODERS: Record<number, (body: Uint8Array) => unknown> = {
-  [frames.RAFT_MESSAGE_FRAME]: messageInfo,
-  [frames.BATCH_FRAME]: bodies.decodeBatch,
-  [frames.BATCH_REJECT_FRAME]: bodies.decodeBatchRejection,
-  [frames.STREAM_BEGIN_FRAME]: (body) => {
-    const header = decodeStreamHeader(bodies.decodeStreamBegin(body)!.streamMetadata)
-    return typeof header === 'string' ? null : header
-  },
-  [frames.STREAM_CHUNK_FRAME]: bodies.decodeStreamChunkOrEnd,
-  [frames.STREAM_END_FRAME]: bodies.decodeStreamChunkOrEnd,
-  [frames.STREAM_ACK_FRAME]: bodies.decodeStreamAck,
-  [frames.HELLO_FRAME]: bodies.decodeHello,
-  [frames.REJECTED_FRAME]: bodies.decodeRejection,
-  [frames.QUERY_FRAME]: decodeMembershipQuery,
-  [frames.QUERY_RESPONSE_FRAME]: decodeMembershipResponse,
-}
-
-test('decodes the frames that 0.6.0 sent, and encodes the same headers', (t) => {
-  const { folder } = unpackFixture(t)
-  const decoder = new FrameDecoder(frames.MAX_BODY_BYTES)
-  const header = Buffer.alloc(frames.HEADER_BYTES)
-  for (const name of ['sent-at-bootstrap', 'sent-by-release'])
-    for (const bytes of [...readFrames(join(folder, name)).values()].flat()) {
-      decoder.push(bytes)
-      const frame = decoder.nextFrame()
-      assert.ok(frame, String(decoder.error))
-      assert.notEqual(
-        DECODERS[frame.kind]?.(frame.body),
-        null,
-        `frame kind ${frame.kind}: ${bytes.subarray(64)}`,
-      )
-      assert.partialDeepStrictEqual(frame, parseHeader(bytes))
-      // The lease age is rounded up, so the half microsecond prevents a floating-point error from adding one.
-      const stamp = { ...frame, leaseAgeMs: frame.leaseAgeMs - 0.0005 }
-      frames.writeHeader(bodies.dataViewOf(header), 0, frame, stamp, frame.body.length)
-      assert.deepEqual(header, bytes.subarray(0, 64))
-    }
-})
-
-test('decodes the calls between shards that 0.6.0 sent, and loses no field', (t) => {
-  const { folder } = unpackFixture(t)
-  for (const name of ['sent-at-bootstrap', 'sent-by-release'])
-    for (const { label, json, payload } of readMessages(join(folder, name))) {
-      const [, method, direction] = /^shard-control (.+) (\w+)$/.exec(label) ?? []
-      if (method === undefined) continue
-      const schema = direction === 'request' ? callSchema : responseSchemaOf(method as ShardMethod)
-      assert.partialDeepStrictEqual(decodeJson(schema, encodeJson(json)), json)
-      if (label === 'shard-control commit request') assertForeignEntry(payload!)
-    }
 })
 
 test('every command rejects a backup of 0.6.0, says what to do and creates nothing', async (t) => {

@@ -1,11 +1,10 @@
-// Entry point of `npm run e2e -- upgrade`. Upgrades a cluster from this tree, or from an installed release,
-// to next-release.ts, one replica at a time and under client load. It tests rollback for as long as that is
-// supported.
+// Entry point of `npm run e2e -- upgrade`. Upgrades a cluster from this tree to next-release.ts, one replica
+// at a time and under client load. It tests rollback for as long as that is supported.
 
 import { test } from 'node:test'
 import { formatTable } from '@skep/load/stats/table.ts'
 import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
-import { THIS_TREE, treeAt } from '@skep/testing/harness/release.ts'
+import { THIS_TREE } from '@skep/testing/harness/release.ts'
 import { assertNoFaults } from '@skep/testing/harness/scenarios.ts'
 import {
   enterSuite,
@@ -23,20 +22,19 @@ const SOURCE_ADDRESS_COUNT = 4
 
 const TABLE_HEADER = ['step', 'seconds', 'longest gap ms', 'max latency ms', 'responses', 'unanswered']
 
-type Options = { seed: number; rate: number; from?: string; keep?: true }
+type Options = { seed: number; rate: number; keep?: true }
 
 const command = suiteCommand('upgrade', 'Test a rolling upgrade and rollback under load.')
   .option('--rate <n>', 'Requests per second.', numberRangeParser(20, 1000), 120)
-  .option('--from <dir>', 'Installed checkout or unpacked archive of the older release. Default: this tree.')
   .addOption(seedOption())
 
 const { folder, isolated, options } = await enterSuite<Options>(command, { namespaces: 'preferred' })
 
 test('upgrade', async () => {
-  const { seed, rate, from, keep } = options
+  const { seed, rate, keep } = options
   const { rows, faults, notes } = await runUpgrade({
     ...(await setUpTestNetwork(isolated, 3 + SPARE_HOST_COUNT, SOURCE_ADDRESS_COUNT)),
-    older: from === undefined ? THIS_TREE : treeAt(from),
+    older: THIS_TREE,
     newer: await installNextRelease(folder),
     seed,
     rate,

@@ -9,7 +9,7 @@
 //   5   u8   highest cluster version that the sender supports
 //   6   u8   flags: 1 sender is the leader (lease age and commit index are valid),
 //            2 its disk writes fail, 4 echo is present
-//   7   u8   format version, 2
+//   7   u8   format version, 3
 //   8   u64  first 64 bits of the cluster ID, big-endian; 0 if there is no cluster yet
 //   16  u64  sender's member ID (52 bits)
 //   24  u64  recipient's member ID
@@ -24,10 +24,10 @@ export const HEADER_BYTES = 64
 /** Maximum size of a frame, including the header. */
 export const MAX_FRAME_BYTES = 32 * 1024 * 1024
 export const MAX_BODY_BYTES = MAX_FRAME_BYTES - HEADER_BYTES
-const FRAME_FORMAT_VERSION = 2
-/** The error for a frame of format version 1. */
+export const FRAME_FORMAT_VERSION = 3
+/** The error for a replica that uses an earlier frame format. */
 export const OLD_RELEASE_ERROR =
-  'the sender runs a release before 0.6.0, which cannot connect to this one; see docs/operations/upgrades.md'
+  'that replica runs release 0.8.0 or older, which cannot work with this release. Stop all replicas of all shards, then start them all with the new release and the same data directories; see docs/operations/upgrades.md'
 
 /** Frame kind whose body is an encoded raftpb.Message. */
 export const RAFT_MESSAGE_FRAME = 1
@@ -217,7 +217,8 @@ export function bodyLengthOrHeaderError(
   maxBodyBytes: number,
 ): number | FrameError {
   const format = view.getUint8(at + 7)
-  if (format !== FRAME_FORMAT_VERSION) return format === 1 ? OLD_RELEASE_ERROR : 'not a frame'
+  if (format !== FRAME_FORMAT_VERSION)
+    return format > 0 && format < FRAME_FORMAT_VERSION ? OLD_RELEASE_ERROR : 'not a frame'
   const kind = view.getUint8(at + 4)
   if (kind === 0 || kind > MAX_FRAME_KIND) return 'unknown kind'
   if ((view.getUint8(at + 6) & ~ALL_FLAGS) !== 0) return 'unknown flags'
