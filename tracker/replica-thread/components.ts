@@ -177,6 +177,7 @@ function createServices(parts: MemberComponents, executorRings: FrontEndRingBuff
           servingState,
           transport: network!.transport,
           networkKeys: network!.networkKeys,
+          resolver: parts.resolver,
           requestTimeoutMs: parts.requestTimeoutMs,
         })
       : null,

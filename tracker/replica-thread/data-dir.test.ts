@@ -22,6 +22,7 @@ for (const [name, mode] of [
   ['networks-list.seen', 0o700],
   ['changed.json', 0o700],
   ['replicas.json', 0o700],
+  ['addresses.json', 0o700],
   ['notes.txt', 0o755],
 ] as const)
   test(`a data directory that contains ${name} gets the mode ${mode.toString(8)}`, (t) => {

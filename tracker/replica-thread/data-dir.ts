@@ -24,6 +24,7 @@ import { dirname, join, resolve } from 'node:path'
 import { ExitError } from '@skep/runtime/command.ts'
 import { IO, NO_PERMISSION, TEMPORARY, USAGE } from '@skep/runtime/exit-codes.ts'
 import { IS_WINDOWS } from '@skep/runtime/platform.ts'
+import { SAVED_ADDRESSES_FILE_NAME } from '../config/known-replicas.ts'
 import { checkLogFormat } from '../replica/log/format.ts'
 import { LogDamaged, LogFormatUnsupported } from '../replica/log/log.ts'
 
@@ -42,7 +43,7 @@ const MAX_PATHS_TO_CHECK_PERMISSIONS = 10_000
  * is shared with other programs, and its own permissions are not changed.
  */
 const SKEP_DATA_FILE_NAME_PATTERN =
-  /^(replica|network\.key|(push|changed|replicas)\.json(\.part)?|(allow|deny|networks)-list\.seen|lost\+found|r\d|\.trial-\d+)$/
+  /^(replica|network\.key|(push|changed|replicas|addresses)\.json(\.part)?|(allow|deny|networks)-list\.seen|lost\+found|r\d|\.trial-\d+)$/
 
 /**
  * Creates the data directory, restricts it and its contents to the owner, and tests that it is writable.
@@ -58,6 +59,8 @@ export function prepareDataDir(path: string): { readonly restrictedPathCount: nu
       checkLogFormat(join(path, folder, 'replica'))
     const paths = names
       .filter((name) => SKEP_DATA_FILE_NAME_PATTERN.test(name) && !/^r\d$/.test(name))
+      // A replica also works without this file.
+      .filter((name) => !name.startsWith(SAVED_ADDRESSES_FILE_NAME))
       .map((n) => join(path, n))
     if (names.every((name) => SKEP_DATA_FILE_NAME_PATTERN.test(name))) paths.push(path)
     returnFilesToOwnerAtExit(path)

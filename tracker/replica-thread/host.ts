@@ -4,6 +4,7 @@
 import type { Core } from '@skep/raft'
 import type { LogDisk } from '../replica/log/disk.ts'
 import type { queryReplica } from '../replica/membership/bootstrap/probe.ts'
+import type { HostResolver } from '../replica/transport/resolver.ts'
 import type { TcpOptions, TcpTransport } from '../replica/transport/tcp.ts'
 import { monotonicMs } from '../threads/state.ts'
 import type { ReplicaCommand, ReplicaThreadEvent } from './messages.ts'
@@ -38,6 +39,8 @@ export type ReplicaHost = {
   readonly disk: LogDisk
   readonly createTransport: (options: TcpOptions) => ReplicaTransport
   readonly queryReplica: typeof queryReplica
+  /** Resolves the host names of other replicas. The simulator has no DNS. */
+  readonly resolver?: HostResolver
   readonly randomBytes: (count: number) => Buffer
   /** Loads the Raft core, which has a random source of its own. */
   readonly loadCore: () => Promise<Core>

@@ -112,6 +112,7 @@ export class Network {
       localIdentity: this.localIdentity,
       listen: { host: options.replicaHost, port: options.replicaPort },
       networkKeys,
+      resolver: host.resolver,
       callbacks: this.createTransportCallbacks(query),
       now: host.clock.now,
       random: () => host.randomBytes(4).readUInt32LE() / 2 ** 32,
@@ -252,6 +253,7 @@ export class Network {
   private queryOptions(): DialOptions {
     return {
       networkKeys: this.networkKeys,
+      resolver: this.host.resolver,
       now: this.host.clock.now,
       name: this.localIdentity.name,
       onIncompatible: (address, failure, key) => this.transport.recordIncompatible(address, failure, key),

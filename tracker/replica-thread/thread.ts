@@ -8,12 +8,14 @@ import { join } from 'node:path'
 import { parentPort, workerData } from 'node:worker_threads'
 import { loadCore, RaftPanic } from '@skep/raft'
 import { NO_PERMISSION, TEMPORARY } from '@skep/runtime/exit-codes.ts'
+import { SAVED_ADDRESSES_FILE_NAME } from '../config/known-replicas.ts'
 import { IncarnationRejected } from '../replica/directory/incarnations.ts'
 import { levelDbDisk } from '../replica/log/leveldb.ts'
 import { LogDamaged, LogFormatUnsupported, LogLocked, LogWriteFailed } from '../replica/log/log.ts'
 import { DataDirectoryTooNewError } from '../replica/membership/bootstrap/decide.ts'
 import { BootstrapError, BootstrapStopped } from '../replica/membership/bootstrap/flow.ts'
 import { queryReplica } from '../replica/membership/bootstrap/probe.ts'
+import { HostResolver } from '../replica/transport/resolver.ts'
 import { TcpTransport } from '../replica/transport/tcp.ts'
 import { MemoryTooSmall } from '../swarm/table/capacity.ts'
 import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
@@ -44,6 +46,10 @@ async function main(): Promise<void> {
     disk: levelDbDisk(join(options.dataDir, 'replica')),
     createTransport: (transportOptions) => new TcpTransport(transportOptions),
     queryReplica,
+    resolver: new HostResolver({
+      path: join(options.dataDir, SAVED_ADDRESSES_FILE_NAME),
+      warn: (message) => emitToMainThread({ kind: 'warning', message }),
+    }),
     randomBytes,
     loadCore: () => loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_LIMIT_BYTES }),
     maxClusterVersion: MAX_CLUSTER_VERSION,

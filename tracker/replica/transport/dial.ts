@@ -1,7 +1,6 @@
-// Opens outgoing connections, with TLS under a network key. DNS results are not cached, so each dial finds a
-// moved member.
+// Opens outgoing connections, with TLS under a network key. resolver.ts resolves the host names.
 
-import type { LookupFunction, Socket } from 'node:net'
+import type { Socket } from 'node:net'
 import { connect } from 'node:tls'
 import { FramedConnection } from './connection.ts'
 import { type Frame, OLD_RELEASE_ERROR } from './frames/frame.ts'
@@ -14,6 +13,7 @@ import {
   type Psk,
   pskClientOptions,
 } from './psk.ts'
+import type { HostResolver } from './resolver.ts'
 
 /** Time limit for an accepted connection to authenticate and identify itself. */
 export const HANDSHAKE_TIMEOUT_MS = 5000
@@ -33,7 +33,8 @@ export type DialOptions = {
   /** The connection is closed when its key is removed from these. */
   readonly networkKeys: NetworkKeys
   readonly now: () => number
-  readonly lookup?: LookupFunction | undefined
+  /** Without it, only the system's resolver is used. */
+  readonly resolver?: HostResolver | undefined
   /** Name of the dialing replica. */
   readonly name?: string
   /** Time limit for each TLS handshake, and then again for the first frame from the peer. */
@@ -81,7 +82,7 @@ export class Dial {
 
   private connect(key: Psk): void {
     const { address, options } = this
-    const { networkKeys, lookup, name } = options
+    const { networkKeys, resolver, name } = options
     const callback = (length: number): boolean => {
       this.connection?.receive(READ_BUFFER.subarray(0, length))
       return true
@@ -89,7 +90,7 @@ export class Dial {
     const tls = {
       ...address,
       ...pskClientOptions(key, name),
-      lookup,
+      lookup: resolver?.lookup,
       onread: { buffer: READ_BUFFER, callback },
     }
     const socket = (this.socket = connect(tls))

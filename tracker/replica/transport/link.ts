@@ -173,6 +173,11 @@ export class Link {
       this.connection = connection
       this.state = 'up'
       this.consecutiveDialFailures = 0
+      // The address from which the peer has connected replaces the host name that has the same port.
+      const named = this.peerLastSeenAddress
+        ? (this.alternativeAddress ?? options.address)
+        : this.currentAddress
+      void options.resolver?.recordReached(named.host, connection.socket.remoteAddress ?? '')
       this.peerLastSeenAddress = null
       this.connectCount++
       options.onStateChanged()

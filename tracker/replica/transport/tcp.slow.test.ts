@@ -6,7 +6,14 @@ import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { createServer as createTlsServer } from 'node:tls'
 import { MSG_APP, MSG_HEARTBEAT, MSG_VOTE } from '@skep/raft/message.ts'
-import { NETWORK_KEY, networkKeysOf, raftMessageOf, TestMember, withMembers } from './fixtures/tcp.ts'
+import {
+  NETWORK_KEY,
+  networkKeysOf,
+  raftMessageOf,
+  resolverWith,
+  TestMember,
+  withMembers,
+} from './fixtures/tcp.ts'
 import { TimestampEchoes } from './frames/echo.ts'
 import {
   HEADER_BYTES,
@@ -266,22 +273,16 @@ test('dials a moved member at its new address and disconnects a removed member',
 test('resolves host names on every dial', async () => {
   const at = { host: '127.0.0.1' }
   const lookups: string[] = []
-  const lookup = (
-    name: string,
-    o: { all?: boolean },
-    done: (e: Error | null, a: never, f?: number) => void,
-  ): void => {
+  const resolver = resolverWith(async (name) => {
     lookups.push(`${name} ${at.host}`)
-    const found = { address: at.host, family: 4 }
-    if (o.all === true) done(null, [found] as never)
-    else done(null, found.address as never, 4)
-  }
+    return [at.host]
+  })
   await withMembers(
-    [{ lookup: lookup as never }, {}],
+    [{ resolver }, {}],
     async (a, b) => {
       a!.transport.setPeers([{ ...b!.peer, address: { host: 'r2.example', port: b!.address.port } }])
       await a!.waitForConnection(2)
-      assert.equal(lookups.length, 3)
+      assert.deepEqual(lookups, ['r2.example 127.0.0.1'], 'the three channels share one lookup')
       at.host = '127.0.0.2'
       await b!.transport.close()
       const moved = new TestMember(2, {

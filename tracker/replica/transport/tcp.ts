@@ -2,7 +2,7 @@
 // dead ones.
 
 import { once } from 'node:events'
-import type { AddressInfo, LookupFunction } from 'node:net'
+import type { AddressInfo } from 'node:net'
 import { type AcceptOptions, Acceptor } from './accept.ts'
 import { type DialFailure, formatAddress } from './dial.ts'
 import { FrameWriter } from './frame-writer.ts'
@@ -27,6 +27,7 @@ import { startLivenessChecks } from './link.ts'
 import { PeerConnections } from './peer.ts'
 import type { NetworkKeys, Psk } from './psk.ts'
 import { RejectionLog } from './rejections.ts'
+import type { HostResolver } from './resolver.ts'
 
 export type TcpOptions = {
   readonly localIdentity: LocalIdentity
@@ -41,8 +42,7 @@ export type TcpOptions = {
   readonly keepaliveMs: number
   /** Number of unanswered pings after which a connection is closed. */
   readonly maxMissedKeepalives: number
-  /** DNS resolver, called for each dial. Defaults to the system's. */
-  readonly lookup?: LookupFunction
+  readonly resolver?: HostResolver | undefined
 }
 
 /** Maximum number of other members. */

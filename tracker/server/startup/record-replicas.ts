@@ -10,6 +10,7 @@ import {
   KNOWN_REPLICAS_FILE_NAME,
   type KnownReplica,
   readKnownReplicas,
+  SAVED_ADDRESSES_FILE_NAME,
 } from '../../config/known-replicas.ts'
 import type { TrackerConfig } from '../../config/options.ts'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
@@ -52,6 +53,7 @@ export async function startRecordingReplicas(
     if (!purge) return
     await running
     await rm(path, { force: true })
+    await rm(join(config.dataDir, SAVED_ADDRESSES_FILE_NAME), { force: true, recursive: true })
   }
 }
 

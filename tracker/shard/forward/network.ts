@@ -3,6 +3,7 @@
 import type { MessagePort } from 'node:worker_threads'
 import { SHARD_REQUESTS_FRAME } from '../../replica/transport/frames/frame.ts'
 import type { NetworkKeys } from '../../replica/transport/psk.ts'
+import type { HostResolver } from '../../replica/transport/resolver.ts'
 import type { TcpTransport } from '../../replica/transport/tcp.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
@@ -46,6 +47,7 @@ export type ShardNetworkOptions = ShardFrontEnds & {
   readonly rings: FrontEndRingBuffers
   readonly transport: Pick<TcpTransport, 'acceptShardLink' | 'recordIncompatible'>
   readonly networkKeys: NetworkKeys
+  readonly resolver?: HostResolver | undefined
   readonly requestTimeoutMs: number
 }
 
@@ -80,6 +82,7 @@ export class ShardNetwork {
     this.commonWords = new Int32Array(queues[0]!.common)
     this.links = new ShardLinks({
       networkKeys,
+      resolver: options.resolver,
       routes,
       isServing: () => options.servingState.canServeReads(monotonicMs()),
       isSlow: options.isSlow,

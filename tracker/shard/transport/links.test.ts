@@ -4,9 +4,12 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
+import { until } from '@skep/testing/harness/wait.ts'
 import * as v from 'valibot'
+import { resolverWith } from '../../replica/transport/fixtures/tcp.ts'
 import type { TransportCallbacks } from '../../replica/transport/frames/types.ts'
 import { NetworkKeys } from '../../replica/transport/psk.ts'
+import type { HostResolver } from '../../replica/transport/resolver.ts'
 import { TcpTransport } from '../../replica/transport/tcp.ts'
 import { bootstrappedTable } from '../../swarm/fixtures/bootstrap.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -28,12 +31,13 @@ async function startReplica(
   localShard: number,
   deploymentId = DEPLOYMENT_ID,
   key = 'key',
+  { listen = { host: '127.0.0.1', port: 0 }, resolver = undefined as HostResolver | undefined } = {},
 ) {
   const keys = new NetworkKeys([key])
   const callbacks = { onQuery: async () => new Uint8Array(0), onIncomingRejected: () => {} }
   const transport = new TcpTransport({
     localIdentity: { clusterId: '', id: 0, name: 'r', maxClusterVersion: 6, incarnation: 0 },
-    listen: { host: '127.0.0.1', port: 0 },
+    listen,
     networkKeys: keys,
     callbacks: callbacks as Partial<TransportCallbacks> as TransportCallbacks,
     now: monotonicMs,
@@ -45,6 +49,7 @@ async function startReplica(
   const routes = { isSharded: true, localShard, deploymentId, version: 1, shards: () => shards }
   const links = new ShardLinks({
     networkKeys: keys,
+    resolver,
     routes,
     isServing: () => state.isServing,
     isSlow: () => state.isSlow,
@@ -56,7 +61,7 @@ async function startReplica(
   })
   const channels: ShardChannels = new ShardChannels(links.route)
   transport.acceptShardLink = links.accept
-  const address = `127.0.0.1:${(await transport.listen()).port}`
+  const address = `${listen.host}:${(await transport.listen()).port}`
   const stop = (): Promise<void> => {
     links.close()
     return transport.close()
@@ -91,6 +96,21 @@ test('a call to a shard goes to a replica that serves requests, and a channel cl
     caller.channels.open(1, 'stream').receive({ onMessage: () => {}, onClose }),
   )
   assert.equal(reason, 'the connection to its replica was lost')
+})
+
+test('a link leaves the replica that took over a saved address once DNS answers', async (t) => {
+  const other = await startReplica(t, [], 1)
+  const port = Number(other.address.split(':')[1])
+  const moved = await startReplica(t, [], 1, DEPLOYMENT_ID, 'key', { listen: { host: '127.0.0.2', port } })
+  let isDnsUp = false
+  const resolver = resolverWith(async () => (isDnsUp ? ['127.0.0.2'] : Promise.reject(new Error('NXDOMAIN'))))
+  await resolver.recordReached('s1.test', '127.0.0.1')
+  const shards = [{ id: 1, addresses: [`s1.test:${port}`] }]
+  const { channels } = await startReplica(t, shards, 0, DEPLOYMENT_ID, 'key', { resolver })
+  const reached = () => channels.callJson(1, ADDRESS_SERVICE, null).catch(() => '')
+  assert.equal(await reached(), other.address)
+  isDnsUp = true
+  await until('the link moves', CALL_TIMEOUT_MS, async () => (await reached()) === moved.address)
 })
 
 test('a slow replica gets requests only if its shard has no other', async (t) => {

@@ -31,7 +31,7 @@ const MAX_WAITING_CHANNELS = 16_384
 const UNUSED_LINK_TIMEOUT_MS = 30_000
 const OTHER_DEPLOYMENT = 'the replica belongs to another deployment; check --shard-join'
 
-export type LinksOptions = Pick<DialOptions, 'networkKeys' | 'onIncompatible'> & {
+export type LinksOptions = Pick<DialOptions, 'networkKeys' | 'resolver' | 'onIncompatible'> & {
   readonly routes: {
     readonly isSharded: boolean
     readonly localShard: number
@@ -213,10 +213,23 @@ export class ShardLinks {
       if (nowMs - replica.lastUsedMs > UNUSED_LINK_TIMEOUT_MS) {
         replica.link?.stop('the link is unused')
         this.replicasByAddress.delete(address)
-      } else replica.link?.checkLiveness(nowMs, wasPaused)
+      } else if (replica.link !== null) {
+        this.closeIfMoved(replica.link)
+        replica.link.checkLiveness(nowMs, wasPaused)
+      }
     }
     this.routeWaitingChannels(nowMs)
     this.options.onLinksChecked(nowMs)
+  }
+
+  /**
+   * While a name does not resolve, its last IP address may pass to another replica of the deployment. That
+   * replica accepts the link, because the hello names no recipient. Only DNS can then correct the link.
+   */
+  private closeIfMoved({ connection, currentAddress: { host } }: Link): void {
+    const address = connection?.socket.remoteAddress
+    if (address !== undefined && this.options.resolver?.isContradictedByDns(host, address))
+      connection!.close(`${host} no longer resolves to ${address}`)
   }
 
   private startLink(addressText: string, replica: RemoteReplica): void {

@@ -7,6 +7,7 @@ import {
   NETWORK_KEY,
   networkKeysOf,
   OTHER_NETWORK_KEY,
+  resolverWith,
   withMembers,
 } from '../../transport/fixtures/tcp.ts'
 import { queryIdentity, queryReplica, ReplicaQueryFailed } from './probe.ts'
@@ -49,15 +50,11 @@ test('the identity query tells apart members, replicas without a cluster, unreac
       assert.deepEqual(unreachable, { kind: 'silent', reason: 'connection refused by 127.0.0.1:1' })
       const nowhere = { host: 'nowhere.invalid', port: 1 }
       const notFound = Object.assign(new Error('not found'), { code: 'ENOTFOUND' })
-      const lookup = (_n: string, _o: unknown, done: (e: Error, a: never) => void): void =>
-        done(notFound, [] as never)
-      assert.deepEqual(
-        await queryIdentity(nowhere, { ...queryOptionsWithKeys(NETWORK_KEY), lookup: lookup as never }),
-        {
-          kind: 'silent',
-          reason: 'cannot resolve the host name nowhere.invalid',
-        },
-      )
+      const resolver = resolverWith(() => Promise.reject(notFound))
+      assert.deepEqual(await queryIdentity(nowhere, { ...queryOptionsWithKeys(NETWORK_KEY), resolver }), {
+        kind: 'silent',
+        reason: 'cannot resolve the host name nowhere.invalid',
+      })
     },
     true,
   ))
