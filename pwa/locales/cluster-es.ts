@@ -143,6 +143,7 @@ export const clusterEs: ClusterMessages = {
       slow: 'es lento',
       connection: 'tiene una conexión atascada',
       'large packets': 'pierde los paquetes grandes; revisa la MTU',
+      intermittent: 'pierde o retrasa paquetes',
     },
     problems: {
       unreachable: (names) => `ninguna réplica responde (${names})`,

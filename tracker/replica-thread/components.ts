@@ -197,6 +197,7 @@ function createRaftMember(base: StateComponents) {
       snapshotTransport: {
         sendSnapshot: (to, m) => snapshotTransfers?.sender.queueSnapshotTransfer(to, m),
         isMoving: (id) => snapshotTransfers?.isMoving(id, base.clock.now()) === true,
+        endBackoff: (id) => snapshotTransfers?.sender.endBackoff(id),
       },
       snapshotLogBytes: options.snapshotLogBytes,
       isFirstStart: base.incarnation === 1,

@@ -32,6 +32,8 @@ export interface SnapshotTransport {
   sendSnapshot(to: number, message: Uint8Array): void
   /** Returns true while a snapshot to or from member `id` makes progress. */
   isMoving(id: number): boolean
+  /** Retries a failed transfer to member `id` now, because the link to it has been repaired. */
+  endBackoff(id: number): void
 }
 
 export type MemberOptions<T> = {

@@ -136,7 +136,10 @@ export class Member<T> {
       term: () => this.term,
       isSnapshotMoving: (id) => options.snapshotTransport?.isMoving(id) === true,
       sendProbe: (to, channel, body) => options.transport.sendProbe(to, channel, body),
-      addEvent: (kind, id, detail) => this.events.add(this.nowMs, kind, this.term, id, detail),
+      onChange: (kind, id, detail) => {
+        this.events.add(this.nowMs, kind, this.term, id, detail)
+        if (kind === 'link good') options.snapshotTransport?.endBackoff(id)
+      },
     })
   }
 
@@ -525,8 +528,8 @@ export class Member<T> {
     if (this.lastCutOffEvent === `${kind} ${term}`) return
     this.lastCutOffEvent = `${kind} ${term}`
     const seconds = (SETTLED_AFTER * timeUnitMs(options.keepaliveMs)) / 1000
-    const wait = kind === 'election delayed' ? `, but another voter must have good ones for ${seconds} s` : ''
-    this.events.add(nowMs, kind, term, leader, CUT_OFF_TEXT + wait)
+    const waitText = `no voter is known to reach a majority; an election waits until one has for ${seconds} s`
+    this.events.add(nowMs, kind, term, leader, kind === 'leader ignored' ? CUT_OFF_TEXT : waitText)
   }
 
   /** Returns true if this member's disk is slow, or if one of its changes has waited for a keepalive. */
@@ -591,7 +594,7 @@ export class Member<T> {
     const is = this.memberIds.has(this.options.memberId)
     if (was && !is && entry !== null) this.markRemovedFromCluster(this.nowMs)
     if (is) this.isRemovedFromCluster = false
-    if (entry !== null) this.leadershipTransfers.isPinned = false
+    if (entry !== null) this.leadershipTransfers.onMembershipChange()
     this.batcher.dropBatchesOfNonMembers(this.memberIds)
     if (entry === null) this.leaveJointGuard = new LeaveJointGuard(confState, this.replica.appliedIndex)
     else this.leaveJointGuard.onConfigurationChange(confState, entry.index)

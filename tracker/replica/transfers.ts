@@ -12,6 +12,7 @@ import {
   type TransferRule,
 } from './leadership/transfer-rules.ts'
 import { timeUnitMs } from './links/link-record.ts'
+import type { Handover } from './links/probe.ts'
 import type { Member } from './member.ts'
 import { encodeTimeoutNow } from './ready-loop/raft-message.ts'
 
@@ -48,11 +49,11 @@ export class LeadershipTransfers<T> {
     readonly onFinished: (error: string) => void
   } | null = null
   /** The last transfer that has begun, until the next leader is known. */
-  private unconfirmed: { targetId: number; reason: string; isRequested: boolean } | null = null
+  private unconfirmed: Omit<Handover, 'term'> | null = null
   private timeoutNowSentAtMs = 0
   private electedAtMs = 0
-  /** A leader that was chosen on request ignores `--prefer-highest` until the members change. */
-  isPinned = false
+  /** The kind of the transfer that has made this member the leader, or '' after an election timeout. */
+  private electedBy = ''
   private diskSlowSinceMs = Number.POSITIVE_INFINITY
   /** The detail of this term's last `transfer delayed` event, which is not repeated. */
   private lastDelayText = ''
@@ -78,11 +79,15 @@ export class LeadershipTransfers<T> {
     if (leader !== options.memberId) return
     const { handover } = links
     // The election of a transfer may have been repeated once.
-    this.isPinned =
-      handover?.isRequested === true && handover.targetId === leader && term <= handover.term + 2
+    this.electedBy = handover?.targetId === leader && term <= handover.term + 2 ? handover.kind : ''
     this.electedAtMs = nowMs
     this.diskSlowSinceMs = Number.POSITIVE_INFINITY
     this.lastDelayText = ''
+  }
+
+  /** A leader that was chosen on request ignores `--prefer-highest` only until the members change. */
+  onMembershipChange(): void {
+    if (this.electedBy === 'request') this.electedBy = ''
   }
 
   /** Gives up the lease and tells all members the reason. Call it before TimeoutNow is sent. */
@@ -106,7 +111,7 @@ export class LeadershipTransfers<T> {
     if (target === options.memberId) return Promise.resolve('')
     if (!diskHealth.canWriteToDisk(target, nowMs))
       return Promise.resolve(`member ${target} cannot write to its disk`)
-    return this.begin(target, REASONS[cause](''), cause === 'request', nowMs)
+    return this.begin({ targetId: target, kind: cause, reason: REASONS[cause]('') }, nowMs)
   }
 
   /** Returns the best member among the `wanted` ones to take over leadership, or 0 if none is available. */
@@ -126,11 +131,11 @@ export class LeadershipTransfers<T> {
     const plan = planTransfer(this.observe(nowMs))
     if (plan === null) return
     const reason = REASONS[plan.rule](this.member.options.nameOf?.(plan.followerId ?? 0) ?? 'a follower')
+    const handover = { targetId: plan.targetId, kind: plan.rule, reason }
     if (!isDue(plan)) this.addDelayEvent(plan, reason, nowMs)
-    else if (plan.rule === 'failed disk' || plan.rule === 'slow disk')
-      this.leaveDisk(plan.targetId, reason, nowMs)
+    else if (plan.rule === 'failed disk' || plan.rule === 'slow disk') this.leaveDisk(handover, nowMs)
     else if (replica.isLeader && !this.inProgress)
-      void this.begin(plan.targetId, reason, false, nowMs).then((error) => {
+      void this.begin(handover, nowMs).then((error) => {
         if (error === '') links.recordOf(plan.followerId ?? 0)?.recordTransfer(nowMs)
       })
   }
@@ -170,7 +175,8 @@ export class LeadershipTransfers<T> {
     }
   }
 
-  private begin(targetId: number, reason: string, isRequested: boolean, nowMs: number): Promise<string> {
+  private begin(handover: Omit<Handover, 'term'>, nowMs: number): Promise<string> {
+    const { targetId, reason } = handover
     const { events, candidacy, diskStallHandler, peers, options, term } = this.member
     const { timeoutMs } = candidacy.electionTimer
     // Changes wait while the target catches up, which takes a few round trips and writes.
@@ -180,7 +186,7 @@ export class LeadershipTransfers<T> {
     const startAtMs = Math.max(nowMs, (peers.restartedAtMs.get(targetId) ?? -Infinity) + timeoutMs)
     const transfer = new LeadershipTransfer(targetId, term, startAtMs, startAtMs + pauseMs)
     this.member.batcher.isPausedForTransfer = nowMs >= startAtMs
-    this.unconfirmed = { targetId, reason, isRequested }
+    this.unconfirmed = handover
     events.add(nowMs, 'transfer', term, targetId, reason)
     if (startAtMs > nowMs) {
       const text = `the target has just restarted, and may campaign in ${Math.ceil(startAtMs - nowMs)} ms`
@@ -192,13 +198,14 @@ export class LeadershipTransfers<T> {
   }
 
   /** Sends TimeoutNow without the Raft core, which waits for the disk. Each call sends it again. */
-  private leaveDisk(targetId: number, reason: string, nowMs: number): void {
+  private leaveDisk(handover: Omit<Handover, 'term'>, nowMs: number): void {
+    const { targetId, reason } = handover
     const { options, events, links, outgoingMessages, diskStallHandler, otherMemberIds, term } = this.member
     if (nowMs < (diskStallHandler.failingSinceMs ?? -Infinity) + FAILED_DISK_DELAY_MS) return
     if (!this.timeoutNowSent) events.add(nowMs, 'transfer', term, targetId, reason)
     // Without a fault on record, `--prefer-highest` would bring the leadership back whenever the disk is fast.
     for (const id of otherMemberIds) links.recordOf(id)?.recordFault(nowMs)
-    this.unconfirmed = { targetId, reason, isRequested: false }
+    this.unconfirmed = handover
     outgoingMessages.send(targetId, encodeTimeoutNow(targetId, options.memberId, term), nowMs)
   }
 
@@ -241,9 +248,10 @@ export class LeadershipTransfers<T> {
       disk,
       diskSlowMs: Math.max(0, nowMs - this.diskSlowSinceMs),
       hasReleasedLease: this.timeoutNowSent,
+      wasChosenForLinks: this.electedBy === 'bad link' || this.electedBy === 'unsteady link',
       prefersHighest:
         options.preferHighest === true &&
-        !this.isPinned &&
+        this.electedBy !== 'request' &&
         nowMs >= this.electedAtMs + MIN_TENURE_KEEPALIVES * options.keepaliveMs,
     }
   }

@@ -14,6 +14,7 @@ export const LINK_CAUSES = {
   slow: 'is slow',
   connection: 'has a stuck connection',
   'large packets': 'loses large packets; check the MTU',
+  intermittent: 'loses or delays packets',
 }
 export type LinkCause = keyof typeof LINK_CAUSES
 

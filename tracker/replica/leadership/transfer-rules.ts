@@ -33,6 +33,8 @@ export type LeaderView = Connectivity & {
   readonly diskSlowMs: number
   /** True after TimeoutNow. Its target may campaign at any time, so only a new term brings a lease again. */
   readonly hasReleasedLease: boolean
+  /** True if one of the two link rules has made this member the leader. */
+  readonly wasChosenForLinks: boolean
   /** True if `--prefer-highest` applies now. */
   readonly prefersHighest: boolean
 }
@@ -137,7 +139,6 @@ export function successorsOf(view: LeaderView): Voter[] {
 /**
  * Returns the targets that would serve more followers than they would lose. `waitToReplace` compares the
  * leader's link to a follower with the target's good link to it, and returns null if it is no worse.
- * `attempts` is the number of recent transfers for that follower.
  */
 function repairs(
   view: LeaderView,
@@ -153,11 +154,7 @@ function repairs(
   return successorsOf(view).flatMap((target) => {
     const gains = followers.flatMap(({ id }) => {
       if (id === target.id || linkBetween(target.id, id).state !== 'good') return []
-      const attempts = view.voterIds.reduce(
-        (n, to) => n + (to === id ? 0 : linkBetween(id, to).transferCount),
-        0,
-      )
-      const wait = waitToReplace(linkBetween(leaderId, id), linkBetween(target.id, id), attempts)
+      const wait = waitToReplace(linkBetween(leaderId, id), linkBetween(target.id, id), attemptsFor(view, id))
       return wait ? { targetId: target.id, followerId: id, wait } : []
     })
     if (gains.length === 0 || !isFit(view, target)) return []
@@ -165,6 +162,13 @@ function repairs(
       gains.sort((a, b) => remainingMs(a.wait) - remainingMs(b.wait))[lostFollowersOf(view, target.id)] ?? []
     )
   })
+}
+
+/** Returns the number of recent transfers that were meant to serve follower `id` and have not helped for long. */
+function attemptsFor({ voterIds, linkBetween, wasChosenForLinks }: LeaderView, id: number): number {
+  // A repair had worked until an administrator gave the leadership back to the member with the bad link.
+  if (!wasChosenForLinks) return 0
+  return voterIds.reduce((sum, other) => sum + (other === id ? 0 : linkBetween(id, other).transferCount), 0)
 }
 
 /** Returns true if a voter could lead without a known drawback. */

@@ -1,17 +1,10 @@
 // Probes the links from this member to all others, and collects what the others measure. Every member thus
 // knows every link between voters, without electing anyone to find out.
 
+import { LINK_CAUSES, LINK_STATES } from '@skep/wire/tracker/links.ts'
 import { BULK_CHANNEL, CHANNELS, type Channel, CONTROL_CHANNEL } from '../transport/frames/types.ts'
 import { LinkRecord, PROBE_INTERVAL, timeUnitMs } from './link-record.ts'
-import {
-  decodeProbe,
-  encodeProbe,
-  type Handover,
-  LINK_CAUSE_TEXTS,
-  LINK_STATES,
-  type LinkMeasurement,
-  type LinkReport,
-} from './probe.ts'
+import { decodeProbe, encodeProbe, type Handover, type LinkMeasurement, type LinkReport } from './probe.ts'
 
 /**
  * Sizes of the probes on the bulk channel, which need full packets on Ethernet and with jumbo frames. The
@@ -32,7 +25,8 @@ export type LinkMonitorOptions = {
   /** Returns true while a snapshot between this member and `id` makes progress. */
   readonly isSnapshotMoving: (id: number) => boolean
   readonly sendProbe: (to: number, channel: Channel, body: Uint8Array) => void
-  readonly addEvent: (kind: 'link bad' | 'link good', id: number, detail: string) => void
+  /** Called when a link has become bad, and when it is good again. */
+  readonly onChange: (kind: 'link bad' | 'link good', id: number, detail: string) => void
 }
 
 export class LinkMonitor {
@@ -59,7 +53,7 @@ export class LinkMonitor {
     for (const id of ids) {
       const record = this.records.getOrInsertComputed(id, () => new LinkRecord(id, keepaliveMs, nowMs))
       record.update(nowMs, isDiskUnfit, isSnapshotMoving(id))
-      this.addEventOnChange(record.measure(nowMs))
+      this.reportChange(record.measure(nowMs))
     }
     if (nowMs < this.nextProbeAtMs) return
     this.nextProbeAtMs = nowMs + PROBE_INTERVAL * timeUnitMs(keepaliveMs)
@@ -146,12 +140,12 @@ export class LinkMonitor {
       }
   }
 
-  private addEventOnChange({ id, state, cause }: LinkMeasurement): void {
-    const { addEvent } = this.options
-    if (state === 'good' && this.reportedBadIds.delete(id)) addEvent('link good', id, '')
+  private reportChange({ id, state, cause }: LinkMeasurement): void {
+    const { onChange } = this.options
+    if (state === 'good' && this.reportedBadIds.delete(id)) onChange('link good', id, '')
     if (state !== 'bad' || cause === '' || this.reportedBadIds.has(id)) return
     this.reportedBadIds.add(id)
-    addEvent('link bad', id, LINK_CAUSE_TEXTS[cause])
+    onChange('link bad', id, `the link ${LINK_CAUSES[cause]}`)
   }
 }
 

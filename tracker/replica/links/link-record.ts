@@ -5,8 +5,9 @@
 // directions, and both ends reach the same result. A link is *late* while any echo is too old. A *spell* of
 // lateness lasts until the link has been on time for a while, so that a lossy link has one long spell.
 
+import type { LinkCause } from '@skep/wire/tracker/links.ts'
 import { BULK_CHANNEL, CHANNELS, CONTROL_CHANNEL } from '../transport/frames/types.ts'
-import type { LinkCause, LinkMeasurement, LinkReport, Probe } from './probe.ts'
+import type { LinkMeasurement, LinkReport, Probe } from './probe.ts'
 
 /**
  * The longest acceptable round trip, in keepalive intervals. A follower's lease takes two round trips, and
@@ -45,7 +46,7 @@ export class LinkRecord {
   private lastReport: LinkReport | null = null
   private lateAtMs: number
   private cause: LinkCause = 'silent'
-  private lastSeenCause = { cause: '' as LinkCause, sinceMs: 0 }
+  private lastSeenCause = { cause: '' as LinkCause | '', sinceMs: 0 }
   /** `fault` says whether the spell has added a fault, or is `excused` from that. */
   private spell: { readonly sinceMs: number; fault: 'not yet' | 'added' | 'excused' } | null
   /** The end of each recent fault, newest first. */
@@ -100,9 +101,9 @@ export class LinkRecord {
       (isOwnDiskUnfit || this.lastReport?.isDiskUnfit ? 'disk' : '')
     if (cause !== this.lastSeenCause.cause) this.lastSeenCause = { cause, sinceMs: nowMs }
     if (cause !== '') {
-      // The connections to a member that stops or returns change one by one, which is not a stuck connection.
-      if (this.spell === null || nowMs - this.lastSeenCause.sinceMs >= FAULT_AFTER * this.unitMs)
-        this.cause = cause
+      // A cause must last to be named. Packet loss, or a member that stops, affects one connection after another.
+      if (nowMs - this.lastSeenCause.sinceMs >= FAULT_AFTER * this.unitMs) this.cause = cause
+      else if (this.spell === null) this.cause = 'intermittent'
       this.recordLateness(nowMs, false)
     } else if (nowMs - this.lateAtMs >= SPELL_ENDS_AFTER * this.unitMs) this.spell = null
     for (const times of [this.faultsAtMs, this.transfersAtMs])
@@ -153,7 +154,7 @@ export class LinkRecord {
     return nowMs - confirmedAtMs - rttMs > this.maxEchoAgeMs
   }
 
-  private networkCause(nowMs: number, isSnapshotMoving: boolean): LinkCause {
+  private networkCause(nowMs: number, isSnapshotMoving: boolean): LinkCause | '' {
     const judged = CHANNELS.filter((channel) => channel !== BULK_CHANNEL || !isSnapshotMoving)
     const late = judged.filter((channel) => {
       const { confirmedAtMs, rttMs } = this.channels[channel]!

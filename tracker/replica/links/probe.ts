@@ -2,28 +2,17 @@
 // probe may be lost, so safety must not depend on it.
 
 import { count, encodeJson, flag, integer, type Parsed, text, tryDecodeJson } from '@skep/wire/json.ts'
+import { LINK_CAUSES, LINK_STATES, type LinkCause } from '@skep/wire/tracker/links.ts'
 import * as v from 'valibot'
 import { memberId } from '../transport/frames/frame-body.ts'
 import { CHANNELS } from '../transport/frames/types.ts'
-
-/** From best to worst. See link-record.ts. */
-export const LINK_STATES = ['good', 'unsteady', 'bad'] as const
-
-/** Why the probes of a link are late. */
-export const LINK_CAUSE_TEXTS = {
-  silent: 'no probe returns',
-  slow: 'the round trip is too slow',
-  connection: 'one of the connections is stuck',
-  'large packets': 'large packets are lost',
-  disk: 'the disk at one end has stalled or failed',
-}
-export type LinkCause = keyof typeof LINK_CAUSE_TEXTS | ''
 
 const linkSchema = v.object({
   /** The member at the other end. */
   id: memberId,
   state: v.picklist(LINK_STATES),
-  cause: v.picklist(['', ...Object.keys(LINK_CAUSE_TEXTS)] as LinkCause[]),
+  /** Why the probes are late, or '' for a good link. */
+  cause: v.picklist(['', ...Object.keys(LINK_CAUSES)] as (LinkCause | '')[]),
   /** The round-trip time, or null if no probe returns. */
   rttMs: v.nullable(v.number()),
   /** How long the state has been `bad`. */
@@ -38,7 +27,14 @@ const linkSchema = v.object({
 /** What one end has measured of a link. */
 export type LinkMeasurement = Parsed<typeof linkSchema>
 
-const handoverSchema = v.object({ term: count, targetId: memberId, reason: text, isRequested: flag })
+const handoverSchema = v.object({
+  term: count,
+  targetId: memberId,
+  /** The name of the rule or of the caller's cause (transfers.ts). */
+  kind: text,
+  /** The same in words. */
+  reason: text,
+})
 /** A leadership transfer for which the leader of `term` has sent TimeoutNow. */
 export type Handover = Parsed<typeof handoverSchema>
 

@@ -103,6 +103,11 @@ export class TransferSender {
       if (members === null || !members.has(to)) this.releaseEntries(to)
   }
 
+  /** Makes a failed transfer to member `to` due now. */
+  endBackoff(to: number): void {
+    this.sendSchedule.endBackoff(to)
+  }
+
   status(nowMs: number): TransferStatus[] {
     return this.sendSchedule.status(nowMs)
   }

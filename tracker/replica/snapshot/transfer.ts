@@ -234,6 +234,12 @@ export class SendSchedule {
     })
   }
 
+  endBackoff(to: number): void {
+    const transfer = this.transferByMemberId.get(to)
+    if (transfer) transfer.nextAttemptAtMs = Number.NEGATIVE_INFINITY
+    this.backoffByMemberId.delete(to)
+  }
+
   /** Returns true if the transfer has not been superseded or canceled. */
   isTransferStillActive(s: OutgoingSnapshot): boolean {
     return this.transferByMemberId.get(s.to) === s

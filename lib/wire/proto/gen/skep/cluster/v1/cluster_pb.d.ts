@@ -1117,6 +1117,7 @@ export declare type Link = Message<"skep.cluster.v1.Link"> & {
    * "slow": The round trip takes more than 0.4 times --keepalive.
    * "connection": One of the connections is stuck.
    * "large packets": Only large probes fail, as with a wrong MTU.
+   * "intermittent": Some probes are late, as with packet loss.
    * "disk": The network works, but the disk at one end has stalled or failed.
    *
    * @generated from field: string cause = 4;
@@ -1170,6 +1171,7 @@ export declare type LinkJson = {
    * "slow": The round trip takes more than 0.4 times --keepalive.
    * "connection": One of the connections is stuck.
    * "large packets": Only large probes fail, as with a wrong MTU.
+   * "intermittent": Some probes are late, as with packet loss.
    * "disk": The network works, but the disk at one end has stalled or failed.
    *
    * @generated from field: string cause = 4;
