@@ -435,11 +435,16 @@ export class Member<T> {
   }
 
   private addEventForFormerLeader({ leader, term }: Status): void {
-    const { nowMs, events, peers } = this
+    const { nowMs, events, candidacy, options } = this
     const { handover } = this.links
     if (handover?.term === term) events.add(nowMs, 'handed over', this.term, leader, handover.reason)
     else if (this.raftStatus.leader === 0) {
-      const detail = this.ignoredVoters.has(leader) ? CUT_OFF_TEXT : peers.describeLastContact(leader, nowMs)
+      const silence = `silent for ${Math.round(nowMs - candidacy.electionTimer.lastLeaderContactAtMs)} ms`
+      const detail = this.ignoredVoters.has(leader)
+        ? CUT_OFF_TEXT
+        : leader === options.memberId
+          ? ''
+          : silence
       events.add(nowMs, 'leader lost', this.term, leader, detail)
     }
   }

@@ -60,12 +60,6 @@ export class MemberContacts {
     return this.snapshotWithheldFrom.delete(id)
   }
 
-  /** Returns a text such as `silent for 812 ms`, or '' if the member was never heard from. */
-  describeLastContact(id: number, nowMs: number): string {
-    const contact = this.contactOf(id)
-    return contact === null ? '' : `silent for ${Math.round(nowMs - contact.lastContactAtMs)} ms`
-  }
-
   /** Returns true if a frame from the member has arrived after `sinceMs`. */
   wasHeardSince(id: number, sinceMs: number): boolean {
     return (this.contactOf(id)?.lastContactAtMs ?? sinceMs) > sinceMs

@@ -152,6 +152,17 @@ export class SimulatedProcess {
     })
   }
 
+  /** Passes each further cluster event to `listener`, until the returned function is called. */
+  onClusterEvent(listener: (kind: string, memberName: string, detail: string) => void): () => void {
+    if (this.components === null) return () => {}
+    const { member, roster } = this.components
+    const { add } = member.events
+    callAfter(member.events, 'add', (_atMs, kind, _term, id = 0, detail = '') =>
+      listener(kind, roster.nameOf(id), detail),
+    )
+    return () => (member.events.add = add)
+  }
+
   requestMembershipChange(request: MembershipRequest): void {
     this.environment.recordTraceEvent('change', MEMBERSHIP_CHANGE_KINDS.indexOf(request.kind))
     void this.call('changeMembership', request)

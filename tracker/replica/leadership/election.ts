@@ -45,7 +45,7 @@ export type ElectionTimeoutOptions = { readonly tickMs: number; readonly electio
 
 export class ElectionTimer {
   private readonly timeoutOptions: ElectionTimeoutOptions
-  private lastLeaderContactAtMs: number
+  lastLeaderContactAtMs: number
   private campaignAttempts = 0
   private lastCampaignAtMs = Number.NEGATIVE_INFINITY
   private postponedUntilMs = Number.NEGATIVE_INFINITY

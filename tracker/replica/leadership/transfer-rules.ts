@@ -1,5 +1,5 @@
 // Decides the leadership transfers that a leader starts by itself. The first rule that names a target applies.
-// testdata/rules.txt shows the sequence of events for each.
+// tracker/sim/runner/testdata/leadership.txt shows the sequence of events for each.
 //
 // The waits here keep a fault that comes and goes from causing endless elections. They never keep a majority
 // unserved, because its members do not ask the leader (connectivity.ts).
@@ -7,8 +7,10 @@
 import type { LinkQuality } from '../links/link-monitor.ts'
 import { type Connectivity, priorityOf, reachesMajority } from './connectivity.ts'
 
+/** A link with heavy packet loss is sometimes good, but hardly ever for this long. */
+const CONFIRMATION_MS = 4000
 /** How long a fault must last before a transfer repairs it, after 0, 1 or more such attempts. */
-const REPAIR_WAITS_MS = [0, 0, 60_000]
+const REPAIR_WAITS_MS = [0, CONFIRMATION_MS, 60_000]
 /** How long a link must work before a transfer that is not urgent, after 0, 1, 2 or more setbacks. */
 const HOLDS_MS = [0, 60_000, 300_000, 1_500_000]
 /** A fault that has ended within this time still counts as the present one. */
@@ -77,16 +79,19 @@ const RULES = {
   'bad link': (view) =>
     repairs(view, (present, other, attempts) => {
       if (present.state !== 'bad') return null
-      const elapsedMs = Math.min(present.badMs, other.faultAgesMs[0] ?? Infinity)
-      return { requiredMs: stepOf(REPAIR_WAITS_MS, attempts), elapsedMs }
+      const [faultAgeMs = Infinity] = other.faultAgesMs
+      // One late probe does not start the long wait again.
+      const workingMs = other.goodMs < CONFIRMATION_MS ? other.goodMs : faultAgeMs
+      const requiredMs = stepOf(REPAIR_WAITS_MS, Math.max(attempts, Number(faultAgeMs < Infinity)))
+      return { requiredMs, elapsedMs: Math.min(present.badMs, workingMs) }
     }),
 
   // The leader's link to a follower fails again and again, each time too briefly for the rule above, while
   // the target's link has been on time throughout.
   'unsteady link': (view) =>
     repairs(view, ({ faultAgesMs: [lastMs = Infinity, previousMs = Infinity] }, other, attempts) => {
-      if (lastMs > PRESENT_FAULT_MS || previousMs > other.cleanMs) return null
-      return { requiredMs: stepOf(HOLDS_MS, attempts), elapsedMs: other.cleanMs }
+      if (lastMs > PRESENT_FAULT_MS || previousMs > other.goodMs) return null
+      return { requiredMs: stepOf(HOLDS_MS, attempts), elapsedMs: other.goodMs }
     }),
 
   'highest ID': (view) => {
@@ -103,10 +108,10 @@ const RULES = {
     const waits = view.voterIds
       .filter((id) => id !== highest.id)
       .map((id) => linkBetween(highest.id, id))
-      .filter(({ state }) => state === 'good')
       .map((link) => ({
         requiredMs: stepOf(HOLDS_MS, link.faultAgesMs.length),
-        elapsedMs: link.faultAgesMs[0] ?? 0,
+        // The link to a voter that stays down is no obstacle either.
+        elapsedMs: link.state === 'bad' ? link.badMs : (link.faultAgesMs[0] ?? 0),
       }))
     const [wait] = waits.sort((a, b) => remainingMs(b) - remainingMs(a))
     return [{ targetId: highest.id, wait: wait! }]

@@ -14,7 +14,7 @@ const [ETHERNET_PROBE_BYTES, JUMBO_PROBE_BYTES] = [1500, 9216]
 
 /** A link as both of its ends have measured it. The worse result counts. */
 export type LinkQuality = Omit<LinkMeasurement, 'id' | 'cause' | 'rttMs'>
-const NO_HISTORY = { badMs: 0, cleanMs: 0, faultAgesMs: [], transferCount: 0 }
+const NO_HISTORY = { badMs: 0, goodMs: 0, faultAgesMs: [], transferCount: 0 }
 
 export type LinkMonitorOptions = {
   readonly memberId: number
@@ -25,7 +25,7 @@ export type LinkMonitorOptions = {
   /** Returns true while a snapshot between this member and `id` makes progress. */
   readonly isSnapshotMoving: (id: number) => boolean
   readonly sendProbe: (to: number, channel: Channel, body: Uint8Array) => void
-  /** Called when a link has become bad, and when it is good again. */
+  /** Called when a link has become bad or its cause has changed, and when it is good again. */
   readonly onChange: (kind: 'link bad' | 'link good', id: number, detail: string) => void
 }
 
@@ -35,8 +35,8 @@ export class LinkMonitor {
   nextProbeAtMs = Number.NEGATIVE_INFINITY
   private readonly options: LinkMonitorOptions
   private readonly records = new Map<number, LinkRecord>()
-  /** The members whose last event was `link bad`. */
-  private readonly reportedBadIds = new Set<number>()
+  /** The last reported cause of each link that has not been good since. */
+  private readonly reportedCauses = new Map<number, string>()
   private isDiskUnfit = false
   private isStopping = false
 
@@ -142,9 +142,9 @@ export class LinkMonitor {
 
   private reportChange({ id, state, cause }: LinkMeasurement): void {
     const { onChange } = this.options
-    if (state === 'good' && this.reportedBadIds.delete(id)) onChange('link good', id, '')
-    if (state !== 'bad' || cause === '' || this.reportedBadIds.has(id)) return
-    this.reportedBadIds.add(id)
+    if (state === 'good' && this.reportedCauses.delete(id)) onChange('link good', id, '')
+    if (state !== 'bad' || cause === '' || this.reportedCauses.get(id) === cause) return
+    this.reportedCauses.set(id, cause)
     onChange('link bad', id, `the link ${LINK_CAUSES[cause]}`)
   }
 }
@@ -155,7 +155,7 @@ function worseOf(a: LinkQuality, b: LinkQuality): LinkQuality {
   return {
     state: LINK_STATES.indexOf(a.state) > LINK_STATES.indexOf(b.state) ? a.state : b.state,
     badMs: Math.max(a.badMs, b.badMs),
-    cleanMs: Math.min(a.cleanMs, b.cleanMs),
+    goodMs: Math.min(a.goodMs, b.goodMs),
     faultAgesMs: longer.faultAgesMs.map((ms, i) => Math.min(ms, shorter.faultAgesMs[i] ?? ms)),
     transferCount: a.transferCount + b.transferCount,
   }

@@ -1,5 +1,5 @@
 // What a member knows about its link to one other member. These records are the only memory of failures that
-// the choice of a leader has (leadership/testdata/rules.txt has examples).
+// the choice of a leader has.
 //
 // Each probe echoes the other end's latest one on the same channel, so the age of an echo covers both
 // directions, and both ends reach the same result. A link is *late* while any echo is too old. A *spell* of
@@ -21,6 +21,8 @@ const SPELL_ENDS_AFTER = 1
 const FAULT_AFTER = 1
 /** A link is bad once a spell has lasted this long, and good once it has been on time for this long. */
 export const SETTLED_AFTER = 2
+/** The transport has replaced a connection by then, so a channel that is still late has a lasting fault. */
+const STUCK_AFTER = 4
 
 const FAULT_MEMORY_MS = 3_600_000
 const MAX_REMEMBERED_FAULTS = 3
@@ -46,7 +48,10 @@ export class LinkRecord {
   private lastReport: LinkReport | null = null
   private lateAtMs: number
   private cause: LinkCause = 'silent'
-  private lastSeenCause = { cause: '' as LinkCause | '', sinceMs: 0 }
+  private lastSeenCause: { readonly cause: LinkCause | ''; readonly sinceMs: number } = {
+    cause: 'silent',
+    sinceMs: 0,
+  }
   /** `fault` says whether the spell has added a fault, or is `excused` from that. */
   private spell: { readonly sinceMs: number; fault: 'not yet' | 'added' | 'excused' } | null
   /** The end of each recent fault, newest first. */
@@ -99,11 +104,8 @@ export class LinkRecord {
     const cause =
       this.networkCause(nowMs, isSnapshotMoving) ||
       (isOwnDiskUnfit || this.lastReport?.isDiskUnfit ? 'disk' : '')
-    if (cause !== this.lastSeenCause.cause) this.lastSeenCause = { cause, sinceMs: nowMs }
+    this.nameCause(cause, nowMs)
     if (cause !== '') {
-      // A cause must last to be named. Packet loss, or a member that stops, affects one connection after another.
-      if (nowMs - this.lastSeenCause.sinceMs >= FAULT_AFTER * this.unitMs) this.cause = cause
-      else if (this.spell === null) this.cause = 'intermittent'
       this.recordLateness(nowMs, false)
     } else if (nowMs - this.lateAtMs >= SPELL_ENDS_AFTER * this.unitMs) this.spell = null
     for (const times of [this.faultsAtMs, this.transfersAtMs])
@@ -129,16 +131,16 @@ export class LinkRecord {
 
   measure(nowMs: number): LinkMeasurement {
     const settledMs = SETTLED_AFTER * this.unitMs
-    const cleanMs = Math.max(0, Math.floor(nowMs - this.lateAtMs))
+    const goodMs = Math.floor(nowMs - this.lateAtMs - settledMs)
     const badMs = Math.floor(this.lateAtMs - (this.spell?.sinceMs ?? Infinity) - settledMs)
-    const state = badMs >= 0 ? 'bad' : this.spell === null && cleanMs >= settledMs ? 'good' : 'unsteady'
+    const state = badMs >= 0 ? 'bad' : this.spell === null && goodMs >= 0 ? 'good' : 'unsteady'
     return {
       id: this.id,
       state,
       cause: state === 'good' ? '' : this.cause,
       rttMs: this.isSilent(nowMs) ? null : Math.round(1000 * this.channels[CONTROL_CHANNEL]!.rttMs) / 1000,
       badMs: Math.max(0, badMs),
-      cleanMs,
+      goodMs: state === 'good' ? goodMs : 0,
       faultAgesMs: this.faultsAtMs.map((atMs) => Math.max(0, Math.floor(nowMs - atMs))),
       transferCount: this.transfersAtMs.length,
     }
@@ -163,6 +165,16 @@ export class LinkRecord {
     if (late.length === 0) return ''
     if (late.length === judged.length) return this.isSilent(nowMs) ? 'silent' : 'slow'
     return late.includes(BULK_CHANNEL) && !late.includes(CONTROL_CHANNEL) ? 'large packets' : 'connection'
+  }
+
+  /** Names a cause once it has lasted. Packet loss shows the symptoms of the others, each for a short time. */
+  private nameCause(cause: LinkCause | '', nowMs: number): void {
+    const last = this.lastSeenCause
+    if (cause !== last.cause) this.lastSeenCause = { cause, sinceMs: nowMs }
+    if (cause === '') return
+    const duration = cause === 'connection' || cause === 'large packets' ? STUCK_AFTER : FAULT_AFTER
+    if (last.cause === '') this.cause = 'intermittent'
+    else if (nowMs - this.lastSeenCause.sinceMs >= duration * this.unitMs) this.cause = cause
   }
 
   private recordLateness(nowMs: number, isFault: boolean): void {

@@ -15,10 +15,10 @@ const linkSchema = v.object({
   cause: v.picklist(['', ...Object.keys(LINK_CAUSES)] as (LinkCause | '')[]),
   /** The round-trip time, or null if no probe returns. */
   rttMs: v.nullable(v.number()),
-  /** How long the state has been `bad`. */
+  /** How long the state has been `bad`, or 0. */
   badMs: count,
-  /** The time since a probe was last late. */
-  cleanMs: count,
+  /** How long the state has been `good`, or 0. */
+  goodMs: count,
   /** The time since the end of each recent fault, newest first. */
   faultAgesMs: v.array(count),
   /** The number of recent leadership transfers that this end has made because of the link. */
@@ -33,7 +33,7 @@ const handoverSchema = v.object({
   /** The name of the rule or of the caller's cause (transfers.ts). */
   kind: text,
   /** The same in words. */
-  reason: text,
+  reason: v.pipe(text, v.maxLength(1000)),
 })
 /** A leadership transfer for which the leader of `term` has sent TimeoutNow. */
 export type Handover = Parsed<typeof handoverSchema>

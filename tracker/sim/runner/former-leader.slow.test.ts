@@ -1,5 +1,4 @@
-// Tests that the fault of a former leader does not delay the repair of its link to the next leader. The
-// liveness mode (liveness.ts) rarely reaches this sequence, and always pauses between two faults.
+// Tests that the fault of a former leader does not delay the repair of its link to the next leader.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -1,7 +1,7 @@
 // Partial faults of one member, for the scenarios in liveness.ts and sequences.ts. Each can start and end repeatedly.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import { CHANNEL_NAMES, CHANNELS } from '../../replica/transport/frames/types.ts'
+import { CHANNEL_NAMES, CHANNELS, type Channel } from '../../replica/transport/frames/types.ts'
 import { type Cluster, MAX_AWAITED_SYNC_MS } from '../cluster.ts'
 import type { LinkFault } from '../connections.ts'
 
@@ -50,8 +50,8 @@ export class MemberFaults {
     }
   }
 
-  isolation(): MemberFault {
-    return this.onLinks('is cut off', { loses: () => true })
+  isolation(others?: readonly number[]): MemberFault {
+    return this.onLinks('is cut off', { loses: () => true }, 'to and from', others)
   }
 
   /** Loses packets of TCP connections, so that frames are late instead of lost. */
@@ -74,6 +74,12 @@ export class MemberFaults {
     return this.onLinks(`loses packets above ${mtu} bytes`, { blocks }, direction, others)
   }
 
+  /** Each new connection of the channel gets stuck too, for as long as the fault lasts. */
+  stuckConnection(channel: Channel, direction: Direction, others?: readonly number[]): MemberFault {
+    const fault: LinkFault = { blocks: ({ tcpChannel }) => tcpChannel === channel }
+    return this.onLinks(`has a stuck ${CHANNEL_NAMES[channel]} connection`, fault, direction, others)
+  }
+
   slowDisk(syncMs: number): MemberFault {
     const { cluster, node } = this
     const start = () => {
@@ -88,7 +94,7 @@ export class MemberFaults {
     return { description: `syncs in ${syncMs} ms`, start }
   }
 
-  private failingDisk(): MemberFault {
+  failingDisk(): MemberFault {
     const start = () => {
       this.cluster.setDiskFault(this.node, 'fails')
       return () => this.cluster.setDiskFault(this.node, 'none')
@@ -96,7 +102,7 @@ export class MemberFaults {
     return { description: 'cannot write', start }
   }
 
-  private crash(): MemberFault {
+  crash(): MemberFault {
     const start = () => {
       this.cluster.crashNode(this.node, 'power')
       return () => this.cluster.startNode(this.node)
@@ -133,12 +139,7 @@ export class MemberFaults {
     const kind = random.pick(['slow', 'lossy', 'cut', 'large packets', 'stuck'])
     if (kind === 'slow') return this.delay(random.between(100, 3000), direction, others)
     if (kind === 'large packets') return this.largePacketLoss(random.pick(PATH_MTUS), direction, others)
-    if (kind === 'stuck') {
-      // Each new connection gets stuck too, for as long as the fault lasts.
-      const channel = random.pick(CHANNELS)
-      const fault: LinkFault = { blocks: ({ tcpChannel }) => tcpChannel === channel }
-      return this.onLinks(`has a stuck ${CHANNEL_NAMES[channel]} connection`, fault, direction, others)
-    }
+    if (kind === 'stuck') return this.stuckConnection(random.pick(CHANNELS), direction, others)
     const loss = kind === 'cut' ? 1 : random.pick([0.3, 0.6, 0.8, 0.9])
     return this.onLinks(`loses ${100 * loss} %`, { loses: () => random.chance(loss) }, direction, others)
   }

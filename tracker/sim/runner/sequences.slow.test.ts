@@ -13,7 +13,7 @@ const SEED_COUNT = 3
 function testSequence(name: string, script: (scenario: SequenceScenario) => Promise<void>): void {
   test(name, async (t) => {
     for (let seed = 1; seed <= SEED_COUNT; seed++) {
-      const cluster = await startCluster(3, 3, seed)
+      const cluster = await startCluster(3, 3, { seed })
       t.after(() => cluster.destroyRaftGroups())
       const scenario = new SequenceScenario(cluster, new Random(seed), (done) => runUntil(cluster, done))
       await scenario.begin()
