@@ -67,6 +67,11 @@ async function addHost(name: string, number: number, seconds: number): Promise<H
   return host
 }
 
+/** Returns the ID of a process in the host's network namespace. */
+export function namespacePidOf({ enter }: Host): string {
+  return /\d+/.exec(enter[1]!)![0]
+}
+
 function bridgePortName(host: Host): string {
   return `port${host.address4.split('.')[3]}`
 }
@@ -83,7 +88,7 @@ export function connectHost(host: Host): void {
     const done = spawnSync(enter[0]!, [...enter.slice(1), 'ip', ...args], { encoding: 'utf8' })
     if (done.status !== 0) throw new Error(`${name}: ip ${args.join(' ')}: ${done.stderr.trim()}`)
   }
-  const pid = /\d+/.exec(enter[1]!)![0]
+  const pid = namespacePidOf(host)
   runIpCommand('link', 'add', bridgePortName(host), 'type', 'veth', 'peer', 'name', 'eth0', 'netns', pid)
   runIpCommand('link', 'set', bridgePortName(host), 'master', 'hub', 'up')
   inside('link', 'set', 'lo', 'up')

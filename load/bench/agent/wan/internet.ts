@@ -1,13 +1,13 @@
-// An emulated Internet. Each host is a network namespace whose only route leads to forwarder.ts, either
+// An emulated Internet. Each host is a network namespace whose only route leads to a forwarder, either
 // directly or through a NAT router. The caller must be in its own namespaces (testing/harness/namespaces.ts).
 
 import { closeSync, mkdirSync, openSync } from 'node:fs'
 import { join } from 'node:path'
-import { Worker } from 'node:worker_threads'
 import { enterNetworkNamespace, openTunInterface } from '@skep/native/namespaces.ts'
+import type { AttachMessage } from '@skep/testing/harness/forwarder/forwarder.ts'
+import { startForwarder } from '@skep/testing/harness/forwarder/start.ts'
 import { runProgram, spawnProgram } from '@skep/testing/harness/processes.ts'
 import { loadNatRules, type MiniupnpdOptions, startMiniupnpd } from '@skep/testing/harness/router.ts'
-import type { AttachMessage } from './forwarder.ts'
 
 export type HostOptions = {
   readonly upMegabits: number
@@ -62,9 +62,7 @@ export function addBridgedHost(
 }
 
 class Internet {
-  private readonly forwarder = new Worker(new URL('forwarder.ts', import.meta.url), {
-    trackUnmanagedFds: false,
-  })
+  private readonly forwarder = startForwarder()
   private readonly ownNamespaceFd = openSync('/proc/self/ns/net', 'r')
   /** The last call of `inside`. They run one at a time, because each moves the main thread. */
   private lastVisit: Promise<unknown> = Promise.resolve()
@@ -81,6 +79,7 @@ class Internet {
     const edge = await this.addNamespace(cleanup)
     const { upMegabits, downMegabits, delayMs, queueMs = 100, router } = options
     this.forwarder.postMessage({
+      kind: 'attach',
       fd: await edge.inside(() => openTunInterface('wan0')),
       address: addressBytes.readUInt32BE(),
       up: { megabitsPerSecond: upMegabits, delayMs, queueMs },
