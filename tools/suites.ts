@@ -26,6 +26,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     kube: ['The operator, chart and image on a real Kubernetes cluster', 'testing/e2e/kube/main.ts'],
     'kube-api': ['The chart, CRDs and operator against a real API server', 'testing/e2e/kube/api/main.ts'],
     lan: ['Multicast discovery and failover', 'testing/e2e/tracker/lan/main.ts'],
+    links: ['Real clusters on slow, lossy and stuck links', 'testing/e2e/cluster/links/main.ts'],
     platforms: ['The npm package under Wine, on arm64, Bun and Deno', 'testing/e2e/platforms/main.ts'],
     'port-mapping': ['The agent behind a router with miniupnpd', 'testing/e2e/agent/port-mapping/main.ts'],
     pwa: ['The web UI in Chromium', 'pwa/e2e/main.ts'],
