@@ -32,6 +32,8 @@ const GIVE_UP_AFTER_MS = 400_000
 /** A fault is observed for at least this long, because its effect can come late. */
 const MIN_OBSERVATION_MS = 10_000
 const POLL_INTERVAL_MS = 500
+/** An overloaded machine causes gaps too. The results mention longer stalls of this process. */
+const REPORTED_STALL_MS = 1000
 
 export type ClusterOptions = {
   readonly name: string
@@ -101,6 +103,7 @@ export class Cluster {
    */
   async setFault(text: string, fault: LinkFault, ...ends: Replica[]): Promise<Phase> {
     const term = await this.readTerm()
+    this.history.lagMs = 0
     this.links.setFault(
       fault,
       ends.map(({ host }) => host),
@@ -141,8 +144,10 @@ export class Cluster {
     const list = (format: (service: Service) => string) =>
       services.map((service) => `${service.replica.name} ${format(service)}`).join(', ')
     const elections = (await this.readTerm()) - phase.term
+    const { lagMs } = this.history
+    const stall = lagMs > REPORTED_STALL_MS ? `; the test itself stalled for ${formatSeconds(lagMs)}` : ''
     print(
-      `${this.options.name}: ${phase.text} (${duration}); elections: ${elections}\n` +
+      `${this.options.name}: ${phase.text} (${duration}); elections: ${elections}${stall}\n` +
         `  longest gap: ${list(({ longestGapMs }) => formatSeconds(longestGapMs))}\n` +
         `  served after: ${list(({ servedAfterMs }) => formatSeconds(servedAfterMs))}\n` +
         `  failed joins: ${list(({ failedJoins, sentJoins }) => `${failedJoins} of ${sentJoins}`)}`,
