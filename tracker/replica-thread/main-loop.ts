@@ -21,11 +21,11 @@ import { isServing, isServingOrWaiting, type MainLoopState } from './status.ts'
 
 /** Interval between syncs of the log's checkpoint file. */
 const LOG_FLUSH_INTERVAL_MS = 1000
-/** Limits of the interval between checks for changes that were not committed in time. */
-const MIN_COMMIT_CHECK_INTERVAL_MS = 80
-const MAX_COMMIT_CHECK_INTERVAL_MS = 250
+/** Limits of the interval between the member's periodic checks. */
+const MIN_CHECK_INTERVAL_MS = 80
+const MAX_CHECK_INTERVAL_MS = 250
 /** During a long write, these checks also send the heartbeats. */
-const COMMIT_CHECKS_PER_KEEPALIVE = 4
+const CHECKS_PER_KEEPALIVE = 4
 /** Interval between rounds of membership and network maintenance. */
 const MEMBERSHIP_UPKEEP_INTERVAL_MS = 200
 /**
@@ -65,8 +65,8 @@ export class MainLoop implements MainLoopState {
   /** The data directory's identity record. */
   private storedIdentity: Identity
   private releasedIndexBytes = MIN_MEMORY_RELEASE_BYTES - 1
-  private commitTimeoutCheck: unknown
-  private nextCommitTimeoutCheckAtMs = Number.NEGATIVE_INFINITY
+  private checksTimer: unknown
+  private nextChecksAtMs = Number.NEGATIVE_INFINITY
   private logFlushTimer: unknown
   private nextUpkeepAtMs = Number.NEGATIVE_INFINITY
 
@@ -122,7 +122,7 @@ export class MainLoop implements MainLoopState {
       this.loopStats,
     ).catch((error: unknown) => this.onLoopError(error))
     clock.clearTimeout(this.logFlushTimer)
-    clock.clearTimeout(this.commitTimeoutCheck)
+    clock.clearTimeout(this.checksTimer)
     // Persist the records of the other members' latest process starts, so that an old copy of a data
     // directory is still detected after a full cluster restart.
     await components.incarnations.save(log)
@@ -161,7 +161,7 @@ export class MainLoop implements MainLoopState {
   private beforeIteration(nowMs: number): void {
     const { snapshotTransfers, membershipController, statusReports, member, incarnations, log, network } =
       this.components
-    if (nowMs >= this.nextCommitTimeoutCheckAtMs) this.checkCommitTimeouts()
+    if (nowMs >= this.nextChecksAtMs) this.runChecks()
     if (snapshotTransfers === null) return
     network?.reportAddressChanges()
     if (snapshotTransfers.nextDueMs() <= nowMs) snapshotTransfers.startAndExpireTransfers(nowMs)
@@ -188,24 +188,20 @@ export class MainLoop implements MainLoopState {
    * so that it rarely needs a wake-up of its own. A timer takes over while the loop waits for the disk,
    * and pauses only while a standalone replica sleeps.
    */
-  private checkCommitTimeouts(): void {
+  private runChecks(): void {
     const { clock, member, network, keepaliveMs } = this.components
     const nowMs = clock.now()
-    this.nextCommitTimeoutCheckAtMs = nowMs + MIN_COMMIT_CHECK_INTERVAL_MS
-    member.checkTimeouts(nowMs)
+    this.nextChecksAtMs = nowMs + MIN_CHECK_INTERVAL_MS
+    member.runChecks(nowMs)
     // A probe that is overdue belongs to a member whose disk hangs, and which sends none.
     const probeInMs = member.links.nextProbeAtMs > nowMs ? member.links.nextProbeAtMs - nowMs : Infinity
-    clock.clearTimeout(this.commitTimeoutCheck)
+    clock.clearTimeout(this.checksTimer)
     if (network !== null || !this.sleeper.isSleeping)
-      this.commitTimeoutCheck = clock.setTimeout(
-        () => this.checkCommitTimeouts(),
-        Math.min(
-          MAX_COMMIT_CHECK_INTERVAL_MS,
-          keepaliveMs / COMMIT_CHECKS_PER_KEEPALIVE,
-          Math.ceil(probeInMs),
-        ),
+      this.checksTimer = clock.setTimeout(
+        () => this.runChecks(),
+        Math.min(MAX_CHECK_INTERVAL_MS, keepaliveMs / CHECKS_PER_KEEPALIVE, Math.ceil(probeInMs)),
       )
-    else this.nextCommitTimeoutCheckAtMs = nowMs
+    else this.nextChecksAtMs = nowMs
     this.shardController?.tick()
   }
 

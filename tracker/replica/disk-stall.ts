@@ -13,6 +13,8 @@ import { encodeHeartbeat, encodeHeartbeatResponse } from './ready-loop/raft-mess
 const MAX_PROMPT_WRITE_MS = 100
 /** After this long, a member falls silent, because its core keeps every response until the write ends. */
 const HUNG_AFTER_MS = 60_000
+/** With slower writes, a member serves no change in time, and neither does a majority that needs it. */
+const UNFIT_WRITE_MS = 1000
 
 export class DiskStallHandler<T> {
   private readonly member: Member<T>
@@ -64,21 +66,30 @@ export class DiskStallHandler<T> {
 
   /** Returns the voters with much faster disks, or none if commits need this disk under any leader. */
   fasterMajority(nowMs: number): readonly number[] {
-    const { peers, voterIds, options } = this.member
+    const { peers, voterIds, options, links } = this.member
     const fasterIds = voterIds.filter((id) => {
       const contact = peers.wasHeardSince(id, nowMs - options.keepaliveMs) && peers.contactOf(id)
       if (!contact || contact.diskFailing) return false
       // The other disk may have stalled since, so compare the two as they were then.
       return this.writeTimer.isMuchSlowerThan(contact.writeTimeMs, contact.lastContactAtMs)
     })
-    return 2 * fasterIds.length > voterIds.length ? fasterIds : []
+    if (fasterIds.length === 0) return []
+    // The link to a faster voter may be down as well. Another faster voter then vouches for it.
+    const linkBetween = links.allLinks(nowMs)
+    const vouchedIds = voterIds.filter(
+      (id) =>
+        id !== options.memberId &&
+        !peers.wasHeardSince(id, nowMs - options.keepaliveMs) &&
+        fasterIds.some((other) => linkBetween(other, id).state === 'good'),
+    )
+    return 2 * (fasterIds.length + vouchedIds.length) > voterIds.length ? fasterIds : []
   }
 
-  /** Returns true if this disk has failed, or has stalled while a majority has much faster ones. */
+  /** Returns true if this disk has failed, or is too slow for any change while a majority has much faster ones. */
   isDiskUnfit(nowMs: number): boolean {
     return (
       this.isDiskFailing ||
-      (this.writeTimer.speed(nowMs) === 'stalled' && this.fasterMajority(nowMs).length > 0)
+      (this.writeTimer.sustainedMs(nowMs) > UNFIT_WRITE_MS && this.fasterMajority(nowMs).length > 0)
     )
   }
 

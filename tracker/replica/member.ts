@@ -186,7 +186,7 @@ export class Member<T> {
     return {
       voterSets: [voters, votersOutgoing].filter((ids) => ids.length > 0),
       voterIds: this.voterIds,
-      linkBetween: this.links.snapshot(nowMs),
+      linkBetween: this.links.allLinks(nowMs),
       rankOf: this.options.leaderPriorityOf ?? ((id) => id),
     }
   }
@@ -510,7 +510,7 @@ export class Member<T> {
    * Reports the outcome of timed-out changes as unknown, measures the links and the disk, and applies the
    * leadership rules. Must be called periodically and at `links.nextProbeAtMs`, also during a write.
    */
-  checkTimeouts(nowMs: number): void {
+  runChecks(nowMs: number): void {
     const { diskStallHandler } = this
     this.nowMs = nowMs
     this.forwarder.timeOutChanges(nowMs)
@@ -599,7 +599,7 @@ export class Member<T> {
     const is = this.memberIds.has(this.options.memberId)
     if (was && !is && entry !== null) this.markRemovedFromCluster(this.nowMs)
     if (is) this.isRemovedFromCluster = false
-    if (entry !== null) this.leadershipTransfers.onMembershipChange()
+    if (entry !== null) this.leadershipTransfers.isPinned = false
     this.batcher.dropBatchesOfNonMembers(this.memberIds)
     if (entry === null) this.leaveJointGuard = new LeaveJointGuard(confState, this.replica.appliedIndex)
     else this.leaveJointGuard.onConfigurationChange(confState, entry.index)

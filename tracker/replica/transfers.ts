@@ -52,8 +52,9 @@ export class LeadershipTransfers<T> {
   private unconfirmed: Omit<Handover, 'term'> | null = null
   private timeoutNowSentAtMs = 0
   private electedAtMs = 0
-  /** The kind of the transfer that has made this member the leader, or '' after an election timeout. */
-  private electedBy = ''
+  /** A leader that was chosen on request ignores `--prefer-highest` until the members change. */
+  isPinned = false
+  private followsRepair = false
   private diskSlowSinceMs = Number.POSITIVE_INFINITY
   /** The detail of this term's last `transfer delayed` event, which is not repeated. */
   private lastDelayText = ''
@@ -68,9 +69,9 @@ export class LeadershipTransfers<T> {
     return this.activeTransfer !== null
   }
 
-  /** Call it when the leader changes. */
+  /** Call it when the leader changes, before the candidacy learns of that. */
   onLeaderKnown({ leader, term }: Status, nowMs: number): void {
-    const { options, links } = this.member
+    const { options, links, candidacy } = this.member
     const { unconfirmed } = this
     // A target that cannot win would otherwise be tried again and again.
     if (unconfirmed && leader !== unconfirmed.targetId)
@@ -79,15 +80,14 @@ export class LeadershipTransfers<T> {
     if (leader !== options.memberId) return
     const { handover } = links
     // The election of a transfer may have been repeated once.
-    this.electedBy = handover?.targetId === leader && term <= handover.term + 2 ? handover.kind : ''
+    const kind = handover?.targetId === leader && term <= handover.term + 2 ? handover.kind : ''
+    this.isPinned = kind === 'request'
+    this.followsRepair = kind === 'bad link' || kind === 'unsteady link'
+    // With a short keepalive, an outage can cause an election before the probes show it.
+    if (kind === '') links.recordOf(candidacy.lastKnownLeaderId)?.recordFault(nowMs)
     this.electedAtMs = nowMs
     this.diskSlowSinceMs = Number.POSITIVE_INFINITY
     this.lastDelayText = ''
-  }
-
-  /** A leader that was chosen on request ignores `--prefer-highest` only until the members change. */
-  onMembershipChange(): void {
-    if (this.electedBy === 'request') this.electedBy = ''
   }
 
   /** Gives up the lease and tells all members the reason. Call it before TimeoutNow is sent. */
@@ -134,10 +134,12 @@ export class LeadershipTransfers<T> {
     const handover = { targetId: plan.targetId, kind: plan.rule, reason }
     if (!isDue(plan)) this.addDelayEvent(plan, reason, nowMs)
     else if (plan.rule === 'failed disk' || plan.rule === 'slow disk') this.leaveDisk(handover, nowMs)
-    else if (replica.isLeader && !this.inProgress)
-      void this.begin(handover, nowMs).then((error) => {
-        if (error === '') links.recordOf(plan.followerId ?? 0)?.recordTransfer(nowMs)
-      })
+    else if (replica.isLeader && !this.inProgress) {
+      void this.begin(handover, nowMs)
+      if (plan.followerId === undefined) return
+      links.recordOf(plan.followerId)?.recordTransfer(nowMs)
+      this.followsRepair = true
+    }
   }
 
   /** Advances the transfer in progress. `status` is the core's current status. */
@@ -217,7 +219,7 @@ export class LeadershipTransfers<T> {
   }
 
   private observe(nowMs: number): LeaderView {
-    const { options, replica, peers, diskHealth, diskStallHandler } = this.member
+    const { options, replica, peers, diskHealth, diskStallHandler, ignoredVoters } = this.member
     const { writeTimer, isDiskFailing, lacksWritableMajority } = diskStallHandler
     const fasterIds = diskStallHandler.fasterMajority(nowMs)
     const disk = isDiskFailing && !lacksWritableMajority ? 'failed' : writeTimer.speed(nowMs)
@@ -235,7 +237,8 @@ export class LeadershipTransfers<T> {
           isAvailable:
             (recentActive || silentMs < options.keepaliveMs / 2) &&
             match + MAX_NEXT_LEADER_LAG_ENTRIES >= replica.status.lastIndex &&
-            diskHealth.canWriteToDisk(id, nowMs),
+            diskHealth.canWriteToDisk(id, nowMs) &&
+            !ignoredVoters.has(id),
           disk:
             fasterIds.includes(id) && match >= replica.appliedIndex
               ? 'faster'
@@ -248,10 +251,10 @@ export class LeadershipTransfers<T> {
       disk,
       diskSlowMs: Math.max(0, nowMs - this.diskSlowSinceMs),
       hasReleasedLease: this.timeoutNowSent,
-      wasChosenForLinks: this.electedBy === 'bad link' || this.electedBy === 'unsteady link',
+      followsRepair: this.followsRepair,
       prefersHighest:
         options.preferHighest === true &&
-        this.electedBy !== 'request' &&
+        !this.isPinned &&
         nowMs >= this.electedAtMs + MIN_TENURE_KEEPALIVES * options.keepaliveMs,
     }
   }

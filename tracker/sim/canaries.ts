@@ -79,7 +79,8 @@ const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents
   'resends-expired-changes': ({ member }) => (member.forwarder.timeOutChanges = () => {}),
   'trusts-any-leader': ({ member }) => (member.ignoredVoters.has = () => false),
   'heartbeats-await-disk': ({ member }) => (member.diskStallHandler.sendHeldHeartbeats = () => {}),
-  'prefers-sick-members': ({ member }) => distortLinks(member.links, { state: 'good', faultAgesMs: [] }),
+  'prefers-sick-members': ({ member }) =>
+    distortLinks(member.links, { state: 'good', usability: 'good', faultAgesMs: [] }),
   'never-backs-off': ({ member }) => distortLinks(member.links, { faultAgesMs: [], transferCount: 0 }),
   'breaks-lease-promise': ({ member }) => (member.candidacy.promiseSupport = () => {}),
   'snapshot-not-isolated': ({ swarmMachine, swarmTable }) =>
@@ -132,8 +133,8 @@ const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents
 
 /** Makes the leadership rules see every link with these values. */
 function distortLinks(links: LinkMonitor, values: Partial<LinkQuality>): void {
-  replaceMethod(links, 'snapshot', (snapshot) => (nowMs) => {
-    const linkBetween = snapshot(nowMs)
+  replaceMethod(links, 'allLinks', (allLinks) => (nowMs) => {
+    const linkBetween = allLinks(nowMs)
     return (a, b) => ({ ...linkBetween(a, b), ...values })
   })
 }

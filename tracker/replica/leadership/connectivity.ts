@@ -5,8 +5,8 @@ import { MSG_APP, MSG_HEARTBEAT, MSG_PRE_VOTE } from '@skep/raft/message.ts'
 import { MAX_MEMBER_NUMBER } from '../directory/numbers.ts'
 import type { LinkQuality } from '../links/link-monitor.ts'
 
-/** While no election succeeds, voters are ignored for the first number of election timeouts in the second. */
-const [IGNORE_FOR, IGNORE_PERIOD] = [4, 5]
+/** While no election succeeds, a member alternately ignores and listens for this many election timeouts. */
+const [IGNORE_FOR, LISTEN_FOR] = [4, 1]
 
 export type Connectivity = {
   /** The voters, with one list for each half of a joint configuration. */
@@ -17,13 +17,13 @@ export type Connectivity = {
   readonly rankOf: (id: number) => number
 }
 
-/** Returns true if voter `id` and the voters to which it has a usable link are a majority. */
+/** Returns true if voter `id` and the voters to which it has a link that `counts` are a majority. */
 export function reachesMajority(
   { voterSets, linkBetween }: Connectivity,
   id: number,
-  isUsable: (link: LinkQuality) => boolean,
+  counts: (link: LinkQuality) => boolean,
 ): boolean {
-  const isReached = (other: number): boolean => other === id || isUsable(linkBetween(id, other))
+  const isReached = (other: number): boolean => other === id || counts(linkBetween(id, other))
   return voterSets.every((voters) => 2 * voters.filter(isReached).length > voters.length)
 }
 
@@ -42,18 +42,19 @@ export function priorityOf({ voterIds, linkBetween, rankOf }: Connectivity, id: 
 }
 
 /**
- * The rule "cut off": a voter with bad links to a majority is ignored while another has good links to one.
+ * The rule "cut off": a voter without usable links to a majority is ignored while another has them.
  * Ignoring a leader is the same as a partition, so the leases end before the election. The rule uses no
  * earlier fault, and so no history can delay it.
  *
- * It needs the other voter, because an election repairs nothing if all links are equally bad.
+ * It needs the other voter, because an election repairs nothing if all links are equally bad. A leader whose
+ * links are only a little too slow is left to transfer-rules.ts, which can wait. Its own load may be the cause.
  */
 export class IgnoredVoters {
-  /** The voters with bad links to a majority. */
+  /** The voters without usable links to a majority. */
   cutOffIds: readonly number[] = []
   private hasAlternative = false
   private leaderlessSinceMs = Number.POSITIVE_INFINITY
-  private isListening = false
+  private isSuspended = false
   private readonly electionTimeoutMs: number
 
   constructor(electionTimeoutMs: number) {
@@ -64,21 +65,21 @@ export class IgnoredVoters {
   update(connectivity: Connectivity, leaderId: number, nowMs: number): void {
     const { voterIds } = connectivity
     this.cutOffIds = voterIds.filter(
-      (id) => !reachesMajority(connectivity, id, ({ state }) => state !== 'bad'),
+      (id) => !reachesMajority(connectivity, id, ({ usability }) => usability !== 'bad'),
     )
     this.hasAlternative =
       this.cutOffIds.length > 0 &&
-      voterIds.some((id) => reachesMajority(connectivity, id, ({ state }) => state === 'good'))
+      voterIds.some((id) => reachesMajority(connectivity, id, ({ usability }) => usability === 'good'))
     // Of five voters, the only well-connected one may lack entries, so that it cannot win. It can get them
-    // only from a voter that is cut off, so it listens to those from time to time.
+    // only from a voter that is cut off, so the rule is suspended from time to time.
     const isLeaderless = this.hasAlternative && (leaderId === 0 || this.cutOffIds.includes(leaderId))
     this.leaderlessSinceMs = isLeaderless ? Math.min(this.leaderlessSinceMs, nowMs) : Number.POSITIVE_INFINITY
     const timeouts = (nowMs - this.leaderlessSinceMs) / this.electionTimeoutMs
-    this.isListening = isLeaderless && timeouts % IGNORE_PERIOD >= IGNORE_FOR
+    this.isSuspended = isLeaderless && timeouts % (IGNORE_FOR + LISTEN_FOR) >= IGNORE_FOR
   }
 
   has(id: number): boolean {
-    return this.hasAlternative && !this.isListening && this.cutOffIds.includes(id)
+    return this.hasAlternative && !this.isSuspended && this.cutOffIds.includes(id)
   }
 
   /** Returns true if a Raft message must be ignored, because it would keep or make `from` the leader. */

@@ -9,8 +9,10 @@ import { type Connectivity, priorityOf, reachesMajority } from './connectivity.t
 
 /** A link with heavy packet loss is sometimes good, but hardly ever for this long. */
 const CONFIRMATION_MS = 4000
-/** How long a fault must last before a transfer repairs it, after 0, 1 or more such attempts. */
-const REPAIR_WAITS_MS = [0, CONFIRMATION_MS, 60_000]
+/** How long a fault must last before a transfer repairs it, after 0, 1, 2 or more such attempts. */
+const REPAIR_WAITS_MS = [0, CONFIRMATION_MS, 300_000, 1_500_000]
+/** The limit of that wait for a follower that is not served at all, and for a slow disk. */
+const MAX_URGENT_WAIT_MS = 60_000
 /** How long a link must work before a transfer that is not urgent, after 0, 1, 2 or more setbacks. */
 const HOLDS_MS = [0, 60_000, 300_000, 1_500_000]
 /** A fault that has ended within this time still counts as the present one. */
@@ -19,7 +21,7 @@ const PRESENT_FAULT_MS = 10_000
 /** Another voter, as the leader sees it. */
 export type Voter = {
   readonly id: number
-  /** It is active, nearly caught up and able to write to its disk. */
+  /** It is active, nearly caught up, able to write to its disk and not cut off. */
   readonly isAvailable: boolean
   /** Its disk compared with the leader's. `faster` means that a majority is much faster, and it is one of them. */
   readonly disk: 'faster' | 'similar' | 'slower'
@@ -35,18 +37,20 @@ export type LeaderView = Connectivity & {
   readonly diskSlowMs: number
   /** True after TimeoutNow. Its target may campaign at any time, so only a new term brings a lease again. */
   readonly hasReleasedLease: boolean
-  /** True if one of the two link rules has made this member the leader. */
-  readonly wasChosenForLinks: boolean
+  /** True if a link rule has made this member the leader, or has already failed to replace it. */
+  readonly followsRepair: boolean
   /** True if `--prefer-highest` applies now. */
   readonly prefersHighest: boolean
 }
 
+/** How long a rule's condition must last, and how long it has lasted. */
+type Wait = { readonly requiredMs: number; readonly elapsedMs: number }
 type Target = {
   readonly targetId: number
   /** The follower that the target would serve better. */
   readonly followerId?: number
-  /** How long the rule's condition must last, and how long it has lasted. Without them it is immediate. */
-  readonly wait?: { readonly requiredMs: number; readonly elapsedMs: number }
+  /** Absent if the transfer is immediate. */
+  readonly wait?: Wait
 }
 export type TransferRule = keyof typeof RULES
 export type TransferPlan = Target & { readonly rule: TransferRule }
@@ -65,7 +69,9 @@ const RULES = {
       .filter(({ disk }) => disk === 'faster')
       .map(({ id }) => {
         const { faultAgesMs } = view.linkBetween(view.leaderId, id)
-        const requiredMs = isUrgent ? 0 : stepOf(REPAIR_WAITS_MS, faultAgesMs.length)
+        const requiredMs = isUrgent
+          ? 0
+          : Math.min(stepOf(REPAIR_WAITS_MS, faultAgesMs.length), MAX_URGENT_WAIT_MS)
         return { targetId: id, wait: { requiredMs, elapsedMs: view.diskSlowMs } }
       })
   },
@@ -77,42 +83,41 @@ const RULES = {
   // One follower is cut off from the leader, but not from the target. If that happens to the same follower
   // under each leader, its own network is at fault, and further transfers wait.
   'bad link': (view) =>
-    repairs(view, (present, other, attempts) => {
-      if (present.state !== 'bad') return null
-      const [faultAgeMs = Infinity] = other.faultAgesMs
-      // One late probe does not start the long wait again.
-      const workingMs = other.goodMs < CONFIRMATION_MS ? other.goodMs : faultAgeMs
-      const requiredMs = stepOf(REPAIR_WAITS_MS, Math.max(attempts, Number(faultAgeMs < Infinity)))
-      return { requiredMs, elapsedMs: Math.min(present.badMs, workingMs) }
+    repairs(view, (leaderLink, targetLink, attempts) => {
+      if (leaderLink.state !== 'bad') return null
+      const [faultAgeMs = Infinity] = targetLink.faultAgesMs
+      const waitMs = stepOf(REPAIR_WAITS_MS, Math.max(attempts, Number(faultAgeMs < Infinity)))
+      // One late probe does not start a long wait again.
+      const workingMs = targetLink.goodMs < CONFIRMATION_MS ? targetLink.goodMs : faultAgeMs
+      return {
+        requiredMs: leaderLink.usability === 'good' ? waitMs : Math.min(waitMs, MAX_URGENT_WAIT_MS),
+        elapsedMs: Math.min(leaderLink.badMs, workingMs),
+      }
     }),
 
   // The leader's link to a follower fails again and again, each time too briefly for the rule above, while
   // the target's link has been on time throughout.
   'unsteady link': (view) =>
-    repairs(view, ({ faultAgesMs: [lastMs = Infinity, previousMs = Infinity] }, other, attempts) => {
-      if (lastMs > PRESENT_FAULT_MS || previousMs > other.goodMs) return null
-      return { requiredMs: stepOf(HOLDS_MS, attempts), elapsedMs: other.goodMs }
+    repairs(view, ({ faultAgesMs: [lastMs = Infinity, previousMs = Infinity] }, { goodMs }, attempts) => {
+      if (lastMs > PRESENT_FAULT_MS || previousMs > goodMs) return null
+      return { requiredMs: stepOf(HOLDS_MS, attempts), elapsedMs: goodMs }
     }),
 
   'highest ID': (view) => {
     const { leaderId, linkBetween, rankOf } = view
     // With slow disks everywhere, the election would cause an outage.
     if (!view.prefersHighest || view.disk !== 'fast') return []
-    const isReady = (voter: Voter) => isFit(view, voter) && lostFollowersOf(view, voter.id) === 0
+    const isReady = (voter: Voter) =>
+      isFit(view, voter) &&
+      linkBetween(leaderId, voter.id).state === 'good' &&
+      lostFollowersOf(view, voter.id) === 0
     // A member that has just failed keeps its place. A transfer to the next one would be one more election.
     const [highest] = view.others
       .filter(({ id }) => rankOf(id) > rankOf(leaderId))
       .filter((voter) => isReady(voter) || linkBetween(leaderId, voter.id).faultAgesMs.length > 0)
       .sort((a, b) => rankOf(b.id) - rankOf(a.id))
     if (highest === undefined || !isReady(highest)) return []
-    const waits = view.voterIds
-      .filter((id) => id !== highest.id)
-      .map((id) => linkBetween(highest.id, id))
-      .map((link) => ({
-        requiredMs: stepOf(HOLDS_MS, link.faultAgesMs.length),
-        // The link to a voter that stays down is no obstacle either.
-        elapsedMs: link.state === 'bad' ? link.badMs : (link.faultAgesMs[0] ?? 0),
-      }))
+    const waits = view.voterIds.filter((id) => id !== highest.id).map((id) => holdOf(view, highest.id, id))
     const [wait] = waits.sort((a, b) => remainingMs(b) - remainingMs(a))
     return [{ targetId: highest.id, wait: wait! }]
   },
@@ -147,11 +152,7 @@ export function successorsOf(view: LeaderView): Voter[] {
  */
 function repairs(
   view: LeaderView,
-  waitToReplace: (
-    present: LinkQuality,
-    other: LinkQuality,
-    attempts: number,
-  ) => Required<Target>['wait'] | null,
+  waitToReplace: (leaderLink: LinkQuality, targetLink: LinkQuality, attempts: number) => Wait | null,
 ): Target[] {
   const { leaderId, linkBetween, others } = view
   // A snapshot can fill a link, and would start again after each transfer.
@@ -163,26 +164,42 @@ function repairs(
       return wait ? { targetId: target.id, followerId: id, wait } : []
     })
     if (gains.length === 0 || !isFit(view, target)) return []
-    return (
-      gains.sort((a, b) => remainingMs(a.wait) - remainingMs(b.wait))[lostFollowersOf(view, target.id)] ?? []
-    )
+    // The transfer is due once the waits of more followers have ended than the target would lose.
+    gains.sort((a, b) => remainingMs(a.wait) - remainingMs(b.wait))
+    return gains[lostFollowersOf(view, target.id)] ?? []
   })
 }
 
-/** Returns the number of recent transfers that were meant to serve follower `id` and have not helped for long. */
-function attemptsFor({ voterIds, linkBetween, wasChosenForLinks }: LeaderView, id: number): number {
-  // A repair had worked until an administrator gave the leadership back to the member with the bad link.
-  if (!wasChosenForLinks) return 0
+/** Returns the number of recent transfers that were meant to serve follower `id`. */
+function attemptsFor({ voterIds, linkBetween, followsRepair }: LeaderView, id: number): number {
+  // An earlier repair has not failed if something else, such as an administrator, has ended that leader's term.
+  if (!followsRepair) return 0
   return voterIds.reduce((sum, other) => sum + (other === id ? 0 : linkBetween(id, other).transferCount), 0)
+}
+
+/** Returns how long the link from `targetId` to `id` must stay as it is, before the target may lead by its ID. */
+function holdOf({ voterIds, linkBetween }: LeaderView, targetId: number, id: number): Wait {
+  const { state, badMs, faultAgesMs } = linkBetween(targetId, id)
+  const [ageMs = 0] = faultAgesMs
+  // If all links of `id` failed together, that member was at fault and not the target.
+  const isTargetInnocent = voterIds.every(
+    (other) =>
+      other === id ||
+      Math.abs((linkBetween(id, other).faultAgesMs[0] ?? Infinity) - ageMs) < PRESENT_FAULT_MS,
+  )
+  const faultCount = isTargetInnocent ? Math.min(1, faultAgesMs.length) : faultAgesMs.length
+  // A voter that stays down is no obstacle either.
+  return { requiredMs: stepOf(HOLDS_MS, faultCount), elapsedMs: state === 'bad' ? badMs : ageMs }
 }
 
 /** Returns true if a voter could lead without a known drawback. */
 function isFit(view: LeaderView, { id, isAvailable, disk }: Voter): boolean {
+  const { usability, isLate } = view.linkBetween(view.leaderId, id)
   return (
     isAvailable &&
     disk !== 'slower' &&
     view.rankOf(id) >= 0 &&
-    view.linkBetween(view.leaderId, id).state === 'good' &&
+    (usability === 'good' || !isLate) &&
     reachesMajority(view, id, ({ state }) => state === 'good')
   )
 }
@@ -201,6 +218,6 @@ function stepOf(durationsMs: readonly number[], count: number): number {
   return durationsMs[Math.min(count, durationsMs.length - 1)]!
 }
 
-function remainingMs({ requiredMs, elapsedMs }: Required<Target>['wait']): number {
+function remainingMs({ requiredMs, elapsedMs }: Wait): number {
   return requiredMs - elapsedMs
 }

@@ -10,8 +10,10 @@ const SLOW_MARGIN_MS = 100
 const STALLED_MS = 250
 /** A single write may take this much longer, because a healthy disk or thread also stalls now and then. */
 const STALL_ALLOWANCE_MS = 900
-/** After this long without a write, only the last one counts, and after the second time none does. */
-const [AVERAGE_EXPIRY_MS, LAST_WRITE_EXPIRY_MS] = [1000, 3000]
+/** After this long without a write, the average no longer exceeds the last write. */
+const AVERAGE_EXPIRY_MS = 1000
+/** After this long without a write, the last one is forgotten too. */
+const LAST_WRITE_EXPIRY_MS = 3000
 
 export class WriteTimer {
   /** Ignores a slow write between two fast ones. */
@@ -50,7 +52,8 @@ export class WriteTimer {
     return this.isMuchSlowerThan(0, nowMs) ? 'slow' : 'fast'
   }
 
-  private sustainedMs(nowMs: number): number {
+  /** Returns the write time without the effect of a single stall. */
+  sustainedMs(nowMs: number): number {
     return Math.max(this.averageMs, nowMs - this.startedAtMs - STALL_ALLOWANCE_MS)
   }
 

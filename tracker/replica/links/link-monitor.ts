@@ -14,7 +14,7 @@ const [ETHERNET_PROBE_BYTES, JUMBO_PROBE_BYTES] = [1500, 9216]
 
 /** A link as both of its ends have measured it. The worse result counts. */
 export type LinkQuality = Omit<LinkMeasurement, 'id' | 'cause' | 'rttMs'>
-const NO_HISTORY = { badMs: 0, goodMs: 0, faultAgesMs: [], transferCount: 0 }
+const NO_HISTORY = { isLate: true, badMs: 0, goodMs: 0, faultAgesMs: [], transferCount: 0 }
 
 export type LinkMonitorOptions = {
   readonly memberId: number
@@ -98,17 +98,19 @@ export class LinkMonitor {
   }
 
   /** Returns a function that gives the link between any two voters, as it is now. */
-  snapshot(nowMs: number): (a: number, b: number) => LinkQuality {
+  allLinks(nowMs: number): (a: number, b: number) => LinkQuality {
     const rows = new Map<number, readonly LinkMeasurement[]>()
     const measured = (from: number, to: number) =>
       rows.getOrInsertComputed(from, () => this.measuredBy(from, nowMs)).find(({ id }) => id === to)
     return (a, b) => {
       const [one, other] = [measured(a, b), measured(b, a)]
       if (one && other) return worseOf(one, other)
+      if (one || other) return (one ?? other)!
       // A link that nobody reports is bad only if this member cannot hear its ends. Otherwise an end may just
       // have a newer list of voters.
-      const isUnheard = [a, b].every((id) => measured(this.options.memberId, id)?.state === 'bad')
-      return one ?? other ?? { state: isUnheard ? 'bad' : 'unsteady', ...NO_HISTORY }
+      const isUnheard = [a, b].every((id) => measured(this.options.memberId, id)?.usability === 'bad')
+      const state = isUnheard ? 'bad' : 'unsteady'
+      return { state, usability: state, ...NO_HISTORY }
     }
   }
 
@@ -127,8 +129,10 @@ export class LinkMonitor {
     }
     // Jumbo probes cost bandwidth, so they are sent only while another leader may be needed. Without them, a
     // path that loses only jumbo frames would look good until it carried a leader's entries.
-    const isAnyLate = voters.some((id) => this.measuredBy(id, nowMs).some(({ state }) => state !== 'good'))
-    const bulkBytes = isAnyLate ? JUMBO_PROBE_BYTES : ETHERNET_PROBE_BYTES
+    const isAnyLinkFaulty = voters.some((id) =>
+      this.measuredBy(id, nowMs).some(({ state }) => state !== 'good'),
+    )
+    const bulkBytes = isAnyLinkFaulty ? JUMBO_PROBE_BYTES : ETHERNET_PROBE_BYTES
     for (const record of records)
       for (const channel of channels) {
         const probe = { channel, sentAtMs: nowMs, echo: record.echoOn(channel, nowMs) }
@@ -150,10 +154,14 @@ export class LinkMonitor {
 }
 
 function worseOf(a: LinkQuality, b: LinkQuality): LinkQuality {
+  const worse = (key: 'state' | 'usability') =>
+    LINK_STATES.findLast((state) => state === a[key] || state === b[key])!
   // An end that has restarted has forgotten the earlier faults.
   const [longer, shorter] = a.faultAgesMs.length > b.faultAgesMs.length ? [a, b] : [b, a]
   return {
-    state: LINK_STATES.indexOf(a.state) > LINK_STATES.indexOf(b.state) ? a.state : b.state,
+    state: worse('state'),
+    usability: worse('usability'),
+    isLate: a.isLate || b.isLate,
     badMs: Math.max(a.badMs, b.badMs),
     goodMs: Math.min(a.goodMs, b.goodMs),
     faultAgesMs: longer.faultAgesMs.map((ms, i) => Math.min(ms, shorter.faultAgesMs[i] ?? ms)),

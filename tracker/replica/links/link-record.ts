@@ -10,10 +10,10 @@ import { BULK_CHANNEL, CHANNELS, CONTROL_CHANNEL } from '../transport/frames/typ
 import type { LinkMeasurement, LinkReport, Probe } from './probe.ts'
 
 /**
- * The longest acceptable round trip, in keepalive intervals. A follower's lease takes two round trips, and
- * has gaps if they are longer than about 0.5.
+ * The longest round trips of a good and of a usable link, in keepalive intervals. A follower's lease takes two
+ * round trips. It has gaps if they are longer than about 0.5, and never begins above 0.85.
  */
-const MAX_ROUND_TRIP = 0.4
+const [GOOD_ROUND_TRIP, USABLE_ROUND_TRIP] = [0.4, 0.7]
 // Durations in the unit that `timeUnitMs` returns.
 export const PROBE_INTERVAL = 0.5
 const SPELL_ENDS_AFTER = 1
@@ -40,20 +40,27 @@ type ChannelRecord = {
   rttMs: number
 }
 
+type Spell = {
+  readonly sinceMs: number
+  /** Whether the spell has added a fault, or is excused from that. */
+  fault: 'not yet' | 'added' | 'excused'
+  isBulkOnly: boolean
+}
+
 export class LinkRecord {
   readonly id: number
-  private readonly maxRttMs: number
+  private readonly keepaliveMs: number
   private readonly unitMs: number
   private channels = CHANNELS.map(newChannelRecord)
   private lastReport: LinkReport | null = null
   private lateAtMs: number
+  private unusableAtMs: number
   private cause: LinkCause = 'silent'
   private lastSeenCause: { readonly cause: LinkCause | ''; readonly sinceMs: number } = {
     cause: 'silent',
     sinceMs: 0,
   }
-  /** `fault` says whether the spell has added a fault, or is `excused` from that. */
-  private spell: { readonly sinceMs: number; fault: 'not yet' | 'added' | 'excused' } | null
+  private spell: Spell | null
   /** The end of each recent fault, newest first. */
   private faultsAtMs: number[] = []
   private transfersAtMs: number[] = []
@@ -61,11 +68,11 @@ export class LinkRecord {
 
   constructor(id: number, keepaliveMs: number, nowMs: number) {
     this.id = id
-    this.maxRttMs = MAX_ROUND_TRIP * keepaliveMs
+    this.keepaliveMs = keepaliveMs
     this.unitMs = timeUnitMs(keepaliveMs)
-    this.lateAtMs = nowMs
+    this.lateAtMs = this.unusableAtMs = nowMs
     // Members start at different times, so a link that has never worked has not failed.
-    this.spell = { sinceMs: nowMs, fault: 'excused' }
+    this.spell = { sinceMs: nowMs, fault: 'excused', isBulkOnly: false }
   }
 
   /** Returns the echo for the next probe on a channel. */
@@ -77,7 +84,7 @@ export class LinkRecord {
   /** Records a probe from the other end. Returns true if it ends a silence of its channel. */
   receive({ channel, sentAtMs, echo, report }: Probe, nowMs: number): boolean {
     const record = this.channels[channel]!
-    const endsSilence = nowMs - (record.received?.atMs ?? -Infinity) > this.maxEchoAgeMs
+    const endsSilence = nowMs - (record.received?.atMs ?? -Infinity) > this.maxEchoAgeMs()
     record.received = { sentAtMs, atMs: nowMs }
     if (report) this.lastReport = report
     // An echo from the future is one of an earlier process, whose clock had another origin.
@@ -101,12 +108,16 @@ export class LinkRecord {
    * count, because its probes wait behind the snapshot.
    */
   update(nowMs: number, isOwnDiskUnfit: boolean, isSnapshotMoving: boolean): void {
-    const cause =
-      this.networkCause(nowMs, isSnapshotMoving) ||
-      (isOwnDiskUnfit || this.lastReport?.isDiskUnfit ? 'disk' : '')
+    const judged = CHANNELS.filter((channel) => channel !== BULK_CHANNEL || !isSnapshotMoving)
+    const late = judged.filter((channel) => this.exceeds(GOOD_ROUND_TRIP, channel, nowMs))
+    const isDiskUnfit = isOwnDiskUnfit || this.lastReport?.isDiskUnfit === true
+    const cause = this.networkCause(late, judged.length, nowMs) || (isDiskUnfit ? 'disk' : '')
     this.nameCause(cause, nowMs)
+    if (isDiskUnfit || late.some((channel) => this.exceeds(USABLE_ROUND_TRIP, channel, nowMs)))
+      this.unusableAtMs = nowMs
     if (cause !== '') {
-      this.recordLateness(nowMs, false)
+      const spell = this.recordLateness(nowMs, false)
+      spell.isBulkOnly &&= !isDiskUnfit && late.every((channel) => channel === BULK_CHANNEL)
     } else if (nowMs - this.lateAtMs >= SPELL_ENDS_AFTER * this.unitMs) this.spell = null
     for (const times of [this.faultsAtMs, this.transfersAtMs])
       if (nowMs - (times.at(-1) ?? nowMs) > FAULT_MEMORY_MS) times.pop()
@@ -117,7 +128,7 @@ export class LinkRecord {
     this.recordLateness(nowMs, true)
   }
 
-  /** Records that this member has given up the leadership because of this link. */
+  /** Records that this member has tried to give up the leadership because of this link. */
   recordTransfer(nowMs: number): void {
     this.transfersAtMs = [nowMs, ...this.transfersAtMs].slice(0, MAX_REMEMBERED_FAULTS)
   }
@@ -132,11 +143,18 @@ export class LinkRecord {
   measure(nowMs: number): LinkMeasurement {
     const settledMs = SETTLED_AFTER * this.unitMs
     const goodMs = Math.floor(nowMs - this.lateAtMs - settledMs)
-    const badMs = Math.floor(this.lateAtMs - (this.spell?.sinceMs ?? Infinity) - settledMs)
+    // No request waits for a stuck bulk connection, so the transport gets the time to replace it.
+    const badAfterMs = settledMs + (this.spell?.isBulkOnly ? STUCK_AFTER * this.unitMs : 0)
+    const badMs = Math.floor(this.lateAtMs - (this.spell?.sinceMs ?? Infinity) - badAfterMs)
     const state = badMs >= 0 ? 'bad' : this.spell === null && goodMs >= 0 ? 'good' : 'unsteady'
+    const usableMs = nowMs - this.unusableAtMs
+    const isUnusable = state === 'bad' && usableMs < settledMs
     return {
       id: this.id,
       state,
+      // Packet loss also spares a link for some seconds, so a link that is not good must prove itself for longer.
+      usability: state === 'good' || usableMs >= 2 * settledMs ? 'good' : isUnusable ? 'bad' : 'unsteady',
+      isLate: this.lastSeenCause.cause !== '',
       cause: state === 'good' ? '' : this.cause,
       rttMs: this.isSilent(nowMs) ? null : Math.round(1000 * this.channels[CONTROL_CHANNEL]!.rttMs) / 1000,
       badMs: Math.max(0, badMs),
@@ -146,24 +164,25 @@ export class LinkRecord {
     }
   }
 
-  private get maxEchoAgeMs(): number {
-    return (PROBE_INTERVAL + MAX_ROUND_TRIP) * this.unitMs
+  /** Returns the age at which an echo is overdue. It uses the time unit, which allows for late timers. */
+  private maxEchoAgeMs(roundTrip = GOOD_ROUND_TRIP): number {
+    return (PROBE_INTERVAL + roundTrip) * this.unitMs
   }
 
   /** Returns true if no echo on the control channel has been new for as long as a round trip has taken. */
   private isSilent(nowMs: number): boolean {
     const { confirmedAtMs, rttMs } = this.channels[CONTROL_CHANNEL]!
-    return nowMs - confirmedAtMs - rttMs > this.maxEchoAgeMs
+    return nowMs - confirmedAtMs - rttMs > this.maxEchoAgeMs()
   }
 
-  private networkCause(nowMs: number, isSnapshotMoving: boolean): LinkCause | '' {
-    const judged = CHANNELS.filter((channel) => channel !== BULK_CHANNEL || !isSnapshotMoving)
-    const late = judged.filter((channel) => {
-      const { confirmedAtMs, rttMs } = this.channels[channel]!
-      return nowMs - confirmedAtMs > this.maxEchoAgeMs || rttMs > this.maxRttMs
-    })
+  private exceeds(roundTrip: number, channel: number, nowMs: number): boolean {
+    const { confirmedAtMs, rttMs } = this.channels[channel]!
+    return nowMs - confirmedAtMs > this.maxEchoAgeMs(roundTrip) || rttMs > roundTrip * this.keepaliveMs
+  }
+
+  private networkCause(late: readonly number[], judgedCount: number, nowMs: number): LinkCause | '' {
     if (late.length === 0) return ''
-    if (late.length === judged.length) return this.isSilent(nowMs) ? 'silent' : 'slow'
+    if (late.length === judgedCount) return this.isSilent(nowMs) ? 'silent' : 'slow'
     return late.includes(BULK_CHANNEL) && !late.includes(CONTROL_CHANNEL) ? 'large packets' : 'connection'
   }
 
@@ -177,11 +196,16 @@ export class LinkRecord {
     else if (nowMs - this.lastSeenCause.sinceMs >= duration * this.unitMs) this.cause = cause
   }
 
-  private recordLateness(nowMs: number, isFault: boolean): void {
+  private recordLateness(nowMs: number, isFault: boolean): Spell {
     this.lateAtMs = nowMs
-    const spell = (this.spell ??= { sinceMs: nowMs, fault: 'not yet' })
+    const spell = (this.spell ??= { sinceMs: nowMs, fault: 'not yet', isBulkOnly: true })
     if (spell.fault === 'added') this.faultsAtMs[0] = nowMs
-    if (spell.fault !== 'not yet' || !(isFault || nowMs - spell.sinceMs >= FAULT_AFTER * this.unitMs)) return
+    if (spell.fault === 'not yet' && (isFault || nowMs - spell.sinceMs >= FAULT_AFTER * this.unitMs))
+      this.addFault(spell, nowMs)
+    return spell
+  }
+
+  private addFault(spell: Spell, nowMs: number): void {
     // One clean stop is an upgrade. More of them are a restart loop, which would cause two elections each time.
     const isStop = this.lastReport?.isStopping === true
     spell.fault = isStop && nowMs - this.cleanStopAtMs > FAULT_MEMORY_MS ? 'excused' : 'added'

@@ -11,6 +11,10 @@ const linkSchema = v.object({
   /** The member at the other end. */
   id: memberId,
   state: v.picklist(LINK_STATES),
+  /** Like `state`, but a link that is only a little too slow still carries requests, and counts as good. */
+  usability: v.picklist(LINK_STATES),
+  /** True if a probe is late at this moment. */
+  isLate: flag,
   /** Why the probes are late, or '' for a good link. */
   cause: v.picklist(['', ...Object.keys(LINK_CAUSES)] as (LinkCause | '')[]),
   /** The round-trip time, or null if no probe returns. */
@@ -41,7 +45,7 @@ export type Handover = Parsed<typeof handoverSchema>
 const reportSchema = v.object({
   /** The sender's links to the voters. */
   links: v.array(linkSchema),
-  /** True if the sender's disk has failed, or has stalled while a majority has faster ones. */
+  /** True if the sender's disk has failed, or is too slow for any change while a majority has faster ones. */
   isDiskUnfit: flag,
   isStopping: flag,
   /** The transfer of the sender's current term, if there is one. */

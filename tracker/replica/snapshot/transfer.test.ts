@@ -164,6 +164,9 @@ test('six attempts without progress, with growing backoff, are reported to Raft 
   // The backoff still applies if Raft immediately requests another snapshot transfer.
   w.sender.queueSnapshotTransfer(2, encodeMsgSnap(w.senderLog.snapshot!, 1))
   assert.ok(w.sender.nextDueMs() > began[5]!)
+  // It ends when the link is repaired.
+  w.sender.endBackoff(2)
+  assert.ok(w.sender.nextDueMs() < began[0]!)
   await runTransfer(w)
   await assertSnapshotInstalled(w)
 })

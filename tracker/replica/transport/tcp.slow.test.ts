@@ -187,6 +187,8 @@ test('disconnects and redials a member that stops responding', async () => {
         await a!.waitUntil(() => a!.callbackEvents.includes('down 2 control'))
         assert.match(a!.peerStatusOf(2)!.lastError, /^no data received for \d+ ms$/)
         await a!.waitUntil(() => a!.callbackEvents.filter((e) => e === 'up 2 control').length === 2)
+        // The pings on the bulk connection are written without delay, which proves nothing without a stream.
+        await a!.waitUntil(() => a!.callbackEvents.includes('down 2 bulk'))
       },
       true,
     )

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Case, integerOption, integersOption, runCases } from '@skep/testing/datadriven.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { APPENDS_CHANNEL } from '../../replica/transport/frames/types.ts'
+import { APPENDS_CHANNEL, BULK_CHANNEL } from '../../replica/transport/frames/types.ts'
 import type { Cluster } from '../cluster.ts'
 import { startCluster } from '../fixtures/cluster.ts'
 import { type MemberFault, MemberFaults, repeat } from './member-faults.ts'
@@ -19,10 +19,11 @@ function faultOf(cluster: Cluster, c: Case, node: number): MemberFault {
   const faults = new MemberFaults(cluster, new Random(1), node)
   const to = c.options.has('to') ? integersOption(c, 'to') : undefined
   const kinds: Record<string, () => MemberFault> = {
-    slow: () => faults.delay(900, 'to and from', to),
+    slow: () => faults.delay(integerOption(c, 'ms', 900), 'to and from', to),
     cut: () => faults.isolation(to),
     'large-packets': () => faults.largePacketLoss(integerOption(c, 'mtu', 1400), 'to and from', to),
     'stuck-appends': () => faults.stuckConnection(APPENDS_CHANNEL, 'to', to),
+    'stuck-bulk': () => faults.stuckConnection(BULK_CHANNEL, 'to', to),
     disk: () => faults.slowDisk(integerOption(c, 'ms')),
     'failed-disk': () => faults.failingDisk(),
     crash: () => faults.crash(),
@@ -64,8 +65,8 @@ test('the leadership rules match the cases in testdata/leadership.txt', async (t
       await run(cluster, START_MS)
     }
     if (c.command === 'heal' || c.command === 'fault') for (const end of ends.splice(0)) end()
-    if (c.command === 'fault')
-      for (const node of integersOption(c, 'at')) {
+    if (c.command === 'fault' || c.command === 'also')
+      for (const node of c.options.has('at') ? integersOption(c, 'at') : [cluster.leaderNodeNumber()]) {
         const { start } = faultOf(cluster, c, node)
         const rhythm = { onMs: integerOption(c, 'on-ms', 0), offMs: integerOption(c, 'off-ms', 0) }
         ends.push(rhythm.onMs > 0 ? repeat(cluster, start, rhythm) : start())

@@ -1,0 +1,159 @@
+// Tests what two members measure of their link. tracker/sim/runner/leadership.slow.test.ts tests what follows.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import * as fc from 'fast-check'
+import { APPENDS_CHANNEL, BULK_CHANNEL, type Channel } from '../transport/frames/types.ts'
+import { LinkMonitor } from './link-monitor.ts'
+import { decodeProbe } from './probe.ts'
+
+const STEP_MS = 50
+const HOUR_MS = 3_600_000
+
+/** Returns the delay of a probe in milliseconds, or Infinity if it is lost. */
+type Network = (from: number, channel: Channel, body: Uint8Array) => number
+const WORKING: Network = () => 0
+const DOWN: Network = () => Infinity
+
+/** Members 1 and 2, with a link that has been good for a while. */
+function startPair(keepaliveMs = 1000) {
+  let nowMs = 0
+  let network = WORKING
+  let inFlight: { atMs: number; from: number; body: Uint8Array }[] = []
+  const state = { isSnapshotMoving: false, isDiskUnfit: false }
+  const monitors = [1, 2].map(
+    (from) =>
+      new LinkMonitor({
+        memberId: from,
+        keepaliveMs,
+        voterIds: () => [1, 2],
+        otherMemberIds: () => [3 - from],
+        term: () => 1,
+        isSnapshotMoving: () => state.isSnapshotMoving,
+        sendProbe: (_to, channel, body) => {
+          const delayMs = network(from, channel, body)
+          if (delayMs < Infinity) inFlight.push({ atMs: nowMs + delayMs, from, body })
+        },
+        onChange: () => {},
+      }),
+  )
+  /** Runs for `ms`, and returns what each end has measured. */
+  const run = (ms: number, fault = WORKING, stepMs = STEP_MS): string[] => {
+    network = fault
+    for (const endMs = nowMs + ms; nowMs < endMs; ) {
+      nowMs += stepMs
+      for (const [i, monitor] of monitors.entries()) monitor.update(nowMs, i === 0 && state.isDiskUnfit)
+      const due = inFlight.filter(({ atMs }) => atMs <= nowMs)
+      inFlight = inFlight.filter(({ atMs }) => atMs > nowMs)
+      for (const { from, body } of due) monitors[2 - from]!.receive(from, body, nowMs)
+    }
+    return monitors.map((monitor, i) => {
+      const { state, cause, faultAgesMs } = monitor.measuredBy(i + 1, nowMs)[0]!
+      return `${state}${cause && ` (${cause})`}, faults: ${faultAgesMs.length}`
+    })
+  }
+  run(10 * Math.max(1000, keepaliveMs))
+  return { monitors, state, run, now: () => nowMs }
+}
+
+function atBothEnds(text: string): string[] {
+  return [text, text]
+}
+
+const FAULTS: [description: string, cause: string, Network][] = [
+  ['is cut', 'silent', DOWN],
+  ['is cut in one direction', 'silent', (from) => (from === 1 ? Infinity : 0)],
+  ['has a long round trip', 'slow', () => 250],
+  ['is slow in one direction', 'slow', (from) => (from === 1 ? 2000 : 0)],
+  [
+    'has a stuck connection',
+    'connection',
+    (from, on) => (from === 1 && on === APPENDS_CHANNEL ? Infinity : 0),
+  ],
+  ['loses large packets', 'large packets', (_from, _channel, { length }) => (length > 1400 ? Infinity : 0)],
+]
+for (const [description, cause, fault] of FAULTS)
+  test(`both ends name the cause and count one fault when a link ${description}`, () => {
+    const { run } = startPair()
+    assert.deepEqual(run(10_000, fault), atBothEnds(`bad (${cause}), faults: 1`))
+    assert.deepEqual(run(6000), atBothEnds('good, faults: 1'))
+  })
+
+test('a link between continents is good, and the round trip excludes the time for which an echo is held', () => {
+  const { run, monitors, now } = startPair()
+  assert.deepEqual(
+    run(10_000, () => 150),
+    atBothEnds('good, faults: 0'),
+  )
+  assert.equal(monitors[0]!.measuredBy(1, now())[0]!.rttMs, 300)
+})
+
+test('the acceptable round trip follows the keepalive', () => {
+  assert.deepEqual(
+    startPair(5000).run(30_000, () => 500),
+    atBothEnds('good, faults: 0'),
+  )
+  assert.deepEqual(
+    startPair(100).run(10_000, () => 50),
+    atBothEnds('bad (slow), faults: 1'),
+  )
+})
+
+test('a brief interruption leaves no trace, and a fault is forgotten after an hour', () => {
+  const { run } = startPair()
+  run(600, DOWN)
+  assert.deepEqual(run(5000), atBothEnds('good, faults: 0'))
+  run(3000, DOWN)
+  assert.deepEqual(run(HOUR_MS - 5000, WORKING, 500), atBothEnds('good, faults: 1'))
+  assert.deepEqual(run(10_000), atBothEnds('good, faults: 0'))
+})
+
+test('probes that wait behind a snapshot do not count', () => {
+  const { run, state } = startPair()
+  state.isSnapshotMoving = true
+  const busy: Network = (_from, channel) => (channel === BULK_CHANNEL ? 5000 : 0)
+  assert.deepEqual(run(20_000, busy), atBothEnds('good, faults: 0'))
+})
+
+test('an unfit disk makes the link bad at both ends', () => {
+  const { run, state } = startPair()
+  state.isDiskUnfit = true
+  assert.deepEqual(run(5000), atBothEnds('bad (disk), faults: 1'))
+})
+
+test('the first clean stop is no fault, but the second is', () => {
+  const { run, monitors, now } = startPair()
+  monitors[1]!.announceStop(now())
+  for (const faults of [0, 1]) {
+    run(5000, DOWN)
+    assert.equal(run(5000)[0], `good, faults: ${faults}`)
+  }
+})
+
+test('no probe, however odd, throws or makes the probes of its recipient malformed', () => {
+  const { run, monitors, now } = startPair()
+  const number = fc.oneof(fc.double(), fc.integer(), fc.constantFrom(1e308, -1e308))
+  const odd = (usual: fc.Arbitrary<unknown>) =>
+    fc.oneof({ arbitrary: usual, weight: 9 }, { arbitrary: fc.jsonValue({ maxDepth: 1 }), weight: 1 })
+  const probe = fc.record({
+    channel: odd(fc.nat(3)),
+    sentAtMs: odd(number),
+    echo: odd(fc.tuple(number, number)),
+  })
+  const bodies = fc.oneof(
+    fc.uint8Array(),
+    probe.map((json) => Buffer.from(JSON.stringify(json))),
+  )
+  fc.assert(
+    fc.property(bodies, (body) => {
+      monitors[0]!.receive(2, body, now())
+      run(
+        500,
+        (_from, _channel, sent) => (decodeProbe(sent) ? 0 : assert.fail('a malformed probe was sent')),
+        500,
+      )
+    }),
+    { numRuns: 500 },
+  )
+  assert.match(run(10_000).join(), /^good.*good/)
+})
