@@ -85,7 +85,10 @@ export class DiskStallHandler<T> {
     return 2 * (fasterIds.length + vouchedIds.length) > voterIds.length ? fasterIds : []
   }
 
-  /** Returns true if this disk has failed, or is too slow for any change while a majority has much faster ones. */
+  /**
+   * Returns true if this disk has failed, or is too slow for any change while a majority has much faster
+   * ones.
+   */
   isDiskUnfit(nowMs: number): boolean {
     return (
       this.isDiskFailing ||

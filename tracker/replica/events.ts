@@ -46,11 +46,13 @@ export type ClusterEvent = {
 
 /** Maximum number of events kept. */
 const MAX_EVENTS = 1000
+const MAX_AUDIT_EVENTS = 500
 /** Maximum numbers of the kinds that can be frequent, so that they cannot evict the election events. */
 const MAX_EVENTS_BY_KIND: Partial<Record<EventKind, number>> = {
-  audit: 500,
+  audit: MAX_AUDIT_EVENTS,
   'link bad': 100,
   'link good': 100,
+  'transfer delayed': 100,
 }
 
 export class EventLog {

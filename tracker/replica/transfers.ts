@@ -56,8 +56,8 @@ export class LeadershipTransfers<T> {
   isPinned = false
   private followsRepair = false
   private diskSlowSinceMs = Number.POSITIVE_INFINITY
-  /** The detail of this term's last `transfer delayed` event, which is not repeated. */
-  private lastDelayText = ''
+  /** The details of the `transfer delayed` events since a rule began to wait, which are not repeated. */
+  private readonly delayTexts = new Set<string>()
   /** True if TimeoutNow was sent in this term, so that another member may be elected before any timeout. */
   timeoutNowSent = false
 
@@ -87,7 +87,7 @@ export class LeadershipTransfers<T> {
     if (kind === '') links.recordOf(candidacy.lastKnownLeaderId)?.recordFault(nowMs)
     this.electedAtMs = nowMs
     this.diskSlowSinceMs = Number.POSITIVE_INFINITY
-    this.lastDelayText = ''
+    this.delayTexts.clear()
   }
 
   /** Gives up the lease and tells all members the reason. Call it before TimeoutNow is sent. */
@@ -129,7 +129,10 @@ export class LeadershipTransfers<T> {
       return
     }
     const plan = planTransfer(this.observe(nowMs))
-    if (plan === null) return
+    if (plan === null) {
+      this.delayTexts.clear()
+      return
+    }
     const reason = REASONS[plan.rule](this.member.options.nameOf?.(plan.followerId ?? 0) ?? 'a follower')
     const handover = { targetId: plan.targetId, kind: plan.rule, reason }
     if (!isDue(plan)) this.addDelayEvent(plan, reason, nowMs)
@@ -205,7 +208,8 @@ export class LeadershipTransfers<T> {
     const { options, events, links, outgoingMessages, diskStallHandler, otherMemberIds, term } = this.member
     if (nowMs < (diskStallHandler.failingSinceMs ?? -Infinity) + FAILED_DISK_DELAY_MS) return
     if (!this.timeoutNowSent) events.add(nowMs, 'transfer', term, targetId, reason)
-    // Without a fault on record, `--prefer-highest` would bring the leadership back whenever the disk is fast.
+    // Without a fault on record, `--prefer-highest` would bring the leadership back whenever the disk is
+    // fast.
     for (const id of otherMemberIds) links.recordOf(id)?.recordFault(nowMs)
     this.unconfirmed = handover
     outgoingMessages.send(targetId, encodeTimeoutNow(targetId, options.memberId, term), nowMs)
@@ -213,9 +217,9 @@ export class LeadershipTransfers<T> {
 
   private addDelayEvent({ targetId, wait }: TransferPlan, reason: string, nowMs: number): void {
     const text = `${reason}, but after recent faults that must last for ${wait!.requiredMs / 1000} s`
-    if (text !== this.lastDelayText)
-      this.member.events.add(nowMs, 'transfer delayed', this.member.term, targetId, text)
-    this.lastDelayText = text
+    if (this.inProgress || this.delayTexts.has(text)) return
+    this.delayTexts.add(text)
+    this.member.events.add(nowMs, 'transfer delayed', this.member.term, targetId, text)
   }
 
   private observe(nowMs: number): LeaderView {

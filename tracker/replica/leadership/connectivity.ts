@@ -1,5 +1,6 @@
 // Compares voters by their measured links (links/). Raft replaces only a silent leader. The rule here also
-// replaces one that is heard but cannot serve, for example because its links are slow or its disk has stalled.
+// replaces one that is heard but cannot serve, for example because its links are slow or its disk has
+// stalled.
 
 import { MSG_APP, MSG_HEARTBEAT, MSG_PRE_VOTE } from '@skep/raft/message.ts'
 import { MAX_MEMBER_NUMBER } from '../directory/numbers.ts'
@@ -47,7 +48,8 @@ export function priorityOf({ voterIds, linkBetween, rankOf }: Connectivity, id: 
  * earlier fault, and so no history can delay it.
  *
  * It needs the other voter, because an election repairs nothing if all links are equally bad. A leader whose
- * links are only a little too slow is left to transfer-rules.ts, which can wait. Its own load may be the cause.
+ * links are only a little too slow is left to transfer-rules.ts, which can wait. Its own load may be the
+ * cause.
  */
 export class IgnoredVoters {
   /** The voters without usable links to a majority. */

@@ -1,5 +1,5 @@
-// Decides the leadership transfers that a leader starts by itself. The first rule that names a target applies.
-// tracker/sim/runner/testdata/leadership.txt shows the sequence of events for each.
+// Decides the leadership transfers that a leader starts by itself. The first rule that names a target
+// applies. tracker/sim/runner/testdata/leadership.txt shows the sequence of events for each.
 //
 // The waits here keep a fault that comes and goes from causing endless elections. They never keep a majority
 // unserved, because its members do not ask the leader (connectivity.ts).
@@ -23,7 +23,10 @@ export type Voter = {
   readonly id: number
   /** It is active, nearly caught up, able to write to its disk and not cut off. */
   readonly isAvailable: boolean
-  /** Its disk compared with the leader's. `faster` means that a majority is much faster, and it is one of them. */
+  /**
+   * Its disk compared with the leader's. `faster` means that a majority is much faster, and it is one of
+   * them.
+   */
   readonly disk: 'faster' | 'similar' | 'slower'
   readonly isReceivingSnapshot: boolean
 }
@@ -172,12 +175,15 @@ function repairs(
 
 /** Returns the number of recent transfers that were meant to serve follower `id`. */
 function attemptsFor({ voterIds, linkBetween, followsRepair }: LeaderView, id: number): number {
-  // An earlier repair has not failed if something else, such as an administrator, has ended that leader's term.
+  // An earlier repair has not failed if something else, such as an administrator, has ended that leader's
+  // term.
   if (!followsRepair) return 0
   return voterIds.reduce((sum, other) => sum + (other === id ? 0 : linkBetween(id, other).transferCount), 0)
 }
 
-/** Returns how long the link from `targetId` to `id` must stay as it is, before the target may lead by its ID. */
+/**
+ * Returns how long the link from `targetId` to `id` must stay as it is, before the target may lead by its ID.
+ */
 function holdOf({ voterIds, linkBetween }: LeaderView, targetId: number, id: number): Wait {
   const { state, badMs, faultAgesMs } = linkBetween(targetId, id)
   const [ageMs = 0] = faultAgesMs

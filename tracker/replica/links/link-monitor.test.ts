@@ -1,4 +1,5 @@
-// Tests what two members measure of their link. tracker/sim/runner/leadership.slow.test.ts tests what follows.
+// Tests what two members measure of their link. tracker/sim/runner/leadership.slow.test.ts tests what
+// follows.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -10,8 +10,8 @@ import { BULK_CHANNEL, CHANNELS, CONTROL_CHANNEL } from '../transport/frames/typ
 import type { LinkMeasurement, LinkReport, Probe } from './probe.ts'
 
 /**
- * The longest round trips of a good and of a usable link, in keepalive intervals. A follower's lease takes two
- * round trips. It has gaps if they are longer than about 0.5, and never begins above 0.85.
+ * The longest round trips of a good and of a usable link, in keepalive intervals. A follower's lease takes
+ * two round trips. It has gaps if they are longer than about 0.5, and never begins above 0.85.
  */
 const [GOOD_ROUND_TRIP, USABLE_ROUND_TRIP] = [0.4, 0.7]
 // Durations in the unit that `timeUnitMs` returns.
@@ -152,7 +152,8 @@ export class LinkRecord {
     return {
       id: this.id,
       state,
-      // Packet loss also spares a link for some seconds, so a link that is not good must prove itself for longer.
+      // Packet loss also spares a link for some seconds, so a link that is not good must prove itself for
+      // longer.
       usability: state === 'good' || usableMs >= 2 * settledMs ? 'good' : isUnusable ? 'bad' : 'unsteady',
       isLate: this.lastSeenCause.cause !== '',
       cause: state === 'good' ? '' : this.cause,
@@ -186,7 +187,9 @@ export class LinkRecord {
     return late.includes(BULK_CHANNEL) && !late.includes(CONTROL_CHANNEL) ? 'large packets' : 'connection'
   }
 
-  /** Names a cause once it has lasted. Packet loss shows the symptoms of the others, each for a short time. */
+  /**
+   * Names a cause once it has lasted. Packet loss shows the symptoms of the others, each for a short time.
+   */
   private nameCause(cause: LinkCause | '', nowMs: number): void {
     const last = this.lastSeenCause
     if (cause !== last.cause) this.lastSeenCause = { cause, sinceMs: nowMs }
@@ -206,7 +209,8 @@ export class LinkRecord {
   }
 
   private addFault(spell: Spell, nowMs: number): void {
-    // One clean stop is an upgrade. More of them are a restart loop, which would cause two elections each time.
+    // One clean stop is an upgrade. More of them are a restart loop, which would cause two elections each
+    // time.
     const isStop = this.lastReport?.isStopping === true
     spell.fault = isStop && nowMs - this.cleanStopAtMs > FAULT_MEMORY_MS ? 'excused' : 'added'
     if (isStop) this.cleanStopAtMs = nowMs

@@ -104,7 +104,7 @@ function formatHex32(n: number): string {
 }
 
 /** Returns the name of a message type in a frame's trace fields. */
-export function messageName(type: number): string {
+function messageName(type: number): string {
   return type >= FIRST_NON_RAFT_MESSAGE_TYPE
     ? NON_RAFT_MESSAGE_NAMES[type - FIRST_NON_RAFT_MESSAGE_TYPE]!
     : MESSAGE_TYPES[type]!

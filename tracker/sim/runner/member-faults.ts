@@ -1,4 +1,5 @@
-// Partial faults of one member, for the scenarios in liveness.ts and sequences.ts. Each can start and end repeatedly.
+// Partial faults of one member, for the scenarios in liveness.ts and sequences.ts. Each can start and end
+// repeatedly.
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import { CHANNEL_NAMES, CHANNELS, type Channel } from '../../replica/transport/frames/types.ts'

@@ -1,6 +1,6 @@
-// The simulator's sequences mode. Faults follow each other without a pause, overlap, and move from all members
-// to one or from one member to the next. Whatever came before, a healthy majority must serve within 10 s, and
-// every healthy member within 90 s (docs/concepts/consistency.md#failover).
+// The simulator's sequences mode. Faults follow each other without a pause, overlap, and move from all
+// members to one or from one member to the next. Whatever came before, a healthy majority must serve within
+// 10 s, and every healthy member within 90 s (docs/concepts/consistency.md#failover).
 
 import { Random } from '@skep/testing/sim/random.ts'
 import { type MemberFault, MemberFaults, randomSyncMs, repeat } from './member-faults.ts'

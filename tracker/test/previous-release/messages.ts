@@ -1,5 +1,4 @@
-// Reads the frames that tap.ts has captured, and compares the messages of two releases. It parses them
-// without Skep's decoders, so that a change of those cannot hide a change of the format.
+// Reads the recorded frames in a fixture, which mutations.slow.test.ts uses as samples of each message.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -25,26 +24,7 @@ function splitFrames(bytes: Buffer): Buffer[] {
   return frames
 }
 
-/** Returns the fields of a frame's header, with the names that they have in `Frame`. */
-export function parseHeader(frame: Buffer) {
-  return {
-    kind: frame[4],
-    maxClusterVersion: frame[5],
-    isLeader: (frame[6]! & 1) !== 0,
-    diskFailing: (frame[6]! & 2) !== 0,
-    clusterIdHighWord: frame.readUInt32BE(8),
-    clusterIdLowWord: frame.readUInt32BE(12),
-    from: Number(frame.readBigUInt64LE(16)),
-    to: Number(frame.readBigUInt64LE(24)),
-    leaseAgeMs: frame.readInt32LE(36) === -1 ? Number.POSITIVE_INFINITY : frame.readUInt32LE(36) / 1000,
-    term: frame.readUIntLE(40, 6),
-    leaderCommitIndex: frame.readUIntLE(46, 6),
-    senderTimestampUs: frame.readUIntLE(52, 6),
-    echoedTimestampUs: (frame[6]! & 4) === 0 ? -1 : frame.readUIntLE(58, 6),
-  }
-}
-
-/** Returns the frames in a directory of tap.ts by connection. */
+/** Returns the frames in a recording by connection. */
 export function readFrames(dir: string): Map<string, Buffer[]> {
   return new Map(readdirSync(dir).map((name) => [name, splitFrames(readFileSync(join(dir, name)))]))
 }
@@ -58,7 +38,7 @@ function parseJson(bytes: Buffer): Record<string, unknown> | undefined {
   }
 }
 
-/** Returns the messages in a directory of tap.ts. */
+/** Returns the messages in a recording. */
 export function readMessages(dir: string): Message[] {
   const connections = readFrames(dir)
   /** The service and method of each channel, by the connection that opened it and its ID. */
@@ -121,48 +101,4 @@ function messagesOf(name: string, body: Buffer): Message[] {
       return [{ label: `${name} ${json?.kind ?? ''}`.trim(), json }]
     }
   }
-}
-
-/**
- * Returns the JSON values of the messages by their path, such as `hello.incarnationInfo.nonce`. All
- * topologies share one path, because optional keys would seem required in a message that is rare.
- */
-function valuesByPath(messages: readonly Message[]): Map<string, unknown[]> {
-  const found = new Map<string, unknown[]>()
-  const visit = (path: string, value: unknown): void => {
-    if (value === null || value === undefined) return
-    found.getOrInsert(path, []).push(value)
-    if (typeof value === 'object')
-      for (const [key, child] of Object.entries(value))
-        visit(/^\d+$/.test(key) ? `${path}[]` : key === 'topology' ? key : `${path}.${key}`, child)
-  }
-  for (const { label, json } of messages) visit(label, json)
-  return found
-}
-
-function typeOf(value: unknown): string {
-  return Array.isArray(value) ? 'array' : typeof value
-}
-
-/**
- * Returns what `messages` have and `others` lack: labels, JSON keys and JSON types. A key counts only if its
- * object always has it, because optional keys depend on timing.
- */
-export function findUnmatched(messages: readonly Message[], others: readonly Message[]): string[] {
-  const otherLabels = new Set(others.map(({ label }) => label))
-  const unmatched = messages.map(({ label }) => label).filter((label) => !otherLabels.has(label))
-  const otherValuesByPath = valuesByPath(others)
-  for (const [path, values] of valuesByPath(messages)) {
-    const otherValues = otherValuesByPath.get(path)
-    if (otherValues === undefined) continue
-    const otherTypes = new Set(otherValues.map(typeOf))
-    if (!values.some((value) => otherTypes.has(typeOf(value))))
-      unmatched.push(`${path} as ${typeOf(values[0])}`)
-    if (typeOf(values[0]) !== 'object') continue
-    for (const key of Object.keys(values[0]!)) {
-      const hasKey = (value: unknown): boolean => Object.hasOwn(value as object, key)
-      if (values.every(hasKey) && !otherValues.some(hasKey)) unmatched.push(`${path}.${key}`)
-    }
-  }
-  return [...new Set(unmatched)].sort()
 }
