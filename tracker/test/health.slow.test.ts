@@ -416,7 +416,10 @@ describe('health', { concurrency: 4 }, () => {
       labels: /^degraded replica_down not_fault_tolerant$/,
       readyz: /^200 /,
     })
-    assert.match(status, new RegExp(`member +${followers[0]!.name} .*, lag unknown$`, 'm'))
+    assert.match(
+      status,
+      new RegExp(`member +${followers[0]!.name} .*, lag unknown, link (bad|unsteady) .*$`, 'm'),
+    )
     await trial.replicas.kill(followers[1]!)
     await trial.observe(leader, { cause: /no quorum/, labels: /^outage no_quorum$/, readyz: /^503 / })
     await waitForLoggedReadiness(leader, false)

@@ -5,7 +5,10 @@
 import { MSG_APP, MSG_HEARTBEAT, MSG_PRE_VOTE } from '@skep/raft/message.ts'
 import { MAX_MEMBER_NUMBER } from '../directory/numbers.ts'
 import type { LinkQuality } from '../links/link-monitor.ts'
+import { MAX_REMEMBERED_FAULTS } from '../links/link-record.ts'
 
+/** A fault that ended less long ago may still go on. */
+const ONGOING_FAULT_MS = 2000
 /** While no election succeeds, a member alternately ignores and listens for this many election timeouts. */
 const [IGNORE_FOR, LISTEN_FOR] = [4, 1]
 
@@ -28,18 +31,25 @@ export function reachesMajority(
   return voterSets.every((voters) => 2 * voters.filter(isReached).length > voters.length)
 }
 
-/** Returns a voter's priority as the next leader: by good links, then by few faults on them, then by ID. */
+/** Returns a voter's priority as the next leader: by good links, then by few earlier faults, then by ID. */
 export function priorityOf({ voterIds, linkBetween, rankOf }: Connectivity, id: number): number {
   const rank = rankOf(id)
   if (rank < 0) return Number.MIN_SAFE_INTEGER
   const links = voterIds.filter((other) => other !== id).map((other) => linkBetween(id, other))
-  // The faults of other links do not count. The members notice a leader's death at different times, and
-  // would then disagree about the order of the candidates.
   const score = links.reduce(
-    (sum, link) => sum + (link.state === 'good' ? 100 - link.faultAgesMs.length : 0),
+    (sum, link) => sum + (link.state === 'good' ? 100 : 0) - earlierFaultCount(link),
     0,
   )
   return score * (MAX_MEMBER_NUMBER + 1) + rank
+}
+
+/**
+ * Leaves out the present fault, and the one that it may have displaced. The members notice a leader's death
+ * at different times, and would otherwise disagree about the order of the candidates.
+ */
+function earlierFaultCount({ faultAgesMs, state }: LinkQuality): number {
+  if (state === 'good') return faultAgesMs.length
+  return Math.min(MAX_REMEMBERED_FAULTS - 1, faultAgesMs.filter((ms) => ms > ONGOING_FAULT_MS).length)
 }
 
 /**

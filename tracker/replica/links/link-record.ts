@@ -25,7 +25,7 @@ export const SETTLED_AFTER = 2
 const STUCK_AFTER = 4
 
 const FAULT_MEMORY_MS = 3_600_000
-const MAX_REMEMBERED_FAULTS = 3
+export const MAX_REMEMBERED_FAULTS = 3
 
 /** Returns the unit of the durations above. A keepalive below 1 s does not make probes more frequent. */
 export function timeUnitMs(keepaliveMs: number): number {

@@ -6,6 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
 import { createServer as createTlsServer } from 'node:tls'
 import { MSG_APP, MSG_HEARTBEAT, MSG_VOTE } from '@skep/raft/message.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import {
   NETWORK_KEY,
   networkKeysOf,
@@ -344,7 +345,7 @@ test('falls back to the host name if another replica listens at the observed add
 
 test('learns the cluster version of a member from its response to a ping', () =>
   withMembers([{ keepaliveMs: 5 }, {}], async (a) => {
-    await a!.waitUntil(() => a!.peerStatusOf(2)!.maxClusterVersion === 1)
+    await until('a pong arrives', 10_000, () => a!.peerStatusOf(2)!.maxClusterVersion === 1)
   }))
 
 function localIdentityOf(id: number) {
