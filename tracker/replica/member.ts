@@ -44,6 +44,7 @@ import {
 import { decodeBatch, decodeBatchRejection } from './transport/frames/frame-body.ts'
 
 const CUT_OFF_TEXT = 'its links to a majority are bad'
+const OWN_CUT_OFF_TEXT = "this replica's own links to a majority are bad"
 
 export class Member<T> {
   readonly options: MemberOptions<T>
@@ -160,7 +161,9 @@ export class Member<T> {
     return new LeaderBatcher({
       ...options,
       forwarder,
-      areProposalsPaused: () => this.leaveJointGuard.pendingProposal !== null,
+      // An entry after TimeoutNow would reach the other voters but not the target, which could then not win.
+      areProposalsPaused: () =>
+        this.leaveJointGuard.pendingProposal !== null || this.leadershipTransfers.timeoutNowSent,
       hasUncommittedEntries: () => this.replica.status.commit < this.replica.status.lastIndex,
       sendRejection: (to, incarnation, number) =>
         options.transport.sendBatchRejection(to, incarnation, number),
@@ -533,7 +536,8 @@ export class Member<T> {
     if (this.lastCutOffEvent === `${kind} ${term}`) return
     this.lastCutOffEvent = `${kind} ${term}`
     const seconds = (SETTLED_AFTER * timeUnitMs(options.keepaliveMs)) / 1000
-    const waitText = `no voter is known to reach a majority; an election waits until one has for ${seconds} s`
+    const cause = ignoredVoters.cutOffIds.includes(options.memberId) ? OWN_CUT_OFF_TEXT : CUT_OFF_TEXT
+    const waitText = `${cause}; no election helps until a voter has had good ones for ${seconds} s`
     this.events.add(nowMs, kind, term, leader, kind === 'leader ignored' ? CUT_OFF_TEXT : waitText)
   }
 

@@ -35,12 +35,15 @@ const REASONS: Record<TransferRule | TransferCause, (follower: string) => string
   stop: () => 'the leader stops',
   removal: () => 'the leader is leaving the voters',
   'failed disk': () => 'the leader cannot write to its disk',
+  'stalled disk': () => "the leader's disk has stalled",
   'slow disk': () => "the leader's disk is slow",
   'lease released': () => 'an earlier transfer has failed',
   'bad link': (follower) => `the leader's link to ${follower} is bad`,
   'unsteady link': (follower) => `the leader's link to ${follower} keeps failing`,
   'highest ID': () => 'a voter with a higher ID is ready to lead',
 }
+
+const DISK_RULES: readonly TransferRule[] = ['failed disk', 'stalled disk', 'slow disk']
 
 export class LeadershipTransfers<T> {
   private readonly member: Member<T>
@@ -71,11 +74,13 @@ export class LeadershipTransfers<T> {
 
   /** Call it when the leader changes, before the candidacy learns of that. */
   onLeaderKnown({ leader, term }: Status, nowMs: number): void {
-    const { options, links, candidacy } = this.member
+    const { options, links, candidacy, events } = this.member
     const { unconfirmed } = this
     // A target that cannot win would otherwise be tried again and again.
-    if (unconfirmed && leader !== unconfirmed.targetId)
+    if (unconfirmed && leader !== unconfirmed.targetId) {
+      events.add(nowMs, 'transfer failed', term, unconfirmed.targetId, 'another voter has won the election')
       links.recordOf(unconfirmed.targetId)?.recordFault(nowMs)
+    }
     this.unconfirmed = null
     if (leader !== options.memberId) return
     const { handover } = links
@@ -136,7 +141,7 @@ export class LeadershipTransfers<T> {
     const reason = REASONS[plan.rule](this.member.options.nameOf?.(plan.followerId ?? 0) ?? 'a follower')
     const handover = { targetId: plan.targetId, kind: plan.rule, reason }
     if (!isDue(plan)) this.addDelayEvent(plan, reason, nowMs)
-    else if (plan.rule === 'failed disk' || plan.rule === 'slow disk') this.leaveDisk(handover, nowMs)
+    else if (DISK_RULES.includes(plan.rule)) this.leaveDisk(handover, nowMs)
     else if (replica.isLeader && !this.inProgress) {
       void this.begin(handover, nowMs)
       if (plan.followerId === undefined) return
@@ -216,7 +221,7 @@ export class LeadershipTransfers<T> {
   }
 
   private addDelayEvent({ targetId, wait }: TransferPlan, reason: string, nowMs: number): void {
-    const text = `${reason}, but after recent faults that must last for ${wait!.requiredMs / 1000} s`
+    const text = `${reason}; because of earlier faults, that must last for ${wait!.requiredMs / 1000} s`
     if (this.inProgress || this.delayTexts.has(text)) return
     this.delayTexts.add(text)
     this.member.events.add(nowMs, 'transfer delayed', this.member.term, targetId, text)

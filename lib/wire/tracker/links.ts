@@ -10,7 +10,7 @@ export const LINK_STATES = ['good', 'unsteady', 'bad'] as const
  */
 export const LINK_CAUSES = {
   disk: 'is delayed by a stalled or failed disk',
-  silent: 'is down',
+  silent: 'is silent',
   slow: 'is slow',
   connection: 'has a stuck connection',
   'large packets': 'loses large packets; check the MTU',

@@ -39,10 +39,10 @@ test('the members table is followed by the round-trip times, and explains each f
     'r2 (ID 3)  ?                ?           -',
     'r3 (ID 4)  0.3 ms           0.3 ms      bad',
     'The link between r0 and r1 is slow.',
-    'The link between r0 and r2 is down.',
+    'The link between r0 and r2 is silent.',
     'The link between r0 and r3 failed at least 3 times in the last hour.',
-    'The link between r1 and r2 is down.',
-    'The link between r2 and r3 is down.',
+    'The link between r1 and r2 is silent.',
+    'The link between r2 and r3 is silent.',
   ])
 })
 

@@ -63,21 +63,20 @@ const RULES = {
   'failed disk': (view) =>
     view.disk === 'failed' ? successorsOf(view).map(({ id }) => ({ targetId: id })) : [],
 
+  'stalled disk': (view) =>
+    view.disk === 'stalled' ? fasterIdsOf(view).map((targetId) => ({ targetId })) : [],
+
   // On shared storage, a slightly slow disk can move from each leader to its successor. Clients are still
-  // served, so only a stalled disk is left at once.
-  'slow disk': (view) => {
-    if (view.disk !== 'slow' && view.disk !== 'stalled') return []
-    const isUrgent = view.disk === 'stalled' || view.hasReleasedLease
-    return successorsOf(view)
-      .filter(({ disk }) => disk === 'faster')
-      .map(({ id }) => {
-        const { faultAgesMs } = view.linkBetween(view.leaderId, id)
-        const requiredMs = isUrgent
-          ? 0
-          : Math.min(stepOf(REPAIR_WAITS_MS, faultAgesMs.length), MAX_URGENT_WAIT_MS)
-        return { targetId: id, wait: { requiredMs, elapsedMs: view.diskSlowMs } }
-      })
-  },
+  // served, so this rule can wait.
+  'slow disk': (view) =>
+    (view.disk === 'slow' ? fasterIdsOf(view) : []).map((targetId) => {
+      const { faultAgesMs } = view.linkBetween(view.leaderId, targetId)
+      const waitMs = view.hasReleasedLease ? 0 : stepOf(REPAIR_WAITS_MS, faultAgesMs.length)
+      return {
+        targetId,
+        wait: { requiredMs: Math.min(waitMs, MAX_URGENT_WAIT_MS), elapsedMs: view.diskSlowMs },
+      }
+    }),
 
   // The target of a transfer has died after TimeoutNow.
   'lease released': (view) =>
@@ -147,6 +146,10 @@ export function successorsOf(view: LeaderView): Voter[] {
         Number(a.disk === 'slower') - Number(b.disk === 'slower') ||
         priorityOf(view, b.id) - priorityOf(view, a.id),
     )
+}
+
+function fasterIdsOf(view: LeaderView): number[] {
+  return successorsOf(view).flatMap(({ id, disk }) => (disk === 'faster' ? id : []))
 }
 
 /**
