@@ -139,7 +139,7 @@ export const clusterEs: ClusterMessages = {
     shard: 'partición',
     linkCauses: {
       disk: 'se retrasa por un disco bloqueado o averiado',
-      silent: 'está caído',
+      silent: 'no responde',
       slow: 'es lento',
       connection: 'tiene una conexión atascada',
       'large packets': 'pierde los paquetes grandes; revisa la MTU',

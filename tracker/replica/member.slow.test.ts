@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { MSG_TIMEOUT_NOW } from '@skep/raft/message.ts'
 import { Cluster } from './fixtures/cluster.ts'
 import { BATCH_REJECT_FRAME, RAFT_MESSAGE_FRAME } from './transport/frames/frame.ts'
 
@@ -395,6 +396,23 @@ test('if the target of a leadership transfer dies, the leader, which gave up its
   await submitTraffic(c, 3)
   await c.runFor(500)
   c.assertConsistent()
+})
+
+test('a leader that leaves a slow disk proposes nothing more, so that its target has every entry', async () => {
+  const c = await Cluster.of(THREE_MEMBER_IDS)
+  await waitForLeases(c)
+  const { member } = c.leader!
+  c.leader!.extraWriteLatencyMs = 400
+  let lastIndexAtTimeoutNow = 0
+  // TimeoutNow is lost, so that the leader stays in office.
+  c.shouldDeliverFrame = (f) => {
+    const isTimeoutNow = f.kind === RAFT_MESSAGE_FRAME && f.body[1] === MSG_TIMEOUT_NOW
+    if (isTimeoutNow) lastIndexAtTimeoutNow ||= member.replica.status.lastIndex
+    return !isTimeoutNow
+  }
+  while (lastIndexAtTimeoutNow === 0) await submitTraffic(c, 1, 50)
+  await submitTraffic(c, 20, 50)
+  assert.equal(member.replica.status.lastIndex, lastIndexAtTimeoutNow)
 })
 
 test("a leader with a full disk transfers leadership within 500 ms and fails its clients' changes", async () => {
