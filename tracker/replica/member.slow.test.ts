@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { MSG_TIMEOUT_NOW } from '@skep/raft/message.ts'
+import { MSG_APP, MSG_TIMEOUT_NOW, messageInfo } from '@skep/raft/message.ts'
 import { Cluster } from './fixtures/cluster.ts'
 import { BATCH_REJECT_FRAME, RAFT_MESSAGE_FRAME } from './transport/frames/frame.ts'
 
@@ -401,18 +401,19 @@ test('if the target of a leadership transfer dies, the leader, which gave up its
 test('a leader that leaves a slow disk proposes nothing more, so that its target has every entry', async () => {
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
-  const { member } = c.leader!
   c.leader!.extraWriteLatencyMs = 400
-  let lastIndexAtTimeoutNow = 0
+  let lastSentIndex = 0
+  let lastSentIndexAtTimeoutNow = 0
   // TimeoutNow is lost, so that the leader stays in office.
   c.shouldDeliverFrame = (f) => {
-    const isTimeoutNow = f.kind === RAFT_MESSAGE_FRAME && f.body[1] === MSG_TIMEOUT_NOW
-    if (isTimeoutNow) lastIndexAtTimeoutNow ||= member.replica.status.lastIndex
-    return !isTimeoutNow
+    const info = f.kind === RAFT_MESSAGE_FRAME ? messageInfo(f.body) : null
+    if (info?.type === MSG_APP) lastSentIndex = Math.max(lastSentIndex, info.index + info.entries)
+    if (info?.type === MSG_TIMEOUT_NOW) lastSentIndexAtTimeoutNow ||= lastSentIndex
+    return info?.type !== MSG_TIMEOUT_NOW
   }
-  while (lastIndexAtTimeoutNow === 0) await submitTraffic(c, 1, 50)
+  while (lastSentIndexAtTimeoutNow === 0) await submitTraffic(c, 1, 50)
   await submitTraffic(c, 20, 50)
-  assert.equal(member.replica.status.lastIndex, lastIndexAtTimeoutNow)
+  assert.equal(lastSentIndex, lastSentIndexAtTimeoutNow)
 })
 
 test("a leader with a full disk transfers leadership within 500 ms and fails its clients' changes", async () => {
