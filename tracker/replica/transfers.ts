@@ -43,6 +43,7 @@ const REASONS: Record<TransferRule | TransferCause, (follower: string) => string
   'highest ID': () => 'a voter with a higher ID is ready to lead',
 }
 
+const FAULTLESS_KINDS: readonly string[] = ['request', 'drain', 'stop', 'removal', 'highest ID']
 const DISK_RULES: readonly TransferRule[] = ['failed disk', 'stalled disk', 'slow disk']
 
 export class LeadershipTransfers<T> {
@@ -57,7 +58,7 @@ export class LeadershipTransfers<T> {
   private electedAtMs = 0
   /** A leader that was chosen on request ignores `--prefer-highest` until the members change. */
   isPinned = false
-  private followsRepair = false
+  private followsFault = false
   private diskSlowSinceMs = Number.POSITIVE_INFINITY
   /** The details of the `transfer delayed` events since a rule began to wait, which are not repeated. */
   private readonly delayTexts = new Set<string>()
@@ -87,7 +88,7 @@ export class LeadershipTransfers<T> {
     // The election of a transfer may have been repeated once.
     const kind = handover?.targetId === leader && term <= handover.term + 2 ? handover.kind : ''
     this.isPinned = kind === 'request'
-    this.followsRepair = kind === 'bad link' || kind === 'unsteady link'
+    this.followsFault = !FAULTLESS_KINDS.includes(kind)
     // With a short keepalive, an outage can cause an election before the probes show it.
     if (kind === '') links.recordOf(candidacy.lastKnownLeaderId)?.recordFault(nowMs)
     this.electedAtMs = nowMs
@@ -146,7 +147,7 @@ export class LeadershipTransfers<T> {
       void this.begin(handover, nowMs)
       if (plan.followerId === undefined) return
       links.recordOf(plan.followerId)?.recordTransfer(nowMs)
-      this.followsRepair = true
+      this.followsFault = true
     }
   }
 
@@ -260,7 +261,7 @@ export class LeadershipTransfers<T> {
       disk,
       diskSlowMs: Math.max(0, nowMs - this.diskSlowSinceMs),
       hasReleasedLease: this.timeoutNowSent,
-      followsRepair: this.followsRepair,
+      followsFault: this.followsFault,
       prefersHighest:
         options.preferHighest === true &&
         !this.isPinned &&

@@ -40,8 +40,8 @@ export type LeaderView = Connectivity & {
   readonly diskSlowMs: number
   /** True after TimeoutNow. Its target may campaign at any time, so only a new term brings a lease again. */
   readonly hasReleasedLease: boolean
-  /** True if a link rule has made this member the leader, or has already failed to replace it. */
-  readonly followsRepair: boolean
+  /** True if a fault has made this member the leader, or if a link rule has already failed to replace it. */
+  readonly followsFault: boolean
   /** True if `--prefer-highest` applies now. */
   readonly prefersHighest: boolean
 }
@@ -177,10 +177,9 @@ function repairs(
 }
 
 /** Returns the number of recent transfers that were meant to serve follower `id`. */
-function attemptsFor({ voterIds, linkBetween, followsRepair }: LeaderView, id: number): number {
-  // An earlier repair has not failed if something else, such as an administrator, has ended that leader's
-  // term.
-  if (!followsRepair) return 0
+function attemptsFor({ voterIds, linkBetween, followsFault }: LeaderView, id: number): number {
+  // An earlier repair has not failed if an administrator or `--prefer-highest` has merely undone it.
+  if (!followsFault) return 0
   return voterIds.reduce((sum, other) => sum + (other === id ? 0 : linkBetween(id, other).transferCount), 0)
 }
 

@@ -38,7 +38,8 @@ test('a healthy majority keeps serving joins while the other members are sick', 
 })
 
 test('elections stay rare and joins prompt under faults that come and go', async () => {
-  for (let seed = 1; seed <= 8; seed++)
+  // In seeds 182 and 299, two members fail in turn.
+  for (const seed of [1, 2, 3, 4, 5, 6, 7, 8, 182, 299])
     await runOneSeed(seed, seed % 3 === 0 ? 5 : 3, 0, null, 'intermittent')
 })
 
