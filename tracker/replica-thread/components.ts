@@ -196,7 +196,7 @@ function createRaftMember(base: StateComponents) {
       transport: network?.transport ?? NULL_TRANSPORT,
       snapshotTransport: {
         sendSnapshot: (to, m) => snapshotTransfers?.sender.queueSnapshotTransfer(to, m),
-        isMoving: (id) => snapshotTransfers?.isMoving(id, base.clock.now()) === true,
+        currentSenderId: () => snapshotTransfers?.receiver.currentSenderId() ?? 0,
         endBackoff: (id) => snapshotTransfers?.sender.endBackoff(id),
       },
       snapshotLogBytes: options.snapshotLogBytes,

@@ -30,8 +30,8 @@ export interface SnapshotTransport {
    * `Member.reportSnapshotResult`.
    */
   sendSnapshot(to: number, message: Uint8Array): void
-  /** Returns true while a snapshot to or from member `id` makes progress. */
-  isMoving(id: number): boolean
+  /** Returns the member whose snapshot is arriving here, or 0. */
+  currentSenderId(): number
   /** Retries a failed transfer to member `id` now, because the link to it has been repaired. */
   endBackoff(id: number): void
 }

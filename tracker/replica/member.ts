@@ -135,7 +135,7 @@ export class Member<T> {
       voterIds: () => this.voterIds,
       otherMemberIds: () => this.otherMemberIds,
       term: () => this.term,
-      isSnapshotMoving: (id) => options.snapshotTransport?.isMoving(id) === true,
+      snapshotSenderId: () => options.snapshotTransport?.currentSenderId() ?? 0,
       sendProbe: (to, channel, body) => options.transport.sendProbe(to, channel, body),
       onChange: (kind, id, detail) => {
         this.events.add(this.nowMs, kind, this.term, id, detail)

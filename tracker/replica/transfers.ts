@@ -255,7 +255,7 @@ export class LeadershipTransfers<T> {
               : isSimilar
                 ? 'similar'
                 : 'slower',
-          isReceivingSnapshot: options.snapshotTransport?.isMoving(id) === true,
+          isReceivingSnapshot: this.member.links.isReceivingSnapshot(id, nowMs),
         }
       }),
       disk,

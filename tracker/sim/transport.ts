@@ -93,7 +93,7 @@ const PER_PROCESS_REJECTION_CODES: readonly string[] = ['stale copy', 'possible 
  */
 const SILENT_PROCESS_DEAD_AFTER_MS = KEEPALIVE_INTERVAL_MS * (MAX_MISSED_KEEPALIVES + 1)
 
-/** Each change of the few simulated clients stands for this many. */
+/** Each change and each peer of the few simulated clients stands for this many. */
 const REAL_LOAD_FACTOR = 100
 
 /** How long a simulated node waits for the response to a bootstrap or join query. */
@@ -393,7 +393,7 @@ export class SimulatedTransport implements ReplicaTransport {
           traceFields,
           channel,
           tcpChannel: channel ?? channelOfRaftMessage(traceFields[0]),
-          sizeBytes: sizeUnderRealLoad(traceFields[0], bytes),
+          sizeBytes: sizeUnderRealLoad(head.kind, traceFields[0], bytes),
         } as SentFrame)
         return true
       },
@@ -444,9 +444,10 @@ export class SimulatedTransport implements ReplicaTransport {
   }
 }
 
-function sizeUnderRealLoad(traceType: number, frame: Uint8Array): number {
+function sizeUnderRealLoad(kind: number, traceType: number, frame: Uint8Array): number {
   const hasChanges =
-    traceType === BATCH_TRACE_TYPE ||
+    kind === BATCH_FRAME ||
+    kind === STREAM_CHUNK_FRAME ||
     (traceType === MSG_APP && frame.length - HEADER_BYTES >= MAX_EMPTY_APPEND_BYTES)
   return frame.length * (hasChanges ? REAL_LOAD_FACTOR : 1)
 }

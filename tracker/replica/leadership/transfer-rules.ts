@@ -202,12 +202,12 @@ function holdOf({ voterIds, linkBetween }: LeaderView, targetId: number, id: num
 
 /** Returns true if a voter could lead without a known drawback. */
 function isFit(view: LeaderView, { id, isAvailable, disk }: Voter): boolean {
-  const { usability, isLate } = view.linkBetween(view.leaderId, id)
+  const { usability, delaysRequests } = view.linkBetween(view.leaderId, id)
   return (
     isAvailable &&
     disk !== 'slower' &&
     view.rankOf(id) >= 0 &&
-    (usability === 'good' || !isLate) &&
+    (usability === 'good' || !delaysRequests) &&
     reachesMajority(view, id, ({ state }) => state === 'good')
   )
 }

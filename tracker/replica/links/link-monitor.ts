@@ -14,7 +14,7 @@ const [ETHERNET_PROBE_BYTES, JUMBO_PROBE_BYTES] = [1500, 9216]
 
 /** A link as both of its ends have measured it. The worse result counts. */
 export type LinkQuality = Omit<LinkMeasurement, 'id' | 'cause' | 'rttMs'>
-const NO_HISTORY = { isLate: true, badMs: 0, goodMs: 0, faultAgesMs: [], transferCount: 0 }
+const NO_HISTORY = { delaysRequests: true, badMs: 0, goodMs: 0, faultAgesMs: [], transferCount: 0 }
 
 export type LinkMonitorOptions = {
   readonly memberId: number
@@ -22,8 +22,8 @@ export type LinkMonitorOptions = {
   readonly voterIds: () => readonly number[]
   readonly otherMemberIds: () => readonly number[]
   readonly term: () => number
-  /** Returns true while a snapshot between this member and `id` makes progress. */
-  readonly isSnapshotMoving: (id: number) => boolean
+  /** Returns the member whose snapshot is arriving here, or 0. */
+  readonly snapshotSenderId: () => number
   readonly sendProbe: (to: number, channel: Channel, body: Uint8Array) => void
   /** Called when a link has become bad or its cause has changed, and when it is good again. */
   readonly onChange: (kind: 'link bad' | 'link good', id: number, detail: string) => void
@@ -46,13 +46,13 @@ export class LinkMonitor {
 
   /** Judges each link, and sends the probes that are due. Call it at `nextProbeAtMs`, and in between. */
   update(nowMs: number, isDiskUnfit: boolean): void {
-    const { keepaliveMs, otherMemberIds, isSnapshotMoving } = this.options
+    const { keepaliveMs, otherMemberIds, snapshotSenderId } = this.options
     const ids = otherMemberIds()
     this.isDiskUnfit = isDiskUnfit
     for (const id of this.records.keys()) if (!ids.includes(id)) this.records.delete(id)
     for (const id of ids) {
       const record = this.records.getOrInsertComputed(id, () => new LinkRecord(id, keepaliveMs, nowMs))
-      record.update(nowMs, isDiskUnfit, isSnapshotMoving(id))
+      record.update(nowMs, isDiskUnfit, snapshotSenderId() === id || this.isReceivingSnapshot(id, nowMs))
       this.reportChange(record.measure(nowMs))
     }
     if (nowMs < this.nextProbeAtMs) return
@@ -84,6 +84,11 @@ export class LinkMonitor {
   announceStop(nowMs: number): void {
     this.isStopping = true
     this.sendProbes([CONTROL_CHANNEL], nowMs)
+  }
+
+  /** Returns true if member `id` reports that this member's snapshot is arriving. */
+  isReceivingSnapshot(id: number, nowMs: number): boolean {
+    return this.records.get(id)?.report(nowMs)?.snapshotSenderId === this.options.memberId
   }
 
   /** Returns the record of the link to member `id`, unless that is no member. */
@@ -125,6 +130,7 @@ export class LinkMonitor {
       links: this.measuredBy(memberId, nowMs).filter(({ id }) => voters.includes(id)),
       isDiskUnfit: this.isDiskUnfit,
       isStopping: this.isStopping,
+      snapshotSenderId: this.options.snapshotSenderId(),
       handover: this.handover?.term === term() ? this.handover : undefined,
     }
     // Jumbo probes cost bandwidth, so they are sent only while another leader may be needed. Without them, a
@@ -161,7 +167,7 @@ function worseOf(a: LinkQuality, b: LinkQuality): LinkQuality {
   return {
     state: worse('state'),
     usability: worse('usability'),
-    isLate: a.isLate || b.isLate,
+    delaysRequests: a.delaysRequests || b.delaysRequests,
     badMs: Math.max(a.badMs, b.badMs),
     goodMs: Math.min(a.goodMs, b.goodMs),
     faultAgesMs: longer.faultAgesMs.map((ms, i) => Math.min(ms, shorter.faultAgesMs[i] ?? ms)),

@@ -55,6 +55,7 @@ export class LinkRecord {
   private lastReport: LinkReport | null = null
   private lateAtMs: number
   private unusableAtMs: number
+  private delaysRequests = true
   private cause: LinkCause = 'silent'
   private lastSeenCause: { readonly cause: LinkCause | ''; readonly sinceMs: number } = {
     cause: 'silent',
@@ -84,7 +85,7 @@ export class LinkRecord {
   /** Records a probe from the other end. Returns true if it ends a silence of its channel. */
   receive({ channel, sentAtMs, echo, report }: Probe, nowMs: number): boolean {
     const record = this.channels[channel]!
-    const endsSilence = nowMs - (record.received?.atMs ?? -Infinity) > this.maxEchoAgeMs()
+    const endsSilence = nowMs - (record.received?.atMs ?? -Infinity) > this.maxEchoAgeMs
     record.received = { sentAtMs, atMs: nowMs }
     if (report) this.lastReport = report
     // An echo from the future is one of an earlier process, whose clock had another origin.
@@ -109,15 +110,15 @@ export class LinkRecord {
    */
   update(nowMs: number, isOwnDiskUnfit: boolean, isSnapshotMoving: boolean): void {
     const judged = CHANNELS.filter((channel) => channel !== BULK_CHANNEL || !isSnapshotMoving)
-    const late = judged.filter((channel) => this.exceeds(GOOD_ROUND_TRIP, channel, nowMs))
+    const late = judged.filter((channel) => this.isLate(channel, nowMs))
     const isDiskUnfit = isOwnDiskUnfit || this.lastReport?.isDiskUnfit === true
     const cause = this.networkCause(late, judged.length, nowMs) || (isDiskUnfit ? 'disk' : '')
     this.nameCause(cause, nowMs)
-    if (isDiskUnfit || late.some((channel) => this.exceeds(USABLE_ROUND_TRIP, channel, nowMs)))
-      this.unusableAtMs = nowMs
+    if (isDiskUnfit || late.some((channel) => this.isUnusable(channel, nowMs))) this.unusableAtMs = nowMs
+    this.delaysRequests = isDiskUnfit || late.some((channel) => channel !== BULK_CHANNEL)
     if (cause !== '') {
       const spell = this.recordLateness(nowMs, false)
-      spell.isBulkOnly &&= !isDiskUnfit && late.every((channel) => channel === BULK_CHANNEL)
+      spell.isBulkOnly &&= !this.delaysRequests
     } else if (nowMs - this.lateAtMs >= SPELL_ENDS_AFTER * this.unitMs) this.spell = null
     for (const times of [this.faultsAtMs, this.transfersAtMs])
       if (nowMs - (times.at(-1) ?? nowMs) > FAULT_MEMORY_MS) times.pop()
@@ -155,9 +156,11 @@ export class LinkRecord {
       // Packet loss also spares a link for some seconds, so a link that is not good must prove itself for
       // longer.
       usability: state === 'good' || usableMs >= 2 * settledMs ? 'good' : isUnusable ? 'bad' : 'unsteady',
-      isLate: this.lastSeenCause.cause !== '',
+      delaysRequests: this.delaysRequests,
       cause: state === 'good' ? '' : this.cause,
-      rttMs: this.isSilent(nowMs) ? null : Math.round(1000 * this.channels[CONTROL_CHANNEL]!.rttMs) / 1000,
+      rttMs: this.isSilent(CONTROL_CHANNEL, nowMs)
+        ? null
+        : Math.round(1000 * this.channels[CONTROL_CHANNEL]!.rttMs) / 1000,
       badMs: Math.max(0, badMs),
       goodMs: state === 'good' ? goodMs : 0,
       faultAgesMs: this.faultsAtMs.map((atMs) => Math.max(0, Math.floor(nowMs - atMs))),
@@ -165,25 +168,31 @@ export class LinkRecord {
     }
   }
 
-  /** Returns the age at which an echo is overdue. It uses the time unit, which allows for late timers. */
-  private maxEchoAgeMs(roundTrip = GOOD_ROUND_TRIP): number {
-    return (PROBE_INTERVAL + roundTrip) * this.unitMs
+  /** The age at which an echo is overdue. It uses the time unit, which allows for late timers. */
+  private get maxEchoAgeMs(): number {
+    return (PROBE_INTERVAL + GOOD_ROUND_TRIP) * this.unitMs
   }
 
-  /** Returns true if no echo on the control channel has been new for as long as a round trip has taken. */
-  private isSilent(nowMs: number): boolean {
-    const { confirmedAtMs, rttMs } = this.channels[CONTROL_CHANNEL]!
-    return nowMs - confirmedAtMs - rttMs > this.maxEchoAgeMs()
-  }
-
-  private exceeds(roundTrip: number, channel: number, nowMs: number): boolean {
+  private isLate(channel: number, nowMs: number): boolean {
     const { confirmedAtMs, rttMs } = this.channels[channel]!
-    return nowMs - confirmedAtMs > this.maxEchoAgeMs(roundTrip) || rttMs > roundTrip * this.keepaliveMs
+    return nowMs - confirmedAtMs > this.maxEchoAgeMs || rttMs > GOOD_ROUND_TRIP * this.keepaliveMs
+  }
+
+  /** Returns true if the next echo is overdue even for the channel's last round trip. */
+  private isSilent(channel: number, nowMs: number): boolean {
+    const { confirmedAtMs, rttMs } = this.channels[channel]!
+    return nowMs - confirmedAtMs - rttMs > this.maxEchoAgeMs
+  }
+
+  private isUnusable(channel: number, nowMs: number): boolean {
+    return (
+      this.isSilent(channel, nowMs) || this.channels[channel]!.rttMs > USABLE_ROUND_TRIP * this.keepaliveMs
+    )
   }
 
   private networkCause(late: readonly number[], judgedCount: number, nowMs: number): LinkCause | '' {
     if (late.length === 0) return ''
-    if (late.length === judgedCount) return this.isSilent(nowMs) ? 'silent' : 'slow'
+    if (late.length === judgedCount) return this.isSilent(CONTROL_CHANNEL, nowMs) ? 'silent' : 'slow'
     return late.includes(BULK_CHANNEL) && !late.includes(CONTROL_CHANNEL) ? 'large packets' : 'connection'
   }
 

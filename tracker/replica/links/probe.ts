@@ -13,8 +13,8 @@ const linkSchema = v.object({
   state: v.picklist(LINK_STATES),
   /** Like `state`, but a link that is only a little too slow still carries requests, and counts as good. */
   usability: v.picklist(LINK_STATES),
-  /** True if a probe is late at this moment. */
-  isLate: flag,
+  /** True if the link is late at this moment, and not only on the bulk channel. */
+  delaysRequests: flag,
   /** Why the probes are late, or '' for a good link. */
   cause: v.picklist(['', ...Object.keys(LINK_CAUSES)] as (LinkCause | '')[]),
   /** The round-trip time, or null if no probe returns. */
@@ -48,6 +48,8 @@ const reportSchema = v.object({
   /** True if the sender's disk has failed, or is too slow for any change while a majority has faster ones. */
   isDiskUnfit: flag,
   isStopping: flag,
+  /** The member whose snapshot is arriving at the sender, or 0. Only the receiver can see that it moves. */
+  snapshotSenderId: memberId,
   /** The transfer of the sender's current term, if there is one. */
   handover: v.optional(handoverSchema),
 })

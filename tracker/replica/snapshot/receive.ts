@@ -25,9 +25,10 @@ const MAX_PARTS_AWAITING_DISK_WRITE = 8
 /** An unfinished snapshot is deleted if no stream resumes it for this long. */
 const PARTIAL_SNAPSHOT_TTL_MS = 10 * 60_000
 
+/** A snapshot counts as arriving for this long after each part. */
+const MAX_PART_GAP_MS = 5000
+
 export type TransferReceiverOptions = {
-  /** Called for each part that arrives from member `from`. */
-  readonly onPart?: (from: number) => void
   readonly log: LogStore
   readonly now: () => number
   /**
@@ -88,6 +89,7 @@ export class TransferReceiver {
   private partBufferPool = new BufferPool()
   /** Serializes all disk access, so that an old stream's last write cannot overlap a new stream's first. */
   private lastDiskOperation: Promise<void> = Promise.resolve()
+  private lastPartAtMs = Number.NEGATIVE_INFINITY
   receivedSnapshotCount = 0
   lastError = ''
 
@@ -151,7 +153,7 @@ export class TransferReceiver {
     return {
       firstNeededChunk: p.nextPartNumber,
       write: (part) => {
-        this.options.onPart?.(p.senderMemberId)
+        this.lastPartAtMs = this.options.now()
         return this.enqueueDiskOperation(p, assertOwner, () => this.writePart(p, part))
       },
       end: () => this.enqueueDiskOperation(p, assertOwner, () => this.finishSnapshot(p, message)),
@@ -171,6 +173,14 @@ export class TransferReceiver {
       end: async () => this.options.installSnapshot(message, null),
       onStreamBroken: () => {},
     }
+  }
+
+  /** Returns the member whose snapshot is arriving, or 0 if there is none or its stream is stuck. */
+  currentSenderId(): number {
+    const p = this.partialSnapshot
+    return p?.activeStreamToken && this.options.now() - this.lastPartAtMs < MAX_PART_GAP_MS
+      ? p.senderMemberId
+      : 0
   }
 
   /** Returns the time at which the partly received snapshot may expire, or Infinity if there is none. */

@@ -38,8 +38,6 @@ export type TransferSenderOptions = {
   readonly retakeSnapshot: (error: LogDamaged) => void
   /** Called when an attempt fails at either end, unless the previous one to `to` had the same error. */
   readonly onNewError?: (to: number, error: string) => void
-  /** Called after each part that is sent to member `to`. */
-  readonly onPart?: (to: number) => void
   /**
    * Size of the parts in which a snapshot is sent, which must be equal on all replicas. Defaults to
    * SNAPSHOT_PART_BYTES; tests use less.
@@ -145,7 +143,6 @@ export class TransferSender {
         const isNew = number++ >= first
         if (isNew) {
           await out.write(part)
-          this.options.onPart?.(s.to)
         }
         this.sendSchedule.recordProgress(s, part.byteLength, isNew)
         await this.options.yieldToEventLoop()

@@ -8,25 +8,15 @@ import { TransferReceiver, type TransferReceiverOptions } from './receive.ts'
 import { TransferSender, type TransferSenderOptions } from './send.ts'
 import type { TransferStatus } from './transfer.ts'
 
-/** A snapshot counts as moving for this long after each part. */
-const MAX_PART_GAP_MS = 5000
-
 export type SnapshotTransfersOptions = TransferSenderOptions & TransferReceiverOptions
 
 export class SnapshotTransfers {
   readonly sender: TransferSender
   readonly receiver: TransferReceiver
-  private readonly lastPartAtMs = new Map<number, number>()
 
   constructor(options: SnapshotTransfersOptions) {
-    const onPart = (id: number) => void this.lastPartAtMs.set(id, options.now())
-    this.sender = new TransferSender({ ...options, onPart })
-    this.receiver = new TransferReceiver({ ...options, onPart })
-  }
-
-  /** Returns true while a snapshot to or from member `id` makes progress. */
-  isMoving(id: number, nowMs: number): boolean {
-    return nowMs - (this.lastPartAtMs.get(id) ?? -Infinity) < MAX_PART_GAP_MS
+    this.sender = new TransferSender(options)
+    this.receiver = new TransferReceiver(options)
   }
 
   startAndExpireTransfers(nowMs: number): void {

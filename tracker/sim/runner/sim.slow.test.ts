@@ -33,13 +33,15 @@ test('a healthy majority keeps serving joins while the other members are sick', 
   // transfer to the preferred leader, a follower that never learned the current term, a replaced snapshot
   // that counted as damaged, a fault that counted twice or was reported late, and a re-elected sick leader.
   const regressions = [15, 33, 102, 144, 265, 732, 2071, 1955, 4285, 1545, 30, 3800, 4440, 465]
+  // A lossy leader that counted as usable, and a stuck snapshot that counted as moving.
+  regressions.push(1780, 3050)
   for (const seed of [...regressions, 4, 5, 17, 28, 29, 43])
     await runOneSeed(seed, seed % 3 === 0 ? 5 : 3, 0, null, 'liveness')
 })
 
 test('elections stay rare and joins prompt under faults that come and go', async () => {
-  // In seeds 182 and 299, two members fail in turn.
-  for (const seed of [1, 2, 3, 4, 5, 6, 7, 8, 182, 299])
+  // In seeds 182 and 299, two members fail in turn. In 2759, only a large probe shows one bad link.
+  for (const seed of [1, 2, 3, 4, 5, 6, 7, 8, 182, 299, 2759])
     await runOneSeed(seed, seed % 3 === 0 ? 5 : 3, 0, null, 'intermittent')
 })
 
