@@ -49,10 +49,12 @@ export class LinkMonitor {
     const { keepaliveMs, otherMemberIds, snapshotSenderId } = this.options
     const ids = otherMemberIds()
     this.isDiskUnfit = isDiskUnfit
+    const areRequestsDelayed = this.someVoterLink(nowMs, (link) => link.delaysRequests)
     for (const id of this.records.keys()) if (!ids.includes(id)) this.records.delete(id)
     for (const id of ids) {
       const record = this.records.getOrInsertComputed(id, () => new LinkRecord(id, keepaliveMs, nowMs))
-      record.update(nowMs, isDiskUnfit, snapshotSenderId() === id || this.isReceivingSnapshot(id, nowMs))
+      const isSnapshotMoving = snapshotSenderId() === id || this.isReceivingSnapshot(id, nowMs)
+      record.update(nowMs, { isOwnDiskUnfit: isDiskUnfit, isSnapshotMoving, areRequestsDelayed })
       this.reportChange(record.measure(nowMs))
     }
     if (nowMs < this.nextProbeAtMs) return
@@ -119,6 +121,13 @@ export class LinkMonitor {
     }
   }
 
+  private someVoterLink(nowMs: number, matches: (link: LinkMeasurement) => boolean): boolean {
+    const voterIds = this.options.voterIds()
+    return voterIds.some((id) =>
+      this.measuredBy(id, nowMs).some((link) => voterIds.includes(link.id) && matches(link)),
+    )
+  }
+
   private sendProbes(
     channels: readonly Channel[],
     nowMs: number,
@@ -135,9 +144,7 @@ export class LinkMonitor {
     }
     // Jumbo probes cost bandwidth, so they are sent only while another leader may be needed. Without them, a
     // path that loses only jumbo frames would look good until it carried a leader's entries.
-    const isAnyLinkFaulty = voters.some((id) =>
-      this.measuredBy(id, nowMs).some(({ state }) => state !== 'good'),
-    )
+    const isAnyLinkFaulty = this.someVoterLink(nowMs, ({ state }) => state !== 'good')
     const bulkBytes = isAnyLinkFaulty ? JUMBO_PROBE_BYTES : ETHERNET_PROBE_BYTES
     for (const record of records)
       for (const channel of channels) {

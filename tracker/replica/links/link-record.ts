@@ -44,7 +44,19 @@ type Spell = {
   readonly sinceMs: number
   /** Whether the spell has added a fault, or is excused from that. */
   fault: 'not yet' | 'added' | 'excused'
+  /** True while nothing but the bulk channel of this link has been late. */
   isBulkOnly: boolean
+}
+
+type Surroundings = {
+  readonly isOwnDiskUnfit: boolean
+  /** True if the probes on the bulk channel wait behind a snapshot, and therefore do not count. */
+  readonly isSnapshotMoving: boolean
+  /**
+   * True if any link between voters delays requests. A leader may then be losing large packets, and on its
+   * link to a follower without clients, only the bulk probes show that.
+   */
+  readonly areRequestsDelayed: boolean
 }
 
 export class LinkRecord {
@@ -104,11 +116,8 @@ export class LinkRecord {
     return isFresh ? this.lastReport : null
   }
 
-  /**
-   * Judges the link. Call it several times per second. While `isSnapshotMoving`, the bulk channel does not
-   * count, because its probes wait behind the snapshot.
-   */
-  update(nowMs: number, isOwnDiskUnfit: boolean, isSnapshotMoving: boolean): void {
+  /** Judges the link. Call it several times per second. */
+  update(nowMs: number, { isOwnDiskUnfit, isSnapshotMoving, areRequestsDelayed }: Surroundings): void {
     const judged = CHANNELS.filter((channel) => channel !== BULK_CHANNEL || !isSnapshotMoving)
     const late = judged.filter((channel) => this.isLate(channel, nowMs))
     const isDiskUnfit = isOwnDiskUnfit || this.lastReport?.isDiskUnfit === true
@@ -118,8 +127,12 @@ export class LinkRecord {
     this.delaysRequests = isDiskUnfit || late.some((channel) => channel !== BULK_CHANNEL)
     if (cause !== '') {
       const spell = this.recordLateness(nowMs, false)
-      spell.isBulkOnly &&= !this.delaysRequests
-    } else if (nowMs - this.lateAtMs >= SPELL_ENDS_AFTER * this.unitMs) this.spell = null
+      spell.isBulkOnly &&= !this.delaysRequests && !areRequestsDelayed
+    } else {
+      // A lossy link is often on time for a second. Its leader would be heard again before any election.
+      const endsAfter = this.badMs >= 0 ? SETTLED_AFTER : SPELL_ENDS_AFTER
+      if (nowMs - this.lateAtMs >= endsAfter * this.unitMs) this.spell = null
+    }
     for (const times of [this.faultsAtMs, this.transfersAtMs])
       if (nowMs - (times.at(-1) ?? nowMs) > FAULT_MEMORY_MS) times.pop()
   }
@@ -144,9 +157,7 @@ export class LinkRecord {
   measure(nowMs: number): LinkMeasurement {
     const settledMs = SETTLED_AFTER * this.unitMs
     const goodMs = Math.floor(nowMs - this.lateAtMs - settledMs)
-    // No request waits for a stuck bulk connection, so the transport gets the time to replace it.
-    const badAfterMs = settledMs + (this.spell?.isBulkOnly ? STUCK_AFTER * this.unitMs : 0)
-    const badMs = Math.floor(this.lateAtMs - (this.spell?.sinceMs ?? Infinity) - badAfterMs)
+    const badMs = Math.floor(this.badMs)
     const state = badMs >= 0 ? 'bad' : this.spell === null && goodMs >= 0 ? 'good' : 'unsteady'
     const usableMs = nowMs - this.unusableAtMs
     const isUnusable = state === 'bad' && usableMs < settledMs
@@ -166,6 +177,13 @@ export class LinkRecord {
       faultAgesMs: this.faultsAtMs.map((atMs) => Math.max(0, Math.floor(nowMs - atMs))),
       transferCount: this.transfersAtMs.length,
     }
+  }
+
+  /** How long the link has been bad, or a negative number if it is not. */
+  private get badMs(): number {
+    // No request waits for a stuck bulk connection, so the transport gets the time to replace it.
+    const badAfter = SETTLED_AFTER + (this.spell?.isBulkOnly ? STUCK_AFTER : 0)
+    return this.lateAtMs - (this.spell?.sinceMs ?? Infinity) - badAfter * this.unitMs
   }
 
   /** The age at which an echo is overdue. It uses the time unit, which allows for late timers. */
