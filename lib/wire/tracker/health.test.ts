@@ -128,8 +128,8 @@ function linkedShard(letters: string, rows: readonly string[], slots = 1024, id 
 
 for (const [name, letters, rows, expected] of [
   ['all links are good or unsteady', 'UUP', ['-ug', 'u-g', 'gg-'], []],
-  ['two followers cannot reach each other', 'UUP', ['-xg', 'x-g', 'gg-'], ['r0 and r1 is down']],
-  ['this follower cannot reach the other', 'UdP', ['-xg', '', 'gg-'], ['r0 and r1 is down']],
+  ['two followers cannot reach each other', 'UUP', ['-xg', 'x-g', 'gg-'], ['r0 and r1 is silent']],
+  ['this follower cannot reach the other', 'UdP', ['-xg', '', 'gg-'], ['r0 and r1 is silent']],
   ['only one end has noticed', 'UUP', ['-ug', 'c-g', 'gg-'], ['r0 and r1 has a stuck connection']],
   ['the ends disagree on the cause', 'UUP', ['-mg', 's-g', 'gg-'], ['r0 and r1 is slow']],
   ['a replica has no lease behind it', 'UwP', ['-gg', 'g-s', 'gs-'], ['r1 and r2 is slow']],
@@ -137,7 +137,7 @@ for (const [name, letters, rows, expected] of [
     'a replica sends, but receives nothing',
     'UwP',
     ['-xg', 'x-x', 'gx-'],
-    ['r0 and r1 is down', 'r1 and r2 is down'],
+    ['r0 and r1 is silent', 'r1 and r2 is silent'],
   ],
   ['there is no leader', 'ww', ['-m', ''], ['r0 and r1 loses large packets; check the MTU']],
   ['a replica is down', 'UdP', ['-xg', '', 'gx-'], []],
