@@ -1,5 +1,5 @@
 // Probes the links from this member to all others, and collects what the others measure. Every member thus
-// knows every link between voters, without electing anyone to find out.
+// knows every link between voters, and needs no election to judge a candidate.
 
 import { LINK_CAUSES, LINK_STATES } from '@skep/wire/tracker/links.ts'
 import { BULK_CHANNEL, CHANNELS, type Channel, CONTROL_CHANNEL } from '../transport/frames/types.ts'
@@ -113,8 +113,8 @@ export class LinkMonitor {
       const [one, other] = [measured(a, b), measured(b, a)]
       if (one && other) return worseOf(one, other)
       if (one || other) return (one ?? other)!
-      // A link that nobody reports is bad only if this member cannot hear its ends. Otherwise an end may just
-      // have a newer list of voters.
+      // A link that neither end reports is bad only if this member cannot hear its ends. Otherwise an end
+      // may just have a newer list of voters.
       const isUnheard = [a, b].every((id) => measured(this.options.memberId, id)?.usability === 'bad')
       const state = isUnheard ? 'bad' : 'unsteady'
       return { state, usability: state, ...NO_HISTORY }
