@@ -18,6 +18,11 @@ const COMMANDS_BY_HEADING: Record<string, readonly (readonly [string, string, ()
       async () => (await import('./start/main.ts')).startCommand,
     ],
     [
+      'demo',
+      'Watch three replicas and three agents at work, and kill the leader.',
+      async () => (await import('./demo/main.ts')).demoCommand,
+    ],
+    [
       'share',
       'Print a magnet link for a file or directory, and seed it.',
       async () => (await import('@skep/agent/commands/share.ts')).shareCommand,
@@ -83,7 +88,14 @@ const COMMANDS = Object.values(COMMANDS_BY_HEADING).flat()
 /**
  * Long-running commands. They survive a closed output pipe, and some catch stop signals while still loading.
  */
-const SERVERS: readonly (string | undefined)[] = ['start', 'tracker', 'agent', 'multicast', 'operator']
+const SERVERS: readonly (string | undefined)[] = [
+  'start',
+  'demo',
+  'tracker',
+  'agent',
+  'multicast',
+  'operator',
+]
 /** Commands that have subcommands. */
 const GROUPS = ['ctl', 'swarms', 'agent']
 
@@ -125,6 +137,7 @@ async function completions(args: string[]): Promise<number> {
       ctl: await ctlShellCompletions(),
       bench: ['udp', 'bridge'],
       open: flagsOf((await import('./open.ts')).newOpenCommand()),
+      demo: flagsOf((await import('./demo/main.ts')).newDemoCommand()),
       share: flagsOf(newShareCommand()),
       download: flagsOf(newDownloadCommand()),
       swarms: SWARMS_SHELL_COMPLETIONS,

@@ -189,7 +189,7 @@ export class AgentSupervisor {
 /**
  * Returns the environment variables that connect the agent to this tracker (see agent/startup/options.ts).
  */
-function endpointVariables(replicas: readonly ServingReplica[]): NodeJS.ProcessEnv {
+export function endpointVariables(replicas: readonly ServingReplica[]): NodeJS.ProcessEnv {
   const urls = replicas.flatMap((one) => agentAnnounceUrls(one.hosts[0]!, one.udpPort, one.allowPrivate))
   return {
     SKEP_AGENT_BESIDE: urls.join(','),

@@ -49,6 +49,7 @@ ${publicUrlLines(config, [{ udpPort: ports.udp, httpPort: ports.http }]) ?? urls
   Control API  ${config.controlHost} port ${ports.control}: ${ctl}
   Data         ${config.dataDir}${networkKey.wasGenerated ? `  (new network key: ${networkKey.path})` : ''}
 ${multicastSidecarLine(ports, config)}
+  Next, open the web UI and add a torrent. To watch transfers and a failover, run ${demoCommandLine()}.
   Press Ctrl-C to stop. The data is kept for the next start.
 
 `
@@ -187,6 +188,7 @@ ${shardsLine}  Browser      ${openCommandLine(config.dataDir)}   (opens the web 
   Network key  ${keyFile}
 ${multicastSidecarLines(rows, config, keyFile)}
   Press Ctrl-C to stop all replicas. The data is kept. To try a failover, kill -9 one of the processes.
+  To watch one with transfers and load, run ${demoCommandLine()}.
 
 `
 }
@@ -195,6 +197,10 @@ ${multicastSidecarLines(rows, config, keyFile)}
 function extraListenAddressesNote(names: readonly string[], allowPrivate: Settings['allowPrivate']): string {
   const accepted = names.slice(1).filter((name) => addressRejectionNote(name, allowPrivate) === '')
   return accepted.length === 0 ? '' : `; the replicas also listen on ${accepted.join(', ')}`
+}
+
+function demoCommandLine(): string {
+  return `${skepCommand()} demo`
 }
 
 /** Returns the `skep open` command line for the Skep with this data directory. */

@@ -11,7 +11,7 @@ import { OPTION_TABLE, type ResolvedTrackerConfig } from '@skep/tracker/config/t
 import { isLoopback } from '@skep/tracker/server/components.ts'
 
 /** Port offset between consecutive replicas. */
-const PORT_OFFSET_PER_REPLICA = 10
+export const PORT_OFFSET_PER_REPLICA = 10
 
 const TCP_PORT_KEYS = ['httpPort', 'healthPort', 'controlPort', 'replicaPort'] as const
 const UDP_PORT_KEYS = ['udpPort', 'proxiedUdpPort'] as const

@@ -2,15 +2,13 @@
 // tracker` process per replica. A replica that exits is not restarted, since the user may have killed it to
 // try a failover. The replicas stop by themselves if this process dies.
 
-import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { type Command, ExitError, Flag, UsageError } from '@skep/runtime/command.ts'
 import { printErrorLines } from '@skep/runtime/errors.ts'
 import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
-import { IS_WINDOWS, requestStop } from '@skep/runtime/platform.ts'
+import { requestStop } from '@skep/runtime/platform.ts'
 import { catchSignals, type Signals } from '@skep/runtime/signals.ts'
 import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
 import { readOrGenerateNetworkKey } from '@skep/tracker/admin/keys/network-key.ts'
@@ -18,21 +16,16 @@ import type { ServingReplica } from '@skep/tracker/commands/serve.ts'
 import type { ResolvedTrackerConfig } from '@skep/tracker/config/table.ts'
 import { prepareDataDir } from '@skep/tracker/replica-thread/data-dir.ts'
 import { forceExitIfFileReadHangs } from '@skep/tracker/threads/exit.ts'
-import { print, SKEP_SCRIPT_PATH, startAgent } from './agent.ts'
+import { print, startAgent } from './agent.ts'
 import { clusterBanner } from './banner.ts'
+import { type Child, type ExitStatus, formatExit, spawnSkep } from './child.ts'
 import { type ReplicaLaunchPlan, replicaLaunchPlans } from './cluster-plan.ts'
 import { addStartedShards, listRemovedShards } from './shards.ts'
 
 /** The maximum of both `--replicas` and `--shards`. */
 const MAX_COUNT = 9
 
-type ExitStatus = { readonly code: number | null; readonly signal: NodeJS.Signals | null }
-type ReplicaProcess = {
-  readonly plan: ReplicaLaunchPlan
-  readonly process: ChildProcess
-  readonly ready: Promise<ServingReplica>
-  readonly exited: Promise<ExitStatus>
-}
+type ReplicaProcess = Child<ServingReplica> & { readonly plan: ReplicaLaunchPlan }
 
 export function addReplicasFlag(command: Command): Command {
   return command
@@ -174,24 +167,13 @@ function reportStopped(): number {
 const reportedExits = new WeakSet<ReplicaProcess>()
 
 function spawnReplica(plan: ReplicaLaunchPlan): ReplicaProcess {
-  const child = spawn(process.execPath, [...process.execArgv, SKEP_SCRIPT_PATH, ...plan.commandLineArgs], {
-    stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
-    // Run each replica in a separate process group. Otherwise Ctrl-C would signal each replica twice, which
-    // forces an unclean stop.
-    detached: !IS_WINDOWS,
-    windowsHide: true,
-  })
-  // Standard output needs no prefix, because log lines already include the replica's name.
-  createInterface({ input: child.stdout! }).on('line', (line) => STANDARD_OUTPUT.write(`${line}\n`))
-  createInterface({ input: child.stderr! }).on('line', (line) =>
-    process.stderr.write(`${plan.name}: ${line}\n`),
+  const child = spawnSkep<ServingReplica>(plan.commandLineArgs, (line, stream) =>
+    // Standard output needs no prefix, because log lines already include the replica's name.
+    stream === 'stdout'
+      ? STANDARD_OUTPUT.write(`${line}\n`)
+      : process.stderr.write(`${plan.name}: ${line}\n`),
   )
-  const ready = new Promise<ServingReplica>((resolve) => child.once('message', resolve as never))
-  const exited = new Promise<ExitStatus>((resolve) => {
-    child.once('error', () => resolve({ code: FAILURE, signal: null }))
-    child.once('close', (code, signal) => resolve({ code, signal }))
-  })
-  return { plan, process: child, ready, exited }
+  return { ...child, plan }
 }
 
 function stopAllReplicas(children: readonly ReplicaProcess[], signals: Signals): Promise<ExitStatus[]> {
@@ -200,10 +182,6 @@ function stopAllReplicas(children: readonly ReplicaProcess[], signals: Signals):
   })
   for (const child of children) requestStop(child.process)
   return Promise.all(children.map(({ exited }) => exited))
-}
-
-function formatExit({ code, signal }: ExitStatus): string {
-  return signal === null ? `exit code ${code}` : `${signal}`
 }
 
 function describeUnexpectedExit(child: ReplicaProcess, end: ExitStatus): string {

@@ -8,15 +8,15 @@ import { registryDir } from './instances.ts'
 
 /**
  * Starts the browser, and resolves to false if there is no display or no program to open it. Other users can
- * read command lines, so the browser gets a private page that redirects to `url`.
+ * read command lines, so the browser gets a private page that redirects to `url`. The page is in `dir`.
  */
-export async function openInBrowser(url: string): Promise<boolean> {
+export async function openInBrowser(url: string, dir = registryDir()): Promise<boolean> {
   const { DISPLAY, WAYLAND_DISPLAY, SSH_CONNECTION } = process.env
   const native = ({ darwin: 'open', win32: 'explorer' } as Record<string, string>)[process.platform]
   if (native ? SSH_CONNECTION : !DISPLAY && !WAYLAND_DISPLAY) return false
   try {
-    const page = join(registryDir(), 'open.html')
-    mkdirSync(registryDir(), { recursive: true, mode: 0o700 })
+    const page = join(dir, 'open.html')
+    mkdirSync(dir, { recursive: true, mode: 0o700 })
     writeFileSync(page, `<meta http-equiv="refresh" content="0;url=${url.replaceAll('"', '%22')}">`, {
       mode: 0o600,
     })

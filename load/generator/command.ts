@@ -54,6 +54,7 @@ export type Options = {
   timeout: number
   preload: boolean
   verify: boolean
+  busyPoll: boolean
   source?: string[]
   sources: number
   engine: Engine
@@ -142,6 +143,7 @@ function command(): Command {
       'Skip preloading, because the tracker already has the peers (same sizes, seed and sources).',
     )
     .option('--no-verify', 'Count responses without verifying them.')
+    .option('--no-busy-poll', 'With --rate: sleep between requests. This saves CPU, and adds to the latency.')
     .option('--sources <n>', 'Number of source addresses.', integerArgumentParser(1, MAX_SOURCES), 8)
     .option('--source <addresses>', 'Source addresses, separated by commas.', parseCommaList)
     .addOption(engineFlag())
@@ -273,6 +275,7 @@ function workloadFromOptions(options: Options): Workload {
     burst: options.burst,
     timeoutMs: options.timeout * 1000,
     verify: options.verify,
+    sleeps: !options.busyPoll,
   }
 }
 

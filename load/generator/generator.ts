@@ -2,9 +2,9 @@
 // latency. It runs either closed-loop, with a fixed number of requests in flight per source, or at a fixed
 // rate. A response that cannot be verified counts as a violation.
 //
-// It busy-polls while running, because sleeping would add its own wake-up time to the measured latency.
+// By default it busy-polls, because sleeping would add its own wake-up time to the measured latency.
 
-import { setImmediate as yieldToEventLoop } from 'node:timers/promises'
+import { setTimeout as sleep, setImmediate as yieldToEventLoop } from 'node:timers/promises'
 import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { LatencyHistogram } from '../stats/latency.ts'
@@ -159,14 +159,24 @@ export class Generator {
     this.begin(work, begin)
     let now = begin
     while (now < end) {
-      const sliceEnd = Math.min(now + this.busyPollSliceMs, end)
+      const sleeps = work.sleeps === true && work.rate > 0
+      const sliceEnd = Math.min(now + (sleeps ? 0 : this.busyPollSliceMs), end)
       do this.sendAndReceive(work, now)
       while ((now = performance.now()) < sliceEnd)
       this.expireRequests(work.timeoutMs)
       each(now - begin)
-      await yieldToEventLoop()
+      await (sleeps ? this.sleepUntilDue(work) : yieldToEventLoop())
+      now = performance.now()
     }
     return performance.now() - begin
+  }
+
+  /** Resolves when the next request of a fixed rate is due, or when a response has arrived. */
+  private sleepUntilDue({ burst, rate }: Workload): Promise<void> {
+    const delayMs = Math.max(0, Math.ceil(this.nextSendAt + (burst * 1000) / rate - performance.now()))
+    // `sendAndReceive` reads no socket without a request in flight, so a late response would end every sleep.
+    if (this.inFlightCount() === 0) return sleep(delayMs)
+    return new Promise((resolve) => this.sockets.onceReadable(delayMs, resolve))
   }
 
   /**

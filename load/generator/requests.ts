@@ -1,10 +1,11 @@
 // Encodes the BEP 15 requests of the generator and the bridge into existing buffers, without allocating.
 
+import { LOAD_TEST_PEER_ID_PREFIX } from '@skep/wire/bittorrent/peer-id.ts'
 import { ANNOUNCE, CONNECT, PROTOCOL_ID, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { isSeeder, type PeerPopulation, peerWord, portOf, type SourceLayout } from './model.ts'
 
 /** The tracker knows this prefix, and does not take the many peers of one address for source NAT. */
-const PEER_ID_PREFIX = new TextEncoder().encode('-SK0100-')
+const PEER_ID_PREFIX = new TextEncoder().encode(LOAD_TEST_PEER_ID_PREFIX)
 /** The `left` value of a leecher, in bytes. */
 const LEECHER_LEFT_BYTES = 0x3200_0000
 

@@ -41,6 +41,8 @@ export type Workload = {
   /** A request without a response for this long counts as lost. */
   readonly timeoutMs: number
   readonly verify: boolean
+  /** With a fixed rate, sleep until a request is due or a response arrives, instead of busy-polling. */
+  readonly sleeps?: boolean
 }
 
 /** BEP 15 lets a client use a connection ID for one minute. */

@@ -2,6 +2,8 @@
 // be gone when one is opened.
 
 import { useEffect } from 'preact/hooks'
+import { Lazy } from '../components/lazy.tsx'
+import { IS_DEMO } from '../demo/api.ts'
 import { CLUSTER_TABS, routeToFragment } from '../model/route.ts'
 import { messages } from '../state/preferences.ts'
 import { route } from '../state/store.ts'
@@ -29,6 +31,10 @@ const TABS = {
   configuration: Configuration,
 }
 
+async function loadDemoPanel() {
+  return (await import('../demo/panel.tsx')).DemoPanel
+}
+
 export function Cluster() {
   useEffect(startPollingCluster, [])
   const t = clusterMessages.value
@@ -51,6 +57,7 @@ export function Cluster() {
           </a>
         ))}
       </nav>
+      {IS_DEMO && at.part === 'replicas' && at.selected === '' && <Lazy load={loadDemoPanel} />}
       <Tab selected={at.selected} />
     </section>
   )

@@ -1,12 +1,13 @@
 // Pairs this browser with agents by exchanging a pairing code for a device token, and forgets them again.
 
 import { PAIRING_PATH, type PairingReply, readPairingCode } from '@skep/wire/agent/pairing.ts'
+import { fetchPairingOffers, IS_DEMO } from '../demo/api.ts'
 import { deviceName } from '../model/device-name.ts'
 import { BASE_URL } from '../storage/base-url.ts'
-import { read, readAll, remove } from '../storage/indexed-db.ts'
+import { read, readAll, remove, write } from '../storage/indexed-db.ts'
 import { lazyMessages } from './lazy-messages.ts'
 import { currentPairedAgent } from './paired-agent.ts'
-import { agentUrl, connectToLastAgent, linkState, pair, pairingError } from './store.ts'
+import { agentUrl, connectToLastAgent, hasSeveralAgents, linkState, pair, pairingError } from './store.ts'
 import { showToast } from './toast.ts'
 
 const REQUEST_TIMEOUT_MS = 15_000
@@ -19,14 +20,27 @@ export async function pairFromLink(code: string): Promise<void> {
   if (code === lastLinkCode) return
   lastLinkCode = code
   const error = await pairWithCode(BASE_URL, code)
-  if (error === null) return
+  if (error === null) return IS_DEMO ? await enterDemo() : undefined
   if (linkState.value !== 'open') pairingError.value = error
   // The user may have reopened an old pairing link and be paired already.
   if (currentPairedAgent.value === null) await connectToLastAgent()
 }
 
-/** Pairs with the agent at `url` and shows it. Resolves to an error message, or to null on success. */
-export async function pairWithCode(url: string, code: string): Promise<string | null> {
+/** Pairs with the other agents of `skep demo`, and opens the map. */
+async function enterDemo(): Promise<void> {
+  for (const { url, name, code } of await fetchPairingOffers().catch(() => [])) {
+    const error = await pairWithCode(url, code, (paired) => write('agents', url, { ...paired, name }))
+    if (error === null) hasSeveralAgents.value = true
+    else showToast({ text: error })
+  }
+  location.replace('#/cluster/replicas')
+}
+
+/**
+ * Pairs with the agent at `url`, and passes it to `keep`, which by default stores and shows it. Resolves to
+ * an error message, or to null on success.
+ */
+export async function pairWithCode(url: string, code: string, keep = pair): Promise<string | null> {
   const t = lazyMessages.value
   const id = url === BASE_URL ? 'own' : url
   // With its existing token, the browser stays the same device.
@@ -38,7 +52,7 @@ export async function pairWithCode(url: string, code: string): Promise<string | 
       return t.agentRejected(await response.text())
     const reply = (await response.json()) as PairingReply
     if ('refused' in reply) return t.pairingErrors[readPairingCode(code) ? reply.refused : 'malformed']
-    await pair({ id, name: '', token: reply.token })
+    await keep({ id, name: '', token: reply.token })
     return null
   } catch {
     if (id === 'own') return t.pairingErrors.unreachable

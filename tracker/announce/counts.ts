@@ -1,7 +1,7 @@
 // Counts of one front end's requests by protocol and outcome, in shared memory. A front end counts a request
 // when it encodes the response or decides to send none. Each count has one writer.
 
-import { CLIENT_NAMES_BY_CODE } from '@skep/wire/bittorrent/peer-id.ts'
+import { CLIENT_NAMES_BY_CODE, LOAD_TEST_PEER_ID_PREFIX } from '@skep/wire/bittorrent/peer-id.ts'
 import { monotonicMs } from '../threads/state.ts'
 import { OUTCOME_NAMES, type OutcomeName } from './outcomes.ts'
 
@@ -27,7 +27,9 @@ const FIRST_CLIENT = DROPPED_REFRESHES + 1
 /** How long announces from shared addresses are reported after the last one. */
 const SHARED_ANNOUNCES_REPORTED_MS = 120_000
 /** The first two words of the peer IDs of `skep bench` and of the k6 scripts. */
-const [LOAD_TEST_ID0, LOAD_TEST_ID1] = new Int32Array(new TextEncoder().encode('-SK0100-').buffer)
+const [LOAD_TEST_ID0, LOAD_TEST_ID1] = new Int32Array(
+  new TextEncoder().encode(LOAD_TEST_PEER_ID_PREFIX).buffer,
+)
 
 /** All unknown clients share the first count, so that made-up peer IDs take no memory. */
 const CLIENT_NAMES = ['', ...Object.values(CLIENT_NAMES_BY_CODE)]

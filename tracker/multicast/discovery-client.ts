@@ -81,11 +81,10 @@ export async function openQuerySocket(
   const socket = createSocket(v6 ? 'udp6' : 'udp4')
   socket.on('message', (bytes, { address }) => onResponse(bytes, address))
   try {
-    socket.bind(0)
+    const ipv4 = v6 ? undefined : addresses.find(({ address }) => !address.includes(':'))!.address
+    socket.bind(0, ipv4)
     await once(socket, 'listening')
-    socket.setMulticastInterface(
-      v6 ? `::%${name}` : addresses.find(({ address }) => !address.includes(':'))!.address,
-    )
+    socket.setMulticastInterface(ipv4 ?? `::%${name}`)
     socket.setMulticastTTL(1)
     // Ignore socket errors after the bind. They affect single queries, which are retransmitted.
     socket.on('error', () => {})

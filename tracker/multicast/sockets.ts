@@ -70,7 +70,8 @@ export function openReplicaSocket(
   const family = replica.host.includes(':') ? 6 : 4
   const fd = openSocket(family, 'socket to the replica', (fd) => {
     setOptions(fd, { SO_RCVBUF: RECEIVE_BUFFER_BYTES })
-    bindSocket(fd, parseIP(family === 4 ? '0.0.0.0' : '::'), 0)
+    const wildcard = family === 4 ? '0.0.0.0' : '::'
+    bindSocket(fd, parseIP(replica.host === '127.0.0.1' ? replica.host : wildcard), 0)
   })
   const boxes = { maxBatchSize: DATAGRAMS_PER_SYSCALL, maxResponseBytes: requestBytes, maxDatagramBytes }
   const socket = new BatchSocket(fd, family, { onReceivedDatagrams: false, onSentDatagrams: false }, boxes)

@@ -44,9 +44,9 @@ export function openUdpTrackerClient(hosts: TrackerHosts, network: Network): Udp
   )
   const socketOf = ({ address }: Endpoint): UdpSocket => {
     const family = address.includes(':') ? 6 : 4
-    // A socket that is bound to an interface cannot reach loopback, so those trackers get their own.
-    const options =
-      network.interfaceName !== null && isLoopback(address) ? { address: LOOPBACK_ADDRESSES[family] } : {}
+    // Loopback trackers get their own socket. One that is bound to an interface could not reach them, and a
+    // wildcard socket would be open to the network without need.
+    const options = !network.isProxied && isLoopback(address) ? { address: LOOPBACK_ADDRESSES[family] } : {}
     return sockets.getOrInsertComputed(`${family} ${options.address}`, () => {
       const socket = network.openUdp(family, options)
       requestBufferSizes(socket, RECEIVE_BUFFER_BYTES)

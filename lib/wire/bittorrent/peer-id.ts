@@ -11,6 +11,9 @@ export function peerIdPrefix(version: string): string {
   return `-KP${digit(0)}${digit(1)}${digit(2)}0-`.toUpperCase()
 }
 
+/** The first 8 bytes of the peer IDs of Skep's load generators. */
+export const LOAD_TEST_PEER_ID_PREFIX = '-SK0100-'
+
 /** Client names by the two letters of an Azureus-style peer ID. */
 const CLIENT_NAMES: Readonly<Record<string, string>> = {
   AZ: 'Vuze',
@@ -47,6 +50,7 @@ export const CLIENT_NAMES_BY_CODE = { ...CLIENT_NAMES, '2-': 'aria2' }
  * yields its printable prefix. `peerId` has one character per byte.
  */
 export function clientNameOf(peerId: string): string {
+  if (peerId.startsWith(LOAD_TEST_PEER_ID_PREFIX)) return 'Skep load generator'
   const aria2 = /^A2-(\d+)-(\d+)-(\d+)-/.exec(peerId)
   if (aria2 !== null) return `aria2 ${aria2.slice(1).join('.')}`
   const [, code, digits = ''] = /^-([A-Za-z~]{2})([0-9A-Za-z]{4})-/.exec(peerId) ?? []

@@ -34,7 +34,11 @@ export class FailoverClient {
    * empty, calls are unauthenticated.
    */
   constructor(
-    { baseUrls: selected, fallbackUrls, tlsOptions }: TrackerConnection,
+    {
+      baseUrls: selected,
+      fallbackUrls,
+      tlsOptions,
+    }: Pick<TrackerConnection, 'baseUrls' | 'fallbackUrls' | 'tlsOptions'>,
     tokens: readonly string[] = [],
   ) {
     const baseUrls = [...selected, ...fallbackUrls]
