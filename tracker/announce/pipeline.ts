@@ -8,6 +8,7 @@
 //   succeed      permission to download, which comes last so that a barred leecher's bytes are credited
 //
 // Each front end has its own pipeline. It has no sockets or timers, and allocates only failure messages.
+// Throughout, `words[at]` is the first word of the announce's change record (swarm/table/change.ts).
 
 import { MAX_WEB_INTERVAL_SECONDS } from '@skep/wire/tracker/web-tracker.ts'
 import { isBarredLeecher, PASSKEYS_OFF } from '../swarm/credentials/credentials.ts'

@@ -46,6 +46,7 @@ import { decodeBatch, decodeBatchRejection } from './transport/frames/frame-body
 const CUT_OFF_TEXT = 'its links to a majority are bad'
 const OWN_CUT_OFF_TEXT = "this replica's own links to a majority are bad"
 
+/** `T` is what the feed of changes attaches to each batch (batches/feed.ts). The member never reads it. */
 export class Member<T> {
   readonly options: MemberOptions<T>
   readonly diskHealth: DiskHealth

@@ -1,7 +1,8 @@
 // The Raft Ready loop: persist, send, apply, advance. The log, transport, state machine, core and time are
 // injected, and there are no timers. Each call to `runOnce` runs one iteration.
 //
-// A Ready is processed in this order:
+// The core is etcd's Raft library, which performs no I/O. It returns its pending work as a Ready: entries to
+// write, messages to send and committed entries to apply. A Ready is processed in this order:
 // - A leader's appends and heartbeats are sent immediately, in parallel with its own write (Raft thesis,
 //   section 10.2.1). Votes and acknowledgements wait for the write.
 // - The write starts. A Ready that only advances the commit index writes nothing; the next batch includes it.

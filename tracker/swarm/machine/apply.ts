@@ -1,6 +1,8 @@
 // The replicated state machine: applies committed log entries to the swarm table. It is the only writer, and
 // it is deterministic, so the same entries produce the same bytes on every member. Peers expire here too,
 // based on the time in the entries.
+//
+// Throughout, `w` holds the entry as 32-bit words, in the layout that entries/entry.ts describes.
 
 import { invariant } from '@skep/wire/invariant.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../credentials/connection-id.ts'
@@ -370,6 +372,7 @@ export class EntryApplier {
    */
   private acceptBatchIfInSequence(member: number, incarnation: number, number: number): boolean {
     const c = this.store.controlWords
+    // A member's slot has four words: the two halves of its ID, its incarnation and its last batch number.
     const low = member | 0
     const high = Math.floor(member / 2 ** 32)
     let slot = -1

@@ -4,6 +4,9 @@
 // only if the swarm's sequence number was even and did not change.
 //
 // A leave is a change even if its torrent is denied, because this replica's access lists can be behind too.
+//
+// Throughout, `k` is the offset of the torrent's record, and `e` that of its extension record, which has the
+// IPv6 peer sets. Each is negative if there is no such record.
 
 import { Accounts, readDownloadedBytes, readUploadedBytes } from '../accounting/accounts.ts'
 import { passkeyOffsetOf } from '../credentials/credentials.ts'
@@ -363,7 +366,7 @@ export class Announcer {
     let decision = ANNOUNCE_NO_UPDATE
     if (age !== 0) {
       // An asynchronous timestamp refresh can be lost, so commit the announce through Raft if the peer is in
-      // the last quarter of its lifetime.
+      // the last quarter of its lifetime. The lifetime is twice the maximum interval, which is in seconds.
       if (age * TIME_BUCKET_MS > this.controlWords[CTRL_SETTINGS_OFFSET + 1]! * 1500)
         return ANNOUNCE_NEEDS_COMMIT
       decision = ANNOUNCE_RENEWS_TIMESTAMP

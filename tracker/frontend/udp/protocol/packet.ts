@@ -149,6 +149,7 @@ export class PacketHandler {
       if (length >= 0) this.counts[DATAGRAMS_TOO_SHORT]!++
       return 0
     }
+    // a0 to a3 are the words of the sender's address. An IPv4 address needs only a0.
     const f = i * SOCKADDR_WORDS
     let a0 = inbox.senders[f + 1]!
     let a1 = 0
@@ -410,7 +411,14 @@ export class PacketHandler {
   }
 }
 
-/** Copies the announce at words[w] into the change record at ring[at], which has the address and its flag. */
+/**
+ * Copies the announce at words[w] into the change record at ring[at] (swarm/table/change.ts), which already
+ * has the address and its flag. The 32-bit words of an announce (BEP 15) are:
+ *
+ *   0-1   connection ID    4-8    info_hash     16-17  left        21  ip
+ *   2     action           9-13   peer_id       18-19  uploaded    22  key
+ *   3     transaction ID   14-15  downloaded    20     event       23  num_want    24  port
+ */
 function decodeAnnounce(words: Int32Array, w: number, ring: Int32Array, at: number): void {
   const event = words[w + 20]!
   const key = words[w + 22]!
