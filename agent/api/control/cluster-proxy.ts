@@ -1,6 +1,6 @@
 // Proxies the web UI's cluster API calls to the tracker cluster that runs alongside this agent, adding the
 // agent's cluster token. A call is retried on the next replica only if no connection was established, because
-// a replica that received the call may already have executed it.
+// a replica that received the call may already have executed it. The exception is a status from any replica.
 
 import { request as ask, type ClientRequest, type IncomingMessage, type ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
@@ -23,6 +23,10 @@ const FORWARDED_REQUEST_HEADERS = [
 ]
 /** Response timeout in milliseconds. A suspended replica accepts connections but never responds. */
 const RESPONSE_TIMEOUT_MS = 15_000
+/** The web UI polls the status of any replica, and so finds one that responds before its other calls do. */
+const STATUS_PATH = '/skep.cluster.v1.Cluster/Status'
+/** After this time, that call moves on to the next replica. Otherwise a frozen one would hide its own fault. */
+const STATUS_TIMEOUT_MS = 700
 
 export function isClusterApiPath(path: string): boolean {
   return PROXIED_PATH_PATTERN.test(path)
@@ -47,10 +51,22 @@ export class ClusterProxy {
     const clientClosed = new AbortController()
     response.once('close', () => clientClosed.abort())
     const { replicaOrigins, preferredReplicaIndex } = this
-    for (let tried = 0; tried < replicaOrigins.length; tried++) {
+    const isStatusOfAnyReplica = request.url === STATUS_PATH && !request.headers[MEMBER_HEADER]
+    const hasQuickAttempt = isStatusOfAnyReplica && replicaOrigins.length > 1
+    // After a quick attempt, the same replica gets the last one, because it may be the only one that runs.
+    for (let tried = 0; tried < replicaOrigins.length + Number(hasQuickAttempt); tried++) {
       const at = (preferredReplicaIndex + tried) % replicaOrigins.length
-      const upstreamResponse = await this.callReplica(replicaOrigins[at]!, request, body, clientClosed.signal)
+      const canMoveOn = hasQuickAttempt && tried === 0
+      const timeoutMs = canMoveOn ? STATUS_TIMEOUT_MS : RESPONSE_TIMEOUT_MS
+      const upstreamResponse = await this.callReplica(
+        replicaOrigins[at]!,
+        request,
+        body,
+        clientClosed.signal,
+        timeoutMs,
+      )
       if (upstreamResponse === null) continue
+      if (upstreamResponse === 'no-response' && canMoveOn && !clientClosed.signal.aborted) continue
       // If this replica failed, later calls try the next one first, even if this client has left. A call that
       // names a member proves nothing, because that member may be the one that failed.
       const hasFailed = upstreamResponse === 'no-response' || upstreamResponse.statusCode === 503
@@ -79,6 +95,7 @@ export class ClusterProxy {
     { url, headers }: IncomingMessage,
     body: Buffer,
     signal: AbortSignal,
+    timeoutMs: number,
   ): Promise<IncomingMessage | 'no-response' | null> {
     const forwarded = Object.fromEntries(
       FORWARDED_REQUEST_HEADERS.flatMap((name) =>
@@ -95,7 +112,7 @@ export class ClusterProxy {
           headers: { ...forwarded, authorization },
           signal,
           agent: false,
-          timeout: RESPONSE_TIMEOUT_MS,
+          timeout: timeoutMs,
         },
         (upstreamResponse) => {
           upstreamRequest.setTimeout(0)
