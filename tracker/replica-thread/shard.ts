@@ -31,7 +31,19 @@ export function createShardController(
     memberAddresses: () => members().map(({ address }) => address),
     memberStates: () =>
       memberStatusesOf(components, components.log.writeFailure?.message ?? '', monotonicMs()).map(
-        ({ id, name, address, isVoter, reachable, serving, diskFailing, fault, draining, links }) => ({
+        ({
+          id,
+          name,
+          address,
+          isVoter,
+          reachable,
+          serving,
+          diskFailing,
+          fault,
+          draining,
+          links,
+          appliedIndex,
+        }) => ({
           id,
           name,
           address,
@@ -39,6 +51,7 @@ export function createShardController(
           reachable,
           serving,
           diskFailing,
+          appliedIndex,
           fault,
           draining,
           links,

@@ -2,6 +2,7 @@
 
 /** Each period has `steps` samples, which start at multiples of `stepSeconds` in Unix time. */
 export const HISTORY_PERIODS = {
+  live: { stepSeconds: 5, steps: 60 },
   hour: { stepSeconds: 60, steps: 60 },
   day: { stepSeconds: 900, steps: 96 },
 }

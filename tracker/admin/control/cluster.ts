@@ -15,6 +15,7 @@ import {
   type HistoryResponseSchema,
   StatusResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { HistoryPeriod } from '@skep/wire/tracker/history.ts'
 import type { OverridableConfig } from '../../config/overrides.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { ShardAccounting } from '../../shard/api/accounting.ts'
@@ -43,7 +44,7 @@ export type JoinedReplicaOperations = {
   readonly shardAccounting: ShardAccounting
   /** Returns the client networks and torrents that currently have the most requests. */
   topTalkers(): TopTalkersReport
-  history(isDay: boolean): MessageInitShape<typeof HistoryResponseSchema>
+  history(period: HistoryPeriod): MessageInitShape<typeof HistoryResponseSchema>
 }
 
 /** Operations available on any replica. */
@@ -129,7 +130,7 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
     },
     ...accessHandlers(() => requireMember().stateEditor),
     top: () => toTopResponse(requireMember().topTalkers()),
-    history: ({ day }) => requireMember().history(day),
+    history: ({ day, live }) => requireMember().history(live ? 'live' : day ? 'day' : 'hour'),
     ...accountingHandlers(
       () => requireMember().stateEditor,
       () => requireMember().shardAccounting,

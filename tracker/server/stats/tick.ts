@@ -7,7 +7,9 @@ import { randomBytes } from 'node:crypto'
 import { statfs } from 'node:fs/promises'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
+import { mapValues } from '@skep/wire/objects.ts'
 import { HEALTH_MESSAGES } from '@skep/wire/tracker/health.ts'
+import { HISTORY_PERIODS, type HistoryPeriod } from '@skep/wire/tracker/history.ts'
 import { totalOf } from '../../announce/counts.ts'
 import { SHORT_INTERVAL_LOAD_FRACTION } from '../../announce/ratelimit/lonely-peers.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
@@ -119,9 +121,9 @@ export function startTicker(sources: StatsSources) {
   let lastReadinessReason = ''
   const warnOfStalls = createRiseWarner()
   const read = () => readingOf(sources, monotonicMs() - lastServingAtMs < readyGraceMs, lastStatus)
-  const histories = [new History('hour', read), new History('day', read)]
+  const histories = mapValues(HISTORY_PERIODS, (_, period) => new History(period, read))
   const advanceHistories = (): void => {
-    for (const history of histories) history.advance(Date.now() / SECOND_MS)
+    for (const history of Object.values(histories)) history.advance(Date.now() / SECOND_MS)
   }
 
   /**
@@ -261,8 +263,8 @@ export function startTicker(sources: StatsSources) {
   return {
     results,
     readStatus,
-    history: (isDay: boolean) => ({
-      ...histories[Number(isDay)]!.report(Date.now() / SECOND_MS),
+    history: (period: HistoryPeriod) => ({
+      ...histories[period].report(Date.now() / SECOND_MS),
       shard: shardRoutes.localShard,
     }),
     readDisk: withReadDeadline(() => statfs(sources.config.dataDir).catch(() => null), null),

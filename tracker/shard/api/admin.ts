@@ -245,8 +245,9 @@ function shardMessageOf(shard: ShardInfo, owners: readonly number[], load: Deplo
     .flatMap(({ report }) => (report ? [report.members] : []))
     .sort((a, b) => connectednessOf(b) - connectednessOf(a))
   const members =
-    bestView?.map(({ id = 0, links = [], ...member }) => ({
+    bestView?.map(({ id = 0, links = [], appliedIndex = null, ...member }) => ({
       ...member,
+      ...(appliedIndex !== null && { appliedIndex: BigInt(appliedIndex) }),
       id: BigInt(id),
       links: links.map(linkMessageOf),
     })) ?? replicas.map(({ address }) => ({ address }))
@@ -262,7 +263,12 @@ function shardMessageOf(shard: ShardInfo, owners: readonly number[], load: Deplo
     requestsPerSecond: slots.reduce((sum, slot) => sum + load.slotRates[slot]!, 0),
     replicas: members.map((member) => {
       const report = replicas.find(({ address }) => address === member.address)?.report
-      return { ...member, controlAddress: report?.controlAddress ?? '', isLeader: report?.isLeader ?? false }
+      return {
+        ...member,
+        controlAddress: report?.controlAddress ?? '',
+        isLeader: report?.isLeader ?? false,
+        ...(report && { requestsPerSecond: slots.reduce((sum, slot) => sum + report.slotRates[slot]!, 0) }),
+      }
     }),
     readReplicas: shard.readReplicas,
     fill: leader?.fill ?? 0,

@@ -87,6 +87,7 @@ const replicaReportSchema = v.object({
       draining: v.exactOptional(flag),
       id: v.exactOptional(count),
       links: v.exactOptional(v.array(linkSchema)),
+      appliedIndex: v.exactOptional(v.nullable(count)),
     }),
   ),
   torrents: count,

@@ -2483,6 +2483,13 @@ export declare type HistoryRequest = Message<"skep.cluster.v1.HistoryRequest"> &
    * @generated from field: bool day = 1;
    */
   day: boolean;
+
+  /**
+   * Selects the last five minutes in steps of five seconds. It overrides `day`.
+   *
+   * @generated from field: bool live = 2;
+   */
+  live: boolean;
 };
 
 /**
@@ -2495,6 +2502,13 @@ export declare type HistoryRequestJson = {
    * @generated from field: bool day = 1;
    */
   day?: boolean;
+
+  /**
+   * Selects the last five minutes in steps of five seconds. It overrides `day`.
+   *
+   * @generated from field: bool live = 2;
+   */
+  live?: boolean;
 };
 
 /**
@@ -6525,6 +6539,18 @@ export declare type ShardReplica = Message<"skep.cluster.v1.ShardReplica"> & {
    * @generated from field: repeated skep.cluster.v1.Link links = 12;
    */
   links: Link[];
+
+  /**
+   * @generated from field: optional uint64 applied_index = 13;
+   */
+  appliedIndex?: bigint | undefined;
+
+  /**
+   * This replica's part of Shard.requests_per_second. Absent if it did not respond, and without other shards.
+   *
+   * @generated from field: optional double requests_per_second = 14;
+   */
+  requestsPerSecond?: number | undefined;
 };
 
 /**
@@ -6599,6 +6625,18 @@ export declare type ShardReplicaJson = {
    * @generated from field: repeated skep.cluster.v1.Link links = 12;
    */
   links?: LinkJson[];
+
+  /**
+   * @generated from field: optional uint64 applied_index = 13;
+   */
+  appliedIndex?: string;
+
+  /**
+   * This replica's part of Shard.requests_per_second. Absent if it did not respond, and without other shards.
+   *
+   * @generated from field: optional double requests_per_second = 14;
+   */
+  requestsPerSecond?: number | "NaN" | "Infinity" | "-Infinity";
 };
 
 /**
@@ -7879,7 +7917,7 @@ export declare const Cluster: GenService<{
     output: typeof TopResponseSchema;
   },
   /**
-   * Returns this replica's activity in the last hour or day. A restart erases it.
+   * Returns this replica's activity in the last five minutes, hour or day. A restart erases it.
    *
    * @generated from rpc skep.cluster.v1.Cluster.History
    */
