@@ -11,7 +11,7 @@ const MIN_TOP_SHARE = 0.01
 /** The positions of the vertical axis's labels, as fractions of the axis. */
 const TICKS = [0, 0.5, 1]
 /** The age of the start and the middle of each period. */
-const TIME_LABELS = { hour: ['60 min', '30 min'], day: ['24 h', '12 h'] }
+const TIME_LABELS = { live: ['5 min', '150 s'], hour: ['60 min', '30 min'], day: ['24 h', '12 h'] }
 
 type Props = {
   readonly metric: Metric
@@ -46,6 +46,7 @@ export function Chart({ metric, period, steps, cursor, onCursor }: Props) {
     weekday: period === 'day' && at < last ? 'short' : undefined,
     hour: '2-digit',
     minute: '2-digit',
+    second: period === 'live' ? '2-digit' : undefined,
     hourCycle: 'h23',
   })
   return (

@@ -2,6 +2,7 @@
 
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
+import { DemoHint } from '../components/demo-hint.tsx'
 import { Dialog } from '../components/dialogs/dialog.tsx'
 import { Icon } from '../components/icon.tsx'
 import { messages } from '../state/preferences.ts'
@@ -14,6 +15,16 @@ export function Warning({ children }: { children: ComponentChildren }) {
     <p class="note warning with-icon">
       <Icon name="trouble" /> <span>{children}</span>
     </p>
+  )
+}
+
+/** Says what to do about an empty screen, and names the demo. */
+export function NextStep({ children, class: className }: { children: string; class: string }) {
+  return (
+    <div class={`next-step ${className}`}>
+      {children}
+      <DemoHint />
+    </div>
   )
 }
 

@@ -1,16 +1,25 @@
-// The tracker's activity in the last hour or day: announces, clients, peers, torrents, failures, latency and
-// capacity.
+// The tracker's activity in the last minutes, hour or day: announces, clients, peers, torrents, failures,
+// latency and capacity.
 
 import { computed } from '@preact/signals'
 import type { HistoryResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { HistoryPeriod } from '@skep/wire/tracker/history.ts'
-import { useEffect, useState } from 'preact/hooks'
-import { type Counts, type Metric, mergeHistories, type Step, sumCounts, sumOf } from '../model/history.ts'
+import { useEffect, useMemo, useState } from 'preact/hooks'
+import {
+  type Counts,
+  defaultPeriodOf,
+  type Metric,
+  mergeHistories,
+  type Step,
+  sumCounts,
+  sumOf,
+} from '../model/history.ts'
 import { Chart } from './chart.tsx'
+import { NextStep } from './controls.tsx'
 import { callClusterApi } from './state/api.ts'
 import { clusterMessages, formatMeasure } from './state/language.ts'
 import { pollWhileVisible } from './state/poll.ts'
-import { connection, instances, shardList } from './state/watch.ts'
+import { clusterStatus, connection, instances, shardList } from './state/watch.ts'
 import { AnnounceUrls } from './urls.tsx'
 
 /** The interval grows with the number of shards, which keeps the traffic constant. */
@@ -21,7 +30,10 @@ const shardCount = computed(() => (shardList.value === undefined ? 0 : shardList
 
 export function Overview() {
   const t = clusterMessages.value
-  const [period, setPeriod] = useState<HistoryPeriod>('hour')
+  const [chosenPeriod, setPeriod] = useState<HistoryPeriod>()
+  // The charts must not change their period while the user reads them.
+  const firstPeriod = useMemo(periodForUptime, [shardCount.value > 0])
+  const period = chosenPeriod ?? firstPeriod
   const [loaded, setLoaded] = useState<{ period: HistoryPeriod; steps: Step[]; clients: Counts }>()
   /** The index of the step that all charts describe, or null for the latest. */
   const [cursor, setCursor] = useState<number | null>(null)
@@ -36,19 +48,23 @@ export function Overview() {
   if (connection.value === 'lost') return <AnnounceUrls />
   if (loaded === undefined || shardCount.value === 0) return <div aria-busy="true" />
   const { steps, clients } = loaded
+  const isUnused =
+    sumOf(Object.values(clients)) === 0 &&
+    shardList.peek()?.shards?.every(({ leader, peers }) => leader && !peers)
   const chart = (metric: Metric) => (
     <Chart metric={metric} period={loaded.period} steps={steps} cursor={cursor} onCursor={setCursor} />
   )
   return (
     <div class="overview" aria-busy={loaded.period !== period}>
       <div class="chips">
-        {(['hour', 'day'] as const).map((each) => (
+        {(['live', 'hour', 'day'] as const).map((each) => (
           <button key={each} type="button" aria-pressed={each === period} onClick={() => setPeriod(each)}>
             {t.periods[each]}
           </button>
         ))}
         {steps.some(({ announces }) => announces.isPartial) && <p class="hint">{t.partialHistory}</p>}
       </div>
+      {isUnused && <NextStep class="note">{t.noAnnounces}</NextStep>}
       {chart('announces')}
       {chart('peers')}
       {chart('torrents')}
@@ -61,6 +77,11 @@ export function Overview() {
   )
 }
 
+function periodForUptime(): HistoryPeriod {
+  const statuses = [clusterStatus.peek(), ...instances.peek().map(({ status }) => status)]
+  return defaultPeriodOf(statuses.map((status) => Number(status?.uptimeSeconds ?? 0)))
+}
+
 /** Returns the histories of the replicas that respond. A replica of release 0.6.0 has none. */
 async function fetchHistories(period: HistoryPeriod): Promise<HistoryResponseJson[]> {
   const histories: HistoryResponseJson[] = []
@@ -69,7 +90,8 @@ async function fetchHistories(period: HistoryPeriod): Promise<HistoryResponseJso
   for (const [id, replicas] of shards) {
     const calls = replicas.map(
       ({ name, role }) =>
-        role !== 'lost' && callClusterApi('History', { day: period === 'day' }, name).catch(() => null),
+        role !== 'lost' &&
+        callClusterApi('History', { day: period === 'day', live: period === 'live' }, name).catch(() => null),
     )
     // Another shard may have a replica of the same name.
     for (const history of await Promise.all(calls))

@@ -24,7 +24,8 @@ export const shownInstances = computed(() =>
     if (connection.value === 'live') return one
     const isSick =
       connection.value === 'lost' && !agent.value && one.isAddressable && one.name === gatewayName.value
-    return { ...one, isSick, role: isSick ? 'disconnected' : 'unknown', status: null, observed: {} }
+    const unknown = { status: null, observed: {}, appliedIndex: null, announcesPerSecond: null }
+    return { ...one, ...unknown, isSick, role: isSick ? 'disconnected' : 'unknown' }
   }),
 )
 
@@ -43,16 +44,8 @@ export function problemsOf({ name, status, observed }: Instance): string[] {
   ]
 }
 
-/** Returns the rows of a replica's card. */
-export function measurementsOf({
-  status,
-  lastContactSeconds,
-  lag,
-  commitMs,
-  term,
-  diskBytes,
-  version,
-}: Instance) {
+/** Returns the rows of a replica's measurements. */
+function measurementsOf({ status, lastContactSeconds, lag, commitMs, term, diskBytes, version }: Instance) {
   const t = clusterMessages.value
   return {
     [t.responses]: status && t.perSecond(formatNumber(Number(status.load?.responsesPerSecond ?? 0))),
@@ -221,7 +214,7 @@ function Links({ name: ownName, status }: Instance) {
 }
 
 /** A list of labels and values. A value that is not known shows as a dash. */
-export function Facts({ rows }: { rows: Record<string, ComponentChild> }) {
+function Facts({ rows }: { rows: Record<string, ComponentChild> }) {
   return (
     <dl class="replica-facts">
       {Object.entries(rows).map(([title, value]) => (

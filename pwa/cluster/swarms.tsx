@@ -19,7 +19,7 @@ import {
 import { language, messages } from '../state/preferences.ts'
 import { allTorrents } from '../state/store.ts'
 import { isWideScreen } from '../state/wide-screen.ts'
-import { PollState, usePages } from './controls.tsx'
+import { NextStep, PollState, usePages } from './controls.tsx'
 import { DataTable } from './data-table.tsx'
 import { findSwarms, type ListedSwarms, listSwarms } from './state/api.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
@@ -108,7 +108,11 @@ async function fetchSwarmPage(order: Order, filter: string, pageToken: string): 
 function SwarmListPage({ found, order, filtered }: { found: SwarmPage; order: Order; filtered: boolean }) {
   const t = clusterMessages.value
   if (found.totalCount === 0 && !found.isIncomplete)
-    return <p class="placeholder">{filtered ? messages.value.noResults : t.noSwarms}</p>
+    return filtered ? (
+      <p class="placeholder">{messages.value.noResults}</p>
+    ) : (
+      <NextStep class="placeholder">{t.noSwarms}</NextStep>
+    )
   const swarms = nameSwarms(found.swarms, allTorrents()).sort(COMPARATORS[order])
   const hasDetails = swarms.some((swarm) => swarm.name !== '' || swarm.hybridVersion > 0)
   const { name, size } = messages.value.columns

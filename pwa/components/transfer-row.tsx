@@ -41,20 +41,26 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
           toggleSelected(infoHash, event.shiftKey)
         }}
       >
-        <RowSummary row={row} isLive={!staleSince.value} />
+        <RowSummary
+          row={row}
+          isLive={!staleSince.value}
+          status={pendingInfoHashes.value.has(infoHash) ? messages.value.waiting : null}
+        />
       </a>
     </div>
   )
 }
 
-/** A torrent's name and progress, and then `children` and its facts. */
+/** A torrent's name and progress, and then `children` and its facts. A `status` replaces the facts. */
 export function RowSummary({
   row,
   isLive,
+  status,
   children,
 }: {
   row: TorrentRow
   isLive: boolean
+  status: string | null
   children?: ComponentChildren
 }) {
   const t = messages.value
@@ -65,7 +71,7 @@ export function RowSummary({
       <span class="details">{describeSize(row)}</span>
       <span class="details facts-line">
         {children}
-        {factsOf(row, isLive).map((fact) => fact && <span key={fact}>{fact}</span>)}
+        {(status ? [status] : factsOf(row, isLive)).map((fact) => fact && <span key={fact}>{fact}</span>)}
       </span>
     </>
   )
@@ -84,7 +90,6 @@ export function describeSize(row: TorrentRow): string {
 function factsOf(row: TorrentRow, isLive: boolean): (string | false)[] {
   const t = messages.value
   const { state, downBytesPerSecond: down, upBytesPerSecond: up, secondsLeft } = row
-  if (pendingInfoHashes.value.has(row.infoHash)) return [t.waiting]
   const problem = describeProblem(row)
   if (problem !== null) return [problem]
   const words = describeState(row) + (state === 'queued' && row.queuePosition ? ` #${row.queuePosition}` : '')

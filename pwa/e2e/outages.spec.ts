@@ -100,7 +100,7 @@ for (const shardCount of [1, 3])
     await page.goto(`http://127.0.0.1:${observer.httpPort}/app#token=${token}`)
     await check('none', 'healthy', /healthy/i, /^$/)
     await page.getByRole('link', { name: 'Replicas' }).click()
-    await expect(page.locator('.replica-cards li')).toHaveCount(3 * shardCount)
+    await expect(page.locator('[data-member]')).toHaveCount(3 * shardCount)
 
     if (isMounted) {
       const { blocks, bsize } = statfsSync(folder)

@@ -2,9 +2,9 @@
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { expect, type Page } from '@playwright/test'
+import { expect } from '@playwright/test'
 import { type Agent, startCluster } from './support/agent.ts'
-import { openSettings } from './support/settings.ts'
+import { addAgent, openSettings } from './support/settings.ts'
 import { test } from './support/test.ts'
 import { DESKTOP, PHONE } from './support/testbed.ts'
 import { uploadLargeTorrent } from './support/upload.ts'
@@ -14,13 +14,6 @@ async function createCrossSiteOffer(agent: Agent): Promise<{ address: string; co
   return JSON.parse(
     await agent.run('pair', '--json', '--url', agent.origin.replace('127.0.0.1', 'localhost')),
   )
-}
-
-async function addAgent(page: Page, url: string, code?: string): Promise<void> {
-  await openSettings(page, 'Devices')
-  await page.getByLabel('Agent URL').fill(url)
-  if (code !== undefined) await page.getByLabel('Pairing code').fill(code)
-  await page.getByRole('button', { name: 'Pair agent' }).click()
 }
 
 test('pairs a device by a single-use URL or code, and locks out a revoked device at once', async ({

@@ -57,6 +57,7 @@ export const en = {
   useAlternativeLimits: 'Use alternative limits',
   emptyTitle: 'No torrents',
   emptyText: 'Add a magnet link or a .torrent file. You can also share links to Skep from other apps.',
+  demoHint: 'To see Skep at work, run `skep demo`, or `npm run demo` in a clone.',
   noResults: 'No results',
   offline: 'No connection to the agent.',
   lastUpdated: (time: string) => `Last updated ${time}.`,

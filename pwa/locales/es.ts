@@ -60,6 +60,7 @@ export const es: Messages = {
   emptyTitle: 'No hay torrents',
   emptyText:
     'Añade un enlace magnet o un archivo .torrent. También puedes compartir enlaces con Skep desde otras aplicaciones.',
+  demoHint: 'Para ver Skep en acción, ejecuta `skep demo`, o `npm run demo` en un clon.',
   noResults: 'Sin resultados',
   offline: 'Sin conexión con el agente.',
   lastUpdated: (time) => `Última actualización: ${time}.`,

@@ -87,6 +87,8 @@ export const lazyEn = {
   show: 'Show',
   currentAgent: 'Current agent',
   agentRevoked: 'Revoked',
+  commandUnconfirmed: (agent: string) =>
+    `No response from ${agent}. Check the torrent when the agent is back.`,
   agentAddress: 'Agent URL or pairing link',
   invalidAgentAddress: 'Enter the URL of another agent.',
   addAgent: 'Pair agent',

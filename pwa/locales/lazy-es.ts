@@ -90,6 +90,7 @@ export const lazyEs: LazyMessages = {
   show: 'Mostrar',
   currentAgent: 'Agente actual',
   agentRevoked: 'Revocado',
+  commandUnconfirmed: (agent) => `${agent} no responde. Comprueba el torrent cuando vuelva el agente.`,
   agentAddress: 'URL del agente o enlace de emparejamiento',
   invalidAgentAddress: 'Escribe la URL de otro agente.',
   addAgent: 'Emparejar agente',

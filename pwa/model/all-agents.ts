@@ -1,4 +1,4 @@
-// Merges the torrents of several agents into one list, with one row per torrent and agent.
+// Selects the torrents for the screens that show several agents.
 
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { filterAndSortTorrents, type Selection } from './selection.ts'
@@ -21,4 +21,12 @@ export function selectAcrossAgents(
       rows.push({ ...row, infoHash })
     }
   return filterAndSortTorrents(rows, selection).map((infoHash) => owned.get(infoHash)!)
+}
+
+/** Returns the `count` torrents that best show what an agent does: the active ones, and then the newest. */
+export function mostActiveOf(rows: Iterable<TorrentRow>, count: number): TorrentRow[] {
+  // An order by speed would change every second.
+  const rankOf = (row: TorrentRow): number =>
+    row.state === 'downloading' ? 2 : Number(row.downBytesPerSecond + row.upBytesPerSecond > 0)
+  return [...rows].sort((a, b) => rankOf(b) - rankOf(a) || b.addedAt - a.addedAt).slice(0, count)
 }

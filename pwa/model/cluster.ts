@@ -4,6 +4,7 @@
 import type {
   MemberJson,
   ShardJson,
+  ShardReplicaJson,
   StatusResponseJson,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type ReplicaState, spareVotersOf } from '@skep/wire/tracker/health.ts'
@@ -36,7 +37,7 @@ export type Instance = {
   readonly role: Role
   readonly isSick: boolean
   /** Its state according to the cluster, on which the health is based. */
-  readonly observed: ReplicaState
+  readonly observed: ShardReplicaJson
   /** Null if the replica did not respond. */
   readonly status: Status | null
   readonly term: number | null
@@ -46,9 +47,23 @@ export type Instance = {
   readonly lag: number | null
   /** Mean time in which the latest changes were committed, or null if none was observed. */
   readonly commitMs: number | null
+  /** The last log entry that it is known to have applied, or null if none is. */
+  readonly appliedIndex: number | null
+  /** The rate at which announces arrive, or null if it is not known. */
+  readonly announcesPerSecond: number | null
+  /** Its latest counts of announces, oldest first. */
+  readonly announceCounts: readonly AnnounceCount[]
   readonly version: string
   readonly diskBytes: number | null
 }
+
+/** The announces since a replica's start. Its own clock keeps the network's delays out of the rate. */
+type AnnounceCount = { readonly uptimeSeconds: number; readonly count: number }
+
+/** The rate of announces is the mean of at least this time, once the counts reach that far back. */
+const RATE_WINDOW_SECONDS = 2.5
+/** Counts that are closer together than this give no useful rate. */
+const MIN_RATE_WINDOW_SECONDS = 0.5
 
 export function shardOf({ shard }: Status): number {
   return shard?.id ?? 0
@@ -112,9 +127,11 @@ export function instancesFromStatuses(
         .flatMap(({ raft }) => raft?.members ?? [])
         .filter((other) => other.name === name && !other.self && other.lastContactMsAgo !== undefined)
         .map(({ lastContactMsAgo }) => Number(lastContactMsAgo) / 1000)
-      const observed: ReplicaState = listed.replicas?.find((replica) => replica.name === name) ?? member
+      const observed: ShardReplicaJson = listed.replicas?.find((replica) => replica.name === name) ?? member
       const role = roleOf(status, observed, status ? status === leader : name === listed.leader)
       const hasProblem = observed.fault || observed.diskFailing || observed.draining || status?.injectedFaults
+      const announceCounts = addAnnounceCount(before?.announceCounts ?? [], status)
+      const appliedIndex = status?.raft?.appliedIndex ?? observed.appliedIndex
       return {
         name,
         id: member.id ?? '',
@@ -130,6 +147,12 @@ export function instancesFromStatuses(
         lag: member.lag === undefined ? null : Number(member.lag),
         commitMs:
           batches > 0 ? (1000 * increaseOf('commitWaitSeconds')) / batches : (before?.commitMs ?? null),
+        appliedIndex: parseOptionalNumber(appliedIndex) ?? before?.appliedIndex ?? null,
+        announceCounts,
+        announcesPerSecond:
+          role === 'lost'
+            ? null
+            : (parseOptionalNumber(observed.requestsPerSecond) ?? rateOf(announceCounts)),
         version: status?.version ?? member.version ?? '',
         diskBytes: parseOptionalNumber(status?.disk?.logBytes ?? member.diskBytes),
       } satisfies Instance
@@ -227,7 +250,23 @@ function leaderOf(views: readonly Status[]): Status | undefined {
     .sort((a, b) => Number(b.raft?.term) - Number(a.raft?.term))[0]
 }
 
-function parseOptionalNumber(text: string | undefined): number | null {
+function addAnnounceCount(counts: readonly AnnounceCount[], status: Status | null): AnnounceCount[] {
+  if (!status?.load) return []
+  const uptimeSeconds = Number(status.uptimeSeconds)
+  const hasRestarted = uptimeSeconds < (counts.at(-1)?.uptimeSeconds ?? 0)
+  const older = hasRestarted ? [] : counts.filter((old) => old.uptimeSeconds < uptimeSeconds)
+  const first = older.findLastIndex((old) => uptimeSeconds - old.uptimeSeconds >= RATE_WINDOW_SECONDS)
+  return [...older.slice(Math.max(0, first)), { uptimeSeconds, count: Number(status.load.announces ?? 0) }]
+}
+
+function rateOf(counts: readonly AnnounceCount[]): number | null {
+  const [first, last] = [counts[0], counts.at(-1)]
+  if (!first || !last) return null
+  const seconds = last.uptimeSeconds - first.uptimeSeconds
+  return seconds < MIN_RATE_WINDOW_SECONDS ? null : (last.count - first.count) / seconds
+}
+
+function parseOptionalNumber(text: string | number | undefined): number | null {
   return text === undefined ? null : Number(text)
 }
 

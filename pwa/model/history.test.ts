@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { HistorySampleJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { mergeHistories } from './history.ts'
+import { defaultPeriodOf, mergeHistories } from './history.ts'
 
 const START = 6000
 const SAMPLE = {
@@ -64,4 +64,8 @@ test('adds up the peers of all shards, and marks them as partial without one', (
   assert.deepEqual(merge(single, { ...single, shard: 1 }).peers, { parts: { ipv4: 20 }, isPartial: false })
   const { peers, announces } = merge(single)
   assert.deepEqual([peers.isPartial, announces.isPartial], [true, true])
+})
+
+test('shows the live period first only if every replica has started recently', () => {
+  assert.deepEqual([defaultPeriodOf([5, 600]), defaultPeriodOf([5, 3600])], ['live', 'hour'])
 })

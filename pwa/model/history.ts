@@ -27,7 +27,14 @@ export type Step = Record<Metric, Point> & { readonly start: number }
 /**
  * A new step appears after this delay, when it has enough requests and every replica's clock has reached it.
  */
-const NEW_STEP_DELAY_SECONDS = 10
+const NEW_STEP_DELAY_SECONDS = { live: 2, hour: 10, day: 10 }
+/** After this time, the last hour has enough columns to show a trend. */
+const YOUNG_CLUSTER_SECONDS = 15 * 60
+
+/** Returns the period to show first. A history is only as old as its replica. */
+export function defaultPeriodOf(uptimesSeconds: readonly number[]): HistoryPeriod {
+  return Math.max(...uptimesSeconds) < YOUNG_CLUSTER_SECONDS ? 'live' : 'hour'
+}
 
 /** Returns all steps of a period, oldest first. `nowSeconds` is used only if there is no history. */
 export function mergeHistories(
@@ -36,7 +43,7 @@ export function mergeHistories(
   nowSeconds: number,
 ): Step[] {
   const { stepSeconds, steps } = HISTORY_PERIODS[period]
-  const last = stepStartOf(period, Number(histories[0]?.time ?? nowSeconds) - NEW_STEP_DELAY_SECONDS)
+  const last = stepStartOf(period, Number(histories[0]?.time ?? nowSeconds) - NEW_STEP_DELAY_SECONDS[period])
   return Array.from({ length: steps }, (_, i) => {
     const start = last - (steps - 1 - i) * stepSeconds
     const found = histories.flatMap(({ shard, samples = [] }) =>

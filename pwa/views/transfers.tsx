@@ -1,6 +1,7 @@
 // The transfers screen without the table. It loads the list only if there are torrents.
 
 import type { ComponentChildren } from 'preact'
+import { DemoHint } from '../components/demo-hint.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import { PendingTorrents } from '../components/torrent-state.tsx'
 import { pendingNames } from '../state/outbox.ts'
@@ -46,6 +47,7 @@ function EmptyListMessage() {
       </svg>
       <h2>{t.emptyTitle}</h2>
       <p>{t.emptyText}</p>
+      <DemoHint />
     </div>
   )
 }

@@ -78,7 +78,10 @@ const SCENARIOS: Record<string, Scenario> = {
     serving: [r1, r2],
     app: WITHOUT_R0,
     agent: WITHOUT_R0,
-    check: () => expect(cardsOf(pages.app).first()).toContainText(/Cut off.*partition.* left/),
+    async check() {
+      await expect(cardsOf(pages.app).first()).toContainText('Cut off')
+      await expect(pages.app.getByText(/^r0: Injected partition.* left/)).toBeVisible()
+    },
   },
   'the leader is partitioned, also from the control APIs': {
     async inject() {

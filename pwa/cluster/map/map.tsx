@@ -1,0 +1,23 @@
+// The live map: each shard with its members and links, and the paired agents.
+
+import { computed } from '@preact/signals'
+import { agent } from '../../state/store.ts'
+import { shownInstances } from '../replica.tsx'
+import { AgentsPanel } from './agents.tsx'
+import { ShardPanel } from './shard.tsx'
+import './map.css'
+
+/** The page of a tracker has no agent, and its stored token is not that of an agent. */
+const hasAgent = computed(() => agent.value !== null)
+
+export function ClusterMap() {
+  const shards = [...Map.groupBy(shownInstances.value, ({ shard }) => shard)]
+  return (
+    <div class="map">
+      {shards.map(([id, members]) => (
+        <ShardPanel key={id} id={id} members={members} isOnlyShard={shards.length === 1} />
+      ))}
+      {hasAgent.value && <AgentsPanel />}
+    </div>
+  )
+}
