@@ -44,6 +44,7 @@ export const clusterEn = {
     goodLinks: (n: number, all: number) => `${n} of ${all} links good`,
     slowestLink: (time: string) => `slowest ${time}`,
     announces: 'Announces',
+    log: 'Log',
     applied: 'Log entry',
     behind: (n: string) => `${n} behind`,
     snapshot: (share: string) => `Snapshot ${share}`,

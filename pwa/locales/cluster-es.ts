@@ -50,6 +50,7 @@ export const clusterEs: ClusterMessages = {
     goodLinks: (n, all) => `${n} de ${all} enlaces buenos`,
     slowestLink: (time) => `el más lento, ${time}`,
     announces: 'Anuncios',
+    log: 'Registro',
     applied: 'Entrada',
     behind: (n) => `${n} de retraso`,
     snapshot: (share) => `Instantánea ${share}`,

@@ -74,10 +74,15 @@ export function mapLinksOf(members: readonly Instance[]): MapLink[] {
   )
 }
 
+/** Returns the last entry that is known to be committed, or 0. A member applies only committed entries. */
+export function commitIndexOf(members: readonly Instance[]): number {
+  return Math.max(...members.map((one) => Number(one.status?.raft?.commitIndex ?? one.appliedIndex ?? 0)))
+}
+
 /** Returns how many entries a member has yet to apply, or 0 if it keeps up or if that is not known. */
 export function entriesBehindOf(member: Instance, members: readonly Instance[]): number {
   if (member.appliedIndex === null) return 0
-  const behind = Math.max(...members.map(({ appliedIndex }) => appliedIndex ?? 0)) - member.appliedIndex
+  const behind = commitIndexOf(members) - member.appliedIndex
   // The indexes are read at different times, so their difference alone does not prove a lag.
   return !member.observed.serving || (member.lag ?? 0) > MAX_ENTRIES_IN_FLIGHT ? behind : 0
 }

@@ -17,6 +17,9 @@ import { Pulse } from './pulse.tsx'
 /** The agents share this many rows, but each has at least one. */
 const MAX_TRANSFERS = 4
 const BYTES_FOR_TWO_DOTS = 64 * 1024
+/** The ends of an agent's branch. */
+const PEERS = { x: 0, y: 0.5 }
+const AGENT = { x: 1, y: 0.5 }
 
 export function AgentsPanel() {
   useEffect(watchAllAgents, [])
@@ -49,20 +52,10 @@ function Agent({ view, maxRows }: { view: AgentView; maxRows: number }) {
     <li class="map-agent" data-agent={name} data-state={isLive ? 'live' : view.linkState}>
       <div class="traffic" aria-hidden="true">
         <span class="downloading">
-          <Pulse
-            count={total('downloadedBytes')}
-            unit={BYTES_FOR_TWO_DOTS}
-            from={['0%', '50%']}
-            to={['100%', '50%']}
-          />
+          <Pulse count={total('downloadedBytes')} unit={BYTES_FOR_TWO_DOTS} from={PEERS} to={AGENT} />
         </span>
         <span class="seeding">
-          <Pulse
-            count={total('uploadedBytes')}
-            unit={BYTES_FOR_TWO_DOTS}
-            from={['100%', '50%']}
-            to={['0%', '50%']}
-          />
+          <Pulse count={total('uploadedBytes')} unit={BYTES_FOR_TWO_DOTS} from={AGENT} to={PEERS} />
         </span>
       </div>
       <h3>

@@ -3,6 +3,7 @@
 import { computed } from '@preact/signals'
 import { agent } from '../../state/store.ts'
 import { shownInstances } from '../replica.tsx'
+import { clusterMessages } from '../state/language.ts'
 import { AgentsPanel } from './agents.tsx'
 import { ShardPanel } from './shard.tsx'
 import './map.css'
@@ -11,11 +12,17 @@ import './map.css'
 const hasAgent = computed(() => agent.value !== null)
 
 export function ClusterMap() {
+  const t = clusterMessages.value
   const shards = [...Map.groupBy(shownInstances.value, ({ shard }) => shard)]
   return (
     <div class="map">
       {shards.map(([id, members]) => (
-        <ShardPanel key={id} id={id} members={members} isOnlyShard={shards.length === 1} />
+        <ShardPanel
+          key={id}
+          id={id}
+          members={members}
+          title={shards.length > 1 ? t.shardTitle(id) : t.map.tracker}
+        />
       ))}
       {hasAgent.value && <AgentsPanel />}
     </div>

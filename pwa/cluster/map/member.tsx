@@ -4,6 +4,7 @@ import { Icon } from '../../components/icon.tsx'
 import type { Instance } from '../../model/cluster.ts'
 import { entriesBehindOf } from '../../model/cluster-map.ts'
 import { formatPercent } from '../../model/format.ts'
+import { sumOf } from '../../model/history.ts'
 import { routeToFragment } from '../../model/route.ts'
 import { language } from '../../state/preferences.ts'
 import { clusterMessages, formatMeasure, formatNumber } from '../state/language.ts'
@@ -11,25 +12,19 @@ import { clusterMessages, formatMeasure, formatNumber } from '../state/language.
 type Props = {
   readonly one: Instance
   readonly members: readonly Instance[]
-  /** Announces per second at all of `members`. */
-  readonly totalRate: number
-  /** The card's center, in CSS lengths. */
-  readonly at: readonly [x: string, y: string]
+  /** The card's center. */
+  readonly at: { readonly left: string; readonly top: string }
 }
 
-export function Member({ one, members, totalRate, at: [left, top] }: Props) {
+export function Member({ one, members, at }: Props) {
   const t = clusterMessages.value
   const { name, role, appliedIndex, announcesPerSecond: rate } = one
   const href = routeToFragment({ screen: 'cluster', part: 'replicas', selected: name })
   const label = <bdi title={name}>{name}</bdi>
+  const totalRate = sumOf(members.map(({ announcesPerSecond }) => announcesPerSecond ?? 0))
   const catchUp = describeCatchUp(one, members)
   return (
-    <li
-      class={`member ${one.isSick ? 'sick' : role}`}
-      data-member={name}
-      data-role={role}
-      style={{ left, top }}
-    >
+    <li class={`member ${one.isSick ? 'sick' : role}`} data-member={name} data-role={role} style={at}>
       <span class="member-badge" aria-hidden="true">
         {one.isSick ? (
           <Icon name={role === 'lost' ? 'close' : 'trouble'} />
@@ -45,7 +40,7 @@ export function Member({ one, members, totalRate, at: [left, top] }: Props) {
           <dd>{rate === null ? '–' : t.perSecond(formatMeasure(Math.round(10 * rate) / 10, {}))}</dd>
         </div>
         <div class="log-position" data-behind={catchUp !== null}>
-          <dt>{t.map.applied}</dt>
+          <dt>{catchUp ? t.map.log : t.map.applied}</dt>
           <dd>{catchUp ?? (appliedIndex === null ? '–' : formatNumber(appliedIndex))}</dd>
         </div>
       </dl>

@@ -1,6 +1,7 @@
 // The map's only animation: dots that travel along a line once for each measured increase of a counter.
 
 import { useRef } from 'preact/hooks'
+import type { Position } from '../../model/cluster-map.ts'
 
 const MAX_DOTS = 3
 
@@ -9,9 +10,9 @@ type Props = {
   readonly count: number | null
   /** The increase for which a second dot appears. Each further dot needs ten times as much. */
   readonly unit: number
-  /** The start and the end, in CSS lengths within the positioned parent. */
-  readonly from: readonly [x: string, y: string]
-  readonly to: readonly [x: string, y: string]
+  /** The start and the end, within the nearest size container. */
+  readonly from: Position
+  readonly to: Position
 }
 
 export function Pulse({ count, unit, from, to }: Props) {
@@ -21,9 +22,13 @@ export function Pulse({ count, unit, from, to }: Props) {
   const { increase } = last.current
   if (increase <= 0) return null
   const dots = Math.max(1, Math.min(MAX_DOTS, 2 + Math.floor(Math.log10(increase / unit))))
-  const path = { '--from-x': from[0], '--from-y': from[1], '--to-x': to[0], '--to-y': to[1] }
+  const path = { '--from': offsetOf(from), '--to': offsetOf(to) }
   // A new key starts the animation again.
   return Array.from({ length: dots }, (_, i) => (
     <i key={`${count} ${i}`} class="pulse" style={{ ...path, '--order': i }} />
   ))
+}
+
+function offsetOf({ x, y }: Position): string {
+  return `${100 * x}cqw ${100 * y}cqh`
 }

@@ -3,8 +3,7 @@
 
 import { Icon } from '../../components/icon.tsx'
 import type { Instance } from '../../model/cluster.ts'
-import { layoutOf, type MapLink, mapLinksOf } from '../../model/cluster-map.ts'
-import { sumOf } from '../../model/history.ts'
+import { commitIndexOf, layoutOf, type MapLink, mapLinksOf, type Position } from '../../model/cluster-map.ts'
 import { problemsOf } from '../replica.tsx'
 import { clusterMessages, formatNumber } from '../state/language.ts'
 import { homeShard, shardList } from '../state/watch.ts'
@@ -17,76 +16,36 @@ const MAX_MEMBERS_WITH_LABELS = 4
 const CARD_WIDTH = 0.38
 const ENTRIES_FOR_TWO_DOTS = 4
 
-type Props = { id: number; members: readonly Instance[]; isOnlyShard: boolean }
+type Shard = {
+  readonly id: number
+  readonly members: readonly Instance[]
+  readonly positions: readonly Position[]
+  readonly links: readonly MapLink[]
+  readonly isDense: boolean
+}
 
-export function ShardPanel({ id, members, isOnlyShard }: Props) {
+export function ShardPanel({ id, members, title }: Pick<Shard, 'id' | 'members'> & { title: string }) {
   const t = clusterMessages.value
-  const isHome = id === homeShard.value
   const { positions, rowCount, maxCardWidth } = layoutOf(members.length)
-  const links = mapLinksOf(members)
-  const totalRate = sumOf(members.map(({ announcesPerSecond }) => announcesPerSecond ?? 0))
-  const pointOf = (i: number) => [`${100 * positions[i]!.x}%`, `${100 * positions[i]!.y}%`] as const
-  const leader = members.findIndex(({ role }) => role === 'leader')
+  const isDense = members.length > MAX_MEMBERS_WITH_LABELS
+  const shard = { id, members, positions, links: mapLinksOf(members), isDense }
   return (
-    <section class="panel shard" data-dense={members.length > MAX_MEMBERS_WITH_LABELS}>
+    <section class={isDense ? 'panel shard dense' : 'panel shard'}>
       <div class="panel-title">
-        <h2>{isOnlyShard ? t.map.tracker : t.shardTitle(id)}</h2>
-        <Summary id={id} leader={members[leader]} links={links} />
+        <h2>{title}</h2>
+        <Summary {...shard} />
       </div>
       <div
         class="ring-area"
         style={{ '--rows': rowCount, '--max-card-width': `${100 * Math.min(CARD_WIDTH, maxCardWidth)}cqw` }}
       >
-        <div class="drawing" aria-hidden="true">
-          <svg aria-hidden="true">
-            {links.map(({ ends, state }) => {
-              const [[x1, y1], [x2, y2]] = [pointOf(ends[0]), pointOf(ends[1])]
-              const line = { x1, y1, x2, y2 }
-              return (
-                <line key={ends.join()} {...line} data-state={state} data-leader={ends.includes(leader)} />
-              )
-            })}
-          </svg>
-          {links.map(({ ends, state }) => {
-            if (!ends.includes(leader) || state === 'silent') return null
-            const follower = ends[0] === leader ? ends[1] : ends[0]
-            return (
-              <Pulse
-                key={ends.join()}
-                count={members[follower]!.appliedIndex}
-                unit={ENTRIES_FOR_TWO_DOTS}
-                from={pointOf(leader)}
-                to={pointOf(follower)}
-              />
-            )
-          })}
-        </div>
-        <ul aria-label={isHome ? t.replicas : t.shardTitle(id)}>
+        <Drawing {...shard} />
+        <ul aria-label={id === homeShard.value ? t.replicas : t.shardTitle(id)}>
           {members.map((one, i) => (
-            <Member key={one.name} one={one} members={members} totalRate={totalRate} at={pointOf(i)} />
+            <Member key={one.name} one={one} members={members} at={styleAt(positions[i]!)} />
           ))}
         </ul>
-        {links.length > 0 && (
-          <ul class="links" aria-label={isHome ? t.map.links : t.map.linksOfShard(id)}>
-            {links.map((link) => {
-              const [one, other] = [positions[link.ends[0]]!, positions[link.ends[1]]!]
-              const middle = { left: `${50 * (one.x + other.x)}%`, top: `${50 * (one.y + other.y)}%` }
-              const names = link.ends.map((i) => members[i]!.name)
-              return (
-                <li
-                  class="link"
-                  key={names.join()}
-                  data-link={names.join(' ')}
-                  data-state={link.state}
-                  style={middle}
-                >
-                  <span class="visually-hidden">{t.map.linkBetween(names[0]!, names[1]!)} </span>
-                  <LinkLabel {...link} />
-                </li>
-              )
-            })}
-          </ul>
-        )}
+        {shard.links.length > 0 && <Links {...shard} />}
       </div>
       {members.flatMap((one) =>
         problemsOf(one).map((text) => (
@@ -100,35 +59,85 @@ export function ShardPanel({ id, members, isOnlyShard }: Props) {
   )
 }
 
-function LinkLabel({ state, roundTripMs }: MapLink) {
-  return (
-    <>
-      {state !== 'good' && state !== 'unknown' && <Icon name={state === 'silent' ? 'close' : 'trouble'} />}
-      <span class={state === 'good' ? 'visually-hidden' : 'link-text'}>
-        {clusterMessages.value.linkStates[state]}
-      </span>{' '}
-      {roundTripMs !== null && <span class="link-text">{formatRoundTrip(roundTripMs)}</span>}
-    </>
-  )
-}
-
 /** The shard's figures. They need a leader, because only its view is current. */
-function Summary({ id, leader, links }: { id: number; leader: Instance | undefined; links: MapLink[] }) {
+function Summary({ id, members, links, isDense }: Shard) {
   const t = clusterMessages.value.map
-  if (!leader) return null
-  const { peers = 0 } = shardList.value?.shards?.find((shard) => (shard.id ?? 0) === id) ?? {}
-  const commitIndex = leader.status?.raft?.commitIndex ?? leader.appliedIndex
+  const leader = members.find(({ role }) => role === 'leader')
+  const listed = shardList.value?.shards?.find((shard) => (shard.id ?? 0) === id)
+  if (!leader) return <p />
+  const commitIndex = commitIndexOf(members)
   const good = links.filter(({ state }) => state === 'good')
   const slowestMs = Math.max(...good.map(({ roundTripMs }) => roundTripMs!))
-  const isDense = links.some(({ ends }) => ends[1] >= MAX_MEMBERS_WITH_LABELS)
   const facts = [
-    t.peers(formatNumber(Number(peers))),
+    listed?.leader && t.peers(formatNumber(Number(listed.peers ?? 0))),
     leader.term !== null && t.term(leader.term),
-    commitIndex !== null && t.commitIndex(formatNumber(Number(commitIndex))),
+    commitIndex > 0 && t.commitIndex(formatNumber(commitIndex)),
     isDense && t.goodLinks(good.length, links.length),
     isDense && good.length > 0 && t.slowestLink(formatRoundTrip(slowestMs)),
   ]
   return <p>{facts.filter(Boolean).join(' · ')}</p>
+}
+
+/** The lines of the links, with dots for the entries that the leader's followers have applied. */
+function Drawing({ members, positions, links }: Shard) {
+  const leader = members.findIndex(({ role }) => role === 'leader')
+  const followers = links
+    .filter(({ ends, state }) => ends.includes(leader) && state !== 'silent')
+    .map(({ ends }) => ends.find((end) => end !== leader)!)
+  return (
+    <div class="drawing">
+      <svg aria-hidden="true">
+        {links.map(({ ends, state }) => {
+          const [from, to] = [styleAt(positions[ends[0]]!), styleAt(positions[ends[1]]!)]
+          const line = { x1: from.left, y1: from.top, x2: to.left, y2: to.top }
+          return <line key={ends.join()} {...line} data-state={state} data-leader={ends.includes(leader)} />
+        })}
+      </svg>
+      {followers.map((i) => (
+        <Pulse
+          key={`${leader} ${i}`}
+          count={members[i]!.appliedIndex}
+          unit={ENTRIES_FOR_TWO_DOTS}
+          from={positions[leader]!}
+          to={positions[i]!}
+        />
+      ))}
+    </div>
+  )
+}
+
+/** The label in the middle of each link. */
+function Links({ id, members, positions, links, isDense }: Shard) {
+  const t = clusterMessages.value
+  return (
+    <ul class="links" aria-label={id === homeShard.value ? t.map.links : t.map.linksOfShard(id)}>
+      {links.map(({ ends: [i, k], state, roundTripMs }) => {
+        const [one, other] = [members[i]!, members[k]!]
+        const [from, to] = [positions[i]!, positions[k]!]
+        const isFaulty = state !== 'good' && state !== 'unknown'
+        // Among many links, those of an unreachable member would hide a fault of the network.
+        const isDrawn = !isDense || (isFaulty && one.role !== 'lost' && other.role !== 'lost')
+        return (
+          <li
+            key={`${i} ${k}`}
+            class={isDrawn ? 'link' : 'visually-hidden'}
+            data-link={`${one.name} ${other.name}`}
+            data-state={state}
+            style={styleAt({ x: (from.x + to.x) / 2, y: (from.y + to.y) / 2 })}
+          >
+            <span class="visually-hidden">{t.map.linkBetween(one.name, other.name)} </span>
+            {isFaulty && <Icon name={state === 'silent' ? 'close' : 'trouble'} />}
+            <span class={state === 'good' ? 'visually-hidden' : 'link-text'}>{t.linkStates[state]}</span>{' '}
+            {roundTripMs !== null && <span class="link-text">{formatRoundTrip(roundTripMs)}</span>}
+          </li>
+        )
+      })}
+    </ul>
+  )
+}
+
+function styleAt({ x, y }: Position) {
+  return { left: `${100 * x}%`, top: `${100 * y}%` }
 }
 
 function formatRoundTrip(ms: number): string {
