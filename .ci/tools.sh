@@ -28,7 +28,14 @@ install_rust() {
   fi
 }
 
+install_firefox() {
+  if ! command -v firefox-esr >/dev/null; then
+    apt-get update -qq
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends firefox-esr
+  fi
+}
+
 install_pwa() {
   [[ pwa/node_modules/.package-lock.json -nt pwa/package-lock.json ]] || npm --prefix pwa ci --no-fund --no-audit
 }
-export -f install_test_tools install_rust install_pwa
+export -f install_test_tools install_rust install_firefox install_pwa

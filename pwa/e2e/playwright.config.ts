@@ -1,7 +1,7 @@
-// Playwright Test configuration. The tests run in the system's Chromium against real agents and trackers.
+// Playwright Test configuration. The tests run in the system's browser against real agents and trackers.
 
 import { defineConfig } from '@playwright/test'
-import { launchOptions } from '@skep/testing/harness/chromium.ts'
+import { BROWSER_NAME, browserLaunchOptions } from './support/browser.ts'
 
 export default defineConfig({
   testMatch: '*.spec.ts',
@@ -12,5 +12,5 @@ export default defineConfig({
   expect: { timeout: 30_000 },
   forbidOnly: process.env.CI === 'true',
   reporter: 'list',
-  use: { launchOptions: launchOptions(), screenshot: 'only-on-failure' },
+  use: { browserName: BROWSER_NAME, launchOptions: browserLaunchOptions(), screenshot: 'only-on-failure' },
 })

@@ -1,4 +1,4 @@
-// Entry point of `npm run e2e -- pwa-faults`. It runs the web UI in Chromium against a real agent, injects
+// Entry point of `npm run e2e -- pwa-faults`. It runs the web UI in a browser against a real agent, injects
 // faults, and compares what the web UI says with what a new client of the agent gets.
 
 import assert from 'node:assert/strict'
@@ -6,14 +6,14 @@ import { randomBytes } from 'node:crypto'
 import { globSync, readFileSync } from 'node:fs'
 import { after, describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { chromium, type Page } from '@playwright/test'
+import type { Page } from '@playwright/test'
 import { AgentClient } from '@skep/testing/harness/agent-client.ts'
-import { findChromium, launchOptions } from '@skep/testing/harness/chromium.ts'
 import { runIpCommand } from '@skep/testing/harness/network.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { enterSuite, numberRangeParser, print, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { until, withTimeout } from '@skep/testing/harness/wait.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
+import { browserLaunchOptions, launchBrowser } from '../support/browser.ts'
 import { connectTo } from '../support/library.ts'
 import { dropPackets, limitRate } from '../support/link-faults.ts'
 import { PHONE, Testbed } from '../support/testbed.ts'
@@ -33,13 +33,13 @@ const { options } = await enterSuite<{ seconds: number }>(
   {
     namespaces: 'required',
     async prepare() {
-      findChromium()
+      browserLaunchOptions()
       if (!hasProgram('nft')) installPackages(['nftables'], print)
     },
   },
 )
 runIpCommand('link', 'set', 'lo', 'up', 'mtu', '1500')
-const browser = await chromium.launch(launchOptions())
+const browser = await launchBrowser()
 after(() => browser.close())
 
 type Scene = Awaited<ReturnType<typeof openScene>>
