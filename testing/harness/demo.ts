@@ -45,11 +45,11 @@ export async function startDemo({ flags = [], env, ...options }: DemoOptions = {
     /** The demo's working directory, temporary directory and registry. */
     home,
     dataDir,
-    /** Returns the flags with which `skep ctl` reaches replica `number`. */
-    ctlFlags: (number: number) => [
-      `--control-port=${firstControlPort + 10 * number}`,
-      `--data-dir=${dataDir}`,
-    ],
+    /** Returns the ports of replica `number` (cli/demo/ports.ts). */
+    portsOf: (number: number) => ({
+      controlPort: firstControlPort + 10 * number,
+      httpPort: firstControlPort + 10 * number - 1,
+    }),
     /** Returns the running processes that the demo has started, and the demo itself while it runs. */
     processes: () => processesIn(home),
     [Symbol.asyncDispose]: stop,
