@@ -116,7 +116,7 @@ export class Replica {
 
   /** Resolves once the fault is in effect. Rejects if the replica or the platform refuses it. */
   async fail(fault: DemoFault): Promise<void> {
-    if (fault === 'partition') await this.cutLinks(2 * MAX_FAULT_MS)
+    if (fault === 'partition') await this.cutLinks(MAX_FAULT_MS)
     else this.child.process.kill(fault === 'kill' ? 'SIGKILL' : 'SIGSTOP')
     this.fault = fault
     if (fault !== 'kill') this.expiryTimer = setTimeout(() => this.onFaultExpired(), MAX_FAULT_MS)

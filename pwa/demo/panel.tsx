@@ -2,7 +2,7 @@
 
 import { DEMO_FAULTS, type DemoState, type Incident } from '@skep/wire/demo.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { formatMeasure, formatNumber } from '../cluster/state/language.ts'
+import { formatNumber } from '../cluster/state/language.ts'
 import { pollWhileVisible } from '../cluster/state/poll.ts'
 import { demoEn } from '../locales/demo-en.ts'
 import { demoEs } from '../locales/demo-es.ts'
@@ -17,9 +17,10 @@ function demoMessages() {
   return language.value === 'es' ? demoEs : demoEn
 }
 
-function formatSeconds(milliseconds: number): string {
-  const [value, unit] = milliseconds < 1000 ? [milliseconds, 'millisecond'] : [milliseconds / 1000, 'second']
-  return formatMeasure(value, { style: 'unit', unit, minimumSignificantDigits: unit === 'second' ? 2 : 1 })
+function formatTime(milliseconds: number): string {
+  return milliseconds < 1000
+    ? `${formatNumber(milliseconds)} ms`
+    : `${formatNumber(milliseconds / 1000, 1)} s`
 }
 
 export function DemoPanel() {
@@ -40,7 +41,7 @@ export function DemoPanel() {
           <Controls {...state} />
           {/* The counter of the pause is outside the live region, which would otherwise never stop talking. */}
           <p role="status">{describe(state).join(' ')}</p>
-          {state.incident && <Measurements {...state.incident} />}
+          <Measurements incident={state.incident} />
           <p class="demo-facts">
             {[
               t.generated(formatNumber(state.generatedPeers)),
@@ -70,11 +71,12 @@ function Controls({ replicas }: DemoState) {
           class={fault === 'kill' ? 'primary' : undefined}
           onClick={() => send(fault, target)}
         >
-          {t.cause[fault](target)}
+          {t.cause[fault]}
+          <span class={fault === 'kill' ? undefined : 'demo-target'}> {target || t.theLeader}</span>
         </button>
       ))}
       <select aria-label={t.target} value={target} onChange={(event) => setTarget(event.currentTarget.value)}>
-        <option value="">{t.theLeader}</option>
+        <option value="">{t.leader}</option>
         {replicas.map(({ name }) => (
           <option key={name}>{name}</option>
         ))}
@@ -104,24 +106,25 @@ function describe({ replicas, incident, catchUp }: DemoState): string[] {
   else sentences.push(t.peersLost(formatNumber(peersBefore - outcome.peersAfter)))
   for (const { name, isCatchingUp } of replicas) if (isCatchingUp) sentences.push(t.catchingUp(name))
   if (catchUp !== null)
-    sentences.push(t.caughtUp(catchUp.replica, formatSeconds(catchUp.durationMs), catchUp.entries))
+    sentences.push(t.caughtUp(catchUp.replica, formatTime(catchUp.durationMs), catchUp.entries))
   return sentences
 }
 
-function Measurements({ pauseMs, peersBefore, outcome }: Incident) {
+function Measurements({ incident }: { incident: Incident | null }) {
   const t = demoMessages()
+  const outcome = incident?.outcome
   const rows = [
-    [t.pause, formatSeconds(pauseMs)],
-    [t.leaderAfter, outcome?.leader ?? '…'],
-    [t.peersBefore, formatNumber(peersBefore)],
-    [t.peersAfter, outcome ? formatNumber(outcome.peersAfter) : '…'],
+    [t.pause, incident && formatTime(incident.pauseMs)],
+    [t.leaderAfter, outcome?.leader],
+    [t.peersBefore, incident && formatNumber(incident.peersBefore)],
+    [t.peersAfter, outcome && formatNumber(outcome.peersAfter)],
   ]
   return (
-    <dl>
+    <dl data-empty={incident === null}>
       {rows.map(([label, value]) => (
         <div key={label}>
           <dt>{label}</dt>
-          <dd>{value}</dd>
+          <dd>{value ?? '–'}</dd>
         </div>
       ))}
     </dl>

@@ -47,9 +47,9 @@ function member(page: Page, name: string) {
   return page.locator(`[data-member=${name}]`)
 }
 
-/** Parses a figure such as "3,012", "45 ms" or "2.1 sec". A time is returned in milliseconds. */
+/** Parses a figure such as "3,012", "45 ms" or "2.1 s". A time is returned in milliseconds. */
 function numberIn(text: string): number {
-  return Number.parseFloat(text.replace(',', '')) * (text.includes('sec') ? 1000 : 1)
+  return Number.parseFloat(text.replace(',', '')) * (text.endsWith(' s') ? 1000 : 1)
 }
 
 test('the demo kills each replica in turn, and its page tells the truth', async ({ testbed }) => {
@@ -76,10 +76,10 @@ test('the demo kills each replica in turn, and its page tells the truth', async 
     expect(peers).toBe(numberIn(await figure('Acknowledged peers before')))
     expect(stats.peers - peers).toBeGreaterThanOrEqual(0)
     expect(stats.peers - peers).toBeLessThan(MAX_OTHER_PEERS + (Date.now() - pressedAtMs) / 250)
-    // The figure is rounded to two digits. No election can begin within a keepalive interval of the kill.
+    // The figure is rounded to 0.1 s. No election can begin within a keepalive interval of the kill.
     const pauseMs = numberIn(await figure('Pause of joins'))
     expect(pauseMs).toBeGreaterThan(1000)
-    expect(pauseMs).toBeLessThan(1.05 * shownAfterMs)
+    expect(pauseMs).toBeLessThan(shownAfterMs + 50)
     await expect(member(page, victim)).toHaveAttribute('data-role', 'lost')
     await expect(member(page, victim)).toContainText(/\d behind/)
 

@@ -1,4 +1,4 @@
-// English messages of the demo's controls. An empty replica name stands for the leader.
+// English messages of the demo's controls.
 
 function subject(name: string, wasLeader: boolean): string {
   return wasLeader ? `The leader, ${name},` : `Replica ${name}`
@@ -8,12 +8,9 @@ export const demoEn = {
   title: 'Demo',
   lost: 'There is no connection to the demo. If you have stopped it, run it again and open its new link.',
   target: 'Replica for the fault',
-  theLeader: 'Leader',
-  cause: {
-    kill: (name: string) => `Kill ${name || 'the leader'}`,
-    partition: (name: string) => `Partition ${name || 'the leader'}`,
-    freeze: (name: string) => `Freeze ${name || 'the leader'}`,
-  },
+  leader: 'Leader',
+  theLeader: 'the leader',
+  cause: { kill: 'Kill', partition: 'Partition', freeze: 'Freeze' },
   recover: {
     kill: (name: string) => `Start ${name}`,
     partition: (name: string) => `Reconnect ${name}`,

@@ -10,12 +10,9 @@ export const demoEs: typeof demoEn = {
   title: 'Demostración',
   lost: 'No hay conexión con la demostración. Si la has detenido, ejecútala de nuevo y abre su nuevo enlace.',
   target: 'Réplica para el fallo',
-  theLeader: 'Líder',
-  cause: {
-    kill: (name) => `Matar ${name || 'al líder'}`,
-    partition: (name) => `Aislar ${name || 'al líder'}`,
-    freeze: (name) => `Congelar ${name || 'al líder'}`,
-  },
+  leader: 'Líder',
+  theLeader: 'al líder',
+  cause: { kill: 'Matar', partition: 'Aislar', freeze: 'Congelar' },
   recover: {
     kill: (name) => `Iniciar ${name}`,
     partition: (name) => `Reconectar ${name}`,
