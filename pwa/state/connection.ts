@@ -16,7 +16,7 @@ const TICK_MS = 1000
 const MAX_SILENCE_MS = 6500
 const PING_INTERVAL_TICKS = 4
 /** Not counted in ticks, because a hidden tab may get only one tick per minute. */
-const HIDDEN_DIAL_INTERVAL_MS = 15_000
+const HIDDEN_RETRY_INTERVAL_MS = 15_000
 /** Attempts overlap, because after many failures Chromium delays each one by up to five seconds. */
 const MAX_ATTEMPTS = 3
 /**
@@ -28,6 +28,11 @@ const HANDSHAKE_TIMEOUT_TICKS = 6
 const SLOW_HANDSHAKE_TIMEOUT_TICKS = 30
 /** Long, because an aborted request can hold one of the browser's six connections for two minutes. */
 const PROBE_TIMEOUT_MS = 60_000
+/**
+ * A proxy may block the probe. So a socket is still tried whenever the outage has become this many times as
+ * long, which is too rare for Firefox's delay to grow.
+ */
+const TRIAL_BACKOFF_FACTOR = 4
 /** Command ID for pings, outside the range of real commands. */
 const PING_ID = Number.MAX_SAFE_INTEGER
 
@@ -46,7 +51,10 @@ export class AgentLink {
   private ticks = 0
   private handshakeTicksLeft = HANDSHAKE_TIMEOUT_TICKS
   private lastDialAtMs = 0
+  private lastProbeAtMs = 0
   private isProbing = false
+  /** Unix time at which a socket has failed, or null if the agent has responded since. */
+  private failedAtMs: number | null = null
 
   constructor(url: string, token: string, handlers: LinkHandlers) {
     this.url = url
@@ -77,10 +85,24 @@ export class AgentLink {
     }
     if (this.attempts.length > 0 && --this.handshakeTicksLeft === 0) {
       this.abandon(this.attempts[0]!)
-      if (!this.isProbing) void this.probe()
+      void this.probe()
     }
-    const isDue = !document.hidden || Date.now() - this.lastDialAtMs >= HIDDEN_DIAL_INTERVAL_MS
-    if (isDue && this.attempts.length < MAX_ATTEMPTS) this.dial()
+    const isDue = (lastAtMs: number) => !document.hidden || Date.now() - lastAtMs >= HIDDEN_RETRY_INTERVAL_MS
+    if (this.waitsForHttp()) {
+      if (isDue(this.lastProbeAtMs)) void this.probe()
+    } else if (isDue(this.lastDialAtMs) && this.attempts.length < MAX_ATTEMPTS) this.dial()
+  }
+
+  /**
+   * True if the next socket must wait until the agent responds over HTTP. Firefox delays a socket after each
+   * one that has failed, by up to a minute. Sockets that are abandoned in a silent network do not count.
+   */
+  private waitsForHttp(): boolean {
+    const { failedAtMs, lastMessageAtMs, lastDialAtMs, lastProbeAtMs } = this
+    if (failedAtMs === null) return false
+    const nowMs = Date.now()
+    const isSilent = this.isProbing && nowMs - Math.max(lastProbeAtMs, failedAtMs) > MAX_SILENCE_MS
+    return !isSilent && nowMs - lastMessageAtMs < TRIAL_BACKOFF_FACTOR * (lastDialAtMs - lastMessageAtMs)
   }
 
   private dial(): void {
@@ -93,6 +115,7 @@ export class AgentLink {
     socket.onmessage = ({ data }) => {
       this.lastMessageAtMs = Date.now()
       if (this.state !== 'open') {
+        this.failedAtMs = null
         this.keepOnly(socket)
         this.ping()
         this.setState('open')
@@ -109,23 +132,28 @@ export class AgentLink {
       )
     }
     socket.onclose = ({ code }) => {
+      this.failedAtMs = Date.now()
       this.abandon(socket)
       if (code === CLOSE.unauthorized) this.end()
       this.setState(code === CLOSE.unauthorized ? 'refused' : 'closed')
     }
   }
 
-  /** Tells a slow network from one that drops packets, where a longer timeout would delay the recovery. */
+  /**
+   * Finds out over HTTP whether the agent is up. That also tells a slow network from one that drops packets,
+   * where a longer handshake timeout would delay the recovery.
+   */
   private async probe(): Promise<void> {
+    if (this.isProbing) return
     this.isProbing = true
+    this.lastProbeAtMs = Date.now()
     const signal = AbortSignal.timeout(PROBE_TIMEOUT_MS)
-    const response = await fetch(`${this.url}/readyz`, { mode: 'no-cors', cache: 'no-store', signal }).catch(
-      () => null,
-    )
+    const response = await fetch(`${this.url}/readyz`, { cache: 'no-store', signal }).catch(() => null)
     this.isProbing = false
-    // A reverse proxy responds with 502 or 504 if it cannot reach the agent.
-    if (response && response.status !== 502 && response.status !== 504 && this.state !== 'open')
-      this.handshakeTicksLeft = SLOW_HANDSHAKE_TIMEOUT_TICKS
+    // A reverse proxy responds with a server error if it cannot reach the agent.
+    if (!response || response.status >= 500) return
+    this.failedAtMs = null
+    if (this.attempts.length > 0) this.handshakeTicksLeft = SLOW_HANDSHAKE_TIMEOUT_TICKS
   }
 
   private ping(): void {
