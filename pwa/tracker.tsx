@@ -12,7 +12,7 @@ import './styles/screens.css'
 
 // A static import would put the modules of the cluster screens into the agent's first load (build.ts).
 const [{ ClusterSignIn }] = await Promise.all([import('./cluster/sign-in.tsx'), openPreferences()])
-await openCluster()
+const isCodeRejected = await openCluster()
 render(
   <>
     <header>
@@ -21,7 +21,7 @@ render(
       </a>
     </header>
     <main class="scroll-area">
-      <ClusterSignIn onToken={signInToCluster} />
+      <ClusterSignIn isCodeRejected={isCodeRejected} onToken={signInToCluster} />
     </main>
     <ToastBar />
   </>,

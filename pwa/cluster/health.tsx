@@ -4,15 +4,14 @@ import { describeHealth, healthOf, isOutOfService, spareVotersOf } from '@skep/w
 import type { ComponentChildren } from 'preact'
 import { Icon } from '../components/icon.tsx'
 import { type Instance, visibleMinorityOf, webUiLinksOf } from '../model/cluster.ts'
-import { currentPairedAgent } from '../state/paired-agent.ts'
 import { language, messages } from '../state/preferences.ts'
 import { agent, linkState } from '../state/store.ts'
 import { Warning } from './controls.tsx'
 import { NO_RESPONSE } from './state/api.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
+import { membersWithWebUi, signInCodes, webUiUrls } from './state/other-consoles.ts'
 import { isSilent } from './state/silence.ts'
 import {
-  clusterStatus,
   connection,
   gatewayError,
   gatewayName,
@@ -101,17 +100,13 @@ function Headline({ state, title, lines, children }: HeadlineProps) {
 function OtherConsoles() {
   if (agent.value) return null
   const t = clusterMessages.value
-  const statuses = [...instances.value.map(({ status }) => status), clusterStatus.value]
-  const webUiUrls = new Map(statuses.flatMap((status) => Object.entries(status?.webUiUrls ?? {})))
-  const { links, isDirect } = webUiLinksOf(webUiUrls, gatewayName.value, new URL(location.href))
-  const members = [...webUiUrls.keys()].filter(
-    (name) => name !== gatewayName.value && instances.value.some((one) => one.name === name),
-  )
-  // Each origin has its own storage. Only a member gets the token.
+  const { links, isDirect } = webUiLinksOf(webUiUrls.value, gatewayName.value, new URL(location.href))
+  const members = membersWithWebUi.value.filter((name) => name !== gatewayName.value)
+  // Each origin has its own storage. The code is not in the link, which the user may copy.
   const signInAt = (name: string, href: string, event: Event): void => {
-    if (!members.includes(name)) return
+    if (!signInCodes.has(name)) return
     event.preventDefault()
-    location.assign(`${href}#token=${currentPairedAgent.value!.token}`)
+    location.assign(`${href}#code=${signInCodes.get(name)}`)
   }
   return (
     <>

@@ -1,16 +1,30 @@
-// Shows the cluster screen, or a sign-in form if there is no valid cluster token.
+// Shows the cluster screen, or a sign-in form if there is no valid cluster token. Over plain HTTP from
+// another machine, it asks for no token.
 
-import { useState } from 'preact/hooks'
+import { useEffect, useState } from 'preact/hooks'
 import { TextInput } from '../components/forms/text-input.tsx'
 import { currentPairedAgent } from '../state/paired-agent.ts'
 import { messages } from '../state/preferences.ts'
 import { Cluster } from './screen.tsx'
 import { clusterMessages } from './state/language.ts'
+import { startRenewingSignInCodes } from './state/other-consoles.ts'
 import { gatewayError } from './state/watch.ts'
 
-export function ClusterSignIn({ onToken }: { onToken: (token: string) => unknown }) {
+type Props = { readonly isCodeRejected: boolean; readonly onToken: (token: string) => unknown }
+
+export function ClusterSignIn({ isCodeRejected, onToken }: Props) {
   const [token, setToken] = useState('')
+  useEffect(startRenewingSignInCodes, [currentPairedAgent.value])
   const t = clusterMessages.value
+  if (!isSecureContext)
+    return (
+      <div class="add">
+        <h1>{messages.value.cluster}</h1>
+        <p class="note problem" role="alert">
+          {t.needsHttps}
+        </p>
+      </div>
+    )
   const { code, message } = gatewayError.value ?? {}
   const rejection = code === 'unauthenticated' ? t.invalidToken : code === 'permission_denied' && message
   if (currentPairedAgent.value !== null && !rejection) return <Cluster />
@@ -29,7 +43,7 @@ export function ClusterSignIn({ onToken }: { onToken: (token: string) => unknown
         <TextInput value={token} required aria-describedby="problem" onText={setToken} />
       </label>
       <p id="problem" class="problem" role="alert">
-        {rejection}
+        {rejection || (isCodeRejected && t.codeRejected)}
       </p>
       <button type="submit" class="primary">
         {messages.value.connect}

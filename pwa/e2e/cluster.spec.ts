@@ -10,7 +10,7 @@ import { runSkep } from '@skep/testing/harness/skep.ts'
 import { callControl, startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { assertNoCoveredControls, checkAccessibility, checkCurrentScreen } from './support/accessibility.ts'
-import { type Agent, startCluster } from './support/agent.ts'
+import { type Agent, type ClusterReplica, startCluster } from './support/agent.ts'
 import { addSeries, connectTo } from './support/library.ts'
 import { openSettings } from './support/settings.ts'
 import { test } from './support/test.ts'
@@ -234,6 +234,7 @@ test('stops, reconfigures, restarts and freezes a replica, and shows its swarms 
   await announce(port, 7002)
   await expect(page.getByText('127.0.0.1:7002')).toBeVisible()
   await expect(page.getByText('4.8 MiB left').first()).toBeVisible()
+  await expect(page.getByText(/Announced (< )?\d min ago/).first()).toBeVisible()
   await page.getByRole('link', { name: 'Back' }).click()
 
   await page.getByRole('link', { name: 'Replicas' }).click()
@@ -364,4 +365,40 @@ test('leaves a stuck connection, and returns to it if a proxy needs cookies', as
   isStuck = false
   await expect.poll(() => served.withCookies).toBeGreaterThan(10)
   await expect(page.locator('.health')).toHaveAttribute('data-state', 'healthy')
+})
+
+test('a link signs in at another replica without the token, after the quorum is lost', async ({
+  testbed,
+}) => {
+  const { replicas, addToken } = await startCluster(testbed)
+  const [r0, r1, r2] = replicas as [ClusterReplica, ClusterReplica, ClusterReplica]
+  const token = await addToken('reader')
+  const page = await (await testbed.newBrowserContext(PHONE)).newPage()
+  await page.context().addInitScript('window.firstFragment = location.hash')
+  await page.goto(`http://127.0.0.1:${r0.httpPort}/app#token=${token}`)
+  await expect(page.locator('.health')).toHaveAttribute('data-state', 'healthy')
+  for (const { pid } of [r0, r2]) process.kill(pid, 'SIGKILL')
+  await page.getByRole('link', { name: 'Open r1' }).click()
+  await expect(page.getByText('No quorum at r1')).toBeVisible()
+  const fragment = await page.evaluate<string>('firstFragment')
+  expect(fragment).not.toContain(token)
+  const second = await testbed.openPage(`http://127.0.0.1:${r1.httpPort}/app${fragment}`, PHONE)
+  await expect(second.getByRole('alert')).toHaveText(/link no longer signs you in/)
+})
+
+test('over plain HTTP from another machine, /app asks for HTTPS and sends no token', async ({ testbed }) => {
+  const { replicas } = await startCluster(testbed)
+  const page = await (await testbed.newBrowserContext(PHONE)).newPage()
+  const calls: string[] = []
+  await page.route('http://tracker.test/**', async (route) => {
+    const { pathname } = new URL(route.request().url())
+    if (route.request().method() === 'POST') calls.push(pathname)
+    const response = await route.fetch({ url: `http://127.0.0.1:${replicas[0]!.httpPort}${pathname}` })
+    await route.fulfill({ response })
+  })
+  await page.goto('http://tracker.test/app#token=secret')
+  await expect(page.getByRole('alert')).toHaveText(/requires HTTPS/)
+  await expect(page.getByLabel('Token')).toBeHidden()
+  expect([calls, page.url()]).toEqual([[], 'http://tracker.test/app#/cluster'])
+  await page.unrouteAll({ behavior: 'wait' })
 })

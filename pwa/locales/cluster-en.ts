@@ -58,6 +58,9 @@ export const clusterEn = {
   token: 'Token',
   tokenText: 'Enter an API token. An administrator can create one with:',
   invalidToken: 'Invalid token.',
+  codeRejected: 'This link no longer signs you in. Enter your token.',
+  needsHttps:
+    'Signing in from another machine requires HTTPS, which protects your token. Open this page with https://, or forward its port to localhost.',
   swarms: 'Swarms',
   configuration: 'Configuration',
   id: 'Replica ID',
@@ -176,7 +179,10 @@ export const clusterEn = {
     left: 'Left',
     peerId: 'Peer ID',
     user: 'User',
+    announced: 'Announced',
   },
+  amountsAreFromEvents:
+    'For a peer without a passkey, the amounts are those at its start. Later announces do not update them.',
   tooManyMatches: (n: number) =>
     `Only ${n} of the agent's matching torrents were looked up. Enter more of the name.`,
   noResponse: 'No response from the server of this page.',

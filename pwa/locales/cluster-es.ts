@@ -64,6 +64,9 @@ export const clusterEs: ClusterMessages = {
   token: 'Token',
   tokenText: 'Escribe un token de API. Un administrador puede crearlo con:',
   invalidToken: 'Token no válido.',
+  codeRejected: 'Este enlace ya no inicia la sesión. Escribe tu token.',
+  needsHttps:
+    'Para iniciar sesión desde otro equipo hace falta HTTPS, que protege tu token. Abre esta página con https:// o reenvía su puerto a localhost.',
   swarms: 'Enjambres',
   configuration: 'Configuración',
   id: 'ID de réplica',
@@ -222,7 +225,10 @@ export const clusterEs: ClusterMessages = {
     left: 'Restante',
     peerId: 'ID del par',
     user: 'Usuario',
+    announced: 'Anunciado',
   },
+  amountsAreFromEvents:
+    'Si un par no tiene passkey, las cantidades son las de su inicio. Los anuncios posteriores no las actualizan.',
   tooManyMatches: (n: number) =>
     `Solo se han buscado ${n} de los torrents coincidentes del agente. Escribe más del nombre.`,
   noResponse: 'El servidor de esta página no responde.',

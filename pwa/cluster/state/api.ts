@@ -92,17 +92,24 @@ async function postRequest(
  * Calls a method of the Cluster service. `member` names the target replica, and empty means any. Rejects with
  * `CallError`, or with the error from reading the response.
  */
-export async function callClusterApi<M extends Method>(
+export function callClusterApi<M extends Method>(
   method: M,
   request: object = {},
   member = defaultMember.peek(),
   timeoutMs = CALL_TIMEOUT_MS,
 ): Promise<MessageJsonType<Methods[Uncapitalize<M> & keyof Methods]['output']>> {
-  const body = JSON.stringify(request)
+  return postJson(CLUSTER_SERVICE_PATH + method, request, member, timeoutMs)
+}
+
+/** Makes a unary call to any path. Rejects like `callClusterApi`. */
+export async function postJson<T>(
+  path: string,
+  request: object,
+  member = '',
+  timeoutMs = CALL_TIMEOUT_MS,
+): Promise<T> {
   const signal = AbortSignal.timeout(timeoutMs)
-  return await (
-    await postRequest(CLUSTER_SERVICE_PATH + method, 'application/json', body, member, signal)
-  ).json()
+  return await (await postRequest(path, 'application/json', JSON.stringify(request), member, signal)).json()
 }
 
 /** Like `callClusterApi`, for a call that changes something. It then refreshes what the web UI shows. */
@@ -128,16 +135,8 @@ export function reportOutcome(action: Promise<unknown>, text: string, undo?: () 
 
 export type ListedSwarms = WithZeroValues<ListSwarmsResponseJson>
 
-export async function listSwarms(request: object): Promise<ListedSwarms> {
-  return await (
-    await postRequest(
-      LIST_SWARMS_PATH,
-      'application/json',
-      JSON.stringify(request),
-      '',
-      AbortSignal.timeout(LIST_TIMEOUT_MS),
-    )
-  ).json()
+export function listSwarms(request: object): Promise<ListedSwarms> {
+  return postJson(LIST_SWARMS_PATH, request, '', LIST_TIMEOUT_MS)
 }
 
 /** Returns a member's events after sequence number `since`, oldest first. */

@@ -16,6 +16,8 @@ test('two tokens never share a connection, because revoking one of them closes i
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const relay = new ControlRelay({
+    networkKeys: { keys: ['key'] },
+    getReplicaName: async () => 'r0',
     tokens: { authenticate: (name: string) => ({ caller: { name, role: 'admin' } }) },
     localControlEndpoint: `127.0.0.1:${(server.address() as AddressInfo).port}`,
     pinnedCertificate: null,

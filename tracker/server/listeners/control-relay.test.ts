@@ -29,6 +29,8 @@ async function setUpRelay(t: TestContext) {
   ] as const)
     tokens.set(name, (await r0.root.addToken({ name, role })).text)
   const relay = new ControlRelay({
+    networkKeys: { keys: ['key'] },
+    getReplicaName: async () => 'r0',
     tokens: r0.tokens,
     permissionOf: () => 'invalid',
     localControlEndpoint: `127.0.0.1:${r0.port}`,

@@ -8,8 +8,10 @@ import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
 import type { WatchedCertificate } from '@skep/runtime/tls/certificates.ts'
 import { PinnedAgent } from '@skep/runtime/tls/pinned-agent.ts'
 import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
+import { ISSUE_SIGN_IN_CODES_PATH, REDEEM_SIGN_IN_CODE_PATH } from '@skep/wire/tracker/sign-in.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { type Caller, slotOwnerOf } from '../../admin/auth/roles.ts'
+import { SignInCodes } from '../../admin/auth/sign-in-codes.ts'
 import { ROOT_TOKEN_NAME, type TokenAuthenticator } from '../../admin/auth/tokens.ts'
 import { CONFIG_METHODS } from '../../admin/control/leader-forwarding.ts'
 import { addressText } from '../../frontend/http/request/address.ts'
@@ -20,6 +22,7 @@ import {
   type RpcRequest,
 } from '../../frontend/http/request/messages.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
+import { issueSignInCodes, redeemSignInCode } from './sign-in.ts'
 
 /**
  * Maximum number of concurrent relayed calls. It is below the control API's limit, to leave capacity for
@@ -45,6 +48,9 @@ export type Member = {
 
 export type ControlRelayOptions = {
   readonly tokens: Pick<TokenAuthenticator, 'authenticate'>
+  /** The current network keys, with the active one first. */
+  readonly networkKeys: { readonly keys: readonly string[] }
+  readonly getReplicaName: () => Promise<string>
   /** Returns a token's permission, and counts invalid tokens per address. */
   readonly permissionOf: (authorization: string, address: string) => RpcPermission
   /** host:port of this replica's control API. */
@@ -59,12 +65,14 @@ export type ControlRelayOptions = {
 
 export class ControlRelay {
   private readonly options: ControlRelayOptions
+  private readonly signInCodes: SignInCodes
   private readonly plainHttpAgent = poolByToken(new Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS }))
   private readonly pinnedHttpsAgent: Agent | null
   private readonly callSlots = new FairSlots<AbortController>(MAX_CONCURRENT_CALLS, (call) => call.abort())
 
   constructor(options: ControlRelayOptions) {
     this.options = options
+    this.signInCodes = new SignInCodes(options.networkKeys, options.tokens)
     const { pinnedCertificate } = options
     this.pinnedHttpsAgent =
       pinnedCertificate === null
@@ -80,8 +88,13 @@ export class ControlRelay {
   /** Forwards one call. Failures become error responses, so it never rejects. */
   async relayCall(request: RpcRequest): Promise<CallResponse> {
     const address = request.client === null ? '' : addressText(request.client)
+    const rejection = transportRejectionOf(request, address)
+    if (rejection !== null) return rejection
+    if (request.path === REDEEM_SIGN_IN_CODE_PATH)
+      return redeemSignInCode(this.signInCodes, request, await this.options.getReplicaName())
     const caller = this.callerOrErrorResponse(request, address)
     if ('status' in caller) return caller
+    if (request.path === ISSUE_SIGN_IN_CODES_PATH) return issueSignInCodes(this.signInCodes, request)
     const endpoint = await this.endpointOrError(request)
     if (typeof endpoint !== 'string') return endpoint
     const call = new AbortController()
@@ -102,15 +115,6 @@ export class ControlRelay {
 
   /** Returns the caller if the call may be forwarded, or else an error response. */
   private callerOrErrorResponse(request: RpcRequest, address: string): Caller | CallResponse {
-    // A proxied request counts as remote even if it comes from loopback, because its client may be anywhere.
-    const proxied =
-      firstHeaderValue(request, 'x-forwarded-for') !== '' || firstHeaderValue(request, 'forwarded') !== ''
-    if (request.usesTls !== true && (proxied || !LOOPBACK_ADDRESS_PATTERN.test(address)))
-      return permissionDenied('managing the cluster from another machine requires HTTPS')
-    const origin = firstHeaderValue(request, 'origin')
-    const host = firstHeaderValue(request, 'host') || firstHeaderValue(request, ':authority')
-    if (origin !== '' && URL.parse(origin)?.host !== host)
-      return permissionDenied('cross-origin requests to the control API are not allowed')
     const authorization = firstHeaderValue(request, 'authorization')
     const token = this.options.tokens.authenticate(parseBearerToken(authorization) ?? '')
     if (token === null) {
@@ -182,6 +186,20 @@ export class ControlRelay {
     upstream.end(body)
     return promise
   }
+}
+
+/** Returns an error response for a remote plaintext call or a cross-origin call, and otherwise null. */
+function transportRejectionOf(request: RpcRequest, address: string): CallResponse | null {
+  // A proxied request counts as remote even if it comes from loopback, because its client may be anywhere.
+  const proxied =
+    firstHeaderValue(request, 'x-forwarded-for') !== '' || firstHeaderValue(request, 'forwarded') !== ''
+  if (request.usesTls !== true && (proxied || !LOOPBACK_ADDRESS_PATTERN.test(address)))
+    return permissionDenied('managing the cluster from another machine requires HTTPS')
+  const origin = firstHeaderValue(request, 'origin')
+  const host = firstHeaderValue(request, 'host') || firstHeaderValue(request, ':authority')
+  if (origin !== '' && URL.parse(origin)?.host !== host)
+    return permissionDenied('cross-origin requests to the control API are not allowed')
+  return null
 }
 
 /**

@@ -40,20 +40,26 @@ export type HttpPort = Awaited<ReturnType<typeof openHttp>>
 
 /** Creates the token permission check and the relay from the HTTP port to the control API of any member. */
 export function createControlRelay(
-  { tls, overridableConfig: { config }, watchedNetworkKeys, tokens, server: { port } }: ControlListener,
+  controlListener: ControlListener,
   listMembers: ControlRelayOptions['listMembers'],
   findConfigLeader?: ControlRelayOptions['findConfigLeader'],
 ) {
+  const { tls, overridableConfig, watchedNetworkKeys, tokens, server } = controlListener
   const authenticator = new ApiAuthenticator(watchedNetworkKeys, tokens)
   const permissionOf = (authorization: string, address: string): RpcPermission =>
     authenticator.permissionOf(authorization, address)
   const relay = new ControlRelay({
     tokens,
+    networkKeys: watchedNetworkKeys,
+    getReplicaName: async () => (await controlListener.status()).name ?? '',
     permissionOf,
     pinnedCertificate: tls?.certificate ?? null,
     listMembers,
     findConfigLeader,
-    localControlEndpoint: formatEndpoint({ host: connectAddressOf(config.controlHost), port }),
+    localControlEndpoint: formatEndpoint({
+      host: connectAddressOf(overridableConfig.config.controlHost),
+      port: server.port,
+    }),
   })
   return { relay, permissionOf, authenticator }
 }
