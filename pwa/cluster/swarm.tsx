@@ -5,7 +5,7 @@ import { useEffect, useState } from 'preact/hooks'
 import { ConfirmButton } from '../components/confirm-button.tsx'
 import { CopyButton } from '../components/copy-button.tsx'
 import { Icon } from '../components/icon.tsx'
-import { formatBytes } from '../model/format.ts'
+import { formatBytes, formatDuration } from '../model/format.ts'
 import { base64ToHex, hexToBase64, type ListedSwarm, nameSwarms, swarmHashesOf } from '../model/swarms.ts'
 import { language, messages } from '../state/preferences.ts'
 import { allTorrents } from '../state/store.ts'
@@ -17,7 +17,7 @@ import { changeAccess, fetchAccessPage } from './state/access.ts'
 import { reportOutcome, type SwarmPeer, watchSwarm } from './state/api.ts'
 import { clusterMessages } from './state/language.ts'
 import { pollWhileVisible, usePolled } from './state/poll.ts'
-import { clusterStatus, connection } from './state/watch.ts'
+import { clusterStatus, connection, updatedAtMs } from './state/watch.ts'
 import { SwarmFacts } from './swarms.tsx'
 
 const PAGE_SIZE = 50
@@ -28,6 +28,8 @@ type SwarmPage = {
   readonly swarm: ListedSwarm | null
   readonly peers: readonly SwarmPeer[]
   readonly total: number
+  /** Unix time at which `peers` arrived. The tracker does not resend them as they age. */
+  readonly receivedAtMs?: number
 }
 
 export function Swarm({ infoHash }: { infoHash: string }) {
@@ -53,7 +55,10 @@ export function Swarm({ infoHash }: { infoHash: string }) {
         {isLoading ? messages.value.connecting : named ? <SwarmFacts swarm={named} /> : seen && t.noSwarm}
       </p>
       <Actions infoHash={infoHash} swarm={swarm} />
-      {peers.length > 0 && <Peers peers={peers} />}
+      {peers.length > 0 && <Peers peers={peers} receivedAtMs={seen!.receivedAtMs!} />}
+      {peers.some(({ seeder, passkeyName }) => !seeder && !passkeyName) && (
+        <p class="hint">{t.amountsAreFromEvents}</p>
+      )}
       {pager(from + PAGE_SIZE < total ? from + PAGE_SIZE : 0)}
     </article>
   )
@@ -120,8 +125,16 @@ function amount(bytes: string): string {
   return formatBytes(Number(bytes), language.value)
 }
 
-function Peers({ peers }: { peers: readonly SwarmPeer[] }) {
+function Peers({ peers, receivedAtMs }: { peers: readonly SwarmPeer[]; receivedAtMs: number }) {
   const t = clusterMessages.value
+  // Each poll of the status renders the ages again.
+  const elapsedSeconds = Math.max(0, updatedAtMs.value - receivedAtMs) / 1000
+  const ageOf = ({ announcedSecondsAgo }: SwarmPeer): string => {
+    if (announcedSecondsAgo === undefined) return ''
+    const seconds = announcedSecondsAgo + elapsedSeconds
+    // The tracker's times are too coarse for seconds.
+    return t.ago(seconds < 60 ? '< 1 min' : formatDuration(seconds))
+  }
   if (isWideScreen.value)
     return (
       <DataTable
@@ -144,6 +157,7 @@ function Peers({ peers }: { peers: readonly SwarmPeer[] }) {
             'numeric',
             (peer) => amount(peer.downloadedBytes),
           ],
+          'peer-announced': [t.columns.announced, 'numeric', ageOf],
           'peer-id': [t.columns.peerId, 'text', idOf],
         }}
       />
@@ -158,6 +172,7 @@ function Peers({ peers }: { peers: readonly SwarmPeer[] }) {
             {clientOf(peer)}
             <span>{peer.seeder ? t.seeding : t.left(amount(peer.leftBytes))}</span>
             <span>{t.downloaded(amount(peer.downloadedBytes))}</span>
+            {ageOf(peer) && <span>{`${t.columns.announced} ${ageOf(peer)}`}</span>}
             {idOf(peer)}
           </span>
         </li>
@@ -186,7 +201,13 @@ function useSwarm(infoHash: string, from: number) {
         for await (const { swarms = [], gone = [], peers: [page] = [] } of watchSwarm(request, signal)) {
           const swarm = swarms[0] ?? (gone.length > 0 ? null : now.swarm)
           now = swarm === null ? { swarm, peers: [], total: 0 } : { ...now, swarm }
-          if (page) now = { ...now, peers: page.peers, total: page.peers.length + page.moreCount }
+          if (page)
+            now = {
+              ...now,
+              peers: page.peers,
+              total: page.peers.length + page.moreCount,
+              receivedAtMs: Date.now(),
+            }
           setSeen(now)
           setProblem('')
         }

@@ -184,6 +184,21 @@ test('WebTorrent peers are listed by peer ID', () => {
   assert.equal(found[0]![0], 'v4')
 })
 
+test('peers have the age of their last announce, and are sent again when an announce only renews it', () => {
+  const model = new SwarmModel()
+  const watch = new SelectedSwarmsWatch(model.store, [testInfoHash(1)], ALL_PEERS, formatSwarmRow)
+  const nextAges = () => watch.nextUpdate()?.peers[0]?.peers.map((peer) => peer.announcedSecondsAgo)
+  model.announcePeer(1, 1, 'leecher')
+  model.advanceTime(160)
+  model.announcePeer(1, 2, 'seeder')
+  model.addWebPeer(1, Buffer.from('-WW0210-000000000042'))
+  assert.deepEqual(nextAges(), [160, 0, null])
+  model.advanceTime(32)
+  assert.equal(nextAges(), undefined)
+  model.refreshFirstPeer()
+  assert.deepEqual(nextAges(), [0, 32, null])
+})
+
 test('peers are paginated, with a count of those not on the page', () => {
   const model = new SwarmModel()
   for (let port = 1; port <= 5; port++) model.announcePeer(1, port, 'leecher')

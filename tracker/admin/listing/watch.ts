@@ -8,6 +8,7 @@ import { SwarmRowReader } from '../../swarm/queries/row.ts'
 import { TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
 import { publicationRecordWordCount } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
+import { announceBucketOf, secondsSinceBucket } from './announce-times.ts'
 import type { RemovedTorrent, SwarmChangeScanner } from './changes.ts'
 import type { SwarmFilter } from './filter.ts'
 
@@ -24,9 +25,10 @@ export type WatchUpdate<T> = {
   readonly gone: InfoHash[]
   readonly peers: readonly PeersUpdate[]
 }
+export type ListedPeer = SwarmPeer & { readonly announcedSecondsAgo: number | null }
 export type PeersUpdate = {
   readonly infoHash: InfoHash
-  readonly peers: readonly SwarmPeer[]
+  readonly peers: readonly ListedPeer[]
   readonly moreCount: number
 }
 
@@ -140,11 +142,18 @@ export class AllSwarmsWatch<T> implements Watch<T> {
 /** A page of a swarm's peer list. A `maxPeers` of 0 means no limit. */
 export type PeerListRange = { readonly firstPeerIndex: number; readonly maxPeers: number }
 /** `version` has the record's offset and its sequence. A swarm that returns can get another record. */
-type LastSentSwarmState = { readonly version: string; readonly fingerprint: string }
-const NOTHING_SENT: LastSentSwarmState = { version: '', fingerprint: '' }
+type LastSentSwarmState = {
+  readonly version: string
+  readonly fingerprint: string
+  readonly peers: readonly SwarmPeer[]
+  /** The time bucket of each peer's last announce. It changes without the version. */
+  readonly buckets: readonly (number | null)[]
+}
+const NOTHING_SENT: LastSentSwarmState = { version: '', fingerprint: '', peers: [], buckets: [] }
 
 /** Watches specific swarms by direct lookup, without scanning the table. */
 export class SelectedSwarmsWatch<T> implements Watch<T> {
+  private readonly store: Store
   private readonly rowReader: SwarmPeersReader
   private readonly watchedInfoHashes: readonly InfoHash[]
   private readonly peers: PeerListRange | null
@@ -159,6 +168,7 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
     peers: PeerListRange | null,
     convertRow: RowConverter<T>,
   ) {
+    this.store = store
     this.rowReader = new SwarmPeersReader(store)
     this.watchedInfoHashes = hashes
     this.peers = peers
@@ -167,7 +177,7 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
   }
 
   nextUpdate(): WatchUpdate<T> | null {
-    const { rowReader } = this
+    const { store, rowReader } = this
     const update = { swarms: [] as T[], gone: [] as InfoHash[], peers: [] as PeersUpdate[] }
     this.watchedInfoHashes.forEach((infoHash, i) => {
       const words = new Int32Array(infoHash.slice().buffer)
@@ -182,11 +192,24 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
         return
       }
       const version = `${k} ${rowReader.seqlockValueAtRead}`
-      if (version === before.version) return
+      const bucketOf = (peer: SwarmPeer) => announceBucketOf(store, k, peer)
+      if (
+        version === before.version &&
+        before.peers.every((peer, at) => bucketOf(peer) === before.buckets[at])
+      )
+        return
       const fingerprint = fingerprintOf(rowReader)
       if (fingerprint !== before.fingerprint) update.swarms.push(this.convertRow(rowReader))
-      if (this.peers !== null) update.peers.push({ infoHash, ...peersPageOf(rowReader, this.peers) })
-      this.sentStates[i] = { version, fingerprint }
+      const { peers, moreCount } = this.peers
+        ? peersPageOf(rowReader, this.peers)
+        : { peers: [], moreCount: 0 }
+      const buckets = peers.map(bucketOf)
+      const listed = peers.map((peer, at) => ({
+        ...peer,
+        announcedSecondsAgo: secondsSinceBucket(store, buckets[at]!),
+      }))
+      if (this.peers !== null) update.peers.push({ infoHash, peers: listed, moreCount })
+      this.sentStates[i] = { version, fingerprint, peers, buckets }
     })
     const reset = !this.hasSentInitialState
     this.hasSentInitialState = true
@@ -198,7 +221,7 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
 function peersPageOf(
   row: SwarmPeersReader,
   { firstPeerIndex, maxPeers }: PeerListRange,
-): Omit<PeersUpdate, 'infoHash'> {
+): { peers: SwarmPeer[]; moreCount: number } {
   const all = row.peers()
   const peers = all.slice(firstPeerIndex, maxPeers === 0 ? undefined : firstPeerIndex + maxPeers)
   return { peers, moreCount: row.omittedPeerCount + all.length - peers.length }

@@ -13,7 +13,6 @@ import type {
   WatchSwarmsResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { servedSlotsOf } from '../../shard/forward/fan-out.ts'
-import type { SwarmPeer } from '../../swarm/queries/peers-row.ts'
 import { toWords } from '../../swarm/slots/commands.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -21,7 +20,7 @@ import { monotonicMs } from '../../threads/state.ts'
 import { SwarmChangeScanner } from './changes.ts'
 import { SwarmFilter } from './filter.ts'
 import { listedSwarmOf } from './list.ts'
-import { AllSwarmsWatch, SelectedSwarmsWatch, type Watch } from './watch.ts'
+import { AllSwarmsWatch, type ListedPeer, SelectedSwarmsWatch, type Watch } from './watch.ts'
 
 const MAX_STREAMS = 64
 /** Time after which the server ends a WatchSwarms stream. The client then opens a new one. */
@@ -189,13 +188,19 @@ function toSwarmPeerMessage({
   seeder,
   passkeyName,
   peerIdKeyAndTotals,
-}: SwarmPeer): MessageInitShape<typeof SwarmPeerSchema> {
+  announcedSecondsAgo,
+}: ListedPeer): MessageInitShape<typeof SwarmPeerSchema> {
   const end = endpointOrPeerId.length - 2
   const address = kind === 'v6' ? formatIPv6(endpointOrPeerId, 0) : formatIPv4(endpointOrPeerId, 0)
   const where =
     kind === 'web'
       ? { peerId: endpointOrPeerId, seeder }
-      : { address, port: (endpointOrPeerId[end]! << 8) | endpointOrPeerId[end + 1]!, seeder }
+      : {
+          address,
+          port: (endpointOrPeerId[end]! << 8) | endpointOrPeerId[end + 1]!,
+          seeder,
+          ...(announcedSecondsAgo !== null && { announcedSecondsAgo }),
+        }
   if (peerIdKeyAndTotals === null) return where
   const view = new DataView(peerIdKeyAndTotals.buffer, peerIdKeyAndTotals.byteOffset)
   return {

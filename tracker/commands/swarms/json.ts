@@ -45,5 +45,6 @@ export function peerJson(peer: SwarmPeer): object {
     leftBytes: Number(peer.leftBytes),
     downloadedBytes: Number(peer.downloadedBytes),
     uploadedBytes: Number(peer.uploadedBytes),
+    announcedSecondsAgo: peer.announcedSecondsAgo ?? null,
   }
 }

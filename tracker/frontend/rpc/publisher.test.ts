@@ -27,6 +27,13 @@ for (const variant of Object.keys(RPC_TRANSPORTS)) {
     assert.deepEqual([third.known, third.publication?.name, third.seeders], [false, 'Ein Fílm 😀', 3])
   })
 
+  test(`${variant}: with port 0, the publisher does not become a seeder`, async (t) => {
+    const { client, from } = await setUpService(t, variant)
+    const request = { infoHash: twentyBytesFilledWith(1), peerId: twentyBytesFilledWith(2), name: 'A film' }
+    const { publication, seeders } = await client.publish(request, { headers: from(1) })
+    assert.deepEqual([publication?.name, seeders], ['A film', 0])
+  })
+
   test(`${variant}: rejects unauthorized publishers and reports storage failures`, async (t) => {
     const { replica, publish } = await setUpService(t, variant)
     replica.applyEntry(settingsEntry({ publish: 'token' }))

@@ -228,9 +228,10 @@ function buildResponse(announced: AnnounceResponseInit, { publication, known }: 
   } as PublishResult
 }
 
+/** With port 0, the announce is only a query, which still checks the passkey and the access lists. */
 function seederAnnounceOf({ infoHash, peerId, port, key }: PublishRequest): RpcAnnounce {
   const none = { numwant: 0, left: 0n, downloaded: 0n, uploaded: 0n }
-  return { infoHash, peerId, fields: { port, key, ...none, event: 'started' } }
+  return { infoHash, peerId, fields: { port, key, ...none, event: port === 0 ? 'none' : 'started' } }
 }
 
 function hasSameMetadata(current: Publication, fields: PublishRequest): boolean {

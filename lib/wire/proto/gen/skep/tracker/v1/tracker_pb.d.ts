@@ -518,6 +518,9 @@ export declare type PublishRequest = Message<"skep.tracker.v1.PublishRequest"> &
   peerId: Uint8Array;
 
   /**
+   * 0 registers the metadata without announcing the caller. A client that has already reported transferred
+   * bytes must use it, because the announce would start a new session, whose bytes are credited again.
+   *
    * @generated from field: uint32 port = 5;
    */
   port: number;
@@ -585,6 +588,9 @@ export declare type PublishRequestJson = {
   peerId?: string;
 
   /**
+   * 0 registers the metadata without announcing the caller. A client that has already reported transferred
+   * bytes must use it, because the announce would start a new session, whose bytes are credited again.
+   *
    * @generated from field: uint32 port = 5;
    */
   port?: number;
@@ -1372,6 +1378,14 @@ export declare type SwarmPeer = Message<"skep.tracker.v1.SwarmPeer"> & {
    * @generated from field: string passkey_name = 8;
    */
   passkeyName: string;
+
+  /**
+   * Time from the peer's last announce to this message, in steps of 16 seconds. Absent for a WebRTC peer.
+   * Without a passkey, the byte counts can be older: they are stored when the peer joins or sends an event.
+   *
+   * @generated from field: optional uint32 announced_seconds_ago = 9;
+   */
+  announcedSecondsAgo?: number | undefined;
 };
 
 /**
@@ -1423,6 +1437,14 @@ export declare type SwarmPeerJson = {
    * @generated from field: string passkey_name = 8;
    */
   passkeyName?: string;
+
+  /**
+   * Time from the peer's last announce to this message, in steps of 16 seconds. Absent for a WebRTC peer.
+   * Without a passkey, the byte counts can be older: they are stored when the peer joins or sends an event.
+   *
+   * @generated from field: optional uint32 announced_seconds_ago = 9;
+   */
+  announcedSecondsAgo?: number;
 };
 
 /**
