@@ -261,6 +261,7 @@ export class ActiveDiscovery {
       uploaded: totals.uploadedBytes - this.totalsAtStart.uploadedBytes,
       downloaded: totals.verifiedBytes - this.totalsAtStart.verifiedBytes,
       left: leftBytes ?? BYTES_LEFT_IF_SIZE_UNKNOWN,
+      isSizeUnknown: leftBytes === null,
       isPartialSeed,
       // A seeder asks for peers too, because it must dial the leechers that came first or cannot reach it.
       peersWanted: Math.max(0, TARGET_PEER_COUNT - peerCount),

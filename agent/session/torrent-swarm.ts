@@ -443,6 +443,8 @@ export class TorrentSwarm {
     if (run.isComplete && this.needsCompletedAnnounce) announcer?.completed()
     // Nothing has taken the peers that arrived during a stopped torrent's check.
     else if (hadAllPieces !== hasAllPieces || phase === 'stopped') announcer?.reannounce(true)
+    // The size of a magnet link's torrent is known only now.
+    else announcer?.tick()
     // Announce `completed` only for data that was downloaded, not for files that already existed.
     this.wasFoundComplete = hasAllPieces && this.record.completedEvent === 'waiting'
     if (this.wasFoundComplete) void model.updateRecordQuietly({ completedEvent: 'done' })

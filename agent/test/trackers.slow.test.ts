@@ -209,7 +209,8 @@ test('`completed` is announced once, and only after previously skipped files are
   await partial.client.request({ command: 'add', source: { kind: 'magnet', magnet: `${magnet}&so=0` } })
   await waitForTorrent(partial.client, isSeeding)
   await partial.stop()
-  assert.deepEqual(events(), ['started', 'stopped'])
+  // The second `started` has the size, if the first was sent before the metadata had arrived.
+  assert.match(events().join(), /^started,(started,)?stopped$/)
 
   const { client, stop } = await start()
   await tracker.waitForAnnounce(({ event }) => event === 'started')
@@ -293,4 +294,16 @@ test('a seeder asks for peers and dials a leecher that came first, also after a 
   await startTestAgent(seederDir, { trackers })
   await waitForTorrent(leecher.client, isSeeding)
   assert.ok((await tracker.waitForAnnounce(({ event }) => event === 'completed')).numwant > 0)
+})
+
+test('announces the real `left` as soon as the metadata of a magnet link has arrived', async (t) => {
+  const tracker = await startFakeTracker()
+  t.after(() => tracker.close())
+  const { client } = await startTestAgent(await makeTempDir(t), { trackers: [tracker.udpUrl] })
+  const info = { name: 'film', length: 20_480, 'piece length': 32_768, pieces: randomBytes(20) }
+  const magnet = `magnet:?xt=urn:btih:${hash('sha1', encode(info)).toHex()}`
+  await client.request({ command: 'add', source: { kind: 'magnet', magnet } })
+  await tracker.waitForAnnounce(({ event }) => event === 'started')
+  await client.request({ command: 'add', source: { kind: 'torrent', torrent: encode({ info }).toBase64() } })
+  await tracker.waitForAnnounce(({ event, bytesLeft }) => event === 'started' && Number(bytesLeft) === 20_480)
 })

@@ -68,10 +68,11 @@ class TiersSimulation {
     }
     this.log(`announce to ${url}${announce.event === '' ? '' : `: ${announce.event}`}`)
     this.onAnnounce(announce)
+    const sentStats = this.stats
     this.tiers.recordAnnounceSent(announce.tracker, this.clock.now())
     this.clock.after(replyDelayMs, () => {
       if (reply.kind !== 'success') this.log(`${url} ${reply.kind === 'silent' ? 'times out' : 'fails'}`)
-      this.tiers.recordReply(announce, reply, this.clock.now(), this.stats)
+      this.tiers.recordReply(announce, reply, this.clock.now(), this.stats, sentStats)
       this.sendDueAnnounces()
     })
   }
@@ -115,6 +116,7 @@ for (const file of readdirSync(TESTDATA_URL).filter((name) => name.startsWith('t
           ...world.stats,
           left: integerOption(c, 'left', 100),
           peersWanted: integerOption(c, 'wanted', 50),
+          isSizeUnknown: c.options.get('size') === 'unknown',
         }
         world.sendDueAnnounces()
       },

@@ -13,6 +13,8 @@ export type AnnounceStats = {
   readonly downloaded: number
   /** Bytes still missing. 0 means the torrent is seeding. */
   readonly left: number
+  /** True if `left` is made up, because the metadata of a magnet link has not arrived yet. */
+  readonly isSizeUnknown?: boolean
   /** True for a partial seed (BEP 21), whose missing pieces are all unwanted. */
   readonly isPartialSeed?: boolean
   /** Number of additional peers wanted. */
@@ -61,6 +63,8 @@ export type Tracker = {
   nextAnnounceAtMs: number
   /** Earliest time for a forced re-announce. */
   earliestReannounceAtMs: number
+  /** Earliest time for an announce that corrects a made-up `left`. Null if the tracker has a real one. */
+  sizeCorrectionAtMs: number | null
   consecutiveFailures: number
   /** True if the tracker may list this peer and must receive `stopped`. */
   mayListThisPeer: boolean
@@ -145,15 +149,16 @@ export class TrackerTiers {
       tracker.state = 'queued'
       // Many trackers count a download only if `completed` arrives before they see the peer as a seeder.
       const first = this.completedEventState === 'pending' ? 'completed' : 'started'
-      announces.push({
-        tracker,
-        event: !tracker.mayListThisPeer ? first : tracker.needsCompletedEvent ? 'completed' : '',
-      })
+      // Without a passkey, Skep takes `left` only from an announce with an event. Private trackers take it
+      // from any announce, and may object to a second `started`.
+      const restarts = !this.isPrivate && needsSize(tracker, stats)
+      const later = tracker.needsCompletedEvent ? 'completed' : restarts ? 'started' : ''
+      announces.push({ tracker, event: tracker.mayListThisPeer ? later : first })
     }
     for (const tracker of this.trackers)
       if (tracker.needsCompletedEvent && tracker.state === 'working') enqueue(tracker)
     for (const tracker of this.walkEligibleTrackers(nowMs, stats))
-      if (tracker.state !== 'queued' && tracker.state !== 'announcing' && tracker.nextAnnounceAtMs <= nowMs)
+      if (tracker.state !== 'queued' && tracker.state !== 'announcing' && dueAtMs(tracker, stats) <= nowMs)
         enqueue(tracker)
     return announces
   }
@@ -163,7 +168,7 @@ export class TrackerTiers {
     let next = INFINITE_FUTURE_MS
     for (const tracker of this.walkEligibleTrackers(nowMs, stats)) {
       if (tracker.state === 'queued') continue
-      const at = tracker.state === 'announcing' ? this.failoverAtMs(tracker) : tracker.nextAnnounceAtMs
+      const at = tracker.state === 'announcing' ? this.failoverAtMs(tracker) : dueAtMs(tracker, stats)
       if (at > nowMs) next = Math.min(next, at)
       else if (tracker.state !== 'announcing') return nowMs
     }
@@ -176,11 +181,13 @@ export class TrackerTiers {
     tracker.announcedAtMs = nowMs
   }
 
+  /** `stats` are the current statistics, and `sentStats` those of the announce. */
   recordReply(
     { tracker, event }: PendingAnnounce,
     reply: AnnounceOutcome,
     nowMs: number,
     stats: AnnounceStats,
+    sentStats = stats,
   ): void {
     if (reply.kind !== 'success') {
       this.recordFailure(tracker, reply, nowMs)
@@ -210,6 +217,11 @@ export class TrackerTiers {
     tracker.earliestReannounceAtMs =
       tracker.announcedAtMs +
       (reply.minIntervalSeconds === null ? Math.min(intervalMs, DEFAULT_MIN_INTERVAL_MS) : minIntervalMs)
+    // After a second `started`, a tracker could count again the bytes that it was already told.
+    const needsCorrection = sentStats.isSizeUnknown && sentStats.uploaded + sentStats.downloaded === 0
+    tracker.sizeCorrectionAtMs = needsCorrection
+      ? tracker.announcedAtMs + (reply.minIntervalSeconds === null ? 0 : minIntervalMs)
+      : null
     if (event === 'completed') {
       this.completedEventState = 'acknowledged'
       // Do not send `completed` to trackers that are not working now. They may be replicas of the tracker
@@ -335,6 +347,17 @@ export class TrackerTiers {
   }
 }
 
+/** True if the tracker has a made-up `left`, although the download now knows its size. */
+function needsSize(tracker: Tracker, { isSizeUnknown, left }: AnnounceStats): boolean {
+  return tracker.sizeCorrectionAtMs !== null && !isSizeUnknown && left > 0
+}
+
+function dueAtMs(tracker: Tracker, stats: AnnounceStats): number {
+  return tracker.state === 'working' && needsSize(tracker, stats)
+    ? Math.min(tracker.nextAnnounceAtMs, tracker.sizeCorrectionAtMs!)
+    : tracker.nextAnnounceAtMs
+}
+
 /** True if the torrent wants peers, to download or to upload, and this tracker returned none. */
 function wantsPeersButGotNone(tracker: Tracker, { peersWanted }: AnnounceStats): boolean {
   return peersWanted > 0 && tracker.returnedPeerCount === 0
@@ -365,5 +388,6 @@ function newTracker(url: string, unsupportedReason: string | null): Tracker {
     announcedAtMs: INFINITE_PAST_MS,
     nextAnnounceAtMs: INFINITE_PAST_MS,
     earliestReannounceAtMs: INFINITE_PAST_MS,
+    sizeCorrectionAtMs: null,
   }
 }

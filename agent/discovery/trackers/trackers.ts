@@ -468,7 +468,7 @@ export class TorrentAnnouncer implements StoppingAnnounceSession {
   }
 
   /** Sends the announces that are due and schedules the next call. */
-  private tick(): void {
+  tick(): void {
     if (this.phase !== 'running') return
     const nowMs = performance.now()
     const stats = this.options.stats()
@@ -524,9 +524,10 @@ export class TorrentAnnouncer implements StoppingAnnounceSession {
     const isRepeat = announce.event === 'completed' && this.completedAckedUrls.includes(url)
     const event = !isRepeat ? announce.event : mayListThisPeer ? '' : 'started'
     const changesBefore = { ...this.context.changeCounts }
-    const reply = await this.sendAnnounce(url, event, this.options.stats()).reply
+    const sentStats = this.options.stats()
+    const reply = await this.sendAnnounce(url, event, sentStats).reply
     if (isObsolete()) return reply.kind === 'success'
-    tiers.recordReply(announce, reply, performance.now(), this.options.stats())
+    tiers.recordReply(announce, reply, performance.now(), this.options.stats(), sentStats)
     // Repeat an announce that was in flight during a change. It had the old port, or used a dead socket.
     for (const change of ['port', 'interface'] as const)
       if (this.context.changeCounts[change] > changesBefore[change])
