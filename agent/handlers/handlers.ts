@@ -42,7 +42,7 @@ type CommandHandlerOptions = {
   /** Free space monitor for the disk of the default download directory. */
   readonly freeSpaceMonitor: FreeSpaceMonitor
   readonly uploads: Uploads
-  readonly name: string
+  readonly getName: () => string
   /** API URLs of the trackers that are configured for all torrents. */
   readonly trackerApiUrls: readonly string[]
   /** True if a tracker cluster runs alongside the agent and is available to the web UI. */
@@ -76,11 +76,11 @@ export class CommandHandler implements ControlledAgent {
 
   getAgentRow(): AgentRow {
     const { session } = this
-    const { name, cluster, freeSpaceMonitor } = this.options
+    const { getName, cluster, freeSpaceMonitor } = this.options
     const { version, peerManager, portMapper, dht, recordStore } = session.context
     const { warning } = recordStore.database.health
     return {
-      name,
+      name: getName(),
       version,
       listenPort: peerManager.listenPort,
       reachability: portMapper.getReachability(),

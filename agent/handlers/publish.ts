@@ -17,7 +17,7 @@ import { preferredFilePaths } from '../storage/ownership/place.ts'
 import { inspectUploadedFiles, type UploadFolder } from '../storage/ownership/upload.ts'
 import { exportForSharing } from './export.ts'
 import { ownEndpointsOf, setShortLink, withOwnAddresses } from './link.ts'
-import { distinctApiEndpoints, reportPublishedTorrent } from './tracker-api.ts'
+import { registerTorrent } from './registration.ts'
 
 /** Maximum time that a listed share waits for the router, so that its link can name the external address. */
 const ROUTER_WAIT_MS = 2000
@@ -27,7 +27,7 @@ const OPEN_TO_THE_INTERNET: readonly ReachabilityState[] = ['reachable', 'mapped
 export type PublishRequest = Omit<CreateTorrentOptions, 'hashPool'> & {
   /** Replaces the agent's trackers. */
   readonly trackers?: readonly string[]
-  /** API URLs of the agent's trackers, in addition to those that their announce URLs imply. */
+  /** API URLs of the replicas that run alongside the agent, which their UDP announce URLs do not imply. */
   readonly trackerApiUrls?: readonly string[]
   /** Keeps the passkeys in the link and the .torrent file. */
   readonly passkeys?: boolean
@@ -118,7 +118,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
       cause: errorOfProblem(problem),
     })
   const localServices = trackers.length > 0 ? [] : trackerApiUrls
-  if (!unlisted) reportPublishedTorrent(context, distinctApiEndpoints(localServices, trackerUrls), contents)
+  if (!unlisted) registerTorrent(session, entry, localServices, trackerUrls)
   if (request.link && !unlisted) await context.portMapper.waitForFirstAttempt(ROUTER_WAIT_MS)
   const { isUnlisted } = entry.swarm
   const dht = context.dht?.isEnabled === true && !isUnlisted

@@ -1,14 +1,10 @@
-// Reports the agent's name, and the name and size of its published torrents, to a Skep tracker's gRPC/Connect
-// API (docs/reference/tracker-api.md). Reports are best effort, because other trackers have no such API and a
-// cluster may deny access.
+// Calls a Skep tracker's gRPC/Connect API (docs/reference/tracker-api.md), and reports the agent's name to
+// it. Other trackers have no such API, and a cluster may deny access.
 
-import { request as requestHttp } from 'node:http'
+import { type IncomingMessage, request as requestHttp } from 'node:http'
 import { request as requestHttps } from 'node:https'
 import { setTimeout } from 'node:timers/promises'
-import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
-import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
-import { hostPortOf } from '../network/address-policy.ts'
 import type { SessionContext } from '../session/context.ts'
 import type { Session } from '../session/session.ts'
 
@@ -29,36 +25,15 @@ const NAME_REPORT_INTERVAL_MS = 10 * 60_000
 /** An API endpoint: its origin, such as `http://127.0.0.1:8168`, and its passkey or null. */
 export type ApiEndpoint = { readonly origin: string; readonly passkey: string | null }
 
+/** The result of a call. Only after `unavailable` can the same call succeed soon. */
+export type ApiOutcome = 'accepted' | 'refused' | 'unavailable' | 'no-api'
+
 /** Returns the distinct endpoints among `origins` and the origins of the HTTP trackers in `urls`. */
 export function distinctApiEndpoints(origins: readonly string[], urls: readonly string[]): ApiEndpoint[] {
   const passkeys = new Map<string, string | null>(origins.map((origin) => [origin, null]))
   for (const url of urls)
     if (/^https?:/i.test(url) && URL.canParse(url)) passkeys.set(new URL(url).origin, skepPasskeyOf(url))
   return [...passkeys].map(([origin, passkey]) => ({ origin, passkey }))
-}
-
-export function reportPublishedTorrent(
-  context: SessionContext,
-  services: readonly ApiEndpoint[],
-  metainfo: Metainfo,
-): void {
-  const { sizeBytes, pieceLengthBytes, filesCount } = metainfo
-  const request = {
-    name: sanitizePublishedName(metainfo.name),
-    sizeBytes: String(sizeBytes),
-    pieceLengthBytes,
-    filesCount,
-    private: metainfo.private,
-  }
-  const reportTo = async (service: ApiEndpoint): Promise<void> => {
-    const { network, peerManager } = context
-    // `Publish` also registers the agent as a seeder, so it needs the same port as an announce.
-    const [address = ''] = await network.lookup(hostPortOf(service.origin)?.host ?? '').catch(() => [])
-    const port = network.announcedPort(peerManager.listenPort, address)
-    for (const infoHash of swarmHashes(metainfo))
-      void callTrackerApi(context, service, 'Publish', { ...request, port, infoHash: infoHash.toBase64() })
-  }
-  for (const service of services) void reportTo(service)
 }
 
 /**
@@ -88,10 +63,10 @@ export function startReportingAgentName(
         infoHash,
         numwant: 0,
       })
-      if (NO_API_HTTP_STATUSES.includes(outcome)) return
-      if (outcome !== 200) failures++
+      if (outcome === 'no-api') return
+      if (outcome !== 'accepted') failures++
       waitMs = Math.min(
-        outcome === 200 ? NAME_REPORT_INTERVAL_MS : FIRST_NAME_REPORT_RETRY_MS * 2 ** failures,
+        outcome === 'accepted' ? NAME_REPORT_INTERVAL_MS : FIRST_NAME_REPORT_RETRY_MS * 2 ** failures,
         NAME_REPORT_INTERVAL_MS,
       )
     }
@@ -100,13 +75,13 @@ export function startReportingAgentName(
   return () => ended.abort()
 }
 
-/** Calls an API method. Resolves to the HTTP status, or to an error message if there was no response. */
-async function callTrackerApi(
+/** Calls an API method with the agent's peer ID and credentials. */
+export async function callTrackerApi(
   { peerManager, signer, log, network }: SessionContext,
   { origin, passkey }: ApiEndpoint,
   method: string,
   request: object,
-): Promise<number | string> {
+): Promise<ApiOutcome> {
   const credentials = passkey === null ? {} : { passkey }
   const body = Buffer.from(
     JSON.stringify({ ...request, ...credentials, peerId: peerManager.peerId.toBase64() }),
@@ -120,13 +95,25 @@ async function callTrackerApi(
     signal: AbortSignal.timeout(API_CALL_TIMEOUT_MS),
   }
   // Redirects are not followed, so that only the tracker that the user configured is contacted.
-  const outcome = await new Promise<number | string>((resolve) =>
+  const result = await new Promise<IncomingMessage | string>((resolve) =>
     (isSecure ? requestHttps : requestHttp)(origin + TRACKER_API_PATH_PREFIX + method, options)
-      .on('response', (response) => resolve(response.destroy().statusCode ?? 0))
+      .on('response', (response) => resolve(response.destroy()))
       .on('error', ({ message }) => resolve(message))
       .on('close', () => resolve('the connection was closed before a response'))
       .end(body),
   )
-  log.debug({ service: origin, method, outcome }, 'called the tracker API')
-  return outcome
+  const hasFailed = typeof result === 'string'
+  log.debug(
+    { service: origin, method, outcome: hasFailed ? result : result.statusCode },
+    'called the tracker API',
+  )
+  return hasFailed ? 'unavailable' : outcomeOf(result)
+}
+
+function outcomeOf({ statusCode = 0, headers }: IncomingMessage): ApiOutcome {
+  if (NO_API_HTTP_STATUSES.includes(statusCode)) return 'no-api'
+  if (statusCode === 429 || statusCode >= 500) return 'unavailable'
+  // Other trackers respond to an unknown path with any status, but rarely in JSON.
+  if (!headers['content-type']?.includes('json')) return 'no-api'
+  return statusCode === 200 ? 'accepted' : 'refused'
 }

@@ -8,11 +8,13 @@ import { UsageError } from '@skep/runtime/command.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { flagOf } from '@skep/runtime/options/options.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
+import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { DIRECTORY_SETTINGS, PEER_SETTINGS } from '@skep/wire/agent/settings.ts'
 import { keysOf, mapValues } from '@skep/wire/objects.ts'
 import { serveShortLinks } from '../api/link/server.ts'
 import { Datasets } from '../datasets/datasets.ts'
 import { CommandHandler } from '../handlers/handlers.ts'
+import { registerSavedTorrents } from '../handlers/registration.ts'
 import { distinctApiEndpoints, startReportingAgentName } from '../handlers/tracker-api.ts'
 import { Uploads } from '../handlers/upload.ts'
 import { watchPublishFolder } from '../handlers/watchers/publish-dir.ts'
@@ -90,11 +92,15 @@ export async function openAgent(options: Omit<StartupContext, 'shutdownCleanups'
       )
     const services = distinctApiEndpoints(context.trackerApiUrls ?? [], shared.extraTrackerUrls)
     if (config.name !== null) shutdownCleanups.push(startReportingAgentName(session, services, config.name))
+    registerSavedTorrents(session, context.trackerApiUrls ?? [])
 
     if (config.watchDir !== null) shutdownCleanups.push(await startWatchDirPolling(session, config.watchDir))
     const datasets = await openDatasets(context, session)
-    const commands = await openCommandHandler(context, session, datasets)
+    let { controlPort } = config
+    const getName = (): string => config.name ?? defaultAgentName(controlPort)
+    const commands = await openCommandHandler(context, session, datasets, getName)
     const control = await openControlApi(context, { ...shared, agent: commands, datasets })
+    controlPort = control.port
     shared.recordStore.database.finishStartup()
     return {
       control: control.address,
@@ -164,6 +170,11 @@ export async function runShutdownCleanups({ shutdownCleanups }: StartupContext):
   for (const end of shutdownCleanups.splice(0).reverse()) await end()
 }
 
+/** The agents of one host differ in their control ports, which the user also sees in the web UI's URL. */
+function defaultAgentName(controlPort: number): string {
+  return controlPort === CONTROL_PORT ? hostname() : `${hostname()}:${controlPort}`
+}
+
 /** Starts the datasets in `--dataset-dir`. Returns null if that option is not set. */
 async function openDatasets(
   { config, shutdownCleanups }: StartupContext,
@@ -182,6 +193,7 @@ async function openCommandHandler(
   context: StartupContext,
   session: Session,
   datasets: Datasets | null,
+  getName: () => string,
 ): Promise<CommandHandler> {
   const { config, shutdownCleanups } = context
   const folder = config.publishDir === null ? null : await createAndCheckPublishDir(config.publishDir, config)
@@ -200,7 +212,7 @@ async function openCommandHandler(
     datasets,
     freeSpaceMonitor,
     signal: stopping.signal,
-    name: config.name ?? hostname(),
+    getName,
     trackerApiUrls: context.trackerApiUrls ?? [],
     cluster: Boolean(context.colocatedCluster),
   })

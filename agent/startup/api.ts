@@ -34,6 +34,7 @@ const CERTIFICATE_CHECK_INTERVAL_MS = 60_000
 export type RunningControlApi = {
   /** The control address, as `HOST:PORT`. */
   readonly address: string
+  readonly port: number
   /** Creates a pairing code on behalf of the local user. */
   issuePairingOffer(): PairingOffer
 }
@@ -123,7 +124,7 @@ export async function openControlApi(
   await writeFileAtomic(join(dataDir, 'control-address'), `${address}\n`).catch(({ message }: Error) =>
     log.warn(`cannot save the control address: ${message}; commands may need --control ${address}`),
   )
-  return { address, issuePairingOffer: () => control.issuePairingOffer(LOCAL_USER_PRINCIPAL) }
+  return { address, port, issuePairingOffer: () => control.issuePairingOffer(LOCAL_USER_PRINCIPAL) }
 }
 
 function startSpeedHistory({ shutdownCleanups }: StartupContext, { agent }: MetricSources): SpeedHistory {

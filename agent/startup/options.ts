@@ -46,7 +46,8 @@ const GENERAL_OPTIONS = optionGroup('General and storage', {
   name: {
     type: OPTIONAL_NAME,
     default: null,
-    description: 'Display name of the agent, sent to peers and to the HTTP trackers of --tracker.',
+    description:
+      'Display name of the agent, sent to peers and to the HTTP trackers of --tracker. The web UI otherwise shows the host name and any unusual control port.',
   },
   dataDir: {
     type: FOLDER,
@@ -373,11 +374,11 @@ export function colocatedAnnounceUrls({ SKEP_AGENT_BESIDE = '' }: NodeJS.Process
 }
 
 /**
- * Returns the Connect API URL of the tracker that `skep start` runs alongside this agent, such as
+ * Returns the Connect API URLs of the replicas that `skep start` runs alongside this agent, such as
  * `http://127.0.0.1:8168`.
  */
 export function colocatedTrackerApiUrls({ SKEP_AGENT_SERVICE = '' }: NodeJS.ProcessEnv): readonly string[] {
-  return SKEP_AGENT_SERVICE === '' ? [] : [SKEP_AGENT_SERVICE]
+  return SKEP_AGENT_SERVICE === '' ? [] : SKEP_AGENT_SERVICE.split(',')
 }
 
 /**

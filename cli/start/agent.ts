@@ -191,9 +191,10 @@ export class AgentSupervisor {
  */
 export function endpointVariables(replicas: readonly ServingReplica[]): NodeJS.ProcessEnv {
   const urls = replicas.flatMap((one) => agentAnnounceUrls(one.hosts[0]!, one.udpPort, one.allowPrivate))
+  const { hostname } = new URL(urls[0]!)
   return {
     SKEP_AGENT_BESIDE: urls.join(','),
-    SKEP_AGENT_SERVICE: `http://${new URL(urls[0]!).hostname}:${replicas[0]!.httpPort}`,
+    SKEP_AGENT_SERVICE: replicas.map(({ httpPort }) => `http://${hostname}:${httpPort}`).join(','),
     SKEP_AGENT_CLUSTER: replicas.map(({ httpPort }) => `http://127.0.0.1:${httpPort}`).join(','),
   }
 }

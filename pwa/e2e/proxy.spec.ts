@@ -120,12 +120,48 @@ test('agents and a tracker work below path prefixes of one origin', async ({ tes
   }`)
   await expect(page.getByLabel(/Magnet link/)).toHaveValue('magnet:?shared')
 
+  await expect(page.getByText('will download it')).toBeHidden()
   await openSettings(page, 'Devices')
-  await expect(page.getByLabel('Current agent')).toHaveValue(hostname())
+  const aliceName = `${hostname()}:${new URL(alice.origin).port}`
+  await expect(page.getByLabel('Current agent')).toHaveValue(aliceName)
+  await page.getByLabel('Current agent').clear()
+  await expect(page.getByLabel('Current agent')).toHaveAttribute('placeholder', aliceName)
   await page.getByLabel('Current agent').fill('Attic')
   await page.getByLabel('Agent URL').fill(await linkOf(bob, 'bob/'))
   await page.getByRole('button', { name: 'Pair agent' }).click()
   await page.getByRole('link', { name: 'bob', exact: true }).click()
   await expect(page.getByRole('button', { name: 'Pause: a.png, Attic' })).toBeEnabled()
   await expect(page.getByRole('button', { name: 'Pause: b.png, bob' })).toBeEnabled()
+  await page.goto(`${origin}/alice/#/add`)
+  await expect(page.getByText('The agent bob will download it.')).toBeVisible()
+})
+
+// Firefox delays each WebSocket after one that has failed, by up to a minute.
+test('waits by HTTP for an agent that is down, also behind the proxy of another origin', async ({
+  testbed,
+}) => {
+  const alice = await testbed.startAgent('alice')
+  const bob = await testbed.startAgent('bob', ['--name=bob', `--control-origins=${alice.origin}`])
+  await bob.publishRandom('b.png', 1 << 16)
+  const origin = await startNginx(testbed, { alice: alice.origin, bob: bob.origin })
+  const page = await testbed.openPage(alice.url, PHONE)
+  await openSettings(page, 'Devices')
+  await page
+    .getByLabel('Agent URL')
+    .fill(/http\S+#\S+/.exec(await bob.run('pair', `--url=${origin}/bob/`))![0])
+  await page.getByRole('button', { name: 'Pair agent' }).click()
+  await expect(page.getByText('b.png')).toBeVisible()
+  await page.evaluate(`{
+    window.sockets = 0
+    window.WebSocket = class extends WebSocket { constructor(...args) { super(...args); sockets++ } }
+  }`)
+  let polls = 0
+  page.on('request', (request) => (polls += Number(request.url() === `${origin}/bob/readyz`)))
+  bob.kill()
+  await expect.poll(() => polls).toBeGreaterThan(5)
+  expect(await page.evaluate('sockets')).toBeLessThan(4)
+  await bob.start()
+  await expect(page.getByText('No connection to the agent')).toBeHidden()
+  // The proxy's 502 has no CORS headers.
+  expect(testbed.browserErrors.splice(0).filter((text) => !/CORS|ERR_FAILED|502/.test(text))).toEqual([])
 })

@@ -2,6 +2,7 @@
 
 export const lazyEn = {
   addTorrent: 'Add a torrent',
+  receivingAgent: (name: string) => `The agent ${name} will download it.`,
   torrentTooLarge: (mib: number) => `A .torrent file can be at most ${mib} MiB.`,
   addedCount: (count: number, all: number) => `Added ${count} of ${all}. Not added:`,
   magnetOrUrl: 'Magnet link, info-hash or .torrent URL',

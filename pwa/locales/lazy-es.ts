@@ -4,6 +4,7 @@ import type { LazyMessages } from './lazy-en.ts'
 
 export const lazyEs: LazyMessages = {
   addTorrent: 'Añadir un torrent',
+  receivingAgent: (name) => `Lo descargará el agente ${name}.`,
   torrentTooLarge: (mib: number) => `Un archivo .torrent puede ocupar como máximo ${mib} MiB.`,
   addedCount: (count: number, all: number) => `Añadidos ${count} de ${all}. Sin añadir:`,
   magnetOrUrl: 'Enlace magnet, info-hash o URL de un .torrent',

@@ -14,7 +14,8 @@ import { type LinkSource, parseTorrentLinks, type Source } from '../model/source
 import { pendingFiles as files } from '../state/launch.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { query, send, showCommandError } from '../state/outbox.ts'
-import { categories, linkState } from '../state/store.ts'
+import { currentPairedAgent } from '../state/paired-agent.ts'
+import { agentDisplayName, categories, hasSeveralAgents, linkState } from '../state/store.ts'
 import { showToast } from '../state/toast.ts'
 import { readAsBase64 } from '../state/upload.ts'
 import { isWideScreen } from '../state/wide-screen.ts'
@@ -56,6 +57,9 @@ export function Add({ prefill }: { prefill: string }) {
   const form = (
     <form class="add" aria-label={t.addTorrent} onSubmit={(event) => void submit(event)}>
       {!isDialog && <h1 id="title">{t.addTorrent}</h1>}
+      {hasSeveralAgents.value && currentPairedAgent.value && (
+        <p>{t.receivingAgent(agentDisplayName(currentPairedAgent.value))}</p>
+      )}
       <label>
         {t.magnetOrUrl}
         <textarea

@@ -93,6 +93,7 @@ function PairedAgentRow({ pairedAgent, onChange }: { pairedAgent: PairedAgent; o
         kind="text"
         name={isShown ? t.currentAgent : agentUrl(pairedAgent.id)}
         value={name}
+        placeholder={agentDisplayName({ ...pairedAgent, alias: null })}
         onChange={rename}
       />
       {isShown ? null : (

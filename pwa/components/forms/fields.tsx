@@ -54,7 +54,9 @@ export function ValueField<Kind extends FieldKind>(props: ValueFieldProps<Kind>)
       <TextInput
         id={id}
         value={draft ?? (value === null || value === undefined ? '' : format(value, language.value))}
-        placeholder={value === undefined ? t.mixed : (placeholder ?? (isRequired ? '' : t.noLimit))}
+        placeholder={
+          value === undefined ? t.mixed : (placeholder ?? (isRequired || kind === 'text' ? '' : t.noLimit))
+        }
         aria-invalid={problem !== ''}
         aria-describedby={`${id}-problem`}
         onText={(text) => {
