@@ -88,16 +88,14 @@ const COMMANDS = Object.values(COMMANDS_BY_HEADING).flat()
 /**
  * Long-running commands. They survive a closed output pipe, and some catch stop signals while still loading.
  */
-const SERVERS: readonly (string | undefined)[] = [
-  'start',
-  'demo',
-  'tracker',
-  'agent',
-  'multicast',
-  'operator',
-]
-/** Commands that have subcommands. */
-const GROUPS = ['ctl', 'swarms', 'agent']
+const SERVERS = ['start', 'demo', 'tracker', 'agent', 'multicast', 'operator']
+/** The commands that have subcommands, each with a function that loads their table. */
+const SUBCOMMANDS_BY_GROUP: Record<string, () => Promise<readonly { readonly name: string }[]>> = {
+  agent: async () => (await import('@skep/agent/commands/commands.ts')).SUBCOMMANDS,
+  swarms: async () => (await import('@skep/tracker/commands/swarms/main.ts')).SUBCOMMANDS,
+  ctl: async () => (await import('@skep/tracker/commands/ctl/main.ts')).loadSubcommands(),
+}
+const GROUPS = Object.keys(SUBCOMMANDS_BY_GROUP)
 
 async function bench(args: string[]): Promise<number> {
   const [what, ...rest] = args
@@ -150,8 +148,7 @@ async function completions(args: string[]): Promise<number> {
 
 async function run(args: string[]): Promise<number> {
   if (args[1] === '--version' || args[1] === '-V') args = ['--version']
-  if (args[0] === 'publish')
-    throw new UsageError("unknown command 'publish'; to share a file or directory, use skep share PATH")
+  await rejectSubcommandWithoutGroup(args[0] ?? '')
   const program = newCommand(
     'skep',
     'A highly available BitTorrent tracker, and a client to share and download files.',
@@ -180,6 +177,17 @@ async function run(args: string[]): Promise<number> {
   return code
 }
 
+/** Rejects with a `UsageError` that names the right commands if `word` is only a subcommand, as in `skep add`. */
+async function rejectSubcommandWithoutGroup(word: string): Promise<void> {
+  if (!/^[a-z]/.test(word) || COMMANDS.some(([name]) => name === word)) return
+  // Unlike `skep agent publish`, it needs no running agent.
+  const meant = word === 'publish' ? ['skep share'] : []
+  for (const [group, load] of Object.entries(SUBCOMMANDS_BY_GROUP))
+    if ((await load()).some(({ name }) => name === word)) meant.push(`skep ${group} ${word}`)
+  if (meant.length > 0)
+    throw new UsageError(`unknown command '${word}' (did you mean ${meant.join(' or ')}?)`)
+}
+
 /** Returns the command whose help is most relevant to an error in these arguments. */
 function commandNameFor([first = '', second = '']: readonly string[], error: unknown): string {
   if (!COMMANDS.some(([name]) => name === first)) return 'skep'
@@ -192,12 +200,12 @@ function commandNameFor([first = '', second = '']: readonly string[], error: unk
 /** Runs the command line of this process, and exits. */
 export async function main(): Promise<never> {
   const args = rewriteHelpCommand(process.argv.slice(2), GROUPS)
-  const [first, second = '-'] = args
+  const [first = '', second = '-'] = args
   // `skep agent <subcommand>` is a client of a running agent, not a server.
   const serves = SERVERS.includes(first) && (first !== 'agent' || second.startsWith('-'))
   if (serves) ignoreOutputErrors()
   // SIGHUP makes `skep tracker` reload its files. The other commands end when their terminal closes.
-  if (serves && ['start', 'tracker', 'agent'].includes(first!)) catchSignals(first === 'tracker')
+  if (serves && ['start', 'tracker', 'agent'].includes(first)) catchSignals(first === 'tracker')
   const code = await run(args).catch((error) => reportError(error, commandNameFor(args, error)))
   await flushOutput()
   // Exit explicitly, because the worker threads of a failed replica may still be running.

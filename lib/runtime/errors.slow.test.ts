@@ -69,7 +69,10 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
   const cases: readonly (readonly [string, number, RegExp])[] = [
     ['skep nonsense', 64, /unknown command 'nonsense'; see skep --help/],
     ['skep statr', 64, /\(did you mean start\?\); see skep --help/i],
-    ['skep publish photos', 64, /use skep share PATH/],
+    ['skep publish photos', 64, /did you mean skep share or skep agent publish\?/],
+    ['skep status', 64, /unknown command 'status' \(did you mean skep ctl status\?\)/],
+    ['skep add magnet:', 64, /did you mean skep agent add or skep ctl add\?/],
+    ['skep list', 64, /did you mean skep agent list or skep swarms list\?/],
     ['skep start --nonsense', 64, /unknown option '--nonsense'; see skep start --help/],
     ['skep tracker --udp-port=abc', 64, /--udp-port is "abc": it must be a port/],
     ['skep tracker extra', 64, /too many arguments.*; see skep tracker --help/],

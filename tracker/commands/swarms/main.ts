@@ -40,7 +40,7 @@ const WATCH_OPTION = [
   'Keep showing changes until Ctrl-C. With --json, print one line per change.',
 ] as const
 
-const SUBCOMMANDS: readonly SwarmsSubcommand[] = [
+export const SUBCOMMANDS: readonly SwarmsSubcommand[] = [
   {
     name: 'list',
     summary: 'List swarms with their names, sizes and peer counts, largest first.',
