@@ -16,7 +16,9 @@ export type Device = typeof PHONE | typeof DESKTOP
 
 /** The browser logs these errors regardless of how the application handles them. */
 const NETWORK_ERROR =
-  /WebSocket|wss?:\/\/|ERR_CONNECTION|ERR_EMPTY_RESPONSE|ERR_CONTENT_LENGTH_MISMATCH|ERR_INTERNET_DISCONNECTED|status of (400|401|403|409|503|504)/
+  /WebSocket|ERR_CONNECTION|ERR_EMPTY_RESPONSE|ERR_CONTENT_LENGTH_MISMATCH|ERR_INTERNET_DISCONNECTED|status of (400|401|403|409|503|504)/
+/** Firefox reports these like uncaught exceptions. */
+const FIREFOX_NETWORK_ERROR = /connection to (the server at )?wss?:|Cross-Origin Request Blocked.*\/readyz/
 
 /**
  * Logs an error whenever a page joins two messages without punctuation, as in "No connection Last updated".
@@ -70,9 +72,14 @@ export class Testbed {
     this.defer(() => context.close())
     context.setDefaultTimeout(30_000)
     await context.addInitScript(REPORT_RUN_ON_SENTENCES)
-    context.on('weberror', (error) => this.browserErrors.push(String(error.error())))
+    context.on('weberror', (error) => {
+      const text = String(error.error())
+      if (!FIREFOX_NETWORK_ERROR.test(text)) this.browserErrors.push(text)
+    })
     context.on('console', (message) => {
-      if (message.type() === 'error' && !NETWORK_ERROR.test(message.text()))
+      // The web UI polls this path of an agent that it cannot reach.
+      const isProbe = `${message.text()} ${message.location().url}`.includes('/readyz')
+      if (message.type() === 'error' && !isProbe && !NETWORK_ERROR.test(message.text()))
         this.browserErrors.push(message.text())
     })
     return context
