@@ -177,7 +177,7 @@ async function run(args: string[]): Promise<number> {
   return code
 }
 
-/** Rejects with a `UsageError` that names the right commands if `word` is only a subcommand, as in `skep add`. */
+/** Rejects with a `UsageError` that names the right commands if `word` is only a subcommand. */
 async function rejectSubcommandWithoutGroup(word: string): Promise<void> {
   if (!/^[a-z]/.test(word) || COMMANDS.some(([name]) => name === word)) return
   // Unlike `skep agent publish`, it needs no running agent.

@@ -55,14 +55,15 @@ test('tries the other replicas, and repeats a registration unless it was refused
   assert.deepEqual(await waitForCalls(3), ['denied 6 403', 'film 4 503', 'film 4 200'])
 })
 
-test('a registration after an upload does not announce the agent, whose totals would start again', async (t) => {
+test('a registration after an upload does not announce the agent', async (t) => {
   const { origin, waitForCalls } = await startReplica(t)
   const baseDir = await makeTempDir(t)
   const { session } = await startTestSession(baseDir)
   await publish(session, baseDir, 'film', {})
   const [torrent = assert.fail()] = session.torrents.values()
   const leecher = await startTestAgent(await makeTempDir(t))
-  const magnet = `magnet:?xt=urn:btih:${torrent.record.infoHash}&x.pe=127.0.0.1:${session.context.peerManager.listenPort}`
+  const { listenPort } = session.context.peerManager
+  const magnet = `magnet:?xt=urn:btih:${torrent.record.infoHash}&x.pe=127.0.0.1:${listenPort}`
   await leecher.client.request({ command: 'add', source: { kind: 'magnet', magnet } })
   await waitForTorrent(leecher.client, isSeeding)
   registerTorrent(session, torrent, [origin], [])

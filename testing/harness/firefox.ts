@@ -3,7 +3,7 @@
 import { join } from 'node:path'
 import { hasProgram } from './processes.ts'
 
-/** Returns the options for Playwright's `launch`. Throws unless `SKEP_E2E_FIREFOX` or the PATH has Firefox. */
+/** Returns the options for Playwright's `launch`. Throws if Firefox is not found. */
 export function firefoxLaunchOptions() {
   const program = process.env.SKEP_E2E_FIREFOX ?? ['firefox-esr', 'firefox'].find((name) => hasProgram(name))
   if (program === undefined) throw new Error('Firefox was not found; set SKEP_E2E_FIREFOX to its path')

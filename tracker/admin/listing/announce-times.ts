@@ -13,8 +13,8 @@ import {
 import type { Store } from '../../swarm/table/store.ts'
 
 /**
- * Returns the time bucket of the last announce of a peer of the torrent at word offset `k`. Returns null for a
- * peer that has just left, and for a browser, whose time is renewed for as long as its WebSocket is open.
+ * Returns the time bucket of the last announce of a peer of the torrent at word offset `k`. Returns null for
+ * a peer that has just left, and for a browser, whose time is renewed for as long as its WebSocket is open.
  */
 export function announceBucketOf(store: Store, k: number, peer: SwarmPeer): number | null {
   if (peer.kind === 'web') return null

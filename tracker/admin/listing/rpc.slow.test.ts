@@ -96,7 +96,8 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
     const after = await next(all)
     assert.deepEqual([after.reset, after.swarms.map(({ leechers }) => leechers)], [false, [1]])
     const { peers } = (await next(some)).peers[0]!
-    const { $typeName: _, ...found } = peers.find(({ seeder }) => !seeder)!
+    const { $typeName: _, announcedSecondsAgo, ...found } = peers.find(({ seeder }) => !seeder)!
+    assert.equal(typeof announcedSecondsAgo, 'number')
     assert.deepEqual(found, {
       peerId: twentyBytesFilledWith(99),
       address: '8.8.8.9',
