@@ -35,15 +35,16 @@ test('a call that one replica has received is not retried on another replica', a
   assert.equal(await statusOfProxiedCall(t, await startHttpServer(t, ({ socket }) => socket.destroy())), 504)
 })
 
-test('a status moves on from a replica that does not respond, and returns to it if no other runs', async (t) => {
+test('polls move on from a frozen replica, and return to it if no other runs', async (t) => {
   for (const isOtherRunning of [true, false]) {
     let calls = 0
-    const first = await startHttpServer(t, (_, response) => ++calls > 1 && response.end('first'))
+    const first = await startHttpServer(t, (_, response) => ++calls > 2 && response.end('first'))
     const other = await startHttpServer(t, (_, response) => response.end('other'))
     const proxy = new ClusterProxy([first, isOtherRunning ? other : 'http://127.0.0.1:1'], 'token')
     const origin = await startHttpServer(t, (request, response) => void proxy.proxyCall(request, response))
-    const response = await fetch(`${origin}/skep.cluster.v1.Cluster/Status`, { method: 'POST' })
-    assert.equal(await response.text(), isOtherRunning ? 'other' : 'first')
+    const poll = async (method: string) => (await fetch(`${origin}/${method}`, { method: 'POST' })).text()
+    const responder = isOtherRunning ? 'other' : 'first'
+    assert.deepEqual(await Promise.all(['ListShards', 'Status'].map(poll)), [responder, responder])
   }
 })
 

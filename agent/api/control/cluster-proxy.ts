@@ -1,6 +1,7 @@
 // Proxies the web UI's cluster API calls to the tracker cluster that runs alongside this agent, adding the
 // agent's cluster token. A call is retried on the next replica only if no connection was established, because
-// a replica that received the call may already have executed it. The exception is a status from any replica.
+// a replica that received the call may already have executed it. The web UI's polls are the
+// exception: they move on from a frozen replica, which would otherwise hide its own fault for seconds.
 
 import { request as ask, type ClientRequest, type IncomingMessage, type ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
@@ -23,10 +24,10 @@ const FORWARDED_REQUEST_HEADERS = [
 ]
 /** Response timeout in milliseconds. A suspended replica accepts connections but never responds. */
 const RESPONSE_TIMEOUT_MS = 15_000
-/** The web UI polls the status of any replica, and so finds one that responds before its other calls do. */
-const STATUS_PATH = '/skep.cluster.v1.Cluster/Status'
-/** After this time, that call moves on to the next replica. Otherwise a frozen one would hide its own fault. */
-const STATUS_TIMEOUT_MS = 700
+/** The calls that the web UI repeats every second. They change nothing. */
+const POLL_PATH_PATTERN = /\/(Status|ListShards|Events)$/
+/** A replica counts as frozen if its own status takes this long. Other polls may wait for other replicas. */
+const FROZEN_AFTER_MS = 700
 
 export function isClusterApiPath(path: string): boolean {
   return PROXIED_PATH_PATTERN.test(path)
@@ -37,6 +38,8 @@ export class ClusterProxy {
   private readonly clusterToken: string
   /** Index of the replica to try first, normally the last one that responded. */
   private preferredReplicaIndex = 0
+  /** Aborts the polls that wait for the preferred replica. */
+  private waitingPolls = new AbortController()
 
   /** `origins` are the replicas' HTTP origins, such as `http://127.0.0.1:8168`. */
   constructor(origins: readonly string[], token: string) {
@@ -51,22 +54,14 @@ export class ClusterProxy {
     const clientClosed = new AbortController()
     response.once('close', () => clientClosed.abort())
     const { replicaOrigins, preferredReplicaIndex } = this
-    const isStatusOfAnyReplica = request.url === STATUS_PATH && !request.headers[MEMBER_HEADER]
-    const hasQuickAttempt = isStatusOfAnyReplica && replicaOrigins.length > 1
-    // After a quick attempt, the same replica gets the last one, because it may be the only one that runs.
-    for (let tried = 0; tried < replicaOrigins.length + Number(hasQuickAttempt); tried++) {
+    const isRepeatable = POLL_PATH_PATTERN.test(request.url!) && replicaOrigins.length > 1
+    // A poll finally returns to the first replica, which may be slow and the only one that runs.
+    for (let tried = 0; tried < replicaOrigins.length + Number(isRepeatable); tried++) {
       const at = (preferredReplicaIndex + tried) % replicaOrigins.length
-      const canMoveOn = hasQuickAttempt && tried === 0
-      const timeoutMs = canMoveOn ? STATUS_TIMEOUT_MS : RESPONSE_TIMEOUT_MS
-      const upstreamResponse = await this.callReplica(
-        replicaOrigins[at]!,
-        request,
-        body,
-        clientClosed.signal,
-        timeoutMs,
-      )
+      const upstreamResponse = await (isRepeatable && tried === 0
+        ? this.pollPreferredReplica(request, body, clientClosed.signal)
+        : this.callReplica(replicaOrigins[at]!, request, body, clientClosed.signal))
       if (upstreamResponse === null) continue
-      if (upstreamResponse === 'no-response' && canMoveOn && !clientClosed.signal.aborted) continue
       // If this replica failed, later calls try the next one first, even if this client has left. A call that
       // names a member proves nothing, because that member may be the one that failed.
       const hasFailed = upstreamResponse === 'no-response' || upstreamResponse.statusCode === 503
@@ -86,6 +81,23 @@ export class ClusterProxy {
     sendConnectError(response, 503, 'unavailable', 'the local tracker cluster is unreachable')
   }
 
+  /** Like `callReplica`, but also resolves to null if the replica turns out to be frozen. */
+  private async pollPreferredReplica(request: IncomingMessage, body: Buffer, clientClosed: AbortSignal) {
+    const { replicaOrigins, preferredReplicaIndex: at, waitingPolls } = this
+    const moveOn = (): void => {
+      if (waitingPolls !== this.waitingPolls) return
+      this.preferredReplicaIndex = (at + 1) % replicaOrigins.length
+      this.waitingPolls = new AbortController()
+      waitingPolls.abort()
+    }
+    const isOwnStatus = request.url!.endsWith('/Status') && !request.headers[MEMBER_HEADER]
+    const timer = isOwnStatus ? setTimeout(moveOn, FROZEN_AFTER_MS) : undefined
+    const signal = AbortSignal.any([clientClosed, waitingPolls.signal])
+    const result = await this.callReplica(replicaOrigins[at]!, request, body, signal)
+    clearTimeout(timer)
+    return waitingPolls.signal.aborted ? null : result
+  }
+
   /**
    * Sends the call to one replica. Resolves to null if no connection was established, and to `'no-response'`
    * on a later timeout or error.
@@ -95,7 +107,6 @@ export class ClusterProxy {
     { url, headers }: IncomingMessage,
     body: Buffer,
     signal: AbortSignal,
-    timeoutMs: number,
   ): Promise<IncomingMessage | 'no-response' | null> {
     const forwarded = Object.fromEntries(
       FORWARDED_REQUEST_HEADERS.flatMap((name) =>
@@ -112,7 +123,7 @@ export class ClusterProxy {
           headers: { ...forwarded, authorization },
           signal,
           agent: false,
-          timeout: timeoutMs,
+          timeout: RESPONSE_TIMEOUT_MS,
         },
         (upstreamResponse) => {
           upstreamRequest.setTimeout(0)
