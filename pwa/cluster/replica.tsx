@@ -30,7 +30,7 @@ export const shownInstances = computed(() =>
 )
 
 /** Returns what is wrong with a replica, apart from its role. */
-export function problemsOf({ name, status, observed }: Instance): string[] {
+function problemsOf({ name, status, observed }: Instance): string[] {
   const { problems } = clusterMessages.value.health
   const { reachable, fault, diskFailing, draining } = observed
   const kinds = [

@@ -1,9 +1,11 @@
 // The Replicas tab: the live map and the leader history, or the page of one replica.
 
 import { useRef } from 'preact/hooks'
+import { Warning } from './controls.tsx'
 import { Elections } from './elections.tsx'
+import { describeInjectedFaults } from './inject-fault.tsx'
 import { ClusterMap } from './map/map.tsx'
-import { Replica } from './replica.tsx'
+import { Replica, shownInstances } from './replica.tsx'
 import { Ring } from './ring.tsx'
 import { connection, shardList } from './state/watch.ts'
 
@@ -15,7 +17,12 @@ export function Replicas({ selected }: { selected: string }) {
   if (!isLoaded.current) return <div aria-busy="true" />
   return (
     <>
-      <ClusterMap />
+      <ClusterMap instances={shownInstances.value} />
+      {shownInstances.value.flatMap(({ name, status }) =>
+        describeInjectedFaults(status?.injectedFaults ?? []).map((text) => (
+          <Warning key={`${name} ${text}`}>{`${name}: ${text}`}</Warning>
+        )),
+      )}
       {(shardList.value?.shards?.length ?? 0) > 1 && <Ring />}
       <Elections />
     </>

@@ -1,8 +1,8 @@
 // The live map: each shard with its members and links, and the paired agents.
 
 import { computed } from '@preact/signals'
+import type { Instance } from '../../model/cluster.ts'
 import { agent } from '../../state/store.ts'
-import { shownInstances } from '../replica.tsx'
 import { clusterMessages } from '../state/language.ts'
 import { AgentsPanel } from './agents.tsx'
 import { ShardPanel } from './shard.tsx'
@@ -11,9 +11,9 @@ import './map.css'
 /** The page of a tracker has no agent, and its stored token is not that of an agent. */
 const hasAgent = computed(() => agent.value !== null)
 
-export function ClusterMap() {
+export function ClusterMap({ instances }: { instances: readonly Instance[] }) {
   const t = clusterMessages.value
-  const shards = [...Map.groupBy(shownInstances.value, ({ shard }) => shard)]
+  const shards = [...Map.groupBy(instances, ({ shard }) => shard)]
   return (
     <div class="map">
       {shards.map(([id, members]) => (

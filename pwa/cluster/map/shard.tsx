@@ -4,7 +4,6 @@
 import { Icon } from '../../components/icon.tsx'
 import type { Instance } from '../../model/cluster.ts'
 import { commitIndexOf, layoutOf, type MapLink, mapLinksOf, type Position } from '../../model/cluster-map.ts'
-import { problemsOf } from '../replica.tsx'
 import { clusterMessages, formatNumber } from '../state/language.ts'
 import { homeShard, shardList } from '../state/watch.ts'
 import { Member } from './member.tsx'
@@ -47,14 +46,6 @@ export function ShardPanel({ id, members, title }: Pick<Shard, 'id' | 'members'>
         </ul>
         {shard.links.length > 0 && <Links {...shard} />}
       </div>
-      {members.flatMap((one) =>
-        problemsOf(one).map((text) => (
-          <p key={`${one.name} ${text}`} class="member-problem with-icon">
-            <Icon name="trouble" />
-            <span>{text.includes(one.name) ? text : `${one.name}: ${text}`}</span>
-          </p>
-        )),
-      )}
     </section>
   )
 }

@@ -20,7 +20,8 @@ const INCIDENT_AGES = [40 * 60, 7 * 3600]
 /** Replaces the samples in each response to History with those of a busy tracker of three replicas. */
 export async function inventHistory(page: Page): Promise<void> {
   await page.context().route('**/skep.cluster.v1.Cluster/History', async (route) => {
-    const period = route.request().postDataJSON().day ? 'day' : 'hour'
+    const { day, live } = route.request().postDataJSON()
+    const period = live ? 'live' : day ? 'day' : 'hour'
     const { stepSeconds, steps } = HISTORY_PERIODS[period]
     const time = Date.now() / 1000
     const samples = Array.from({ length: steps + 1 }, (_, i) => {

@@ -1,5 +1,5 @@
-// A replica's activity in the last minutes, hour and day, for the web UI. It keeps one reading of the counters
-// for each step of a period, in memory only, and subtracts them when it is asked.
+// A replica's activity in the last minutes, hour and day, for the web UI. It keeps one reading of the
+// counters for each step of a period, in memory only, and subtracts them when it is asked.
 
 import { mapValues } from '@skep/wire/objects.ts'
 import { HISTORY_PERIODS, type HistoryPeriod, stepStartOf } from '@skep/wire/tracker/history.ts'
