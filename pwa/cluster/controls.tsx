@@ -21,7 +21,7 @@ export function Warning({ children }: { children: ComponentChildren }) {
 /** Says what to do about an empty screen, and names the demo. */
 export function NextStep({ children, class: className }: { children: string; class: string }) {
   return (
-    <div class={`next-step ${className}`}>
+    <div class={className}>
       {children}
       <DemoHint />
     </div>

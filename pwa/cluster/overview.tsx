@@ -55,25 +55,27 @@ export function Overview() {
     <Chart metric={metric} period={loaded.period} steps={steps} cursor={cursor} onCursor={setCursor} />
   )
   return (
-    <div class="overview" aria-busy={loaded.period !== period}>
-      <div class="chips">
-        {(['live', 'hour', 'day'] as const).map((each) => (
-          <button key={each} type="button" aria-pressed={each === period} onClick={() => setPeriod(each)}>
-            {t.periods[each]}
-          </button>
-        ))}
-        {steps.some(({ announces }) => announces.isPartial) && <p class="hint">{t.partialHistory}</p>}
-      </div>
+    <>
       {isUnused && <NextStep class="note">{t.noAnnounces}</NextStep>}
-      {chart('announces')}
-      {chart('peers')}
-      {chart('torrents')}
-      {chart('failures')}
-      <Clients counts={clients} />
-      {chart('commitTime')}
-      {chart('fill')}
-      <AnnounceUrls />
-    </div>
+      <div class="overview" aria-busy={loaded.period !== period}>
+        <div class="chips">
+          {(['live', 'hour', 'day'] as const).map((each) => (
+            <button key={each} type="button" aria-pressed={each === period} onClick={() => setPeriod(each)}>
+              {t.periods[each]}
+            </button>
+          ))}
+          {steps.some(({ announces }) => announces.isPartial) && <p class="hint">{t.partialHistory}</p>}
+        </div>
+        {chart('announces')}
+        {chart('peers')}
+        {chart('torrents')}
+        {chart('failures')}
+        <Clients counts={clients} />
+        {chart('commitTime')}
+        {chart('fill')}
+        <AnnounceUrls />
+      </div>
+    </>
   )
 }
 

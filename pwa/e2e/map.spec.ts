@@ -63,7 +63,7 @@ test('shows roles, links, announces and the log through a cut link, a freeze and
   await control(1, 'InjectFault', { member: 'r2', cut: 'CUT_BOTH', durationMs: 0 })
   await expectLinks(page, 'good', 'good', 'good')
 
-  // The agent relays the calls of the page through r0.
+  // The agent relays the calls of the web UI through r0.
   process.kill(replicas[0]!.pid, 'SIGSTOP')
   try {
     await expectLinks(page, 'silent', 'silent', 'good')

@@ -149,9 +149,9 @@ export const clusterEs: ClusterMessages = {
   leechers: (n) => `${n} descargando`,
   completed: (n) => `${n} completados`,
   swarmCount: (n) => (n === '1' ? '1 enjambre' : `${n} enjambres`),
-  noSwarms: 'Aún no hay enjambres. Publica un archivo, o añade a un torrent las URL de anuncio de Resumen.',
+  noSwarms: 'Aún no hay enjambres. Comparte un archivo, o añade a un torrent las URL de anuncio de Resumen.',
   noAnnounces:
-    'Ningún cliente se anuncia. Publica un archivo, o añade a un torrent las URL de anuncio de abajo.',
+    'Ningún cliente se anuncia. Comparte un archivo, o añade a un torrent las URL de anuncio de abajo.',
   next: 'Siguiente',
   previous: 'Anterior',
   noSpare: 'Con un fallo más se perdería el quórum.',

@@ -8,7 +8,7 @@ import { AgentsPanel } from './agents.tsx'
 import { ShardPanel } from './shard.tsx'
 import './map.css'
 
-/** The page of a tracker has no agent, and its stored token is not that of an agent. */
+/** The web UI of a tracker has no agent, and its stored token is not that of an agent. */
 const hasAgent = computed(() => agent.value !== null)
 
 export function ClusterMap({ instances }: { instances: readonly Instance[] }) {
