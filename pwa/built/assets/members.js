@@ -1,1 +1,1 @@
-import{h as e,n}from"./api.js";async function t(){let t=await n(`Status`,{},``),r=(t.raft?.members??[]).filter(({name:e})=>e!==t.name),i=await Promise.all(r.map(({name:e})=>n(`Status`,{},e).catch(()=>null)));return n=>e(n,[t,...i])??n}export{t as memberNameResolver};
+import{r}from"./cluster.js";import{r as t}from"./api2.js";async function n(){let n=await t(`Status`,{},``),e=(n.raft?.members??[]).filter(({name:r})=>r!==n.name),i=await Promise.all(e.map(({name:r})=>t(`Status`,{},r).catch(()=>null)));return t=>r(t,[n,...i])??t}export{n as memberNameResolver};

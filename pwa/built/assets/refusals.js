@@ -1,1 +1,1 @@
-import{A as e}from"./page.js";function t(t,n){return n.some(n=>e(n)?.value.refusedOperations?.includes(t))}export{t};
+import{N as e}from"./page.js";function t(t,n){return n.some(n=>e(n)?.value.refusedOperations?.includes(t))}export{t};

@@ -1,0 +1,1 @@
+export{l as postJson}from"./api2.js";
