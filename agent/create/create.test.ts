@@ -78,6 +78,13 @@ test('skips symbolic links, and includes hidden files, system files and keys onl
   ])
 })
 
+test("skips a NAS's deleted files, snapshots and thumbnails at any depth", async () => {
+  const names = ['#recycle', '#snapshot', '@Recently-Snapshot', '@Recycle', 'sub/@eaDir']
+  for (const name of [...names, '#recycled']) writeTestFile(`nas/${name}/photo`, 5)
+  const { metainfo, skipped } = await createTestTorrent({ path: join(folder, 'nas') })
+  assert.deepEqual([skipped, metainfo.files.map(({ path }) => path)], [names, [['#recycled', 'photo']]])
+})
+
 test('stores the name, trackers and web seeds, and maps a renamed torrent to its source files', async () => {
   const trackerTiers = [['http://a.example/announce', 'http://b.example/announce'], ['udp://c.example:1']]
   const shares: number[] = []

@@ -36,12 +36,14 @@ const MAX_DIRECTORY_DEPTH = 90
 /** Files and directories that operating systems create automatically. */
 const SYSTEM_FILE_PATTERN =
   /^(thumbs\.db|ehthumbs\.db|desktop\.ini|__macosx|\$recycle\.bin|system volume information|lost\+found)$/i
+/** The directories in which Synology and QNAP keep deleted files, snapshots and thumbnails. */
+const NAS_DIRECTORY_PATTERN = /^(#recycle|#snapshot|@eadir|@recycle|@recently-snapshot)$/i
 
 /** A directory with one of these files is the data directory of a tracker or an agent. */
 const SECRET_FILE_NAMES = ['network.key', 'control-token']
 
 export function isHiddenOrSystemFile(name: string): boolean {
-  return name.startsWith('.') || SYSTEM_FILE_PATTERN.test(name)
+  return name.startsWith('.') || SYSTEM_FILE_PATTERN.test(name) || NAS_DIRECTORY_PATTERN.test(name)
 }
 
 /**
