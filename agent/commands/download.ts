@@ -206,7 +206,7 @@ async function makeTemporaryFolder(): Promise<string> {
   return dir
 }
 
-/** Writes the verified bytes of a file as they arrive. A closed pipe is no error. */
+/** Writes the bytes of a file as they arrive. A closed pipe is no error. */
 async function writeToStdout(torrent: Torrent, { path }: TorrentFile, signal: AbortSignal): Promise<void> {
   ignoreOutputErrors()
   // With `process.stdout` itself, the pipeline would end before the last bytes are written.

@@ -174,8 +174,9 @@ export class Torrent extends EventEmitter<TorrentEvents> {
   }
 
   /**
-   * Returns the verified bytes of a file as they arrive, and downloads them first. `path` is that of a
-   * `TorrentFile`. `start` and `end` are inclusive offsets, as in `fs.createReadStream`.
+   * Returns the bytes of a file as they arrive, and downloads them first. `path` is that of a `TorrentFile`.
+   * `start` and `end` are inclusive offsets, as in `fs.createReadStream`. Each piece is hashed when it
+   * arrives. A read checks only the file's size and times, so it does not detect later damage on the disk.
    */
   stream(
     path: string,
