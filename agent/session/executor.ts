@@ -7,7 +7,8 @@ import type { HookTorrent } from './hooks.ts'
 import type { Command } from './plan/lifecycle.ts'
 import { type Facts, type FileStep, neededClaim, type Request, type Step } from './plan/plan.ts'
 import { leaveIncompleteDirectory, moveTorrent } from './relocation.ts'
-import { failureOf } from './state/errors.ts'
+import { failureOf, withAdviceForShare } from './state/errors.ts'
+import { isCreatedHere } from './state/record.ts'
 import type { FileOperationControls, MoveTarget } from './torrent-files.ts'
 import type { TorrentModel } from './torrent-model.ts'
 import type { TorrentSwarm } from './torrent-swarm.ts'
@@ -201,9 +202,12 @@ export class TorrentExecutor {
     const { model, running } = this
     let failure = failureOf(error)
     if (error instanceof DataUnavailableError) {
-      const { missingOrChangedPaths: paths, fileStatsAtCheckStart } = error
+      const { missingOrChangedPaths: paths, fileStatsAtCheckStart, neighbors } = error
       const fingerprintAtFailure = await model.files!.fingerprintOf(paths, fileStatsAtCheckStart)
-      failure = { ...failure, unavailableFiles: { paths, fingerprintAtFailure } }
+      const problem = isCreatedHere(model.record)
+        ? withAdviceForShare(failure.problem, neighbors, (file) => model.files!.relativePathOf(file))
+        : failure.problem
+      failure = { ...failure, problem, unavailableFiles: { paths, neighbors, fingerprintAtFailure } }
     }
     const isOutdated = running !== null && (running.aborter.signal.aborted || model.lifecycle.isRetried)
     if (!isOutdated) model.fail(failure)

@@ -51,6 +51,18 @@ export async function listingOf(torrent: TorrentHandle): Promise<Listing> {
   return listings.get(contents)!
 }
 
+/** True if a file is missing or has changed, or shares a piece with such a file. */
+export function isUnavailable(
+  torrent: TorrentHandle,
+  { contents, indexes }: Listing,
+  number: number,
+): boolean {
+  const { unavailableFiles } = torrent.lifecycle.failure ?? {}
+  if (unavailableFiles === undefined) return false
+  const index = indexes[number]!
+  return unavailableFiles.neighbors?.has(index) || torrent.whyUnavailable(contents, index) !== null
+}
+
 /**
  * Returns the paths, dates and modes that files have on disk. The files of an unfinished download have the
  * date of its start, because each write would change the ZIP.

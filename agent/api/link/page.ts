@@ -11,6 +11,9 @@ const PREVIEW_BYTES_PER_PAGE = 4 * 1024 * 1024
 export const SMALL_PREVIEW_BYTES = 128 * 1024
 const MAX_LARGE_PREVIEWS = 4
 
+export const FILES_UNAVAILABLE =
+  'Some files are missing or have changed at the sender. Download the others one by one, or ask for a new link.'
+
 export const PAGE_HEADERS = {
   'content-type': 'text/html; charset=utf-8',
   'cache-control': 'private, no-store',
@@ -49,17 +52,22 @@ li > a[download] { display: flex; justify-content: space-between; align-items: b
 li.image > a[download] { flex-direction: column } li > a[download]:hover bdi { text-decoration: underline }
 li.file { grid-template-columns: 1fr auto }
 .view { align-content: center; padding: 0 0.9rem; border-left: 1px solid var(--border) }
-small { flex: none } footer { margin-top: 1.5rem }`
+.gone { margin: 0.65rem 0.9rem } small { flex: none } footer { margin-top: 1.5rem }`
 
-/** Returns HTML that lists the files from number `from` on. `base` is the path of the short link. */
-export function renderPage(
-  base: string,
-  name: string,
-  files: readonly SharedFile[],
-  sizeBytes: number,
-  magnet: string,
-  from: number,
-): string {
+type Share = {
+  /** The URL of the short link, relative to the page. */
+  readonly base: string
+  readonly name: string
+  readonly files: readonly SharedFile[]
+  readonly sizeBytes: number
+  readonly magnet: string
+  /** Set if some files cannot be sent. */
+  readonly isUnavailable?: ((file: SharedFile) => boolean) | undefined
+}
+
+/** Returns HTML that lists the files from number `from` on. */
+export function renderPage(share: Share, from: number): string {
+  const { base, name, files, sizeBytes, magnet, isUnavailable } = share
   const next = from + FILES_PER_PAGE
   const urlOf = (item: number | string, path: string) =>
     `${base}/${item}/${encodeURIComponent(path.split('/').pop()!.toWellFormed())}`
@@ -67,6 +75,7 @@ export function renderPage(
   const previews = choosePreviews(shown)
   const items = shown.map((file) => {
     const [url, path, kind] = [urlOf(file.number, file.path), escapeHtml(file.path), kindOf(file)]
+    if (isUnavailable?.(file)) return `<li><p class="gone"><bdi>${path}</bdi> is unavailable.</p></li>`
     const download = `<a href="${url}" download><bdi>${path}</bdi> <small>${formatSize(file.size)}</small></a>`
     if (previews.has(file))
       return `<li class="image"><a href="${url}?view"><img src="${url}?preview" loading="lazy" fetchpriority="low" alt="View ${path}"></a>${download}</li>`
@@ -87,7 +96,7 @@ export function renderPage(
 <header>Skep</header>
 <main><h1><bdi>${escapeHtml(name)}</bdi></h1>
 <p>${formatCount(files.length, 'file')} · ${formatSize(sizeBytes)}</p>
-<a class="button primary" href="${all}" download>${label}</a>
+${isUnavailable ? `<p>${FILES_UNAVAILABLE}</p>` : `<a class="button primary" href="${all}" download>${label}</a>`}
 <ul>${items.join('\n')}</ul>
 ${next < files.length ? `<a class="button" href="${base}?from=${next}">More files</a>` : ''}</main>
 <footer><p>The files come directly from the sender, without encryption. <code>skep download</code> takes the address

@@ -9,6 +9,7 @@ import {
   mkdirSync,
   readFileSync,
   renameSync,
+  rmSync,
   symlinkSync,
   utimesSync,
   writeFileSync,
@@ -50,7 +51,8 @@ test('serves a page without scripts, files with ranges, and only pictures and vi
 
 test("the download page has the web UI's colors, and pages a long list", () => {
   const files = Array.from({ length: 201 }, (_, i) => ({ number: i, path: `file${i}`, size: 1, offset: i }))
-  const [first, second] = [0, 200].map((from) => renderPage('/s', 'name', files, 201, '', from))
+  const page = { base: '/s', name: 'name', files, sizeBytes: 201, magnet: '' }
+  const [first, second] = [0, 200].map((from) => renderPage(page, from))
   const tokens = readFileSync(join(import.meta.dirname, '../../../pwa/styles/tokens.css'), 'utf8')
   for (const token of first!.match(/--[\w-]+: [^;]+;/g)!) assert.ok(tokens.includes(token), token)
   assert.match(first!, /file199<.*href="\/s\?from=200"/s)
@@ -108,6 +110,27 @@ for (const item of ['0', 'zip'])
       if (change.endsWith('mtime')) execFileSync('touch', ['-r', other, file])
       assert.ok(!(await text(socket)).includes(SECRET_TEXT))
     })
+
+for (const change of ['deleted', 'edited'])
+  test(`the sender and the visitor learn which neighbors a file blocks when it is ${change}`, async (t) => {
+    const photos = Object.fromEntries([...'abcd'].map((name) => [`${name}.jpg`, randomBytes(300_000)]))
+    const { url, path, client } = await share(t, {}, photos)
+    if (change === 'deleted') rmSync(join(path, 'b.jpg'))
+    else writeFileSync(join(path, 'b.jpg'), 'its first bytes', { flag: 'r+' })
+    await text(request(url, `${new URL(url).pathname}/1`))
+    const { problem } = await waitForTorrent(client, ({ state }) => state === 'failed')
+    const blocked = change === 'deleted' ? 'album/a.jpg, album/c.jpg' : 'album/a.jpg'
+    assert.match(problem!, new RegExp(`b\\.jpg.* cannot be sent either: ${blocked}(\\. To share|$)`))
+    const html = await (await fetch(url)).text()
+    for (const [i, [name, bytes]] of Object.entries(photos).entries()) {
+      const [response, isBlocked] = [await fetch(`${url}/${i}`), i === 1 || blocked.includes(name)]
+      assert.equal(html.includes(`${name}</bdi> is unavailable`), isBlocked, name)
+      if (isBlocked) assert.match(await response.text(), /Ask the sender to share the files again/)
+      else assert.ok(bytes.equals(await response.bytes()))
+    }
+    const again = await client.request({ command: 'publish', path, unlisted: true, link: true })
+    assert.ok(photos['a.jpg']!.equals(await (await fetch(`${again.url}/0`)).bytes()))
+  })
 
 test('a link gives no other file, no other share and no control API', async (t) => {
   const { url, base, client, infoHash, control } = await share(t)

@@ -18,15 +18,15 @@ import { isCreatedHere } from '../../session/state/record.ts'
 import { streamableFileOf } from '../../session/stream-reader.ts'
 import { chunksOf, type ReadAt, TorrentReader } from '../../session/torrent-reader.ts'
 import { sendError, writeFileHead } from '../control/media.ts'
-import { type Listing, listingOf, statSharedFiles, zipOf } from './files.ts'
-import { PAGE_HEADERS, renderPage, SMALL_PREVIEW_BYTES } from './page.ts'
+import { isUnavailable, type Listing, listingOf, type SharedFile, statSharedFiles, zipOf } from './files.ts'
+import { FILES_UNAVAILABLE, PAGE_HEADERS, renderPage, SMALL_PREVIEW_BYTES } from './page.ts'
 import { Visit, Visits } from './visits.ts'
 
 const LINK_PATH = /^\/([\w-]{22})(?:\/(zip|dates|\d+)(?:\/[^/?]*)?)?\/?(?:\?(.*))?$/
 const LINK_ENDED = 'This link is wrong or has ended. Ask for a new one.'
 const TOO_MANY = 'Too many downloads are running. Try again when one has ended.'
-const FILES_UNAVAILABLE =
-  'Some files are missing or have changed at the sender. Download the others one by one.'
+const FILE_UNAVAILABLE =
+  'This file, or one beside it, is missing or has changed at the sender. Ask the sender to share the files again.'
 
 /** Serves the session's short links until its peer port closes. */
 export function serveShortLinks(session: Session): void {
@@ -72,6 +72,7 @@ async function sendFile(
   const { torrent, address, response, signal } = visit
   const shared = listing.files.find((file) => file.number === number)
   if (shared === undefined) return void sendError(response, 404, 'The share has no such file.')
+  if (isUnavailable(torrent, listing, number)) return void sendError(response, 409, FILE_UNAVAILABLE)
   const file = streamableFileOf(torrent, listing.contents, number, listing.indexes)!
   const [stored] = await statSharedFiles(torrent, listing, [shared])
   // Browsers resume a download only if it has a validator. The file at a URL never changes.
@@ -117,7 +118,8 @@ async function sendDates({ torrent, response, signal }: Visit, listing: Listing)
   response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(dates))
 }
 
-function sendPage({ torrent, response }: Visit, { contents, files, sizeBytes }: Listing, from: number): void {
+function sendPage({ torrent, response }: Visit, listing: Listing, from: number): void {
+  const { contents, files, sizeBytes } = listing
   const { infoHashV1, infoHashV2, name } = contents
   const { record, linkSecret } = torrent
   const { accept, host } = response.req.headers
@@ -131,8 +133,11 @@ function sendPage({ torrent, response }: Visit, { contents, files, sizeBytes }: 
     isIPv4(address) ? [{ address, port: Number(port || 80) }] : undefined,
   )
   if (accept?.includes('application/x-bittorrent')) response.writeHead(302, { location: magnet }).end()
-  else
-    response
-      .writeHead(200, PAGE_HEADERS)
-      .end(renderPage(`/${linkSecret}`, name, files, sizeBytes, magnet, from))
+  else {
+    const isMissing = torrent.lifecycle.failure?.unavailableFiles
+      ? ({ number }: SharedFile) => isUnavailable(torrent, listing, number)
+      : undefined
+    const page = { base: `/${linkSecret}`, name, files, sizeBytes, magnet, isUnavailable: isMissing }
+    response.writeHead(200, PAGE_HEADERS).end(renderPage(page, from))
+  }
 }

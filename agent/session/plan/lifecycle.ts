@@ -23,6 +23,8 @@ export type Failure = {
   /** The missing or changed files, with fingerprints to detect their restoration. */
   readonly unavailableFiles?: {
     readonly paths: readonly string[]
+    /** The indexes of the other files in their pieces. Those pieces cannot be verified, so none is sent. */
+    readonly neighbors?: ReadonlySet<number> | undefined
     readonly fingerprintAtFailure: string
     readonly lastFingerprint?: string
   }

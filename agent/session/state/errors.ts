@@ -6,6 +6,8 @@ import { problemOf } from '../../storage/guard/errors.ts'
 import type { Failure } from '../plan/lifecycle.ts'
 import { CommandError } from './command-error.ts'
 
+const MAX_NAMED_NEIGHBORS = 10
+
 export const METADATA_UNKNOWN_MESSAGE = 'the metadata of the torrent has not been downloaded yet'
 
 export function metadataUnknownError(): CommandError {
@@ -34,4 +36,25 @@ export function agentStoppingError(): CommandError {
 export function failureOf(error: Error): Failure {
   const problem = problemOf(error)
   return { problem, isStateFault: problem.code !== 'ENOSPC' && isStateError(error) }
+}
+
+/**
+ * Adds to the problem of a share which `neighbors` its missing or changed files block, and how to share the
+ * rest. Without `neighbors`, the problem is about the whole directory or its disk.
+ */
+export function withAdviceForShare(
+  problem: Problem,
+  neighbors: ReadonlySet<number> | undefined,
+  pathOf: (file: number) => string,
+): Problem {
+  if (neighbors === undefined) return problem
+  const sentences = [problem.message]
+  if (neighbors.size > 0) {
+    const named = neighbors.values().take(MAX_NAMED_NEIGHBORS).map(pathOf).toArray()
+    const more = neighbors.size > named.length ? ` and ${neighbors.size - named.length} more` : ''
+    sentences.push(`Files that share a piece with them cannot be sent either: ${named.join(', ')}${more}`)
+  }
+  if (problem.code === 'missing-files')
+    sentences.push('To share the remaining files, share their directory again, which makes a new link')
+  return { ...problem, message: sentences.join('. ') }
 }

@@ -77,6 +77,13 @@ export class FileLayout {
     return this.piecesOfFile(file).every((piece) => hasBit(have, piece))
   }
 
+  /** Returns the other files that share a piece with one of `files`, if the bitfield `have` lacks it. */
+  neighborsInMissingPieces(files: readonly number[], have: Uint8Array): Set<number> {
+    const pieces = new Set(files.values().flatMap((file) => this.piecesOfFile(file)))
+    const missing = pieces.values().filter((piece) => !hasBit(have, piece))
+    return new Set(missing.flatMap((piece) => this.filesOverlappingPiece(piece))).difference(new Set(files))
+  }
+
   /** True if the bitfield `have` has a piece that overlaps a file. */
   hasAnyPieceOfFile(file: number, have: Uint8Array): boolean {
     return this.piecesOfFile(file).some((piece) => hasBit(have, piece))

@@ -43,17 +43,21 @@ export class DataUnavailableError extends Error {
    * restored during the check.
    */
   readonly fileStatsAtCheckStart: readonly (FileState | null)[] | undefined
+  /** The indexes of the files that are unusable only because they share a piece with those at the paths. */
+  readonly neighbors: ReadonlySet<number> | undefined
 
   constructor(
     code: Problem['code'],
     message: string,
     paths: readonly string[],
     states?: DataUnavailableError['fileStatsAtCheckStart'],
+    neighbors?: ReadonlySet<number>,
   ) {
     super(message)
     this.code = code
     this.path = paths[0]!
     this.missingOrChangedPaths = paths
     this.fileStatsAtCheckStart = states
+    this.neighbors = neighbors
   }
 }

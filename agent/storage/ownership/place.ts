@@ -281,8 +281,8 @@ function missingDirectoryError(root: string): DataUnavailableError {
 
 /** Throws `DataUnavailableError` if files are missing or undecided, or published files have changed. */
 function throwIfFilesAreUnusable(
-  { ledger, resumeData }: TorrentFilesContext,
-  { verdicts, fileStats }: FileInspectionResult,
+  { layout, ledger, resumeData }: TorrentFilesContext,
+  { verdicts, fileStats, have }: FileInspectionResult,
   { published, rehashAllFiles, isFileWanted }: PrepareFilesOptions,
 ): void {
   const filesWithVerdict = (wanted: string): number[] =>
@@ -303,6 +303,7 @@ function throwIfFilesAreUnusable(
       message,
       watched.map((file) => ledger.pathOf(file)),
       watched.map((file) => fileStats[file]!),
+      layout.neighborsInMissingPieces(files, have),
     )
   }
   const missing = filesWithVerdict('missing').filter(

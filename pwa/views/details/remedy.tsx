@@ -26,16 +26,18 @@ function FileProblem({ row }: { row: TorrentRow }) {
   const torrents = [row.infoHash]
   const isMissing = row.problemCode === 'missing-files'
   const canMove = (isMissing || row.problemCode?.startsWith('E')) && !isRefused('move', torrents)
+  const canDownload = isMissing && !isRefused('repair', torrents)
+  // For a share, the agent's message also names the blocked files and says how to share the rest.
   return (
     <div class="note remedy">
-      <p class="problem">{isMissing ? t.missingFiles(row.problemPath ?? row.folder) : row.problem}</p>
+      <p class="problem">{canDownload ? t.missingFiles(row.problemPath ?? row.folder) : row.problem}</p>
       <div class="actions">
         {canMove && (
           <button type="button" onClick={() => openDialog('move', torrents)}>
             {isMissing ? t.locateFiles : t.actions.move}
           </button>
         )}
-        {isMissing && !isRefused('repair', torrents) && (
+        {canDownload && (
           <button type="button" onClick={() => runAction('verify', torrents)}>
             {t.downloadAgain}
           </button>
