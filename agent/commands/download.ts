@@ -60,6 +60,7 @@ export function newDownloadCommand() {
       .option('--keep-both', 'Leave existing files that differ, and download to numbered names.')
       .option('--lan', 'Use no DHT, local discovery or port mapping. The links of skep share imply this.')
       .option('--seed', 'Keep seeding after the download, until Ctrl-C.')
+      .option('--min-free-space <size>', 'Space to leave free, such as 10GiB or 5%. Default: 1%, up to 1GiB.')
       .option('--timeout <duration>', 'Give up when no data has arrived for this long, or none.', '5m'),
   ).addHelpText(
     'after',

@@ -65,6 +65,7 @@ export function agentOptionsOf(command: Command): AgentOptions {
     listenHost,
     trackers,
     ...(listenPort !== undefined && { listenPort: config.listenPort }),
+    minFreeSpace: config.minFreeSpace,
     dht,
     lsd,
     portMapping,
@@ -128,7 +129,10 @@ const FILE_ERRORS: Readonly<Record<string, readonly [exitCode: number, text: str
   EEXIST: [NO_INPUT, 'it is not a directory'],
   EACCES: [NO_PERMISSION, 'permission denied'],
   EROFS: [NO_PERMISSION, 'the file system is read-only'],
-  ENOSPC: [TEMPORARY, 'the disk is full; free some space and run this command again'],
+  ENOSPC: [
+    TEMPORARY,
+    'the disk is full; free some space or lower --min-free-space, and run this command again',
+  ],
 }
 
 /**

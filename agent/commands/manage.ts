@@ -127,7 +127,7 @@ export const MANAGE_COMMANDS: readonly AgentSubcommand[] = [
   },
   {
     name: 'settings',
-    summary: 'Set or show the listen port, directories, DHT and encryption.',
+    summary: 'Set or show the listen port, directories, reserve of free space, DHT and encryption.',
     options: SETTING_OPTIONS.map(({ flag, type, description }) => [
       `--${flag} <${type.placeholder}>`,
       description,
@@ -380,7 +380,8 @@ async function runSettingsCommand(context: CommandContext): Promise<void> {
     context,
     settings,
     SETTING_OPTIONS.map(
-      ({ name, flag }) => `${flag.replaceAll('-', ' ').padEnd(15)} ${settings[name] ?? 'none'}`,
+      ({ name, flag, type }) =>
+        `${flag.replaceAll('-', ' ').padEnd(15)} ${type.format(settings[name]) ?? 'none'}`,
     ),
   )
 }

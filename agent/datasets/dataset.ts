@@ -21,9 +21,9 @@ import { CommandError } from '../session/state/command-error.ts'
 import { errorOfProblem } from '../session/state/errors.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { awaitFileClock } from '../storage/fs/file-state.ts'
-import { type ClaimSpace, isDiskFullError } from '../storage/fs/free-space.ts'
+import { isDiskFullError } from '../storage/fs/free-space.ts'
 import { writeFileAtomic } from '../storage/fs/state-files.ts'
-import { DatasetFiles, removeTree, storedFilesOf } from './files.ts'
+import { type ClaimSpace, DatasetFiles, removeTree, storedFilesOf } from './files.ts'
 import { fetchSource } from './origin.ts'
 
 export const STATE_FILE_NAME = 'state.json'
@@ -74,11 +74,14 @@ export class Dataset {
   private visible: { readonly infoHash: string; readonly checkedAtMs: number } | null = null
   private failure: (DatasetFailure & { readonly atMs: number }) | null = null
 
-  constructor({ spec, history }: SavedDataset, session: Session, datasetDir: string, claimSpace: ClaimSpace) {
+  constructor({ spec, history }: SavedDataset, session: Session, datasetDir: string) {
     this.spec = { ...spec, fetchId: null }
     this.history = history
     this.session = session
-    this.claimSpace = claimSpace
+    const { spaceReserve } = session.context.peerManager.disk
+    // The writers are one group, because a fetch replaces a stalled download.
+    this.claimSpace = (writer, neededBytes) =>
+      spaceReserve.claim(writer, { directory: datasetDir, neededBytes, group: spec.name })
     this.files = new DatasetFiles(datasetDir, spec.name)
     this.fetchesEnded = this.discardFetchedFiles()
   }

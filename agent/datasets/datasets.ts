@@ -12,7 +12,6 @@ import {
 import * as v from 'valibot'
 import type { Session } from '../session/session.ts'
 import { CommandError } from '../session/state/command-error.ts'
-import { type ClaimSpace, createSpaceClaims } from '../storage/fs/free-space.ts'
 import { Dataset, STATE_FILE_NAME } from './dataset.ts'
 import { listNames, STORE_DIR_NAME } from './files.ts'
 
@@ -27,14 +26,12 @@ const stateFileSchema = v.pipe(
 export class Datasets {
   private readonly session: Session
   private readonly datasetDir: string
-  private readonly spaceClaimsOf: (dataset: string) => ClaimSpace
   private readonly datasetsByName = new Map<string, Dataset>()
   private timer: NodeJS.Timeout | undefined
 
-  constructor(session: Session, datasetDir: string, reservePercent: number) {
+  constructor(session: Session, datasetDir: string) {
     this.session = session
     this.datasetDir = datasetDir
-    this.spaceClaimsOf = createSpaceClaims(datasetDir, reservePercent)
   }
 
   /** Loads the saved datasets and continues their work. A fetch does not survive a restart. */
@@ -49,10 +46,7 @@ export class Datasets {
       const path = join(datasetDir, STORE_DIR_NAME, name, STATE_FILE_NAME)
       const saved = v.safeParse(stateFileSchema, await readFile(path, 'utf8').catch(() => ''))
       if (saved.success)
-        this.datasetsByName.set(
-          saved.output.spec.name,
-          new Dataset(saved.output, session, datasetDir, this.spaceClaimsOf(saved.output.spec.name)),
-        )
+        this.datasetsByName.set(saved.output.spec.name, new Dataset(saved.output, session, datasetDir))
       else session.context.log.warn({ path }, 'cannot load a dataset')
     }
     this.timer = setInterval(() => {
@@ -92,8 +86,7 @@ export class Datasets {
     const known = this.datasetsByName.get(name)
     if (known === undefined && this.datasetsByName.size >= MAX_DATASETS)
       throw new CommandError('busy', `the limit of ${MAX_DATASETS} datasets is reached; delete some first`)
-    const dataset =
-      known ?? new Dataset({ spec, history: [] }, this.session, this.datasetDir, this.spaceClaimsOf(name))
+    const dataset = known ?? new Dataset({ spec, history: [] }, this.session, this.datasetDir)
     dataset.set(spec, torrent, source)
     this.datasetsByName.set(name, dataset)
   }

@@ -15,12 +15,14 @@ import type { ContentFile, Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { fsyncDirectory } from '../storage/fs/atomic-write.ts'
 import { exists, sameInode, statRegularFile, statRegularFiles } from '../storage/fs/file-state.ts'
-import type { ClaimSpace } from '../storage/fs/free-space.ts'
 import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
 import { preferredFilePaths } from '../storage/ownership/place.ts'
 
 export const STORE_DIR_NAME = '.store'
 const INFO_HASH_PATTERN = /^[0-9a-f]{40}$/
+
+/** Claims the bytes that one of a dataset's writers has yet to write. See `SpaceReserve.claim`. */
+export type ClaimSpace = (writer: string, neededBytes: number) => Promise<void>
 
 /** A file of a complete version. `path` is below the version's directory, and `storedAt` is absolute. */
 export type StoredFile = { readonly file: ContentFile; readonly path: string; readonly storedAt: string }

@@ -2,7 +2,7 @@
 // state machine, which makes all decisions. This module carries out its effects: messages, disk I/O and
 // connections. Events are never processed reentrantly.
 
-import type { LogRow } from '@skep/wire/agent/control.ts'
+import type { LogRow, Problem } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import {
   decodeMetadata,
@@ -17,6 +17,8 @@ import { sendMetadataPiece } from '../peer/extensions.ts'
 import { findPeerAt, supportsHolePunch } from '../peer/hole-punch.ts'
 import type { PeerConnection, PeerOwner, PeerRateLimiters } from '../peer/peer-connection.ts'
 import { RateLimiter, TokenBucket } from '../peer/rate-limit.ts'
+import { SpaceShortageError } from '../storage/fs/space-reserve.ts'
+import { problemOf } from '../storage/guard/errors.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
 import { openStore, type StoreEvents, type StoreOptions, type TorrentStore } from '../storage/store.ts'
 import { transferPeers } from '../torrent/metadata-handoff.ts'
@@ -53,6 +55,8 @@ export type TorrentRunOptions = StoreOptions & {
   /** Returns false for an IP address that must not be a peer. By default, every address may be one. */
   readonly admitsPeer?: (address: string) => boolean
   readonly isUnlisted?: boolean
+  /** True if the download waits while its missing pieces do not fit beside the reserve of free space. */
+  readonly claimsSpace?: boolean
   readonly events: TorrentRunCallbacks
 }
 
@@ -88,6 +92,11 @@ export class TorrentRun extends Swarm implements PeerOwner {
   /** True if another program has changed or removed a file. The files must be closed and opened again. */
   hasChangedFiles = false
   private completionSaveCount = 0
+  private readonly claimsSpace: boolean
+  /** Set while the download waits for space above the reserve. */
+  spaceShortage: SpaceShortageError | null = null
+  /** The failure of a read or write that the store is retrying. */
+  private storeProblem: Problem | null = null
   /** Callbacks of readers. They run when a piece is verified, and when the files close. */
   readonly mediaStreamWakeups = new Set<() => void>()
   /** Per-address rate limiters. An entry exists while the address is connected or has a limit. */
@@ -121,6 +130,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     this.contents = options.contents
     this.events = options.events
     this.admitsPeer = options.admitsPeer ?? (() => true)
+    this.claimsSpace = options.claimsSpace ?? false
     this.store = store
     this.effects = this.createEffects()
     this.torrent = new Torrent(options.contents, store.have, Math.random, {
@@ -174,6 +184,32 @@ export class TorrentRun extends Swarm implements PeerOwner {
     this.handleEvent({ kind: 'wanted', files })
   }
 
+  /** Claims the space that the download still needs, and makes it wait or continue. It never rejects. */
+  async claimSpace(): Promise<void> {
+    if (!this.claimsSpace || !this.areFilesOpen) return
+    const { store, torrent } = this
+    const wantedCount = torrent.hasAllWantedPieces ? 0 : torrent.picker.missingWantedCount
+    // The writes report any other error of the disk.
+    const shortage = await store.claimSpace(this, wantedCount).then(
+      () => null,
+      (error) => (error instanceof SpaceShortageError ? error : null),
+    )
+    if (store !== this.store || !this.areFilesOpen) return
+    const before = this.spaceShortage
+    this.spaceShortage = shortage
+    if (shortage?.message === before?.message) return
+    if (!shortage || !before)
+      this.events.logEvent?.(shortage ? 'disk-error' : 'disk-ready', shortage?.message)
+    this.onDiskStateChange()
+  }
+
+  /** Stops the requests while the store has a problem or the space is short, and otherwise continues them. */
+  onDiskStateChange(storeProblem = this.storeProblem): void {
+    this.storeProblem = storeProblem
+    const problem = storeProblem ?? (this.spaceShortage && problemOf(this.spaceShortage))
+    this.handleEvent(problem ? { kind: 'disk-failed', problem } : { kind: 'disk-ready' })
+  }
+
   /** Checks up to `limit` files for changes by other programs, and returns how many it checked. */
   scanForChangedFiles(limit: number): Promise<number> {
     return this.store.scanFilesForChanges(limit)
@@ -188,6 +224,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     this.stopNewConnections()
     for (const connection of [...this.connections.values()]) connection.close('the torrent stopped')
     this.webSeeds?.stop()
+    if (this.claimsSpace) this.resources.disk.spaceReserve.release(this)
     await this.closeFiles()
   }
 
@@ -208,6 +245,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   /** Takes the store that replaces the closed one. The torrent stays paused. */
   attachStore(store: TorrentStore): void {
     this.store = store
+    this.storeProblem = this.spaceShortage = null
     for (let piece = 0; piece < this.piecesCount; piece++)
       if (this.hasPiece(piece) && !hasBit(store.have, piece)) this.onPieceLost(piece)
     if (this.roots) this.roots.isWaitingCanceled = false
@@ -524,11 +562,11 @@ export async function openTorrentRun(
     },
     onDiskError(problem) {
       options.events.logEvent?.('disk-error', problem.message)
-      handleEvent({ kind: 'disk-failed', problem })
+      run?.onDiskStateChange(problem)
     },
     onDiskRecovered() {
       options.events.logEvent?.('disk-ready')
-      handleEvent({ kind: 'disk-ready' })
+      run?.onDiskStateChange(null)
     },
     onFileChanged() {
       if (run !== null) run.hasChangedFiles = true
@@ -552,6 +590,7 @@ export async function openTorrentRun(
     await (suspended ? run.closeFiles() : run.stop())
     throw error
   }
+  await run.claimSpace()
   if (suspended) run.handleEvent({ kind: 'resume' })
   else resources.connectionManager.register(run)
   if (options.magnet) run.adoptConnections(options.magnet)

@@ -183,6 +183,7 @@ export class CommandHandler implements ControlledAgent {
     const downloadDir = await allowedPaths.resolveDestination(settingsStore.settings.downloadDir)
     await allowedPaths.boundary.requireDisk(downloadDir)
     const { downloadForPublishing } = await import('../origin/publish.ts')
+    const { spaceReserve } = context.peerManager.disk
     let reported = 0
     const { commit, unusedPatterns, ...downloaded } = await downloadForPublishing(
       command,
@@ -190,11 +191,12 @@ export class CommandHandler implements ControlledAgent {
       context,
       {
         signal,
+        claimSpace: (neededBytes) => spaceReserve.claim(command, { directory: downloadDir, neededBytes }),
         onBytes(_, fraction) {
           if (fraction >= reported + 0.01) progress((reported = fraction))
         },
       },
-    )
+    ).finally(() => spaceReserve.release(command))
     return {
       ...(await this.createAndSeedTorrent({ ...command, ...downloaded, signal }, () => {})),
       commit,

@@ -7,7 +7,7 @@ import type { Fields, PublishResult, Result } from '@skep/wire/agent/control.ts'
 import { formatSize } from '@skep/wire/format.ts'
 import type { Session } from '../session/session.ts'
 import { CommandError } from '../session/state/command-error.ts'
-import { requireFreeSpace } from '../storage/fs/free-space.ts'
+import type { SpaceReserve } from '../storage/fs/space-reserve.ts'
 import { UploadFolder } from '../storage/ownership/upload.ts'
 import { type PublishRequest, publishPath } from './publish.ts'
 
@@ -70,9 +70,12 @@ export class Uploads {
       upload.timer.refresh()
       upload.lastName = name
       try {
+        const measure = () => upload.bytesLeft
+        await this.spaceReserve.claim(upload, { directory: path, neededBytes: upload.bytesLeft, measure })
         if (!append) await folder.addFile(name)
         await folder.append(bytes, modifiedAt)
         upload.bytesLeft -= bytes.length
+        if (upload.bytesLeft === 0) this.spaceReserve.release(upload)
         if (upload.bytesLeft === 0 && !folder.isComplete) await folder.complete()
       } catch (error) {
         void this.end(upload)
@@ -97,6 +100,10 @@ export class Uploads {
       : await publishPath(this.session, request)
   }
 
+  private get spaceReserve(): SpaceReserve {
+    return this.session.context.peerManager.disk.spaceReserve
+  }
+
   private async begin(title: string, totalBytes: number): Promise<string> {
     const { allowedPaths, settingsStore, context } = this.session
     const parent = await allowedPaths.resolveDestination(settingsStore.settings.downloadDir)
@@ -107,7 +114,7 @@ export class Uploads {
           `cannot upload: ${MAX_UPLOADS} uploads are unfinished; try again later`,
         )
       await allowedPaths.boundary.requireDisk(parent)
-      await requireFreeSpace(parent, totalBytes)
+      await this.spaceReserve.check({ directory: parent, neededBytes: totalBytes })
       const folder = await UploadFolder.create(context.recordStore.database, parent, title)
       // The user may have deleted the folder of an earlier upload.
       const earlier = this.byFolder.get(folder.path)
@@ -148,6 +155,7 @@ export class Uploads {
     const { session, signal } = this
     const { folder } = upload
     upload.lastName = null
+    this.spaceReserve.release(upload)
     return this.queues.run(folder.path, async () => {
       if (signal.aborted || this.byFolder.get(folder.path) !== upload) return
       if (this.hasTorrent(folder)) return this.forget(upload)
@@ -167,7 +175,9 @@ export class Uploads {
     })
   }
 
-  private forget({ folder, timer }: Upload): void {
+  private forget(upload: Upload): void {
+    const { folder, timer } = upload
+    this.spaceReserve.release(upload)
     clearTimeout(timer)
     this.byFolder.delete(folder.path)
     folder.forget()

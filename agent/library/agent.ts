@@ -46,6 +46,8 @@ export type AgentOptions = {
   /** Rate limits in bytes per second. */
   readonly maxDown?: number | null
   readonly maxUp?: number | null
+  /** The space that downloads leave free, in bytes or percent. Default: `auto`, which is 1% up to 1 GiB. */
+  readonly minFreeSpace?: number | `${number}%` | 'auto'
 }
 
 export type AddOptions = {

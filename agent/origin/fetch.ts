@@ -8,7 +8,6 @@ import { dirname, join } from 'node:path'
 import type { HttpSource } from '@skep/wire/agent/datasets.ts'
 import type { CreateTorrentOptions } from '../create/create.ts'
 import { StreamedHashes } from '../create/streamed-hashes.ts'
-import { requireFreeSpace } from '../storage/fs/free-space.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 import { type ClientOptions, OriginClient, OriginError } from './client.ts'
 import { Download, type OriginFile, probe } from './download.ts'
@@ -127,7 +126,6 @@ export class OriginFetch {
     let doneBytes = this.downloads.values().reduce((sum, { writtenBytes }) => sum + writtenBytes, 0)
     await makeFolder(this.directory)
     await claimSpace?.(totalBytes - doneBytes)
-    await requireFreeSpace(this.directory, totalBytes - doneBytes)
     for (const folder of new Set(files.map(({ path }) => dirname(path))))
       await makeFolder(join(this.directory, folder))
 

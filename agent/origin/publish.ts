@@ -59,7 +59,7 @@ export async function downloadForPublishing(
   command: PublishCommand,
   folder: string,
   { network, userAgent, log }: { network: Network; userAgent: string; log: Logger },
-  options: Pick<FetchOptions, 'signal' | 'onBytes'>,
+  options: Pick<FetchOptions, 'signal' | 'onBytes' | 'claimSpace'>,
 ) {
   const { source, name, namedUrl } = sourceOf(command)
   if (!isValidDatasetPath(name) || name.includes('/'))

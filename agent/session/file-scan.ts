@@ -1,6 +1,6 @@
-// Checks the files of awake torrents for changes by other programs, and retries torrents whose fault has
-// ended. Each disk has its own round, so that an unresponsive one delays no other. Dormant torrents are left
-// out, so that their disks can spin down.
+// Checks the files of awake torrents for changes by other programs, renews their claims of disk space, and
+// retries torrents whose fault has ended. Each disk has its own round, so that an unresponsive one delays no
+// other. Dormant torrents are left out, so that their disks can spin down.
 
 import { sleepUnlessAborted, TaskQueues } from '@skep/runtime/concurrency.ts'
 import { requireFreeSpace } from '../storage/fs/free-space.ts'
@@ -20,12 +20,29 @@ export function diskOf({ record }: TorrentHandle): string {
 
 /** Scans the torrents that are in `awake` at the start of each round, until `signal` aborts. */
 export async function scanFiles(awake: Iterable<TorrentHandle>, signal: AbortSignal): Promise<void> {
-  const rounds = new TaskQueues<string>()
+  // A scan of many files takes several intervals.
+  const [rounds, renewals] = [new TaskQueues<string>(), new TaskQueues<string | TorrentHandle>()]
   while (await sleepUnlessAborted(SCAN_INTERVAL_MS, signal)) {
     listMountPoints()
-    for (const [disk, torrents] of Map.groupBy(awake, diskOf))
+    for (const [disk, torrents] of Map.groupBy(awake, diskOf)) {
       if (!rounds.pending.has(disk)) void rounds.run(disk, () => scanOnce(torrents, signal))
+      if (!renewals.pending.has(disk))
+        void renewals.run(disk, () => Promise.all(torrents.map(({ swarm }) => swarm.run?.claimSpace())))
+      for (const torrent of torrents) {
+        const { neededBytes } = torrent.lifecycle.finalMoveFailure ?? {}
+        if (neededBytes && !renewals.pending.has(torrent))
+          void renewals.run(torrent, () => retryFinalMoveIfItFits(torrent, neededBytes))
+      }
+    }
   }
+}
+
+async function retryFinalMoveIfItFits(torrent: TorrentHandle, neededBytes: number): Promise<void> {
+  const request = { directory: torrent.fileManager!.destination, neededBytes }
+  await torrent.context.peerManager.disk.spaceReserve.check(request).then(
+    () => torrent.send({ kind: 'space found' }),
+    () => {},
+  )
 }
 
 async function scanOnce(torrents: readonly TorrentHandle[], signal: AbortSignal): Promise<void> {

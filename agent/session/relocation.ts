@@ -48,7 +48,7 @@ export async function leaveIncompleteDirectory(
   } catch (error) {
     if (controls.signal!.aborted || !hasTemporaryPaths(torrent.record)) return
     const failure = failureOf(error as Error)
-    const advice = failure.isStateFault ? '' : '. To retry, resume or move the torrent'
+    const advice = failure.isStateFault || failure.neededBytes ? '' : '. To retry, resume or move the torrent'
     const message = `cannot leave the incomplete directory: ${(error as Error).message}${advice}`
     torrent.fail({ ...failure, problem: { ...failure.problem, message } }, 'final move failed')
   }

@@ -136,7 +136,10 @@ export class TorrentScheduler {
     this.isPlanComplete = changed === undefined
     if (this.isPlanComplete) this.seedsNeedingSlots.clear()
     const entries = this.listInQueueOrder(changed && this.withActiveTorrents(changed))
-    const blocked = entries.filter(({ swarm }) => swarm.waitsForSpace)
+    // A download that is merely too large does not hold up the smaller ones.
+    const blocked = entries.filter(
+      ({ swarm }) => swarm.waitsForSpace && swarm.run?.spaceShortage?.isBelowReserve !== false,
+    )
     const fullDisks = new Set(blocked.map(diskOf))
     const statuses = assignSlots(
       entries.map((entry) => queueEntryOf(entry, fullDisks.has(diskOf(entry)))),

@@ -441,6 +441,7 @@ export class Session {
     if (this.indexes.isStopped) return
     this.activeRateLimits = activeLimitsAt(this.settingsStore.settings, new Date(this.context.now()))
     this.context.peerManager.setGlobalRateLimits(this.activeRateLimits)
+    this.context.peerManager.disk.spaceReserve.minFreeSpace = this.settingsStore.settings.minFreeSpace
     this.scheduler.tick()
     this.indexes.wakeUps.tick()
   }

@@ -408,6 +408,8 @@ export class TorrentSwarm {
       infoHashes: this.infoHashes,
       admitsPeer: (address) => this.admitsPeer(address),
       isUnlisted: this.isUnlisted,
+      // A dataset claims the space for its torrents.
+      claimsSpace: !isInDataset && !record.published,
       magnet: this.metadataDownload,
       folder: record.folder,
       filePriorities: numericFilePriorities(contents, record.files),
@@ -477,6 +479,7 @@ export class TorrentSwarm {
   async selectFiles(): Promise<void> {
     const { files } = this.record
     await this.run!.setFilePriorities(numericFilePriorities(this.run!.contents, files))
+    await this.run!.claimSpace()
     this.selection = files
   }
 

@@ -182,7 +182,7 @@ async function openDatasets(
 ): Promise<Datasets | null> {
   if (config.datasetDir === null) return null
   await makeFolder(config.datasetDir)
-  const datasets = new Datasets(session, await realpath(config.datasetDir), config.datasetReservePercent)
+  const datasets = new Datasets(session, await realpath(config.datasetDir))
   shutdownCleanups.push(() => datasets.stop())
   await datasets.start()
   return datasets

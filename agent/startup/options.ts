@@ -5,6 +5,7 @@
 import { type ConfigOf, type OptionTable, optionGroup, optionKeys } from '@skep/runtime/options/options.ts'
 import {
   ADDRESS,
+  byteSizeOption,
   CONTACT,
   choiceOption,
   countOption,
@@ -32,14 +33,28 @@ import {
   WEB_ORIGINS,
 } from '@skep/runtime/options/values.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
-import { DIRECTORY_SETTINGS, PEER_SETTINGS, type Settings } from '@skep/wire/agent/settings.ts'
+import {
+  DIRECTORY_SETTINGS,
+  PEER_SETTINGS,
+  type Settings,
+  SPACE_SETTINGS,
+} from '@skep/wire/agent/settings.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import { mapValues } from '@skep/wire/objects.ts'
+import * as v from 'valibot'
 
 /** The value of each option. `OPTIONS` gives its type and meaning. */
 export type AgentConfig = ConfigOf<typeof OPTIONS>
 
-const ARGUMENT_TYPES = { folder: FOLDER, optionalFolder: OPTIONAL_FOLDER, port: PORT }
+const SIZE = byteSizeOption(0, 2 ** 50)
+const SPACE: OptionType<Settings['minFreeSpace']> = {
+  placeholder: 'size|percent|auto',
+  limits: 'a size such as 10GiB, a percentage from 0% to 99%, or auto',
+  schema: v.union([SPACE_SETTINGS.minFreeSpace.schema, SIZE.schema]),
+  format: (value) => (typeof value === 'number' ? SIZE.format(value) : value),
+}
+
+const ARGUMENT_TYPES = { folder: FOLDER, optionalFolder: OPTIONAL_FOLDER, port: PORT, space: SPACE }
 type OptionSetting = { argument: keyof typeof ARGUMENT_TYPES } | { schema: { options: readonly string[] } }
 
 const GENERAL_OPTIONS = optionGroup('General and storage', {
@@ -55,6 +70,7 @@ const GENERAL_OPTIONS = optionGroup('General and storage', {
     description: 'Directory for the torrent list, resume data and control token.',
   },
   ...optionsOf(DIRECTORY_SETTINGS),
+  ...optionsOf(SPACE_SETTINGS),
   // The hooks may contain a secret, so they must not be logged.
   onComplete: {
     type: OPTIONAL_HOOK,
@@ -81,12 +97,6 @@ const GENERAL_OPTIONS = optionGroup('General and storage', {
     type: OPTIONAL_FOLDER,
     default: null,
     description: 'Directory for the files of Kubernetes Torrent resources, which the operator manages.',
-  },
-  datasetReservePercent: {
-    flag: 'dataset-reserve',
-    type: countOption('percent', 0, 99),
-    default: 0,
-    description: 'Share of the file system of --dataset-dir that Torrent resources leave free, in percent.',
   },
   internalOrigins: {
     type: listOption(

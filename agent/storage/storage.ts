@@ -14,6 +14,7 @@ import type { MemoryConsumer, SharedDiskResources } from './io/disk.ts'
 import { type DoubtedFileStats, DoubtedFiles } from './io/doubt.ts'
 import type { ReadCheck, TorrentFileSet } from './io/file-set.ts'
 import { CompletedFileCheck } from './io/final-check.ts'
+import { measureNeededBytes } from './io/needed-space.ts'
 import { PieceBuffers } from './io/piece-buffers.ts'
 import { ReadCache } from './io/read-cache.ts'
 import type { ResumeData } from './io/resume.ts'
@@ -287,6 +288,15 @@ export class TorrentStore implements MemoryConsumer {
     await this.saveResumeData()
     if (skippedFiles.size === 0) await this.fileSet.withWritesPaused(() => fileGuard.deletePartsFile())
     this.completedFileCheck.onFilesUnskipped(restored)
+  }
+
+  /** Claims the space of the missing pieces, of which `wantedCount` are wanted. See `SpaceReserve.claim`. */
+  claimSpace(writer: object, wantedCount: number): Promise<void> {
+    return this.disk.spaceReserve.claim(writer, {
+      directory: this.fileSet.fileGuard.ledger.root,
+      neededBytes: wantedCount * this.pieceLengthBytes,
+      measure: () => measureNeededBytes(this.fileSet, this.have),
+    })
   }
 
   /** Checks up to `limit` files for changes by other programs, and returns how many it checked. */

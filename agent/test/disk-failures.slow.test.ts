@@ -59,13 +59,12 @@ const CASES: Record<string, (t: TestContext, mountDisk: typeof mountMergerfs) =>
     const f = await Fixture.createWithoutAgent(t)
     const disk = mountDisk(t, 96)
     await f.restartAgent({ shareDirs: [disk.path] })
-    disk.fill()
     // One piece of each torrent is more than all buffer memory.
     const blocked = [...'abcdefghij'].map((name) => testTorrent(name, randomBytes(6 << 20), '', 4 << 20))
-    for (const torrent of blocked) {
-      await f.addAndCheck(torrent, { folder: disk.path })
-      await f.connectSeeder(torrent)
-    }
+    for (const torrent of blocked) await f.addAndCheck(torrent, { folder: disk.path })
+    // The downloads have claimed their space, so their writes find the disk full.
+    disk.fill()
+    for (const torrent of blocked) await f.connectSeeder(torrent)
     for (const torrent of blocked) await f.waitForState(torrent, isDiskFull)
     await f.addAndDownload(testTorrent('other', randomBytes(2 << 20)))
     disk.free()
@@ -175,8 +174,10 @@ const CASES: Record<string, (t: TestContext, mountDisk: typeof mountMergerfs) =>
     const f = await Fixture.createWithoutAgent(t)
     const disk = mountDisk(t)
     await f.restartAgent({ dataDir: join(disk.path, 'data'), shareDirs: [disk.path] })
-    const torrent = testTorrent('large', randomBytes(24 << 20), '', 1 << 20)
+    const torrent = testTorrent('large', randomBytes(4 << 20))
     await f.addAndCheck(torrent, { folder: disk.path })
+    await f.fetchFromSeeder(torrent, 128)
+    disk.fill()
     await f.connectSeeder(torrent)
     await f.waitForState(torrent, isDiskFull)
     disk.fill()

@@ -343,14 +343,14 @@ test('Torrents stop writing before they use the reserve of a disk, and continue 
     execFileSync('umount', [disk])
   })
   const nodeSelector = { disk: 'tight' }
-  await startNode('tight', nodeSelector, { 'dataset-reserve': '50' })
+  await startNode('tight', nodeSelector, { 'min-free-space': '50%' })
   const { client } = agents.get('tight')!
   const stateOf = async (name: string) =>
     (await client.list()).torrents.find((row) => row.name === `ml.${name}`)?.state
   const waitForDiskFull = async (name: string): Promise<string> => {
     const [failure] = (await waitForReason(name, 'DiskFull')).failures!
     assert.equal(failure!.node, 'tight')
-    assert.match(failure!.message, /10485760 must stay free \(--dataset-reserve\)/)
+    assert.match(failure!.message, /the reserve of 10\.0 MiB.*--min-free-space/)
     const { bavail, blocks } = statfsSync(disk)
     assert.ok(bavail >= blocks / 2, `${bavail} of ${blocks} blocks are free`)
     return failure!.message
@@ -392,7 +392,7 @@ test('Torrents stop writing before they use the reserve of a disk, and continue 
     return (await stateOf('first')) === 'downloading'
   })
   cluster.putTorrent('second', { source: { urls: [origin.serve('/second', second)] } })
-  assert.match(await waitForDiskFull('second'), /other datasets need [1-9]/)
+  assert.match(await waitForDiskFull('second'), /what other transfers still need/)
   await deleteTorrent('second')
 
   writeFileSync(join(disk, 'filler'), Buffer.alloc(5 << 20))

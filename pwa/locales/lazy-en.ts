@@ -326,6 +326,7 @@ export const lazyEn = {
     duration: 'Enter a time such as 90 min, 12 h or 14 d.',
     ratio: 'Enter a number such as 1.5.',
     count: 'Enter a whole number.',
+    space: 'Enter a size such as 10 GiB, or a percentage such as 5%.',
     port: 'Enter a port from 1 to 65535.',
     text: 'Enter a value.',
   },
@@ -344,6 +345,8 @@ export const lazyEn = {
   trackerGoals: 'Goals by tracker',
   trackerHost: 'Host name of a tracker',
   removeGoalText: 'The torrents of this tracker then follow the global goal.',
+  minFreeSpace: 'Space to keep free',
+  autoFreeSpace: '1%, up to 1 GiB',
   skipFiles: 'Skip files, such as *.lnk, *.exe',
   goalAction: 'Then',
   goalActions: {

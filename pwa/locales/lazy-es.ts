@@ -329,6 +329,7 @@ export const lazyEs: LazyMessages = {
     duration: 'Escribe un tiempo como 90 min, 12 h o 14 d.',
     ratio: 'Escribe un número como 1,5.',
     count: 'Escribe un número entero.',
+    space: 'Escribe un tamaño, como 10 GiB, o un porcentaje, como 5%.',
     port: 'Escribe un puerto de 1 a 65535.',
     text: 'Escribe un valor.',
   },
@@ -347,6 +348,8 @@ export const lazyEs: LazyMessages = {
   trackerGoals: 'Objetivos por tracker',
   trackerHost: 'Nombre de host de un tracker',
   removeGoalText: 'Los torrents de este tracker seguirán el objetivo general.',
+  minFreeSpace: 'Espacio que dejar libre',
+  autoFreeSpace: '1 %, hasta 1 GiB',
   skipFiles: 'Omitir archivos, como *.lnk, *.exe',
   goalAction: 'Después',
   goalActions: {

@@ -1,7 +1,7 @@
 // Parses and formats the values of form fields: rates, durations and numbers.
 
 import { MIN_RATE_LIMIT_BYTES_PER_SECOND } from '@skep/wire/limits.ts'
-import { formatDuration, formatRate } from './format.ts'
+import { formatBytes, formatDuration, formatRate } from './format.ts'
 
 /** The CLI's units. A number without a unit is in KiB/s. */
 const RATE_UNITS = new Map(
@@ -20,6 +20,8 @@ const RATE_UNITS = new Map(
     kb: 1e3,
     mb: 1e6,
     gb: 1e9,
+    tb: 1e12,
+    tib: 2 ** 40,
   }),
 )
 const SECONDS_PER_UNIT = new Map(Object.entries({ s: 1, m: 60, min: 60, h: 3600, d: 86_400 }))
@@ -42,6 +44,14 @@ function parseRate(text: string): number | undefined {
   return rate >= MIN_RATE_LIMIT_BYTES_PER_SECOND && Number.isSafeInteger(rate) ? rate : undefined
 }
 
+/** Returns bytes for `0` or `10 GiB`, and a percentage as it is. */
+function parseSpace(text: string): FieldValue<'space'> | undefined {
+  const [, amount = '', unit = ''] = /^([\d.,]+)\s*([a-z]+|%)$/.exec(text.toLowerCase()) ?? []
+  if (unit === '%') return /^\d\d?$/.test(amount) ? `${Number(amount)}%` : undefined
+  const bytes = text === '0' ? 0 : Math.round((parseDecimal(amount) ?? Number.NaN) * RATE_UNITS.get(unit)!)
+  return Number.isSafeInteger(bytes) ? bytes : undefined
+}
+
 /** Returns seconds for `90 min`, `14d` or `1 d 12 h`. */
 function parseDuration(text: string): number | undefined {
   let seconds = 0
@@ -57,8 +67,12 @@ function parsePort(text: string): number | undefined {
   return port >= 1 && port <= 65_535 ? port : undefined
 }
 
-export type FieldKind = 'rate' | 'duration' | 'ratio' | 'count' | 'port' | 'text'
-export type FieldValue<Kind extends FieldKind> = Kind extends 'text' ? string : number
+export type FieldKind = 'rate' | 'space' | 'duration' | 'ratio' | 'count' | 'port' | 'text'
+export type FieldValue<Kind extends FieldKind> = Kind extends 'text'
+  ? string
+  : Kind extends 'space'
+    ? number | `${number}%`
+    : number
 
 /** `parse` takes trimmed, non-empty text, and returns undefined if it is invalid. */
 export const FIELD_TYPES: {
@@ -68,6 +82,10 @@ export const FIELD_TYPES: {
   }
 } = {
   rate: { parse: parseRate, format: formatRate },
+  space: {
+    parse: parseSpace,
+    format: (space, language) => (typeof space === 'string' ? space : formatBytes(space, language)),
+  },
   duration: {
     parse: parseDuration,
     format: (seconds) => (seconds < 3600 && seconds % 60 !== 0 ? `${seconds} s` : formatDuration(seconds)),

@@ -20,6 +20,8 @@ export type Failure = {
   readonly problem: Problem
   /** True if the agent's state could not be read or saved. The torrent then stays in its swarm. */
   readonly isStateFault?: boolean
+  /** The bytes that did not fit beside the reserve of free space. */
+  readonly neededBytes?: number
   /** The missing or changed files, with fingerprints to detect their restoration. */
   readonly unavailableFiles?: {
     readonly paths: readonly string[]
@@ -58,7 +60,7 @@ export type Command =
 /** What has happened to a torrent. `isVerifying` is true if its last `verify` is unfinished. */
 export type Observation =
   | { readonly kind: 'check started' | 'files compared' | 'move started' | 'moved' | 'stopped' }
-  | { readonly kind: 'idle second' | 'piece hashes received' }
+  | { readonly kind: 'idle second' | 'piece hashes received' | 'space found' }
   | { readonly kind: 'failed' | 'final move failed'; readonly failure: Failure }
   | { readonly kind: 'hook changed'; readonly hook: Lifecycle['hook'] }
   | { readonly kind: 'state recovered'; readonly isVerifying: boolean }
@@ -114,6 +116,7 @@ export function applyMessage(state: Lifecycle, message: Message): Lifecycle {
     case 'move started':
       return { ...state, isRetried: false }
     case 'moved':
+    case 'space found':
       return { ...state, finalMoveFailure: null }
     case 'stopped':
       return { ...state, mustStop: false, awakeSeconds: 0 }

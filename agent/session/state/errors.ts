@@ -2,6 +2,7 @@
 
 import type { Problem } from '@skep/wire/agent/control.ts'
 import { isStateError } from '../../storage/database/errors.ts'
+import { SpaceShortageError } from '../../storage/fs/space-reserve.ts'
 import { problemOf } from '../../storage/guard/errors.ts'
 import type { Failure } from '../plan/lifecycle.ts'
 import { CommandError } from './command-error.ts'
@@ -35,6 +36,7 @@ export function agentStoppingError(): CommandError {
  */
 export function failureOf(error: Error): Failure {
   const problem = problemOf(error)
+  if (error instanceof SpaceShortageError) return { problem, neededBytes: error.neededBytes }
   return { problem, isStateFault: problem.code !== 'ENOSPC' && isStateError(error) }
 }
 

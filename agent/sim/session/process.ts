@@ -32,6 +32,7 @@ const RESOURCES = {
   connectionManager,
   localIdentity: { peerId: new Uint8Array(20) },
   dht: null,
+  disk: { spaceReserve: { release: nothing } },
 }
 
 export class SimulatedProcess {
@@ -225,6 +226,7 @@ export class SimulatedProcess {
       checkProgress: null,
       doubts: { isHashing: false },
       setSkippedFiles: () => world.access(files.contentPath),
+      claimSpace: async () => {},
       scanFilesForChanges: async () => 0,
       readStoredBytes: async (into: Uint8Array, at: number) => {
         world.check(files.isOpen, 'a stream reads from a closed store')

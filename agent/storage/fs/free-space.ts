@@ -1,8 +1,6 @@
-// The free space of file systems: a cached value for status reports, checks before writing, and a reserve
-// that several writers respect together.
+// The free space of file systems: a cached value for status reports, and checks before writing.
 
 import { statfs } from './calls.ts'
-import { errnoError } from './file-state.ts'
 
 /** Minimum interval between refreshes, in milliseconds. */
 const MIN_REFRESH_INTERVAL_MS = 2000
@@ -61,44 +59,6 @@ export async function requireFreeSpace(directory: string, neededBytes: number): 
       new Error(`the disk is full: ${neededBytes} bytes are needed, but only ${freeBytes} are free`),
       { code: 'ENOSPC', syscall: 'statfs' },
     )
-}
-
-/**
- * Replaces the claim of `writer` with the bytes that it still has to write. A claim of 0 always succeeds.
- * Rejects, and ends the claim, if the bytes do not fit beside the reserve and the claims of other datasets.
- */
-export type ClaimSpace = (writer: string, neededBytes: number) => Promise<void>
-
-/**
- * Returns a function that gives each dataset its `ClaimSpace`. Together they keep `reservePercent` of the
- * size and of the inodes of the file system of `directory` free. The writers of one dataset do not count each
- * other's claims, because a fetch replaces a stalled download.
- */
-export function createSpaceClaims(
-  directory: string,
-  reservePercent: number,
-): (dataset: string) => ClaimSpace {
-  const claims = new Map<string, { readonly dataset: string; readonly bytes: number }>()
-  return (dataset) => async (writer, neededBytes) => {
-    if (neededBytes === 0) return void claims.delete(writer)
-    const { bavail, bsize, blocks, ffree, files } = await statfs(directory)
-    // Nothing is awaited from here on, so two writers cannot get the same space.
-    claims.delete(writer)
-    if (100 * ffree < files * reservePercent)
-      throw errnoError(
-        'ENOSPC',
-        `the disk is full: less than ${reservePercent}% of its inodes are free (--dataset-reserve); delete some files or a Torrent`,
-      )
-    const reservedBytes = Math.ceil((blocks * bsize * reservePercent) / 100)
-    const others = claims.values().filter((claim) => claim.dataset !== dataset)
-    const claimedBytes = others.reduce((sum, { bytes }) => sum + bytes, 0)
-    if (blocks > 0 && bavail * bsize < neededBytes + reservedBytes + claimedBytes)
-      throw errnoError(
-        'ENOSPC',
-        `the disk is full: ${neededBytes} bytes are needed and ${bavail * bsize} are free, but ${reservedBytes} must stay free (--dataset-reserve) and other datasets need ${claimedBytes}; free some space or delete a Torrent`,
-      )
-    claims.set(writer, { dataset, bytes: neededBytes })
-  }
 }
 
 /** True if the error or one of its causes is a full disk or an exceeded quota. */

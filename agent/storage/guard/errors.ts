@@ -3,10 +3,13 @@
 import type { Problem } from '@skep/wire/agent/control.ts'
 import type { FileState } from '../fs/file-state.ts'
 import { isDiskFullError } from '../fs/free-space.ts'
+import { SpaceShortageError } from '../fs/space-reserve.ts'
 
 /** Returns the problem that an error causes for a torrent. */
 export function problemOf(error: NodeJS.ErrnoException): Problem {
   const { code, message, path } = error
+  if (error instanceof SpaceShortageError)
+    return { code: 'ENOSPC', message: `${message}. The torrent then continues by itself` }
   if (isDiskFullError(error))
     return {
       code: 'ENOSPC',

@@ -7,6 +7,7 @@ import { FileHandleCache } from '../fs/handles.ts'
 import { CHUNK_BYTES, MemorySlab } from '../fs/memory.ts'
 import { PerDisk } from '../fs/mount-points.ts'
 import type { Preallocate } from '../fs/preallocate.ts'
+import { SpaceReserve } from '../fs/space-reserve.ts'
 import type { WriteBoundary } from '../guard/boundary.ts'
 import { LedgerRegistry } from '../guard/registry.ts'
 import { HashBatcher } from './hashing/batcher.ts'
@@ -59,6 +60,7 @@ export class SharedDiskResources {
   readonly slabs: PerDisk<MemorySlab>
   readonly fileHandles: PerDisk<FileHandleCache>
   readonly registry: LedgerRegistry
+  readonly spaceReserve = new SpaceReserve()
   readonly hashPool = new HashPool()
   readonly hashBatcher = new HashBatcher()
   readonly rehashCompletedFiles: boolean

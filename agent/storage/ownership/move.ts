@@ -18,11 +18,11 @@ import {
   sameInode,
   statRegularFile,
 } from '../fs/file-state.ts'
-import { freeBytesIn, STAT_BLOCK_BYTES } from '../fs/free-space.ts'
+import { STAT_BLOCK_BYTES } from '../fs/free-space.ts'
 import { mountPointOf } from '../fs/mount-points.ts'
 import { detectFileNameRules } from '../fs/name-rules.ts'
 import { adaptPathsToRules, sanitizeFileName } from '../fs/names.ts'
-import { type FileLocation, fullPath, type OwnershipLedger } from '../guard/ledger.ts'
+import { type FileLocation, fullPath } from '../guard/ledger.ts'
 import { isWritablePath, TorrentPathManager } from '../guard/paths.ts'
 import {
   isSameDirectoryEntry,
@@ -236,7 +236,7 @@ async function relocateFiles(
         : step,
   )
   const transfers = new Set(steps.filter(({ action }) => action === 'move' || action === 'duplicate'))
-  if (transfers.size > 0) await throwIfTargetLacksSpace(ledger, inspection, transfers, root)
+  if (transfers.size > 0) await throwIfTargetLacksSpace(data, inspection, transfers, root)
   const previousRoot = ledger.root
   ledger.setDownloadDir(root)
   for (const { file, target } of transfers) ledger.updateFileRecord(file, { transfer: target })
@@ -443,7 +443,7 @@ async function canDeleteDuplicateSource(
 
 /** Throws if the target is not writable, or ENOSPC if the files from other file systems do not fit. */
 async function throwIfTargetLacksSpace(
-  ledger: OwnershipLedger,
+  { ledger, disk }: TorrentFilesContext,
   { fileStats }: FileInspectionResult,
   transfers: Iterable<FileMoveStep>,
   root: string,
@@ -454,12 +454,10 @@ async function throwIfTargetLacksSpace(
   for (const { file } of transfers)
     if (fileStats[file]!.device !== dev)
       neededBytes += STAT_BLOCK_BYTES * (await stat(ledger.pathOf(file))).blocks
-  const freeBytes = await freeBytesIn(root)
-  if (neededBytes > freeBytes)
-    throw errnoError(
-      'ENOSPC',
-      `cannot move to ${root}: the files need ${neededBytes} bytes, but only ${freeBytes} are free`,
-    )
+  await disk.spaceReserve.check({ directory: root, neededBytes }).catch((error: Error) => {
+    error.message = `cannot move to ${root}: ${error.message}`
+    throw error
+  })
 }
 
 function isFileComplete(

@@ -158,7 +158,7 @@ spec:
             - --dataset-dir=/data/datasets
             {{- if $perNode }}
             {{- /* After `helm upgrade --reuse-values`, the value can be missing. */}}
-            - --dataset-reserve={{ dig "reservedDiskPercent" 20 . }}
+            - --min-free-space={{ dig "reservedDiskPercent" 20 . }}%
             {{- end }}
             {{- with .internalOrigins }}
             - {{ printf "--internal-origins=%s" (join "," .) | quote }}

@@ -38,6 +38,20 @@ export const DIRECTORY_SETTINGS = {
   },
 } as const
 
+export const SPACE_SETTINGS = {
+  /** Bytes, a percentage of each file system's size and inodes, or `auto`. */
+  minFreeSpace: {
+    schema: v.union([
+      nonNegativeIntegerSchema,
+      v.custom<'auto' | `${number}%`>((text) => typeof text === 'string' && /^(auto|\d\d?%)$/.test(text)),
+    ]),
+    argument: 'space',
+    default: 'auto',
+    description:
+      'Space that downloads and uploads leave free on each disk: a size, a percentage, or auto for 1% up to 1GiB.',
+  },
+} as const
+
 export const PEER_SETTINGS = {
   listenPort: {
     schema: portSchema,
@@ -63,7 +77,7 @@ export const PEER_SETTINGS = {
  * The settings that are also startup options, and flags of `skep agent settings`. `argument` says how a
  * flag's text is parsed, unless the schema lists the choices.
  */
-export const OPTION_SETTINGS = { ...DIRECTORY_SETTINGS, ...PEER_SETTINGS }
+export const OPTION_SETTINGS = { ...DIRECTORY_SETTINGS, ...SPACE_SETTINGS, ...PEER_SETTINGS }
 
 /** The other settings have the commands `skep agent limit`, `goal`, `queue` and `skip`. */
 const SETTINGS = {

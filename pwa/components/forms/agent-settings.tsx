@@ -95,6 +95,13 @@ export function Folders({ settings, set }: SettingsProps) {
         onChange={(incompleteDir) => set({ incompleteDir })}
       />
       <ValueField
+        kind="space"
+        name={t.minFreeSpace}
+        placeholder={t.autoFreeSpace}
+        value={settings.minFreeSpace === 'auto' ? null : settings.minFreeSpace}
+        onChange={(space) => set({ minFreeSpace: space ?? 'auto' })}
+      />
+      <ValueField
         kind="text"
         name={t.skipFiles}
         placeholder={t.none}

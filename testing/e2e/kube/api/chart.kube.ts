@@ -438,13 +438,13 @@ describe('Helm chart', () => {
       const pod = await podOf({ mode: 'DaemonSet', ...values })
       assert.partialDeepStrictEqual(pod, {
         priorityClassName: 'system-node-critical',
-        containers: [{ args: [`--dataset-reserve=${percent}`] }],
+        containers: [{ args: [`--min-free-space=${percent}%`] }],
       })
       assert.deepEqual(valueAtPath(pod, 'tolerations'), tolerations)
     }
     assert.doesNotMatch(
       JSON.stringify(await podOf({ mode: 'StatefulSet', replicas: 1 })),
-      /dataset-reserve|priorityClassName|tolerations/,
+      /min-free-space|priorityClassName|tolerations/,
     )
   })
 
