@@ -9,7 +9,6 @@ import { skepVersion } from '@skep/runtime/version.ts'
 import type { ServingReplica } from '@skep/tracker/commands/serve.ts'
 import type { TrackerConfig } from '@skep/tracker/config/options.ts'
 import { OPTIONS } from '@skep/tracker/config/options.ts'
-import { parseAddress } from '@skep/tracker/frontend/http/request/address.ts'
 import { localReplicaPortOffset } from '@skep/tracker/multicast/options.ts'
 import type { RunningReplica } from '@skep/tracker/server/startup/replica.ts'
 import {
@@ -20,6 +19,7 @@ import {
   PUBLIC_ADDRESS,
 } from '@skep/tracker/swarm/table/address.ts'
 import type { Settings } from '@skep/tracker/swarm/table/settings.ts'
+import { parseAddress } from '@skep/wire/net/client-address.ts'
 import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
 import type { ReplicaLaunchPlan } from './cluster-plan.ts'
 

@@ -2,11 +2,11 @@
 // shared limits. It is the same for HTTP/1.1 and HTTP/2.
 
 import type { Socket } from 'node:net'
+import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import type { StallDetector } from '../../threads/stall-detector.ts'
 import type { HttpTracker } from './announce/tracker.ts'
 import type { FastPathParser } from './fast-path.ts'
 import type { PageDataSources } from './pages/pages.ts'
-import type { ClientAddress } from './request/address.ts'
 import type { HttpCounts } from './request/counters.ts'
 import type { RequestHead, RpcHandler } from './request/messages.ts'
 import type { Router } from './router.ts'

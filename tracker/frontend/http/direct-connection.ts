@@ -2,13 +2,13 @@
 // socket. If the client sends more, or the response cannot be sent at once, an Http1Connection takes over.
 
 import type { Descriptor } from '@skep/native/tcp.ts'
+import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ResponseRecipient } from './announce/pending-request.ts'
 import { httpResponse } from './announce/responses.ts'
 import type { ConnectionOwner, TrackedConnection } from './connection-owner.ts'
 import { keepAliveTimeoutMs } from './http1-connection.ts'
 import { SOCKET_OPTIONS } from './listeners.ts'
-import type { ClientAddress } from './request/address.ts'
 import { type AddressQuota, type ConnectionSource, workUnitsOf } from './scheduling.ts'
 
 export class DirectConnection implements ResponseRecipient, ConnectionSource, TrackedConnection {

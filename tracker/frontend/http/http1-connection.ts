@@ -5,6 +5,7 @@
 
 import type { Socket } from 'node:net'
 import { TLS_HANDSHAKE_BYTE } from '@skep/runtime/tls/server-tls.ts'
+import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ResponseRecipient } from './announce/pending-request.ts'
 import { httpResponse } from './announce/responses.ts'
@@ -12,7 +13,6 @@ import type { ConnectionOwner, ProtocolUpgradeTarget } from './connection-owner.
 import { MAX_REQUEST_HEAD_BYTES } from './fast-path.ts'
 import { Http1Exchange, isIncompleteRequestHead } from './http1-exchange.ts'
 import { WRITE_HIGH_WATER_MARK_BYTES } from './listeners.ts'
-import type { ClientAddress } from './request/address.ts'
 import {
   connectErrorResponse,
   type HttpResponse,

@@ -8,9 +8,9 @@ import {
   type ServerHttp2Stream,
 } from 'node:http2'
 import type { Socket } from 'node:net'
+import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ConnectionOwner } from './connection-owner.ts'
-import type { ClientAddress } from './request/address.ts'
 import { type HttpResponse, MAX_RPC_BODY_BYTES, type RequestHead } from './request/messages.ts'
 import { parseTarget } from './routes.ts'
 import {

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { addressText } from '@skep/wire/net/client-address.ts'
 import { parseProxyPreamble } from './proxy-protocol.ts'
-import { addressText } from './request/address.ts'
 
 const REQUEST = 'GET / HTTP/1.1\r\n'
 const V2_SIGNATURE_HEX = '0d0a0d0a000d0a515549540a'

@@ -3,8 +3,8 @@
 // Nothing after a malformed header is processed.
 
 import type { Socket } from 'node:net'
+import { type ClientAddress, clientAddressFromBytes } from '@skep/wire/net/client-address.ts'
 import { MAX_PROXY_V1_BYTES, PROXY, ProxyHeader } from '@skep/wire/net/proxy-header.ts'
-import { type ClientAddress, clientAddressFromBytes } from './request/address.ts'
 
 const V1_PREFIX = 'PROXY '
 /**

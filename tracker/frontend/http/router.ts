@@ -1,6 +1,7 @@
 // Routes the requests of HTTP/1.1 and HTTP/2: those on the fast path, RPCs, pages, and tracker requests in
 // less common forms, which get the same responses as on the fast path.
 
+import { addressText, type ClientAddress } from '@skep/wire/net/client-address.ts'
 import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from '../../announce/counts.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ResponseRecipient } from './announce/pending-request.ts'
@@ -8,7 +9,6 @@ import { MAX_REQUEST_TARGET_BYTES } from './announce/query.ts'
 import { HTTP_UNAVAILABLE, httpResponse, RETRY_AFTER_SECONDS } from './announce/responses.ts'
 import type { ConnectionOwner } from './connection-owner.ts'
 import { PAGE_HEADERS, type Page, renderPage, textPage } from './pages/pages.ts'
-import { addressText, type ClientAddress } from './request/address.ts'
 import {
   connectErrorResponse,
   type HttpResponse,

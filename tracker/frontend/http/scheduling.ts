@@ -2,8 +2,8 @@
 // address, and the connections per address. This keeps probes, the control API and other clients responsive
 // whatever one client sends. Work is measured in units rather than time: one small request is one unit.
 
+import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import { shrinkingShareOf } from '../../swarm/accounting/shrinking-share.ts'
-import type { ClientAddress } from './request/address.ts'
 
 /** An address can open this many connections until the port is full. */
 const MIN_CONNECTIONS_PER_ADDRESS = 16

@@ -6,6 +6,12 @@ import type { Descriptor } from '@skep/native/tcp.ts'
 import { singleFlight } from '@skep/runtime/concurrency.ts'
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
 import { TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
+import {
+  type ClientAddress,
+  clientAddressFromBytes,
+  clientAddressOf,
+  parseAddress,
+} from '@skep/wire/net/client-address.ts'
 import type { RequestCounts } from '../../announce/counts.ts'
 import { DENIED_NETWORK, NO_CLIENT_ADDRESS } from '../../announce/outcomes.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
@@ -27,12 +33,6 @@ import { Http2Connection } from './http2-connection.ts'
 import { Listeners, SOCKET_OPTIONS } from './listeners.ts'
 import type { PageDataSources } from './pages/pages.ts'
 import { readProxyPreamble } from './proxy-protocol.ts'
-import {
-  type ClientAddress,
-  clientAddressFromBytes,
-  clientAddressOf,
-  parseAddress,
-} from './request/address.ts'
 import { createHttpCounters, type HttpCounts } from './request/counters.ts'
 import type { ForwardingWarnings } from './request/forwarding-warnings.ts'
 import { headerValue, type RequestHead, type RpcHandler } from './request/messages.ts'

@@ -5,6 +5,7 @@ import assert from 'node:assert/strict'
 import { connect, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { disableNativeCalls } from '@skep/testing/native.ts'
+import { addressText } from '@skep/wire/net/client-address.ts'
 import {
   announce,
   bufferedBytesOf,
@@ -14,7 +15,6 @@ import {
   setUp,
   waitUntil,
 } from './fixtures/client.ts'
-import { addressText } from './request/address.ts'
 import type { WebSocketWorkBudget } from './websocket-upgrade.ts'
 
 function upgradeRequest(more = '', path = '/announce') {

@@ -2,7 +2,7 @@
 // against this port's connection limits until it closes, so that all clients of the port share one limit.
 
 import type { Socket } from 'node:net'
-import type { ClientAddress } from './request/address.ts'
+import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import type { RequestHead } from './request/messages.ts'
 import { matchTrackerRoute } from './routes.ts'
 import type { AddressQuota, Schedulable } from './scheduling.ts'

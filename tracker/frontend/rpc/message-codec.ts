@@ -3,6 +3,7 @@
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
+import { addressText, type ClientAddress } from '@skep/wire/net/client-address.ts'
 import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
 import type {
   AnnounceResponseSchema,
@@ -16,7 +17,6 @@ import type { RequestCodec } from '../http/announce/codec.ts'
 import type { ResponseRecipient } from '../http/announce/pending-request.ts'
 import type { AnnounceQuery, ScrapeQuery } from '../http/announce/query.ts'
 import type { AnnounceIntervals, SwarmCounts } from '../http/announce/responses.ts'
-import { addressText, type ClientAddress } from '../http/request/address.ts'
 
 /**
  * The Connect error code of each failure, as in the control API. The others are Unavailable, and a client can

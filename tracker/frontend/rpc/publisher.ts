@@ -8,6 +8,7 @@ import { Code, ConnectError } from '@connectrpc/connect'
 import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { text } from '@skep/wire/json.ts'
+import { addressText, type ClientAddress, parseAddress } from '@skep/wire/net/client-address.ts'
 import {
   type PublishRequest,
   PublishRequestSchema,
@@ -25,7 +26,6 @@ import {
 } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { addressText, type ClientAddress, parseAddress } from '../http/request/address.ts'
 import type { HttpCounts } from '../http/request/counters.ts'
 import { type AnnounceResponseInit, type RpcAnnounce, torrentMetadataToProto } from './message-codec.ts'
 import { assertMayPublish, RPC_PERMISSIONS, type RpcPermission } from './permissions.ts'

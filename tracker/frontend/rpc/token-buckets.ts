@@ -1,8 +1,8 @@
 // Per-address rate limiting with token buckets, for requests that occupy memory for a long time, such as
 // publishing a torrent. It tracks a bounded number of addresses.
 
+import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import { dropOldestBeyond } from '@skep/wire/objects.ts'
-import type { ClientAddress } from '../http/request/address.ts'
 import { type AddressKey, addressKeyOf } from '../http/scheduling.ts'
 
 /**

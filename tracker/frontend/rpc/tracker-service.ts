@@ -10,6 +10,7 @@ import {
   type HandlerContext,
 } from '@connectrpc/connect'
 import { KEY_HEADER, NONCE_HEADER, SIGNATURE_HEADER, TIME_HEADER } from '@skep/wire/crypto/signing.ts'
+import { addressText, type ClientAddress } from '@skep/wire/net/client-address.ts'
 import {
   type AnnounceRequest,
   AnnounceRequest_Event as Event,
@@ -20,7 +21,6 @@ import { ANNOUNCE_REQUEST, SCRAPE_REQUEST } from '../../announce/counts.ts'
 import { EXPIRED, FAILURE_MESSAGES } from '../../announce/outcomes.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { addressText, type ClientAddress } from '../http/request/address.ts'
 import {
   type CallResponse,
   connectErrorResponse,

@@ -3,12 +3,12 @@
 // admin/auth/token-rate-limit.ts).
 
 import type { SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
+import { addressText } from '@skep/wire/net/client-address.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { isRoleAtLeast, slotOwnerOf } from '../../admin/auth/roles.ts'
 import { InvalidTokenLimiter } from '../../admin/auth/token-rate-limit.ts'
 import { includesDigest, type TokenAuthenticator, tokenDigestOf } from '../../admin/auth/tokens.ts'
 import { deriveListingToken } from '../../admin/keys/network-key.ts'
-import { addressText } from '../../frontend/http/request/address.ts'
 import { headerValue, type RpcRequest } from '../../frontend/http/request/messages.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { monotonicMs } from '../../threads/state.ts'

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
+import { parseAddress } from '@skep/wire/net/client-address.ts'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixtures/fixture.ts'
-import { parseAddress } from '../../frontend/http/request/address.ts'
 import type { RpcRequest } from '../../frontend/http/request/messages.ts'
 import { ControlRelay } from './control-relay.ts'
 

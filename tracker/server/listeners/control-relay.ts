@@ -7,6 +7,7 @@ import { request as requestSecure } from 'node:https'
 import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
 import type { WatchedCertificate } from '@skep/runtime/tls/certificates.ts'
 import { PinnedAgent } from '@skep/runtime/tls/pinned-agent.ts'
+import { addressText } from '@skep/wire/net/client-address.ts'
 import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { ISSUE_SIGN_IN_CODES_PATH, REDEEM_SIGN_IN_CODE_PATH } from '@skep/wire/tracker/sign-in.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
@@ -14,7 +15,6 @@ import { type Caller, slotOwnerOf } from '../../admin/auth/roles.ts'
 import { SignInCodes } from '../../admin/auth/sign-in-codes.ts'
 import { ROOT_TOKEN_NAME, type TokenAuthenticator } from '../../admin/auth/tokens.ts'
 import { CONFIG_METHODS } from '../../admin/control/leader-forwarding.ts'
-import { addressText } from '../../frontend/http/request/address.ts'
 import {
   type CallResponse,
   connectErrorResponse,

@@ -9,7 +9,6 @@ import { accessListParser } from '@skep/tracker/admin/access/info-hash-list.ts'
 import { OPTION_TABLE } from '@skep/tracker/config/table.ts'
 import { AnnounceQuery, ScrapeQuery } from '@skep/tracker/frontend/http/announce/query.ts'
 import { parseProxyPreamble } from '@skep/tracker/frontend/http/proxy-protocol.ts'
-import { clientAddressOf, parseAddress } from '@skep/tracker/frontend/http/request/address.ts'
 import {
   checkResponseToFuzzedDatagram,
   createFuzzFixture,
@@ -18,6 +17,7 @@ import { parsePeersFile } from '@skep/tracker/server/startup/peers-file.ts'
 import { type Bencode, decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { decodePeers } from '@skep/wire/bittorrent/compact.ts'
 import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
+import { clientAddressOf, parseAddress } from '@skep/wire/net/client-address.ts'
 import { parseNetworks } from '@skep/wire/net/network.ts'
 import { NetworkSet } from '@skep/wire/net/network-set.ts'
 import { mappedAddress, ProxyHeader, writeProxyV2, writeSpp } from '@skep/wire/net/proxy-header.ts'

@@ -1,6 +1,7 @@
 // Converts an HTTP announce to a change record: the binary form in which a peer's join, update or departure
 // enters the Raft log (swarm/table/change.ts).
 
+import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import {
   CHANGE_ADDRESS_OFFSET,
   CHANGE_IDENTITY_TAG_OFFSET,
@@ -9,7 +10,6 @@ import {
   hashPeerIdentity,
   IPV6_FLAG,
 } from '../../../swarm/table/change.ts'
-import type { ClientAddress } from '../request/address.ts'
 import { type AnnounceQuery, swapBytes32 } from './query.ts'
 
 export function writeChangeRecord(

@@ -2,8 +2,8 @@
 // own request and receives results as values instead of a bencoded body. The tracker applies the same rules
 // to every encoding.
 
+import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import type { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
-import type { ClientAddress } from '../request/address.ts'
 import type { AnnounceQuery, ScrapeQuery } from './query.ts'
 import type { AnnounceIntervals, SwarmCounts } from './responses.ts'
 

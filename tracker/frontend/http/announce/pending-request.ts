@@ -1,8 +1,8 @@
 // Types for deferred HTTP responses: the recipient, and the request state that is kept until it is known
 // whether the announce was committed to the Raft log.
 
+import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import type { PendingCommit } from '../../../threads/pending.ts'
-import type { ClientAddress } from '../request/address.ts'
 import type { RequestCodec } from './codec.ts'
 
 /**

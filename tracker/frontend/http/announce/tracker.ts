@@ -2,6 +2,7 @@
 // encodes the outcome. It keeps the requests that wait for a read lease, for their commit or for another
 // shard. This module has no sockets or timers; server.ts drives it.
 
+import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import type { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
 import { ANNOUNCE_REQUEST, HTTP, RPC, SCRAPE_REQUEST } from '../../../announce/counts.ts'
 import * as outcomes from '../../../announce/outcomes.ts'
@@ -15,7 +16,6 @@ import { PendingChanges } from '../../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../../threads/ring.ts'
 import type { StallDetector } from '../../../threads/stall-detector.ts'
-import type { ClientAddress } from '../request/address.ts'
 import type { HttpCounts } from '../request/counters.ts'
 import { writeChangeRecord } from './change-record.ts'
 import type { RequestCodec } from './codec.ts'

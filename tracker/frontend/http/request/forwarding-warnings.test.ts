@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { parseAddress } from '@skep/wire/net/client-address.ts'
 import { trust } from '../../../threads/fixtures/trusted-proxies.ts'
-import { parseAddress } from './address.ts'
 import { ForwardingWarnings } from './forwarding-warnings.ts'
 
 function setUp() {

@@ -2,10 +2,10 @@
 // sends X-Forwarded-For, or a trusted address that omits it. Anyone can send the header, so an untrusted
 // public address causes no warning.
 
+import { addressText, type ClientAddress } from '@skep/wire/net/client-address.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
 import { monotonicMs } from '../../../threads/state.ts'
 import type { TrustedProxies } from '../../../threads/trusted-proxies.ts'
-import { addressText, type ClientAddress } from './address.ts'
 
 /** Number of such announces from one address after which the warning appears. */
 const ANNOUNCES_BEFORE_WARNING = 5

@@ -1,6 +1,6 @@
 // Requests and responses that are independent of the HTTP version, and the interface to the gRPC/Connect API.
 
-import type { ClientAddress } from './address.ts'
+import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 
 /** Maximum size of an RPC request body, in bytes. A scrape of 256 hex info_hashes takes 11 KiB of JSON. */
 export const MAX_RPC_BODY_BYTES = 16 * 1024

@@ -2,8 +2,8 @@
 // behind proxies. Only a header from a trusted network can override the socket address; query parameters
 // never can. If such a header is unusable, there is no fallback to another address.
 
-import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
-import type { NetworkSet } from '@skep/wire/net/network-set.ts'
+import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from './ip.ts'
+import type { NetworkSet } from './network-set.ts'
 
 /**
  * A client's address in network byte order: IPv4 in word 0, IPv6 in words 0-3. IPv4-mapped IPv6 addresses are

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseNetworks } from '@skep/wire/net/network.ts'
-import { NetworkSet } from '@skep/wire/net/network-set.ts'
-import { type ClientAddress, clientAddressOf, parseAddress } from './address.ts'
+import { type ClientAddress, clientAddressOf, parseAddress } from './client-address.ts'
+import { parseNetworks } from './network.ts'
+import { NetworkSet } from './network-set.ts'
 
 function hex(client: ClientAddress | null) {
   return client === null
