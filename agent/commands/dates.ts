@@ -11,21 +11,19 @@ import type { SessionContext } from '../session/context.ts'
 import { nonPadFileIndexes } from '../session/state/priorities.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 
-const SHORT_LINK = /^https?:\/\/[^/]+\/[\w-]{22}(?=\/?(\?|$))/
+export const SHORT_LINK = /^https?:\/\/[^?#]+\/[\w-]{22}(?=\/?(\?|$))/
 const FETCH_TIMEOUT_MS = 60_000
 
 /** The modification time of each file by its number, as Unix time in milliseconds. */
 const Dates = v.pipe(v.string(), v.parseJson(), v.record(v.string(), v.number()))
 type Dates = v.InferOutput<typeof Dates>
 
-/** Returns no dates unless `source` is a short link. Returns null if the sender does not give them. */
+/** Returns the dates of a short link's files, or null if the sender does not give them. */
 export async function fetchDates(
-  source: string,
+  link: string,
   { network }: SessionContext,
   signal: AbortSignal,
 ): Promise<Dates | null> {
-  const [link] = SHORT_LINK.exec(source) ?? []
-  if (link === undefined) return {}
   const response = await fetchWithLimits(`${link}/dates`, {
     addressPolicy: newAddressPolicy([link], network),
     maxBytes: METAINFO_LIMITS.bytes,

@@ -271,7 +271,7 @@ test('takes a .torrent file or its URL', async () => {
 for (const [args, exitCode, message] of [
   [['share', 'missing'], 66, /missing: no such file or directory/],
   [['share', './disk is full'], 66, /disk is full: no such file or directory/],
-  [['share', '--proxy=socks5://127.0.0.1:9', 'photos'], 64, /add --tracker or --public/],
+  [['share', '--proxy=socks5://127.0.0.1:9', 'photos'], 64, /add --tracker, --public or --link-port/],
   [['download', 'missing.torrent'], 66, /missing.torrent: no such file or directory/],
   [['download', 'magnet:?xt=1'], 64, /invalid magnet link/],
   [['download', 'photos'], 64, /photos is not a .torrent file; to send it to others, use share/],

@@ -22,7 +22,7 @@ import { loadSource } from '../library/source.ts'
 import type { FileFilter, Torrent, TorrentFile } from '../library/torrent.ts'
 import { isUnlistedLink } from '../session/sources.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
-import { fetchDates, setDates } from './dates.ts'
+import { fetchDates, SHORT_LINK, setDates } from './dates.ts'
 import { findConflictError } from './existing-files.ts'
 import {
   addNetworkFlags,
@@ -96,9 +96,11 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
   })
   let [torrent, isFinished] = [null as Torrent | null, false]
   try {
+    // A short link leads to a magnet link, which may name that link as its web seed.
+    const link = typeof source === 'string' ? SHORT_LINK.exec(command.args[0]!)?.[0] : undefined
+    if (link) agent.session.context.addressPolicy.addToAllowlist([link])
     // The sender may exit as soon as the download is complete.
-    const dates =
-      list || isPiped ? {} : await fetchDates(command.args[0]!, agent.session.context, interrupted)
+    const dates = !link || list || isPiped ? {} : await fetchDates(link, agent.session.context, interrupted)
     if (dates === null && !interrupted.aborted) line.print('The sender does not give the dates of the files.')
     torrent = await agent.add(
       source,

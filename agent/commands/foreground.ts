@@ -100,16 +100,17 @@ export class StatusLine {
 }
 
 /**
- * Shows the uploads until `signal` aborts, or with `once` until a recipient has finished and no other is
- * receiving. Rejects if the torrent fails, as when a shared file changes.
+ * Shows the uploads until `signal` aborts, until the Unix time `untilMs`, or with `once` until a recipient
+ * has finished and no other is receiving. Rejects if the torrent fails, as when a shared file changes.
  */
 export async function seedUntilStopped(
   torrent: Torrent,
   line: StatusLine,
   signal: AbortSignal,
-  once = false,
+  { once = false, untilMs = Infinity }: { once?: boolean; untilMs?: number | undefined } = {},
 ): Promise<void> {
   for (let printedCount = 0; !signal.aborted; ) {
+    if (Date.now() >= untilMs) return line.print('The link has expired.')
     const { peers, uploadedBytes, problem } = torrent.status
     if (problem !== null) throw new ExitError(`stopped seeding: ${sanitizeForTerminal(problem)}`)
     const { receiving, finished } = torrent.recipients

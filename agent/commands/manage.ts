@@ -127,7 +127,8 @@ export const MANAGE_COMMANDS: readonly AgentSubcommand[] = [
   },
   {
     name: 'settings',
-    summary: 'Set or show the listen port, directories, reserve of free space, DHT and encryption.',
+    summary:
+      'Set or show the listen port, directories, reserve of free space, DHT, encryption and URL of links.',
     options: SETTING_OPTIONS.map(({ flag, type, description }) => [
       `--${flag} <${type.placeholder}>`,
       description,

@@ -78,6 +78,8 @@ export function formatFirstPaths(paths: readonly string[], count = paths.length)
 /** Says who can download. The agent cannot observe a firewall, so it never promises a connection. */
 function formatAudience({ audience, reachability }: PublishReport): string[] {
   const { state, localAddress } = reachability ?? {}
+  if (audience === 'link-address')
+    return ['Those who can reach the address in this link can download with it.']
   if (state === 'proxied')
     return ['Through a proxy, only recipients that accept connections can download. Skep has no relay.']
   if (audience === 'machine') return ['Only programs on this machine can download with this link.']

@@ -1,10 +1,14 @@
 // `skep share`: prints the links of a file or directory, and seeds it in the foreground.
 
-import { newCommand, UsageError } from '@skep/runtime/command.ts'
+import { type Command, newCommand, UsageError } from '@skep/runtime/command.ts'
 import { runningTrackerAnnounceUrls } from '@skep/runtime/instances.ts'
+import { parseArgument } from '@skep/runtime/options/arguments.ts'
+import { resolveConfig } from '@skep/runtime/options/flags.ts'
+import { appendValue } from '@skep/runtime/subcommand.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { formatSize } from '@skep/wire/format.ts'
 import { Agent, type AgentOptions } from '../library/agent.ts'
+import { AGENT_OPTION_TABLE } from '../startup/options.ts'
 import {
   addNetworkFlags,
   agentOptionsOf,
@@ -13,6 +17,7 @@ import {
   seedUntilStopped,
 } from './foreground.ts'
 import { formatPercent } from './format.ts'
+import { LINK_LIFETIME } from './link.ts'
 import { renderQrCodeLines } from './pair.ts'
 import { formatPublishReport } from './reachability.ts'
 
@@ -27,6 +32,15 @@ export function newShareCommand() {
     )
       .argument('<path>', 'file or directory; it is only read')
       .option('--once', 'Exit when a recipient has all files and no other is receiving.')
+      .option('--expires <duration>', 'Exit after this time, such as 12h.')
+      .option('--link-url <url>', 'Public URL with which the link begins, such as that of a reverse proxy.')
+      .option('--link-port <port>', 'Port that serves only the link, outside --bind-interface and --proxy.')
+      .option('--link-host <address>', 'Listen address of --link-port. Default: 127.0.0.1.')
+      .option(
+        '--trusted-proxies <networks>',
+        'Networks that may report visitors in X-Forwarded-For.',
+        appendValue,
+      )
       .option(
         '--public',
         'Announce the share on the DHT and the local network, and ask the router to forward the port.',
@@ -40,8 +54,9 @@ export function newShareCommand() {
 
 export async function shareCommand(args: string[]): Promise<number> {
   const command = newShareCommand().parse(args, { from: 'user' })
-  const options = agentOptionsOf(command)
-  const { public: isPublic = false, once, json } = command.opts()
+  const options = { ...agentOptionsOf(command), ...linkOptionsOf(command) }
+  const { public: isPublic = false, once, json, expires } = command.opts()
+  const lifetimeMs = parseArgument('--expires', expires, LINK_LIFETIME)
   return await runInForeground(command, async (line, signal) => {
     await using agent = await Agent.start({
       ...options,
@@ -53,6 +68,7 @@ export async function shareCommand(args: string[]): Promise<number> {
       onProgress,
       signal,
       public: isPublic,
+      expiresInSeconds: lifetimeMs && Math.ceil(lifetimeMs / 1000),
     })
     const { infoHash, name, sizeBytes } = torrent.status
     const { stdout } = process
@@ -68,8 +84,18 @@ export async function shareCommand(args: string[]): Promise<number> {
       if (url) line.print(url)
       stdout.write(`${magnet}\n`)
     }
-    await seedUntilStopped(torrent, line, signal, once)
+    await seedUntilStopped(torrent, line, signal, { once, untilMs: share.expiresAt })
   })
+}
+
+/** The link port of a running agent is taken, so its variables for links do not apply. */
+function linkOptionsOf(command: Command): AgentOptions {
+  const { linkUrl, linkHost, linkPort, trustedProxies } = resolveConfig(
+    command,
+    AGENT_OPTION_TABLE,
+    {},
+  ).config
+  return { linkUrl, linkHost, linkPort, trustedProxies }
 }
 
 /**
@@ -77,14 +103,14 @@ export async function shareCommand(args: string[]): Promise<number> {
  * Unless `isPublic`, the running Skep is not used, because its tracker can list the info-hash.
  */
 function trackersOf(
-  { trackers = [], bindInterface, proxy }: AgentOptions,
+  { trackers = [], bindInterface, proxy, linkPort }: AgentOptions,
   isPublic: boolean,
 ): readonly string[] {
   if (trackers.length > 0) return trackers
   const hidesAddresses = bindInterface || proxy
-  if (!isPublic && hidesAddresses)
+  if (!isPublic && hidesAddresses && !linkPort)
     throw new UsageError(
-      'with --bind-interface or --proxy, the link names no address; add --tracker or --public',
+      'with --bind-interface or --proxy, the link names no address; add --tracker, --public or --link-port',
     )
   return !isPublic || hidesAddresses ? [] : runningTrackerAnnounceUrls().slice(0, MAX_LOCAL_TRACKERS)
 }

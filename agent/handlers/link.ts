@@ -2,10 +2,12 @@
 // agent/api/link/ serves the short link.
 
 import { addressesForHost } from '@skep/runtime/addresses.ts'
+import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { networkInterfaces } from '@skep/runtime/system-state.ts'
 import type { Fields, ShortLink } from '@skep/wire/agent/control.ts'
 import { type Magnet, magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
+import type { SessionContext } from '../session/context.ts'
 import { recipientsOf } from '../session/recipients.ts'
 import type { Session } from '../session/session.ts'
 import { requireMagnet } from '../session/sources.ts'
@@ -19,52 +21,80 @@ const VIRTUAL_INTERFACE = /^(docker|br-[\da-f]{12}|podman|cni|lx[cd]br|virbr|vmn
 
 export async function runLinkCommand(
   session: Session,
-  { torrent: infoHash, enabled }: Fields<'link'>,
+  { torrent: infoHash, enabled, expiresInSeconds }: Fields<'link'>,
 ): Promise<ShortLink> {
   const torrent = session.requireTorrent(infoHash)
-  if (enabled && !session.context.network.isDirect)
+  const { context } = session
+  if (enabled && !servesLinks(context))
     throw new CommandError(
       'impossible',
-      'cannot create a short link: it would disclose an address that the VPN or proxy hides; use the magnet link',
+      'cannot create a short link: it would disclose an address that the VPN or proxy hides; ' +
+        `use the magnet link, or allow that with ${agentOptionName('link-port')}`,
     )
+  if (enabled === undefined && expiresInSeconds !== undefined) {
+    if (torrent.linkSecret === null)
+      throw new CommandError('impossible', `cannot set the expiry: ${torrent.record.name} has no short link`)
+    enabled = true
+  }
   if (enabled && torrent.record.stoppedByGoal && torrent.findReachedGoal(true))
     throw new CommandError(
       'impossible',
       `cannot create a short link: ${torrent.record.name} has reached its own seeding goal; raise the goal, or force the torrent to start`,
     )
-  if (enabled !== undefined) await setShortLink(session, torrent, enabled)
-  return { url: shortLinkOf(torrent), ...recipientsOf(torrent.swarm) }
+  if (enabled !== undefined) await setShortLink(session, torrent, enabled, expiresInSeconds)
+  const expiresAt = context.recordStore.links.expiryOf(torrent.record.infoHash)
+  return { url: shortLinkOf(torrent), expiresAt, ...recipientsOf(torrent.swarm) }
 }
 
 /**
  * Creates the torrent's short link unless it has one, or revokes it. A link resumes what a goal has stopped.
+ * Without `expiresInSeconds`, a link keeps its expiry. Null removes it.
  */
 export async function setShortLink(
   session: Session,
   torrent: TorrentHandle,
   enabled: boolean,
+  expiresInSeconds?: number | null,
 ): Promise<void> {
   torrent.throwIfRefused('link')
   const { links } = session.context.recordStore
-  const saved = enabled ? links.create(torrent.record.infoHash) : links.revoke(torrent.record.infoHash)
+  const { infoHash } = torrent.record
+  const expiresAt = expiresInSeconds && session.context.now() + 1000 * expiresInSeconds
+  const saved = enabled ? links.create(infoHash, expiresAt) : links.revoke(infoHash)
   registerShortLink(torrent)
   torrent.onChange()
   session.scheduler.applyQueue([torrent])
   await Promise.all([saved, enabled && torrent.record.stoppedByGoal && session.resume([torrent])])
 }
 
+/** Deletes the secrets of expired links, so that a clock that is set back revives none. */
+export function revokeExpiredLinks(session: Session): void {
+  for (const infoHash of session.context.recordStore.links.listExpired()) {
+    const torrent = session.torrents.get(infoHash)
+    if (torrent === undefined) continue
+    session.context.log.info({ torrent: torrent.record.name }, 'the short link has expired')
+    // The database reports a failure, and saves the change later.
+    setShortLink(session, torrent, false).catch(() => {})
+  }
+}
+
 /** Starts to serve the torrent's short link, if it has one. */
 export function registerShortLink(torrent: TorrentHandle): void {
   const { context, swarm } = torrent
-  if (torrent.linkSecret === null || !context.network.isDirect) return
+  if (torrent.linkSecret === null || !servesLinks(context)) return
   swarm.trackRecipients()
-  context.peerManager.connectionManager.respondsToHttp = true
+  // A response inside the VPN would connect its address with the link.
+  context.peerManager.connectionManager.respondsToHttp = context.network.isDirect
+}
+
+function servesLinks({ network, linkEndpoint }: SessionContext): boolean {
+  return network.isDirect || linkEndpoint !== null
 }
 
 /** Returns the torrent of a short link, unless the link is revoked or the torrent is paused or removed. */
 export function findLinkedTorrent({ context, torrents }: Session, secret: string): TorrentHandle | null {
   const torrent = torrents.get(context.recordStore.links.infoHashOf(secret) ?? '')
-  return torrent && !torrent.record.paused && context.network.isDirect ? torrent : null
+  return torrent && !torrent.record.paused && servesLinks(context) ? torrent : null
 }
 
 /**
@@ -73,18 +103,36 @@ export function findLinkedTorrent({ context, torrents }: Session, secret: string
  */
 export function withOwnAddresses(torrent: TorrentHandle, magnet: string, peers = ownEndpointsOf(torrent)) {
   const { unlisted } = torrent.record
-  if (!unlisted && peers.length === 0) return { magnet }
+  const url = shortLinkOf(torrent)
+  if (!unlisted && peers.length === 0) return { magnet, url }
   const link = { ...requireMagnet(magnet), peers, unlisted }
   if (link.trackers.length === 0)
     link.trackers = peers.map(({ address, port }) => `http://${address}:${port}/announce`)
-  return { magnet: magnetLink(link), url: shortLinkOf(torrent) }
+  return { magnet: magnetLink(link), url }
+}
+
+/** Returns the torrent's short link, if it has one that the agent serves. */
+export function shortLinkOf(torrent: TorrentHandle): string | undefined {
+  const { context, linkSecret } = torrent
+  if (linkSecret === null || !servesLinks(context)) return undefined
+  const base = configuredLinkBaseOf(torrent) ?? baseUrlOf(ownEndpointsOf(torrent))
+  return base && `${base}/${linkSecret}`
+}
+
+/** Returns the start of short links without a final slash, unless they lead to the peer port. */
+export function configuredLinkBaseOf({ context, shared }: TorrentHandle): string | undefined {
+  const { linkUrl } = shared.settingsStore.settings
+  if (linkUrl !== null) return new URL(linkUrl).href.replace(/\/+$/, '')
+  if (context.linkEndpoint === null) return undefined
+  const { host, port } = context.linkEndpoint
+  const addresses = host.includes(':') && host !== '::' ? [`[${host}]`] : localAddressesOf(host, context)
+  return baseUrlOf(addresses.map((address) => ({ address, port })))
 }
 
 /** A public address has precedence, because it works from the most places. */
-function shortLinkOf(torrent: TorrentHandle): string | undefined {
-  const all = ownEndpointsOf(torrent)
-  const best = all.find(({ address }) => scopeOf(address) === 'global') ?? all[0]
-  return best && `http://${best.address}:${best.port}/${torrent.linkSecret}`
+function baseUrlOf(endpoints: Magnet['peers']): string | undefined {
+  const best = endpoints.find(({ address }) => scopeOf(address) === 'global') ?? endpoints[0]
+  return best && `http://${best.address}:${best.port}`
 }
 
 /**
@@ -95,18 +143,23 @@ export function ownEndpointsOf(torrent: TorrentHandle): Magnet['peers'] {
   const { context, record } = torrent
   const { network, peerManager, portMapper } = context
   if (torrent.linkSecret === null || !network.isDirect) return []
-  const { localAddress, mapping } = portMapper.getReachability()
-  const { listenHost, listenPort } = peerManager
-  const all = addressesForHost(listenHost === '::' ? '0.0.0.0' : listenHost).filter(
-    (host) => !host.includes(':'),
-  )
-  const others = all.filter((address) => scopeOf(address) !== 'loopback')
-  const peers = sortByReach(others.length > 0 ? others : all, localAddress)
-    .slice(0, MAX_LOCAL_ADDRESSES)
-    .map((address) => ({ address, port: listenPort }))
+  const { mapping } = portMapper.getReachability()
+  const { listenHost, listenPort: port } = peerManager
+  const peers = localAddressesOf(listenHost, context).map((address) => ({ address, port }))
   if (!record.unlisted && mapping?.externalAddress && scopeOf(mapping.externalAddress) === 'global')
     peers.push({ address: mapping.externalAddress, port: mapping.tcpPort })
   return peers
+}
+
+/** Returns the IPv4 addresses of a listener, the likeliest to be reached first. None is the VPN's. */
+function localAddressesOf(listenHost: string, { network, portMapper }: SessionContext): string[] {
+  const hidden = networkInterfaces()[network.interfaceName ?? '']?.map(({ address }) => address) ?? []
+  const all = addressesForHost(listenHost === '::' ? '0.0.0.0' : listenHost).filter(
+    (host) => !host.includes(':') && (host === listenHost || !hidden.includes(host)),
+  )
+  const others = all.filter((address) => scopeOf(address) !== 'loopback')
+  const { localAddress } = portMapper.getReachability()
+  return sortByReach(others.length > 0 ? others : all, localAddress).slice(0, MAX_LOCAL_ADDRESSES)
 }
 
 /**

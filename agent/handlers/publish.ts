@@ -16,7 +16,7 @@ import { fullPath } from '../storage/guard/ledger.ts'
 import { preferredFilePaths } from '../storage/ownership/place.ts'
 import { inspectUploadedFiles, type UploadFolder } from '../storage/ownership/upload.ts'
 import { exportForSharing } from './export.ts'
-import { ownEndpointsOf, setShortLink, withOwnAddresses } from './link.ts'
+import { configuredLinkBaseOf, ownEndpointsOf, setShortLink, withOwnAddresses } from './link.ts'
 import { registerTorrent } from './registration.ts'
 
 /** Maximum time that a listed share waits for the router, so that its link can name the external address. */
@@ -39,6 +39,7 @@ export type PublishRequest = Omit<CreateTorrentOptions, 'hashPool'> & {
   readonly unlisted?: boolean | undefined
   /** Creates a short link, and adds the agent's addresses to the magnet link. */
   readonly link?: boolean | undefined
+  readonly linkExpiresInSeconds?: number | undefined
   /** The upload at `path`, whose files the torrent owns like those of a download. */
   readonly upload?: UploadFolder
 }
@@ -103,7 +104,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   )
   const entry = session.requireTorrent(infoHash)
   // Without its link, the torrent could reach a seeding goal as soon as it has started.
-  if (request.link) await setShortLink(session, entry, true)
+  if (request.link) await setShortLink(session, entry, true, request.linkExpiresInSeconds)
   // If the torrent was added earlier, its .torrent file may contain passkeys, so replace it with the version
   // made for sharing.
   if (known) await context.recordStore.saveTorrentFile(infoHash, bytes)
@@ -124,17 +125,21 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   const dht = context.dht?.isEnabled === true && !isUnlisted
   const addresses = ownEndpointsOf(entry).map(({ address }) => address)
   const reachability = context.portMapper.getReachability()
+  const links = withOwnAddresses(entry, sharing.magnet)
   return {
     ...sharing,
-    ...withOwnAddresses(entry, sharing.magnet),
+    ...links,
     infoHash,
     torrent,
-    audience: audienceOf({
-      hosts: [...addresses, ...trackerUrls.flatMap((url) => hostPortOf(url)?.host ?? [])],
-      hasDiscovery: (dht || (context.lsd !== null && !isUnlisted)) && addresses[0] !== '127.0.0.1',
-      dht,
-      reachability: reachability.state,
-    }),
+    audience:
+      links.url && configuredLinkBaseOf(entry)
+        ? 'link-address'
+        : audienceOf({
+            hosts: [...addresses, ...trackerUrls.flatMap((url) => hostPortOf(url)?.host ?? [])],
+            hasDiscovery: (dht || (context.lsd !== null && !isUnlisted)) && addresses[0] !== '127.0.0.1',
+            dht,
+            reachability: reachability.state,
+          }),
     reachability,
     dht,
     skipped: skipped.slice(0, MAX_LISTED_SKIPPED_PATHS),

@@ -9,7 +9,9 @@ import { openLogger } from '@skep/runtime/log.ts'
 import { resolveOptions } from '@skep/runtime/options/flags.ts'
 import { skepVersion } from '@skep/runtime/version.ts'
 import type { PublishReport } from '@skep/wire/agent/control.ts'
+import { linkLifetimeSchema } from '@skep/wire/agent/control-fields.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
+import * as v from 'valibot'
 import { exportForSharing } from '../handlers/export.ts'
 import { publishPath } from '../handlers/publish.ts'
 import { hostPortOf, scopeOfHost } from '../network/address-policy.ts'
@@ -43,6 +45,14 @@ export type AgentOptions = {
   readonly bindInterface?: string | null
   /** A SOCKS5 proxy for all traffic: `socks5://[user:password@]host:port`. */
   readonly proxy?: string | null
+  /** The public URL with which short links begin, such as that of a reverse proxy. */
+  readonly linkUrl?: string | null
+  /** A port that serves only short links, outside `bindInterface` and `proxy`. */
+  readonly linkPort?: number | null
+  /** The listen address of `linkPort`. Default: 127.0.0.1. */
+  readonly linkHost?: string
+  /** The networks that may report a visitor's address in X-Forwarded-For. */
+  readonly trustedProxies?: readonly string[]
   /** Rate limits in bytes per second. */
   readonly maxDown?: number | null
   readonly maxUp?: number | null
@@ -68,16 +78,20 @@ export type ShareOptions = {
   readonly public?: boolean
   /** Makes a private torrent (BEP 27). It needs `trackers`, and recipients need its .torrent file. */
   readonly private?: boolean
+  /** Ends the short link after this time. The magnet link works until the torrent is paused or removed. */
+  readonly expiresInSeconds?: number | undefined
   /** Reports the progress of hashing, from 0 to 1. */
   readonly onProgress?: (fraction: number) => void
   /** Cancels hashing. */
   readonly signal?: AbortSignal | undefined
 }
 
-/** `url` is the short link. There is none with `bindInterface` or `proxy`. */
+/** `url` is the short link. With `bindInterface` or `proxy`, it needs `linkPort`. */
 export type Share = PublishReport & {
   readonly magnet: string
   readonly url: string | undefined
+  /** When the short link ends, as Unix time in milliseconds. */
+  readonly expiresAt?: number
   readonly torrent: Torrent
 }
 
@@ -180,13 +194,24 @@ export class Agent implements AsyncDisposable {
 
   async #share(
     path: string,
-    { public: isPublic, private: isPrivate = false, onProgress = () => {}, ...unknown }: ShareOptions,
+    {
+      public: isPublic,
+      private: isPrivate = false,
+      expiresInSeconds,
+      onProgress = () => {},
+      ...unknown
+    }: ShareOptions,
     signal: AbortSignal,
   ): Promise<Share> {
     rejectOptions(unknown)
     const session = this.#session
     if (isPrivate && session.context.extraTrackerUrls.length === 0)
       throw new SkepError('invalid-option', "private needs the agent's option trackers")
+    if (!v.is(v.optional(linkLifetimeSchema), expiresInSeconds))
+      throw new SkepError(
+        'invalid-option',
+        `expiresInSeconds ${expiresInSeconds}: expected a whole number from 1, up to ten years`,
+      )
     await access(path, constants.R_OK)
     const published = await publishPath(session, {
       path: await realpath(path),
@@ -197,11 +222,14 @@ export class Agent implements AsyncDisposable {
       trackers: session.context.extraTrackerUrls,
       unlisted: !isPublic,
       link: true,
+      linkExpiresInSeconds: expiresInSeconds,
       skipsFinalCheck: true,
     })
     const { infoHash, magnet, url, audience, reachability, dht, skipped, skippedCount } = published
     const torrent = this.#torrentOf(infoHash).start(magnet)
-    return { magnet, url, audience, reachability, dht, skipped, skippedCount, torrent }
+    const expiresAt = session.context.recordStore.links.expiryOf(infoHash)
+    const report = { audience, reachability, dht, skipped, skippedCount }
+    return { magnet, url, ...(expiresAt && { expiresAt }), ...report, torrent }
   }
 
   /** @internal */

@@ -115,7 +115,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
   }
 
   /** For a share: the IP addresses that are receiving it, and those that have received all of it. */
-  get recipients(): Omit<ShortLink, 'url'> {
+  get recipients(): Pick<ShortLink, 'receiving' | 'finished'> {
     return recipientsOf(this.#handle.swarm)
   }
 

@@ -83,7 +83,7 @@ const CONNECT_TIMEOUT_MS = 10_000
 const HANDSHAKE_TIMEOUT_MS = 10_000
 const HTTP_REQUEST = /^(?:GET|HEAD) \/(announce\?)?/
 /** Node's HTTP server keeps each further request of a connection in memory. */
-const MAX_HTTP_REQUEST_BYTES = 20_000
+export const MAX_HTTP_REQUEST_BYTES = 20_000
 /** Maximum number of queued dials. Further candidates are reported as unreachable and may be retried. */
 const MAX_QUEUED_DIALS = 2000
 /** Maximum number of concurrent hole punches. They cannot wait in the queue, because the peer dials now. */

@@ -2,6 +2,7 @@
 
 import type { ConcurrencyLimit } from '@skep/runtime/concurrency.ts'
 import type { Logger } from '@skep/runtime/log.ts'
+import type { Endpoint } from '@skep/runtime/options/values.ts'
 import type { DatasetAccess } from '../discovery/dataset-access.ts'
 import type { Dht } from '../discovery/dht/dht.ts'
 import type { LanTrackerDiscovery } from '../discovery/local/clusters.ts'
@@ -24,6 +25,8 @@ export type SessionContext = {
   readonly network: Network
   readonly peerManager: PeerManager
   readonly portMapper: PortMapper
+  /** The address of --link-port, or null if only the peer port serves short links. */
+  readonly linkEndpoint: Endpoint | null
   /** Moves the listen port. Rejects with a `CommandError` and changes nothing if it cannot be bound. */
   readonly setListenPort: (port: number) => Promise<void>
   readonly trackerClient: TrackerClient

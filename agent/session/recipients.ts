@@ -40,7 +40,7 @@ export function recipientsOf({
 }: {
   readonly recipients: Recipients | undefined
   readonly run: TorrentRun | null
-}): Omit<ShortLink, 'url'> {
+}): Pick<ShortLink, 'receiving' | 'finished'> {
   if (!recipients) return { receiving: [], finished: [] }
   const peers = [...(run?.torrent.peers.values() ?? [])]
     .filter(({ peerInterested, uploadedBytes }) => peerInterested || uploadedBytes > 0)

@@ -11,7 +11,6 @@ import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { DIRECTORY_SETTINGS, PEER_SETTINGS } from '@skep/wire/agent/settings.ts'
 import { keysOf, mapValues } from '@skep/wire/objects.ts'
-import { serveShortLinks } from '../api/link/server.ts'
 import { Datasets } from '../datasets/datasets.ts'
 import { CommandHandler } from '../handlers/handlers.ts'
 import { registerSavedTorrents } from '../handlers/registration.ts'
@@ -31,6 +30,7 @@ import { WriteBoundary } from '../storage/guard/boundary.ts'
 import { openControlApi } from './api.ts'
 import { lockDataDir } from './data-dir-lock.ts'
 import { openStateDatabase, rejectOlderState } from './database.ts'
+import { serveShortLinks } from './links.ts'
 import type { AgentConfig } from './options.ts'
 import { openSharedServices } from './services.ts'
 
@@ -162,7 +162,7 @@ async function loadSession(
   const session = new Session({ ...shared, verifiesLazily }, settingsStore, allowedPaths)
   await session.loadAndStartTorrents(overrides)
   shutdownCleanups.push(() => session.stop())
-  serveShortLinks(session)
+  await serveShortLinks(context, session)
   return session
 }
 

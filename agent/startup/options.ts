@@ -15,6 +15,7 @@ import {
   HOST_NAMES,
   HOST_PORTS,
   listOption,
+  NETWORKS,
   OPTIONAL_ADDRESSES,
   OPTIONAL_FILE,
   OPTIONAL_FOLDER,
@@ -35,6 +36,7 @@ import {
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import {
   DIRECTORY_SETTINGS,
+  LINK_SETTINGS,
   PEER_SETTINGS,
   type Settings,
   SPACE_SETTINGS,
@@ -53,8 +55,19 @@ const SPACE: OptionType<Settings['minFreeSpace']> = {
   schema: v.union([SPACE_SETTINGS.minFreeSpace.schema, SIZE.schema]),
   format: (value) => (typeof value === 'number' ? SIZE.format(value) : value),
 }
+const BASE_URL: OptionType<string | null> = {
+  ...OPTIONAL_WEB_URL,
+  limits: 'an http:// or https:// URL without a query',
+  schema: LINK_SETTINGS.linkUrl.schema,
+}
 
-const ARGUMENT_TYPES = { folder: FOLDER, optionalFolder: OPTIONAL_FOLDER, port: PORT, space: SPACE }
+const ARGUMENT_TYPES = {
+  baseUrl: BASE_URL,
+  folder: FOLDER,
+  optionalFolder: OPTIONAL_FOLDER,
+  port: PORT,
+  space: SPACE,
+}
 type OptionSetting = { argument: keyof typeof ARGUMENT_TYPES } | { schema: { options: readonly string[] } }
 
 const GENERAL_OPTIONS = optionGroup('General and storage', {
@@ -148,7 +161,7 @@ const PEER_OPTIONS = optionGroup('Peers', {
     type: OPTIONAL_INTERFACE,
     default: null,
     description:
-      'Network interface, such as that of a VPN, for all traffic except the control and health ports (Linux). Traffic stops while it is down.',
+      'Network interface, such as that of a VPN, for all traffic except the control, health and link ports (Linux). Traffic stops while it is down.',
   },
   dnsServers: {
     flag: 'dns-server',
@@ -237,6 +250,25 @@ const PEER_OPTIONS = optionGroup('Peers', {
   },
 })
 
+const LINK_OPTIONS = optionGroup('Short links', {
+  ...optionsOf(LINK_SETTINGS),
+  linkHost: {
+    type: ADDRESS,
+    default: '127.0.0.1',
+    description: 'Listen address of --link-port.',
+  },
+  linkPort: {
+    type: optionalCountOption('port', 1, 65_535),
+    default: null,
+    description: 'Separate TCP port that serves only short links, outside --bind-interface and --proxy.',
+  },
+  trustedProxies: {
+    type: NETWORKS,
+    default: [],
+    description: "Networks that may report the address of a link's visitor in X-Forwarded-For.",
+  },
+})
+
 const CONTROL_OPTIONS = optionGroup('Control port, probes and logging', {
   controlHost: {
     type: HOST,
@@ -322,7 +354,7 @@ const CONTROL_OPTIONS = optionGroup('Control port, probes and logging', {
   },
 })
 
-const OPTIONS = { ...GENERAL_OPTIONS, ...PEER_OPTIONS, ...CONTROL_OPTIONS }
+const OPTIONS = { ...GENERAL_OPTIONS, ...PEER_OPTIONS, ...LINK_OPTIONS, ...CONTROL_OPTIONS }
 
 export const AGENT_OPTION_TABLE: OptionTable<AgentConfig> = {
   options: OPTIONS,

@@ -97,6 +97,7 @@ export async function openSharedServices(
     network,
     peerManager,
     portMapper,
+    linkEndpoint: config.linkPort === null ? null : { host: config.linkHost, port: config.linkPort },
     setListenPort: manageListenPort(network, peerManager, udpPort, log),
     trackerClient,
     signer,

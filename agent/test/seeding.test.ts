@@ -109,6 +109,8 @@ test('ignores a stored slowSeeding rule, and never turns its ratio into a seedin
       maxUp: null,
       dht: 'off',
       encryption: 'allow',
+      minFreeSpace: 0,
+      linkUrl: null,
     } as const
     const allowedPaths = { resolveGivenDirs: async () => {} } as unknown as AllowedPaths
     const load = () => SettingsStore.load(options, database, allowedPaths, {} as Logger)

@@ -1,42 +1,34 @@
 // Tests two agents and a tracker below path prefixes of one origin. The proxy is nginx with the configuration
 // of docs/agent/remote-access.md, without TLS.
 
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { expect } from '@playwright/test'
+import { startNginx } from '@skep/testing/harness/nginx.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
-import { startProgram } from '@skep/testing/harness/processes.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { httpGet, startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
-import { unpackDebianPackages } from '@skep/testing/tools/packages.ts'
 import { openSettings } from './support/settings.ts'
 import { test } from './support/test.ts'
 import { PHONE, type Testbed } from './support/testbed.ts'
 
 /** Starts nginx with a location for each prefix and its upstream origin. Returns the origin of nginx. */
-async function startNginx(testbed: Testbed, upstreams: Record<string, string>): Promise<string> {
+async function startProxy(testbed: Testbed, upstreams: Record<string, string>): Promise<string> {
   const docs = readFileSync(new URL('../../docs/agent/remote-access.md', import.meta.url), 'utf8')
   const documented = /^ {2}location \/alice\/ \{.*?\}/ms.exec(docs)![0]
   const locations = Object.entries(upstreams).map(([prefix, upstream]) =>
     documented.replace('alice', prefix).replace('http://127.0.0.1:5550', upstream),
   )
   const [port] = await freePorts(1)
-  const file = join(testbed.folder, 'nginx.conf')
-  const temporaryPaths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map(
-    (name) => `${name}_temp_path ${testbed.folder}/nginx;`,
-  )
   // nginx redirects /alice to /alice/. For /bob it does not, like proxies that only strip the prefix.
-  writeFileSync(
-    file,
-    `daemon off; master_process off; user root; pid ${file}.pid; events {}
-    http { access_log off; ${temporaryPaths.join(' ')} server { listen 127.0.0.1:${port};
-      ${locations.join('\n')}
-      location = /bob { proxy_pass ${upstreams.bob}/; }
-      location / { return 404; } } }`,
+  const nginx = await startNginx(
+    testbed.folder,
+    `listen 127.0.0.1:${port};
+    ${locations.join('\n')}
+    location = /bob { proxy_pass ${upstreams.bob}/; }
+    location / { return 404; }`,
   )
-  const root = await unpackDebianPackages('nginx', ['nginx'])
-  const nginx = startProgram([`${root}/usr/sbin/nginx`, '-e', 'stderr', '-c', file], { log: `${file}.log` })
   testbed.defer(() => nginx.stop())
   const origin = `http://127.0.0.1:${port}`
   await nginx.until('nginx is ready', 30_000, async () => (await httpGet(`${origin}/alice/`)) !== undefined)
@@ -57,7 +49,7 @@ test('agents and a tracker work below path prefixes of one origin', async ({ tes
     testbed.startAgent('bob', ['--name=bob']),
   ])
   await Promise.all([alice.publishRandom('a.png', 1 << 16), bob.publishRandom('b.png', 1 << 16)])
-  const origin = await startNginx(testbed, {
+  const origin = await startProxy(testbed, {
     alice: alice.origin,
     bob: bob.origin,
     'x/y': `http://127.0.0.1:${httpPort}`,

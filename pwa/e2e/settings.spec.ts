@@ -59,6 +59,39 @@ test('the settings say why peers cannot connect, in both languages', async ({ te
   )
 })
 
+test('the reserve of free space, the URL of links and the expiry of a link can be set', async ({
+  testbed,
+}) => {
+  const agent = await testbed.startAgent()
+  const page = await testbed.openPage(agent.url, PHONE)
+  const enter = async (label: string, text: string): Promise<void> => {
+    await page.getByLabel(label).fill(text)
+    await page.getByLabel(label).press('Enter')
+  }
+  await openSettings(page, 'Folders')
+  await enter('Space to keep free', '1.5 GiB')
+  await expect.poll(() => agent.run('settings')).toMatch(/min free space +1536MiB/)
+  await enter('Space to keep free', '5 %')
+  await expect.poll(() => agent.run('settings')).toMatch(/min free space +5%/)
+  await openSettings(page, 'Network')
+  await enter('Public URL of links', 'nas.example')
+  await expect(page.getByText(/expected an http/)).toBeVisible()
+  await enter('Public URL of links', 'https://nas.example/s/')
+  await expect.poll(() => agent.run('settings')).toContain('https://nas.example/s/')
+  await agent.publishRandom('one.bin', 1 << 16)
+  await agent.run('link', 'one.bin')
+  await page.goto(agent.url)
+  await page.getByText('one.bin').click()
+  await page.getByRole('article').getByRole('button', { name: 'Share' }).click()
+  const link = page.getByRole('textbox', { name: 'Short link' })
+  await expect(link).toHaveValue(/^https:\/\/nas\.example\/s\/[\w-]{22}$/)
+  await enter('Link expires in', '7 d')
+  await expect.poll(() => agent.run('link', 'one.bin')).toMatch(/expires in (7d|6d23h)/)
+  await assertNoOverflow(page)
+  await enter('Link expires in', '1 s')
+  await expect(link).toBeHidden()
+})
+
 test('the data saver requests fewer updates, loses none and survives a reload', async ({ testbed }) => {
   const agent = await testbed.startAgent()
   await agent.publishRandom('one.bin', 1 << 16)

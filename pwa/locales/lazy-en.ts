@@ -421,12 +421,16 @@ export const lazyEn = {
   shareOptions: 'Options',
   shortLink: 'Short link',
   shortLinkOn: 'Link for browsers (turn off to revoke it; the magnet link stays valid)',
+  linkUrl: 'Public URL of links',
+  linkExpiresIn: 'Link expires in',
+  linkNeverExpires: 'Never',
   hasFinished: (address: string) => `${address} has finished\n`,
   isReceiving: (address: string, percent: string) => `${address} is receiving: ${percent}\n`,
   audiences: {
     machine: "Only programs on the agent's machine can download with this link.",
     network:
       'Devices on this network can probably download with this link. Others are probably blocked, and Skep has no relay.',
+    'link-address': 'Those who can reach the address in this link can download with it.',
     everyone: 'People on the Internet can probably download with this link.',
   },
   onDht: 'Skep will try to announce it on the public DHT, where others can find it without the link.',

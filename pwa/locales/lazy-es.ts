@@ -426,12 +426,16 @@ export const lazyEs: LazyMessages = {
   shareOptions: 'Opciones',
   shortLink: 'Enlace corto',
   shortLinkOn: 'Enlace para navegadores (desactívalo para revocarlo; el enlace magnet sigue siendo válido)',
+  linkUrl: 'URL pública de los enlaces',
+  linkExpiresIn: 'El enlace caduca en',
+  linkNeverExpires: 'Nunca',
   hasFinished: (address: string) => `${address} ha terminado\n`,
   isReceiving: (address: string, percent: string) => `${address} está recibiendo: ${percent}\n`,
   audiences: {
     machine: 'Solo los programas del equipo del agente pueden descargar con este enlace.',
     network:
       'Los dispositivos de esta red probablemente pueden descargar con este enlace. Los demás probablemente están bloqueados, y Skep no tiene retransmisor.',
+    'link-address': 'Quien pueda acceder a la dirección de este enlace puede descargar con él.',
     everyone: 'Probablemente se puede descargar desde Internet con este enlace.',
   },
   onDht:

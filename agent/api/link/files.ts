@@ -31,6 +31,7 @@ export type Listing = {
 type StoredFile = ZipEntry & { readonly number: number }
 
 const listings = new WeakMap<Contents, Listing & { readonly priorities: object }>()
+const numbersByPath = new WeakMap<Listing, Map<string, number>>()
 const zips = new WeakMap<TorrentHandle, Zip<StoredFile>>()
 const zipUpdates = new TaskQueues<TorrentHandle>()
 
@@ -49,6 +50,20 @@ export async function listingOf(torrent: TorrentHandle): Promise<Listing> {
     listings.set(contents, { contents, indexes, files, sizeBytes, priorities })
   }
   return listings.get(contents)!
+}
+
+/**
+ * Returns the number of the file at a web seed's path (BEP 19), which begins with the torrent's name, or -1.
+ * Throws if the path has an invalid escape.
+ */
+export function numberAtSeedPath(listing: Listing, escapedPath: string): number {
+  const { contents, files } = listing
+  const pathOf = ({ path }: SharedFile) => (contents.folder ? `${contents.name}/${path}` : contents.name)
+  const numbers = numbersByPath.getOrInsertComputed(
+    listing,
+    () => new Map(files.map((file) => [pathOf(file), file.number])),
+  )
+  return numbers.get(decodeURIComponent(escapedPath)) ?? -1
 }
 
 /** True if a file is missing or has changed, or shares a piece with such a file. */

@@ -12,7 +12,7 @@ export const SMALL_PREVIEW_BYTES = 128 * 1024
 const MAX_LARGE_PREVIEWS = 4
 
 export const FILES_UNAVAILABLE =
-  'Some files are missing or have changed at the sender. Download the others one by one, or ask for a new link.'
+  'Some files are missing or have changed at the sender. Download the others, or ask for a new link.'
 
 export const PAGE_HEADERS = {
   'content-type': 'text/html; charset=utf-8',
@@ -55,12 +55,13 @@ li.file { grid-template-columns: 1fr auto }
 .gone { margin: 0.65rem 0.9rem } small { flex: none } footer { margin-top: 1.5rem }`
 
 type Share = {
-  /** The URL of the short link, relative to the page. */
+  /** The URL of the short link, relative to the download page. */
   readonly base: string
   readonly name: string
   readonly files: readonly SharedFile[]
   readonly sizeBytes: number
   readonly magnet: string
+  readonly usesHttps?: boolean | undefined
   /** Set if some files cannot be sent. */
   readonly isUnavailable?: ((file: SharedFile) => boolean) | undefined
 }
@@ -90,17 +91,18 @@ export function renderPage(share: Share, from: number): string {
     files.length === 1
       ? [urlOf(files[0]!.number, files[0]!.path), 'Download']
       : [urlOf('zip', `${name}.zip`), 'Download all as ZIP']
+  const downloadAll = `<a class="button primary" href="${all}" download>${label}</a>`
   return `<!doctype html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width, initial-scale=1">
 <title>${escapeHtml(name)} · Skep</title><link rel="icon" href="data:,"><style>${STYLE}</style>
 <header>Skep</header>
 <main><h1><bdi>${escapeHtml(name)}</bdi></h1>
 <p>${formatCount(files.length, 'file')} · ${formatSize(sizeBytes)}</p>
-${isUnavailable ? `<p>${FILES_UNAVAILABLE}</p>` : `<a class="button primary" href="${all}" download>${label}</a>`}
+${isUnavailable ? `<p>${FILES_UNAVAILABLE}</p>` : downloadAll}
 <ul>${items.join('\n')}</ul>
 ${next < files.length ? `<a class="button" href="${base}?from=${next}">More files</a>` : ''}</main>
-<footer><p>The files come directly from the sender, without encryption. <code>skep download</code> takes the address
-of this page, and verifies and resumes the transfer.</p>
+<footer><p>The files come directly from the sender${share.usesHttps ? '' : ', without encryption'}.
+<code>skep download</code> takes the address of this page, and verifies and resumes the transfer.</p>
 <p>Other BitTorrent clients take the <a href="${escapeHtml(magnet)}">magnet link</a>. They may announce it to
 other people, who can then download the files too.</p></footer></html>`
 }

@@ -144,6 +144,8 @@ test('a link gives no other file, no other share and no control API', async (t) 
     '%2e%2e/other',
     '.hidden',
     '4/x',
+    'seed/album/../other',
+    'seed/album/.hidden',
     '-1/x',
     '1e0/x',
     `..${foreign}/0/x`,
@@ -197,6 +199,25 @@ test('a link survives a restart, and ends when it is revoked or its torrent is p
     await client.request({ command, torrents: [torrent] })
     assert.equal(await status(next), expected, command)
   }
+})
+
+test('a link expires while the agent runs or is stopped, and its secret is not used again', async (t) => {
+  const { url, base, stop, client, listenPort, infoHash: torrent, link } = await share(t)
+  const { expiresAt } = await client.request({ command: 'link', torrent, expiresInSeconds: 3600 })
+  assert.equal((await link(true)).expiresAt, expiresAt)
+  assert.equal((await fetch(url)).status, 200)
+  assert.ok(!(await client.request({ command: 'link', torrent, expiresInSeconds: null })).expiresAt)
+  await client.request({ command: 'link', torrent, expiresInSeconds: 1 })
+  await until('the link ends', 30_000, async () => (await fetch(url)).status === 404 || undefined)
+  await assert.rejects(client.request({ command: 'link', torrent, expiresInSeconds: 9 }), /no short link/)
+  const next = await client.request({ command: 'link', torrent, enabled: true, expiresInSeconds: 2 })
+  assert.notEqual(next.url, url)
+  // Without any link, the peer port would not respond to HTTP after the restart.
+  await client.request({ command: 'publish', path: join(base, 'files/other'), link: true })
+  await stop()
+  await until('the time has passed', 30_000, () => Date.now() > next.expiresAt! || undefined)
+  await startTestAgent(base, { listenPort })
+  assert.equal((await fetch(next.url!)).status, 404)
 })
 
 test('a visitor whose link is replaced while the metadata is read does not get the new link', async (t) => {

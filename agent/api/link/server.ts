@@ -1,64 +1,113 @@
-// Serves short links over HTTP on the peer port, which is another origin than the control port:
+// Serves short links over HTTP on the peer port and the link port, which are other origins than the control
+// port:
 //
 //   /SECRET                  the download page, or for a torrent client a redirect to the magnet link
 //   /SECRET/zip/NAME         all files
 //   /SECRET/dates            the mtime of each file by its number, in JSON as Unix time in milliseconds
 //   /SECRET/NUMBER/NAME      one file; a picture or video is inline with `?view` or `?preview`
+//   /SECRET/torrent          the .torrent file, without trackers
+//   /SECRET/seed/NAME/PATH   one file, for a client that uses the link as a web seed (BEP 19)
 //
-// A URL selects a file only by its number, and the bytes come from the torrent, so no path reaches the file
-// system. Each connection carries one request.
+// A URL only selects one of the torrent's files, and the bytes come from the torrent, so no path reaches the
+// file system. Each connection carries one request.
 
-import { createServer } from 'node:http'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { isIPv4 } from 'node:net'
+import { type Duplex, Readable } from 'node:stream'
+import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
+import { addressText, clientAddressOf, parseAddress } from '@skep/wire/net/client-address.ts'
+import { parseNetworks } from '@skep/wire/net/network.ts'
+import { NetworkSet } from '@skep/wire/net/network-set.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
-import { findLinkedTorrent, registerShortLink, withOwnAddresses } from '../../handlers/link.ts'
+import {
+  configuredLinkBaseOf,
+  findLinkedTorrent,
+  shortLinkOf,
+  withOwnAddresses,
+} from '../../handlers/link.ts'
 import type { Session } from '../../session/session.ts'
+import { buildTorrentFile } from '../../session/sources.ts'
 import { isCreatedHere } from '../../session/state/record.ts'
 import { streamableFileOf } from '../../session/stream-reader.ts'
+import type { TorrentHandle } from '../../session/torrent-handle.ts'
 import { chunksOf, type ReadAt, TorrentReader } from '../../session/torrent-reader.ts'
 import { sendError, writeFileHead } from '../control/media.ts'
-import { isUnavailable, type Listing, listingOf, type SharedFile, statSharedFiles, zipOf } from './files.ts'
+import { isUnavailable, type Listing, listingOf, numberAtSeedPath, statSharedFiles, zipOf } from './files.ts'
 import { FILES_UNAVAILABLE, PAGE_HEADERS, renderPage, SMALL_PREVIEW_BYTES } from './page.ts'
 import { Visit, Visits } from './visits.ts'
 
-const LINK_PATH = /^\/([\w-]{22})(?:\/(zip|dates|\d+)(?:\/[^/?]*)?)?\/?(?:\?(.*))?$/
+const LINK_PATH = /^\/([\w-]{22})(?:\/(zip|dates|torrent|\d+)(?:\/[^/?]*)?|\/seed\/([^?]+))?\/?(?:\?(.*))?$/
 const LINK_ENDED = 'This link is wrong or has ended. Ask for a new one.'
 const TOO_MANY = 'Too many downloads are running. Try again when one has ended.'
 const FILE_UNAVAILABLE =
-  'This file, or one beside it, is missing or has changed at the sender. Ask the sender to share the files again.'
+  'This file, or one beside it, is missing or has changed. Ask the sender to share the files again.'
 
-/** Serves the session's short links until its peer port closes. */
-export function serveShortLinks(session: Session): void {
-  const { connectionManager } = session.context.peerManager
-  const visits = new Visits(connectionManager.limits.maxConnections)
-  for (const torrent of session.torrents.values()) registerShortLink(torrent)
-  connectionManager.onHttpConnection = (stream, address, admit) => {
-    const server = createServer().once('request', async ({ url = '' }, response) => {
-      const [, secret = '', item, query] = LINK_PATH.exec(url) ?? []
-      const torrent = findLinkedTorrent(session, secret)
-      response
-        .setHeader('connection', 'close')
-        .setHeader('referrer-policy', 'no-referrer')
-        .setHeader('x-content-type-options', 'nosniff')
-      if (torrent === null) return sendError(response, 404, LINK_ENDED)
-      const visit = new Visit(torrent, address, response, () => findLinkedTorrent(session, secret) !== null)
-      if (!visits.tryAdmit(visit)) return sendError(response, 429, TOO_MANY)
-      admit()
-      try {
-        const [listing, parameters] = [await listingOf(torrent), new URLSearchParams(query)]
-        if (!visit.isLinkValid()) return sendError(response, 404, LINK_ENDED)
-        if (item === undefined) return sendPage(visit, listing, Number(parameters.get('from')) >>> 0)
-        if (item === 'zip') return await sendZip(visit, listing)
-        if (item === 'dates') return await sendDates(visit, listing)
-        return await sendFile(visit, listing, Number(item), parameters, visits)
-      } catch {
-        return response.headersSent
-          ? visit.close()
-          : sendError(response, 409, 'The sender cannot read this file.')
-      }
-    })
-    server.emit('connection', stream)
+export class LinkServer {
+  private readonly session: Session
+  private readonly visits: Visits
+  private readonly trustedProxies: NetworkSet
+  private hasWarnedOfProxy = false
+
+  constructor(session: Session, trustedProxies: readonly string[]) {
+    this.session = session
+    this.visits = new Visits(session.context.peerManager.connectionManager.limits.maxConnections)
+    this.trustedProxies = new NetworkSet().load(parseNetworks(trustedProxies))
+  }
+
+  /** Responds to the request on a connection from `sender`. It calls `admit` if the link is valid. */
+  serve(stream: Duplex, sender: string, admit: () => void): void {
+    createServer()
+      .once('request', (_, response) => this.respond(response, sender, admit))
+      .emit('connection', stream)
+  }
+
+  private async respond(response: ServerResponse, sender: string, admit: () => void): Promise<unknown> {
+    const { session, visits } = this
+    const [, secret = '', item, seedPath, query] = LINK_PATH.exec(response.req.url ?? '') ?? []
+    const torrent = findLinkedTorrent(session, secret)
+    response
+      .setHeader('connection', 'close')
+      .setHeader('referrer-policy', 'no-referrer')
+      .setHeader('x-content-type-options', 'nosniff')
+      // nginx would otherwise copy a download to its disk, and continue it after the link has ended.
+      .setHeader('x-accel-buffering', 'no')
+    if (torrent === null) return sendError(response, 404, LINK_ENDED)
+    const address = this.visitorAddressOf(response.req, sender)
+    if (session.context.network.isBlocked(address)) return sendError(response, 404, LINK_ENDED)
+    const visit = new Visit(torrent, address, response, () => findLinkedTorrent(session, secret) !== null)
+    if (!visits.tryAdmit(visit)) return sendError(response, 429, TOO_MANY)
+    admit()
+    try {
+      const [listing, parameters] = [await listingOf(torrent), new URLSearchParams(query)]
+      if (!visit.isLinkValid()) return sendError(response, 404, LINK_ENDED)
+      if (seedPath !== undefined)
+        return await sendFile(visit, listing, numberAtSeedPath(listing, seedPath), parameters, visits)
+      if (item === undefined) return sendPage(visit, listing, Number(parameters.get('from')) >>> 0)
+      if (item === 'zip') return await sendZip(visit, listing)
+      if (item === 'dates') return await sendDates(visit, listing)
+      if (item === 'torrent') return await sendTorrentFile(visit, listing)
+      return await sendFile(visit, listing, Number(item), parameters, visits)
+    } catch {
+      return response.headersSent
+        ? visit.close()
+        : sendError(response, 409, 'The sender cannot read this file.')
+    }
+  }
+
+  /** Returns the address that trusted proxies report. Without a usable report, it is the sender's. */
+  private visitorAddressOf({ headers }: IncomingMessage, sender: string): string {
+    const [forwardedFor, parsed] = [headers['x-forwarded-for'], parseAddress(sender)]
+    if (forwardedFor === undefined || parsed === null) return sender
+    const client = clientAddressOf(parsed, String(forwardedFor), this.trustedProxies)
+    if (client === parsed && !this.hasWarnedOfProxy) {
+      this.hasWarnedOfProxy = true
+      const option = agentOptionName('trusted-proxies')
+      this.session.context.log.warn(
+        `ignoring X-Forwarded-For from ${sender}; if that is your proxy, add it to ${option}`,
+      )
+    }
+    return client === null ? sender : addressText(client)
   }
 }
 
@@ -118,26 +167,51 @@ async function sendDates({ torrent, response, signal }: Visit, listing: Listing)
   response.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(dates))
 }
 
+async function sendTorrentFile(visit: Visit, { contents }: Listing): Promise<void> {
+  const bytes = buildTorrentFile(contents, [])
+  const file = { name: `${contents.name}.torrent`, sizeBytes: bytes.length }
+  const range = writeFileHead(visit.response, file, true)
+  if (range !== null) await visit.send(Readable.from([bytes.subarray(range.from, range.to)]), {})
+}
+
 function sendPage({ torrent, response }: Visit, listing: Listing, from: number): void {
   const { contents, files, sizeBytes } = listing
+  const { headers, url = '' } = response.req
+  const magnet = magnetForVisitor(torrent, listing, headers.host)
+  if (headers.accept?.includes('application/x-bittorrent'))
+    return void response.writeHead(302, { location: magnet }).end()
+  const page = renderPage(
+    {
+      // A proxy may serve the link below a path.
+      base: `${/^[^?]*\/(\?|$)/.test(url) ? '..' : '.'}/${torrent.linkSecret}`,
+      name: contents.name,
+      files,
+      sizeBytes,
+      magnet,
+      usesHttps: shortLinkOf(torrent)?.startsWith('https:'),
+      isUnavailable:
+        torrent.lifecycle.failure?.unavailableFiles &&
+        (({ number }) => isUnavailable(torrent, listing, number)),
+    },
+    from,
+  )
+  response.writeHead(200, PAGE_HEADERS).end(page)
+}
+
+function magnetForVisitor(torrent: TorrentHandle, { contents, sizeBytes }: Listing, host?: string): string {
   const { infoHashV1, infoHashV2, name } = contents
-  const { record, linkSecret } = torrent
-  const { accept, host } = response.req.headers
+  const { record } = torrent
   // The trackers of a torrent from elsewhere can have a passkey in any form.
   const trackers = isCreatedHere(record) ? record.tiers.flat().flatMap((url) => shareableUrl(url) ?? []) : []
+  const magnet = { infoHashV1, infoHashV2, name, sizeBytes, trackers }
+  // The visitor may not reach the peer port, and must not learn a VPN's address. The link is the source then.
+  if (configuredLinkBaseOf(torrent) !== undefined) {
+    const link = shortLinkOf(torrent)
+    const sources = { exactSources: [`${link}/torrent`], webSeeds: [`${link}/seed/`] }
+    return magnetLink({ ...magnet, ...sources, unlisted: record.unlisted })
+  }
   // The requested address is right on each side of a NAT. The others could belong to other hosts there.
   const { hostname: address = '', port } = URL.parse(`http://${host}`) ?? {}
-  const { magnet } = withOwnAddresses(
-    torrent,
-    magnetLink({ infoHashV1, infoHashV2, name, sizeBytes, trackers }),
-    isIPv4(address) ? [{ address, port: Number(port || 80) }] : undefined,
-  )
-  if (accept?.includes('application/x-bittorrent')) response.writeHead(302, { location: magnet }).end()
-  else {
-    const isMissing = torrent.lifecycle.failure?.unavailableFiles
-      ? ({ number }: SharedFile) => isUnavailable(torrent, listing, number)
-      : undefined
-    const page = { base: `/${linkSecret}`, name, files, sizeBytes, magnet, isUnavailable: isMissing }
-    response.writeHead(200, PAGE_HEADERS).end(renderPage(page, from))
-  }
+  const peers = isIPv4(address) ? [{ address, port: Number(port || 80) }] : undefined
+  return withOwnAddresses(torrent, magnetLink(magnet), peers).magnet
 }

@@ -158,7 +158,7 @@ export class TorrentRecordStore {
     await Promise.allSettled([
       this.save(record),
       this.saveProgress(record.infoHash, record, outline),
-      linkSecret && this.links.set(record.infoHash, linkSecret),
+      linkSecret && this.links.set(record.infoHash, { secret: linkSecret }),
     ])
   }
 

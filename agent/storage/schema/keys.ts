@@ -34,7 +34,9 @@ const TORRENT_KEYS = {
   progress: define(json(StoredProgress), withoutOutline),
   metainfo: define({ decode: decodeMetainfo, encode: encodeMetainfo }, keep),
   // session/state/link-secrets.ts
-  link: define(json(v.object({ secret: v.pipe(v.string(), v.nonEmpty()) }))),
+  link: define(
+    json(v.object({ secret: v.pipe(v.string(), v.nonEmpty()), expiresAt: v.optional(v.number()) })),
+  ),
   // storage/store.ts, except that an import brings the first value
   resume: define(BYTES, withoutFileStats),
   // storage/guard/ledger.ts

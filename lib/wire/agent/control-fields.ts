@@ -147,3 +147,6 @@ export type GoalOverrides = v.InferOutput<typeof goalOverridesSchema>
 export function listSchema<S extends v.GenericSchema>(item: S, maxLength: number) {
   return v.pipe(v.array(item), v.maxLength(maxLength))
 }
+
+/** The time until a short link expires, in seconds: up to ten years. */
+export const linkLifetimeSchema = integer(1, 3650 * 86_400)

@@ -17,6 +17,7 @@ import {
   infoHashListSchema,
   infoHashSchema,
   labelListSchema,
+  linkLifetimeSchema,
   listSchema,
   MAX_FILES_PER_COMMAND,
   nonNegativeIntegerSchema,
@@ -307,8 +308,18 @@ const SESSION_COMMANDS = {
     },
     returns<PublishResult>(),
   ),
-  /** Creates or revokes a torrent's short link, or without `enabled` only returns it. */
-  link: command({ torrent: infoHashSchema, enabled: v.optional(v.boolean()) }, returns<ShortLink>()),
+  /**
+   * Creates or revokes a torrent's short link, or without `enabled` only returns it. `expiresInSeconds` sets
+   * when an existing or new link ends, and null means never.
+   */
+  link: command(
+    {
+      torrent: infoHashSchema,
+      enabled: v.optional(v.boolean()),
+      expiresInSeconds: v.nullish(linkLifetimeSchema),
+    },
+    returns<ShortLink>(),
+  ),
   /**
    * Stores a part of a file. Without `folder`, it starts an upload of `totalBytes` into a new folder. A file
    * is created, unless `append` continues the upload's latest file. Names that are too long or taken are
@@ -889,6 +900,8 @@ export type PasskeyReplaced = AffectedTorrents & { readonly inOptions: boolean }
  */
 export type ShortLink = {
   readonly url?: string | undefined
+  /** When the link ends, as Unix time in milliseconds. Missing if it does not expire. */
+  readonly expiresAt?: number | undefined
   readonly receiving: readonly { readonly address: string; readonly progress: number }[]
   readonly finished: readonly string[]
 }
@@ -904,8 +917,11 @@ type SharedTorrent = {
 }
 /** What a user must know before giving out the link of a published torrent. */
 export type PublishReport = {
-  /** Who can probably download with the link: the agent's machine, the local network, or the Internet. */
-  readonly audience: 'machine' | 'network' | 'everyone'
+  /**
+   * Who can probably download with the link: the agent's machine, the local network, the Internet, or those
+   * who reach the address of the setting `linkUrl` or of the link port.
+   */
+  readonly audience: 'machine' | 'network' | 'everyone' | 'link-address'
   /** What the agent has observed of its connection to the Internet. Version 0.6.0 does not send it. */
   readonly reachability?: Reachability | undefined
   /** True if the agent tries to announce the torrent on the public DHT, where others can find it. */

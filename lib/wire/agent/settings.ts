@@ -73,11 +73,33 @@ export const PEER_SETTINGS = {
   },
 } as const
 
+export const LINK_SETTINGS = {
+  linkUrl: {
+    schema: v.nullable(
+      v.pipe(
+        textSchema,
+        v.check(
+          (text) => /^https?:\/\/[^\s/?#@]+(\/[^\s?#]*)?$/.test(text) && URL.canParse(text),
+          'expected an http:// or https:// URL without a query, such as https://files.example.org',
+        ),
+      ),
+    ),
+    argument: 'baseUrl',
+    default: null,
+    description: 'Public URL with which short links begin, such as that of a reverse proxy.',
+  },
+} as const
+
 /**
  * The settings that are also startup options, and flags of `skep agent settings`. `argument` says how a
  * flag's text is parsed, unless the schema lists the choices.
  */
-export const OPTION_SETTINGS = { ...DIRECTORY_SETTINGS, ...SPACE_SETTINGS, ...PEER_SETTINGS }
+export const OPTION_SETTINGS = {
+  ...DIRECTORY_SETTINGS,
+  ...SPACE_SETTINGS,
+  ...PEER_SETTINGS,
+  ...LINK_SETTINGS,
+}
 
 /** The other settings have the commands `skep agent limit`, `goal`, `queue` and `skip`. */
 const SETTINGS = {

@@ -14,6 +14,7 @@ import { rowOf, staleSince } from '../../state/store.ts'
 import { saveFile } from '../../storage/save-file.ts'
 import { ActionButton } from '../command-button.tsx'
 import { CopyButton } from '../copy-button.tsx'
+import { ValueField } from '../forms/fields.tsx'
 import { QrCode } from '../qr-code.tsx'
 import { Switch } from '../switch.tsx'
 import { Dialog, type TorrentDialogProps } from './dialog.tsx'
@@ -97,7 +98,7 @@ export function ShareLink({
               }
             />
           )}
-          {shared.url && <Recipients torrent={torrent} />}
+          {shared.url && <LinkStatus torrent={torrent} onEnded={load} />}
           {(shared.passkeys || shared.omittedTrackersCount > 0) && (
             <>
               <Switch name={t.withPasskeys} on={shared.passkeys} onChange={load} />
@@ -131,11 +132,13 @@ export function ShareLink({
   )
 }
 
-function Recipients({ torrent }: { torrent: string }) {
+/** The expiry and the recipients of a short link. */
+function LinkStatus({ torrent, onEnded }: { torrent: string; onEnded: () => void }) {
   const t = lazyMessages.value
   const [link, setLink] = useState<ShortLink>()
   // Each reply schedules the next request, so requests do not pile up while the agent is unreachable.
   useEffect(() => {
+    if (link && !link.url) onEnded()
     const timer = setTimeout(
       () =>
         query({ command: 'link', torrent }).then(
@@ -146,15 +149,31 @@ function Recipients({ torrent }: { torrent: string }) {
     )
     return () => clearTimeout(timer)
   }, [link])
+  const setExpiry = (expiresInSeconds: number | null) =>
+    send({ command: 'link', torrent, expiresInSeconds }).then(setLink)
   return (
-    <p class="recipients">
-      {link?.finished.map(t.hasFinished)}
-      {!staleSince.value &&
-        link?.receiving.map(({ address, progress }) =>
-          t.isReceiving(address, formatPercent(progress, language.value)),
-        )}
-    </p>
+    <>
+      <ValueField
+        kind="duration"
+        name={t.linkExpiresIn}
+        placeholder={t.linkNeverExpires}
+        value={link?.expiresAt ? roundedSecondsUntil(link.expiresAt) : null}
+        onChange={setExpiry}
+      />
+      <p class="recipients">
+        {link?.finished.map(t.hasFinished)}
+        {!staleSince.value &&
+          link?.receiving.map(({ address, progress }) =>
+            t.isReceiving(address, formatPercent(progress, language.value)),
+          )}
+      </p>
+    </>
   )
+}
+
+/** Whole minutes keep the field from changing each second. */
+function roundedSecondsUntil(atMs: number): number {
+  return 60 * Math.max(1, Math.round((atMs - Date.now()) / 60_000))
 }
 
 function saveTorrentFile({ name, torrent }: ExportResult): void {

@@ -236,6 +236,13 @@ export function Network({ settings, set }: SettingsProps) {
         choices={t.encryptionModes}
         onChange={(encryption) => choose({ encryption })}
       />
+      <ValueField
+        kind="text"
+        name={t.linkUrl}
+        placeholder={t.none}
+        value={settings.linkUrl}
+        onChange={(linkUrl) => set({ linkUrl })}
+      />
     </fieldset>
   )
 }

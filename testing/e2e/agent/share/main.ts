@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { buildNetwork, type Host } from '@skep/testing/harness/network.ts'
+import { unpackNginx } from '@skep/testing/harness/nginx.ts'
 import { hasProgram, runProgram, spawnProgram, type WatchedProcess } from '@skep/testing/harness/processes.ts'
 import { HAS_NAME_PATTERN } from '@skep/testing/harness/scenarios.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
@@ -17,6 +18,7 @@ import { until } from '@skep/testing/harness/wait.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
 import { installClients } from '../../clients/drivers/install.ts'
 import { availableClients, startClient } from '../../clients/drivers/programs.ts'
+import { checkProxiedLink } from './proxied.ts'
 import { checkUnlisted } from './unlisted.ts'
 import { checkZip, ZIP_PACKAGES } from './zip.ts'
 
@@ -34,9 +36,10 @@ const { folder, options } = await enterSuite<{ full?: true }>(command, {
     const missing = Object.entries(PACKAGES).flatMap(([program, name]) => (hasProgram(program) ? [] : name))
     if (missing.length > 0) installPackages(missing, print)
     await installClients(print)
+    await unpackNginx()
   },
 })
-const names = ['sender', 'quiet sender', 'quiet recipient', 'skep', 'full disk', ...CLIENT_NAMES]
+const names = ['sender', 'quiet sender', 'quiet recipient', 'skep', 'full disk', ...CLIENT_NAMES, 'nas']
 const [sender, quietSender, quietRecipient, ...hosts] = await buildNetwork(names)
 const env = bareEnvironment({ XDG_STATE_HOME: join(folder, 'state') })
 
@@ -129,6 +132,9 @@ describe('beside a tracker', () => {
   test('an unlisted share', (t) =>
     checkUnlisted(t, folder, skep, quietSender!, quietRecipient!, hosts[0]!, sender!))
 })
+
+test('a link works through nginx with TLS, from an agent that is bound to another interface', (t) =>
+  checkProxiedLink(t, folder, hosts.at(-1)!, hosts[0]!, hosts[1]!))
 
 test('other programs read a resumed ZIP', () => checkZip(join(folder, 'zip'), 2 ** 26, 3))
 
