@@ -110,13 +110,18 @@ export class CommandHandler implements ControlledAgent {
    */
   describeTorrent({ infoHash, folder, finalFolder, path }: TorrentRow) {
     const { allowedPaths, context } = this.session
-    const { record, fileManager } = this.session.requireTorrent(infoHash)
+    const { record, fileManager, swarm } = this.session.requireTorrent(infoHash)
+    const delays = swarm.trackerStatuses().flatMap(({ msUntilNextAnnounce }) => msUntilNextAnnounce ?? [])
     const asGiven = (resolved: string | null) =>
       resolved ? allowedPaths.asGiven(resolved, record.givenFolders) : ''
     return {
       savePath: asGiven(finalFolder ?? folder),
       downloadPath: asGiven(finalFolder && folder),
       contentPath: asGiven(path),
+      rootPath: asGiven(fileManager?.topDirectory ?? null),
+      totalsAtStart: swarm.totalsAtStart,
+      wastedBytes: swarm.run?.torrent.wastedBytes ?? 0,
+      nextAnnounceAt: delays.length === 0 ? 0 : context.now() + Math.min(...delays),
       comment: fileManager?.outline.comment ?? '',
       announceUrls: [...tiersByAnnounceUrl(record, context.extraTrackerUrls).keys()],
     }
@@ -124,6 +129,11 @@ export class CommandHandler implements ControlledAgent {
 
   getSettings(): Settings {
     return { ...this.session.settingsStore.settings, listenPort: this.session.context.peerManager.listenPort }
+  }
+
+  /** False while the interface of --bind-interface is down. */
+  get isNetworkUp(): boolean {
+    return this.session.context.network.isUp
   }
 
   getTransferTotals(): TransferTotals {

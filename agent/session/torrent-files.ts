@@ -320,6 +320,16 @@ export class TorrentFiles {
     return join(root, top)
   }
 
+  /** The torrent's own directory inside its download directory, or null if its files lie directly there. */
+  get topDirectory(): string | null {
+    const { contentPath, ledger } = this
+    const first = ledger.outline.files.findIndex(({ padding }) => !padding)
+    if (contentPath === null) return null
+    const path = this.relativePathOf(first)
+    const root = ledger.hasFinalPaths ? ledger.files[first]!.root : this.owner.record.folder
+    return contentPath !== root && path.includes(sep) ? join(root, firstPathComponent(path)) : null
+  }
+
   /** Returns the directory to check next. A new torrent uses files that are already at its destination. */
   async folderToCheck(): Promise<string> {
     const { folder, finalFolder } = this.owner.record

@@ -67,6 +67,8 @@ export class TorrentSwarm {
   bitfieldWhenStopped: Uint8Array | null = null
   /** True if the last check has found all data, of which the agent had never downloaded the end. */
   wasFoundComplete = false
+  /** The record's counters when this process loaded or added the torrent. */
+  readonly totalsAtStart: Pick<TorrentRecord, 'downloadedBytes' | 'uploadedBytes'>
   private readonly model: TorrentModel
   private readonly host: SwarmHost
   /**
@@ -86,6 +88,8 @@ export class TorrentSwarm {
     this.host = host
     this.hashingStartedAtMs = hashingStartedAtMs
     this.activity = new TorrentActivity(model.record)
+    const { downloadedBytes, uploadedBytes } = model.record
+    this.totalsAtStart = { downloadedBytes, uploadedBytes }
   }
 
   get record(): TorrentRecord {

@@ -47,7 +47,6 @@ export async function openControlApi(
   const { config, isOptionAtDefault, log, shutdownCleanups, colocatedCluster = null } = context
   const {
     agent,
-    network,
     recordStore: { database },
   } = sources
   const { controlHost: host, healthHost, healthPort, dataDir } = config
@@ -84,7 +83,7 @@ export async function openControlApi(
           ),
     accessControl,
     qbittorrentApi: config.qbittorrentApi
-      ? new QbittorrentApi({ agent, accessControl, log, usesLsd: config.lsd && !network.isProxied })
+      ? new QbittorrentApi({ agent, accessControl, log, config })
       : undefined,
     webUiAddresses: () => ({
       ...webUiOrigins({

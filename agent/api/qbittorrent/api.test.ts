@@ -101,6 +101,23 @@ test('sync/maindata sends only what has changed, and everything for an unknown r
   assert.equal((await json('torrents/info?sort=up_limit&reverse=true&limit=1&filter=paused'))[0].name, 'a')
 })
 
+test("sync/maindata lists each tracker's torrents when they change", async (t) => {
+  const { send, json } = await startApi(t)
+  const [hash, url] = ['a'.repeat(40), 'udp://127.0.0.1:9']
+  await send('torrents/add', { urls: hash, stopped: 'true' })
+  let { rid } = await json('sync/maindata')
+  const next = async () => {
+    const changes = await json(`sync/maindata?rid=${rid}`)
+    rid = changes.rid
+    return [changes.trackers, changes.trackers_removed]
+  }
+  await send('torrents/addTrackers', { hash, urls: url })
+  assert.deepEqual(await next(), [{ [url]: [hash] }, undefined])
+  assert.deepEqual(await next(), [undefined, undefined])
+  await send('torrents/delete', { hashes: hash })
+  assert.deepEqual(await next(), [{}, [url]])
+})
+
 test('rejects what Skep cannot do, and changes nothing', async (t) => {
   const { send, status, json } = await startApi(t)
   const urls = magnet('a')
@@ -281,7 +298,7 @@ test('preferences change the settings, but never set a hook', async (t) => {
   assert.equal(await status('app/setPreferences', { json: JSON.stringify(preferences) }), 200)
   const { seedingGoal, queue } = await client.request({ command: 'settings' })
   assert.deepEqual([seedingGoal.ratio, queue.maxDownloads], [1.5, 2])
-  assert.equal((await json('app/preferences')).autorun_program, undefined)
+  assert.equal((await json('app/preferences')).autorun_program, '')
 })
 
 test("a known torrent keeps its trackers, and a category's directory applies", async (t) => {

@@ -13,18 +13,21 @@ import {
 } from '@skep/wire/agent/control.ts'
 import type { CommandHandler } from '../../handlers/handlers.ts'
 import { ApiError, type Form } from './form.ts'
+import type { ReportedOptions } from './preferences.ts'
 
 type GroupedCommand = 'set-category' | 'set-goal' | 'label'
 type GroupedRequest = { [N in GroupedCommand]: Omit<AgentRequest<N>, 'torrents'> }[GroupedCommand]
 
 export class Backend {
   readonly agent: CommandHandler
+  readonly options: ReportedOptions
   readonly log: Logger
   /** The tags from `createTags`. Skep stores a label only with its torrents, so a restart forgets these. */
   readonly createdTags = new Set<string>()
 
-  constructor(agent: CommandHandler, log: Logger) {
+  constructor(agent: CommandHandler, options: ReportedOptions, log: Logger) {
     this.agent = agent
+    this.options = options
     this.log = log
   }
 

@@ -10,21 +10,31 @@ import { CommandError } from '../../session/state/command-error.ts'
 import type { Backend } from './backend.ts'
 import { ApiError, type Form } from './form.ts'
 import { TorrentListing } from './listing.ts'
-import { parsePreferences, preferencesOf, toRateLimit } from './preferences.ts'
+import { parsePreferences, preferencesOf, toRateLimit, usesLsd } from './preferences.ts'
 import {
   categoryMap,
   fileList,
   GLOBAL_LIMIT,
   peerFields,
   piecesOf,
-  serverState,
   torrentProperties,
   trackerList,
+  transferInfo,
 } from './views.ts'
 
 /** Version 5.2 changed the responses of `login` and `add`, which many tools do not expect. */
 const APP_VERSION = 'v5.1.4'
 const WEB_API_VERSION = '2.11.4'
+/** Skep has none of the first three libraries. Tools parse their versions. */
+const BUILD_INFO = {
+  boost: '0.0.0',
+  libtorrent: '0.0.0.0',
+  qt: '0.0.0',
+  openssl: process.versions.openssl,
+  zlib: process.versions.zlib,
+  platform: { darwin: 'macos', win32: 'windows' }[process.platform as string] ?? process.platform,
+  bitness: 64,
+}
 const MAX_CREATED_TAGS = 1000
 const FILE_PRIORITIES: Readonly<Record<number, FilePriority>> = {
   0: 'skip',
@@ -53,10 +63,9 @@ function json(value: unknown): ApiResponse {
   return jsonText(JSON.stringify(value))
 }
 
-/** `usesLsd` is true if Local Service Discovery is on. */
-export function createEndpoints(backend: Backend, usesLsd: boolean): ReadonlyMap<string, Endpoint> {
+export function createEndpoints(backend: Backend): ReadonlyMap<string, Endpoint> {
   const endpoints = new Map<string, Endpoint>()
-  for (const [path, query] of Object.entries(queries(backend, usesLsd)))
+  for (const [path, query] of Object.entries(queries(backend)))
     endpoints.set(path, { needsPost: false, respond: async (form) => await query(form) })
   const commands = {
     ...stateCommands(backend),
@@ -70,54 +79,50 @@ export function createEndpoints(backend: Backend, usesLsd: boolean): ReadonlyMap
       respond: (form) => Promise.try(command, form).then(() => text('')),
     })
   endpoints.set('torrents/add', { needsPost: true, respond: (form) => addTorrents(backend, form) })
+  endpoints.set('torrents/addPeers', { needsPost: true, respond: (form) => addPeers(backend, form) })
   return endpoints
 }
 
-function queries(
-  backend: Backend,
-  usesLsd: boolean,
-): Record<string, (form: Form) => ApiResponse | Promise<ApiResponse>> {
-  const { agent } = backend
+function queries(backend: Backend): Record<string, (form: Form) => ApiResponse | Promise<ApiResponse>> {
+  const { agent, options } = backend
   const listing = new TorrentListing(backend)
   const listTrackers = async (row: TorrentRow) => {
     const isListed = !row.private && !row.unlisted
     return trackerList((await backend.run({ command: 'trackers', torrent: row.infoHash })).trackers, {
       DHT: isListed && agent.getSettings().dht !== 'off',
       PeX: isListed,
-      LSD: isListed && usesLsd,
+      LSD: isListed && usesLsd(options),
     })
   }
   return {
     'app/version': () => text(APP_VERSION),
     'app/webapiVersion': () => text(WEB_API_VERSION),
-    'app/buildInfo': () => json({ bitness: 64, skep: agent.getAgentRow().version }),
+    'app/buildInfo': () => json({ ...BUILD_INFO, skep: agent.getAgentRow().version }),
     'app/defaultSavePath': () => text(agent.getSettings().downloadDir),
-    'app/preferences': () => json({ ...preferencesOf(agent.getSettings()), lsd: usesLsd }),
-    'transfer/info': () => json(serverState(agent)),
+    'app/preferences': () => json(preferencesOf(agent.getSettings(), options)),
+    'transfer/info': () => json(transferInfo(agent)),
     'transfer/speedLimitsMode': () => text(agent.getAgentRow().alternative ? '1' : '0'),
     'transfer/downloadLimit': () => text(String(agent.getAgentRow().downLimit ?? 0)),
     'transfer/uploadLimit': () => text(String(agent.getAgentRow().upLimit ?? 0)),
     'sync/maindata': (form) => jsonText(listing.mainData(form.number('rid') ?? 0, Date.now())),
     'sync/torrentPeers'(form) {
-      const { peers = [] } = agent.getTorrentDetails(backend.rowOf(form).infoHash, ['peers'])!
+      const row = backend.rowOf(form)
+      const { peers = [] } = agent.getTorrentDetails(row.infoHash, ['peers'])!
       return json({
         rid: 1,
         full_update: true,
-        peers: Object.fromEntries(peers.map((peer) => [peer.peer, peerFields(peer)])),
+        show_flags: false,
+        peers: Object.fromEntries(peers.map((peer) => [peer.peer, peerFields(peer, row)])),
       })
     },
     'torrents/info': async (form) =>
       jsonText(await listing.info(form, Date.now(), async (row) => (await listTrackers(row)).slice(3))),
     'torrents/count': () => text(String(backend.findRows(['all']).length)),
     'torrents/properties': async (form) =>
-      json(
-        torrentProperties(
-          agent,
-          backend.rowOf(form),
-          await backend.readDetails(form, 'trackers'),
-          Date.now(),
-        ),
-      ),
+      json({
+        ...torrentProperties(agent, backend.rowOf(form), await backend.readDetails(form), Date.now()),
+        nb_connections_limit: options.maxTorrentConnections,
+      }),
     async 'torrents/files'(form) {
       const indexes = new Set(form.list('indexes', '|').map(Number))
       return json(
@@ -238,10 +243,6 @@ function optionCommands(backend: Backend): Endpoints {
       for (const { infoHash, sequential } of backend.rowsOf(form))
         await backend.run({ command: 'prioritize', torrent: infoHash, sequential: !sequential })
     },
-    async 'torrents/addPeers'(form) {
-      for (const torrent of backend.hashesOf(form))
-        await backend.run({ command: 'add-peers', torrent, peers: form.list('peers', '|') })
-    },
     'torrents/addTrackers': (form) => editTrackers(form, { add: form.list('urls', '\n') }),
     // Tools also send the rows of the other peer sources, such as `** [PeX] **`.
     'torrents/removeTrackers': (form) =>
@@ -346,7 +347,11 @@ function agentCommands(backend: Backend): Endpoints {
   }
   return {
     'app/setPreferences'(form) {
-      const { changed, ignored } = parsePreferences(form.required('json'), backend.agent.getSettings())
+      const { changed, ignored } = parsePreferences(
+        form.required('json'),
+        backend.agent.getSettings(),
+        backend.options,
+      )
       const names = ignored.slice(0, 20).map((name) => name.slice(0, 50))
       if (names.length > 0)
         backend.log.warn({ names }, 'ignored qBittorrent preferences that Skep does not have')
@@ -357,6 +362,12 @@ function agentCommands(backend: Backend): Endpoints {
     'transfer/toggleSpeedLimitsMode': () => setAlternative(),
     'transfer/setSpeedLimitsMode': (form) => setAlternative(form.requiredNumber('mode') !== 0),
   }
+}
+
+async function addPeers(backend: Backend, form: Form): Promise<ApiResponse> {
+  const [hashes, peers] = [backend.hashesOf(form), form.list('peers', '|')]
+  for (const torrent of hashes) await backend.run({ command: 'add-peers', torrent, peers })
+  return json(Object.fromEntries(hashes.map((hash) => [hash, { added: peers.length, failed: 0 }])))
 }
 
 function requiredRateLimit(form: Form): number | null {

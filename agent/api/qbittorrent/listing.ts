@@ -16,6 +16,9 @@ const TIME_UPDATE_INTERVAL_MS = 60_000
 type CachedTorrent = {
   readonly row: TorrentRow
   readonly fields: TorrentFields
+  readonly announceUrls: readonly string[]
+  /** Unix time in milliseconds, or 0 if no announce is planned. */
+  readonly nextAnnounceAt: number
   /** `fields` as JSON, without the closing brace. */
   readonly json: string
   /** The first response ID (`rid`) that includes this version of the torrent. */
@@ -23,7 +26,7 @@ type CachedTorrent = {
 }
 
 type Removal = {
-  readonly kind: 'torrents' | 'categories' | 'tags'
+  readonly kind: 'torrents' | 'categories' | 'tags' | 'trackers'
   readonly name: string
   readonly removedAt: number
 }
@@ -67,6 +70,8 @@ export class TorrentListing {
   private oldestRid = this.rid + 1
   private removals: Removal[] = []
   private groups = { categories: [] as string[], tags: [] as string[], json: '', changedAt: 0 }
+  /** The hashes of each announce URL's torrents. */
+  private trackers = { hashesByUrl: new Map<string, string[]>(), changedAt: 0, isOutdated: true }
   private timeUpdate = { rid: 0, atMs: 0 }
 
   constructor(backend: Backend) {
@@ -76,9 +81,12 @@ export class TorrentListing {
   private lookUp(row: TorrentRow): CachedTorrent {
     const cached = this.cache.get(row.infoHash)
     if (cached?.row === row) return cached
-    const fields = torrentFields(this.backend.agent, row)
+    const description = this.backend.agent.describeTorrent(row)
+    const { announceUrls, nextAnnounceAt } = description
+    if (announceUrls.join() !== cached?.announceUrls.join()) this.trackers.isOutdated = true
+    const fields = torrentFields(this.backend.agent, row, description)
     const json = JSON.stringify(fields).slice(0, -1)
-    const updated = { row, fields, json, changedAt: this.rid + 1 }
+    const updated = { row, fields, announceUrls, nextAnnounceAt, json, changedAt: this.rid + 1 }
     this.cache.set(row.infoHash, updated)
     return updated
   }
@@ -90,12 +98,14 @@ export class TorrentListing {
     if (seedingGoal !== this.cachedGoal) {
       this.cachedGoal = seedingGoal
       this.cache.clear()
+      this.trackers.isOutdated = true
       this.oldestRid = this.rid + 1
     }
     const all = Array.from(agent.listTorrentRows(), (row) => this.lookUp(row))
     for (const hash of this.cache.size === all.length ? [] : this.cache.keys()) {
       if (agent.findTorrentRow(hash)?.infoHash === hash) continue
       this.cache.delete(hash)
+      this.trackers.isOutdated = true
       this.removals.push({ kind: 'torrents', name: hash, removedAt: this.rid + 1 })
     }
     if (this.removals.length > MAX_REMEMBERED_REMOVALS) {
@@ -105,9 +115,14 @@ export class TorrentListing {
     return all
   }
 
-  private toJson({ row, json }: CachedTorrent, nowMs: number, more = ''): string {
-    const { seeding_time, time_active, eta } = timeFields(row, this.cachedGoal!, nowMs)
-    return `${json},"seeding_time":${seeding_time},"time_active":${time_active},"eta":${eta}${more}}`
+  private toJson(torrent: CachedTorrent, nowMs: number, more = ''): string {
+    const { seeding_time, time_active, eta, popularity, reannounce } = timeFields(
+      torrent,
+      this.cachedGoal!,
+      nowMs,
+    )
+    const times = `"seeding_time":${seeding_time},"time_active":${time_active},"eta":${eta}`
+    return `${torrent.json},${times},"popularity":${popularity},"reannounce":${reannounce}${more}}`
   }
 
   /** Returns the JSON of `torrents/info`. `listTrackers` is called only for `includeTrackers`. */
@@ -145,7 +160,7 @@ export class TorrentListing {
     const keyed = torrents.map((torrent) => {
       const fields = Object.hasOwn(torrent.fields, key)
         ? torrent.fields
-        : timeFields(torrent.row, this.cachedGoal!, nowMs)
+        : timeFields(torrent, this.cachedGoal!, nowMs)
       if (!Object.hasOwn(fields, key)) throw new ApiError(400, 'sort must be a field of a torrent')
       return { torrent, value: (fields as Record<string, unknown>)[key] as number | string }
     })
@@ -168,15 +183,28 @@ export class TorrentListing {
     return groups
   }
 
-  /** Returns `torrents_removed`, `categories_removed` and `tags_removed`, without what exists again. */
+  /** Records the changes of the torrents' trackers for the response `rid`. */
+  private refreshTrackers(all: readonly CachedTorrent[], rid: number): void {
+    if (!this.trackers.isOutdated) return
+    const hashesByUrl = new Map<string, string[]>()
+    for (const { row, announceUrls } of all)
+      for (const url of announceUrls) hashesByUrl.getOrInsertComputed(url, () => []).push(row.infoHash)
+    for (const name of this.trackers.hashesByUrl.keys())
+      if (!hashesByUrl.has(name)) this.removals.push({ kind: 'trackers', name, removedAt: rid })
+    this.trackers = { hashesByUrl, changedAt: rid, isOutdated: false }
+  }
+
+  private exists({ kind, name }: Removal): boolean {
+    if (kind === 'torrents') return this.cache.has(name)
+    return kind === 'trackers' ? this.trackers.hashesByUrl.has(name) : this.groups[kind].includes(name)
+  }
+
+  /** Returns `torrents_removed` and the like, without what exists again. */
   private removedSince(clientRid: number): object {
     const removed: Record<string, string[]> = {}
-    for (const { kind, name, removedAt } of this.removals) {
-      if (
-        removedAt <= clientRid ||
-        (kind === 'torrents' ? this.cache.has(name) : this.groups[kind].includes(name))
-      )
-        continue
+    for (const removal of this.removals) {
+      const { kind, name, removedAt } = removal
+      if (removedAt <= clientRid || this.exists(removal)) continue
       removed[`${kind}_removed`] = [...new Set(removed[`${kind}_removed`]).add(name)]
     }
     return removed
@@ -185,13 +213,14 @@ export class TorrentListing {
   /**
    * Returns the JSON of `sync/maindata`: the changes since the response with the ID `clientRid`, or
    * everything. A changed torrent is sent with all fields. If a category or tag has changed, all of them are
-   * sent.
+   * sent, and likewise the trackers.
    */
   mainData(clientRid: number, nowMs: number): string {
     const all = this.refresh()
     const isFull = clientRid > this.rid || clientRid < this.oldestRid
     const rid = ++this.rid
     const groups = this.refreshGroups(rid)
+    this.refreshTrackers(all, rid)
     if (Math.abs(nowMs - this.timeUpdate.atMs) >= TIME_UPDATE_INTERVAL_MS)
       this.timeUpdate = { rid, atMs: nowMs }
     const torrents: string[] = []
@@ -199,13 +228,16 @@ export class TorrentListing {
       const { row, changedAt } = torrent
       if (isFull || changedAt > clientRid) torrents.push(`"${row.infoHash}":${this.toJson(torrent, nowMs)}`)
       else if (row.seedingSince !== null && this.timeUpdate.rid > clientRid)
-        torrents.push(`"${row.infoHash}":${JSON.stringify(timeFields(row, this.cachedGoal!, nowMs))}`)
+        torrents.push(`"${row.infoHash}":${JSON.stringify(timeFields(torrent, this.cachedGoal!, nowMs))}`)
     }
     const head = JSON.stringify({
       rid,
       server_state: serverState(this.backend.agent),
       ...(isFull ? { full_update: true } : this.removedSince(clientRid)),
       ...((isFull || this.groups.changedAt > clientRid) && groups),
+      ...((isFull || this.trackers.changedAt > clientRid) && {
+        trackers: Object.fromEntries(this.trackers.hashesByUrl),
+      }),
     })
     return `${head.slice(0, -1)},"torrents":{${torrents.join()}}}`
   }

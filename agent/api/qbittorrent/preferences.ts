@@ -1,10 +1,12 @@
 // Converts between the agent's settings and the preferences of qBittorrent's Web API.
 
+import { isDeepStrictEqual } from 'node:util'
 import { DEFAULT_SETTINGS, type Settings } from '@skep/wire/agent/settings.ts'
 import { mapValues } from '@skep/wire/objects.ts'
 import * as v from 'valibot'
 import { ApiError } from './form.ts'
-import { NO_LIMIT, toShareLimit } from './views.ts'
+import { UNUSED_PREFERENCES } from './unused-preferences.ts'
+import { NO_LIMIT, REFRESH_INTERVAL_MS, toShareLimit } from './views.ts'
 
 /** The limit that stands for "the queue is on, but has no limit". The agent cannot have more torrents. */
 const UNREACHABLE_QUEUE_LIMIT = 100_000
@@ -16,6 +18,8 @@ const MIN_RATE_LIMIT = 1024
 const GOAL_ACTIONS = ['stop', 'remove', 'slow', 'remove-data'] as const
 /** The policies by `encryption`. In qBittorrent, 2 disables encryption; Skep then still accepts it. */
 const ENCRYPTION_POLICIES = ['prefer', 'require', 'allow'] as const
+/** The weekdays by `scheduler_days`, with 0 for Sunday. Any other set is reported as every day. */
+const SCHEDULER_DAYS = ['0123456', '12345', '06', '1', '2', '3', '4', '5', '6', '0']
 
 /** Converts a rate limit in bytes per second, where 0 or less means none. */
 export function toRateLimit(limit: number): number | null {
@@ -33,10 +37,84 @@ const FIXED_PREFERENCES: Record<string, unknown> = {
   category_changed_tmm_enabled: true,
   use_category_paths_in_manual_mode: true,
   torrent_content_layout: 'Original',
+  max_uploads: NO_LIMIT,
+  refresh_interval: REFRESH_INTERVAL_MS,
+  resume_data_storage_type: 'SQLite',
+  torrent_stop_condition: 'None',
+  torrent_content_remove_option: 'Delete',
+  locale: 'en',
+  proxy_bittorrent: true,
+  scan_dirs: {},
+  confirm_torrent_deletion: true,
+  confirm_torrent_recheck: true,
+  limit_lan_peers: true,
+  limit_utp_rate: true,
+  ssrf_mitigation: true,
+  validate_https_tracker_certificate: true,
+  web_ui_csrf_protection_enabled: true,
+  web_ui_host_header_validation_enabled: true,
 }
 
-export function preferencesOf(settings: Settings): Record<string, unknown> {
-  return { ...writablePreferencesOf(settings), ...FIXED_PREFERENCES }
+/** The startup options that have a preference. */
+export type ReportedOptions = Readonly<
+  Record<'lsd' | 'portMapping' | 'utp', boolean> &
+    Record<'maxConnections' | 'maxTorrentConnections' | 'uploadSlots' | 'controlPort', number> &
+    Record<'allocation' | 'controlHost', string> &
+    Record<'bindInterface' | 'proxy' | 'blocklist' | 'onComplete' | 'tlsCert', string | null> & {
+      trackers: readonly string[]
+    }
+>
+
+export function preferencesOf(settings: Settings, options: ReportedOptions): Record<string, unknown> {
+  return {
+    ...UNUSED_PREFERENCES,
+    ...FIXED_PREFERENCES,
+    ...optionPreferencesOf(options),
+    ...schedulePreferencesOf(settings.alternative.schedule),
+    ...writablePreferencesOf(settings),
+  }
+}
+
+export function usesLsd({ lsd, proxy }: ReportedOptions): boolean {
+  return lsd && proxy === null
+}
+
+/** The URLs of the proxy, the hook and the trackers can hold secrets, so only their presence is reported. */
+function optionPreferencesOf(options: ReportedOptions) {
+  const isProxied = options.proxy !== null
+  return {
+    lsd: usesLsd(options),
+    upnp: options.portMapping,
+    // 0 is TCP and uTP, and 1 only TCP.
+    bittorrent_protocol: options.utp && !isProxied ? 0 : 1,
+    max_connec: options.maxConnections,
+    max_connec_per_torrent: options.maxTorrentConnections,
+    max_uploads_per_torrent: options.uploadSlots,
+    preallocate_all: options.allocation === 'full',
+    current_network_interface: options.bindInterface ?? '',
+    current_interface_name: options.bindInterface ?? '',
+    proxy_type: isProxied ? 'SOCKS5' : 'None',
+    proxy_peer_connections: isProxied,
+    proxy_hostname_lookup: isProxied,
+    ip_filter_enabled: options.blocklist !== null,
+    add_trackers_enabled: options.trackers.length > 0,
+    autorun_enabled: options.onComplete !== null,
+    use_https: options.tlsCert !== null,
+    web_ui_address: options.controlHost,
+    web_ui_port: options.controlPort,
+  }
+}
+
+function schedulePreferencesOf(schedule: Settings['alternative']['schedule']) {
+  const { fromMinute = 8 * 60, toMinute = 20 * 60, days = [] } = schedule ?? {}
+  return {
+    scheduler_enabled: schedule !== null,
+    scheduler_days: Math.max(0, SCHEDULER_DAYS.indexOf(days.toSorted().join(''))),
+    schedule_from_hour: Math.floor(fromMinute / 60),
+    schedule_from_min: fromMinute % 60,
+    schedule_to_hour: Math.floor(toMinute / 60),
+    schedule_to_min: toMinute % 60,
+  }
 }
 
 function writablePreferencesOf(settings: Settings) {
@@ -86,6 +164,7 @@ const WritablePreferences = v.partial(
 export function parsePreferences(
   json: string,
   now: Settings,
+  options: ReportedOptions,
 ): { changed: Partial<Settings>; ignored: string[] } {
   const parsed = v.safeParse(
     v.pipe(v.string(), v.parseJson(), v.looseObject(WritablePreferences.entries)),
@@ -147,9 +226,9 @@ export function parsePreferences(
     JSON.stringify(value) !== JSON.stringify(now[key as keyof Settings])
   const isStored = (key: string): boolean =>
     key === 'temp_path' ? usesTempPath : Object.hasOwn(WritablePreferences.entries, key)
-  const fixed = preferencesOf(now)
+  const fixed = preferencesOf(now, options)
   return {
     changed: Object.fromEntries(Object.entries(next).filter(differs)),
-    ignored: Object.keys(p).filter((key) => !isStored(key) && p[key] !== fixed[key]),
+    ignored: Object.keys(p).filter((key) => !isStored(key) && !isDeepStrictEqual(p[key], fixed[key])),
   }
 }

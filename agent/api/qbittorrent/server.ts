@@ -15,6 +15,7 @@ import { Backend } from './backend.ts'
 import { type ApiResponse, createEndpoints, type Endpoint, text } from './endpoints.ts'
 import { ApiError, Form } from './form.ts'
 import { LoginRateLimit } from './login-limit.ts'
+import type { ReportedOptions } from './preferences.ts'
 import { LoginSessions } from './sessions.ts'
 
 const MAX_LOGIN_BODY_BYTES = 8192
@@ -26,8 +27,7 @@ const MAX_REQUESTS_IN_FLIGHT = 64
 export type QbittorrentApiOptions = {
   readonly agent: CommandHandler
   readonly accessControl: AccessControl
-  /** True if Local Service Discovery is on. */
-  readonly usesLsd: boolean
+  readonly config: ReportedOptions
   readonly log: Logger
 }
 
@@ -40,7 +40,7 @@ export class QbittorrentApi {
 
   constructor(options: QbittorrentApiOptions) {
     this.options = options
-    this.endpoints = createEndpoints(new Backend(options.agent, options.log), options.usesLsd)
+    this.endpoints = createEndpoints(new Backend(options.agent, options.config, options.log))
   }
 
   /** Never rejects. `admit` charges the connection to a user or device, or closes it and returns false. */

@@ -1,5 +1,6 @@
 // Converts the agent's status to the JSON objects of qBittorrent's Web API 2.11.4. Times are Unix seconds,
-// and the time limits of seeding are minutes. Fields that Skep does not track are left out.
+// and the time limits of seeding are minutes. Typed clients require every field, so one that Skep does not
+// track is 0 or empty.
 
 import type { Category, Details, PeerRow, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
 import type { GoalOverrides, SeedingGoal } from '@skep/wire/agent/control-fields.ts'
@@ -15,6 +16,9 @@ import { parsePeerAddress } from '../../session/state/priorities.ts'
 import { countSetBits, hasBit } from '../../torrent/state/bitfield.ts'
 
 const UNKNOWN_ETA_SECONDS = 8_640_000
+const SECONDS_PER_MONTH = 2_629_746
+/** The interval at which clients should poll. */
+export const REFRESH_INTERVAL_MS = 1500
 /** The values of a share limit that mean "use the global limit" and "no limit". */
 export const GLOBAL_LIMIT = -2
 export const NO_LIMIT = -1
@@ -87,12 +91,16 @@ function availabilityOf(copies: readonly number[]): number {
 }
 
 /** Returns the fields of a torrent in `torrents/info` that change only when its status row does. */
-export function torrentFields(agent: CommandHandler, row: TorrentRow) {
+export function torrentFields(
+  agent: CommandHandler,
+  row: TorrentRow,
+  description = agent.describeTorrent(row),
+) {
   const { infoHash, infoHashV2, name, totalBytes } = row
   const { seedingGoal } = agent.getSettings()
   const own = reportedLimitsOf(row, seedingGoal)
   const goal = effectiveGoal(seedingGoal, own)
-  const { savePath, downloadPath, contentPath, comment, announceUrls } = agent.describeTorrent(row)
+  const { savePath, downloadPath, contentPath, rootPath, comment, announceUrls, totalsAtStart } = description
   const infoHashV1 = infoHashV2?.startsWith(infoHash) ? '' : infoHash
   const topic = infoHashV1 === '' ? `btmh:1220${infoHashV2}` : `btih:${infoHashV1}`
   const trackers = announceUrls.map((url) => `&tr=${encodeURIComponent(url.toWellFormed())}`).join('')
@@ -112,6 +120,8 @@ export function torrentFields(agent: CommandHandler, row: TorrentRow) {
     completed: row.sizeBytes - row.leftBytes,
     downloaded: row.downloadedBytes,
     uploaded: row.uploadedBytes,
+    downloaded_session: row.downloadedBytes - totalsAtStart.downloadedBytes,
+    uploaded_session: row.uploadedBytes - totalsAtStart.uploadedBytes,
     ratio: shareRatioOf(row),
     dlspeed: row.downBytesPerSecond,
     upspeed: row.upBytesPerSecond,
@@ -126,6 +136,7 @@ export function torrentFields(agent: CommandHandler, row: TorrentRow) {
     save_path: savePath,
     download_path: downloadPath,
     content_path: contentPath,
+    root_path: rootPath,
     comment,
     // As in qBittorrent, a seed does not count the pieces of its peers.
     availability: hasAllWantedData(row)
@@ -147,22 +158,31 @@ export function torrentFields(agent: CommandHandler, row: TorrentRow) {
     max_inactive_seeding_time: toShareLimit(goal.idleSeconds, 60),
     added_on: toSeconds(row.addedAt),
     completion_on: toSeconds(row.completedAt ?? -1),
+    // Skep does not record when it last saw a seeder. A complete download has seen all pieces.
+    seen_complete: toSeconds((row.connectedSeeds > 0 ? row.lastActiveAt : row.completedAt) ?? -1),
     last_activity: toSeconds(row.lastActiveAt ?? row.addedAt),
   }
 }
 export type TorrentFields = ReturnType<typeof torrentFields>
 
 /** Returns the fields of a torrent that change with the time. */
-export function timeFields(row: TorrentRow, globalGoal: SeedingGoal, nowMs: number) {
+export function timeFields(
+  { row, nextAnnounceAt }: { row: TorrentRow; nextAnnounceAt: number },
+  globalGoal: SeedingGoal,
+  nowMs: number,
+) {
   const seconds = seedingSecondsOf(row, nowMs)
   const limit =
     row.state === 'seeding' ? effectiveGoal(globalGoal, row.trackerGoal, row.goal).seedingSeconds : null
   const eta = limit === null ? (row.secondsLeft ?? UNKNOWN_ETA_SECONDS) : Math.max(0, limit - seconds)
   // Skep does not count the time spent downloading. The time until the last transfer is an upper bound.
   const downloadSeconds = toSeconds((row.completedAt ?? row.lastActiveAt ?? row.addedAt) - row.addedAt)
+  const activeSeconds = seconds + Math.max(0, downloadSeconds)
   return {
     seeding_time: seconds,
-    time_active: seconds + Math.max(0, downloadSeconds),
+    time_active: activeSeconds,
+    popularity: activeSeconds && (shareRatioOf(row) * SECONDS_PER_MONTH) / activeSeconds,
+    reannounce: Math.max(0, toSeconds(nextAnnounceAt - nowMs)),
     eta: Math.min(eta, UNKNOWN_ETA_SECONDS),
   }
 }
@@ -174,12 +194,17 @@ export function torrentProperties(
   details: Details,
   nowMs: number,
 ): object {
-  const { info, pieces, trackers = [] } = details
+  const { info, pieces } = details
   const { seedingGoal } = agent.getSettings()
-  const fields = torrentFields(agent, row)
+  const description = agent.describeTorrent(row)
+  const fields = torrentFields(agent, row, description)
   const { hash, name, infohash_v1, infohash_v2, save_path, download_path, total_size, has_metadata } = fields
-  const { seeding_time, time_active, eta } = timeFields(row, seedingGoal, nowMs)
-  const nextAnnounceAt = trackers.find(({ nextAt }) => nextAt !== null)?.nextAt ?? nowMs
+  const { seeding_time, time_active, eta, popularity, reannounce } = timeFields(
+    { row, ...description },
+    seedingGoal,
+    nowMs,
+  )
+  const averageOf = (bytes: number, seconds: number) => Math.round(bytes / Math.max(1, seconds))
   return {
     hash,
     name,
@@ -205,6 +230,11 @@ export function torrentProperties(
     share_ratio: fields.ratio,
     total_downloaded: row.downloadedBytes,
     total_uploaded: row.uploadedBytes,
+    total_downloaded_session: fields.downloaded_session,
+    total_uploaded_session: fields.uploaded_session,
+    total_wasted: description.wastedBytes,
+    dl_speed_avg: averageOf(row.downloadedBytes, time_active - seeding_time),
+    up_speed_avg: averageOf(row.uploadedBytes, time_active),
     dl_speed: row.downBytesPerSecond,
     up_speed: row.upBytesPerSecond,
     dl_limit: row.downLimit ?? -1,
@@ -214,7 +244,10 @@ export function torrentProperties(
     seeds_total: fields.num_complete,
     peers: fields.num_leechs,
     peers_total: fields.num_incomplete,
-    reannounce: Math.max(0, toSeconds(nextAnnounceAt - nowMs)),
+    reannounce,
+    popularity,
+    progress: row.progress,
+    last_seen: fields.seen_complete,
   }
 }
 
@@ -234,6 +267,8 @@ export function fileList(row: TorrentRow, details: Details) {
       progress,
       priority: FILE_PRIORITY_NUMBERS[priority],
       piece_range: [first, last],
+      // qBittorrent sends this field only with the first file.
+      ...(file === 0 && { is_seed: hasAllWantedData(row) }),
       availability: hasAllWantedData(row) ? -1 : Math.min(1, availabilityOf(copies.slice(first, last + 1))),
     }
   })
@@ -265,7 +300,7 @@ export function trackerList(
   ]
 }
 
-export function peerFields(peer: PeerRow): object {
+export function peerFields(peer: PeerRow, torrent: TorrentRow): object {
   const { address: ip, port } = parsePeerAddress(peer.peer)
   const flags = { D: peer.downloading, U: peer.uploading, I: peer.incoming, E: peer.encrypted, P: peer.utp }
   return {
@@ -278,6 +313,10 @@ export function peerFields(peer: PeerRow): object {
       .join(' '),
     flags_desc: '',
     country_code: '',
+    peer_id_client: '',
+    files: '',
+    // This estimates the share of the missing pieces that the peer has.
+    relevance: hasAllWantedData(torrent) ? 0 : peer.progress,
     progress: peer.progress,
     dl_speed: peer.downBytesPerSecond,
     up_speed: peer.upBytesPerSecond,
@@ -290,14 +329,21 @@ export function categoryMap(categories: readonly Category[] = []): object {
   return Object.fromEntries(categories.map(({ name, folder }) => [name, { name, savePath: folder ?? '' }]))
 }
 
-/** Returns the response of `transfer/info`, which is also the `server_state` of `sync/maindata`. */
-export function serverState(agent: CommandHandler): object {
+/** Returns the response of `transfer/info`. */
+export function transferInfo(agent: CommandHandler): object {
   const [row, totals, { queue }] = [agent.getAgentRow(), agent.getTransferTotals(), agent.getSettings()]
   const { downloadedBytes: downloaded, uploadedBytes: uploaded } = agent.countAllTimeBytes()
   let peers = 0
   for (const torrent of agent.listTorrentRows()) peers += torrent.peers
   return {
-    connection_status: row.reachability.state === 'reachable' ? 'connected' : 'firewalled',
+    // decluttarr removes stalled downloads unless the client is disconnected.
+    connection_status: !agent.isNetworkUp
+      ? 'disconnected'
+      : row.reachability.state === 'reachable'
+        ? 'connected'
+        : 'firewalled',
+    last_external_address_v4: row.reachability.mapping?.externalAddress ?? '',
+    last_external_address_v6: '',
     dht_nodes: row.dhtNodes ?? 0,
     dl_info_data: totals.downloadedBytes,
     up_info_data: totals.uploadedBytes,
@@ -312,5 +358,23 @@ export function serverState(agent: CommandHandler): object {
     free_space_on_disk: row.freeBytes ?? -1,
     queueing: queue.maxDownloads !== null || queue.maxSeeds !== null,
     use_alt_speed_limits: row.alternative,
+  }
+}
+
+/** Returns the `server_state` of `sync/maindata`. */
+export function serverState(agent: CommandHandler): object {
+  return {
+    ...transferInfo(agent),
+    use_subcategories: false,
+    refresh_interval: REFRESH_INTERVAL_MS,
+    total_wasted_session: agent.getTransferTotals().wastedBytes,
+    // These describe libtorrent's disk queue and cache.
+    average_time_queue: 0,
+    queued_io_jobs: 0,
+    total_buffers_size: 0,
+    total_queued_size: 0,
+    read_cache_hits: '0',
+    read_cache_overload: '0',
+    write_cache_overload: '0',
   }
 }

@@ -14,6 +14,7 @@ import { compareCpu } from './cpu.ts'
 import { compareAlignment, compareCrossSeeding } from './cross-seed.ts'
 import { compareSonarrSequence } from './differential.ts'
 import { compareImported } from './imported.ts'
+import { compareKeys } from './keys.ts'
 import { compareOrganizing } from './organizing.ts'
 import { compareQbitManage } from './qbit-manage.ts'
 import { startSkep } from './servers.ts'
@@ -22,6 +23,7 @@ import { compareSurface } from './surface.ts'
 const COMPARISONS = {
   sonarr: compareSonarrSequence,
   organizing: compareOrganizing,
+  keys: compareKeys,
   surface: compareSurface,
   'cross-seed': compareCrossSeeding,
   qui: compareAlignment,
@@ -29,7 +31,7 @@ const COMPARISONS = {
   imported: compareImported,
   cpu: compareCpu,
 }
-const DEFAULT_COMPARISONS = ['sonarr', 'organizing']
+const DEFAULT_COMPARISONS = ['sonarr', 'organizing', 'keys']
 
 const command = suiteCommand('qbittorrent', "Tests the agent's qBittorrent Web API.").option(
   '--full',

@@ -5,6 +5,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { UNUSED_PREFERENCES } from '@skep/agent/api/qbittorrent/unused-preferences.ts'
 import { startFakeTracker } from '@skep/agent/discovery/trackers/sim/tracker.ts'
 import { PIECE_BYTES, type TestTorrent, testTorrent } from '@skep/agent/test/fixtures/seeder.ts'
 import { unpackQbittorrent5 } from '@skep/testing/tools/packages.ts'
@@ -16,7 +17,8 @@ const PAGE = join(import.meta.dirname, '../../../../docs/agent/qbittorrent-api.m
 const GROUPS = 'app auth log rss search sync torrentcreator torrents transfer'.split(' ')
 /** These depend on the time, the machine or the build, so only their types are compared. */
 const VARYING_FIELDS = new Set(
-  `seeding_time time_active time_elapsed eta
+  `seeding_time time_active time_elapsed eta popularity dl_speed_avg up_speed_avg web_ui_port
+  average_time_queue queued_io_jobs total_buffers_size total_queued_size
   reannounce rid listen_port free_space_on_disk dlspeed dl_speed dl_info_speed up_info_speed port`.split(
     /\s+/,
   ),
@@ -198,7 +200,8 @@ function commandsFor(complete: string, partial: string, { server }: Library): [s
 
 /** Returns as much of a value as does not depend on timing. */
 function stableFormOf(field: string, value: unknown): unknown {
-  if (/^(added_on|addition_date|completion_|last_activity)/.test(field)) return Math.min(1, value as number)
+  if (/^(added_on|addition_date|completion_|last_activity|last_seen|seen_complete)/.test(field))
+    return Math.min(1, value as number)
   if (field === 'progress') return (value as number).toFixed(9)
   if (field === 'tags' && Array.isArray(value)) return value.toSorted()
   // The average rate takes a minute to reach 0.
@@ -235,7 +238,12 @@ function assertOnlyDocumentedDifferences(skep: Json, qbittorrent: Json): string 
     if (ours === theirs) continue
     const [path, field] = key.split(': ') as [string, string]
     const names = [`${path}: ${field}`, `${path}: *`, `${path.split('/')[0]}/*: ${field}`]
-    const candidates = ours === undefined ? names.map((name) => `missing ${name}`) : [`differs ${names[0]}`]
+    // A wildcard covers only missing endpoints and the preferences that Skep lacks, if their type is right.
+    const isUnused = Object.hasOwn(UNUSED_PREFERENCES, field) && typeof actual[key] === typeof expected[key]
+    const candidates =
+      ours === undefined
+        ? names.flatMap((name) => (field === 'endpoint' ? `missing ${name}` : []))
+        : [`differs ${names[isUnused ? 1 : 0]}`]
     const entry = candidates.find((name) => omissions.has(name))
     if (entry) used.add(entry)
     else unlisted.push(`${key}: Skep ${ours}, qBittorrent ${theirs}`)

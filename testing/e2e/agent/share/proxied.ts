@@ -100,7 +100,17 @@ export async function checkProxiedLink(
     assert.equal(await statusOf(nas, `http://127.0.0.1:6880${path}`), '404', path)
   await assert.rejects(curl(nas, '--interface', 'vpn', direct.replace(/127.*6880/, `${VPN_ADDRESS}:6881`)))
 
+  const token = readFileSync(join(home, 'data/control-token'), 'utf8').trim()
+  const connectionStatus = async () =>
+    JSON.parse(await curl(nas, '--oauth2-bearer', token, 'http://127.0.0.1:5550/api/v2/transfer/info'))
+      .connection_status
+  assert.equal(await connectionStatus(), 'firewalled')
   ip('link set vpn down')
+  await agent.until(
+    'qBittorrent tools see the outage',
+    TIMEOUT_MS,
+    async () => (await connectionStatus()) === 'disconnected',
+  )
   assert.equal(await statusOf(browser, `${link}/0`), '200')
   await control('link', 'photos', '--expires', '1s')
   await until(
@@ -108,5 +118,5 @@ export async function checkProxiedLink(
     TIMEOUT_MS,
     async () => (await statusOf(browser, link)) === '404' || undefined,
   )
-  t.diagnostic('with the VPN down: 200; after the expiry: 404')
+  t.diagnostic('with the VPN down: disconnected, and 200 for the link; after the expiry: 404')
 }
