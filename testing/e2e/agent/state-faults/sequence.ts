@@ -3,6 +3,14 @@
 import assert from 'node:assert/strict'
 import * as fs from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { captureState } from '@skep/agent/storage/sim/state.ts'
+import {
+  type Files,
+  mixFiles,
+  outdatedPages,
+  readFiles,
+  replaceFiles,
+} from '@skep/agent/storage/sim/state-files.ts'
 import { ProgramEnded } from '@skep/testing/harness/processes.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { AGENT_COMMANDS, type Context, TORRENT_COMMANDS } from './commands.ts'
@@ -27,6 +35,8 @@ export const FAULT_NAMES = [
   'damaged log',
   'damaged other file',
   'older database',
+  'older files',
+  'older page',
   'missing file',
   'damaged row while running',
 ] as const
@@ -46,6 +56,8 @@ export class Sequence {
   /** The torrents that have been in each copy of the database since the last `backUp`. */
   private copied: Torrent[] = []
   private backup = { bytes: Buffer.alloc(0), torrents: [] as Torrent[] }
+  /** The data directory at earlier times, oldest first. */
+  private readonly history: Files[] = []
 
   constructor(fixture: Fixture, seed: number, trace: (step: string) => void) {
     this.f = fixture
@@ -97,6 +109,10 @@ export class Sequence {
         return this.damageFile(signal, this.random.pick(['.copy', '.commit']))
       case 'older database':
         return this.restoreBackup(signal)
+      case 'older files':
+        return this.replaceFiles(signal, () => this.pickOlderFiles())
+      case 'older page':
+        return this.replaceFiles(signal, () => this.pickOlderPage())
       case 'missing file':
         return this.damageFile(signal, this.random.pick(['', '-wal', '.copy', '.commit']), deleteFile)
       default:
@@ -237,6 +253,46 @@ export class Sequence {
     )
   }
 
+  /** `pick` builds a directory from `history`, which then ends with the present. */
+  private async replaceFiles(signal: Signal, pick: () => Files): Promise<void> {
+    const { f, model } = this
+    await this.stop(signal)
+    this.history.push(readFiles(f.dataDir))
+    const files = pick()
+    replaceFiles(f.dataDir, files)
+    this.copied = []
+    for (const torrent of model.torrents) torrent.stored = { downloadedBytes: 0, uploadedBytes: 0 }
+    // Without any of these files, the agent starts for the first time.
+    if (!['', '.copy', '.commit'].some((suffix) => files.has(`state.db${suffix}`))) this.allowRollback([])
+    await this.startAfterDamage(() => this.allowRollback([]))
+    // A torrent without its .torrent file is paused. The seeder cannot supply its metadata.
+    const stored = new Map(captureState(f.database, 'metainfo/'))
+    for (const torrent of model.listed)
+      if (!stored.has(`metainfo/${torrent.infoHash}`)) await this.sendToTorrent('remove', torrent)
+    await model.check()
+  }
+
+  private pickOlderFiles(): Files {
+    const { files, times } = mixFiles(this.history, this.random)
+    const time = times['state.db.commit'] ?? this.history.length
+    // That can be a consistent rollback, which the agent cannot detect.
+    if (time < this.history.length - 1 && [times['state.db'], times['state.db-wal']].includes(time))
+      return this.pickOlderFiles()
+    this.trace(`fault: at time ${this.history.length - 1}, the files are those of ${JSON.stringify(times)}`)
+    return files
+  }
+
+  private pickOlderPage(): Files {
+    const { history, random } = this
+    const pages = [...outdatedPages(history.at(-1)!, random.pick(history.slice(0, -1)))]
+    const ofDatabase = pages.filter(({ name }) => name === 'state.db')
+    const { name, page, mixed } = random.pick(
+      ofDatabase.length > 0 && random.chance(0.8) ? ofDatabase : pages,
+    )
+    this.trace(`fault: page ${page} of ${name} is older`)
+    return mixed
+  }
+
   private allowRollback(survivors: readonly Torrent[]): void {
     this.model.allowRollbackOfAgent()
     for (const torrent of this.model.torrents) this.model.allowRollback(torrent, !survivors.includes(torrent))
@@ -252,6 +308,7 @@ export class Sequence {
     await this.stop('SIGTERM')
     this.trace('backup')
     const bytes = fs.readFileSync(f.database)
+    this.history.push(readFiles(f.dataDir))
     await f.restartWithNewCopy()
     await model.check()
     this.backup = { bytes, torrents: model.listed }
@@ -273,7 +330,7 @@ export class Sequence {
 
   private async startAfterDamage(onWarning = (): void => {}): Promise<void> {
     if (this.random.chance(0.3)) await this.disturbStart()
-    await this.start(onWarning)
+    await this.start((warning) => warning.includes('Nothing was lost') || onWarning())
   }
 
   private async start(onWarning: (warning: string) => void): Promise<void> {
