@@ -2,14 +2,15 @@
 
 import assert from 'node:assert/strict'
 import * as fs from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { formatAgentSummary } from '../commands/format.ts'
 import { StateDatabase } from '../storage/database/database.ts'
 import type { Change } from '../storage/database/table.ts'
 import { Table } from '../storage/database/table.ts'
 import { DatabaseThread } from '../storage/database/thread-client.ts'
-import { editState, readStateText, writeState } from '../storage/sim/state.ts'
+import { editState, openTestDatabase, readStateText, writeState } from '../storage/sim/state.ts'
+import { readFiles } from '../storage/sim/state-files.ts'
 import {
   assertReportedKeptFiles,
   copyWithUserEdit,
@@ -159,20 +160,63 @@ test('forgets the paired devices and their subscriptions at a restore', async (t
   assert.equal(readStateText(f.statePath, 'push'), '')
 })
 
-test('a restore can be interrupted at each step', async (t) => {
-  const f = await Fixture.startWithFiles(t)
-  await f.addAndDownload(singleFileTorrent())
-  await stopAndCopy(f)
-  DAMAGES['has a changed value']!(f.statePath)
-  t.mock.timers.enable({ apis: ['Date'], now: Date.now() })
-  await assertSurvivesCrashAtEachStep(t, join(f.baseDir, 'data'), 4)
+test('the first start can be interrupted at each step', async (t) => {
+  const f = await Fixture.createWithoutAgent(t)
+  fs.mkdirSync(dirname(f.statePath))
+  await assertSurvivesCrashAtEachStep(t, dirname(f.statePath), 4)
+})
+
+const INTERRUPTED_DAMAGES: Record<string, { damage(path: string): void; keepsOwnership: boolean }> = {
+  'a damaged row': {
+    damage: (path) => writeState(path, [['settings', '"text"']]),
+    keepsOwnership: true,
+  },
+  'a damaged header': {
+    damage: (path) => fs.writeFileSync(path, 'damage', { flag: 'r+' }),
+    keepsOwnership: true,
+  },
+  'a missing commit file': { damage: (path) => fs.rmSync(`${path}.commit`), keepsOwnership: false },
+  'the copy in its place': {
+    damage: (path) => fs.copyFileSync(`${path}.copy`, path),
+    keepsOwnership: false,
+  },
+}
+
+for (const [name, { damage, keepsOwnership }] of Object.entries(INTERRUPTED_DAMAGES))
+  test(`the salvage of a killed agent's state with ${name} can be interrupted at each step`, async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    await f.addAndDownload(torrent)
+    await f.stopAgent()
+    const database = await openTestDatabase(f.statePath)
+    // A transaction that keeps the size of the database leaves its header out of the log.
+    await database.write([['agent-id', 'only in the log']])
+    const path = join(f.baseDir, 'killed/state.db')
+    fs.cpSync(dirname(f.statePath), dirname(path), { recursive: true })
+    await database.close()
+    damage(path)
+    await assertSurvivesCrashAtEachStep(t, dirname(path), 4)
+    assert.equal(readStateText(path, 'ledger').includes('"created"'), keepsOwnership)
+  })
+
+test('an older log and commit file revive nothing, even if the log covers all pages', async (t) => {
+  const f = await Fixture.createWithoutAgent(t)
+  fs.mkdirSync(dirname(f.statePath))
+  const database = await openTestDatabase(f.statePath)
+  await database.write([['link/a', '{"secret":"revoked"}']])
+  const older = readFiles(dirname(f.statePath))
+  await database.write([['link/a', null]])
+  await database.close()
+  for (const name of ['state.db-wal', 'state.db.commit'])
+    fs.writeFileSync(join(dirname(f.statePath), name), older.get(name)!)
+  await assertSurvivesCrashAtEachStep(t, dirname(f.statePath), 4)
+  assert.equal(readStateText(f.statePath, 'link'), '')
 })
 
 test("rejects a newer release's database, and leaves it as it is", async (t) => {
   const f = await Fixture.startWithFiles(t)
   await stopAndCopy(f, () => {
     using table = new Table(f.statePath)
-    table.exec('PRAGMA user_version = 3; PRAGMA application_id = 3')
+    table.exec('PRAGMA user_version = 4; PRAGMA application_id = 4')
   })
   const before = fs.readFileSync(f.statePath)
   await assert.rejects(f.restartAgent(), /a newer release has written it/)

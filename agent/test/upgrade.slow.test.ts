@@ -1,4 +1,4 @@
-// Opens a data directory that release 0.7.0 wrote.
+// Opens data directories that earlier releases wrote.
 //
 // testdata/0.7.0.tar.gz has the directories `data` and `files` after the steps below, which ran with the
 // `Fixture` of 0.7.0. Paths were then edited to start with /srv/skep. The lock, the reserve, the control
@@ -9,16 +9,22 @@
 //    file, FILM and ISO have one piece, and BOOK is paused. The user already had one file of PHOTOS, and has
 //    published NOTES and THESIS.
 // 2. It downloaded SONG and created its short link, paired a phone, and restarted.
+//
+// testdata/0.8.0.tar.gz has `files` and two data directories of one agent, which ran in /srv/skep. It
+// downloaded SONG, created its short link and paired a phone. `killed` is what `kill -9` left during another
+// download, with two transactions that were not synced. `stopped` followed one more start and a clean stop.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
+import { createOrSalvage } from '../storage/database/salvage.ts'
 import { Table } from '../storage/database/table.ts'
 import { editState, readStateText } from '../storage/sim/state.ts'
 import { assertReportedKeptFiles, CONCURRENT_TEST_OPTIONS, Fixture } from './fixtures/ownership.ts'
 import { PIECE_BYTES, testTorrent } from './fixtures/seeder.ts'
+import { assertSurvivesCrashAtEachStep } from './fixtures/state-crashes.ts'
 
 const ALBUM = testTorrent('album', {
   'one.flac': Buffer.alloc(20_000, 'one'),
@@ -38,7 +44,7 @@ const PHOTOS = testTorrent('photos', {
 })
 const THESIS = { infoHash: 'd1a686fcd8a8f21fd12334dc178ca4ee513e5180' }
 const SONG = testTorrent('song.ogg', Buffer.alloc(50_000, 'song'))
-const SONG_LINK_PATH = '/76KNUaiuSEGMWeKJXlx32w'
+const SONG_LINK_PATHS = { '0.7.0': '/76KNUaiuSEGMWeKJXlx32w', '0.8.0': '/xMQhYiyWn5NF8BJFUB_7Gg' }
 const USER_FILES = {
   'notes.txt': Buffer.alloc(20_000, 'notes'),
   'thesis.txt': Buffer.alloc(20_000, 'thesis'),
@@ -59,11 +65,20 @@ const DOWNLOADS = {
 
 /** Unpacks the directories, and applies `edit` to the records, the ledgers and the settings. */
 async function restore(t: TestContext, edit = (text: string) => text): Promise<Fixture> {
+  const f = await unpack(t, '0.7.0')
+  editPaths(f, edit)
+  return f
+}
+
+async function unpack(t: TestContext, release: string): Promise<Fixture> {
   const f = await Fixture.createWithoutAgent(t)
-  execFileSync('tar', ['-xzf', join(import.meta.dirname, 'testdata/0.7.0.tar.gz'), '-C', f.baseDir])
+  execFileSync('tar', ['-xzf', join(import.meta.dirname, `testdata/${release}.tar.gz`), '-C', f.baseDir])
+  return f
+}
+
+function editPaths(f: Fixture, edit = (text: string) => text): void {
   for (const key of ['record', 'ledger', 'settings'])
     editState(f.statePath, key, (text) => edit(text).replaceAll('/srv/skep', f.baseDir))
-  return f
 }
 
 async function assertRemovesOnlyDownloads(f: Fixture): Promise<void> {
@@ -143,7 +158,7 @@ describe('a data directory of release 0.7.0', CONCURRENT_TEST_OPTIONS, () => {
     await f.stopAgent()
     assert.doesNotMatch(readStateText(f.statePath, 'record'), /linkSecret|downloadedBytes/)
     using table = new Table(f.statePath)
-    assert.deepEqual([table.pragma('user_version'), table.pragma('application_id')], [2, 2])
+    assert.deepEqual([table.pragma('user_version'), table.pragma('application_id')], [3, 3])
   })
 
   test('loses its secrets and its ownership if its database is put back later', async (t) => {
@@ -159,6 +174,44 @@ describe('a data directory of release 0.7.0', CONCURRENT_TEST_OPTIONS, () => {
   })
 })
 
+describe('a data directory of release 0.8.0', () => {
+  for (const name of ['stopped', 'killed'])
+    test(`keeps its ownership, links and devices if the agent was ${name}, also after a crash`, async (t) => {
+      const f = await unpack(t, '0.8.0')
+      fs.renameSync(join(f.baseDir, name), join(f.baseDir, 'data'))
+      await assertSurvivesCrashAtEachStep(t, join(f.baseDir, 'data'), 3)
+      editPaths(f)
+      for (let start = 0; start < 2; start++) {
+        await f.restartAgent()
+        assert.deepEqual(await observe(f, '0.8.0'), {
+          downloadedBytes: SONG.data.length,
+          linkStatus: 200,
+          devices: 1,
+        })
+        assert.equal((await f.client.request({ command: 'list' })).agent.warning, undefined)
+      }
+      assert.equal((await f.removeWithData(SONG)).deleted, 1)
+    })
+
+  for (const files of [
+    ['stopped/state.db'],
+    ['stopped/state.db', 'stopped/state.db.copy'],
+    ['stopped/state.db', 'killed/state.db.commit'],
+    ['stopped/state.db', 'killed/state.db-wal', 'killed/state.db.commit'],
+    ['killed/state.db', 'killed/state.db-wal'],
+    ['killed/state.db', 'killed/state.db-wal', 'stopped/state.db.commit'],
+    ['killed/state.db', 'killed/state.db-wal', 'killed/state.db.commit', 'stopped/state.db.copy'],
+  ])
+    test(`loses its ownership and its secrets if it has only ${files.join(', ')}`, async (t) => {
+      const f = await unpack(t, '0.8.0')
+      fs.mkdirSync(join(f.baseDir, 'data'))
+      execFileSync('cp', [...files, 'data'], { cwd: f.baseDir })
+      await createOrSalvage(f.statePath)
+      assert.match(readStateText(f.statePath, 'record'), /song/)
+      assert.doesNotMatch(readStateText(f.statePath, ''), /"created"|"secret"|tokenHash/)
+    })
+})
+
 test('rejects a data directory of release 0.6.0, and leaves it unchanged', async (t) => {
   for (const name of [`torrents/${BOOK.infoHash}.json`, 'agent-id', 'state.db.sources/agent-id']) {
     const f = await Fixture.createWithoutAgent(t)
@@ -170,10 +223,10 @@ test('rejects a data directory of release 0.6.0, and leaves it unchanged', async
   }
 })
 
-async function observe(f: Fixture) {
+async function observe(f: Fixture, release: keyof typeof SONG_LINK_PATHS = '0.7.0') {
   return {
     downloadedBytes: (await f.waitForState(SONG, 'seeding')).downloadedBytes,
-    linkStatus: (await fetch(`http://${f.addresses.peer}${SONG_LINK_PATH}`)).status,
+    linkStatus: (await fetch(`http://${f.addresses.peer}${SONG_LINK_PATHS[release]}`)).status,
     devices: (await f.client.request({ command: 'devices' })).devices.length,
   }
 }

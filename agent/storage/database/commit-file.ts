@@ -1,35 +1,87 @@
-// The file `state.db.commit`, which reveals a database that is older than it should be. Each transaction has
-// a number. The file is written after a sync, so it is never ahead of a current database.
+// The file `state.db.commit`, which proves that the database is current. Without it, nothing does.
+//
+// After each synced transaction, the file gets the digest of the rows and a new random token, and is synced
+// too. Later transactions store that token. A current database therefore has the file's digest or its token,
+// wherever a crash has happened. One that is older, much newer or from another directory has neither.
 
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { randomBytes } from 'node:crypto'
+import {
+  closeSync,
+  constants,
+  existsSync,
+  fdatasyncSync,
+  openSync,
+  readFileSync,
+  writeFileSync,
+} from 'node:fs'
 import { crc32 } from 'node:zlib'
-import { Table } from './table.ts'
+import { type Digest, isSameDigest } from './digest.ts'
+import { type CommitRow, Table } from './table.ts'
 
-export type CommitNumbers = {
-  /** The last transaction that was synced. */
+export type CommitFile = {
+  /** The number of the last transaction that was synced. */
   readonly synced: number
-  /** The last transaction that was moved from the log into the database's main file. */
+  /** The number of the last transaction that was moved from the log into the database's main file. */
   readonly checkpointed: number
+  readonly token: string
+  /** The digest when the token was chosen. Null if no database is known to be current. */
+  readonly digest: Digest | null
+  /** The digest after the last transaction, synced or not. It replaces that of a damaged row `commit`. */
+  readonly latestDigest: Digest | null
 }
 
-const FILE_BYTES = 48
+/** One sector, so that a power failure leaves either the old or the new content. */
+export const COMMIT_FILE_BYTES = 512
+/** The file has its content twice, so that a flipped bit costs nothing. */
+const LINE_BYTES = COMMIT_FILE_BYTES / 2
 
-/** Returns the numbers for the database at `path`. They are 0 if the file is missing or damaged. */
-export function readCommitFile(path: string): CommitNumbers {
-  const text = existsSync(commitFileOf(path)) ? readFileSync(commitFileOf(path), 'latin1') : ''
-  const [synced = 0, checkpointed = 0] = text.split(' ').map(Number)
-  // Release 0.7.0 wrote only the first number.
-  const isValid = /^\d+$/.test(text) || text === encode({ synced, checkpointed })
-  return isValid ? { synced, checkpointed } : { synced: 0, checkpointed: 0 }
+/** Returns a commit file with a new token. Without a digest, it proves no existing database current. */
+export function newCommitFile(
+  { synced, checkpointed }: Pick<CommitFile, 'synced' | 'checkpointed'>,
+  digest: Digest | null,
+): CommitFile {
+  return { synced, checkpointed, token: randomBytes(8).toHex(), digest, latestDigest: digest }
+}
+
+/**
+ * Returns the digest that the rows of a database must have to be current, or null if its row `commit` already
+ * shows that it is not. `row` is null if that row is damaged or missing.
+ */
+export function expectedDigest(file: CommitFile, row: CommitRow | null): Digest | null {
+  if (row === null) return file.latestDigest
+  if (row.number < file.synced) return null
+  if (row.digest === undefined) return file.digest
+  return row.token === file.token || isSameDigest(row.digest, file.digest) ? row.digest : null
+}
+
+/** Reads the commit file of the database at `path`. One that is missing or damaged proves nothing. */
+export function readCommitFile(path: string): CommitFile {
+  const text = readCommitText(path)
+  for (const line of [text.slice(0, LINE_BYTES), text.slice(LINE_BYTES, COMMIT_FILE_BYTES)]) {
+    const [json = '', checksum] = line.split(' ')
+    if (json.startsWith('{') && checksum === String(crc32(json))) return JSON.parse(json)
+  }
+  return newCommitFile({ synced: 0, checkpointed: 0 }, null)
+}
+
+/** Throws file system errors. A new token must be synced before a transaction stores it. */
+export function writeCommitFile(path: string, file: CommitFile, { isDurable = true } = {}): void {
+  const json = JSON.stringify(file)
+  writeCommitText(path, `${`${json} ${crc32(json)}`.padEnd(LINE_BYTES - 1)}\n`.repeat(2), isDurable)
+}
+
+export function readCommitText(path: string): string {
+  return existsSync(commitFileOf(path)) ? readFileSync(commitFileOf(path), 'latin1') : ''
 }
 
 /** Overwrites the file in place, which works on a full disk. */
-export function writeCommitFile(path: string, numbers: CommitNumbers): void {
-  const file = commitFileOf(path)
+export function writeCommitText(path: string, text: string, isDurable: boolean): void {
+  const fd = openSync(commitFileOf(path), constants.O_WRONLY | constants.O_CREAT, 0o600)
   try {
-    writeFileSync(file, encode(numbers), { flag: existsSync(file) ? 'r+' : 'w', mode: 0o600 })
-  } catch {
-    // The transaction is saved, and the next one writes the file again.
+    writeFileSync(fd, text)
+    if (isDurable) fdatasyncSync(fd)
+  } finally {
+    closeSync(fd)
   }
 }
 
@@ -37,7 +89,7 @@ export function writeCommitFile(path: string, numbers: CommitNumbers): void {
 export function commitNumberInMainFile(path: string): number | null {
   try {
     using table = new Table(path, 'immutable')
-    return table.commitNumber
+    return table.commitRow?.number ?? null
   } catch {
     return null
   }
@@ -45,13 +97,8 @@ export function commitNumberInMainFile(path: string): number | null {
 
 /** True if the main file lacks a transaction that was moved into it. */
 export function isMainFileOlder(path: string, checkpointed: number): boolean {
-  // Damage or an interrupted checkpoint can hide the row, which then reads as 0.
-  return (commitNumberInMainFile(path) || checkpointed) < checkpointed
-}
-
-function encode({ synced, checkpointed }: CommitNumbers): string {
-  const text = `${synced} ${checkpointed}`
-  return `${text} ${crc32(text)}`.padEnd(FILE_BYTES)
+  // Damage or an interrupted checkpoint can hide the row.
+  return (commitNumberInMainFile(path) ?? checkpointed) < checkpointed
 }
 
 function commitFileOf(path: string): string {

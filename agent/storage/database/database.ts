@@ -6,6 +6,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { awaitOrTimeOut, limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { afterRollback, decodeValue, type Key, type ValueOf } from '../schema/keys.ts'
+import { type CommitFile, readCommitFile } from './commit-file.ts'
 import { CopySchedule } from './copy-schedule.ts'
 import { StateError } from './errors.ts'
 import { StateHealth, type StateLog } from './health.ts'
@@ -47,6 +48,8 @@ export class StateDatabase {
   private readonly idleTimer = setTimeout(() => this.release(), IDLE_TIMEOUT_MS).unref()
   /** `immutable` while the writer is closed and the log is empty. Reads then need no lock. */
   private readAccess: 'immutable' | 'shared'
+  /** The commit file when the writer was last closed. The writer's thread forgets it when it exits. */
+  private commitFile: CommitFile | undefined
   private unreadableKey: string | undefined
   private nextTransaction: Transaction | undefined
   private syncTimer: NodeJS.Timeout | undefined
@@ -65,6 +68,7 @@ export class StateDatabase {
     this.writer = new DatabaseThread(path, 'writer')
     this.reader.runsInline = true
     this.readAccess = isLogEmpty(path) ? 'immutable' : 'shared'
+    this.commitFile = readCommitFile(path)
   }
 
   /** Why the state cannot be read or saved at present, or null. */
@@ -163,7 +167,7 @@ export class StateDatabase {
   release(): Promise<void> {
     return this.oneAtATime(async () => {
       if (this.copying || this.isClosed) return
-      if (this.readAccess === 'shared') await this.writer.call('checkpoint')
+      if (this.readAccess === 'shared') this.commitFile = await this.writer.call('checkpoint')
       this.readAccess = 'immutable'
       await this.reader.release()
       await this.writer.release()
@@ -263,7 +267,7 @@ export class StateDatabase {
   private async openWriter(): Promise<void> {
     this.markInUse()
     if (this.readAccess === 'shared') return
-    await this.writer.call('open')
+    await this.writer.call('open', this.commitFile)
     this.readAccess = 'shared'
     // The reads that take the file for immutable must end before it changes.
     await this.reader.closeFile()

@@ -3,13 +3,14 @@
 import assert from 'node:assert/strict'
 import { execFileSync, spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { copyFileSync, mkdirSync, rmSync } from 'node:fs'
+import { copyFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { type TestContext, test } from 'node:test'
 import { mountExt4, mountMergerfs, NEEDS_MERGERFS, NEEDS_ROOT } from '../../test/fixtures/disks.ts'
 import { openTestDatabase, readStateText } from '../sim/state.ts'
 import { createTempDir } from '../sim/torrent.ts'
+import { createOrSalvage } from './salvage.ts'
 
 const TORRENT_COUNT = 300
 
@@ -82,6 +83,34 @@ test(
     assert.equal(readStateText(path, 'earlier'), 'value')
   },
 )
+
+for (const isRestored of [false, true])
+  test(
+    `after a power failure, a link ${isRestored ? 'that a backup has stays revoked' : 'still works'}`,
+    NEEDS_ROOT,
+    async (t) => {
+      const disk = mountExt4(t)
+      const path = join(disk.path, 'state.db')
+      const database = await openTestDatabase(path)
+      await database.write([['link/a', '{"secret":"revoked"}']])
+      await database.release()
+      execFileSync('sync', ['-f', path])
+      const backup = readFileSync(path)
+      await database.write([['link/a', null]])
+      await database.write([['link/b', '{"secret":"valid"}']])
+      await database.write([['agent-id', 'not synced']], { isDurable: false })
+      disk.cutPower()
+      await database.close()
+      disk.unmount()
+      disk.mount()
+      if (isRestored) {
+        writeFileSync(path, backup)
+        rmSync(`${path}-wal`)
+      }
+      await createOrSalvage(path)
+      assert.equal(readStateText(path, 'link'), isRestored ? '' : '{"secret":"valid"}')
+    },
+  )
 
 test('writes, copies and recovers on a file system without shared memory', NEEDS_MERGERFS, async (t) => {
   const disk = mountMergerfs(t, 32)

@@ -5,7 +5,8 @@ import * as fs from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { subjectOf } from '../schema/keys.ts'
-import { openTestDatabase, writeState } from '../sim/state.ts'
+import { copyDatabase, openTestDatabase, writeState } from '../sim/state.ts'
+import { readFiles, replaceFiles } from '../sim/state-files.ts'
 import { createTempDir } from '../sim/torrent.ts'
 import { createOrSalvage } from './salvage.ts'
 import { type Change, PAGE_BYTES, Table } from './table.ts'
@@ -14,6 +15,7 @@ import { type Change, PAGE_BYTES, Table } from './table.ts'
 const BIT_STEP = Number(process.env.SKEP_BIT_STEP ?? 1009)
 const HASHES = Array.from({ length: 20 }, (_, i) => String(i).padStart(2, '0').repeat(20))
 const [FIRST, SECOND] = HASHES
+const CLAIMS = /"created"|"secret"|"removing":true/
 
 function rowsOfTorrent(infoHash: string): Change[] {
   const ledger = { root: '/files', files: [{ path: 'a', role: 'created' }], directories: [] }
@@ -61,7 +63,7 @@ function changedSubjects(before: Record<string, string>, after: Record<string, s
 
 function assertKeepsTorrentsWithoutClaims(rows: Record<string, string>): void {
   for (const infoHash of HASHES) assert.ok(rows[`record/${infoHash}`] && rows[`metainfo/${infoHash}`])
-  assert.doesNotMatch(Object.values(rows).join(), /"created"|"secret"|"removing":true/)
+  assert.doesNotMatch(Object.values(rows).join(), CLAIMS)
   assert.equal(rows.devices, undefined)
 }
 
@@ -69,10 +71,15 @@ function replaceInFile(path: string, text: string): void {
   fs.writeFileSync(path, fs.readFileSync(path, 'latin1').replaceAll(text, text.toUpperCase()), 'latin1')
 }
 
-test('a flipped bit changes at most one torrent, unless it makes a page of the table unreadable', async (t) => {
+function damageCommitRow(path: string): void {
+  using table = new Table(path)
+  table.exec("UPDATE state SET checksum = 0 WHERE key = 'commit'")
+}
+
+test('a flipped bit changes at most one torrent, unless it makes a page unreadable', async (t) => {
   const path = await createState()
   const [rows, bytes, commit] = [readRows(path), fs.readFileSync(path), fs.readFileSync(`${path}.commit`)]
-  const counts = { none: 0, one: 0, all: 0 }
+  const counts = { none: 0, one: 0, more: 0 }
   for (let bit = 0; bit < bytes.length * 8; bit++) {
     const at = bit >> 3
     const isInHeader = at < 100 || at % PAGE_BYTES < 16
@@ -84,13 +91,15 @@ test('a flipped bit changes at most one torrent, unless it makes a page of the t
       await createOrSalvage(path)
       const after = readRows(path)
       const changed = changedSubjects(rows, after)
-      counts[changed.length > 1 ? 'all' : changed.length === 1 ? 'one' : 'none']++
+      counts[changed.length > 1 ? 'more' : changed.length === 1 ? 'one' : 'none']++
       assert.ok(!changed.includes('removed'))
       for (const infoHash of HASHES) assert.ok(after[`record/${infoHash}`])
       if (changed.length > 1) {
         const isInRootOfTable = Math.floor(at / PAGE_BYTES) === 1
         assert.ok(at >= PAGE_BYTES && (isInHeader || isInRootOfTable), after.restored)
-        assertKeepsTorrentsWithoutClaims(after)
+        const ofChanged = Object.entries(after).filter(([key]) => changed.includes(subjectOf(key)))
+        assert.doesNotMatch(ofChanged.join(), CLAIMS)
+        for (const infoHash of HASHES) assert.ok(after[`metainfo/${infoHash}`])
       }
       writeState(path, [['agent-id', 'writable']])
     }, `bit ${bit}`)
@@ -243,4 +252,91 @@ test('a malformed page holds back only its own torrents, even if the copy is dam
   await assert.rejects(database.write([[key, '{}']]), /restart the agent/)
   await database.write([[`progress/${FIRST}`, '{}']])
   assert.deepEqual([database.isFailingFor(HASHES[10]!), database.isFailingFor(FIRST!)], [true, false])
+})
+
+test('a row that has changed since the copy costs only its torrent, wherever its damage is', async () => {
+  const path = await createState()
+  const key = `link/${SECOND}`
+  await write(path, [[key, '{"secret":"SECRET"}']])
+  const [rows, files] = [readRows(path), readFiles(dirname(path))]
+  const bytes = files.get('state.db')!
+  const valueAt = bytes.indexOf('{"secret":"SECRET"}')
+  const keyAt = bytes.lastIndexOf(key, valueAt)
+  // The type of the value, the key, the checksum and the value.
+  for (const at of [keyAt - 1, keyAt, valueAt - 1, valueAt]) {
+    replaceFiles(dirname(path), files)
+    fs.writeFileSync(path, Uint8Array.from(bytes).with(at, bytes[at]! ^ 64))
+    await createOrSalvage(path)
+    assert.deepEqual(changedSubjects(rows, readRows(path)), [SECOND], `byte ${at - keyAt}`)
+  }
+})
+
+test('a damaged row does not hide an older row', async () => {
+  const path = await createState()
+  const link = [`link/${FIRST}`, readRows(path)[`link/${FIRST}`]!] as const
+  await write(path, [[link[0], '{"secret":"renewed"}']])
+  {
+    using table = new Table(path)
+    table.commit([link])
+  }
+  replaceInFile(path, `metainfo of ${SECOND}`)
+  await createOrSalvage(path)
+  assertKeepsTorrentsWithoutClaims(readRows(path))
+  assert.match(readRows(path).restored!, /older than the rest/)
+})
+
+test('the remains of a removed torrent are deleted, or paused if they include its record', async () => {
+  const path = await createState()
+  {
+    using table = new Table(path)
+    table.commit([rowsOfTorrent('a')[0]!, ...rowsOfTorrent('b').slice(1)])
+  }
+  await createOrSalvage(path)
+  const rows = readRows(path)
+  assert.match(rows['record/a']!, /"paused":true/)
+  assert.ok(!Object.keys(rows).map(subjectOf).includes('b'))
+})
+
+test('a damaged row `commit` costs nothing, even after a transaction that was not synced', async () => {
+  const path = await createState()
+  const database = await openTestDatabase(path)
+  await database.write([['agent-id', 'latest']], { isDurable: false })
+  const crashed = join(createTempDir(), 'state.db')
+  copyDatabase(path, crashed)
+  await database.close()
+  damageCommitRow(crashed)
+  await createOrSalvage(crashed)
+  damageCommitRow(crashed)
+  await write(crashed, [['dht', 'later']])
+  await createOrSalvage(crashed)
+  assert.deepEqual(changedSubjects(readRows(path), readRows(crashed)), ['dht'])
+})
+
+test('notices a database of the same age from another run', async () => {
+  const path = await createState()
+  const snapshot = readFiles(dirname(path))
+  await write(path, [['agent-id', 'abandoned']])
+  const abandoned = fs.readFileSync(path)
+  for (const changes of [[], [[`link/${FIRST}`, null]]] satisfies Change[][]) {
+    replaceFiles(dirname(path), snapshot)
+    await createOrSalvage(path)
+    await write(path, changes)
+    fs.writeFileSync(path, abandoned)
+    await createOrSalvage(path)
+    assertKeepsTorrentsWithoutClaims(readRows(path))
+  }
+})
+
+test('an idle agent rewrites a deleted commit file, and notices a restore of all files', async () => {
+  const path = await createState()
+  const snapshot = readFiles(dirname(path))
+  const database = await openTestDatabase(path)
+  fs.rmSync(`${path}.commit`)
+  await database.write([[`link/${FIRST}`, null]])
+  await database.release()
+  replaceFiles(dirname(path), snapshot)
+  await assert.rejects(database.write([['agent-id', 'later']]), /restart the agent/)
+  await database.close()
+  await createOrSalvage(path)
+  assertKeepsTorrentsWithoutClaims(readRows(path))
 })

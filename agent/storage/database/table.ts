@@ -8,12 +8,15 @@ import { DatabaseSync, type StatementSync } from 'node:sqlite'
 import { pathToFileURL } from 'node:url'
 import { crc32 } from 'node:zlib'
 import { IS_WINDOWS, syncPath } from '@skep/runtime/platform.ts'
+import { addToDigest, type Digest, EMPTY_DIGEST } from './digest.ts'
 
 /** A key and its new value. Keys are paths, and null deletes a key together with all keys below it. */
 export type Change = readonly [key: string, value: string | Uint8Array | null]
 export type Row = readonly [key: string, value: Uint8Array]
 /** A row as it was read. The value is null if its checksum does not hold. */
 export type StoredRow = readonly [key: string, value: Uint8Array | null]
+/** The row `commit`, which describes the last transaction. Until release 0.8.0, it had only the number. */
+export type CommitRow = { readonly number: number; readonly token?: string; readonly digest?: Digest }
 
 /**
  * How a connection shares the file. Except on Windows, none needs shared memory, which some file systems
@@ -30,8 +33,8 @@ const URI_PARAMETERS = {
   immutable: '?mode=ro&immutable=1',
 }
 
-/** Stored twice, so that damage does not look like a later format. Release 0.7.0 has format 1. */
-export const FORMAT = 2
+/** Stored twice, so that damage does not look like a later format. Release 0.8.0 has format 2. */
+export const FORMAT = 3
 export const SET_FORMAT = `PRAGMA user_version = ${FORMAT}; PRAGMA application_id = ${FORMAT}`
 export const LOCK_WAIT_MS = 2000
 export const PAGE_BYTES = 4096
@@ -47,6 +50,9 @@ const MAX_BYTES_PER_READ = 256 * 1024
 const AT_OR_BELOW = `key >= ?1 AND key < ?1 || '0'`
 const READ_ONE = `SELECT ${STORED_COLUMNS} FROM state WHERE key = ?`
 const READ_BETWEEN = `SELECT ${STORED_COLUMNS} FROM state WHERE key > ? AND key < ? ORDER BY key`
+const READ_CHECKSUMS = 'SELECT CAST(key AS TEXT), CAST(checksum AS REAL) FROM state'
+const READ_CHECKSUMS_AT_OR_BELOW = `${READ_CHECKSUMS} WHERE ${AT_OR_BELOW}`
+const READ_CHECKSUM = 'SELECT CAST(checksum AS REAL) FROM state WHERE key = ?'
 const COPY_SUFFIX = '.copy'
 const AFTER_ALL_KEYS = '\u{10ffff}'
 
@@ -81,10 +87,11 @@ export class Table implements Disposable {
     if (access === 'exclusive') this.exec('PRAGMA locking_mode = EXCLUSIVE')
   }
 
-  /** The number of the last transaction, or null if its row is damaged. */
-  get commitNumber(): number | null {
+  /** Null if the row is damaged or missing. */
+  get commitRow(): CommitRow | null {
     const stored = this.get('commit')
-    return stored === null ? null : Number(Buffer.from(stored ?? []).toString()) || 0
+    const row = stored ? JSON.parse(Buffer.from(stored).toString()) : null
+    return typeof row === 'number' ? { number: row } : row
   }
 
   exec(sql: string): void {
@@ -132,13 +139,23 @@ export class Table implements Disposable {
     }
   }
 
-  /** True if all checksums hold and all rows are valid. Unlike `pages`, it reads the file in order. */
-  everyRow(isValid: (row: Row) => boolean): boolean {
+  /** Returns the digest, or null at a damaged or invalid row. Unlike `pages`, it reads the file in order. */
+  verifyRows(isValid: (row: Row) => boolean): Digest | null {
+    let digest = EMPTY_DIGEST
     for (const stored of this.query(`SELECT ${STORED_COLUMNS} FROM state`)) {
-      const value = verifiedValueOf(stored)
-      if (value === null || !isValid([stored[0] as string, value])) return false
+      const [key, value] = [stored[0] as string, verifiedValueOf(stored)]
+      if (value === null || !isValid([key, value])) return null
+      digest = addToDigest(digest, key, stored[2] as number)
     }
-    return true
+    return digest
+  }
+
+  /** Returns the digest of the stored checksums, whether they hold or not. */
+  computeDigest(): Digest {
+    let digest = EMPTY_DIGEST
+    for (const [key, checksum] of this.query(READ_CHECKSUMS))
+      digest = addToDigest(digest, String(key), checksum as number)
+    return digest
   }
 
   /** Throws if SQLite's own structures are damaged. The file must be writable. */
@@ -155,24 +172,57 @@ export class Table implements Disposable {
     }
   }
 
-  /** Applies the changes in one transaction. */
+  /** Applies the changes in one transaction, without updating the digest. */
   commit(changes: Iterable<Change>): void {
+    this.inTransaction(() => {
+      for (const change of changes) this.apply(change)
+    })
+  }
+
+  /**
+   * Applies the changes and writes the row `commit` in one transaction. `digest` is that of the rows before
+   * the changes. Returns the new one.
+   */
+  commitWithDigest(changes: Iterable<Change>, { number, token, digest }: Required<CommitRow>): Digest {
+    this.inTransaction(() => {
+      for (const change of changes) {
+        const [key, value] = change
+        if (value === null)
+          for (const [deleted, checksum] of this.query(READ_CHECKSUMS_AT_OR_BELOW, key))
+            digest = addToDigest(digest, String(deleted), -(checksum as number))
+        const replaced = value === null ? 0 : Number(this.prepare(READ_CHECKSUM).get(key)?.[0] ?? 0)
+        digest = addToDigest(digest, key, this.apply(change) - replaced)
+      }
+      this.apply(['commit', JSON.stringify({ number, token, digest })])
+    })
+    return digest
+  }
+
+  [Symbol.dispose](): void {
+    this.sqlite[Symbol.dispose]()
+  }
+
+  private inTransaction(work: () => void): void {
     try {
       this.exec('BEGIN')
-      for (const [key, value] of changes)
-        if (value === null) this.prepare(`DELETE FROM state WHERE ${AT_OR_BELOW}`).run(key)
-        else
-          this.prepare(
-            'INSERT INTO state VALUES (?1, ?3, CAST(?2 AS BLOB)) ON CONFLICT DO UPDATE SET checksum = ?3, value = excluded.value',
-          ).run(key, value.length > 0 ? value : '', checksumOf(key, value))
+      work()
       this.exec('COMMIT')
     } finally {
       if (this.sqlite.isTransaction) this.exec('ROLLBACK')
     }
   }
 
-  [Symbol.dispose](): void {
-    this.sqlite[Symbol.dispose]()
+  /** Returns the checksum of the new row, or 0 for a deletion. */
+  private apply([key, value]: Change): number {
+    if (value === null) {
+      this.prepare(`DELETE FROM state WHERE ${AT_OR_BELOW}`).run(key)
+      return 0
+    }
+    const checksum = checksumOf(key, value)
+    this.prepare(
+      'INSERT INTO state VALUES (?1, ?3, CAST(?2 AS BLOB)) ON CONFLICT DO UPDATE SET checksum = ?3, value = excluded.value',
+    ).run(key, value.length > 0 ? value : '', checksum)
+    return checksum
   }
 
   private prepare(sql: string): StatementSync {

@@ -14,7 +14,15 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
-import { type CommitNumbers, isMainFileOlder, readCommitFile, writeCommitFile } from './commit-file.ts'
+import {
+  type CommitFile,
+  expectedDigest,
+  isMainFileOlder,
+  newCommitFile,
+  readCommitFile,
+  writeCommitFile,
+} from './commit-file.ts'
+import type { Digest } from './digest.ts'
 import { scanCopyForLosses, scanRows } from './scan.ts'
 import {
   type Change,
@@ -36,7 +44,7 @@ const COMMITS_PER_RESERVE_CHECK = 16
 const LIMIT_CACHE = 'PRAGMA cache_size = -512'
 const SQLITE_BUSY = 5
 const SQLITE_FULL = 13
-const REPLACED_MESSAGE = 'an older database has replaced it; restart the agent'
+const REPLACED_MESSAGE = 'another database has replaced it; restart the agent'
 
 export type WriteOptions = {
   /** If false, the changes survive a crash of the process at once, and a power failure a second later. */
@@ -50,7 +58,7 @@ function sizeOf(path: string): number | undefined {
 }
 
 /** Returns the code of the error that `work` throws, if any. */
-function attempt(work: () => unknown): string | undefined {
+export function attempt(work: () => unknown): string | undefined {
   try {
     work()
   } catch (error) {
@@ -65,8 +73,10 @@ export class Writer {
   private readonly sparePath: string
   private openTable: Table | undefined
   private commitCount = 0
-  /** The numbers in the commit file. They are unknown until `open` is called. */
-  private numbers: CommitNumbers | undefined
+  /** What the commit file should contain. It is unknown until `open` is called. */
+  private commitFile: CommitFile | undefined
+  /** The last transaction. It is known only while the database is open for writes. */
+  private last: { readonly number: number; readonly digest: Digest } | undefined
   private hasFailed = false
   /** The size and ctime of the main file when it was last found to be current. */
   private mainFileStamp = ''
@@ -92,24 +102,29 @@ export class Writer {
     return (this.openTable = new Table(this.path, 'shared'))
   }
 
-  /** Locks the database and prepares it for writes. */
-  open(): void {
+  /**
+   * Locks the database and prepares it for writes. `known` is the commit file as this process has left it,
+   * which counts even if the file was deleted or replaced since.
+   */
+  open(known?: CommitFile): void {
     const isRetry = this.hasFailed
     if (isRetry) {
       // The file descriptors may be stale. On a read-only disk they must stay, so that the log can be read.
       this.requireWriteAccess()
       this.close()
     }
-    if (this.numbers) return
+    if (this.last) return
     try {
       // Only the first attempt waits for a lock. With `secure_delete`, no damage can revive a deleted row.
       this.table.exec(`PRAGMA busy_timeout = ${isRetry ? 0 : LOCK_WAIT_MS}; PRAGMA journal_mode = WAL;
         PRAGMA busy_timeout = ${LOCK_WAIT_MS}; ${LIMIT_CACHE}; PRAGMA secure_delete = FAST;
         PRAGMA wal_autocheckpoint = ${MAX_RESERVE_BYTES / 2 / PAGE_BYTES}`)
-      const numbers = readCommitFile(this.path)
+      this.updateCommitFile(known ?? this.commitFile ?? readCommitFile(this.path))
+      const row = this.table.commitRow
+      const digest = expectedDigest(this.commitFile!, row)
       // Writing to an older database would hide the rollback from the next start.
-      if ((this.table.commitNumber || numbers.synced) < numbers.synced) throw new Error(REPLACED_MESSAGE)
-      this.numbers = numbers
+      if (digest === null) throw new Error(REPLACED_MESSAGE)
+      this.last = { number: row?.number ?? this.commitFile!.synced, digest }
     } catch (error) {
       this.close()
       this.hasFailed = true
@@ -163,57 +178,72 @@ export class Writer {
   }
 
   /**
-   * Moves the log into the main file. If that fails, as on a full disk, it throws, and the log stays valid.
+   * Moves the log into the main file, and returns the commit file for the next `open`. If that fails, as on a
+   * full disk, it throws, and the log stays valid.
    */
-  checkpoint(mode: 'TRUNCATE' | 'RESTART' = 'TRUNCATE'): void {
+  checkpoint(mode: 'TRUNCATE' | 'RESTART' = 'TRUNCATE'): CommitFile | undefined {
     this.requireCurrentMainFile()
     if (this.table.pragma(`wal_checkpoint(${mode})`) !== 0) throw new Error('the log is in use')
-    attempt(() => this.recordSync(this.lastCommitNumber, true))
+    this.recordCheckpoint()
+    return this.commitFile
   }
 
   close(): void {
-    if (this.numbers) attempt(() => this.checkpoint())
+    if (this.last) attempt(() => this.checkpoint())
     this.openTable?.[Symbol.dispose]()
-    this.openTable = this.numbers = undefined
+    this.openTable = this.last = undefined
     this.hasFailed = false
   }
 
   private commitOnce(changes: readonly Change[], isDurable: boolean): void {
     this.open()
     this.requireCurrentMainFile()
-    const { table } = this
+    const [table, file] = [this.table, this.commitFile!]
     table.exec(`PRAGMA synchronous = ${isDurable ? 'FULL' : 'NORMAL'}`)
     if (table.pragma('application_id') !== FORMAT) table.exec(SET_FORMAT)
-    const number = this.lastCommitNumber + 1
     // The number also makes SQLite sync the earlier transactions if this one changes nothing else.
-    table.commit([...changes, ['commit', String(number)]])
+    const number = this.last!.number + 1
+    const digest = table.commitWithDigest(changes, { number, token: file.token, digest: this.last!.digest })
+    this.last = { number, digest }
+    if (isDurable) this.syncCommitFile(newCommitFile({ ...file, synced: number }, digest))
+    else this.updateCommitFile({ ...file, latestDigest: digest })
     // This only asks whether SQLite has made an automatic checkpoint.
     const [status] = table.query('PRAGMA wal_checkpoint(NOOP)')
     const [, loggedPages, movedPages] = status!
-    if (isDurable || loggedPages === movedPages) this.recordSync(number, loggedPages === movedPages)
+    if (loggedPages === movedPages) this.recordCheckpoint()
   }
 
-  private get lastCommitNumber(): number {
-    return this.table.commitNumber || (this.numbers?.synced ?? 0)
+  private recordCheckpoint(): void {
+    if (this.last === undefined) return
+    this.updateCommitFile({ ...this.commitFile!, synced: this.last.number, checkpointed: this.last.number })
   }
 
-  private recordSync(number: number, isCheckpointed: boolean): void {
-    if (this.numbers === undefined) return
-    this.numbers = { synced: number, checkpointed: isCheckpointed ? number : this.numbers.checkpointed }
-    writeCommitFile(this.path, this.numbers)
+  /** Throws if that fails, because an older database could then pass for the current one. */
+  private syncCommitFile(file: CommitFile): void {
+    try {
+      writeCommitFile(this.path, file)
+      this.commitFile = file
+    } catch (error) {
+      // The next transaction still stores the old token, but the file may already have the new one.
+      this.updateCommitFile(this.commitFile!)
+      throw error
+    }
   }
 
-  /**
-   * Throws if a backup has replaced the open file. SQLite still moves the log into it, and thereby the latest
-   * number. The commit file therefore gets a higher one, so that the next start sees the rollback.
-   */
+  /** For a change that a power failure may undo. If it fails, the next transaction writes the file. */
+  private updateCommitFile(file: CommitFile): void {
+    this.commitFile = file
+    attempt(() => writeCommitFile(this.path, file, { isDurable: false }))
+  }
+
+  /** Throws if a backup has replaced the open file. No database counts as current afterward. */
   private requireCurrentMainFile(): void {
     const stats = statSync(this.path, { throwIfNoEntry: false })
     const stamp = `${stats?.size} ${stats?.ctimeMs}`
-    if (this.numbers === undefined || stamp === this.mainFileStamp) return
-    if (isMainFileOlder(this.path, this.numbers.checkpointed)) {
-      this.recordSync(Math.max(this.lastCommitNumber, this.numbers.synced) + 1, false)
-      this.numbers = undefined
+    if (this.last === undefined || stamp === this.mainFileStamp) return
+    if (isMainFileOlder(this.path, this.commitFile!.checkpointed)) {
+      this.updateCommitFile(newCommitFile(this.commitFile!, null))
+      this.last = undefined
       throw new Error(REPLACED_MESSAGE)
     }
     this.mainFileStamp = stamp

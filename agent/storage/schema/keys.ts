@@ -67,10 +67,10 @@ const KEYS = {
   'pcp-nonce': define(BYTES, keep),
   // storage/guard/boundary.ts
   'mount-points': define(TEXT, keep),
-  // storage/database/salvage.ts
+  // storage/database/rebuild.ts
   restored: define(json(v.object({ at: v.number(), message: v.string() }))),
   // storage/database/writer.ts
-  commit: define(json(v.number())),
+  commit: define(json(v.union([v.number(), v.looseObject({ number: v.number() })]))),
 }
 
 type Kind = keyof typeof KEYS

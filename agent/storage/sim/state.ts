@@ -3,18 +3,25 @@
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { readCommitFile, readCommitText } from '../database/commit-file.ts'
 import { StateDatabase } from '../database/database.ts'
-import { type Change, createDatabase, Table } from '../database/table.ts'
+import { createEmptyState } from '../database/salvage.ts'
+import { type Change, Table } from '../database/table.ts'
 
 /** Opens the database at `path`, and creates it if it is missing. */
 export async function openTestDatabase(path: string): Promise<StateDatabase> {
-  if (!existsSync(path)) await createDatabase(path, () => {})
+  if (!existsSync(path)) await createEmptyState(path)
   return new StateDatabase(path)
 }
 
 /** Copies a database, which may be in use, as a crash would leave it. */
 export function copyDatabase(from: string, to: string): void {
-  for (const suffix of ['', '-wal'])
+  do copyFiles(from, to, ['.commit', '', '-wal'])
+  while (readCommitText(from) !== readCommitText(to))
+}
+
+function copyFiles(from: string, to: string, suffixes: readonly string[]): void {
+  for (const suffix of suffixes)
     try {
       // `copyFileSync` never returns if the source shrinks meanwhile, as the log does at a checkpoint.
       writeFileSync(to + suffix, readFileSync(from + suffix))
@@ -27,7 +34,7 @@ export function copyDatabase(from: string, to: string): void {
 export function captureState(path: string, prefix: string): Change[] {
   const dir = mkdtempSync(join(tmpdir(), 'skep-state-'))
   try {
-    copyDatabase(path, join(dir, 'db'))
+    copyFiles(path, join(dir, 'db'), ['', '-wal'])
     using table = new Table(join(dir, 'db'))
     const rows = [...table.pages()].flat().filter(([key]) => key.startsWith(prefix))
     const prefixes = prefix === '' ? rows.map(([key]) => key.split('/')[0]!) : [prefix]
@@ -49,6 +56,14 @@ export function writeState(path: string, changes: readonly Change[]): void {
   using table = new Table(path)
   // An earlier commit number would count as a rollback.
   table.commit(changes.filter(([key]) => key !== 'commit'))
+  const { synced, token, digest } = readCommitFile(path)
+  // The directory of an earlier release has no digest.
+  if (digest === null) return
+  table.commitWithDigest([], {
+    number: table.commitRow?.number ?? synced,
+    token,
+    digest: table.computeDigest(),
+  })
 }
 
 /** Replaces each value whose key has this prefix, in a database that is not in use. */
