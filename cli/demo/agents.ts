@@ -11,7 +11,7 @@ import { PORT_OFFSET_PER_REPLICA } from '../start/cluster-plan.ts'
 import { LOOPBACK, type Ports } from './ports.ts'
 import { type Workspace, whenReady } from './workspace.ts'
 
-export const AGENT_NAMES = ['alice', 'bob', 'carol'] as const
+const AGENT_NAMES = ['alice', 'bob', 'carol'] as const
 
 const FILE_NAME = 'demo.bin'
 const FILE_BYTES = 12 * 1024 * 1024

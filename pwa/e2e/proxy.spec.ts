@@ -135,7 +135,7 @@ test('waits by HTTP for an agent that is down, also behind the proxy of another 
   const alice = await testbed.startAgent('alice')
   const bob = await testbed.startAgent('bob', ['--name=bob', `--control-origins=${alice.origin}`])
   await bob.publishRandom('b.png', 1 << 16)
-  const origin = await startNginx(testbed, { alice: alice.origin, bob: bob.origin })
+  const origin = await startProxy(testbed, { alice: alice.origin, bob: bob.origin })
   const page = await testbed.openPage(alice.url, PHONE)
   await openSettings(page, 'Devices')
   await page
