@@ -26,7 +26,7 @@ const BUILD_OUTPUT_DIR = join(import.meta.dirname, 'built')
  * both pages.
  */
 function isSharedModule(path: string): boolean {
-  return !/^(main|app|tracker|launch|views|components.table|cluster|demo)\b|\.(css|html)$/.test(
+  return !/^(main|app|tracker|launch|views|components.table|cluster)\b|\.(css|html)$/.test(
     relative(import.meta.dirname, path),
   )
 }

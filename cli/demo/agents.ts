@@ -87,7 +87,7 @@ export async function repeatTransfer(
   while (!signal.aborted)
     try {
       const torrent = await publish(seeder!, content)
-      await download(downloaders, torrent, signal)
+      await download(seeder!, downloaders, torrent, signal)
       lastError = ''
     } catch (error) {
       const { message } = error as Error
@@ -115,20 +115,23 @@ async function publish(agent: DemoAgent, content: Buffer): Promise<Torrent> {
   return await client.request({ command: 'publish', path })
 }
 
-/** Downloads the torrent at each agent, and removes the copies once all are complete. */
+/** Downloads the torrent at each agent. Removes the copies once all are complete or the seeder has none. */
 async function download(
+  seeder: DemoAgent,
   agents: readonly DemoAgent[],
   { infoHash, magnet }: Torrent,
   signal: AbortSignal,
 ): Promise<void> {
   await using connections = new AsyncDisposableStack()
+  const source = connections.use(await connect(seeder))
   const clients: AgentClient[] = []
   for (const agent of agents) clients.push(connections.use(await connect(agent)))
   const rowAt = async (client: AgentClient) =>
     (await client.request({ command: 'list' })).torrents.find((row) => row.infoHash === infoHash)
   for (const client of clients) await client.request({ command: 'add', source: { kind: 'magnet', magnet } })
-  while ((await Promise.all(clients.map(rowAt))).some((row) => row?.completedAt === null))
-    await sleep(POLL_INTERVAL_MS, null, { signal })
+  const isIncomplete = async () =>
+    (await Promise.all(clients.map(rowAt))).some((row) => row?.completedAt === null)
+  while ((await isIncomplete()) && (await rowAt(source))) await sleep(POLL_INTERVAL_MS, null, { signal })
   await sleep(ROUND_DELAY_MS, null, { signal })
   for (const client of clients)
     if (await rowAt(client)) await client.request({ command: 'remove', torrents: [infoHash], data: true })

@@ -52,6 +52,12 @@ test('the demo', async (t) => {
       )
   })
 
+  await t.test('publishes its file again after the user has removed it', async () => {
+    const [infoHash] = /\b[0-9a-f]{40}\b/.exec(await agent('alice', 'list', '--json'))!
+    await agent('alice', 'remove', infoHash)
+    await until('the torrent', TIMEOUT_MS, async () => (await agent('alice', 'list')).includes('demo.bin'))
+  })
+
   await t.test('listens only on loopback, also for multicast', async () => {
     await until('a sidecar', TIMEOUT_MS, () => addressesOf(demo).length > 1)
     assert.deepEqual(addressesOf(demo), ['127.0.0.1', '239.192.69.69%lo'])
@@ -68,6 +74,14 @@ test('the demo', async (t) => {
     assert.equal((await fetch(`${base}demo/state`)).status, 401)
     assert.equal((await post('../bob/demo/kill', token)).status, 401)
     assert.doesNotMatch(demo.text(), /killed|frozen|partitioned/)
+  })
+
+  await t.test('counts the entries that a replica has missed, also if it starts alone', async () => {
+    await post('demo/kill?replica=r0', token)
+    await demo.waitFor(/(joins paused)/)
+    for (const name of ['r1', 'r2']) await post(`demo/kill?replica=${name}`, token)
+    for (const name of ['r0', 'r1', 'r2']) await post(`demo/recover?replica=${name}`, token)
+    assert.notEqual(await demo.waitFor(/r0 serves again .* missed: (\d+)/), '0')
   })
 
   await t.test('refuses an unknown replica, and a second fault of one replica', async () => {

@@ -8,6 +8,13 @@ import { poll, type RaftView, type Replica, viewOf } from './replicas.ts'
 /** A request that does not fit the replicas' current state. The message is for the user. */
 export class RefusedError extends Error {}
 
+const FAULT_TEXTS = {
+  kill: 'was killed',
+  partition: 'is partitioned',
+  freeze: 'is frozen',
+  exit: 'has exited',
+}
+
 type Measurement = Pick<Incident, 'fault' | 'replica' | 'wasLeader'> & {
   readonly startedMs: number
   readonly acknowledged: ReturnType<GeneratedPeers['acknowledged']>
@@ -26,6 +33,7 @@ export class Faults {
   private catchUp: CatchUp | null = null
   /** The cluster's commit index when each replica's fault began, until that replica has caught up. */
   private readonly indexAtFault = new Map<Replica, bigint>()
+  private highestCommitIndex = 0n
   private isBusy = false
 
   /** `report` gets a line for each fault and each result. Nothing is measured after `signal` aborts. */
@@ -41,7 +49,7 @@ export class Faults {
     this.report = report
     for (const replica of replicas) {
       // The survivors still name the dead leader until their election timeout.
-      replica.onUnexpectedExit = async () => this.onFault(replica, 'kill', await viewOf(replicas))
+      replica.onUnexpectedExit = async (how) => this.onFault(replica, how, await this.view())
       replica.onFaultExpired = () => void this.endFault(replica).catch(() => {})
     }
   }
@@ -58,12 +66,14 @@ export class Faults {
   /** Causes a fault at the named replica, or without a name at the leader. Rejects with `RefusedError`. */
   cause(fault: DemoFault, name: string | null): Promise<void> {
     return this.alone(async () => {
-      const view = await viewOf(this.replicas)
+      const view = await this.view()
       const replica = name === null ? this.leaderIn(view) : this.replicaNamed(name)
       if (replica === undefined)
         throw new RefusedError(`cannot ${fault} the leader, because there is none; wait, or choose a replica`)
       if (replica.fault !== null)
         throw new RefusedError(`cannot ${fault} ${name}, because it has a fault; end that one first`)
+      if (fault === 'partition' && (await replica.status())?.raft === undefined)
+        throw new RefusedError(`cannot partition ${replica.name}, because it is starting or stopped`)
       await replica.fail(fault)
       this.onFault(replica, fault, view)
     })
@@ -80,6 +90,13 @@ export class Faults {
     await action().finally(() => (this.isBusy = false))
   }
 
+  /** Like `viewOf`, but it remembers the commit index while the replicas that know it are down. */
+  private async view(): Promise<RaftView> {
+    const { leaderName, commitIndex } = await viewOf(this.replicas)
+    if (commitIndex > this.highestCommitIndex) this.highestCommitIndex = commitIndex
+    return { leaderName, commitIndex: this.highestCommitIndex }
+  }
+
   private replicaNamed(name: string): Replica {
     const replica = this.replicas.find((each) => each.name === name)
     if (replica !== undefined) return replica
@@ -90,7 +107,7 @@ export class Faults {
     return this.replicas.find(({ name, fault }) => name === leaderName && fault === null)
   }
 
-  private onFault(replica: Replica, fault: DemoFault, { leaderName, commitIndex }: RaftView): void {
+  private onFault(replica: Replica, fault: Incident['fault'], { leaderName, commitIndex }: RaftView): void {
     const paused = this.measurement?.pauseMs === null ? this.measurement : null
     this.measurement?.replaced.abort()
     this.measurement = {
@@ -105,8 +122,7 @@ export class Faults {
     }
     this.catchUp = null
     if (!this.indexAtFault.has(replica)) this.indexAtFault.set(replica, commitIndex)
-    const done = { kill: 'was killed', partition: 'is partitioned', freeze: 'is frozen' }[fault]
-    this.report(`${replica.name} (process ${replica.pid}) ${done}`)
+    this.report(`${replica.name} (process ${replica.pid}) ${FAULT_TEXTS[fault]}`)
     this.measure(this.measurement).catch(ignoreAbort)
   }
 
@@ -117,7 +133,7 @@ export class Faults {
     await this.peers.nextJoin(signal)
     measurement.pauseMs = performance.now() - startedMs
     const outcome = await poll(async () => {
-      const leader = this.leaderIn(await viewOf(this.replicas))
+      const leader = this.leaderIn(await this.view())
       const listed = leader && (await this.peers.listAt(leader))
       if (!listed) return null
       return { leader: leader.name, peersAfter: acknowledged.filter((key) => listed.has(key)).length }
@@ -130,8 +146,8 @@ export class Faults {
   }
 
   private async endFault(replica: Replica): Promise<void> {
+    const { commitIndex } = await this.view()
     if (replica.fault === null) return
-    const { commitIndex } = await viewOf(this.replicas)
     await replica.recover()
     this.followCatchUp(replica, commitIndex).catch(ignoreAbort)
   }
@@ -147,7 +163,7 @@ export class Faults {
     const indexAtFault = this.indexAtFault.get(replica)
     if (!hasCaughtUp || indexAtFault === undefined) return
     this.indexAtFault.delete(replica)
-    const entries = Math.max(0, Number(commitIndex - indexAtFault))
+    const entries = Number(commitIndex - indexAtFault)
     this.catchUp = { replica: replica.name, entries, durationMs: performance.now() - startedMs }
     this.report(
       `${replica.name} serves again after ${formatSeconds(this.catchUp.durationMs)}; log entries that it had missed: ${entries}`,

@@ -9,7 +9,7 @@ import { FailoverClient } from '@skep/tracker/commands/swarms/api-client.ts'
 import { LOAD_TEST_PEER_ID_PREFIX } from '@skep/wire/bittorrent/peer-id.ts'
 import { LOOPBACK } from './ports.ts'
 import { poll, type Replica } from './replicas.ts'
-import type { Workspace } from './workspace.ts'
+import { type Workspace, whenReady } from './workspace.ts'
 
 /** The population of each load generator. No swarm exceeds the number of peers that a listing returns. */
 const POPULATION = { torrents: 8, peers: 1000, skew: 2, seeders: 0.75 }
@@ -48,13 +48,13 @@ export class GeneratedPeers {
     this.token = token
   }
 
-  /** Resolves once the tracker lists the whole population. */
+  /** Resolves once the tracker lists the population. Rejects with an `ExitError` if a generator ends. */
   async start(workspace: Workspace): Promise<void> {
-    for (const [seed, { endpoints }] of this.replicas.entries()) {
+    const failures = this.replicas.map(({ endpoints }, seed) => {
       const shape = { ...POPULATION, seed: seed + 1 }
       const { infoHashes } = buildModel(shape)
       for (let at = 0; at < infoHashes.length; at += 20) this.infoHashes.push(infoHashes.slice(at, at + 20))
-      workspace.keepRunning([
+      const generator = workspace.keepRunning<never>([
         'bench',
         'udp',
         String(endpoints.udpPort),
@@ -64,11 +64,14 @@ export class GeneratedPeers {
         '--seconds=3600',
         '--no-busy-poll',
       ])
-    }
-    this.population = await poll(async () => {
+      // A generator sends no message.
+      return whenReady('a load generator', generator)
+    })
+    const population = poll(async () => {
       const listed = await this.listAt(this.replicas[0]!)
       return listed?.size === POPULATION.peers * this.replicas.length ? listed : null
     }, workspace.signal)
+    this.population = await Promise.race([population, ...failures])
     for (const replica of this.replicas) void this.joinAndLeave(replica, workspace.signal)
   }
 

@@ -1,6 +1,7 @@
 // Implements `skep demo`: three replicas with their sidecars, three agents and load generators, all as the
 // ordinary commands in processes of their own. The page is the first agent's web UI.
 
+import { spawnSync } from 'node:child_process'
 import { X509Certificate } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { createInterface } from 'node:readline'
@@ -10,6 +11,7 @@ import { openInBrowser } from '@skep/runtime/browser.ts'
 import { ExitError, newCommand } from '@skep/runtime/command.ts'
 import { OK, UNAVAILABLE } from '@skep/runtime/exit-codes.ts'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
+import { IS_WINDOWS } from '@skep/runtime/platform.ts'
 import { catchSignals } from '@skep/runtime/signals.ts'
 import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
@@ -53,7 +55,8 @@ export async function demoCommand(args: string[]): Promise<number> {
   const { first } = catchSignals()
   print('starting three replicas and three agents')
   await using workspace = await Workspace.open()
-  await Promise.race([first, run(workspace, lanAddress, options.open).then(() => first)])
+  const running = run(workspace, lanAddress, options.open).then(() => first)
+  await Promise.race([first, running, workspace.watchHelper()])
   print(`${await first}: stopping the demo and deleting its data`)
   return OK
 }
@@ -86,13 +89,22 @@ async function run(workspace: Workspace, lanAddress: string | null, opensBrowser
   const link = await printLink(agents[0]!, origins)
   // The code works once, and `--lan` asks for it on a phone.
   if (opensBrowser && origins.lan === null) await openInBrowser(link, workspace.dir)
-  if (process.stdin.isTTY)
-    createInterface({ input: process.stdin, terminal: false }).on('line', () =>
-      printLink(agents[0]!, origins).catch((error: Error) => print(error.message)),
-    )
+  if (canReadTerminal()) {
+    const lines = createInterface({ input: process.stdin, terminal: false })
+    lines.on('line', () => printLink(agents[0]!, origins).catch((error: Error) => print(error.message)))
+    process.on('SIGCONT', () => (canReadTerminal() ? lines.resume() : lines.pause()))
+  }
   hasMulticast = await startSidecars(workspace, cluster, ports)
   if (!hasMulticast && !signal.aborted)
     print('multicast does not work on this machine, so the sidecars are not used; the demo goes on')
+}
+
+/** False without a terminal, and in its background, where a read would suspend the demo (SIGTTIN). */
+function canReadTerminal(): boolean {
+  if (!process.stdin.isTTY) return false
+  if (IS_WINDOWS) return true
+  const { error, stdout } = spawnSync('ps', ['-o', 'stat=', '-p', String(process.pid)])
+  return error === undefined && stdout.includes('+')
 }
 
 /** Returns this machine's IPv4 address on the interface of the default route, or else on any other. */
@@ -142,7 +154,7 @@ async function printLink(agent: DemoAgent, { local, lan }: Origins): Promise<str
   await using client = await connect(agent)
   const { code } = await client.request({ command: 'pair' })
   const linkAt = (origin: string): string => pairingUrl(origin + pathOf(agent), code)
-  const renewal = process.stdin.isTTY
+  const renewal = canReadTerminal()
     ? 'Press Enter for a new one.'
     : `For a new one: ${skepCommand()} ${quoteShellWords(['agent', 'pair', '--data-dir', agent.dataDir])}`
   const phoneLines = (origin: string, fingerprint: string): string[] => [

@@ -81,7 +81,7 @@ export class Replica {
   readonly endpoints: ServingReplica
   fault: DemoFault | null = null
   /** Called when the process has ended although the demo did not kill it. */
-  onUnexpectedExit = (): void => {}
+  onUnexpectedExit = (_how: 'kill' | 'exit'): void => {}
   /** Called when a partition or freeze has lasted long enough. */
   onFaultExpired = (): void => {}
   private readonly workspace: Workspace
@@ -142,11 +142,11 @@ export class Replica {
   }
 
   private watch(child: Child): Child {
-    child.process.once('exit', () => {
+    child.process.once('exit', (_code, signal) => {
       clearTimeout(this.expiryTimer)
       if (this.fault === 'kill' || this.workspace.signal.aborted) return
       this.fault = 'kill'
-      this.onUnexpectedExit()
+      this.onUnexpectedExit(signal === 'SIGKILL' ? 'kill' : 'exit')
     })
     return child
   }

@@ -2,7 +2,13 @@
 // origin themselves, and it adds the demo's API (lib/wire/demo.ts). A phone thus accepts one certificate.
 
 import { once } from 'node:events'
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
+import {
+  createServer,
+  type IncomingHttpHeaders,
+  type IncomingMessage,
+  type Server,
+  type ServerResponse,
+} from 'node:http'
 import { createServer as createTlsServer } from 'node:https'
 import type { AddressInfo, Socket } from 'node:net'
 import { type AgentClient, connectAgent } from '@skep/agent/commands/connection.ts'
@@ -17,6 +23,9 @@ import { type Faults, RefusedError } from './faults.ts'
 const MAX_UNAUTHENTICATED_CONNECTIONS = 256
 const STATE_INTERVAL_MS = 100
 const API_PATH = '/demo/'
+/** The request headers that the web UI and media players need. */
+const FORWARDED_HEADER_PATTERN =
+  /^(host|origin|authorization|user-agent|range|connection|upgrade|transfer-encoding|accept(-encoding)?|(content|connect|if|sec-websocket|skep)-.+)$/
 
 /** What the API needs. It exists only once the demo has started. */
 export type DemoControls = { readonly faults: Faults; readonly state: () => DemoState }
@@ -51,10 +60,12 @@ export class DemoServer {
     return `${certificate === null ? 'http' : 'https'}://${host}:${(server.address() as AddressInfo).port}`
   }
 
-  /** Returns the agent that a request's path names, and removes that prefix from the request. */
+  /** Returns the agent that a request's path names, and changes the request to what that agent gets. */
   private route(request: IncomingMessage): DemoAgent | undefined {
     const agent = this.agents.find((each) => request.url!.startsWith(`${pathOf(each)}/`))
-    if (agent !== undefined) request.url = request.url!.slice(pathOf(agent).length)
+    if (agent === undefined) return undefined
+    request.url = request.url!.slice(pathOf(agent).length)
+    request.headers = forwardedHeadersOf(request.headers)
     return agent
   }
 
@@ -103,6 +114,11 @@ export class DemoServer {
     }
     return codes
   }
+}
+
+/** Drops all headers that the agents do not need, because the proxy cannot forward every header safely. */
+export function forwardedHeadersOf(headers: IncomingHttpHeaders): IncomingHttpHeaders {
+  return Object.fromEntries(Object.entries(headers).filter(([name]) => FORWARDED_HEADER_PATTERN.test(name)))
 }
 
 /** Returns the path of an agent's web UI, without a final slash. */

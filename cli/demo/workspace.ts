@@ -74,12 +74,19 @@ export class Workspace {
     return child
   }
 
+  /** Rejects with an `ExitError` once the helper has ended, because nothing would clean up after SIGKILL. */
+  async watchHelper(): Promise<never> {
+    const status = await this.helper.exited
+    throw new ExitError(`the demo stops, because its cleanup process has ended (${formatExit(status)})`)
+  }
+
   /** Resolves once the children have been killed and the directory is deleted. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.closing.abort()
     this.helper.process.send('close', () => {})
-    // The helper may have been killed.
-    if ((await this.helper.exited).code !== OK) cleanUp(this.dir, [...this.pids])
+    await this.helper.exited
+    // The helper may have ended earlier.
+    cleanUp(this.dir, [...this.pids])
   }
 
   private sendPids(): void {
@@ -108,7 +115,8 @@ export async function whenReady<Ready>(name: string, child: Child<Ready> & LastL
 
 /** Runs the helper process. It deletes only the directory that it has created itself. */
 export async function runCleanupHelper(): Promise<number> {
-  process.title = 'skep demo cleanup'
+  // A command that kills processes named "skep" or "skep demo" must not match this one.
+  process.title = 'demo cleanup'
   const closed = Promise.withResolvers<void>()
   let pids: readonly number[] = []
   process.on('message', (message: RunningChildren | 'close') => {

@@ -23,7 +23,8 @@ export type DemoReplica = {
 
 /** What was measured after the latest fault. A fault during the pause of another continues that pause. */
 export type Incident = {
-  readonly fault: DemoFault
+  /** `exit` means that the process has ended without SIGKILL, for example after the console's Stop. */
+  readonly fault: DemoFault | 'exit'
   readonly replica: string
   readonly wasLeader: boolean
   /** Time from the fault until a replica acknowledged a join that was sent after it, or until now. */

@@ -3,8 +3,8 @@
 
 import { useEffect } from 'preact/hooks'
 import { Lazy } from '../components/lazy.tsx'
-import { IS_DEMO } from '../demo/api.ts'
 import { CLUSTER_TABS, routeToFragment } from '../model/route.ts'
+import { IS_DEMO } from '../state/demo.ts'
 import { messages } from '../state/preferences.ts'
 import { route } from '../state/store.ts'
 import { Access } from './access.tsx'
@@ -32,7 +32,7 @@ const TABS = {
 }
 
 async function loadDemoPanel() {
-  return (await import('../demo/panel.tsx')).DemoPanel
+  return (await import('./demo/panel.tsx')).DemoPanel
 }
 
 export function Cluster() {

@@ -23,6 +23,7 @@ export const demoEn = {
     partition: (name: string, wasLeader: boolean) =>
       `${subject(name, wasLeader)} was cut off from the others.`,
     freeze: (name: string, wasLeader: boolean) => `${subject(name, wasLeader)} was frozen.`,
+    exit: (name: string, wasLeader: boolean) => `${subject(name, wasLeader)} has exited.`,
   },
   waiting: 'Joins are waiting.',
   noQuorum: 'There is no quorum, so no join is acknowledged until a second replica works.',

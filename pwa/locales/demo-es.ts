@@ -23,6 +23,7 @@ export const demoEs: typeof demoEn = {
     kill: (name, wasLeader) => `${subject(name, wasLeader)} fue terminada.`,
     partition: (name, wasLeader) => `${subject(name, wasLeader)} fue aislada de las demás.`,
     freeze: (name, wasLeader) => `${subject(name, wasLeader)} fue congelada.`,
+    exit: (name, wasLeader) => `${subject(name, wasLeader)} se ha detenido.`,
   },
   waiting: 'Las altas están esperando.',
   noQuorum: 'No hay cuórum, así que no se confirma ningún alta hasta que funcione una segunda réplica.',

@@ -1,10 +1,10 @@
 // Pairs this browser with agents by exchanging a pairing code for a device token, and forgets them again.
 
 import { PAIRING_PATH, type PairingReply, readPairingCode } from '@skep/wire/agent/pairing.ts'
-import { fetchPairingOffers, IS_DEMO } from '../demo/api.ts'
 import { deviceName } from '../model/device-name.ts'
 import { BASE_URL } from '../storage/base-url.ts'
 import { read, readAll, remove, write } from '../storage/indexed-db.ts'
+import { fetchPairingOffers, IS_DEMO } from './demo.ts'
 import { lazyMessages } from './lazy-messages.ts'
 import { currentPairedAgent } from './paired-agent.ts'
 import { agentUrl, connectToLastAgent, hasSeveralAgents, linkState, pair, pairingError } from './store.ts'

@@ -2,13 +2,13 @@
 
 import { DEMO_FAULTS, type DemoState, type Incident } from '@skep/wire/demo.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { formatNumber } from '../cluster/state/language.ts'
-import { pollWhileVisible } from '../cluster/state/poll.ts'
-import { demoEn } from '../locales/demo-en.ts'
-import { demoEs } from '../locales/demo-es.ts'
-import { language } from '../state/preferences.ts'
-import { showToast } from '../state/toast.ts'
-import { callDemo, watchDemo } from './api.ts'
+import { demoEn } from '../../locales/demo-en.ts'
+import { demoEs } from '../../locales/demo-es.ts'
+import { callDemo, watchDemo } from '../../state/demo.ts'
+import { language } from '../../state/preferences.ts'
+import { showToast } from '../../state/toast.ts'
+import { formatNumber } from '../state/language.ts'
+import { pollWhileVisible } from '../state/poll.ts'
 import './demo.css'
 
 const RECONNECT_DELAY_MS = 2000

@@ -1,1 +1,0 @@
-export{l as postJson}from"./api2.js";
