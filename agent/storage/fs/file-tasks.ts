@@ -7,6 +7,7 @@ import {
   fstatSync,
   lstatSync,
   openSync,
+  readSync,
   statSync,
   unlinkSync,
   writeSync,
@@ -24,7 +25,8 @@ import {
 } from './file-state.ts'
 
 /** Keeps `open` from blocking if a FIFO has taken the place of a file. */
-export const NONBLOCK = constants.O_NONBLOCK ?? 0
+const NONBLOCK = constants.O_NONBLOCK ?? 0
+export const READ_FLAGS = constants.O_RDONLY | NONBLOCK
 export const WRITE_FLAGS = constants.O_RDWR | NONBLOCK | (constants.O_NOFOLLOW ?? 0)
 export const CREATE_FLAGS = WRITE_FLAGS | constants.O_CREAT | constants.O_EXCL
 
@@ -55,6 +57,12 @@ const FILE_TASKS = {
     return file.stat()
   },
 
+  /** Fills `bytes` from a file, and returns its state after the read. Returns null if it is too short. */
+  read(path: string, _before: KnownStat, bytes: Uint8Array, at: number): FileState | null {
+    using file = openFile(path, READ_FLAGS)
+    return readSync(file.fd, bytes, 0, bytes.length, at) === bytes.length ? file.stat() : null
+  },
+
   /** Deletes a file or link. Returns null, and keeps it, unless the file is still as in `before`. */
   delete(path: string, before: KnownStat): FileState | null {
     const now = FILE_TASKS.stat(path)
@@ -65,17 +73,18 @@ const FILE_TASKS = {
   },
 }
 
-export type FileWrite = { readonly at: number; readonly views: readonly Uint8Array[] }
+/** The bytes to write to a file at offset `at`, or the memory for those to read. */
+export type FileData = { readonly at: number; readonly views: readonly Uint8Array[] }
 
 /** One task for many files. An object per file would make the heaps of both threads grow. */
 export type FileJob = {
   readonly task: keyof typeof FILE_TASKS
-  /** The path of each file in UTF-8, followed by the bytes to write to it. */
+  /** The path of each file in UTF-8, followed by its data. */
   readonly bytes: Uint8Array
   /** For each file, the offsets in `bytes` at which its path and its data end. */
   readonly pathEnds: Uint32Array
   readonly dataEnds: Uint32Array
-  /** For each file, the offset in it at which to write. */
+  /** For each file, the offset of the data in it. */
   readonly positions: Float64Array
   readonly before: BigInt64Array
 }
@@ -85,25 +94,31 @@ export function packFileJob(
   task: FileJob['task'],
   paths: readonly string[],
   before: readonly (FileStatSnapshot | null)[],
-  writes: readonly FileWrite[],
+  data: readonly FileData[],
   allocate: (lengthBytes: number) => ArrayBufferLike,
 ): FileJob {
   const pathBytes = paths.reduce((sum, path) => sum + Buffer.byteLength(path), 0)
-  const dataBytes = writes.reduce((sum, { views }) => sum + totalBytesOf(views), 0)
+  const dataBytes = data.reduce((sum, { views }) => sum + totalBytesOf(views), 0)
   const bytes = Buffer.from(allocate(pathBytes + dataBytes))
   const [pathEnds, dataEnds] = [new Uint32Array(paths.length), new Uint32Array(paths.length)]
   let end = 0
   paths.forEach((path, i) => {
     end += bytes.write(path, end)
     pathEnds[i] = end
-    for (const view of writes[i]?.views ?? []) {
-      bytes.set(view, end)
+    for (const view of data[i]?.views ?? []) {
+      if (task === 'write') bytes.set(view, end)
       end += view.length
     }
     dataEnds[i] = end
   })
-  const positions = new Float64Array(writes.map(({ at }) => at))
+  const positions = new Float64Array(data.map(({ at }) => at))
   return { task, bytes, pathEnds, dataEnds, positions, before: packFileStats(before) }
+}
+
+/** Copies what a finished `read` job has read from its file `index` into `views`. */
+export function unpackFileData({ bytes, pathEnds }: FileJob, index: number, { views }: FileData): void {
+  let at = pathEnds[index]!
+  for (const view of views) view.set(bytes.subarray(at, (at += view.length)))
 }
 
 export function* pathsOf({ bytes, pathEnds, dataEnds }: FileJob): Generator<string> {
@@ -131,7 +146,11 @@ function openFile(path: string, flags: number) {
   const fd = openSync(path, flags)
   return {
     fd,
-    stat: () => fileStateFromStats(fstatSync(fd, { bigint: true })),
+    stat(): FileState {
+      const stats = fstatSync(fd, { bigint: true })
+      if (!stats.isFile()) throw new Error(`${path} is not a regular file`)
+      return fileStateFromStats(stats)
+    },
     [Symbol.dispose]: () => closeSync(fd),
   }
 }

@@ -1,7 +1,6 @@
 // Checks each access of a running torrent to its files. Downloaded data reaches a file only through
 // the `FileGuard`, which never changes a byte that belongs to the user or to another torrent.
 
-import { constants } from 'node:fs'
 import { dirname } from 'node:path'
 import { totalBytesOf } from '@skep/native/multi-buffer.ts'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
@@ -10,7 +9,7 @@ import { type FileHandle, open } from '../fs/calls.ts'
 import {
   directoryIdOf,
   errnoError,
-  type FileState,
+  FileState,
   type FileStatSnapshot,
   fileStateFromStats,
   hasSameSizeAndMtime,
@@ -19,7 +18,7 @@ import {
   matchesStoredFileId,
   statRegularFile,
 } from '../fs/file-state.ts'
-import { CREATE_FLAGS, type FileWrite, NONBLOCK, WRITE_FLAGS } from '../fs/file-tasks.ts'
+import { CREATE_FLAGS, type FileData, READ_FLAGS, WRITE_FLAGS } from '../fs/file-tasks.ts'
 import type { FileHandleCache } from '../fs/handles.ts'
 import type { HashPool } from '../io/hashing/pool.ts'
 import { FileChangedError } from './errors.ts'
@@ -126,6 +125,25 @@ export class FileGuard {
   }
 
   /**
+   * Reads from many files in a thread, and checks each after its read. Returns for each file whether its data
+   * is valid. The caller must read the others with `withFileOpenForReading`, which reports the errors.
+   */
+  async readFiles(
+    files: readonly number[],
+    dataOf: (index: number) => FileData,
+    pool: HashPool,
+  ): Promise<boolean[]> {
+    const stamps = files.map((file) => this.knownStats[file])
+    // A file that the torrent has not created yet is missing, even if an unrelated file has its path.
+    const paths = files.map((file, i) => (stamps[i] ? this.ledger.pathOf(file) : ''))
+    const states = await pool.runFileTask('read', paths, [], dataOf).catch(() => [])
+    return files.map((file, i) => {
+      const [stamp, now] = [stamps[i], states[i]]
+      return now instanceof FileState && this.knownStats[file] === stamp && this.mayRead(file, stamp, now)
+    })
+  }
+
+  /**
    * Writes to a file, and creates it first if needed. A preexisting file that the agent must not change is
    * compared with the bytes instead; if it differs, the download stops or continues on a copy.
    * Throws `FileChangedError`, or the file system's error.
@@ -154,7 +172,7 @@ export class FileGuard {
    */
   async writeNewFiles(
     files: readonly number[],
-    writeOf: (file: number) => FileWrite,
+    writeOf: (file: number) => FileData,
     pool: HashPool,
   ): Promise<number[]> {
     const { ledger, registry } = this
@@ -178,7 +196,7 @@ export class FileGuard {
 
   private async createAndWriteFiles(
     files: readonly number[],
-    writeOf: (file: number) => FileWrite,
+    writeOf: (file: number) => FileData,
     pool: HashPool,
   ): Promise<number[]> {
     const { ledger } = this
@@ -459,9 +477,7 @@ export class FileGuard {
     // The torrent has not created this file yet. Report it as missing, even if an unrelated file has its
     // path.
     if (stamp === null) throw errnoError('ENOENT', `${path} does not exist yet`)
-    const handle = await openIfStatAccepted(path, constants.O_RDONLY | NONBLOCK, (now) =>
-      this.mayRead(file, stamp, now),
-    )
+    const handle = await openIfStatAccepted(path, READ_FLAGS, (now) => this.mayRead(file, stamp, now))
     checkedAtMsByHandle.set(handle, performance.now())
     return handle
   }

@@ -19,14 +19,20 @@ import type { FileGuard } from '../guard/guard.ts'
 import { HASH_BYTES_BY_KIND, type HashInputRange, type HashKind } from './hashing/job.ts'
 import type { HashPool } from './hashing/pool.ts'
 
-/** From this many files on, writing them in a thread and syncing their whole file system saves time. */
+/** From this many files on, a thread for the small ones and a sync of the whole file system save time. */
 const MIN_FILES_FOR_BATCHES = 100
-/** Larger files are written one by one, and can be preallocated. */
+/** Larger files are read and written one by one, and can be preallocated. */
 const MAX_BATCHED_FILE_BYTES = 256 * 1024
 const MAX_FILES_PER_BATCH = 300
+/** A read of fewer small files does not pay for a message to a thread, or for starting one. */
+const MIN_FILES_PER_READ_BATCH = 4
+/** Bounds the memory, because the thread reads into a buffer of its own. */
+const MAX_READ_BATCH_BYTES_PER_DISK = 1024 * 1024
 
 /** Limits the files in the running batches, because each needs several kilobytes until it is written. */
 const batchedFiles = new PerDisk(() => limitConcurrency(2 * MAX_FILES_PER_BATCH))
+/** Reads have their own limit, because a write also waits for the disk of the state. */
+const batchedReadBytes = new PerDisk(() => limitConcurrency(MAX_READ_BATCH_BYTES_PER_DISK))
 
 /**
  * When a read looks for changes to its file. A check `before` is skipped if there was one moments ago, which
@@ -91,7 +97,6 @@ export class TorrentFileSet {
   /** If a torrent has many files, writes a range's new small ones in batches. Returns them in order. */
   private async writeSmallFiles(offsetBytes: number, views: readonly Uint8Array[]): Promise<number[]> {
     const { contents } = this.layout
-    if (contents.files.length < MIN_FILES_FOR_BATCHES) return []
     const written: number[][] = []
     const lastFile = fileAt(contents, offsetBytes + totalBytesOf(views) - 1)
     for (let file = fileAt(contents, offsetBytes); file <= lastFile; ) {
@@ -106,10 +111,10 @@ export class TorrentFileSet {
   }
 
   private isBatched(file: number): boolean {
-    const { lengthBytes, padding } = this.layout.contents.files[file]!
-    return (
-      lengthBytes > 0 && lengthBytes <= MAX_BATCHED_FILE_BYTES && !padding && !this.skippedFiles.has(file)
-    )
+    const { files } = this.layout.contents
+    const { lengthBytes, padding } = files[file]!
+    const isSmall = lengthBytes > 0 && lengthBytes <= MAX_BATCHED_FILE_BYTES
+    return files.length >= MIN_FILES_FOR_BATCHES && isSmall && !padding && !this.skippedFiles.has(file)
   }
 
   /** Writes the bytes that `files` have in the range at `offsetBytes`. Returns the written files. */
@@ -165,7 +170,9 @@ export class TorrentFileSet {
     const ranges = this.layout.splitRangeByFile(offsetBytes, totalBytesOf(views))
     if (ranges.reduce((sum, range) => sum + range.lengthBytes, 0) < totalBytesOf(views))
       for (const view of views) view.fill(0)
+    const alreadyRead = await this.readSmallFiles(ranges, views)
     for (const range of ranges) {
+      if (alreadyRead.has(range)) continue
       const { file, offsetInStorageFile } = this.storageLocationOfRange(range)
       try {
         await this.readFile(file, offsetInStorageFile, sliceViews(views, range), check)
@@ -174,6 +181,19 @@ export class TorrentFileSet {
         throw error
       }
     }
+  }
+
+  /** If a torrent has many files, reads the small ones in one batch. Returns the ranges that it has read. */
+  private async readSmallFiles(ranges: readonly FileRange[], views: readonly Uint8Array[]) {
+    const batch = ranges.filter(({ fileIndex }) => this.isBatched(fileIndex))
+    if (batch.length < MIN_FILES_PER_READ_BATCH) return new Set<FileRange>()
+    const files = batch.map(({ fileIndex }) => fileIndex)
+    const dataOf = (i: number) => ({ at: batch[i]!.offsetInFile, views: sliceViews(views, batch[i]!) })
+    const isValid = await batchedReadBytes.of(this.fileGuard.ledger.root)(
+      () => this.fileGuard.readFiles(files, dataOf, this.resources.hashPool),
+      totalBytesOf(views),
+    )
+    return new Set(batch.filter((_, i) => isValid[i]))
   }
 
   /** Reads from one file at offset `at`. Throws `FileChangedError` or the file system's error. */

@@ -2,12 +2,12 @@
 // opens one file at a time, and reports its metadata, so that the caller can check its identity.
 
 import { createHash, type Hash } from 'node:crypto'
-import { closeSync, constants, fstatSync, openSync, readSync } from 'node:fs'
+import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
 import { nextDataOffset } from '@skep/native/files.ts'
 import { hashMany, optimalLaneCount } from '@skep/native/multi-buffer.ts'
 import { merkleRoot, NODE_BYTES, treeWidthFor } from '@skep/wire/bittorrent/merkle.ts'
 import { type FileState, fileStateFromStats, packFileStats } from '../../fs/file-state.ts'
-import { type FileJob, NONBLOCK, runFileJob } from '../../fs/file-tasks.ts'
+import { type FileJob, READ_FLAGS, runFileJob } from '../../fs/file-tasks.ts'
 import { hash, hashLeaves } from './hash.ts'
 
 export type Job = HashJob | FileJob
@@ -195,7 +195,7 @@ class HashInputReader {
 
   private open(path: string): FileState | null {
     try {
-      this.descriptor = openSync(path, constants.O_RDONLY | NONBLOCK)
+      this.descriptor = openSync(path, READ_FLAGS)
       const stats = fstatSync(this.descriptor, { bigint: true })
       this.isSparse = stats.blocks * STAT_BLOCK_BYTES < stats.size
       return stats.isFile() ? fileStateFromStats(stats) : null

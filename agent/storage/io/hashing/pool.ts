@@ -19,7 +19,14 @@ import {
   statRegularFiles,
   unpackFileState,
 } from '../../fs/file-state.ts'
-import { type FileJob, type FileWrite, packFileJob, pathsOf, type runFileJob } from '../../fs/file-tasks.ts'
+import {
+  type FileData,
+  type FileJob,
+  packFileJob,
+  pathsOf,
+  type runFileJob,
+  unpackFileData,
+} from '../../fs/file-tasks.ts'
 import { PerDisk } from '../../fs/mount-points.ts'
 import { type HashJob, type Job, type runHashJob, runJobs } from './job.ts'
 
@@ -51,7 +58,7 @@ export class HashPool {
   private readonly idleThreads = new Map<Worker, NodeJS.Timeout>()
   private readonly batches = new Set<Promise<unknown>>()
   /** Shared with the threads and reused. Copies would pile up on both sides until a garbage collection. */
-  private spareWriteBuffers: ArrayBufferLike[] = []
+  private spareDataBuffers: ArrayBufferLike[] = []
   private isClosed = false
 
   /** Hashes files. Rejects if the pool is closed. */
@@ -68,14 +75,14 @@ export class HashPool {
     task: FileJob['task'],
     paths: readonly string[],
     before: readonly (FileStatSnapshot | null)[] = [],
-    writeOf?: (index: number) => FileWrite,
+    dataOf?: (index: number) => FileData,
   ) {
     const results: (FileState | null | Error)[] = []
     for (let at = 0; at < paths.length; at += MAX_JOB_FILES) {
       const part = paths.slice(at, at + MAX_JOB_FILES)
-      const writes = () => (writeOf ? part.map((_, i) => writeOf(at + i)) : [])
-      const job = packFileJob(task, part, before.slice(at, at + MAX_JOB_FILES), writes(), (bytes) =>
-        writeOf ? this.takeWriteBuffer(bytes) : new ArrayBuffer(bytes),
+      const data = () => (dataOf ? part.map((_, i) => dataOf(at + i)) : [])
+      const job = packFileJob(task, part, before.slice(at, at + MAX_JOB_FILES), data(), (bytes) =>
+        dataOf ? this.takeDataBuffer(bytes) : new ArrayBuffer(bytes),
       )
       const queue = (task === 'delete' ? this.queues : this.quickQueues).of(part.find(Boolean) ?? '')
       const { after, errors } = await this.run<ReturnType<typeof runFileJob>>(
@@ -83,7 +90,8 @@ export class HashPool {
         queue,
         part.length / MAX_JOB_FILES,
       )
-      if (writeOf) this.spareWriteBuffers.push(job.bytes.buffer)
+      if (task === 'read') for (const i of part.keys()) unpackFileData(job, i, dataOf!(at + i))
+      if (dataOf) this.spareDataBuffers.push(job.bytes.buffer)
       for (const i of part.keys()) results.push(errors[i] ?? unpackFileState(after, i))
     }
     return results
@@ -104,8 +112,8 @@ export class HashPool {
     await Promise.all([...this.idleThreads.keys()].map((thread) => this.stopThread(thread)))
   }
 
-  private takeWriteBuffer(bytes: number): ArrayBufferLike {
-    const spare = this.spareWriteBuffers.pop()
+  private takeDataBuffer(bytes: number): ArrayBufferLike {
+    const spare = this.spareDataBuffers.pop()
     return spare && spare.byteLength >= bytes ? spare : new SharedArrayBuffer(2 * bytes)
   }
 
@@ -152,7 +160,7 @@ export class HashPool {
 
   /** Asks a thread to exit. Terminating a thread while it loads native code would crash the process. */
   private async stopThread(thread: Worker): Promise<void> {
-    this.spareWriteBuffers = []
+    this.spareDataBuffers = []
     this.send(thread, null)
     await once(thread, 'exit')
   }
