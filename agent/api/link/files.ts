@@ -5,6 +5,7 @@ import { sep } from 'node:path'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { nonPadFileIndexes } from '../../session/state/priorities.ts'
+import type { TorrentRecord } from '../../session/state/record.ts'
 import type { TorrentHandle } from '../../session/torrent-handle.ts'
 import { MAX_JOB_FILES } from '../../storage/io/hashing/pool.ts'
 import { Zip } from './zip.ts'
@@ -26,12 +27,13 @@ export type Listing = {
   /** The files that are not skipped. */
   readonly files: readonly SharedFile[]
   readonly sizeBytes: number
+  readonly priorities: TorrentRecord['files']
 }
 
 type StoredFile = ZipEntry & { readonly number: number }
 
-const listings = new WeakMap<Contents, Listing & { readonly priorities: object }>()
 const numbersByPath = new WeakMap<Listing, Map<string, number>>()
+const listings = new WeakMap<Contents, Listing>()
 const zips = new WeakMap<TorrentHandle, Zip<StoredFile>>()
 const zipUpdates = new TaskQueues<TorrentHandle>()
 

@@ -35,6 +35,7 @@ import { chunksOf, type ReadAt, TorrentReader } from '../../session/torrent-read
 import { sendError, writeFileHead } from '../control/media.ts'
 import { isUnavailable, type Listing, listingOf, numberAtSeedPath, statSharedFiles, zipOf } from './files.ts'
 import { FILES_UNAVAILABLE, PAGE_HEADERS, renderPage, SMALL_PREVIEW_BYTES } from './page.ts'
+import { ReadAhead } from './read-ahead.ts'
 import { Visit, Visits } from './visits.ts'
 
 const LINK_PATH = /^\/([\w-]{22})(?:\/(zip|dates|torrent|\d+)(?:\/[^/?]*)?|\/seed\/([^?]+))?\/?(?:\?(.*))?$/
@@ -153,10 +154,9 @@ async function sendZip(visit: Visit, listing: Listing): Promise<void> {
   const range = writeFileHead(response, { name: `${contents.name}.zip`, sizeBytes }, true)
   if (range === null) return
   using reader = new TorrentReader(torrent, contents.piecesCount * contents.pieceLengthBytes, signal)
+  const readAhead = new ReadAhead(contents, listing.priorities, reader.read)
   const read: ReadAt = (into, from) =>
-    zip.read(into, from, ({ number }, bytes, at) =>
-      reader.read(bytes, contents.files[indexes[number]!]!.offsetBytes + at),
-    )
+    zip.read(into, from, ({ number }, bytes, at) => readAhead.read(indexes[number]!, bytes, at))
   const to = await visit.download(chunksOf(read, range.from, range.to), range, sizeBytes)
   torrent.swarm.recipients!.addRange(address, [range.from, to], sizeBytes)
 }
