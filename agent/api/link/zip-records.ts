@@ -34,143 +34,174 @@ const MADE_BY_UNIX = 0x0300 | VERSION.zip64
 /** The entry has a data descriptor, and its name is in UTF-8. */
 const FLAGS = 0x0808
 const METHOD_DEFLATE = 8
+/** The length of the ZIP64 end record after its length field. */
+const ZIP64_END_BYTES = 44
+/** The end records with ZIP64 are the longest. */
+const MAX_BYTES_BESIDE_NAME = 98
 
 /** An empty file has one empty block. */
 export function deflatedSizeOf({ size }: ZipEntry): number {
   return size + BLOCK_HEADER_BYTES * Math.max(1, Math.ceil(size / BLOCK_DATA_BYTES))
 }
 
-export function blockHeader(dataBytes: number, isLast: boolean): number[] {
-  return [Number(isLast), ...uint16(dataBytes), ...uint16(MAX_UINT16 - dataBytes)]
+export function blockHeader(dataBytes: number, isLast: boolean): Uint8Array {
+  return new RecordWriter()
+    .uint8(Number(isLast))
+    .uint16(dataBytes)
+    .uint16(MAX_UINT16 - dataBytes)
+    .finish()
 }
 
-export function localHeader(entry: ZipEntry): number[] {
+export function localHeader(entry: ZipEntry): Uint8Array {
   const isZip64 = deflatedSizeOf(entry) > MAX_UINT32
-  const unknownSize = uint32(isZip64 ? MAX_UINT32 : 0)
+  const unknownSize = isZip64 ? MAX_UINT32 : 0
   const name = nameOf(entry)
-  const extra = concat(
-    isZip64 ? extraField('zip64', uint64(0), uint64(0)) : [],
-    timestampField(entry),
+  const record = new RecordWriter(name).uint32(SIGNATURE.localHeader)
+  writeCommonFields(record, entry, isZip64, 0)
+  record.uint32(unknownSize).uint32(unknownSize).uint16(Buffer.byteLength(name))
+  const extraLength = record.reserveLength()
+  record.text(name)
+  record.measure(extraLength, () => {
+    if (isZip64) writeExtraField(record, 'zip64', () => record.uint64(0).uint64(0))
+    writeTimestampField(record, entry)
     // libarchive reads the mode from here if it cannot seek. The first byte selects the two fields.
-    extraField('attributes', [0b101], uint16(MADE_BY_UNIX), attributesOf(entry)),
-  )
-  return concat(
-    uint32(SIGNATURE.localHeader),
-    commonFields(entry, isZip64, 0),
-    unknownSize,
-    unknownSize,
-    uint16(name.length),
-    uint16(extra.length),
-    name,
-    extra,
-  )
+    writeExtraField(record, 'attributes', () =>
+      record.uint8(0b101).uint16(MADE_BY_UNIX).uint32(attributesOf(entry)),
+    )
+  })
+  return record.finish()
 }
 
-export function dataDescriptor(entry: ZipEntry, crc: number): number[] {
+export function dataDescriptor(entry: ZipEntry, crc: number): Uint8Array {
   const deflatedSize = deflatedSizeOf(entry)
-  const uint = deflatedSize > MAX_UINT32 ? uint64 : uint32
-  return concat(uint32(SIGNATURE.dataDescriptor), uint32(crc), uint(deflatedSize), uint(entry.size))
+  const record = new RecordWriter().uint32(SIGNATURE.dataDescriptor).uint32(crc)
+  if (deflatedSize > MAX_UINT32) record.uint64(deflatedSize).uint64(entry.size)
+  else record.uint32(deflatedSize).uint32(entry.size)
+  return record.finish()
 }
 
 /** `offset` is that of the entry's local header. */
-export function centralHeader(entry: ZipEntry, crc: number, offset: number): number[] {
+export function centralHeader(entry: ZipEntry, crc: number, offset: number): Uint8Array {
   const deflatedSize = deflatedSizeOf(entry)
   const isZip64 = Math.max(deflatedSize, offset) >= MAX_UINT32
-  const short = (value: number) => uint32(isZip64 ? MAX_UINT32 : value)
+  const short = (value: number) => (isZip64 ? MAX_UINT32 : value)
   const name = nameOf(entry)
-  const extra = concat(
-    isZip64 ? extraField('zip64', uint64(entry.size), uint64(deflatedSize), uint64(offset)) : [],
-    timestampField(entry),
-  )
-  return concat(
-    uint32(SIGNATURE.centralHeader),
-    uint16(MADE_BY_UNIX),
-    commonFields(entry, isZip64, crc),
-    short(deflatedSize),
-    short(entry.size),
-    uint16(name.length),
-    uint16(extra.length),
-    uint16(0), // length of the comment
-    uint16(0), // disk
-    uint16(0), // internal attributes
-    attributesOf(entry),
-    short(offset),
-    name,
-    extra,
-  )
+  const record = new RecordWriter(name).uint32(SIGNATURE.centralHeader).uint16(MADE_BY_UNIX)
+  writeCommonFields(record, entry, isZip64, crc)
+  record.uint32(short(deflatedSize)).uint32(short(entry.size)).uint16(Buffer.byteLength(name))
+  const extraLength = record.reserveLength()
+  record
+    .uint16(0) // length of the comment
+    .uint16(0) // disk
+    .uint16(0) // internal attributes
+    .uint32(attributesOf(entry))
+    .uint32(short(offset))
+    .text(name)
+  record.measure(extraLength, () => {
+    if (isZip64)
+      writeExtraField(record, 'zip64', () => record.uint64(entry.size).uint64(deflatedSize).uint64(offset))
+    writeTimestampField(record, entry)
+  })
+  return record.finish()
 }
 
 /** Returns what follows a central directory of `count` headers, which lies between `from` and `to`. */
-export function endRecords(count: number, from: number, to: number): number[] {
-  const shortCount = uint16(Math.min(count, MAX_UINT16))
-  const end = concat(
-    uint32(SIGNATURE.end),
-    uint32(0), // disks
-    shortCount,
-    shortCount,
-    uint32(Math.min(to - from, MAX_UINT32)),
-    uint32(Math.min(from, MAX_UINT32)),
-    uint16(0), // length of the comment
-  )
-  if (count < MAX_UINT16 && to < MAX_UINT32) return end
-  const zip64End = concat(
-    uint16(MADE_BY_UNIX),
-    uint16(VERSION.zip64),
-    ...[0, count, count, to - from, from].map(uint64),
-  )
-  const locator = concat(uint32(SIGNATURE.zip64Locator), uint32(0), uint64(to), uint32(1))
-  return concat(uint32(SIGNATURE.zip64End), uint64(zip64End.length), zip64End, locator, end)
+export function endRecords(count: number, from: number, to: number): Uint8Array {
+  const record = new RecordWriter()
+  if (count >= MAX_UINT16 || to >= MAX_UINT32) {
+    record.uint32(SIGNATURE.zip64End).uint64(ZIP64_END_BYTES).uint16(MADE_BY_UNIX).uint16(VERSION.zip64)
+    for (const value of [0, count, count, to - from, from]) record.uint64(value)
+    record.uint32(SIGNATURE.zip64Locator).uint32(0).uint64(to).uint32(1)
+  }
+  const shortCount = Math.min(count, MAX_UINT16)
+  return record
+    .uint32(SIGNATURE.end)
+    .uint32(0) // disks
+    .uint16(shortCount)
+    .uint16(shortCount)
+    .uint32(Math.min(to - from, MAX_UINT32))
+    .uint32(Math.min(from, MAX_UINT32))
+    .uint16(0) // length of the comment
+    .finish()
 }
 
-function commonFields({ modifiedAt }: ZipEntry, isZip64: boolean, crc: number): number[] {
-  const version = isZip64 ? VERSION.zip64 : VERSION.deflate
-  return concat(uint16(version), uint16(FLAGS), uint16(METHOD_DEFLATE), dosTimeOf(modifiedAt), uint32(crc))
+/** The local time and date have the format of MS-DOS, which has only the years 1980 to 2107. */
+function writeCommonFields(record: RecordWriter, { modifiedAt }: ZipEntry, isZip64: boolean, crc: number) {
+  const date = new Date(modifiedAt)
+  const year = Math.min(Math.max(date.getFullYear(), 1980), 2107) - 1980
+  record
+    .uint16(isZip64 ? VERSION.zip64 : VERSION.deflate)
+    .uint16(FLAGS)
+    .uint16(METHOD_DEFLATE)
+    .uint16((date.getHours() << 11) | (date.getMinutes() << 5) | (date.getSeconds() >> 1))
+    .uint16((year << 9) | ((date.getMonth() + 1) << 5) | date.getDate())
+    .uint32(crc)
 }
 
 /** On Windows, a backslash or a drive letter would lead out of the directory. */
-function nameOf({ path }: ZipEntry): number[] {
-  return [...Buffer.from(path.replace(/\\|(?<=^\w):/g, '_'))]
+function nameOf({ path }: ZipEntry): string {
+  return path.replace(/\\|(?<=^\w):/g, '_')
 }
 
 /** The upper half is the Unix mode of a regular file. The sender's other permissions are not passed on. */
-function attributesOf({ isExecutable }: ZipEntry): number[] {
-  return concat(uint16(0), uint16(isExecutable ? 0o100755 : 0o100644))
+function attributesOf({ isExecutable }: ZipEntry): number {
+  return (isExecutable ? 0o100755 : 0o100644) << 16
 }
 
-/** Returns the local time and date in the format of MS-DOS, which has only the years 1980 to 2107. */
-function dosTimeOf(unixMs: number): number[] {
-  const date = new Date(unixMs)
-  const year = Math.min(Math.max(date.getFullYear(), 1980), 2107) - 1980
-  return concat(
-    uint16((date.getHours() << 11) | (date.getMinutes() << 5) | (date.getSeconds() >> 1)),
-    uint16((year << 9) | ((date.getMonth() + 1) << 5) | date.getDate()),
-  )
+/** Writes Info-ZIP's extended timestamp, which needs no time zone. The first byte selects the mtime. */
+function writeTimestampField(record: RecordWriter, { modifiedAt }: ZipEntry): void {
+  const seconds = Math.min(Math.max(modifiedAt / 1000, 0), MAX_UINT32)
+  writeExtraField(record, 'timestamp', () => record.uint8(1).uint32(seconds))
 }
 
-/** Returns Info-ZIP's extended timestamp, which needs no time zone. The first byte selects the mtime. */
-function timestampField({ modifiedAt }: ZipEntry): number[] {
-  return extraField('timestamp', [1], uint32(Math.min(Math.max(modifiedAt / 1000, 0), MAX_UINT32)))
+function writeExtraField(record: RecordWriter, kind: keyof typeof EXTRA_FIELD, writeData: () => void): void {
+  record.measure(record.uint16(EXTRA_FIELD[kind]).reserveLength(), writeData)
 }
 
-function extraField(kind: keyof typeof EXTRA_FIELD, ...fields: number[][]): number[] {
-  const data = concat(...fields)
-  return concat(uint16(EXTRA_FIELD[kind]), uint16(data.length), data)
-}
+/** Appends the fields of one record. Integers are little-endian. */
+class RecordWriter {
+  private readonly bytes: Buffer
+  private length = 0
 
-function concat(...fields: number[][]): number[] {
-  return ([] as number[]).concat(...fields)
-}
+  /** `name` is the only text in the record. */
+  constructor(name = '') {
+    this.bytes = Buffer.allocUnsafe(MAX_BYTES_BESIDE_NAME + Buffer.byteLength(name))
+  }
 
-// Integers are little-endian.
+  uint8(value: number): this {
+    this.bytes[this.length++] = value
+    return this
+  }
 
-function uint16(value: number): number[] {
-  return [value & 0xff, (value >>> 8) & 0xff]
-}
+  uint16(value: number): this {
+    return this.uint8(value).uint8(value >>> 8)
+  }
 
-function uint32(value: number): number[] {
-  return [value & 0xff, (value >>> 8) & 0xff, (value >>> 16) & 0xff, value >>> 24]
-}
+  uint32(value: number): this {
+    return this.uint16(value).uint16(value >>> 16)
+  }
 
-function uint64(value: number): number[] {
-  return concat(uint32(value), uint32(value / 2 ** 32))
+  uint64(value: number): this {
+    return this.uint32(value).uint32(value / 2 ** 32)
+  }
+
+  text(text: string): void {
+    this.length += this.bytes.write(text, this.length)
+  }
+
+  /** Appends a 16-bit field for `measure`, and returns its offset. */
+  reserveLength(): number {
+    return this.uint16(0).length - 2
+  }
+
+  /** Calls `write`, and stores the number of bytes that it appends in the field at offset `at`. */
+  measure(at: number, write: () => void): void {
+    const start = this.length
+    write()
+    this.bytes.writeUInt16LE(this.length - start, at)
+  }
+
+  finish(): Uint8Array {
+    return this.bytes.subarray(0, this.length)
+  }
 }

@@ -29,6 +29,8 @@ export class Zip<Entry extends ZipEntry> {
   readonly digest: string
   /** The offset of each part: the entries, then their central headers, and then the end records. */
   private readonly offsets: Float64Array
+  /** The length of each entry's local header. */
+  private readonly headerLengths: Uint32Array
   /** For each entry, the CRC-32 of the first `summedBytes` of its file. */
   private readonly crcs: Uint32Array
   private readonly summedBytes: Float64Array
@@ -37,12 +39,13 @@ export class Zip<Entry extends ZipEntry> {
     const { length } = entries
     const offsets = new Float64Array(2 * length + 1)
     const hash = createHash('sha256')
+    this.headerLengths = Uint32Array.from(entries, (entry) => localHeader(entry).length)
     for (const [i, entry] of entries.entries())
       offsets[i + 1] =
-        offsets[i]! + localHeader(entry).length + deflatedSizeOf(entry) + dataDescriptor(entry, 0).length
+        offsets[i]! + this.headerLengths[i]! + deflatedSizeOf(entry) + dataDescriptor(entry, 0).length
     for (const [i, entry] of entries.entries()) {
       const header = centralHeader(entry, 0, offsets[i]!)
-      hash.update(Buffer.from(header))
+      hash.update(header)
       offsets[length + i + 1] = offsets[length + i]! + header.length
     }
     this.entries = entries
@@ -66,11 +69,11 @@ export class Zip<Entry extends ZipEntry> {
       if (part === 2 * entries.length) return count + copy(this.endRecords(), at, rest)
       const entry = entries[index]!
       const isLocal = part < entries.length
-      const header = isLocal ? localHeader(entry) : []
-      const dataEnd = isLocal ? header.length + deflatedSizeOf(entry) : 0
-      if (at < header.length) count += copy(header, at, rest)
+      const dataStart = isLocal ? this.headerLengths[index]! : 0
+      const dataEnd = isLocal ? dataStart + deflatedSizeOf(entry) : 0
+      if (at < dataStart) count += copy(localHeader(entry), at, rest)
       else if (at < dataEnd)
-        count += await this.readBlocks(index, rest.subarray(0, dataEnd - at), at - header.length, readFile)
+        count += await this.readBlocks(index, rest.subarray(0, dataEnd - at), at - dataStart, readFile)
       else if (this.summedBytes[index] === entry.size) {
         const crc = crcs[index]!
         const record = isLocal ? dataDescriptor(entry, crc) : centralHeader(entry, crc, offsets[index]!)
@@ -81,7 +84,7 @@ export class Zip<Entry extends ZipEntry> {
     return count
   }
 
-  private endRecords(): number[] {
+  private endRecords(): Uint8Array {
     const { entries, offsets } = this
     return endRecords(entries.length, offsets[entries.length]!, offsets.at(-1)!)
   }
@@ -145,9 +148,9 @@ function dataBytesBefore(offset: number): number {
 }
 
 /** Copies as many bytes from offset `from` as fit, and returns their number. The two may overlap. */
-function copy(source: number[] | Uint8Array, from: number, into: Uint8Array): number {
-  const to = from + into.length
-  const bytes = Array.isArray(source) ? source.slice(from, to) : source.subarray(from, to)
+function copy(source: Uint8Array, from: number, into: Uint8Array): number {
+  const bytes =
+    from === 0 && source.length <= into.length ? source : source.subarray(from, from + into.length)
   into.set(bytes)
   return bytes.length
 }
