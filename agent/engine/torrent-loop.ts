@@ -526,6 +526,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
       // Seeders are disconnected next. Only the last `have` tells them that this download has finished.
       connection.flushMessages()
     }
+    this.store.checkCompletedFilesNow()
     // Pieces that a check has found were not downloaded.
     if (this.areFilesOpen && this.torrent.hasAllPieces) this.events.onAllDownloaded?.()
     this.reportIfComplete()

@@ -208,6 +208,11 @@ export class TorrentStore implements MemoryConsumer {
     )
   }
 
+  /** Starts the final check of the completed files at once. Small files otherwise wait for further ones. */
+  checkCompletedFilesNow(): void {
+    if (!this.closeController.signal.aborted) this.completedFileCheck.checkNow()
+  }
+
   discardPiece(piece: number): void {
     this.pieceBuffers.discardPiece(piece)
   }

@@ -224,6 +224,7 @@ export class SimulatedProcess {
       have: bitfieldOf(pieces),
       missingPieceCount: PIECES - pieces,
       checkProgress: null,
+      checkCompletedFilesNow() {},
       doubts: { isHashing: false },
       setSkippedFiles: () => world.access(files.contentPath),
       claimSpace: async () => {},

@@ -6,10 +6,10 @@ import { hasNativeCalls } from '@skep/native/koffi.ts'
 import { diskCalls, type FileHandle, statfs } from './calls.ts'
 
 /**
- * The `f_type` (statfs(2)) of ext4, XFS, Btrfs and ZFS. On FUSE and some network file systems, `syncfs`
- * succeeds without reaching the disk.
+ * The `f_type` (statfs(2)) of ext4, XFS, Btrfs, ZFS and tmpfs. On FUSE and some network file systems,
+ * `syncfs` succeeds without reaching the disk.
  */
-const TYPES_WITH_SYNCFS = [0xef53, 0x58465342, 0x9123683e, 0x2fc12fc1]
+const TYPES_WITH_SYNCFS = [0xef53, 0x58465342, 0x9123683e, 0x2fc12fc1, 0x01021994]
 
 /** Syncs the file system of an open file at `path`. Returns false if that fails or is not supported. */
 export async function trySyncFileSystem({ fd }: FileHandle, path: string): Promise<boolean> {

@@ -110,7 +110,8 @@ export class TorrentFileSet {
     return written.flat()
   }
 
-  private isBatched(file: number): boolean {
+  /** True for a small file of a torrent with many files. */
+  isBatched(file: number): boolean {
     const { files } = this.layout.contents
     const { lengthBytes, padding } = files[file]!
     const isSmall = lengthBytes > 0 && lengthBytes <= MAX_BATCHED_FILE_BYTES

@@ -7,7 +7,7 @@
 
 import type { FileHandle } from 'node:fs/promises'
 import { setImmediate as turn } from 'node:timers/promises'
-import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
+import { awaitOrTimeOut, sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import { FileIndexSet } from '../fs/file-index-set.ts'
 import { hasSameSizeAndMtime } from '../fs/file-state.ts'
 import { type HashPiecesOptions, hashPieces } from './check.ts'
@@ -16,6 +16,8 @@ import { MAX_JOB_FILES } from './hashing/pool.ts'
 
 /** Delay before a changed or missing file is checked again, in case its disk was only briefly unmounted. */
 const CHANGED_FILE_RETRY_DELAY_MS = 1000
+/** Small files wait up to this long for further ones, so that they share one sync. */
+const SMALL_FILE_DELAY_MS = 1000
 
 export type CompletedFileCheckOptions = Pick<HashPiecesOptions, 'fileSet' | 'hashPool' | 'signal'> & {
   readonly verifier: PieceVerifier
@@ -43,27 +45,41 @@ export class CompletedFileCheck {
   /** The files being verified, except those in which a piece has become missing since the check started. */
   private filesBeingVerified = new FileIndexSet()
   private runningCheck: Promise<void> | null = null
+  /** True if the next check must not wait for further small files. */
+  private isDue = false
+  private endDelay = (): void => {}
 
   constructor(options: CompletedFileCheckOptions, unverified: ReadonlySet<number>) {
     this.options = options
     this.unverifiedFiles = new FileIndexSet(unverified)
-    if (this.unverifiedFiles.size > 0) this.startCheckIfIdle()
+    options.signal.addEventListener('abort', () => this.endDelay())
+    this.checkNow()
+  }
+
+  /** Checks the completed files without waiting for further ones. */
+  checkNow(): void {
+    if (this.unverifiedFiles.size === 0) return
+    this.isDue = true
+    this.endDelay()
+    this.startCheckIfIdle()
   }
 
   /** Records a newly written piece, and schedules the check of any file that it completes. */
   onPieceWritten(piece: number): void {
     const missing = this.missingPieceCountsByFile()
-    for (const file of this.options.fileSet.layout.filesOverlappingPiece(piece))
-      if (--missing[file]! === 0 && !this.options.fileSet.skippedFiles.has(file)) {
+    const { fileSet } = this.options
+    for (const file of fileSet.layout.filesOverlappingPiece(piece))
+      if (--missing[file]! === 0 && !fileSet.skippedFiles.has(file)) {
         this.unverifiedFiles.add(file)
-        this.startCheckIfIdle()
+        if (fileSet.isBatched(file)) this.startCheckIfIdle()
+        else this.checkNow()
       }
   }
 
   /** Schedules the check of files that are no longer skipped, if they are already complete. */
   onFilesUnskipped(files: readonly number[]): void {
     for (const file of files) if (this.missingPieceCountsByFile()[file] === 0) this.unverifiedFiles.add(file)
-    if (this.unverifiedFiles.size > 0) this.startCheckIfIdle()
+    this.checkNow()
   }
 
   /** Records that a previously verified piece is missing again. */
@@ -102,8 +118,11 @@ export class CompletedFileCheck {
   private async checkFiles(): Promise<void> {
     const { signal, fileSet, onHashFailure } = this.options
     while (this.unverifiedFiles.size > 0) {
-      // Yield first, so that small files completed by the same piece are checked together.
+      if (!this.isDue && !signal.aborted)
+        await awaitOrTimeOut(SMALL_FILE_DELAY_MS, new Promise<void>((resolve) => (this.endDelay = resolve)))
+      // Yield first, so that the files that one piece completes are checked together.
       await turn()
+      this.isDue = false
       const completeFiles = this.unverifiedFiles.toArray()
       this.filesBeingVerified = new FileIndexSet(completeFiles)
       let changed = await this.syncFiles(completeFiles).then(
