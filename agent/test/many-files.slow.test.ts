@@ -41,7 +41,7 @@ test('downloads and deletes small files with few asynchronous calls', async (t) 
 test('writes a limited number of small files at a time, even if one piece has them all', async (t) => {
   const f = await Fixture.startWithFiles(t)
   const torrent = manyFilesTorrent(2000, 4 << 20)
-  const { mock } = t.mock.method(FileGuard.prototype, 'writeNewFiles')
+  const { mock } = t.mock.method(FileGuard.prototype, 'writeFiles')
   await f.addAndDownload(torrent)
   f.assertExactFiles(fileContentsByPath(torrent))
   assert.equal(Math.max(...mock.calls.map((call) => call.arguments[0].length)), 300)

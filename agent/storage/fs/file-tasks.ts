@@ -49,12 +49,19 @@ const FILE_TASKS = {
     return file.stat()
   },
 
-  /** Writes to a file that is still as in `before`. Its new size shows whether the write was complete. */
-  write(path: string, before: KnownStat, bytes: Uint8Array, at: number): FileState {
+  /**
+   * Writes to a file that is still as in `before` and has no other hard link. Returns null if the write has
+   * begun, but has not completed.
+   */
+  write(path: string, before: KnownStat, bytes: Uint8Array, at: number): FileState | null {
     using file = openFile(path, WRITE_FLAGS)
-    if (!isFileStatUnchanged(before, file.stat())) throw new Error(`${path} has changed`)
-    writeSync(file.fd, bytes, 0, bytes.length, at)
-    return file.stat()
+    const now = file.stat()
+    if (!isFileStatUnchanged(before, now) || now.hardLinkCount > 1n) throw new Error(`${path} has changed`)
+    try {
+      return writeSync(file.fd, bytes, 0, bytes.length, at) === bytes.length ? file.stat() : null
+    } catch {
+      return null
+    }
   },
 
   /** Fills `bytes` from a file, and returns its state after the read. Returns null if it is too short. */

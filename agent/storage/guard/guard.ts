@@ -2,7 +2,6 @@
 // the `FileGuard`, which never changes a byte that belongs to the user or to another torrent.
 
 import { dirname } from 'node:path'
-import { totalBytesOf } from '@skep/native/multi-buffer.ts'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { type FileHandle, open } from '../fs/calls.ts'
@@ -72,7 +71,7 @@ export class FileGuard {
   private readonly copyAbortController = new AbortController()
   /** Orders the operations on each file. The kernel serializes writes to one file anyway. */
   private readonly operationQueues = new TaskQueues<number>()
-  /** The files of each running `writeNewFiles`. Other operations on them wait for it. */
+  /** The files of each running batch, in ascending order. Other operations on them wait for it. */
   private readonly runningBatches = new Map<Promise<unknown>, readonly number[]>()
   private readonly burstTimers = new Map<number, NodeJS.Timeout>()
   private nextFileToScan = 0
@@ -167,36 +166,52 @@ export class FileGuard {
   }
 
   /**
-   * Creates and writes many files with one write of the ledger, and returns the files that it has written.
-   * The caller must pass the others to `write`, which handles existing files, conflicts and errors.
+   * Creates and writes many files, given in ascending order, with one write of the ledger. Returns those that
+   * it has written. The caller must pass the others to `write`, which handles the user's files and errors.
    */
-  async writeNewFiles(
+  async writeFiles(
     files: readonly number[],
-    writeOf: (file: number) => FileData,
+    dataOf: (file: number) => FileData,
+    pool: HashPool,
+  ): Promise<number[]> {
+    // A file that spans two pieces may be in the other piece's batch.
+    const busy = files.filter((file) => this.batchOf(file))
+    const written = await this.runBatch(files, dataOf, pool)
+    await Promise.allSettled(busy.map((file) => this.batchOf(file)))
+    return written.concat(await this.runBatch(busy, dataOf, pool))
+  }
+
+  private async runBatch(
+    files: readonly number[],
+    dataOf: (file: number) => FileData,
     pool: HashPool,
   ): Promise<number[]> {
     const { ledger, registry } = this
-    const batch = files.filter(
-      (file) =>
-        this.knownStats[file] === null &&
-        ledger.files[file]!.role !== 'published' &&
-        !this.operationQueues.pending.has(file) &&
-        !this.batchOf(file),
-    )
+    const batch = files.filter((file) => this.mayWriteInBatch(file))
     if (batch.length === 0 || !ledger.hasFinalPaths || registry.mayOthersCreateFilesOf(ledger)) return []
-    const written = this.createAndWriteFiles(batch, writeOf, pool)
+    const written = this.createAndWriteFiles(batch, dataOf, pool)
     this.runningBatches.set(written, batch)
     return await written.finally(() => this.runningBatches.delete(written))
   }
 
-  /** Returns the running batch that creates a file, if any. */
+  /** True for an idle file that does not exist yet, or that this torrent has created and is still writing. */
+  private mayWriteInBatch(file: number): boolean {
+    if (this.operationQueues.pending.has(file) || this.burstTimers.has(file) || this.batchOf(file))
+      return false
+    const { role, dirty } = this.ledger.files[file]!
+    if (this.knownStats[file] === null) return role !== 'published'
+    return role === 'created' && dirty === true && this.ledger.writes.ledgersSharingFiles.size === 0
+  }
+
+  /** Returns the running batch that writes a file, if any. */
   private batchOf(file: number): Promise<unknown> | undefined {
-    for (const [batch, files] of this.runningBatches) if (files.includes(file)) return batch
+    for (const [batch, files] of this.runningBatches)
+      if (file >= files[0]! && file <= files.at(-1)! && files.includes(file)) return batch
   }
 
   private async createAndWriteFiles(
     files: readonly number[],
-    writeOf: (file: number) => FileData,
+    dataOf: (file: number) => FileData,
     pool: HashPool,
   ): Promise<number[]> {
     const { ledger } = this
@@ -204,31 +219,32 @@ export class FileGuard {
     if (!(await this.isDownloadDirPresent())) return written
     for (const group of Map.groupBy(files, (file) => dirname(ledger.files[file]!.path)).values())
       if (!(await this.pathManager.tryCreateDirectories(ledger.files[group[0]!]!))) return written
+    const missing = files.filter((file) => this.knownStats[file] === null)
     const states = await pool.runFileTask(
       'create',
-      files.map((file) => ledger.pathOf(file)),
+      missing.map((file) => ledger.pathOf(file)),
     )
-    const created = files.filter(
-      (file, i) => !(states[i] instanceof Error) && this.recordNewFile(file, states[i]!),
-    )
+    for (const [i, now] of states.entries())
+      if (now instanceof FileState) this.recordNewFile(missing[i]!, now)
+    const existing = files.filter((file) => this.knownStats[file] !== null)
     try {
-      for (const file of created) ledger.writes.filesBeingWritten.add(file)
+      for (const file of existing) ledger.writes.filesBeingWritten.add(file)
       await ledger.writePendingChanges()
       const results = await pool.runFileTask(
         'write',
-        created.map((file) => ledger.pathOf(file)),
-        created.map((file) => this.knownStats[file]!),
-        (i) => writeOf(created[i]!),
+        existing.map((file) => ledger.pathOf(file)),
+        existing.map((file) => this.knownStats[file]!),
+        (i) => dataOf(existing[i]!),
       )
-      for (const [i, file] of created.entries()) {
+      for (const [i, file] of existing.entries()) {
         const now = results[i]!
-        if (now instanceof Error) continue
+        if (now === null) await this.statAfterWrite(file)
+        if (!(now instanceof FileState)) continue
         this.recordStatAfterWrite(file, now)
-        const { at, views } = writeOf(file)
-        if (Number(now.sizeBytes) === at + totalBytesOf(views)) written.push(file)
+        written.push(file)
       }
     } finally {
-      for (const file of created) ledger.writes.filesBeingWritten.delete(file)
+      for (const file of existing) ledger.writes.filesBeingWritten.delete(file)
     }
     return written
   }
@@ -387,12 +403,17 @@ export class FileGuard {
     if (timer === undefined) return
     clearTimeout(timer)
     this.burstTimers.delete(file)
-    const { ledger } = this
-    const now = await statRegularFile(ledger.pathOf(file))
-    // Record the file's metadata after our writes, unless another program has replaced the file. The next
-    // check then detects the replacement.
+    await this.statAfterWrite(file)
+    this.ledger.writes.filesBeingWritten.delete(file)
+  }
+
+  /**
+   * Records a file's metadata after the agent's writes, unless another program has replaced the file. The
+   * next check then detects the replacement.
+   */
+  private async statAfterWrite(file: number): Promise<void> {
+    const now = await statRegularFile(this.ledger.pathOf(file))
     if (now !== null && this.isFileInLedger(file, now)) this.recordStatAfterWrite(file, now)
-    ledger.writes.filesBeingWritten.delete(file)
   }
 
   private recordNewFile(file: number, now: FileState): true {

@@ -94,7 +94,7 @@ export class TorrentFileSet {
     }
   }
 
-  /** If a torrent has many files, writes a range's new small ones in batches. Returns them in order. */
+  /** If a torrent has many files, writes a range's small ones in batches. Returns them in order. */
   private async writeSmallFiles(offsetBytes: number, views: readonly Uint8Array[]): Promise<number[]> {
     const { contents } = this.layout
     const written: number[][] = []
@@ -107,7 +107,7 @@ export class TorrentFileSet {
       const limit = batchedFiles.of(this.fileGuard.ledger.root)
       written.push(await limit(() => this.writeBatch(batch, offsetBytes, views), batch.length))
     }
-    return written.flat()
+    return written.flat().sort((a, b) => a - b)
   }
 
   /** True for a small file of a torrent with many files. */
@@ -125,7 +125,7 @@ export class TorrentFileSet {
       const range = this.layout.partInFile(file, offsetBytes, lengthBytes)
       return { at: range.offsetInFile, views: sliceViews(views, range) }
     }
-    return this.fileGuard.writeNewFiles(files, writeOf, this.resources.hashPool)
+    return this.fileGuard.writeFiles(files, writeOf, this.resources.hashPool)
   }
 
   /** Writes to one file. If `views` is empty, it only creates the file. */
