@@ -23,7 +23,7 @@ import type { FileFilter, Torrent, TorrentFile } from '../library/torrent.ts'
 import { isUnlistedLink } from '../session/sources.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 import { fetchDates, SHORT_LINK, setDates } from './dates.ts'
-import { findConflictError } from './existing-files.ts'
+import { findConflictError, listNumberedFiles } from './existing-files.ts'
 import {
   addNetworkFlags,
   agentOptionsOf,
@@ -161,9 +161,11 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
     await session.pause([handle])
     await handle.whenIdle()
     // An edit that keeps the size of a small file shows only when the file's piece arrives.
-    const lateConflict = await findConflict()
+    const hasConflicts = handle.fileManager!.hasConflict || (await listNumberedFiles(handle)).length > 0
+    const lateConflict = hasConflicts ? await findConflict() : null
     if (lateConflict) await handle.settleNumberedFiles({ keep: 'existing' })
-    else if (!keepBoth) await handle.settleNumberedFiles({ keep: 'downloaded', tempDir: dataDir })
+    else if (hasConflicts && !keepBoth)
+      await handle.settleNumberedFiles({ keep: 'downloaded', tempDir: dataDir })
     isFinished = !hasPartialFiles
     if (lateConflict) throw lateConflict
     await setDates(handle, dates ?? {}).catch(({ message }) =>
@@ -229,8 +231,8 @@ function whenStalled(torrent: Torrent, delayMs: number, onStall: () => void): vo
     if (['checking', 'seeding', 'paused'].includes(torrent.status.state)) timer.refresh()
     else onStall()
   }, delayMs).unref()
-  torrent.on('progress', () => {
-    const current = advanceOf()
+  torrent.on('progress', (status) => {
+    const current = advanceOf(status)
     if (current !== last) timer.refresh()
     last = current
   })

@@ -9,13 +9,19 @@ import { TorrentPathManager } from '../storage/guard/paths.ts'
 import { findNumberedFiles } from '../storage/ownership/replace.ts'
 import { formatFirstPaths } from './reachability.ts'
 
+/** Returns the selected files that have a numbered path. */
+export async function listNumberedFiles(handle: TorrentHandle) {
+  const { ledger, storeOptions } = handle.fileManager!
+  return await findNumberedFiles(ledger, storeOptions.isFileWanted!, await handle.readContents())
+}
+
 /** Returns the error that offers the user a choice, or null if no selected file would replace anything. */
 export async function findConflictError(handle: TorrentHandle): Promise<ExitError | null> {
-  const { ledger, storeOptions } = handle.fileManager!
+  const { ledger } = handle.fileManager!
   const contents = await handle.readContents()
   const paths = new TorrentPathManager(ledger, handle.context.peerManager.disk.registry)
   const taken = ledger.files.filter(({ differs }) => differs).map(fullPath)
-  for (const { file, wanted } of await findNumberedFiles(ledger, storeOptions.isFileWanted!, contents)) {
+  for (const { file, wanted } of await listNumberedFiles(handle)) {
     const path = fullPath(wanted)
     // A file of the right size may only share a piece with one that differs, so it is listed last.
     if (Number((await statRegularFile(path))?.sizeBytes) === contents.files[file]!.lengthBytes)

@@ -81,8 +81,10 @@ export class Torrent extends EventEmitter<TorrentEvents> {
     let last: TorrentStatus | undefined
     const timer = setInterval(() => {
       if (this.#ended.aborted) clearInterval(timer)
-      else if (this.listenerCount('progress') > 0 && this.status !== last)
-        this.emit('progress', (last = this.status))
+      else if (this.listenerCount('progress') > 0) {
+        const { status } = this
+        if (status !== last) this.emit('progress', (last = status))
+      }
     }, PROGRESS_INTERVAL_MS).unref()
     // Listeners must not run inside the session's step, nor before the caller has had time to add them.
     handle.onReconciled = () => setImmediate(() => this.#report())
