@@ -87,14 +87,19 @@ export class FileState extends FileStatSnapshot {
 
 /** Limits the link count to the one byte that the resume data stores. */
 export function fileStateFromStats(stats: BigIntStats, isSymlink = false): FileState {
-  const { size, mtimeNs, ctimeNs, ino, nlink, dev, birthtimeNs, mode } = stats
-  const links = nlink > 255n ? 255n : nlink || 1n
+  // `BigInt64Array.of` would take as long as the system call.
+  const words = new BigInt64Array(WORDS_PER_FILE)
+  words[0] = stats.size
+  words[1] = stats.mtimeNs
+  words[2] = stats.ctimeNs
+  words[3] = stats.ino
+  words[4] = stats.nlink > 255n ? 255n : stats.nlink || 1n
+  words[5] = stats.dev
   // The creation time identifies no file on Windows: a file that replaces another inherits it ("tunneling"),
   // and under Wine it changes with each write.
-  const createdNs = IS_WINDOWS ? 0n : birthtimeNs
-  return new FileState(
-    BigInt64Array.of(size, mtimeNs, ctimeNs, ino, links, dev, createdNs, isSymlink ? -mode : mode),
-  )
+  words[6] = IS_WINDOWS ? 0n : stats.birthtimeNs
+  words[7] = isSymlink ? -stats.mode : stats.mode
+  return new FileState(words)
 }
 
 /** Returns the words of all files. Null becomes zeros. */
@@ -167,7 +172,9 @@ export function hasSameSize(before: KnownStat, now: KnownStat): boolean {
  * compared in microseconds, because Node.js cannot give a copy a more exact one.
  */
 export function hasSameSizeAndMtime(before: KnownStat, now: KnownStat): boolean {
-  return hasSameSize(before, now) && before!.mtimeNs / 1000n === now!.mtimeNs / 1000n
+  if (!hasSameSize(before, now)) return false
+  const [beforeNs, nowNs] = [before!.mtimeNs, now!.mtimeNs]
+  return beforeNs === nowNs || beforeNs / 1000n === nowNs / 1000n
 }
 
 /**

@@ -45,8 +45,7 @@ const FILE_TASKS = {
 
   /** Creates an empty file. Throws EEXIST if the path is taken. */
   create(path: string): FileState {
-    using file = openFile(path, CREATE_FLAGS)
-    return file.stat()
+    return withOpenFile(path, CREATE_FLAGS, stateOf)
   },
 
   /**
@@ -54,20 +53,22 @@ const FILE_TASKS = {
    * begun, but has not completed.
    */
   write(path: string, before: KnownStat, bytes: Uint8Array, at: number): FileState | null {
-    using file = openFile(path, WRITE_FLAGS)
-    const now = file.stat()
-    if (!isFileStatUnchanged(before, now) || now.hardLinkCount > 1n) throw new Error(`${path} has changed`)
-    try {
-      return writeSync(file.fd, bytes, 0, bytes.length, at) === bytes.length ? file.stat() : null
-    } catch {
-      return null
-    }
+    return withOpenFile(path, WRITE_FLAGS, (fd) => {
+      const now = stateOf(fd)
+      if (!isFileStatUnchanged(before, now) || now.hardLinkCount > 1n) throw new Error(`${path} has changed`)
+      try {
+        return writeSync(fd, bytes, 0, bytes.length, at) === bytes.length ? stateOf(fd) : null
+      } catch {
+        return null
+      }
+    })
   },
 
   /** Fills `bytes` from a file, and returns its state after the read. Returns null if it is too short. */
   read(path: string, _before: KnownStat, bytes: Uint8Array, at: number): FileState | null {
-    using file = openFile(path, READ_FLAGS)
-    return readSync(file.fd, bytes, 0, bytes.length, at) === bytes.length ? file.stat() : null
+    return withOpenFile(path, READ_FLAGS, (fd) =>
+      readSync(fd, bytes, 0, bytes.length, at) === bytes.length ? stateOf(fd) : null,
+    )
   },
 
   /** Deletes a file or link. Returns null, and keeps it, unless the file is still as in `before`. */
@@ -128,9 +129,9 @@ export function unpackFileData({ bytes, pathEnds }: FileJob, index: number, { vi
   for (const view of views) view.set(bytes.subarray(at, (at += view.length)))
 }
 
-export function* pathsOf({ bytes, pathEnds, dataEnds }: FileJob): Generator<string> {
+export function pathsOf({ bytes, pathEnds, dataEnds }: FileJob): string[] {
   const text = Buffer.from(bytes.buffer)
-  for (let i = 0; i < pathEnds.length; i++) yield text.toString('utf8', dataEnds[i - 1] ?? 0, pathEnds[i])
+  return Array.from(pathEnds, (end, i) => text.toString('utf8', i === 0 ? 0 : dataEnds[i - 1], end))
 }
 
 /** Runs the task for each path. Returns the packed states, and the errors by index. */
@@ -149,15 +150,19 @@ export function runFileJob(job: FileJob) {
   return { after, errors }
 }
 
-function openFile(path: string, flags: number) {
+/** Runs `work` with the descriptor of a file, and closes it. */
+function withOpenFile<T>(path: string, flags: number, work: (fd: number) => T): T {
   const fd = openSync(path, flags)
-  return {
-    fd,
-    stat(): FileState {
-      const stats = fstatSync(fd, { bigint: true })
-      if (!stats.isFile()) throw new Error(`${path} is not a regular file`)
-      return fileStateFromStats(stats)
-    },
-    [Symbol.dispose]: () => closeSync(fd),
+  try {
+    return work(fd)
+  } finally {
+    closeSync(fd)
   }
+}
+
+/** Throws unless the descriptor belongs to a regular file. */
+function stateOf(fd: number): FileState {
+  const stats = fstatSync(fd, { bigint: true })
+  if (!stats.isFile()) throw new Error('the path is not a regular file')
+  return fileStateFromStats(stats)
 }

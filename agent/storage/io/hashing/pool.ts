@@ -137,7 +137,7 @@ export class HashPool {
     if (isSmall && this.idleThreads.size === 0 && jobs.every((job) => 'task' in job && job.task === 'stat'))
       return await Promise.all(
         (jobs as FileJob[]).map(async (job) => ({
-          after: packFileStats(await statRegularFiles([...pathsOf(job)])),
+          after: packFileStats(await statRegularFiles(pathsOf(job))),
           errors: [],
         })),
       )
