@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { createHook } from 'node:async_hooks'
 import { execFileSync } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -17,6 +18,7 @@ import {
   makeCrossSeedTorrent,
   manyFilesTorrent,
 } from './fixtures/ownership.ts'
+import { share } from './fixtures/share.ts'
 
 const USER_DATA = Buffer.from('a file of the user')
 
@@ -36,6 +38,18 @@ test('downloads and deletes small files with few asynchronous calls', async (t) 
   const deleteCalls = await countFileSystemCalls(() => f.removeWithData(torrent))
   assert.deepEqual(fs.readdirSync(f.downloadDir), [])
   assert.ok(downloadCalls < 4 * 3000 && deleteCalls < 3000, `${downloadCalls} and ${deleteCalls} calls`)
+})
+
+test('sends small files as a ZIP with few asynchronous calls', async (t) => {
+  const files = Object.fromEntries(Array.from({ length: 1000 }, (_, i) => [`${i}`, randomBytes(i)]))
+  const { url, base, path } = await share(t, {}, files)
+  const archive = join(base, 'all.zip')
+  const calls = await countFileSystemCalls(async () =>
+    fs.writeFileSync(archive, await (await fetch(`${url}/zip`)).bytes()),
+  )
+  execFileSync('unzip', ['-q', archive, '-d', base])
+  execFileSync('diff', ['-r', '-x', '.hidden', '-x', 'sub', path, join(base, 'album')])
+  assert.ok(calls < 500, `${calls} calls`)
 })
 
 test('writes a limited number of small files at a time, even if one piece has them all', async (t) => {
