@@ -538,12 +538,14 @@ export async function openTorrentRun(
   options: TorrentRunOptions,
   resources: SharedTorrentResources,
 ): Promise<TorrentRun> {
-  const earlyEvents: TorrentEvent[] = []
+  // The store reports some events while it opens, before there is a run.
+  const earlyCalls: ((run: TorrentRun) => void)[] = []
   let run: TorrentRun | null = null
-  const handleEvent = (event: TorrentEvent): void => {
-    if (run === null) earlyEvents.push(event)
-    else run.handleEvent(event)
+  const withRun = (call: (run: TorrentRun) => void): void => {
+    if (run === null) earlyCalls.push(call)
+    else call(run)
   }
+  const handleEvent = (event: TorrentEvent): void => withRun((run) => run.handleEvent(event))
   const events: StoreEvents = {
     onPieceHashChecked(piece, ok, hashes) {
       handleEvent({ kind: 'verified', piece, ok, hashes })
@@ -563,11 +565,11 @@ export async function openTorrentRun(
     },
     onDiskError(problem) {
       options.events.logEvent?.('disk-error', problem.message)
-      run?.onDiskStateChange(problem)
+      withRun((run) => run.onDiskStateChange(problem))
     },
     onDiskRecovered() {
       options.events.logEvent?.('disk-ready')
-      run?.onDiskStateChange(null)
+      withRun((run) => run.onDiskStateChange(null))
     },
     onFileChanged() {
       if (run !== null) run.hasChangedFiles = true
@@ -583,7 +585,7 @@ export async function openTorrentRun(
   const store = await openStore(contents, folder, resources.disk, events, options)
   suspended?.attachStore(store)
   run = suspended ?? new TorrentRun(options, resources, store)
-  for (const event of earlyEvents) run.handleEvent(event)
+  for (const call of earlyCalls) call(run)
   for (const [piece, blocks] of store.partial) run.handleEvent({ kind: 'partial', piece, blocks })
   try {
     if (options.filePriorities) await run.setFilePriorities(options.filePriorities)

@@ -20,7 +20,7 @@ import { type TestContext, test } from 'node:test'
 import { SkepError } from '@skep/runtime/library-error.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { decodeAnnounceReply, percentEncode } from '@skep/wire/tracker/http-tracker.ts'
-import { readTorrent, requireMagnet } from '../session/sources.ts'
+import { buildTorrentFile, readTorrent, requireMagnet } from '../session/sources.ts'
 import { mountExt4, NEEDS_ROOT } from '../test/fixtures/disks.ts'
 import { makeTempDir, startTestAgent } from '../test/fixtures/running-agent.ts'
 import { Agent, type AgentOptions } from './agent.ts'
@@ -119,6 +119,18 @@ test('a v2 magnet link waits for the piece hashes if its files exist', async (t)
   await using agent = await startAgent({ maxDown: 2048 })
   const { path } = await (await agent.add(`${magnet}&x.pe=${seeder.peer}`, { dir })).done()
   assert.equal(path, join(dir, 'album'))
+})
+
+test('a v2 torrent whose files exist says that it lacks the piece hashes', async (t) => {
+  const { base, album, dir } = await makeFiles(t)
+  const seeder = await startTestAgent(base, { shareDirs: [album] })
+  const { torrent } = await seeder.client.request({ command: 'publish', path: album, version: 'v2' })
+  const { contents } = readTorrent(readFileSync(torrent)).file!
+  const withoutHashes = buildTorrentFile({ ...contents, pieceLayers: new Map() }, [])
+  cpSync(album, join(dir, 'album'), { recursive: true })
+  await using agent = await startAgent()
+  const added = await agent.add(withoutHashes, { dir })
+  await until('the reason', 10_000, () => added.status.problem?.match(/send the piece hashes/) ?? undefined)
 })
 
 test('a signal or close ends every call that waits', async (t) => {
