@@ -50,8 +50,8 @@ export type AgentConfig = ConfigOf<typeof OPTIONS>
 
 const SIZE = byteSizeOption(0, 2 ** 50)
 const SPACE: OptionType<Settings['minFreeSpace']> = {
-  placeholder: 'size|percent|auto',
-  limits: 'a size such as 10GiB, a percentage from 0% to 99%, or auto',
+  placeholder: 'size|percent|auto|off',
+  limits: 'a size such as 10GiB, a percentage from 0% to 99%, auto or off',
   schema: v.union([SPACE_SETTINGS.minFreeSpace.schema, SIZE.schema]),
   format: (value) => (typeof value === 'number' ? SIZE.format(value) : value),
 }

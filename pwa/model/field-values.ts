@@ -44,8 +44,9 @@ function parseRate(text: string): number | undefined {
   return rate >= MIN_RATE_LIMIT_BYTES_PER_SECOND && Number.isSafeInteger(rate) ? rate : undefined
 }
 
-/** Returns bytes for `0` or `10 GiB`, and a percentage as it is. */
+/** Returns bytes for `0` or `10 GiB`, and `off` or a percentage as it is. */
 function parseSpace(text: string): FieldValue<'space'> | undefined {
+  if (text === 'off') return text
   const [, amount = '', unit = ''] = /^([\d.,]+)\s*([a-z]+|%)$/.exec(text.toLowerCase()) ?? []
   if (unit === '%') return /^\d\d?$/.test(amount) ? `${Number(amount)}%` : undefined
   const bytes = text === '0' ? 0 : Math.round((parseDecimal(amount) ?? Number.NaN) * RATE_UNITS.get(unit)!)
@@ -71,7 +72,7 @@ export type FieldKind = 'rate' | 'space' | 'duration' | 'ratio' | 'count' | 'por
 export type FieldValue<Kind extends FieldKind> = Kind extends 'text'
   ? string
   : Kind extends 'space'
-    ? number | `${number}%`
+    ? number | 'off' | `${number}%`
     : number
 
 /** `parse` takes trimmed, non-empty text, and returns undefined if it is invalid. */

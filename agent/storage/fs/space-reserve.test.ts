@@ -22,3 +22,8 @@ for (const [minFreeSpace, totalGib, freeGib, needs, expected] of [
       expected,
     )
   })
+
+test('refuses nothing if the reserve is off', () => {
+  const stats = { bsize: GIB, blocks: 100, bavail: 1, files: 0, ffree: 0 }
+  assert.deepEqual(findShortages([{ neededBytes: 200 * GIB }], stats, 'off'), [])
+})

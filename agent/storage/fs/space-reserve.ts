@@ -114,7 +114,7 @@ export function findShortages(
   minFreeSpace: MinFreeSpace,
 ): (SpaceShortageError | undefined)[] {
   // Some FUSE file systems report no size.
-  if (blocks === 0) return []
+  if (blocks === 0 || minFreeSpace === 'off') return []
   const reservedBytes = reservedBytesOf(minFreeSpace, blocks * bsize)
   const usableBytes = bavail * bsize - reservedBytes
   const lacksInodes = 100 * ffree < files * (percentOf(minFreeSpace) ?? 0)
@@ -144,7 +144,5 @@ function reservedBytesOf(minFreeSpace: MinFreeSpace, totalBytes: number): number
 }
 
 function percentOf(minFreeSpace: MinFreeSpace): number | null {
-  return typeof minFreeSpace === 'number' || minFreeSpace === 'auto'
-    ? null
-    : Number.parseInt(minFreeSpace, 10)
+  return String(minFreeSpace).endsWith('%') ? Number.parseInt(String(minFreeSpace), 10) : null
 }

@@ -39,16 +39,18 @@ export const DIRECTORY_SETTINGS = {
 } as const
 
 export const SPACE_SETTINGS = {
-  /** Bytes, a percentage of each file system's size and inodes, or `auto`. */
+  /** Bytes, a percentage of each file system's size and inodes, `auto` or `off`. */
   minFreeSpace: {
     schema: v.union([
       nonNegativeIntegerSchema,
-      v.custom<'auto' | `${number}%`>((text) => typeof text === 'string' && /^(auto|\d\d?%)$/.test(text)),
+      v.custom<'auto' | 'off' | `${number}%`>(
+        (text) => typeof text === 'string' && /^(auto|off|\d\d?%)$/.test(text),
+      ),
     ]),
     argument: 'space',
     default: 'auto',
     description:
-      'Space that downloads and uploads leave free on each disk: a size, a percentage, or auto for 1% up to 1GiB.',
+      'Space that downloads and uploads leave free on each disk: a size, a percentage, auto for 1% up to 1GiB, or off to check no space.',
   },
 } as const
 
