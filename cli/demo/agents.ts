@@ -14,8 +14,8 @@ import { type Workspace, whenReady } from './workspace.ts'
 const AGENT_NAMES = ['alice', 'bob', 'carol'] as const
 
 const FILE_NAME = 'demo.bin'
-const FILE_BYTES = 12 * 1024 * 1024
-/** With this limit at each agent, a round takes about half a minute. */
+const FILE_BYTES = 20 * 1024 * 1024
+/** With this limit at each agent, a round takes about 40 seconds. */
 const MAX_UPLOAD_RATE = '512KiB'
 const POLL_INTERVAL_MS = 1000
 /** How long the complete downloads stay, and how long the demo waits after an error. */

@@ -13,7 +13,7 @@ import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
 
 const MAX_BYTES = 1_500_000
-const VIEWPORT = { width: 1100, height: 860 }
+const VIEWPORT = { width: 1240, height: 770 }
 const FRAME_INTERVAL_MS = 200
 /** How long the picture rests on each result. */
 const REST_MS = 3000

@@ -16,7 +16,7 @@ export type Device = typeof PHONE | typeof DESKTOP
 
 /** The browser logs these errors regardless of how the application handles them. */
 const NETWORK_ERROR =
-  /WebSocket|ERR_CONNECTION|ERR_EMPTY_RESPONSE|ERR_CONTENT_LENGTH_MISMATCH|ERR_INTERNET_DISCONNECTED|status of (400|401|403|409|503|504)/
+  /WebSocket|ERR_CONNECTION|ERR_EMPTY_RESPONSE|ERR_CONTENT_LENGTH_MISMATCH|ERR_INCOMPLETE_CHUNKED_ENCODING|ERR_INTERNET_DISCONNECTED|status of (400|401|403|409|503|504)/
 /** Firefox reports these like uncaught exceptions. */
 const FIREFOX_NETWORK_ERROR = /connection to (the server at )?wss?:|Cross-Origin Request Blocked.*\/readyz/
 
