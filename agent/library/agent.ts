@@ -57,7 +57,7 @@ export type AgentOptions = {
   readonly maxDown?: number | null
   readonly maxUp?: number | null
   /** The space that downloads leave free, in bytes or percent. Default: `auto`, which is 1% up to 1 GiB. */
-  readonly minFreeSpace?: number | `${number}%` | 'auto'
+  readonly minFreeSpace?: number | `${number}%` | 'auto' | 'off'
 }
 
 export type AddOptions = {

@@ -172,6 +172,7 @@ export class SimulatedProcess {
     return {
       completed,
       reannounce: nothing,
+      tick: nothing,
       setTiers: nothing,
       listTrackerStatuses: () => [],
       stop: () => {
