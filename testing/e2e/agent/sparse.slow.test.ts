@@ -37,7 +37,8 @@ function sparseTorrent(): TestTorrent {
 /** Runs the fixture's agent as a process that `stopAgent` kills. Returns a counter of its read bytes. */
 async function startProcess(f: Fixture): Promise<() => number> {
   await f.stopAgent()
-  const flags = { 'download-dir': f.downloadDir }
+  // The torrent is larger than the disk, but only a few of its pieces are written.
+  const flags = { 'download-dir': f.downloadDir, 'min-free-space': 'off' }
   const { program, client, dataDir, controlPort } = await startAgent({ home: f.baseDir, flags })
   client.close()
   f.stopAgent = async () => {
