@@ -19,7 +19,7 @@ import {
 import { DiskStallHandler } from './disk-stall.ts'
 import { EventLog } from './events.ts'
 import { Candidacy } from './leadership/candidacy.ts'
-import { type Connectivity, IgnoredVoters, priorityOf } from './leadership/connectivity.ts'
+import { type Connectivity, IgnoredVoters, priorityOf, STEADY_AFTER_MS } from './leadership/connectivity.ts'
 import { DiskHealth } from './leadership/disk-health.ts'
 import { LeaveJointGuard } from './leadership/joint-exit.ts'
 import { leaseDurationMs } from './leadership/lease.ts'
@@ -531,14 +531,17 @@ export class Member<T> {
   private judgeLeader(nowMs: number): void {
     const { ignoredVoters, options } = this
     const { leader, term } = this.raftStatus
-    ignoredVoters.update(this.connectivity(nowMs), leader, nowMs)
+    const servedAtMs = Math.min(this.leaseUntilMs, this.links.recordOf(leader)?.usableAtMs ?? -Infinity)
+    ignoredVoters.update(this.connectivity(nowMs), leader, servedAtMs, nowMs)
     if (leader === options.memberId || !ignoredVoters.cutOffIds.includes(leader)) return
     const kind = ignoredVoters.has(leader) ? 'leader ignored' : 'election delayed'
     if (this.lastCutOffEvent === `${kind} ${term}`) return
     this.lastCutOffEvent = `${kind} ${term}`
-    const seconds = (SETTLED_AFTER * timeUnitMs(options.keepaliveMs)) / 1000
+    const isTolerated = ignoredVoters.toleratedId === leader
+    const seconds = (isTolerated ? STEADY_AFTER_MS : SETTLED_AFTER * timeUnitMs(options.keepaliveMs)) / 1000
     const cause = ignoredVoters.cutOffIds.includes(options.memberId) ? OWN_CUT_OFF_TEXT : CUT_OFF_TEXT
-    const waitText = `${cause}; no election helps until a voter has had good ones for ${seconds} s`
+    const wait = isTolerated ? 'it still serves at times, and stays' : 'no election helps'
+    const waitText = `${cause}; ${wait} until a voter has had good ones for ${seconds} s`
     this.events.add(nowMs, kind, term, leader, kind === 'leader ignored' ? CUT_OFF_TEXT : waitText)
   }
 

@@ -11,6 +11,10 @@ import { MAX_REMEMBERED_FAULTS } from '../links/link-record.ts'
 const ONGOING_FAULT_MS = 2000
 /** While no election succeeds, a member alternately ignores and listens for this many election timeouts. */
 const [IGNORE_FOR, LISTEN_FOR] = [4, 1]
+/** A member counts as unserved once it has had no lease or no usable link to the leader for this long. */
+const UNSERVED_AFTER_MS = 2000
+/** Under equal packet loss, a link is hardly ever good for this long. */
+export const STEADY_AFTER_MS = 8000
 
 export type Connectivity = {
   /** The voters, with one list for each half of a joint configuration. */
@@ -54,16 +58,22 @@ function earlierFaultCount({ faultAgesMs, state }: LinkQuality): number {
 
 /**
  * The rule "cut off": a voter without usable links to a majority is ignored while another has them.
- * Ignoring a leader is the same as a partition, so the leases end before the election. The rule uses no
- * earlier fault, and so no history can delay it.
+ * Ignoring a leader is the same as a partition, so the leases end before the election. No earlier fault can
+ * delay that for a member that is unserved.
  *
  * It needs the other voter, because an election repairs nothing if all links are equally bad. A leader whose
  * links are only a little too slow is left to transfer-rules.ts, which can wait. Its own load may be the
  * cause.
+ *
+ * If all links lose a tenth of their packets, a leader often looks cut off while the idle link between its
+ * followers happens to look usable. So a leader that still serves this member at times is ignored only for a
+ * voter whose links have been good for longer.
  */
 export class IgnoredVoters {
   /** The voters without usable links to a majority. */
   cutOffIds: readonly number[] = []
+  /** The leader if it is cut off but still serves this member, and no voter is clearly better. Otherwise 0. */
+  toleratedId = 0
   private hasAlternative = false
   private leaderlessSinceMs = Number.POSITIVE_INFINITY
   private isSuspended = false
@@ -73,25 +83,33 @@ export class IgnoredVoters {
     this.electionTimeoutMs = electionTimeoutMs
   }
 
-  /** `leaderId` is 0 if there is no leader. */
-  update(connectivity: Connectivity, leaderId: number, nowMs: number): void {
+  /** `leaderId` is 0 if there is no leader. `servedAtMs` is when it last could serve this member. */
+  update(connectivity: Connectivity, leaderId: number, servedAtMs: number, nowMs: number): void {
     const { voterIds } = connectivity
+    const wasIgnored = this.has(leaderId)
     this.cutOffIds = voterIds.filter(
       (id) => !reachesMajority(connectivity, id, ({ usability }) => usability !== 'bad'),
     )
     this.hasAlternative =
       this.cutOffIds.length > 0 &&
       voterIds.some((id) => reachesMajority(connectivity, id, ({ usability }) => usability === 'good'))
+    const isTolerated =
+      this.hasAlternative &&
+      !wasIgnored &&
+      nowMs - servedAtMs < UNSERVED_AFTER_MS &&
+      !voterIds.some((id) => reachesMajority(connectivity, id, ({ goodMs }) => goodMs >= STEADY_AFTER_MS))
+    this.toleratedId = isTolerated ? leaderId : 0
     // Of five voters, the only well-connected one may lack entries, so that it cannot win. It can get them
     // only from a voter that is cut off, so the rule is suspended from time to time.
-    const isLeaderless = this.hasAlternative && (leaderId === 0 || this.cutOffIds.includes(leaderId))
+    const isLeaderless =
+      this.hasAlternative && !isTolerated && (leaderId === 0 || this.cutOffIds.includes(leaderId))
     this.leaderlessSinceMs = isLeaderless ? Math.min(this.leaderlessSinceMs, nowMs) : Number.POSITIVE_INFINITY
     const timeouts = (nowMs - this.leaderlessSinceMs) / this.electionTimeoutMs
     this.isSuspended = isLeaderless && timeouts % (IGNORE_FOR + LISTEN_FOR) >= IGNORE_FOR
   }
 
   has(id: number): boolean {
-    return this.hasAlternative && !this.isSuspended && this.cutOffIds.includes(id)
+    return this.hasAlternative && !this.isSuspended && id !== this.toleratedId && this.cutOffIds.includes(id)
   }
 
   /** Returns true if a Raft message must be ignored, because it would keep or make `from` the leader. */

@@ -67,6 +67,8 @@ export class LinkRecord {
   private lastReport: LinkReport | null = null
   private lateAtMs: number
   private unusableAtMs: number
+  /** The last time at which the link could carry requests. */
+  usableAtMs = Number.NEGATIVE_INFINITY
   private delaysRequests = true
   private cause: LinkCause = 'silent'
   private lastSeenCause: { readonly cause: LinkCause | ''; readonly sinceMs: number } = {
@@ -124,6 +126,7 @@ export class LinkRecord {
     const cause = this.networkCause(late, judged.length, nowMs) || (isDiskUnfit ? 'disk' : '')
     this.nameCause(cause, nowMs)
     if (isDiskUnfit || late.some((channel) => this.isUnusable(channel, nowMs))) this.unusableAtMs = nowMs
+    else this.usableAtMs = nowMs
     this.delaysRequests = isDiskUnfit || late.some((channel) => channel !== BULK_CHANNEL)
     if (cause !== '') {
       const spell = this.recordLateness(nowMs, false)
