@@ -199,7 +199,7 @@ export class Connections {
       else {
         this.brokenConnectionKeys.delete(key)
         trace.recordEvent(from, 'connected', to, channel)
-        member.transport!.onReconnected(to, channel)
+        member.transport?.onReconnected(to, channel)
       }
     }
     clock.after(REDIAL_INTERVAL_MS, dial)

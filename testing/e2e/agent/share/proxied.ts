@@ -90,10 +90,12 @@ export async function checkProxiedLink(
     `${direct}/zip`,
   )
   const expected = [browser.address4, client.address4, '127.0.0.2']
-  const finished = await until('all have finished', TIMEOUT_MS, async () => {
-    const { finished } = JSON.parse(await control('link', 'photos', '--json'))
-    return finished.length >= expected.length ? finished : undefined
-  })
+  let finished: string[] = []
+  // After a timeout, the assertion below names the missing address.
+  await until('all have finished', TIMEOUT_MS, async () => {
+    finished = JSON.parse(await control('link', 'photos', '--json')).finished
+    return finished.length >= expected.length
+  }).catch((error: Error) => t.diagnostic(error.message))
   t.diagnostic(`finished: ${finished.join(', ')}`)
   assert.deepEqual(finished, expected)
   for (const path of ['/metrics', '/api/v2/app/version', '/announce?info_hash=x'])
