@@ -72,7 +72,7 @@ function earlierFaultCount({ faultAgesMs, state }: LinkQuality): number {
 export class IgnoredVoters {
   /** The voters without usable links to a majority. */
   cutOffIds: readonly number[] = []
-  /** The leader if it is cut off but still serves this member, and no voter is clearly better. Otherwise 0. */
+  /** The leader if it still serves this member and no voter is clearly better, or else 0. */
   toleratedId = 0
   private hasAlternative = false
   private leaderlessSinceMs = Number.POSITIVE_INFINITY
