@@ -1,4 +1,4 @@
-// Carries out the page's requests for faults, and measures their effects: the pause of joins, the peers that
+// Causes the faults that the web UI requests, and measures their effects: the pause of joins, the peers that
 // the next leader has, and how a replica catches up.
 
 import type { CatchUp, DemoFault, DemoState, Incident } from '@skep/wire/demo.ts'

@@ -1,5 +1,5 @@
 // Implements `skep demo`: three replicas with their sidecars, three agents and load generators, all as the
-// ordinary commands in processes of their own. The page is the first agent's web UI.
+// ordinary commands in processes of their own. The link opens the first agent's web UI.
 
 import { spawnSync } from 'node:child_process'
 import { X509Certificate } from 'node:crypto'
@@ -30,7 +30,7 @@ import { HELPER_ARGUMENT, runCleanupHelper, Workspace } from './workspace.ts'
 const CERTIFICATE_DAYS = 7
 
 type Options = { readonly lan?: true; readonly open: boolean }
-/** Where the page is served. `fingerprint` is the SHA-256 of the certificate of the origin on the LAN. */
+/** Where the web UI is served. `fingerprint` is the SHA-256 of the certificate for the LAN. */
 type Origins = {
   readonly local: string
   readonly lan: { readonly origin: string; readonly fingerprint: string } | null
@@ -40,9 +40,9 @@ export function newDemoCommand() {
   return newCommand(
     'skep demo',
     'Run three replicas and three agents that exchange a file, and open a live map of them.\n' +
-      'The page can kill, partition or freeze a replica. All data is deleted when the demo ends.',
+      'The web UI can kill, partition or freeze a replica. All data is deleted when the demo ends.',
   )
-    .option('--lan', 'Also serve the page to the local network over HTTPS, and print a QR code for a phone.')
+    .option('--lan', 'Also serve the web UI to the LAN over HTTPS, and print a QR code for a phone.')
     .option('--no-open', 'Only print the link, without opening a browser.')
 }
 
@@ -138,7 +138,7 @@ function banner({ dir, logFile }: Workspace, { replicas }: LocalCluster, agents:
   const { controlPort } = replicas[0]!.endpoints
   const ctl = ['ctl', 'members', '--control-port', String(controlPort), '--data-dir', dir]
   return `
-  The demo is running. Open the page, and press "Kill the leader".
+  The demo is running. Open the web UI, and press "Kill the leader".
 
   Replicas     ${replicas.map(({ name, pid }) => `${name} (process ${pid})`).join(', ')}
   Agents       ${agents.map(({ name }) => name).join(', ')}
@@ -167,7 +167,7 @@ async function printLink(agent: DemoAgent, { local, lan }: Origins): Promise<str
   ]
   const lines = [
     ...(lan === null ? [] : phoneLines(lan.origin, lan.fingerprint)),
-    `  Page         ${linkAt(local)}`,
+    `  Web UI       ${linkAt(local)}`,
     `               The link works once, for two minutes. ${renewal}`,
   ]
   STANDARD_OUTPUT.write(`${lines.join('\n')}\n\n`)

@@ -1,4 +1,4 @@
-// The one address of the demo's page. It is a reverse proxy for the agents, which check every token and
+// The one address of the demo's web UI. It is a reverse proxy for the agents, which check every token and
 // origin themselves, and it adds the demo's API (lib/wire/demo.ts). A phone thus accepts one certificate.
 
 import { once } from 'node:events'
@@ -136,7 +136,7 @@ async function signIn({ url }: DemoAgent, authorization = ''): Promise<AgentClie
   })
 }
 
-/** Sends each new state until the page leaves, or until the agent ends the connection of a revoked device. */
+/** Sends each new state until the browser disconnects, or until its device is revoked. */
 async function streamState(
   response: ServerResponse,
   signedIn: AgentClient,

@@ -8,7 +8,7 @@ import { registryDir } from './instances.ts'
 
 /**
  * Starts the browser, and resolves to false if there is no display or no program to open it. Other users can
- * read command lines, so the browser gets a private page that redirects to `url`. The page is in `dir`.
+ * read command lines, so the browser gets a private HTML file in `dir` that redirects to `url`.
  */
 export async function openInBrowser(url: string, dir = registryDir()): Promise<boolean> {
   const { DISPLAY, WAYLAND_DISPLAY, SSH_CONNECTION } = process.env

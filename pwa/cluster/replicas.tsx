@@ -1,4 +1,4 @@
-// The Replicas tab: the live map and the leader history, or the page of one replica.
+// The Replicas tab: the live map and the leader history, or the details of one replica.
 
 import { useRef } from 'preact/hooks'
 import { Warning } from './controls.tsx'

@@ -1,4 +1,4 @@
-// Tests the page of `skep demo`, and compares what it says with the processes and the replicas themselves.
+// Tests the web UI of `skep demo`, and compares what it says with the processes and the replicas.
 
 import { join } from 'node:path'
 import { expect, type Page } from '@playwright/test'

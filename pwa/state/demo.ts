@@ -1,4 +1,4 @@
-// The page's client of `skep demo` (lib/wire/demo.ts), which serves this web UI below a known path.
+// The client of `skep demo` (lib/wire/demo.ts), which serves this web UI below a known path.
 
 import { DEMO_PREFIX, type DemoState } from '@skep/wire/demo.ts'
 import { BASE_PATH, BASE_URL } from '../storage/base-url.ts'

@@ -32,7 +32,7 @@ export async function startDemo({ flags = [], env, ...options }: DemoOptions = {
     await program.ended
     rmSync(home, { recursive: true, force: true })
   }
-  const link = await waitFor(/Page +(\S+)\n/).catch(async (error) => {
+  const link = await waitFor(/Web UI +(\S+)\n/).catch(async (error) => {
     await stop()
     throw error
   })
