@@ -20,7 +20,7 @@ import { recordVersionAndRejectIfOld } from '../replica/membership/cluster-versi
 import { MembershipController } from '../replica/membership/controller.ts'
 import { restoreSnapshot } from '../replica/ready-loop/snapshots.ts'
 import { SnapshotTransfers } from '../replica/snapshot/streams.ts'
-import type { Frame } from '../replica/transport/frames/frame.ts'
+import { type Frame, PROBE_FRAME } from '../replica/transport/frames/frame.ts'
 import { allocateExecutorRings, ShardNetwork } from '../shard/forward/network.ts'
 import { PASSKEYS_OFF, passkeyMode } from '../swarm/credentials/credentials.ts'
 import { bootstrapEntry } from '../swarm/entries/entry.ts'
@@ -327,14 +327,21 @@ export function routeNetworkEvents(parts: ReplicaComponents, network: Network): 
   const { identity, clock, incarnations, member, membersMachine, statusReports, mainLoopCallbacks } = parts
   const { replica } = member
   const { lastIndex } = parts.log
+  /** Probes and pings give the loop no work, and waking it for each would cost more than they do. */
+  let hasWorkForLoop = false
   network.attachMember(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
     onFrame: (frame) => {
+      hasWorkForLoop ||= frame.kind !== PROBE_FRAME
       if (parts.webSocketRelay.tryDeliverRelayFrame(frame)) return
       const report = statusReports.storeReportFromFrame(frame, clock.now())
       if (report !== null) mergeIncarnations(parts, network, frame, report.incarnations)
       member.receiveFrame(frame, clock.now())
     },
-    onReadFinished: () => mainLoopCallbacks.runAndWakeLoop(mainLoopCallbacks.publishServingState),
+    onReadFinished: () => {
+      if (hasWorkForLoop) mainLoopCallbacks.runAndWakeLoop(mainLoopCallbacks.publishServingState)
+      else mainLoopCallbacks.publishServingState()
+      hasWorkForLoop = false
+    },
     fillRaftHeaderFields: (to, stamp) => member.fillRaftHeaderFields(to, stamp),
     rejectionForHello: (hello, rival) =>
       rejectionIfNotMember(membersMachine.directory, replica.confState, replica.appliedIndex, hello) ??

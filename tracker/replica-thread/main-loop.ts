@@ -21,8 +21,8 @@ import { isServing, isServingOrWaiting, type MainLoopState } from './status.ts'
 
 /** Interval between syncs of the log's checkpoint file. */
 const LOG_FLUSH_INTERVAL_MS = 1000
-/** Limits of the interval between the member's periodic checks. */
-const MIN_CHECK_INTERVAL_MS = 80
+/** Limits of the interval between the member's periodic checks. The first is just below a heartbeat's. */
+const MIN_CHECK_INTERVAL_MS = 160
 const MAX_CHECK_INTERVAL_MS = 250
 /** During a long write, these checks also send the heartbeats. */
 const CHECKS_PER_KEEPALIVE = 4
