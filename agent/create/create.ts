@@ -173,7 +173,7 @@ async function hashAllPieces(
   })
   const guard = new FileGuard(
     ledger,
-    { registry: new LedgerRegistry(), fileHandles: new FileHandleCache(1) },
+    { registry: new LedgerRegistry(), fileHandles: new FileHandleCache(1), hashPool },
     '',
     knownStats,
   )

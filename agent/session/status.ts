@@ -353,18 +353,18 @@ function fileRows(
   { relativePathOf, isUnavailable }: DetailValues,
 ): FileRow[] {
   return nonPadFileIndexes(contents).map((at, file) => {
-    const { path, lengthBytes, offsetBytes, isLink } = contents.files[at]!
+    const { lengthBytes, offsetBytes, isLink } = contents.files[at]!
+    const path = contents.files[at]!.path.join('/')
     const progress = have === null ? 0 : verifiedBytes(contents, have, offsetBytes, offsetBytes + lengthBytes)
     const savedAs = relativePathOf(at).replaceAll(sep, '/')
-    const originalPath = pathPrefixOf(contents) + path.join('/')
     return {
       file,
-      path: path.join('/'),
+      path,
       sizeBytes: lengthBytes,
       offsetBytes,
       progress: lengthBytes === 0 ? 1 : progress / lengthBytes,
       priority: record.files[at] ?? 'normal',
-      ...(savedAs !== originalPath && { savedAs }),
+      ...(savedAs !== pathPrefixOf(contents) + path && { savedAs }),
       ...(isLink && { isLink }),
       ...(isUnavailable(at) && { isUnavailable: true as const }),
     }

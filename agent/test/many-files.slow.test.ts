@@ -58,7 +58,7 @@ test('writes a limited number of small files at a time, even if one piece has th
   const { mock } = t.mock.method(FileGuard.prototype, 'writeFiles')
   await f.addAndDownload(torrent)
   f.assertExactFiles(fileContentsByPath(torrent))
-  assert.equal(Math.max(...mock.calls.map((call) => call.arguments[0].length)), 300)
+  assert.equal(Math.max(...mock.calls.map((call) => call.arguments[0].files.length)), 300)
 })
 
 test("keeps the user's files that appear at the paths of small files, and later edits", async (t) => {

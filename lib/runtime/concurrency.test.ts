@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { limitConcurrency, limitConcurrencyUnlessSlow, shareCalls } from './concurrency.ts'
+import { BatchQueue, limitConcurrency, limitConcurrencyUnlessSlow, shareCalls } from './concurrency.ts'
 
 test('a task that takes many slots delays the others, which then start together and in order', async () => {
   const limit = limitConcurrency(4)
@@ -22,6 +22,23 @@ test('a task that takes many slots delays the others, which then start together 
   assert.deepEqual(started, ['a', 'b', 'c'])
   rest.resolve()
   await all
+})
+
+test('a batch takes items until it starts or is full, and its failure reaches only its own items', async () => {
+  const first = Promise.withResolvers<void>()
+  const batches: string[] = []
+  const queue = new BatchQueue(limitConcurrency(1), async (items: string[]) => {
+    batches.push(items.join(''))
+    await first.promise
+    if (items.includes('d')) throw new Error('failed')
+    return items.map((item) => item.toUpperCase())
+  })
+  const results = [queue.add('a', 0.1)]
+  while (batches.length === 0) await setImmediate()
+  results.push(queue.add('b', 0.5), queue.add('c', 0.5), queue.add('d', 2), queue.add('e', 0.1))
+  first.resolve()
+  const settled = await Promise.all(results.map((result) => result.catch(() => '-')))
+  assert.deepEqual([batches.join(' '), settled.join('')], ['a bc d e', 'ABC-E'])
 })
 
 test('a task that never ends gives up its slot, and a failure reaches its caller', async () => {

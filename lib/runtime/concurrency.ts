@@ -65,6 +65,39 @@ export function shareCalls<A extends unknown[], R>(work: (...args: A) => Promise
   }
 }
 
+/**
+ * Collects items into batches, which run within a limit. A batch takes items until it starts or is full, so
+ * batches are small while there is little work, and grow with the backlog.
+ */
+export class BatchQueue<Item, Result> {
+  private readonly limit: ConcurrencyLimit
+  private readonly runBatch: (items: Item[], fill: number) => Promise<Result[]>
+  /** The batch that still takes items. */
+  private last: { readonly items: Item[]; fill: number; readonly results: Promise<Result[]> } | null = null
+
+  /** `runBatch` returns a result for each item. `fill` is the sum of theirs. */
+  constructor(limit: ConcurrencyLimit, runBatch: (items: Item[], fill: number) => Promise<Result[]>) {
+    this.limit = limit
+    this.runBatch = runBatch
+  }
+
+  /** Returns the result of an item that takes the fraction `fill` of a batch. Rejects if its batch does. */
+  async add(item: Item, fill: number): Promise<Result> {
+    if (this.last === null || this.last.fill + fill > 1) {
+      const results = this.limit(async () => {
+        await setImmediate()
+        if (this.last === batch) this.last = null
+        return await this.runBatch(batch.items, batch.fill)
+      })
+      const batch: NonNullable<typeof this.last> = { items: [], fill: 0, results }
+      this.last = batch
+    }
+    this.last.fill += fill
+    const index = this.last.items.push(item) - 1
+    return (await this.last.results)[index]!
+  }
+}
+
 /** One queue of tasks per key. */
 export class TaskQueues<K> {
   /** For each key with unfinished tasks, a promise that resolves when they have ended. */

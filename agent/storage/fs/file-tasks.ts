@@ -87,10 +87,10 @@ export type FileData = { readonly at: number; readonly views: readonly Uint8Arra
 /** One task for many files. An object per file would make the heaps of both threads grow. */
 export type FileJob = {
   readonly task: keyof typeof FILE_TASKS
-  /** The path of each file in UTF-8, followed by its data. */
+  readonly paths: readonly string[]
+  /** The data of all files. */
   readonly bytes: Uint8Array
-  /** For each file, the offsets in `bytes` at which its path and its data end. */
-  readonly pathEnds: Uint32Array
+  /** For each file, the offset in `bytes` at which its data ends. */
   readonly dataEnds: Uint32Array
   /** For each file, the offset of the data in it. */
   readonly positions: Float64Array
@@ -105,42 +105,32 @@ export function packFileJob(
   data: readonly FileData[],
   allocate: (lengthBytes: number) => ArrayBufferLike,
 ): FileJob {
-  const pathBytes = paths.reduce((sum, path) => sum + Buffer.byteLength(path), 0)
-  const dataBytes = data.reduce((sum, { views }) => sum + totalBytesOf(views), 0)
-  const bytes = Buffer.from(allocate(pathBytes + dataBytes))
-  const [pathEnds, dataEnds] = [new Uint32Array(paths.length), new Uint32Array(paths.length)]
+  const bytes = new Uint8Array(allocate(data.reduce((sum, { views }) => sum + totalBytesOf(views), 0)))
+  const dataEnds = new Uint32Array(data.length)
   let end = 0
-  paths.forEach((path, i) => {
-    end += bytes.write(path, end)
-    pathEnds[i] = end
-    for (const view of data[i]?.views ?? []) {
+  data.forEach(({ views }, i) => {
+    for (const view of views) {
       if (task === 'write') bytes.set(view, end)
       end += view.length
     }
     dataEnds[i] = end
   })
   const positions = new Float64Array(data.map(({ at }) => at))
-  return { task, bytes, pathEnds, dataEnds, positions, before: packFileStats(before) }
+  return { task, paths, bytes, dataEnds, positions, before: packFileStats(before) }
 }
 
 /** Copies what a finished `read` job has read from its file `index` into `views`. */
-export function unpackFileData({ bytes, pathEnds }: FileJob, index: number, { views }: FileData): void {
-  let at = pathEnds[index]!
+export function unpackFileData({ bytes, dataEnds }: FileJob, index: number, { views }: FileData): void {
+  let at = dataEnds[index - 1] ?? 0
   for (const view of views) view.set(bytes.subarray(at, (at += view.length)))
 }
 
-export function pathsOf({ bytes, pathEnds, dataEnds }: FileJob): string[] {
-  const text = Buffer.from(bytes.buffer)
-  return Array.from(pathEnds, (end, i) => text.toString('utf8', i === 0 ? 0 : dataEnds[i - 1], end))
-}
-
 /** Runs the task for each path. Returns the packed states, and the errors by index. */
-export function runFileJob(job: FileJob) {
-  const { task, bytes, pathEnds, dataEnds, positions, before } = job
+export function runFileJob({ task, paths, bytes, dataEnds, positions, before }: FileJob) {
   const errors: Error[] = []
-  const after = new BigInt64Array(pathEnds.length * WORDS_PER_FILE)
-  pathsOf(job).forEach((path, i) => {
-    const data = bytes.subarray(pathEnds[i], dataEnds[i])
+  const after = new BigInt64Array(paths.length * WORDS_PER_FILE)
+  paths.forEach((path, i) => {
+    const data = bytes.subarray(dataEnds[i - 1], dataEnds[i])
     try {
       FILE_TASKS[task](path, unpackFileState(before, i), data, positions[i]!)?.copyTo(after, i)
     } catch (error) {

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { IS_WINDOWS } from '@skep/runtime/platform.ts'
 import { lstat, mkdir, mkdtemp, readdir, rm } from './calls.ts'
 import { exists } from './file-state.ts'
-import { type FileNameRules, foldCase, POSIX_RULES, pathsMeetRules } from './names.ts'
+import { type FileNameRules, foldCase, hasAtMostBytes, POSIX_RULES, pathsMeetRules } from './names.ts'
 
 /** Every supported file system accepts a name of this length. The limit of eCryptfs is 143 bytes. */
 const ALWAYS_ACCEPTED_NAME_BYTES = 128
@@ -23,7 +23,7 @@ export async function detectFileNameRules(
   paths: Iterable<readonly string[]>,
 ): Promise<FileNameRules> {
   const hasLongName = Iterator.from(paths).some((path) =>
-    path.some((name) => Buffer.byteLength(name) > ALWAYS_ACCEPTED_NAME_BYTES),
+    path.some((name) => !hasAtMostBytes(name, ALWAYS_ACCEPTED_NAME_BYTES)),
   )
   const lenient: FileNameRules = {
     ...POSIX_RULES,
@@ -49,7 +49,7 @@ async function probeNameLength(root: string): Promise<FileNameRules['isShortEnou
   if (!(await isTooLong('\u00e9'.repeat(255)))) return (name) => name.length <= 255
   let maxBytes = 255
   while (maxBytes > ALWAYS_ACCEPTED_NAME_BYTES && (await isTooLong('a'.repeat(maxBytes)))) maxBytes--
-  return (name) => Buffer.byteLength(name) <= maxBytes
+  return (name) => hasAtMostBytes(name, maxBytes)
 }
 
 async function probeNameRules(

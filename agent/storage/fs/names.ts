@@ -47,11 +47,16 @@ export function foldCase(name: string): string {
     : name.normalize('NFKC').toUpperCase().toLowerCase().normalize('NFC')
 }
 
+/** True if a name has at most `maxBytes` in UTF-8, which needs up to three bytes per UTF-16 code unit. */
+export function hasAtMostBytes(name: string, maxBytes: number): boolean {
+  return 3 * name.length <= maxBytes || Buffer.byteLength(name) <= maxBytes
+}
+
 /** The rules of a case-sensitive POSIX file system such as ext4. */
 export const POSIX_RULES: FileNameRules = {
   hasWindowsRestrictions: false,
   toComparisonKey: (name) => name,
-  isShortEnough: (name) => Buffer.byteLength(name) <= MAX_NAME_BYTES,
+  isShortEnough: (name) => hasAtMostBytes(name, MAX_NAME_BYTES),
   maxDirectoryPathBytes: 3000,
 }
 
@@ -111,6 +116,11 @@ function adaptNameToRules(name: string, { hasWindowsRestrictions, isShortEnough 
     .replace(WINDOWS_FORBIDDEN_CHARACTERS, '_')
     .replace(/[. ]+$/, (end) => '_'.repeat(Math.min(end.length, 3)))
   return shortenName(WINDOWS_DEVICE_NAME.test(sanitized) ? `_${sanitized}` : sanitized, isShortEnough)
+}
+
+/** False if no component of a path has come from `withNumberSuffix`. */
+export function mayHaveNumberSuffix(path: string): boolean {
+  return / \(\d+\)/.test(path)
 }
 
 /** Returns `name (number)`. For a file, the number goes before the extension. */
@@ -174,12 +184,14 @@ function pathAssigner(
   const clean = (name: string): string => cleanName(name, rules)
   const claim = ({ usedNames, lastSuffixNumberByName }: DirectoryNode, name: string): string => {
     const key = toComparisonKey(name)
-    let free = name
-    for (let number = lastSuffixNumberByName.get(key) ?? 1; usedNames.has(toComparisonKey(free)); ) {
-      lastSuffixNumberByName.set(key, ++number)
+    let [free, freeKey] = [name, key]
+    while (usedNames.has(freeKey)) {
+      const number = (lastSuffixNumberByName.get(key) ?? 1) + 1
+      lastSuffixNumberByName.set(key, number)
       free = withNumberSuffix(name, number, true)
+      freeKey = toComparisonKey(free)
     }
-    usedNames.add(toComparisonKey(free))
+    usedNames.add(freeKey)
     return free
   }
   const enter = (parent: DirectoryNode, name: string): DirectoryNode => {

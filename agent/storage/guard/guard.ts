@@ -2,7 +2,7 @@
 // the `FileGuard`, which never changes a byte that belongs to the user or to another torrent.
 
 import { dirname } from 'node:path'
-import { TaskQueues } from '@skep/runtime/concurrency.ts'
+import { BatchQueue, limitConcurrency, TaskQueues } from '@skep/runtime/concurrency.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { type FileHandle, open } from '../fs/calls.ts'
 import {
@@ -19,6 +19,7 @@ import {
 } from '../fs/file-state.ts'
 import { CREATE_FLAGS, type FileData, READ_FLAGS, WRITE_FLAGS } from '../fs/file-tasks.ts'
 import type { FileHandleCache } from '../fs/handles.ts'
+import { PerDisk } from '../fs/mount-points.ts'
 import type { HashPool } from '../io/hashing/pool.ts'
 import { FileChangedError } from './errors.ts'
 import { isWritableRole, type OwnershipLedger } from './ledger.ts'
@@ -33,6 +34,20 @@ import { copyFile } from './transfer.ts'
 const WRITE_BURST_MAX_GAP_MS = 5
 /** A read checks its open file again after this time, which keeps fast uploads cheap. */
 const READ_CHECK_INTERVAL_MS = 5
+/** The size of a batch of small files. Each file needs several kilobytes of memory until it is written. */
+export const MAX_FILES_PER_BATCH = 300
+const MAX_BYTES_PER_BATCH = 1024 * 1024
+
+/** While one batch waits for the ledger, another can use the disk. */
+const runningBatches = new PerDisk(() => limitConcurrency(2))
+
+/** Writes to small files, which share a batch with others. */
+export type BatchedWrite = {
+  readonly files: readonly number[]
+  /** The number of bytes to write, or more. */
+  readonly lengthBytes: number
+  dataOf(file: number): FileData
+}
 
 export type GuardedWrite = {
   /** Index of the piece that the written bytes belong to, if any. */
@@ -65,14 +80,17 @@ export class FileGuard {
   readonly corruptPieces = new Set<number>()
   private readonly registry: LedgerRegistry
   private readonly fileHandles: FileHandleCache
+  private readonly hashPool: HashPool
   private readonly rootId: string
   private readonly pathManager: TorrentPathManager
   private readonly guardId = ++lastGuardId
   private readonly copyAbortController = new AbortController()
   /** Orders the operations on each file. The kernel serializes writes to one file anyway. */
   private readonly operationQueues = new TaskQueues<number>()
-  /** The files of each running batch, in ascending order. Other operations on them wait for it. */
-  private readonly runningBatches = new Map<Promise<unknown>, readonly number[]>()
+  /** Created on first use. The result of a write is the files that it has written. */
+  private batches: BatchQueue<BatchedWrite, number[]> | undefined
+  /** The unfinished write of each file that is in a batch. Other operations on the file wait for it. */
+  private readonly batchedWrites = new Map<number, Promise<unknown>>()
   private readonly burstTimers = new Map<number, NodeJS.Timeout>()
   private nextFileToScan = 0
 
@@ -82,16 +100,17 @@ export class FileGuard {
    */
   constructor(
     ledger: OwnershipLedger,
-    { registry, fileHandles }: { registry: LedgerRegistry; fileHandles: FileHandleCache },
+    resources: { registry: LedgerRegistry; fileHandles: FileHandleCache; hashPool: HashPool },
     rootId: string,
     knownStats: readonly (FileStatSnapshot | null)[],
   ) {
     this.ledger = ledger
-    this.registry = registry
-    this.fileHandles = fileHandles
+    this.registry = resources.registry
+    this.fileHandles = resources.fileHandles
+    this.hashPool = resources.hashPool
     this.rootId = rootId
     this.knownStats = [...knownStats]
-    this.pathManager = new TorrentPathManager(ledger, registry)
+    this.pathManager = new TorrentPathManager(ledger, resources.registry)
   }
 
   /** False if the download directory is gone or is another directory now, as after an unmount. */
@@ -127,15 +146,11 @@ export class FileGuard {
    * Reads from many files in a thread, and checks each after its read. Returns for each file whether its data
    * is valid. The caller must read the others with `withFileOpenForReading`, which reports the errors.
    */
-  async readFiles(
-    files: readonly number[],
-    dataOf: (index: number) => FileData,
-    pool: HashPool,
-  ): Promise<boolean[]> {
+  async readFiles(files: readonly number[], dataOf: (index: number) => FileData): Promise<boolean[]> {
     const stamps = files.map((file) => this.knownStats[file])
     // A file that the torrent has not created yet is missing, even if an unrelated file has its path.
     const paths = files.map((file, i) => (stamps[i] ? this.ledger.pathOf(file) : ''))
-    const states = await pool.runFileTask('read', paths, [], dataOf).catch(() => [])
+    const states = await this.hashPool.runFileTask('read', paths, [], dataOf).catch(() => [])
     return files.map((file, i) => {
       const [stamp, now] = [stamps[i], states[i]]
       return now instanceof FileState && this.knownStats[file] === stamp && this.mayRead(file, stamp, now)
@@ -149,7 +164,7 @@ export class FileGuard {
    */
   write(file: number, write: GuardedWrite): Promise<void> {
     return this.operationQueues.run(file, async () => {
-      await this.batchOf(file)?.catch(() => {})
+      await this.batchedWrites.get(file)?.catch(() => {})
       if (!this.burstTimers.has(file) && !(await this.prepareWriteBurst(file, write))) return
       try {
         if (this.isPieceVerifiedByOtherTorrent(file, write.piece)) return
@@ -166,85 +181,95 @@ export class FileGuard {
   }
 
   /**
-   * Creates and writes many files, given in ascending order, with one write of the ledger. Returns those that
-   * it has written. The caller must pass the others to `write`, which handles the user's files and errors.
+   * Creates and writes many files. Concurrent calls share the checks of directories and the writes of the
+   * ledger. Returns the files that it has written. The caller must pass the others to `write`, which handles
+   * the user's files and errors.
    */
-  async writeFiles(
-    files: readonly number[],
-    dataOf: (file: number) => FileData,
-    pool: HashPool,
-  ): Promise<number[]> {
+  async writeFiles(write: BatchedWrite): Promise<number[]> {
     // A file that spans two pieces may be in the other piece's batch.
-    const busy = files.filter((file) => this.batchOf(file))
-    const written = await this.runBatch(files, dataOf, pool)
-    await Promise.allSettled(busy.map((file) => this.batchOf(file)))
-    return written.concat(await this.runBatch(busy, dataOf, pool))
+    const busy = write.files.filter((file) => this.batchedWrites.has(file))
+    const written = await this.addToBatch(write)
+    if (busy.length === 0) return written
+    await Promise.allSettled(busy.map((file) => this.batchedWrites.get(file)))
+    return written.concat(await this.addToBatch({ ...write, files: busy }))
   }
 
-  private async runBatch(
-    files: readonly number[],
-    dataOf: (file: number) => FileData,
-    pool: HashPool,
-  ): Promise<number[]> {
-    const { ledger, registry } = this
-    const batch = files.filter((file) => this.mayWriteInBatch(file))
-    if (batch.length === 0 || !ledger.hasFinalPaths || registry.mayOthersCreateFilesOf(ledger)) return []
-    const written = this.createAndWriteFiles(batch, dataOf, pool)
-    this.runningBatches.set(written, batch)
-    return await written.finally(() => this.runningBatches.delete(written))
+  private async addToBatch(write: BatchedWrite): Promise<number[]> {
+    const files = write.files.filter((file) => !this.batchedWrites.has(file) && this.mayWriteInBatch(file))
+    if (files.length === 0) return []
+    this.batches ??= new BatchQueue(runningBatches.of(this.ledger.root), (writes) => this.writeBatch(writes))
+    const lengthBytes = Math.min(write.lengthBytes, this.totalLengthOf(files))
+    const fill = Math.max(files.length / MAX_FILES_PER_BATCH, lengthBytes / MAX_BYTES_PER_BATCH)
+    const written = this.batches.add({ ...write, files }, fill).finally(() => {
+      for (const file of files) this.batchedWrites.delete(file)
+    })
+    for (const file of files) this.batchedWrites.set(file, written)
+    return await written
+  }
+
+  private totalLengthOf(files: readonly number[]): number {
+    return files.reduce((sum, file) => sum + this.ledger.outline.files[file]!.lengthBytes, 0)
   }
 
   /** True for an idle file that does not exist yet, or that this torrent has created and is still writing. */
   private mayWriteInBatch(file: number): boolean {
-    if (this.operationQueues.pending.has(file) || this.burstTimers.has(file) || this.batchOf(file))
-      return false
+    if (this.operationQueues.pending.has(file) || this.burstTimers.has(file)) return false
     const { role, dirty } = this.ledger.files[file]!
     if (this.knownStats[file] === null) return role !== 'published'
     return role === 'created' && dirty === true && this.ledger.writes.ledgersSharingFiles.size === 0
   }
 
-  /** Returns the running batch that writes a file, if any. */
-  private batchOf(file: number): Promise<unknown> | undefined {
-    for (const [batch, files] of this.runningBatches)
-      if (file >= files[0]! && file <= files.at(-1)! && files.includes(file)) return batch
+  private async writeBatch(writes: readonly BatchedWrite[]): Promise<number[][]> {
+    const { ledger, registry } = this
+    const writeByFile = new Map<number, BatchedWrite>()
+    // A file's state may have changed while the batch was waiting.
+    if (ledger.hasFinalPaths && !registry.mayOthersCreateFilesOf(ledger))
+      for (const write of writes)
+        for (const file of write.files) if (this.mayWriteInBatch(file)) writeByFile.set(file, write)
+    const files = await this.createFiles([...writeByFile.keys()])
+    const written = await this.writeCreatedFiles(files, (file) => writeByFile.get(file)!.dataOf(file))
+    return writes.map((write) => write.files.filter((file) => written.has(file)))
   }
 
-  private async createAndWriteFiles(
-    files: readonly number[],
-    dataOf: (file: number) => FileData,
-    pool: HashPool,
-  ): Promise<number[]> {
+  /** Creates those of `files` that are missing, and returns the ones that the batch can write. */
+  private async createFiles(files: readonly number[]): Promise<number[]> {
     const { ledger } = this
-    const written: number[] = []
-    if (!(await this.isDownloadDirPresent())) return written
-    for (const group of Map.groupBy(files, (file) => dirname(ledger.files[file]!.path)).values())
-      if (!(await this.pathManager.tryCreateDirectories(ledger.files[group[0]!]!))) return written
+    if (files.length === 0 || !(await this.isDownloadDirPresent())) return []
+    for (const [first] of Map.groupBy(files, (file) => dirname(ledger.files[file]!.path)).values())
+      if (!(await this.pathManager.tryCreateDirectories(ledger.files[first!]!))) return []
     const missing = files.filter((file) => this.knownStats[file] === null)
-    const states = await pool.runFileTask(
+    const states = await this.hashPool.runFileTask(
       'create',
       missing.map((file) => ledger.pathOf(file)),
     )
     for (const [i, now] of states.entries())
       if (now instanceof FileState) this.recordNewFile(missing[i]!, now)
-    const existing = files.filter((file) => this.knownStats[file] !== null)
+    return files.filter((file) => this.knownStats[file] !== null)
+  }
+
+  /** Stores the ownership of `files`, and then writes to them. Returns those that it has written. */
+  private async writeCreatedFiles(files: readonly number[], dataOf: BatchedWrite['dataOf']) {
+    const { ledger } = this
+    const written = new Set<number>()
+    if (files.length === 0) return written
     try {
-      for (const file of existing) ledger.writes.filesBeingWritten.add(file)
+      for (const file of files) ledger.writes.filesBeingWritten.add(file)
       await ledger.writePendingChanges()
-      const results = await pool.runFileTask(
+      const results = await this.hashPool.runFileTask(
         'write',
-        existing.map((file) => ledger.pathOf(file)),
-        existing.map((file) => this.knownStats[file]!),
-        (i) => dataOf(existing[i]!),
+        files.map((file) => ledger.pathOf(file)),
+        files.map((file) => this.knownStats[file]!),
+        (i) => dataOf(files[i]!),
       )
-      for (const [i, file] of existing.entries()) {
+      for (const [i, file] of files.entries()) {
         const now = results[i]!
         if (now === null) await this.statAfterWrite(file)
         if (!(now instanceof FileState)) continue
         this.recordStatAfterWrite(file, now)
-        written.push(file)
+        written.add(file)
       }
     } finally {
-      for (const file of existing) ledger.writes.filesBeingWritten.delete(file)
+      for (const file of files) ledger.writes.filesBeingWritten.delete(file)
     }
     return written
   }
@@ -252,9 +277,9 @@ export class FileGuard {
   /** Waits for the queued writes of the given files, then records their new size and timestamps. */
   async waitForWrites(isWanted: (file: number) => boolean = () => true): Promise<void> {
     const files = [...this.operationQueues.pending.keys(), ...this.burstTimers.keys()].filter(isWanted)
-    const batches = [...this.runningBatches].filter(([, batched]) => batched.some(isWanted))
+    const batched = new Set([...this.batchedWrites].flatMap(([file, write]) => (isWanted(file) ? write : [])))
     await Promise.all(files.map((file) => this.operationQueues.run(file, () => this.endWriteBurst(file))))
-    await Promise.allSettled(batches.map(([batch]) => batch))
+    await Promise.allSettled(batched)
   }
 
   /** True if another program has changed or removed the file. A file that is being written is not checked. */

@@ -15,7 +15,7 @@ import { PerDisk } from '../fs/mount-points.ts'
 import type { Preallocate } from '../fs/preallocate.ts'
 import { trySyncFileSystem } from '../fs/sync.ts'
 import { FileChangedError } from '../guard/errors.ts'
-import type { FileGuard } from '../guard/guard.ts'
+import { type FileGuard, MAX_FILES_PER_BATCH } from '../guard/guard.ts'
 import { HASH_BYTES_BY_KIND, type HashInputRange, type HashKind } from './hashing/job.ts'
 import type { HashPool } from './hashing/pool.ts'
 
@@ -23,15 +23,11 @@ import type { HashPool } from './hashing/pool.ts'
 const MIN_FILES_FOR_BATCHES = 100
 /** Larger files are read and written one by one, and can be preallocated. */
 const MAX_BATCHED_FILE_BYTES = 256 * 1024
-const MAX_FILES_PER_BATCH = 300
 /** A read of fewer small files does not pay for a message to a thread, or for starting one. */
 const MIN_FILES_PER_READ_BATCH = 4
 /** Bounds the memory, because the thread reads into a buffer of its own. */
 const MAX_READ_BATCH_BYTES_PER_DISK = 1024 * 1024
 
-/** Limits the files in the running batches, because each needs several kilobytes until it is written. */
-const batchedFiles = new PerDisk(() => limitConcurrency(2 * MAX_FILES_PER_BATCH))
-/** Reads have their own limit, because a write also waits for the disk of the state. */
 const batchedReadBytes = new PerDisk(() => limitConcurrency(MAX_READ_BATCH_BYTES_PER_DISK))
 
 /**
@@ -104,8 +100,7 @@ export class TorrentFileSet {
       for (; file <= lastFile && batch.length < MAX_FILES_PER_BATCH; file++)
         if (this.isBatched(file)) batch.push(file)
       if (batch.length === 0) break
-      const limit = batchedFiles.of(this.fileGuard.ledger.root)
-      written.push(await limit(() => this.writeBatch(batch, offsetBytes, views), batch.length))
+      written.push(await this.writeBatch(batch, offsetBytes, views))
     }
     return written.flat().sort((a, b) => a - b)
   }
@@ -121,11 +116,11 @@ export class TorrentFileSet {
   /** Writes the bytes that `files` have in the range at `offsetBytes`. Returns the written files. */
   private writeBatch(files: readonly number[], offsetBytes: number, views: readonly Uint8Array[]) {
     const lengthBytes = totalBytesOf(views)
-    const writeOf = (file: number) => {
+    const dataOf = (file: number) => {
       const range = this.layout.partInFile(file, offsetBytes, lengthBytes)
       return { at: range.offsetInFile, views: sliceViews(views, range) }
     }
-    return this.fileGuard.writeFiles(files, writeOf, this.resources.hashPool)
+    return this.fileGuard.writeFiles({ files, lengthBytes, dataOf })
   }
 
   /** Writes to one file. If `views` is empty, it only creates the file. */
@@ -191,7 +186,7 @@ export class TorrentFileSet {
     const files = batch.map(({ fileIndex }) => fileIndex)
     const dataOf = (i: number) => ({ at: batch[i]!.offsetInFile, views: sliceViews(views, batch[i]!) })
     const isValid = await batchedReadBytes.of(this.fileGuard.ledger.root)(
-      () => this.fileGuard.readFiles(files, dataOf, this.resources.hashPool),
+      () => this.fileGuard.readFiles(files, dataOf),
       totalBytesOf(views),
     )
     return new Set(batch.filter((_, i) => isValid[i]))

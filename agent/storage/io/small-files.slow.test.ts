@@ -20,6 +20,7 @@ import {
 import { openStore } from '../store.ts'
 import { SharedDiskResources } from './disk.ts'
 import { TorrentFileSet } from './file-set.ts'
+import { HashPool } from './hashing/pool.ts'
 
 const PIECE_BYTES = 16_384
 const FILE_BYTES = 1000
@@ -60,6 +61,19 @@ for (const [order, groups] of Object.entries({
     assert.ok(readConcatenatedFiles(root, CONTENTS).equals(DATA))
     assert.equal(mock.callCount(), 0)
   })
+
+test('pieces that are written at the same time share their batches', async (t) => {
+  const { root, fileSet } = await open(t)
+  const { mock } = t.mock.method(HashPool.prototype, 'runFileTask')
+  await Promise.all(PIECES.map((piece) => fileSet.write(piece * PIECE_BYTES, [bytesOf(piece)])))
+  assert.ok(readConcatenatedFiles(root, CONTENTS).equals(DATA))
+  const writes = mock.calls.filter(({ arguments: [task] }) => task === 'write')
+  // The second batch has the rest of the files that span two pieces.
+  assert.deepEqual(
+    writes.map(({ arguments: [, paths] }) => paths.length),
+    [200, 12],
+  )
+})
 
 type Change = (path: string, other: string) => void
 

@@ -3,6 +3,7 @@
 
 import { cp, rename, rm, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
+import { mayHaveNumberSuffix } from '../fs/names.ts'
 import { fullPath, type OwnershipLedger } from '../guard/ledger.ts'
 import { TorrentPathManager } from '../guard/paths.ts'
 import type { LedgerRegistry } from '../guard/registry.ts'
@@ -44,7 +45,8 @@ export async function findNumberedFiles(
   contents = ledger.contents,
 ) {
   const { root, files, hasFinalPaths } = ledger
-  const paths = hasFinalPaths ? await preferredFilePaths(contents, root) : []
+  if (!hasFinalPaths || !files.some(({ path }) => mayHaveNumberSuffix(path))) return []
+  const paths = await preferredFilePaths(contents, root)
   return paths.flatMap((path, file) =>
     path === files[file]!.path || contents.files[file]!.padding || !isWanted(file)
       ? []

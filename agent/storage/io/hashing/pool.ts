@@ -4,9 +4,9 @@
 
 import { once } from 'node:events'
 import { availableParallelism } from 'node:os'
-import { setImmediate } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import {
+  BatchQueue,
   type ConcurrencyLimit,
   limitConcurrency,
   limitConcurrencyUnlessSlow,
@@ -23,7 +23,6 @@ import {
   type FileData,
   type FileJob,
   packFileJob,
-  pathsOf,
   type runFileJob,
   unpackFileData,
 } from '../../fs/file-tasks.ts'
@@ -43,20 +42,17 @@ export const MAX_JOB_BYTES = 8 * 1024 * 1024
 const MIN_FILES_FOR_THREAD = 250
 const MIN_JOBS_FOR_THREAD = 16
 
-/** `fill` is the used fraction of the limits. */
-type Batch = { readonly jobs: Job[]; fill: number; readonly results: Promise<unknown[]> }
-/** `last` is the batch that still takes jobs. */
-type Queue = { readonly limit: ConcurrencyLimit; last: Batch | null }
+type Queue = BatchQueue<Job, unknown>
 
 export class HashPool {
   /** Maximum number of concurrent batches that read or write files on one disk. */
   readonly maxThreads = MAX_THREADS
-  private readonly queues = new PerDisk((): Queue => ({ limit: limitConcurrency(MAX_THREADS), last: null }))
+  private readonly queues = new PerDisk(() => this.newQueue(limitConcurrency(MAX_THREADS)))
   /** For `stat` and small files. A waking torrent must not wait until large torrents have been hashed. */
-  private readonly quickQueues = new PerDisk((): Queue => ({ limit: oneThreadUnlessSlow(), last: null }))
+  private readonly quickQueues = new PerDisk(() => this.newQueue(oneThreadUnlessSlow()))
   /** The threads without a job, and the timers that stop them. */
   private readonly idleThreads = new Map<Worker, NodeJS.Timeout>()
-  private readonly batches = new Set<Promise<unknown>>()
+  private readonly unfinishedJobs = new Set<Promise<unknown>>()
   /** Shared with the threads and reused. Copies would pile up on both sides until a garbage collection. */
   private spareDataBuffers: ArrayBufferLike[] = []
   private isClosed = false
@@ -108,7 +104,7 @@ export class HashPool {
   /** Lets running jobs finish and rejects the queued ones. */
   async close(): Promise<void> {
     this.isClosed = true
-    await Promise.allSettled(this.batches)
+    await Promise.allSettled(this.unfinishedJobs)
     await Promise.all([...this.idleThreads.keys()].map((thread) => this.stopThread(thread)))
   }
 
@@ -117,27 +113,22 @@ export class HashPool {
     return spare && spare.byteLength >= bytes ? spare : new SharedArrayBuffer(2 * bytes)
   }
 
-  private async run<T>(job: Job, queue: Queue, fill: number): Promise<T> {
-    if (queue.last === null || queue.last.fill + fill > 1) {
-      const results = queue.limit(async () => {
-        await setImmediate()
-        if (queue.last === batch) queue.last = null
-        return await this.runBatch(batch).finally(() => this.batches.delete(results))
-      })
-      const batch: Batch = (queue.last = { jobs: [], fill: 0, results })
-      this.batches.add(results)
-    }
-    queue.last.fill += fill
-    const index = queue.last.jobs.push(job) - 1
-    return (await queue.last.results)[index] as T
+  private newQueue(limit: ConcurrencyLimit): Queue {
+    return new BatchQueue(limit, (jobs, fill) => this.runBatch(jobs, fill))
   }
 
-  private async runBatch({ jobs, fill }: Batch): Promise<unknown[]> {
+  private run<T>(job: Job, queue: Queue, fill: number): Promise<T> {
+    const result = queue.add(job, fill).finally(() => this.unfinishedJobs.delete(result))
+    this.unfinishedJobs.add(result)
+    return result as Promise<T>
+  }
+
+  private async runBatch(jobs: Job[], fill: number): Promise<unknown[]> {
     const isSmall = jobs.length < MIN_JOBS_FOR_THREAD && fill * MAX_JOB_FILES < MIN_FILES_FOR_THREAD
     if (isSmall && this.idleThreads.size === 0 && jobs.every((job) => 'task' in job && job.task === 'stat'))
       return await Promise.all(
         (jobs as FileJob[]).map(async (job) => ({
-          after: packFileStats(await statRegularFiles(pathsOf(job))),
+          after: packFileStats(await statRegularFiles(job.paths)),
           errors: [],
         })),
       )
