@@ -13,8 +13,11 @@ const ONGOING_FAULT_MS = 2000
 const [IGNORE_FOR, LISTEN_FOR] = [4, 1]
 /** A member counts as unserved once it has had no lease or no usable link to the leader for this long. */
 const UNSERVED_AFTER_MS = 2000
-/** Under equal packet loss, a link is hardly ever good for this long. */
-export const STEADY_AFTER_MS = 8000
+/**
+ * Under equal packet loss, a link is rarely good for this long. A longer time would break the bound of 10 s:
+ * of five voters, the one follower that is still served can delay the election that three need.
+ */
+export const STEADY_AFTER_MS = 4000
 
 export type Connectivity = {
   /** The voters, with one list for each half of a joint configuration. */
