@@ -118,6 +118,7 @@ export class Member<T> {
         tickMs,
         electionTicks,
         leaderPriorityOf: (id) => priorityOf(this.connectivity(this.nowMs), id),
+        roundTripMs: () => this.links.majorityRoundTripMs(this.nowMs),
         canVoteRightAfterStart,
       },
       nowMs,
@@ -535,9 +536,9 @@ export class Member<T> {
     ignoredVoters.update(this.connectivity(nowMs), leader, servedAtMs, nowMs)
     if (leader === options.memberId || !ignoredVoters.cutOffIds.includes(leader)) return
     const kind = ignoredVoters.has(leader) ? 'leader ignored' : 'election delayed'
-    if (this.lastCutOffEvent === `${kind} ${term}`) return
-    this.lastCutOffEvent = `${kind} ${term}`
     const isTolerated = ignoredVoters.toleratedId === leader
+    if (this.lastCutOffEvent === `${kind} ${term} ${isTolerated}`) return
+    this.lastCutOffEvent = `${kind} ${term} ${isTolerated}`
     const seconds = (isTolerated ? STEADY_AFTER_MS : SETTLED_AFTER * timeUnitMs(options.keepaliveMs)) / 1000
     const cause = ignoredVoters.cutOffIds.includes(options.memberId) ? OWN_CUT_OFF_TEXT : CUT_OFF_TEXT
     const wait = isTolerated ? 'it still serves at times, and stays' : 'no election helps'

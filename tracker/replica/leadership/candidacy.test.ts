@@ -9,7 +9,14 @@ const VOTERS = [1, 2, 3]
 /** Returns the time of a member's next campaign after it has lost `splitVotes` elections at `atMs`. */
 function nextCampaignAtMs(memberId: number, lastLeaderId: number, splitVotes: number, atMs = 10_000): number {
   const candidacy = new Candidacy(
-    { memberId, tickMs: 100, electionTicks: 20, leaderPriorityOf: (id) => id, canVoteRightAfterStart: false },
+    {
+      memberId,
+      tickMs: 100,
+      electionTicks: 20,
+      leaderPriorityOf: (id) => id,
+      roundTripMs: () => 0,
+      canVoteRightAfterStart: false,
+    },
     0,
   )
   candidacy.setLeader(lastLeaderId, 2)

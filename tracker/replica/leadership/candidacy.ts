@@ -17,6 +17,8 @@ export type CandidacyOptions = ElectionTimeoutOptions & {
   readonly memberId: number
   /** Returns a member's priority for leadership. The member with the highest priority campaigns first. */
   readonly leaderPriorityOf: (id: number) => number
+  /** Returns the time in which a majority can respond to this member, or 0 if that is unknown. */
+  readonly roundTripMs: () => number
   /**
    * True if the member may vote and campaign immediately after it starts. That is safe on its first start or
    * as the sole voter, because no leader's lease can then depend on it.
@@ -98,7 +100,7 @@ export class Candidacy {
     // Fast path: do not compute the order of candidates before the election timeout has ended.
     if (nowMs < this.electionTimer.timeoutEndsAtMs) return this.electionTimer.timeoutEndsAtMs
     const voters = getVoters()
-    const { memberId, leaderPriorityOf, tickMs } = this.options
+    const { memberId, leaderPriorityOf, roundTripMs, tickMs } = this.options
     // Two candidates can stay in step: the last leader shares its rank with another voter, and the interval
     // between repeated campaigns is the same for all ranks. Distinct ranks and intervals separate them.
     const isVoteSplit = this.leaderlessTerms >= MAX_LEADERLESS_TERMS
@@ -108,8 +110,8 @@ export class Candidacy {
       lastKnownLeaderId: isVoteSplit ? 0 : this.lastKnownLeaderId,
       leaderPriorityOf,
     })
-    const atMs = this.electionTimer.nextCampaignAtMs(rank, voters.length) + (isVoteSplit ? rank * tickMs : 0)
-    return Math.max(atMs, this.noVotingUntilMs, this.promise.untilMs)
+    const atMs = this.electionTimer.nextCampaignAtMs(rank, voters.length, roundTripMs())
+    return Math.max(atMs + (isVoteSplit ? rank * tickMs : 0), this.noVotingUntilMs, this.promise.untilMs)
   }
 
   /** Records a campaign. Returns true if it is the first since the last message from a leader. */

@@ -35,7 +35,7 @@ const [CAMPAIGN_DELAY_TICKS, MAX_CAMPAIGN_DELAY_MS] = [1.5, 20]
 /**
  * Maximum delay between the first campaigns of successive candidates after a leader failure. In later rounds
  * they campaign a full tick apart. The short spacing limits the outage if the first candidate lacks the last
- * entry and cannot win. Distant members may split the first vote, but not the next.
+ * entry and cannot win.
  */
 const MAX_GAP_BETWEEN_CANDIDATES_MS = 40
 /** The interval between election campaigns doubles after this many failed ones, at most twice. */
@@ -92,8 +92,12 @@ export class ElectionTimer {
     this.postponedUntilMs = nowMs + voters * this.timeoutOptions.tickMs
   }
 
-  /** Returns the time of the next campaign on this member's clock. */
-  nextCampaignAtMs(rank: number, voters: number): number {
+  /**
+   * Returns the time of the next campaign on this member's clock. Each earlier candidate gets `roundTripMs`
+   * to collect its votes, and so does this member's last campaign. Distant members would otherwise split the
+   * vote, or campaign again before the votes have arrived.
+   */
+  nextCampaignAtMs(rank: number, voters: number, roundTripMs = 0): number {
     if (rank < 0) return Number.POSITIVE_INFINITY
     const { tickMs } = this.timeoutOptions
     const rankDelayMs =
@@ -103,7 +107,8 @@ export class ElectionTimer {
     const first = this.timeoutEndsAtMs + this.extraWaitMs + rankDelayMs
     const doubled = Math.min(2, Math.floor(this.campaignAttempts / CAMPAIGNS_PER_BACKOFF_STEP))
     const again = this.lastCampaignAtMs + voters * tickMs * 2 ** doubled
-    return Math.max(first, again, this.postponedUntilMs + rank * tickMs)
+    const roundTrips = rank + Math.min(1, this.campaignAttempts)
+    return Math.max(first, again, this.postponedUntilMs + rank * tickMs) + roundTrips * roundTripMs
   }
 
   recordCampaign(nowMs: number): void {

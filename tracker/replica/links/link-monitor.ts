@@ -104,6 +104,15 @@ export class LinkMonitor {
     return this.records.get(id)?.report(nowMs)?.links ?? []
   }
 
+  /** Returns the round-trip time within which this member's usable links reach a majority, or else 0. */
+  majorityRoundTripMs(nowMs: number): number {
+    const voterIds = this.options.voterIds()
+    const times = this.measuredBy(this.options.memberId, nowMs).flatMap(({ id, usability, rttMs }) =>
+      voterIds.includes(id) && usability !== 'bad' ? (rttMs ?? []) : [],
+    )
+    return times.sort((a, b) => a - b)[Math.floor(voterIds.length / 2) - 1] ?? 0
+  }
+
   /** Returns a function that gives the link between any two voters, as it is now. */
   allLinks(nowMs: number): (a: number, b: number) => LinkQuality {
     const rows = new Map<number, readonly LinkMeasurement[]>()
