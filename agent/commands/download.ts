@@ -130,9 +130,12 @@ async function download(command: Command, line: StatusLine, interrupted: AbortSi
     )
     if (timeoutMs) whenStalled(torrent, timeoutMs, () => stalled.abort(timeoutError(torrent!, timeoutMs)))
     const signal = AbortSignal.any([interrupted, stalled.signal])
-    const files = await torrent.files({ signal })
-    if (list) return printResult(line, json ? files.map(describeFile) : formatFileList(files))
-    if (isPiped) return await writeToStdout(torrent, files.find(isSelected)!, signal)
+    if (list || isPiped) {
+      const files = await torrent.files({ signal })
+      if (list) return printResult(line, json ? files.map(describeFile) : formatFileList(files))
+      return await writeToStdout(torrent, files.find(isSelected)!, signal)
+    }
+    await torrent.whenSelected(signal)
     const findConflict = async () => (onConflict ? null : await findConflictError(handle))
     // The files have their paths once the torrent is idle.
     await Promise.race([handle.whenIdle(), aborted(signal, handle)])

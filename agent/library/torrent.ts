@@ -4,6 +4,7 @@ import { EventEmitter, once } from 'node:events'
 import { Readable } from 'node:stream'
 import { SkepError, type SkepErrorCode, toSkepError } from '@skep/runtime/library-error.ts'
 import type { FileRow, ShortLink, TorrentRow, TrackerRow } from '@skep/wire/agent/control.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { torrentHandlersOf } from '../handlers/torrents.ts'
 import { recipientsOf } from '../session/recipients.ts'
 import type { Session } from '../session/session.ts'
@@ -123,9 +124,17 @@ export class Torrent extends EventEmitter<TorrentEvents> {
 
   /** Waits for the metadata, and returns the files. Those that are not selected have the priority `skip`. */
   async files({ signal }: Cancellable = {}): Promise<readonly TorrentFile[]> {
+    await this.whenSelected(signal)
+    return (await withSkepErrors(() => this.#handle.readDetails(['files']))).files!
+  }
+
+  /**
+   * Resolves once the metadata is known and the selection is applied.
+   * @internal
+   */
+  async whenSelected(signal?: AbortSignal): Promise<void> {
     // The caller needs the files to resolve a conflict, which may be found before or after this call.
     await this.#until(() => this.#pendingSelections === 0, signal).catch(ignoreCode('conflict'))
-    return (await withSkepErrors(() => this.#handle.readDetails(['files']))).files!
   }
 
   /**
@@ -226,15 +235,7 @@ export class Torrent extends EventEmitter<TorrentEvents> {
         }
         // The selection must apply in this turn if it can, before the torrent starts.
         const contents = handle.fileManager!.loadedContents ?? (await handle.readContents())
-        const { select } = this.#choices
-        const inLink = initialFilePriorities({ link: this.#link }, contents)
-        const indexes = nonPadFileIndexes(contents)
-        const files = handle.details(['files'], contents).files!.map((row, _, all) => {
-          const isSelected = select ? select(row, all) : inLink[indexes[row.file]!] !== 'skip'
-          return { file: row.file, priority: isSelected ? 'normal' : 'skip', was: row.priority } as const
-        })
-        this.#hasSelectedFiles = files.some(({ priority }) => priority !== 'skip')
-        await handle.setPriorities({ files: files.filter(({ priority, was }) => priority !== was) })
+        await handle.setPriorities({ files: this.#changesOfSelection(contents) })
         const onConflict = this.#takeConflictChoice()
         if (onConflict) await handle.requestRecheck(onConflict)
         if (handle.record.paused) await this.#resumeIfWanted()
@@ -243,6 +244,24 @@ export class Torrent extends EventEmitter<TorrentEvents> {
       this.#pendingSelections--
       handle.onReconciled!()
     }
+  }
+
+  /** Returns the priorities that the latest selection changes, and notes whether it has any file. */
+  #changesOfSelection(contents: Contents) {
+    const { select } = this.#choices
+    const inLink = initialFilePriorities({ link: this.#link }, contents)
+    // Most downloads want all files, and listing them is costly if there are many.
+    if (!select && Object.keys({ ...inLink, ...this.#handle.record.files }).length === 0) {
+      this.#hasSelectedFiles = true
+      return []
+    }
+    const indexes = nonPadFileIndexes(contents)
+    const files = this.#handle.details(['files'], contents).files!.map((row, _, all) => {
+      const isSelected = select ? select(row, all) : inLink[indexes[row.file]!] !== 'skip'
+      return { file: row.file, priority: isSelected ? 'normal' : 'skip', was: row.priority } as const
+    })
+    this.#hasSelectedFiles = files.some(({ priority }) => priority !== 'skip')
+    return files.filter(({ priority, was }) => priority !== was)
   }
 
   /** Returns the choice and forgets it, because it applies to one check. */

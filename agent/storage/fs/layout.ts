@@ -63,29 +63,38 @@ export class FileLayout {
     )
   }
 
-  /** Yields the pieces that overlap a file. An empty file and a pad file have none. */
-  *piecesOfFile(file: number): Generator<number> {
-    const { lengthBytes, offsetBytes, padding } = this.contents.files[file]!
-    const { pieceLengthBytes } = this.contents
-    if (lengthBytes === 0 || padding) return
-    const end = (offsetBytes + lengthBytes) / pieceLengthBytes
-    for (let piece = Math.floor(offsetBytes / pieceLengthBytes); piece < end; piece++) yield piece
+  /** Returns the pieces that overlap a file. An empty file and a pad file have none. */
+  piecesOfFile(file: number): number[] {
+    const pieces: number[] = []
+    this.somePieceOfFile(file, (piece) => void pieces.push(piece))
+    return pieces
   }
 
   /** True if the bitfield `have` has every piece that overlaps a file. */
   hasAllPiecesOfFile(file: number, have: Uint8Array): boolean {
-    return this.piecesOfFile(file).every((piece) => hasBit(have, piece))
+    return !this.somePieceOfFile(file, (piece) => !hasBit(have, piece))
   }
 
   /** Returns the other files that share a piece with one of `files`, if the bitfield `have` lacks it. */
   neighborsInMissingPieces(files: readonly number[], have: Uint8Array): Set<number> {
-    const pieces = new Set(files.values().flatMap((file) => this.piecesOfFile(file)))
+    const pieces = new Set(files.flatMap((file) => this.piecesOfFile(file)))
     const missing = pieces.values().filter((piece) => !hasBit(have, piece))
     return new Set(missing.flatMap((piece) => this.filesOverlappingPiece(piece))).difference(new Set(files))
   }
 
   /** True if the bitfield `have` has a piece that overlaps a file. */
   hasAnyPieceOfFile(file: number, have: Uint8Array): boolean {
-    return this.piecesOfFile(file).some((piece) => hasBit(have, piece))
+    return this.somePieceOfFile(file, (piece) => hasBit(have, piece))
+  }
+
+  /** A generator would cost more than the test, and a torrent can have a million files. */
+  private somePieceOfFile(file: number, test: (piece: number) => boolean | undefined): boolean {
+    const { lengthBytes, offsetBytes, padding } = this.contents.files[file]!
+    const { pieceLengthBytes } = this.contents
+    if (lengthBytes === 0 || padding) return false
+    const end = (offsetBytes + lengthBytes) / pieceLengthBytes
+    for (let piece = Math.floor(offsetBytes / pieceLengthBytes); piece < end; piece++)
+      if (test(piece)) return true
+    return false
   }
 }

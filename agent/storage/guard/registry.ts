@@ -203,6 +203,7 @@ export class ReservedPaths {
 
   /** True if a new file at `path` would collide with a reserved file or directory. */
   collidesWithNewFile(path: string): boolean {
+    if (this.files.size === 0) return false
     return this.has(path) || parentDirectoriesOf(path).some((parent) => this.files.has(parent))
   }
 }

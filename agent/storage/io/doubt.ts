@@ -41,7 +41,7 @@ export function samplePieces(layout: FileLayout, files: DoubtedFileStats): numbe
 
 function piecesWithNewMtime(layout: FileLayout, files: DoubtedFileStats): number[] {
   return [...files].flatMap(([file, { saved, now }]) =>
-    hasSameSizeAndMtime(saved, now) ? [] : [...layout.piecesOfFile(file)],
+    hasSameSizeAndMtime(saved, now) ? [] : layout.piecesOfFile(file),
   )
 }
 
