@@ -235,8 +235,9 @@ export class FileGuard {
   private async createFiles(files: readonly number[]): Promise<number[]> {
     const { ledger } = this
     if (files.length === 0 || !(await this.isDownloadDirPresent())) return []
+    // An error must not fail the other pieces of the batch. `write` reports it for the file that it concerns.
     for (const [first] of Map.groupBy(files, (file) => dirname(ledger.files[file]!.path)).values())
-      if (!(await this.pathManager.tryCreateDirectories(ledger.files[first!]!))) return []
+      if (!(await this.pathManager.tryCreateDirectories(ledger.files[first!]!).catch(() => false))) return []
     const missing = files.filter((file) => this.knownStats[file] === null)
     const states = await this.hashPool.runFileTask(
       'create',
@@ -252,9 +253,9 @@ export class FileGuard {
     const { ledger } = this
     const written = new Set<number>()
     if (files.length === 0) return written
+    await ledger.writePendingChanges()
     try {
       for (const file of files) ledger.writes.filesBeingWritten.add(file)
-      await ledger.writePendingChanges()
       const results = await this.hashPool.runFileTask(
         'write',
         files.map((file) => ledger.pathOf(file)),

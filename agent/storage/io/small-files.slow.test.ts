@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { NEEDS_ROOT } from '../../test/fixtures/disks.ts'
 import { awaitFileClock } from '../fs/file-state.ts'
@@ -34,9 +34,9 @@ function bytesOf(piece: number): Buffer {
   return DATA.subarray(piece * PIECE_BYTES, (piece + 1) * PIECE_BYTES)
 }
 
-async function open(t: TestContext, root = createTempDir()) {
+async function open(t: TestContext, root = createTempDir(), contents = CONTENTS) {
   const [disk, events] = [new SharedDiskResources(), recordStoreEvents()]
-  const store = await openStore(CONTENTS, root, disk, events)
+  const store = await openStore(contents, root, disk, events)
   t.after(() => store.close().then(() => disk.close()))
   // biome-ignore lint/complexity/useLiteralKeys: the field is private
   const fileSet = store['fileSet']
@@ -114,6 +114,34 @@ test('a write that finds the disk full is not taken for an edit', NEEDS_ROOT, as
   fs.rmSync(join(root, 'ballast'))
   await download(PIECES.slice(1))
   assert.ok(readConcatenatedFiles(root, CONTENTS).equals(DATA))
+})
+
+test('an unwritable directory fails only its own piece of a batch', NEEDS_ROOT, async (t) => {
+  const files = CONTENTS.files.with(199, { ...CONTENTS.files[199]!, path: ['read-only', 'new', 'file'] })
+  const { fileSet, pathOf } = await open(t, createTempDir(), { ...CONTENTS, files })
+  const readOnly = dirname(dirname(pathOf(199)))
+  fs.mkdirSync(readOnly, { recursive: true })
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'ro', 'tmpfs', readOnly])
+  t.after(() => execFileSync('umount', ['-l', readOnly]))
+  const writes = [0, PIECES.at(-1)!].map((piece) => fileSet.write(piece * PIECE_BYTES, [bytesOf(piece)]))
+  const errorCodes = await Promise.all(writes.map((write) => write.catch(({ code }) => code)))
+  assert.deepEqual(errorCodes, [undefined, 'EROFS'])
+})
+
+test('a read notices an edit of a half-written file whose batch waits for the ledger', async (t) => {
+  const { fileSet, download, pathOf } = await open(t)
+  await download([0])
+  const [waiting, saved] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  t.mock.method(fileSet.fileGuard.ledger, 'writePendingChanges', () => {
+    waiting.resolve()
+    return saved.promise
+  })
+  const write = assert.rejects(fileSet.write(PIECE_BYTES, [bytesOf(1)]), FileChangedError)
+  await waiting.promise
+  await awaitFileClock()
+  CHANGES.edited!(pathOf(SPANNING_FILE), '')
+  await assert.rejects(fileSet.read(0, [Buffer.alloc(PIECE_BYTES)]).finally(saved.resolve), FileChangedError)
+  await write
 })
 
 test('small files wait for one sync, until the download is complete', async (t) => {
