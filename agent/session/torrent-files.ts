@@ -19,7 +19,13 @@ import {
   statRegularFiles,
 } from '../storage/fs/file-state.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
-import { foldCase, POSIX_RULES, pathAsInTorrent, sanitizeFileName } from '../storage/fs/names.ts'
+import {
+  foldCase,
+  NUMBER_SUFFIXES,
+  POSIX_RULES,
+  pathAsInTorrent,
+  sanitizeFileName,
+} from '../storage/fs/names.ts'
 import { isWritableRole, OwnershipLedger } from '../storage/guard/ledger.ts'
 import { deletePartsFile } from '../storage/guard/paths.ts'
 import { contentDigestOf, firstPathComponent } from '../storage/guard/registry.ts'
@@ -29,7 +35,6 @@ import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
 import {
   type FileRename,
   moveFiles,
-  NUMBER_SUFFIXES,
   removeNameSuffixes,
   renameTorrentFiles,
   validatedNewPaths,

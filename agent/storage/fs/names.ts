@@ -118,10 +118,8 @@ function adaptNameToRules(name: string, { hasWindowsRestrictions, isShortEnough 
   return shortenName(WINDOWS_DEVICE_NAME.test(sanitized) ? `_${sanitized}` : sanitized, isShortEnough)
 }
 
-/** False if no component of a path has come from `withNumberSuffix`. */
-export function mayHaveNumberSuffix(path: string): boolean {
-  return / \(\d+\)/.test(path)
-}
+/** What `withNumberSuffix` adds to names. A year that the user has added does not match. */
+export const NUMBER_SUFFIXES = / \(\d{1,3}\)/g
 
 /** Returns `name (number)`. For a file, the number goes before the extension. */
 export function withNumberSuffix(name: string, number: number, isFile: boolean, rules = POSIX_RULES): string {

@@ -21,7 +21,7 @@ import {
 import { STAT_BLOCK_BYTES } from '../fs/free-space.ts'
 import { mountPointOf } from '../fs/mount-points.ts'
 import { detectFileNameRules } from '../fs/name-rules.ts'
-import { adaptPathsToRules, sanitizeFileName } from '../fs/names.ts'
+import { adaptPathsToRules, NUMBER_SUFFIXES, sanitizeFileName } from '../fs/names.ts'
 import { type FileLocation, fullPath } from '../guard/ledger.ts'
 import { isWritablePath, TorrentPathManager } from '../guard/paths.ts'
 import {
@@ -55,9 +55,6 @@ import {
   otherTorrentsByFile,
   passOwnershipToOtherTorrents,
 } from './release.ts'
-
-/** What `withNumberSuffix` adds to names. A year that the user has added does not match. */
-export const NUMBER_SUFFIXES = / \(\d{1,3}\)/g
 
 /**
  * | action    | what happens                                                                   |

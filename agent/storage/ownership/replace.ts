@@ -3,7 +3,7 @@
 
 import { cp, rename, rm, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { mayHaveNumberSuffix } from '../fs/names.ts'
+import { NUMBER_SUFFIXES } from '../fs/names.ts'
 import { fullPath, type OwnershipLedger } from '../guard/ledger.ts'
 import { TorrentPathManager } from '../guard/paths.ts'
 import type { LedgerRegistry } from '../guard/registry.ts'
@@ -45,7 +45,7 @@ export async function findNumberedFiles(
   contents = ledger.contents,
 ) {
   const { root, files, hasFinalPaths } = ledger
-  if (!hasFinalPaths || !files.some(({ path }) => mayHaveNumberSuffix(path))) return []
+  if (!hasFinalPaths || !files.some(({ path }) => path.match(NUMBER_SUFFIXES))) return []
   const paths = await preferredFilePaths(contents, root)
   return paths.flatMap((path, file) =>
     path === files[file]!.path || contents.files[file]!.padding || !isWanted(file)
