@@ -38,8 +38,8 @@ const READ_CHECK_INTERVAL_MS = 5
 export const MAX_FILES_PER_BATCH = 300
 const MAX_BYTES_PER_BATCH = 1024 * 1024
 
-/** While one batch waits for the ledger, another can use the disk. */
-const runningBatches = new PerDisk(() => limitConcurrency(2))
+/** While some batches wait for their directories or the ledger, others can use the disk. */
+const runningBatches = new PerDisk(() => limitConcurrency(4))
 
 /** Writes to small files, which share a batch with others. */
 export type BatchedWrite = {
