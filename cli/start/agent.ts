@@ -1,17 +1,15 @@
 // Runs the agent for `skep start`. It is a separate process, so that its failures cannot stop the tracker. A
 // crashed agent is restarted with exponential backoff.
 
-import { type ChildProcess, spawn } from 'node:child_process'
+import type { ChildProcess } from 'node:child_process'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
-import { fileURLToPath } from 'node:url'
 import { isDeepStrictEqual } from 'node:util'
 import { addressesForHost } from '@skep/runtime/addresses.ts'
 import { type Command, Flag, UsageError } from '@skep/runtime/command.ts'
 import { NO_PERMISSION, OK, USAGE } from '@skep/runtime/exit-codes.ts'
 import { FLAGS_FORWARDED_TO_AGENT } from '@skep/runtime/options/agent-flags.ts'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
-import { IS_WINDOWS, requestStop } from '@skep/runtime/platform.ts'
+import { requestStop } from '@skep/runtime/platform.ts'
 import { originalUmask } from '@skep/runtime/process-setup.ts'
 import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote.ts'
 import type { ServingReplica } from '@skep/tracker/commands/serve.ts'
@@ -20,8 +18,8 @@ import type { ResolvedTrackerConfig } from '@skep/tracker/config/table.ts'
 import type { Settings } from '@skep/tracker/swarm/table/settings.ts'
 import { type AgentCredentialOptions, ensureAgentKeyFile, ensureAgentTokenFile } from './agent-key.ts'
 import { addressRejectionNote, openCommandLine } from './banner.ts'
+import { formatExit, spawnSkep } from './child.ts'
 
-export const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 /** Time that the agent gets to send its `stopped` announces before it is killed. */
 export const AGENT_STOP_TIMEOUT_MS = 23_000
 /**
@@ -139,31 +137,16 @@ export class AgentSupervisor {
     const startedMs = performance.now()
     // Spawn with the user's umask, so that downloads get the usual permissions.
     const previousUmask = process.umask(originalUmask)
-    this.process = spawn(process.execPath, [...process.execArgv, SKEP_SCRIPT_PATH, ...args], {
-      stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
-      env: { ...process.env, ...variables, ...endpointVariables(this.replicas) },
-      // Run the agent in a separate process group. Otherwise Ctrl-C would signal the agent directly, in
-      // addition to the signal that this process sends.
-      detached: !IS_WINDOWS,
-      windowsHide: true,
-    })
+    const env = { ...process.env, ...variables, ...endpointVariables(this.replicas) }
+    const child = spawnSkep<AgentReadyMessage>(args, (line) => STANDARD_OUTPUT.write(`${line}\n`), env)
     process.umask(previousUmask)
-    // The streams are missing if the process could not be spawned for lack of file descriptors.
-    for (const stream of [this.process.stdout, this.process.stderr])
-      if (stream) createInterface({ input: stream }).on('line', (line) => STANDARD_OUTPUT.write(`${line}\n`))
-    this.process.once('message', (ready) =>
-      STANDARD_OUTPUT.write(agentBanner(ready as AgentReadyMessage, dataDir)),
-    )
-    const exit = new Promise<{ code: number | null; cause: string }>((resolve) => {
-      this.process.on('error', ({ message }) => resolve({ code: null, cause: message }))
-      this.process.once('close', (code, signal) =>
-        resolve({ code, cause: signal ?? (code === OK ? 'stopped' : `exit code ${code}`) }),
-      )
-    })
-    this.processExited = exit.then(({ code, cause }) => {
+    this.process = child.process
+    void child.ready.then((ready) => STANDARD_OUTPUT.write(agentBanner(ready, dataDir)))
+    this.processExited = child.exited.then((status) => {
+      const cause = status.code === OK ? 'stopped' : formatExit(status)
       if (this.isStopping) return
       if (this.isRestarting) return this.start(args, variables, dataDir)
-      if (NO_RESTART_EXIT_CODES.has(code))
+      if (NO_RESTART_EXIT_CODES.has(status.code))
         return print(
           `the agent exited (${cause}) and the tracker keeps running; use --agent off to run without the agent`,
         )

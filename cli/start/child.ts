@@ -2,11 +2,18 @@
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
+import { fileURLToPath } from 'node:url'
 import { FAILURE } from '@skep/runtime/exit-codes.ts'
 import { IS_WINDOWS } from '@skep/runtime/platform.ts'
-import { SKEP_SCRIPT_PATH } from './agent.ts'
 
-export type ExitStatus = { readonly code: number | null; readonly signal: NodeJS.Signals | null }
+const SKEP_SCRIPT_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
+
+export type ExitStatus = {
+  readonly code: number | null
+  readonly signal: NodeJS.Signals | null
+  /** Why the process could not be started. */
+  readonly error?: string
+}
 
 export type Child<Ready = unknown> = {
   readonly process: ChildProcess
@@ -29,16 +36,17 @@ export function spawnSkep<Ready>(
     detached: !IS_WINDOWS,
     windowsHide: true,
   })
+  // The streams are missing if the process could not be spawned for lack of file descriptors.
   for (const stream of ['stdout', 'stderr'] as const)
-    createInterface({ input: child[stream]! }).on('line', (line) => onLine(line, stream))
+    if (child[stream]) createInterface({ input: child[stream] }).on('line', (line) => onLine(line, stream))
   const ready = new Promise<Ready>((resolve) => child.once('message', resolve as never))
   const exited = new Promise<ExitStatus>((resolve) => {
-    child.on('error', () => resolve({ code: FAILURE, signal: null }))
+    child.on('error', ({ message }) => resolve({ code: FAILURE, signal: null, error: message }))
     child.once('close', (code, signal) => resolve({ code, signal }))
   })
   return { process: child, ready, exited }
 }
 
-export function formatExit({ code, signal }: ExitStatus): string {
-  return signal === null ? `exit code ${code}` : `${signal}`
+export function formatExit({ code, signal, error }: ExitStatus): string {
+  return error ?? signal ?? `exit code ${code}`
 }
