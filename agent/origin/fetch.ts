@@ -11,7 +11,7 @@ import { StreamedHashes } from '../create/streamed-hashes.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 import { type ClientOptions, OriginClient, OriginError } from './client.ts'
 import { Download, type OriginFile, probe } from './download.ts'
-import { listRepository } from './listing.ts'
+import { listRepository } from './repository.ts'
 
 const MAX_PARALLEL_REQUESTS = 16
 /** The query parameters that signed URLs of Amazon, Google, Azure and common CDNs have. */

@@ -12,7 +12,7 @@ import { createCertificateAuthority } from '@skep/runtime/tls/certificate-author
 import { HUB_COMMIT, serveHubRepository } from '@skep/testing/origin.ts'
 import { makeTempDir, startTestAgent } from '../test/fixtures/running-agent.ts'
 import { newFetch, readTree, sourceOf, startOrigin } from './fixtures/fetch.ts'
-import { matchesPattern } from './listing.ts'
+import { matchesPattern } from './repository.ts'
 
 const FILES = {
   '.gitattributes': Buffer.from('*.bin filter=lfs\n'),

@@ -5,7 +5,6 @@ import { realpath } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { dirname, resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
-import type { Logger } from '@skep/runtime/log.ts'
 import { flagOf } from '@skep/runtime/options/options.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
@@ -28,28 +27,12 @@ import { isWithin } from '../storage/fs/mount-points.ts'
 import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
 import { WriteBoundary } from '../storage/guard/boundary.ts'
 import { openControlApi } from './api.ts'
+import { runShutdownCleanups, type StartupContext } from './context.ts'
 import { lockDataDir } from './data-dir-lock.ts'
 import { openStateDatabase, rejectOlderState } from './database.ts'
 import { serveShortLinks } from './links.ts'
 import type { AgentConfig } from './options.ts'
 import { openSharedServices } from './services.ts'
-
-/**
- * The configuration and services for starting an agent. `isOptionAtDefault` tells whether the user left an
- * option unset, in which case a fallback, such as another port, may be chosen.
- */
-export type StartupContext = {
-  readonly config: AgentConfig
-  readonly isOptionAtDefault: (key: keyof AgentConfig) => boolean
-  readonly version: string
-  readonly log: Logger
-  /** Connect API URLs to notify of published torrents, in addition to those derived from HTTP trackers. */
-  readonly trackerApiUrls?: readonly string[]
-  /** The tracker cluster that runs alongside the agent, if any. The web UI shows its status. */
-  readonly colocatedCluster?: { readonly origins: readonly string[]; readonly tokenFile: string } | null
-  /** Cleanup functions, which run in reverse order at shutdown. */
-  readonly shutdownCleanups: (() => unknown)[]
-}
 
 export type RunningAgent = {
   /** The control address, as `HOST:PORT`. */
@@ -164,10 +147,6 @@ async function loadSession(
   shutdownCleanups.push(() => session.stop())
   await serveShortLinks(context, session)
   return session
-}
-
-export async function runShutdownCleanups({ shutdownCleanups }: StartupContext): Promise<void> {
-  for (const end of shutdownCleanups.splice(0).reverse()) await end()
 }
 
 /** The agents of one host differ in their control ports, which the user also sees in the web UI's URL. */

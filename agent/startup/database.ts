@@ -8,7 +8,7 @@ import { StateError } from '../storage/database/errors.ts'
 import { createOrSalvage } from '../storage/database/salvage.ts'
 import { withSystemCode } from '../storage/database/writer.ts'
 import { fsyncDirectory } from '../storage/fs/atomic-write.ts'
-import type { StartupContext } from './agent.ts'
+import type { StartupContext } from './context.ts'
 
 /** Opens the database, and salvages it if necessary. Rejects with a `StateError` or a `UsageError`. */
 export async function openStateDatabase({

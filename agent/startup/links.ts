@@ -4,7 +4,7 @@ import { openLinkPort } from '../api/link/listener.ts'
 import { LinkServer } from '../api/link/server.ts'
 import { registerShortLink, revokeExpiredLinks } from '../handlers/link.ts'
 import type { Session } from '../session/session.ts'
-import type { StartupContext } from './agent.ts'
+import type { StartupContext } from './context.ts'
 import { listenWithPortFallback } from './ports.ts'
 
 const EXPIRY_INTERVAL_MS = 1000

@@ -14,7 +14,7 @@ import { systemDnsServers } from '../network/dns.ts'
 import { Network } from '../network/network.ts'
 import type { UdpPort } from '../network/udp-port.ts'
 import { CommandError } from '../session/state/command-error.ts'
-import type { StartupContext } from './agent.ts'
+import type { StartupContext } from './context.ts'
 
 /** Interval between checks of the bound interface. The kernel stops the traffic without waiting for it. */
 const INTERFACE_POLL_INTERVAL_MS = 1000

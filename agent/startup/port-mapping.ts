@@ -9,7 +9,7 @@ import { PortMapper } from '../network/port-mapping/port-mapper.ts'
 import type { UdpPort } from '../network/udp-port.ts'
 import type { StateDatabase } from '../storage/database/database.ts'
 import { put } from '../storage/schema/keys.ts'
-import type { StartupContext } from './agent.ts'
+import type { StartupContext } from './context.ts'
 
 /** Maximum time that startup waits for the router, so that the first announces have the granted port. */
 const STARTUP_WAIT_MS = 300

@@ -7,7 +7,7 @@ import { PushNotifier } from '../api/push/subscriptions.ts'
 import type { SessionContext } from '../session/context.ts'
 import { saveChanges } from '../session/state/save.ts'
 import { put } from '../storage/schema/keys.ts'
-import type { StartupContext } from './agent.ts'
+import type { StartupContext } from './context.ts'
 
 /** Starts Web Push notifications. */
 export async function openPushNotifier(

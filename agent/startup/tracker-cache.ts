@@ -5,7 +5,7 @@ import type { AnnounceTiers } from '../discovery/local/clusters.ts'
 import { hostPortOf } from '../network/address-policy.ts'
 import type { StateDatabase } from '../storage/database/database.ts'
 import { put, type ValueOf } from '../storage/schema/keys.ts'
-import type { StartupContext } from './agent.ts'
+import type { StartupContext } from './context.ts'
 
 export type TrackerCache = ValueOf<'found-trackers'> & {
   /**

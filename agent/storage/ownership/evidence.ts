@@ -3,12 +3,13 @@
 
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { type FileState, hasSameSizeAndMtime, matchesStoredFileId } from '../fs/file-state.ts'
-import type { FileRange } from '../fs/layout.ts'
+import type { FileLayout, FileRange } from '../fs/layout.ts'
 import { DataUnavailableError, problemOf } from '../guard/errors.ts'
-import { isWritableRole } from '../guard/ledger.ts'
+import { isWritableRole, type OwnershipLedger } from '../guard/ledger.ts'
+import type { PieceVerifier } from '../io/digest.ts'
 import type { TorrentFileSet } from '../io/file-set.ts'
+import type { ResumeData } from '../io/resume.ts'
 import type { FileHashEvidence } from './decide.ts'
-import type { TorrentFilesContext } from './inspect.ts'
 
 /** The memory page size. An interrupted write ends at a page boundary of the file, or at a block boundary. */
 const MEMORY_PAGE_BYTES = 4096
@@ -19,7 +20,12 @@ const ZEROS = Buffer.alloc(READ_CHUNK_BYTES)
 /** What one file's part of a piece contains: only zeros, data with all-zero pages, or data in every page. */
 type RangeDataDensity = 'zeros' | 'gaps' | 'dense'
 
-type HashCheckResults = TorrentFilesContext & {
+type HashCheckResults = {
+  readonly layout: FileLayout
+  readonly ledger: OwnershipLedger
+  readonly verifier: PieceVerifier
+  readonly resumeData: ResumeData | null
+  readonly signal: AbortSignal
   readonly fileSet: TorrentFileSet
   readonly fileStats: readonly (FileState | null)[]
   /** Bitfield of the pieces that pass their hash check, high bit first. */
