@@ -4,11 +4,12 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { runInNewContext } from 'node:vm'
 import * as layout from '../tracker/swarm/table/layout.ts'
+import type { TableLimits } from '../tracker/swarm/table/limits.ts'
 
 export const LIMITS_PAGE = new URL('../docs/reference/limits.md', import.meta.url)
 
 const MEMORY_COLUMNS_MIB = [64, 512, 4096, 16_384]
-const CAPACITIES: Readonly<Record<string, (limits: layout.TableLimits) => number>> = {
+const CAPACITIES: Readonly<Record<string, (limits: TableLimits) => number>> = {
   Torrents: ({ torrents }) => torrents,
   'IPv4 peers': ({ pages4 }) => pages4 * layout.UNITS_PER_PAGE,
   'IPv6 and WebTorrent peers': ({ pages6 }) => pages6 * layout.UNITS_PER_PAGE,

@@ -4,7 +4,8 @@
 import type { MessagePort } from 'node:worker_threads'
 import type { TrackerConfig } from '../config/options.ts'
 import type { ShardFrontEnds } from '../shard/forward/network.ts'
-import type { StoreBuffers, TableLimits } from '../swarm/table/layout.ts'
+import type { StoreBuffers } from '../swarm/table/layout.ts'
+import type { TableLimits } from '../swarm/table/limits.ts'
 import type { Settings } from '../swarm/table/settings.ts'
 import type { FrontEndRingBuffers } from '../threads/producer.ts'
 

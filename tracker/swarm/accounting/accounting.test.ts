@@ -22,7 +22,8 @@ import {
   STARTED_EVENT_FLAG,
 } from '../table/change.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import { allocateTableBuffers, maxTrafficAccounts, type TableLimits } from '../table/layout.ts'
+import { allocateTableBuffers, maxTrafficAccounts } from '../table/layout.ts'
+import type { TableLimits } from '../table/limits.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
 

@@ -37,8 +37,8 @@ import {
   CTRL_REVOCATION_BACKLOG_OFFSET,
   firstAccountOffset,
   maxTrafficAccounts,
-  type TableLimits,
 } from '../table/layout.ts'
+import type { TableLimits } from '../table/limits.ts'
 import { bufferIndexOf, NEARLY_FULL_FRACTION, type Store } from '../table/store.ts'
 import {
   ACCOUNT_CHAIN_KEY_OFFSET,

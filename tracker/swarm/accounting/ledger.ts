@@ -27,9 +27,9 @@ import {
   CTRL_SESSION_SWEEP_CURSOR_OFFSET,
   CTRL_SETTINGS_OFFSET,
   sessionTableLayout,
-  type TableLimits,
   transferFeedCapacity,
 } from '../table/layout.ts'
+import type { TableLimits } from '../table/limits.ts'
 import type { Store } from '../table/store.ts'
 import { RecordTable } from './record-table.ts'
 import { applyReport, type Credit, MAX_DELAY_SECONDS, type Report, type Session } from './sessions.ts'

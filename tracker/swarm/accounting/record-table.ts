@@ -3,7 +3,8 @@
 // records. Word 0 of a record links to the next one in its chain or in the free list (number + 1), and the
 // key follows. Several records may have the same key.
 
-import { type RecordTableLayout, recordTableWordCount, type TableLimits } from '../table/layout.ts'
+import { type RecordTableLayout, recordTableWordCount } from '../table/layout.ts'
+import type { TableLimits } from '../table/limits.ts'
 import { bufferIndexOf, type Store } from '../table/store.ts'
 import { growChains } from './grow-chains.ts'
 

@@ -29,12 +29,12 @@ import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import {
   allocateTableBuffers,
   CTRL_TORRENT_HIGH_WATER_OFFSET,
-  type TableLimits,
   TIME_BUCKET_MS,
   TORRENT_IN_USE_OFFSET,
   TORRENT_RECORD_WORDS,
   tableLimitsForMemory,
 } from '../table/layout.ts'
+import type { TableLimits } from '../table/limits.ts'
 import { encodePublicationRecord } from '../table/publications.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'

@@ -34,9 +34,9 @@ import {
   type RecordTableLayout,
   recordTableWordCount,
   sessionTableLayout,
-  type TableLimits,
   TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
+import type { TableLimits } from '../table/limits.ts'
 import { BUFFER_NAMES, bufferIndexOf, type Store } from '../table/store.ts'
 
 const MAGIC = 0x534b4350 // "SKCP"

@@ -1,8 +1,9 @@
 // The schema of the bootstrap record, which is a cluster's first entry. It holds everything that the state
 // machine depends on. Other modules import only its type, so that the UDP workers do not load the validator.
 
-import { arrayOfLength, count, flag, integer, type Message, text, word } from '@skep/wire/json.ts'
+import { arrayOfLength, count, integer, type Message, text, word } from '@skep/wire/json.ts'
 import * as v from 'valibot'
+import { tableLimitsSchema } from './limits.ts'
 import { type Settings, validateSettings } from './settings.ts'
 
 export const bootstrapRecordSchema = v.object({
@@ -11,22 +12,7 @@ export const bootstrapRecordSchema = v.object({
   hashKey: arrayOfLength(word, 4),
   /** Initial key for connection IDs: two random words. */
   idKey: v.tuple([word, word]),
-  limits: v.object({
-    torrents: count,
-    extensions: count,
-    pages4: count,
-    pages6: count,
-    pagesTags: count,
-    directoryWords: count,
-    /** Maximum number of entries in both access lists together. */
-    access: count,
-    /** Number of 64-byte blocks for published torrent metadata. Read it with `publicationBlockCapacity`. */
-    publications: v.exactOptional(count),
-    /** Number of lines in the feed of a large table. Read it with `transferFeedCapacity`. */
-    feedLines: v.exactOptional(count),
-    /** If true, stores peer_id, key and transfer totals for each peer, which takes 48 more bytes. */
-    details: flag,
-  }),
+  limits: tableLimitsSchema,
   settings: v.custom<Settings>((value) => validateSettings(Object(value)) === null),
   /** The cluster version at bootstrap. */
   clusterVersion: integer(1, 255),

@@ -2,6 +2,7 @@
 // replica reserves its buffers for its own `--memory`, which may be larger, so the table can grow in place.
 
 import * as layout from './layout.ts'
+import type { TableLimits } from './limits.ts'
 
 const { CTRL_GROWN_MIB_OFFSET } = layout
 
@@ -23,7 +24,7 @@ export class MemoryTooSmall extends Error {
 export class TableCapacity {
   declare private readonly buffers: layout.StoreBuffers
   declare private readonly controlWords: Int32Array<SharedArrayBuffer>
-  declare private cachedLimits: layout.TableLimits
+  declare private cachedLimits: TableLimits
   private cachedGrownMiB = 0
 
   constructor(buffers: layout.StoreBuffers) {
@@ -43,7 +44,7 @@ export class TableCapacity {
   }
 
   /** The current limits. It is the same object until they change. */
-  get limits(): layout.TableLimits {
+  get limits(): TableLimits {
     if (this.grownMiB !== this.cachedGrownMiB) {
       this.cachedGrownMiB = this.grownMiB
       this.cachedLimits = layout.grownLimits(this.buffers.bootstrapLimits, this.cachedGrownMiB)

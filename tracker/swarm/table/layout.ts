@@ -40,7 +40,7 @@
 // see tracker/swarm/accounting/accounts.ts. Every cluster has both arrays, whichever release bootstrapped
 // it.
 
-import type { BootstrapRecord } from './bootstrap-record.ts'
+import type { TableLimits } from './limits.ts'
 
 export const TORRENT_RECORD_WORDS = 16
 export const TORRENT_SEQLOCK_OFFSET = 5
@@ -306,9 +306,6 @@ export const TABLE_MAGIC = 0x534b4531 // "SKE1"
 
 /** Length of a time bucket in milliseconds. Timestamps in the table are bucket numbers modulo 2^16. */
 export const TIME_BUCKET_MS = 16_000
-
-/** Table capacities as counts (not bytes). */
-export type TableLimits = BootstrapRecord['limits']
 
 /** Maximum number of stored IPv4 peers, IPv6 peers or tags. */
 const MAX_PEERS_OR_TAGS_PER_POOL = 1 << 27

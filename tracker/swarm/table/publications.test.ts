@@ -15,10 +15,10 @@ import {
   CTRL_METADATA_FREE_LIST_OFFSET,
   CTRL_METADATA_HIGH_WATER_OFFSET,
   CTRL_PUBLISHED_COUNT_OFFSET,
-  type TableLimits,
   TORRENT_RECORD_WORDS,
   tableLimitsForMemory,
 } from './layout.ts'
+import type { TableLimits } from './limits.ts'
 import {
   encodePublicationRecord,
   MAX_PUBLICATION_NAME_BYTES,

@@ -9,6 +9,7 @@ import { PeerSetPool } from './family.ts'
 import { Hashing } from './hashing.ts'
 import type { Counter, StoreBuffers } from './layout.ts'
 import * as layout from './layout.ts'
+import type { TableLimits } from './limits.ts'
 import { PageAllocator } from './pages.ts'
 import { readSettings, type Settings } from './settings.ts'
 
@@ -183,7 +184,7 @@ export class Store {
     this.identityTags = family(2, 4, 4, ['identityTags', 'tagPageMetadata', null])
   }
 
-  get limits(): layout.TableLimits {
+  get limits(): TableLimits {
     return this.capacity.limits
   }
 
