@@ -77,7 +77,7 @@ type StateComponents = ReplicaStartupResources & {
   readonly incarnations: IncarnationRegistry
 }
 
-export type MemberComponents = StateComponents & ReturnType<typeof createRaftMember>
+type MemberComponents = StateComponents & ReturnType<typeof createRaftMember>
 export type ReplicaComponents = Awaited<ReturnType<typeof createComponents>>
 
 /** Loads the latest snapshot into the swarm table and builds the replica thread's components. */

@@ -1,11 +1,22 @@
 // Builds this member's current view of the cluster, which is the input to membership decisions.
 
+import type { MembersMachine } from '../replica/directory/members-machine.ts'
 import { priorityOf } from '../replica/leadership/connectivity.ts'
+import type { Member } from '../replica/member.ts'
 import type { ClusterView } from '../replica/membership/view.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
-import type { MemberComponents } from './components.ts'
+import type { PendingRingBatch } from './feed.ts'
+import type { ReplicaStartupResources } from './startup.ts'
+import type { MemberReports } from './status-report.ts'
 
-export function buildClusterView(parts: MemberComponents): ClusterView {
+type ClusterViewSources = Pick<ReplicaStartupResources, 'identity' | 'options' | 'clock' | 'network'> & {
+  readonly keepaliveMs: number
+  readonly member: Member<PendingRingBatch>
+  readonly membersMachine: MembersMachine
+  readonly statusReports: MemberReports
+}
+
+export function buildClusterView(parts: ClusterViewSources): ClusterView {
   const { identity, options, statusReports, keepaliveMs } = parts
   const { directory } = parts.membersMachine
   const { replica, peers } = parts.member

@@ -4,9 +4,15 @@
 // election starts. This class also decides whether a majority can write.
 
 import type { ConfState, Status } from '@skep/raft'
+import type { BatchForwarder } from './batches/forward.ts'
+import type { LeaderBatcher } from './batches/leader.ts'
+import type { EventLog } from './events.ts'
+import type { DiskHealth } from './leadership/disk-health.ts'
 import { WriteTimer } from './leadership/write-time.ts'
-import type { Member } from './member.ts'
-import { TICKS_PER_HEARTBEAT } from './member-options.ts'
+import type { LinkMonitor } from './links/link-monitor.ts'
+import { type MemberOptions, TICKS_PER_HEARTBEAT } from './member-options.ts'
+import type { OutgoingMessages } from './outgoing.ts'
+import type { MemberContacts } from './peers.ts'
 import { encodeHeartbeat, encodeHeartbeatResponse } from './ready-loop/raft-message.ts'
 
 /** After a write has taken this long, the messages of the Raft core count as held back. */
@@ -16,8 +22,24 @@ const HUNG_AFTER_MS = 60_000
 /** With slower writes, a member serves no change in time, and neither does a majority that needs it. */
 const UNFIT_WRITE_MS = 1000
 
-export class DiskStallHandler<T> {
-  private readonly member: Member<T>
+/** The parts of the member (member.ts) that `DiskStallHandler` uses. */
+type WritingMember = {
+  readonly options: MemberOptions<unknown>
+  readonly tickMs: number
+  readonly voterIds: readonly number[]
+  readonly otherMemberIds: readonly number[]
+  readonly diskHealth: DiskHealth
+  readonly events: EventLog
+  readonly links: LinkMonitor
+  readonly outgoingMessages: OutgoingMessages
+  readonly peers: MemberContacts
+  readonly batcher: Pick<LeaderBatcher<unknown>, 'setLacksWritableMajority'>
+  readonly forwarder: Pick<BatchForwarder<unknown>, 'timeOutChanges'>
+  readonly leadershipTransfers: { readonly timeoutNowSent: boolean }
+}
+
+export class DiskStallHandler {
+  private readonly member: WritingMember
   readonly writeTimer = new WriteTimer()
   private membersNotifiedAtMs = Number.NEGATIVE_INFINITY
   /** Time of the first failed write, or null while the disk works. */
@@ -25,7 +47,7 @@ export class DiskStallHandler<T> {
   /** True if no majority of the voters can write to disk. Changes are rejected while this is true. */
   lacksWritableMajority = false
 
-  constructor(member: Member<T>) {
+  constructor(member: WritingMember) {
     this.member = member
   }
 

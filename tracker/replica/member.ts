@@ -50,7 +50,7 @@ const OWN_CUT_OFF_TEXT = "this replica's own links to a majority are bad"
 export class Member<T> {
   readonly options: MemberOptions<T>
   readonly diskHealth: DiskHealth
-  readonly outgoingMessages: OutgoingMessages<T> = new OutgoingMessages(this)
+  readonly outgoingMessages: OutgoingMessages = new OutgoingMessages(this)
   readonly candidacy: Candidacy
   readonly links: LinkMonitor
   readonly ignoredVoters: IgnoredVoters
@@ -66,8 +66,8 @@ export class Member<T> {
   private hasJustReceivedEntries = false
   readonly tickMs: number
   leaveJointGuard: LeaveJointGuard
-  readonly leadershipTransfers: LeadershipTransfers<T> = new LeadershipTransfers(this)
-  readonly diskStallHandler: DiskStallHandler<T> = new DiskStallHandler(this)
+  readonly leadershipTransfers: LeadershipTransfers = new LeadershipTransfers(this)
+  readonly diskStallHandler: DiskStallHandler = new DiskStallHandler(this)
   readonly leaseTracker: ReadLeaseTracker
   readonly forwarder: BatchForwarder<T>
   readonly batcher: LeaderBatcher<T>

@@ -2,6 +2,7 @@
 // loop iteration in case an append with entries replaces them. MsgSnap is handed to the snapshot sender, and
 // the last MsgTimeoutNow is kept for resending.
 
+import type { Status } from '@skep/raft'
 import {
   MSG_APP,
   MSG_PRE_VOTE,
@@ -11,20 +12,41 @@ import {
   MSG_VOTE_RESP,
   messageInfo,
 } from '@skep/raft/message.ts'
-import type { Member } from './member.ts'
+import type { EventLog } from './events.ts'
+import type { Candidacy } from './leadership/candidacy.ts'
+import type { LeaveJointGuard } from './leadership/joint-exit.ts'
+import type { WriteTimer } from './leadership/write-time.ts'
+import type { MemberOptions } from './member-options.ts'
+import type { MemberContacts } from './peers.ts'
 import { raftMessageType } from './transport/frames/echo.ts'
 
 /** An append without entries is shorter than this, so longer ones need not be parsed. */
 export const MAX_EMPTY_APPEND_BYTES = 96
 
-export class OutgoingMessages<T> {
-  private readonly member: Member<T>
+/** The parts of the member (member.ts) that `OutgoingMessages` uses. */
+type SendingMember = {
+  readonly options: Pick<MemberOptions<unknown>, 'transport' | 'snapshotTransport'>
+  readonly raftStatus: Status
+  readonly term: number
+  readonly tickMs: number
+  readonly voterIds: readonly number[]
+  readonly candidacy: Candidacy
+  readonly events: EventLog
+  readonly leaveJointGuard: LeaveJointGuard
+  readonly peers: MemberContacts
+  readonly diskStallHandler: { readonly writeTimer: WriteTimer }
+  readonly leadershipTransfers: { beforeTimeoutNow(nowMs: number): void }
+  isMemberVersionTooOld(id: number): boolean
+}
+
+export class OutgoingMessages {
+  private readonly member: SendingMember
   private readonly delayedAppends = new Map<number, Uint8Array>()
   private lastTimeoutNow: { to: number; message: Uint8Array } | null = null
   /** Number of commit notifications that were merged into another append. */
   piggybackedCount = 0
 
-  constructor(member: Member<T>) {
+  constructor(member: SendingMember) {
     this.member = member
   }
 

@@ -2,6 +2,12 @@
 // leadership/transfer-rules.ts decides, and collects the facts for those rules.
 
 import type { Status } from '@skep/raft'
+import type { LeaderBatcher } from './batches/leader.ts'
+import type { DiskStallHandler } from './disk-stall.ts'
+import type { EventLog } from './events.ts'
+import type { Candidacy } from './leadership/candidacy.ts'
+import type { Connectivity, IgnoredVoters } from './leadership/connectivity.ts'
+import type { DiskHealth } from './leadership/disk-health.ts'
 import { LeadershipTransfer } from './leadership/transfer.ts'
 import {
   isDue,
@@ -11,10 +17,14 @@ import {
   type TransferPlan,
   type TransferRule,
 } from './leadership/transfer-rules.ts'
+import type { LinkMonitor } from './links/link-monitor.ts'
 import { timeUnitMs } from './links/link-record.ts'
 import type { Handover } from './links/probe.ts'
-import type { Member } from './member.ts'
+import type { MemberOptions } from './member-options.ts'
+import type { OutgoingMessages } from './outgoing.ts'
+import type { MemberContacts } from './peers.ts'
 import { encodeTimeoutNow } from './ready-loop/raft-message.ts'
+import type { Replica } from './ready-loop/replica.ts'
 
 /** Maximum number of entries by which an automatically chosen next leader may be behind. */
 const MAX_NEXT_LEADER_LAG_ENTRIES = 10_000
@@ -46,8 +56,28 @@ const REASONS: Record<TransferRule | TransferCause, (follower: string) => string
 const FAULTLESS_KINDS: readonly string[] = ['request', 'drain', 'stop', 'removal', 'highest ID']
 const DISK_RULES: readonly TransferRule[] = ['failed disk', 'stalled disk', 'slow disk']
 
-export class LeadershipTransfers<T> {
-  private readonly member: Member<T>
+/** The parts of the member (member.ts) that `LeadershipTransfers` uses. */
+type TransferringMember = {
+  readonly options: Pick<MemberOptions<unknown>, 'memberId' | 'keepaliveMs' | 'preferHighest' | 'nameOf'>
+  readonly raftStatus: Status
+  readonly term: number
+  readonly otherMemberIds: readonly number[]
+  readonly candidacy: Candidacy
+  readonly diskHealth: DiskHealth
+  readonly diskStallHandler: DiskStallHandler
+  readonly events: EventLog
+  readonly ignoredVoters: IgnoredVoters
+  readonly links: LinkMonitor
+  readonly outgoingMessages: OutgoingMessages
+  readonly peers: MemberContacts
+  readonly replica: Replica
+  readonly batcher: Pick<LeaderBatcher<unknown>, 'isPausedForTransfer'>
+  connectivity(nowMs: number): Connectivity
+  releaseLease(): void
+}
+
+export class LeadershipTransfers {
+  private readonly member: TransferringMember
   private activeTransfer: {
     readonly transfer: LeadershipTransfer
     readonly onFinished: (error: string) => void
@@ -65,7 +95,7 @@ export class LeadershipTransfers<T> {
   /** True if TimeoutNow was sent in this term, so that another member may be elected before any timeout. */
   timeoutNowSent = false
 
-  constructor(member: Member<T>) {
+  constructor(member: TransferringMember) {
     this.member = member
   }
 

@@ -2,15 +2,10 @@
 // shared limits. It is the same for HTTP/1.1 and HTTP/2.
 
 import type { Socket } from 'node:net'
-import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import type { StallDetector } from '../../threads/stall-detector.ts'
-import type { HttpTracker } from './announce/tracker.ts'
-import type { FastPathParser } from './fast-path.ts'
-import type { PageDataSources } from './pages/pages.ts'
-import type { HttpCounts } from './request/counters.ts'
-import type { RequestHead, RpcHandler } from './request/messages.ts'
-import type { Router } from './router.ts'
-import type { AddressQuota, ConnectionSource, EventLoopWorkBudget, Schedulable } from './scheduling.ts'
+import type { RequestHead } from './request/messages.ts'
+import type { Router, RouterOwner } from './router.ts'
+import type { AddressQuota, ConnectionSource, Schedulable } from './scheduling.ts'
 
 /**
  * The protocol that a connection switches to from HTTP/1.1. A RequestHead is the upgrade request of a
@@ -27,31 +22,10 @@ export type TrackedConnection = Pick<ConnectionSource, 'client' | 'quota'> & {
   close(): void
 }
 
-export type ConnectionOwner = {
-  readonly tracker: HttpTracker
+export type ConnectionOwner = RouterOwner & {
   readonly stallDetector: StallDetector
-  readonly httpCounters: HttpCounts
-  readonly workBudget: EventLoopWorkBudget
-  /**
-   * Parser for ordinary announce and scrape requests. Connections can share it because they run one at a
-   * time.
-   */
-  readonly fastPathParser: FastPathParser
   readonly router: Router
-  readonly rpc: RpcHandler
-  readonly pageDataSources: PageDataSources & { readonly httpPort: () => number }
-  /** If true, pages served over TLS have a Strict-Transport-Security header. */
-  readonly hsts: boolean
-  /** Logs an unexpected error. The client gets a 500. */
-  readonly onError: (error: unknown) => void
   readonly supportsWebSockets: boolean
-  /** Whether TLS is disabled, accepted or required. */
-  readonly tlsMode: 'off' | 'optional' | 'required'
-  /**
-   * Returns the result of `clientAddressOf` for a request. If `isAnnounce` is true, the request can cause a
-   * warning about a misconfigured proxy.
-   */
-  clientOf(sender: ClientAddress, forwardedFor: string, isAnnounce: boolean): ClientAddress | null
   /** Calls `start` when a TLS handshake may begin, now or in a later event loop iteration. */
   scheduleTlsHandshake(quota: AddressQuota, start: () => void): void
   /**

@@ -7,17 +7,20 @@ import { monotonicMs } from '../../threads/state.ts'
 import type { ResponseRecipient } from './announce/pending-request.ts'
 import { MAX_REQUEST_TARGET_BYTES } from './announce/query.ts'
 import { HTTP_UNAVAILABLE, httpResponse, RETRY_AFTER_SECONDS } from './announce/responses.ts'
-import type { ConnectionOwner } from './connection-owner.ts'
-import { PAGE_HEADERS, type Page, renderPage, textPage } from './pages/pages.ts'
+import type { HttpTracker } from './announce/tracker.ts'
+import type { FastPathParser } from './fast-path.ts'
+import { PAGE_HEADERS, type Page, type PageDataSources, renderPage, textPage } from './pages/pages.ts'
+import type { HttpCounts } from './request/counters.ts'
 import {
   connectErrorResponse,
   type HttpResponse,
   headerValue,
   type RequestHead,
+  type RpcHandler,
   toHttpResponse,
 } from './request/messages.ts'
 import { appendPasskeyToQuery, matchTrackerRoute } from './routes.ts'
-import { type ConnectionSource, PAGE_RENDER_WORK_UNITS } from './scheduling.ts'
+import { type ConnectionSource, type EventLoopWorkBudget, PAGE_RENDER_WORK_UNITS } from './scheduling.ts'
 
 /** HTTP Strict Transport Security (RFC 6797) for 180 days. */
 const HSTS = { 'Strict-Transport-Security': 'max-age=15552000' }
@@ -32,10 +35,35 @@ export type HttpRequest = {
   readonly signal: AbortSignal
 }
 
-export class Router {
-  private readonly owner: ConnectionOwner
+/** The request handlers, counters and settings of the HTTP server that owns a router. */
+export type RouterOwner = {
+  readonly tracker: HttpTracker
+  readonly httpCounters: HttpCounts
+  readonly workBudget: EventLoopWorkBudget
+  /**
+   * Parser for ordinary announce and scrape requests. Connections can share it because they run one at a
+   * time.
+   */
+  readonly fastPathParser: FastPathParser
+  readonly rpc: RpcHandler
+  readonly pageDataSources: PageDataSources & { readonly httpPort: () => number }
+  /** If true, pages served over TLS have a Strict-Transport-Security header. */
+  readonly hsts: boolean
+  /** Logs an unexpected error. The client gets a 500. */
+  readonly onError: (error: unknown) => void
+  /** Whether TLS is disabled, accepted or required. */
+  readonly tlsMode: 'off' | 'optional' | 'required'
+  /**
+   * Returns the result of `clientAddressOf` for a request. If `isAnnounce` is true, the request can cause a
+   * warning about a misconfigured proxy.
+   */
+  clientOf(sender: ClientAddress, forwardedFor: string, isAnnounce: boolean): ClientAddress | null
+}
 
-  constructor(owner: ConnectionOwner) {
+export class Router {
+  private readonly owner: RouterOwner
+
+  constructor(owner: RouterOwner) {
     this.owner = owner
   }
 

@@ -1,9 +1,8 @@
 // Takes a snapshot when the log exceeds its size limit, then compacts the log. Only one snapshot runs at a
 // time, and its chunks are written between loop iterations. Also restores the snapshot at startup.
 
-import type { ConfState } from '@skep/raft'
+import type { ConfState, Core } from '@skep/raft'
 import type { LogStore, SnapshotRecord } from '../log/log.ts'
-import type { ReplicaOptions } from './replica.ts'
 import type { StateMachine } from './state-machine.ts'
 
 /**
@@ -21,8 +20,16 @@ const SNAPSHOT_RETRY_MS = 10_000
  */
 const PINNED_LOG_SIZE_LIMIT_MULTIPLIER = 4
 
+type SnapshotterOptions = {
+  readonly core: Core
+  readonly log: LogStore
+  readonly machine: StateMachine
+  /** The log's size limit. */
+  readonly snapshotLogBytes: number
+}
+
 export class Snapshotter {
-  private readonly options: ReplicaOptions
+  private readonly options: SnapshotterOptions
   private readonly raftNodeHandle: number
   private snapshotRetryAtMs = Number.NEGATIVE_INFINITY
   private readonly compactionPins = new Set<{ readonly index: number }>()
@@ -31,7 +38,7 @@ export class Snapshotter {
   snapshotsTakenCount = 0
   lastError: Error | null = null
 
-  constructor(options: ReplicaOptions, raftNodeHandle: number) {
+  constructor(options: SnapshotterOptions, raftNodeHandle: number) {
     this.raftNodeHandle = raftNodeHandle
     this.options = options
   }
