@@ -4,8 +4,8 @@
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
-import type { AdminChangeResult } from '../admin/control/changes.ts'
 import { importPasskeyBatch } from '../admin/control/passkey-import.ts'
+import type { AdminChangeResult } from '../admin/control/table-editor.ts'
 import { encodePasskey } from '../announce/auth/passkey.ts'
 import { addCredentialEntry } from '../swarm/credentials/credential-entry.ts'
 import {

@@ -1,9 +1,8 @@
 // Reads the cluster's settings and access lists, and changes them through the Raft log, one change at a time.
 // Rejects out-of-range settings and list updates with a stale revision.
 
-import { type ConcurrencyLimit, limitConcurrency } from '@skep/runtime/concurrency.ts'
+import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { runInSteps } from '@skep/runtime/steps.ts'
-import type { ProposalOutcome } from '../../replica/batches/proposals.ts'
 import { accessListChangeEntry, deniedNetworksChangeEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { toBytes, toWords } from '../../swarm/slots/commands.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -20,30 +19,10 @@ import type { Store } from '../../swarm/table/store.ts'
 import { CredentialManager } from './credentials.ts'
 import { upgradeNeededFailure } from './errors.ts'
 import { createRestoreFunction } from './restore.ts'
+import type { AdminChangeResult, ProposeEntry, TableEditor } from './table-editor.ts'
 
 const NO_HASHES = new Int32Array(0)
 const WORDS_PER_ENTRY = access.MAX_INFO_HASHES_PER_ENTRY * 5
-
-/** Outcome of an administrative change. */
-export type AdminChangeResult =
-  | { readonly kind: 'done' }
-  /** The request was rejected, and retrying it unchanged will not help. */
-  | { readonly kind: 'invalid' | 'conflict' | 'full' | 'missing'; readonly reason: string }
-  /** The change was not applied, for example because this replica is a follower. A retry may succeed. */
-  | { readonly kind: 'refused'; readonly reason: string }
-  /** The change may or may not have been applied. */
-  | { readonly kind: 'unknown'; readonly reason: string }
-
-export type AdminChangeFailure = Exclude<AdminChangeResult, { kind: 'done' }>
-
-export type ProposeEntry = (entry: Uint8Array) => Promise<ProposalOutcome>
-
-/** The swarm table, and the functions that run changes one at a time and commit them to the Raft log. */
-export type TableEditor = {
-  readonly store: Store
-  readonly runExclusively: ConcurrencyLimit
-  readonly commitEntry: (entry: Uint8Array) => Promise<AdminChangeResult>
-}
 
 /** What the editor asks its replica to explain a refusal. */
 type RefusalCauses = {

@@ -28,11 +28,12 @@ import { isHostAllowed } from '../auth/guard.ts'
 import { TokenAuthenticator } from '../auth/tokens.ts'
 import { clusterClient } from '../client/client.ts'
 import { deriveControlApiToken } from '../keys/network-key.ts'
-import { createClusterStateEditor, type ProposeEntry } from './changes.ts'
+import { createClusterStateEditor } from './changes.ts'
 import { clusterServiceRoutes } from './cluster.ts'
 import { ALWAYS_RUNNING_REPLICA_STUBS } from './fixtures/fixture.ts'
 import { startControlServer } from './server.ts'
 import { createShardOperations } from './shards.ts'
+import type { ProposeEntry } from './table-editor.ts'
 
 const ROOT_TOKEN = deriveControlApiToken('0123456789abcdef0123456789abcdef')
 const INFO_HASH = Buffer.alloc(20, 7)

@@ -28,9 +28,9 @@ import {
 } from '../../swarm/credentials/credentials.ts'
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import { includesDigest, ROOT_TOKEN_NAME, type StoredToken, tokenDigestOf } from '../auth/tokens.ts'
-import type { AdminChangeFailure, AdminChangeResult, TableEditor } from './changes.ts'
 import { upgradeNeededFailure } from './errors.ts'
 import { type ImportBatch, type ImportProgress, importPasskeyBatch } from './passkey-import.ts'
+import type { AdminChangeFailure, AdminChangeResult, TableEditor } from './table-editor.ts'
 
 export type AddCredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'maxPeers'> & {
   /** 0 means that the credential never expires. */

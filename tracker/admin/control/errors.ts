@@ -2,7 +2,7 @@
 
 import { Code, ConnectError } from '@connectrpc/connect'
 import { MIN_CLUSTER_VERSION_FOR_SITE_RULES } from '../../swarm/table/cluster-version.ts'
-import type { AdminChangeFailure } from './changes.ts'
+import type { AdminChangeFailure } from './table-editor.ts'
 
 /** Returns the failure of a change that replicas of an older release would not apply. */
 export function upgradeNeededFailure(change: string): AdminChangeFailure {

@@ -22,8 +22,8 @@ import {
 import { CREDENTIAL_COUNT_OFFSET } from '../../swarm/credentials/record-writer.ts'
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import type { AdminChangeFailure, AdminChangeResult } from './changes.ts'
 import { upgradeNeededFailure } from './errors.ts'
+import type { AdminChangeFailure, AdminChangeResult } from './table-editor.ts'
 
 /** Maximum number of rows per call. Their log entry has at most about 330 KB. */
 export const MAX_IMPORT_ROWS_PER_CALL = 2000

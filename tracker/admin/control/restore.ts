@@ -26,7 +26,7 @@ import {
 } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import type { AdminChangeFailure, AdminChangeResult, ProposeEntry } from './changes.ts'
+import type { AdminChangeFailure, AdminChangeResult, ProposeEntry } from './table-editor.ts'
 
 /**
  * How long to keep proposing one Raft log entry of a restore. The state machine discards an unfinished

@@ -1,28 +1,15 @@
 // Main-thread side of the health port. Starts the health thread and replies to its status requests.
 
 import { Worker } from 'node:worker_threads'
-import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import { ListenError } from '../../frontend/http/listen-error.ts'
-
-export type LivenessAndReadiness = { readonly live: ProbeResult; readonly ready: ProbeResult }
-
-export type HealthOptions = {
-  /** Addresses to listen on. */
-  readonly hosts: readonly string[]
-  /** TCP port. 0 picks a free port, the same on all hosts. */
-  readonly port: number
-}
-
-export type HealthThreadMessage =
-  | { readonly kind: 'open'; readonly port: number }
-  | { readonly kind: 'error'; readonly code: string; readonly host: string; readonly port: number }
-  | { readonly kind: 'statusRequest' }
-  | { readonly kind: 'statsRequest'; readonly path: StatsPath }
-
-export type StatsPath = '/stats' | '/metrics'
-/** The main thread's reply to a `statsRequest`. `body` is null if the replica is not running. */
-export type StatsReply = { readonly path: StatsPath; readonly body: string | null }
+import type {
+  HealthOptions,
+  HealthThreadMessage,
+  LivenessAndReadiness,
+  StatsPath,
+  StatsReply,
+} from './messages.ts'
 
 export type HealthServer = {
   readonly port: number

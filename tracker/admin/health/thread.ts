@@ -16,7 +16,7 @@ import type {
   LivenessAndReadiness,
   StatsPath,
   StatsReply,
-} from './health.ts'
+} from './messages.ts'
 
 // An `import` of this module would also load undici.
 const { createServer } = process.getBuiltinModule('node:http')

@@ -20,7 +20,7 @@ import { createTokenLookup } from '../../admin/control/credentials.ts'
 import { forwardingInterceptor, LeaderForwarder } from '../../admin/control/leader-forwarding.ts'
 import { renderPasskeyMetrics } from '../../admin/control/passkey-metrics.ts'
 import { type ControlServer, startControlServer } from '../../admin/control/server.ts'
-import type { StatsPath } from '../../admin/health/health.ts'
+import type { StatsPath } from '../../admin/health/messages.ts'
 import {
   deriveControlApiToken,
   networkKeyFingerprint,

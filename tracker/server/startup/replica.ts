@@ -33,7 +33,7 @@ import {
 } from '../components.ts'
 import { openHttp } from '../listeners/http.ts'
 import { startStatusReporter } from '../stats/report.ts'
-import type { StatsSources } from '../stats/stats.ts'
+import type { StatsSources } from '../stats/sources.ts'
 import { createPeerTotalsScanner } from '../stats/table-scan.ts'
 import { type BaseServices, openBaseServices, type ReplicaRunOptions } from './base-services.ts'
 import { allowsFaults, ownShortId, startMember } from './member.ts'

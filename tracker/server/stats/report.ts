@@ -6,7 +6,8 @@ import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { localShardStatusOf } from '../../shard/api/admin.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { createMetrics } from './metrics.ts'
-import { localStatsOf, replicaStatsOf, type StatsSources, statsJsonOf, statusMessageOf } from './stats.ts'
+import type { StatsSources } from './sources.ts'
+import { localStatsOf, replicaStatsOf, statsJsonOf, statusMessageOf } from './stats.ts'
 import { startTicker } from './tick.ts'
 
 /**

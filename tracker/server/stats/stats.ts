@@ -3,8 +3,6 @@
 // authenticated status.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
-import type { Logger } from '@skep/runtime/log.ts'
-import { mapValues } from '@skep/wire/objects.ts'
 import {
   type MemberSchema,
   Role,
@@ -12,106 +10,25 @@ import {
   type TransferSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { describeHealth, type Health } from '@skep/wire/tracker/health.ts'
-import type { AccessFileWatchers } from '../../admin/access/lists.ts'
 import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { toSettingsMessage } from '../../admin/control/settings.ts'
-import { sumClientCounts, sumRequestCounts, totalOf } from '../../announce/counts.ts'
-import type { TrackerConfig } from '../../config/options.ts'
-import type { UdpWorkers } from '../../frontend/udp/start.ts'
+import { totalOf } from '../../announce/counts.ts'
 import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
-import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
 import { linkMessageOf, localShardStatusOf } from '../../shard/api/admin.ts'
-import type { SwarmTotals } from '../../shard/api/totals.ts'
 import { PASSKEYS_OFF, passkeyMode } from '../../swarm/credentials/credentials.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { settingsConflictOf } from '../../swarm/slots/ring/topology.ts'
-import { fillOf } from '../../swarm/slots/slot-data.ts'
 import { usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
-import { bufferSizesOf, UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
+import { bufferSizesOf } from '../../swarm/table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
-import { monotonicMs, SERVING, type SharedReplicaState, STARTING, STOPPING } from '../../threads/state.ts'
-import type { PeriodicBackups } from '../backups/periodic.ts'
-import type { ControlListener } from '../listeners/control-listener.ts'
-import type { HttpPort } from '../listeners/http.ts'
-import type { Reading } from './history.ts'
+import { monotonicMs, SERVING, STARTING, STOPPING } from '../../threads/state.ts'
 import { rejectedConnectionWarnings } from './rejected-connections.ts'
-import { requestResultsOf } from './results.ts'
-import type { PeerTotalsScanner } from './table-scan.ts'
-import type { Ticker } from './tick.ts'
+import { countersOf, requestCountsOf, responseCountOf, type StatsSources, tableStatsOf } from './sources.ts'
+import { silentThreadMessage, type Ticker } from './tick.ts'
 
 /** The status warns of a member whose wall clock differs by more than this. A reading is up to 3 s old. */
 const MAX_CLOCK_OFFSET_MS = 10_000
-
-/** The parts of a running replica that statistics and probes read. */
-export type StatsSources = {
-  readonly config: TrackerConfig
-  readonly version: string
-  readonly log: Logger
-  readonly allowsFaults: boolean
-  readonly store: Store
-  readonly servingState: SharedReplicaState
-  readonly peerTotals: PeerTotalsScanner
-  /** Returns the totals of all shards. */
-  readonly readTotals: (nowMs: number) => Promise<SwarmTotals>
-  readonly replica: ReplicaHandle
-  readonly udp: UdpWorkers
-  /** Absent until the HTTP port is open, which needs the probes first. */
-  http?: HttpPort
-  readonly controlListener: ControlListener
-  readonly accessFiles: AccessFileWatchers
-  readonly proxies: { warnings(): string[] }
-  readonly backups: PeriodicBackups
-  /** Warnings about the configuration and the host, collected once at startup. */
-  readonly startupWarnings: readonly string[]
-}
-
-/** Returns the outcomes of announces and scrapes, summed over all front ends. */
-export function requestCountsOf(sources: StatsSources) {
-  return sumRequestCounts(frontEndCountsOf(sources))
-}
-
-function frontEndCountsOf({ udp, http }: StatsSources) {
-  return [...udp.requestCounts, ...(http?.requestCounts ?? [])]
-}
-
-/** Returns the counters from which the results of requests are measured. */
-export function countersOf(sources: StatsSources) {
-  return {
-    ...requestCountsOf(sources),
-    udp: sources.udp.counters(),
-    http: sources.http?.counters(),
-    webSocket: sources.http?.webSocketCounters(),
-  }
-}
-
-/** Returns what the history records. The table of a replica that is not serving may be far behind. */
-export function readingOf(sources: StatsSources, isServing: boolean, status?: ReplicaStatus): Reading {
-  const counters = countersOf(sources)
-  const table = tableStatsOf(sources)
-  // The scan is older than the count.
-  const unseeded = Math.min(table.unseededTorrents, table.torrentCount)
-  return {
-    announces: mapValues(counters.announces, (counts) => totalOf({ counts })),
-    requests: requestResultsOf(counters),
-    clients: sumClientCounts(frontEndCountsOf(sources)),
-    peers: isServing
-      ? { ipv4: table.ipv4PeerCount, ipv6: table.ipv6PeerCount, webrtc: table.webTorrentPeerCount }
-      : {},
-    torrents: isServing ? { seeded: table.torrentCount - unseeded, unseeded } : {},
-    ...(isServing && { fill: fillOf(sources.store) }),
-    commits: { batches: status?.committedBatchCount ?? 0, waitMs: status?.commitLatencySumMs ?? 0 },
-    replicaCount: status?.members.length ?? 0,
-    shardCount: new ShardRoutes(sources.store).shards().length,
-  }
-}
-
-/** Returns the number of responses of all front ends. */
-export function responseCountOf({ udp, http }: StatsSources): number {
-  return (
-    udp.counters().responses + (http?.counters().responses ?? 0) + (http?.webSocketCounters().responses ?? 0)
-  )
-}
 
 /** Returns the JSON body of /stats. */
 export async function statsJsonOf(
@@ -315,25 +232,6 @@ function transferMessageOf(t: TransferStatus): MessageInitShape<typeof TransferS
   }
 }
 
-function tableStatsOf({ store, peerTotals }: StatsSources) {
-  const { limits } = store
-  return {
-    torrentCount: store.torrentCount,
-    /** Number of torrents that had leechers but no seeder in the last table scan. */
-    unseededTorrents: peerTotals.unseededTorrents,
-    torrentsCapacity: limits.torrents,
-    ipv4PeerCount: store.peers4.storedPeerOrTagCount,
-    ipv4PeerCapacity: limits.pages4 * UNITS_PER_PAGE,
-    ipv6PeerCount: store.peers6.storedPeerOrTagCount - store.webPeerCount,
-    ipv6PeerCapacity: limits.pages6 * UNITS_PER_PAGE,
-    /** Number of WebTorrent peers. They use the IPv6 peer capacity. */
-    webTorrentPeerCount: store.webPeerCount,
-    bytesInUse: store.bytesInUse,
-    /** How often each swarm table event has occurred, keyed by the event names in `COUNTER_NAMES`. */
-    eventCountsByName: store.readAllCounters(),
-  }
-}
-
 export type LocalStats = ReturnType<typeof localStatsOf>
 export type ReplicaStats = ReturnType<typeof replicaStatsOf> & { readonly failedShare: number }
 
@@ -369,10 +267,6 @@ export function replicaStatsOf(status: ReplicaStatus) {
       received: status.members.reduce((sum, { receivedBytes }) => sum + receivedBytes, 0),
     },
   }
-}
-
-export function silentThreadMessage(silentMs: number): string {
-  return `the replica thread has not responded for ${Math.round(silentMs / 1000)} s`
 }
 
 function warningsOf(sources: StatsSources, status: ReplicaStatus & { silentMs: number }): string[] {

@@ -25,14 +25,7 @@ import { History } from './history.ts'
 import { initialIntervalState, nextIntervalState, TARGET_RESPONSE_RATE } from './interval.ts'
 import { createRejectedReplicaWarner } from './rejected-connections.ts'
 import { ResultMeter } from './results.ts'
-import {
-  countersOf,
-  readingOf,
-  requestCountsOf,
-  responseCountOf,
-  type StatsSources,
-  silentThreadMessage,
-} from './stats.ts'
+import { countersOf, readingOf, requestCountsOf, responseCountOf, type StatsSources } from './sources.ts'
 
 const SECOND_MS = 1000
 /**
@@ -82,6 +75,10 @@ function createRiseWarner(): (count: number, warn: (rise: number) => void) => vo
     warn(count - last.count)
     last = { count, atMs: monotonicMs() }
   }
+}
+
+export function silentThreadMessage(silentMs: number): string {
+  return `the replica thread has not responded for ${Math.round(silentMs / 1000)} s`
 }
 
 function notReadyReason(lastServingAtMs: number): string {
