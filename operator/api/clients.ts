@@ -6,26 +6,13 @@
 import type * as k8s from '@kubernetes/client-node'
 import type { ReplicaStatusReport, ShardList } from './observed.ts'
 import type { ControlApiStep, PlannedKubeEvent } from './steps.ts'
-import type { Torrent, TorrentPolicy, TrackerBackup, TrackerCluster } from './types.ts'
+import type { KubeMetadata, Torrent, TorrentPolicy, TrackerBackup, TrackerCluster } from './types.ts'
 
 /** Any Kubernetes object as JSON. */
 export type KubeObject = {
   readonly apiVersion: string
   readonly kind: string
-  readonly metadata: {
-    readonly name: string
-    readonly namespace?: string
-    readonly uid?: string | undefined
-    readonly generation?: number
-    readonly resourceVersion?: string | undefined
-    readonly labels?: Readonly<Record<string, string>>
-    readonly annotations?: Readonly<Record<string, string>>
-    readonly finalizers?: readonly string[]
-    readonly ownerReferences?: readonly Readonly<Record<string, unknown>>[]
-    readonly managedFields?: readonly { readonly fieldsV1?: { 'f:spec'?: { 'f:replicas'?: object } } }[]
-    readonly creationTimestamp?: string
-    readonly deletionTimestamp?: string
-  }
+  readonly metadata: KubeMetadata
   readonly spec?: Readonly<Record<string, unknown>>
   readonly status?: Readonly<Record<string, unknown>>
   readonly data?: Readonly<Record<string, string>>

@@ -3,7 +3,6 @@
 import { MAX_KEPT_VERSIONS, MAX_URLS_PER_SOURCE } from '@skep/wire/agent/datasets.ts'
 import { endpointSchema, MAX_PATTERNS, repositorySchema } from '@skep/wire/agent/origin.ts'
 import * as v from 'valibot'
-import type { KubeObject } from './clients.ts'
 import { CLUSTER_SPEC_SCHEMA, S3_FOLDER_SCHEMA } from './cluster-spec.ts'
 import {
   CLUSTER_STATUS_SCHEMA,
@@ -406,8 +405,24 @@ export const SCHEMAS_BY_RESOURCE_KIND = {
   ),
 }
 
+/** The metadata of any Kubernetes object. */
+export type KubeMetadata = {
+  readonly name: string
+  readonly namespace?: string
+  readonly uid?: string | undefined
+  readonly generation?: number
+  readonly resourceVersion?: string | undefined
+  readonly labels?: Readonly<Record<string, string>>
+  readonly annotations?: Readonly<Record<string, string>>
+  readonly finalizers?: readonly string[]
+  readonly ownerReferences?: readonly Readonly<Record<string, unknown>>[]
+  readonly managedFields?: readonly { readonly fieldsV1?: { 'f:spec'?: { 'f:replicas'?: object } } }[]
+  readonly creationTimestamp?: string
+  readonly deletionTimestamp?: string
+}
+
 /** The metadata of a resource that the API server has stored. */
-type ObjectMeta = KubeObject['metadata'] & {
+type ObjectMeta = KubeMetadata & {
   readonly namespace: string
   readonly uid: string
   readonly generation: number

@@ -8,6 +8,7 @@ import type { PlannedKubeEvent, ReconcilePlan } from '../api/steps.ts'
 import type { Condition } from '../api/types.ts'
 import { formatRfc3339, largestOddAtMost } from '../api/units.ts'
 import { chooseStep, type PlannerCheck } from './attempts.ts'
+import { buildPlannerView } from './build-view.ts'
 import { growthEventsOf, waitForGrowth } from './capacity.ts'
 import { waitForCertificate } from './certificates.ts'
 import { computeClusterConditions, computeClusterStatus } from './conditions.ts'
@@ -32,7 +33,6 @@ import { planShardLifecycle, planShards } from './shards.ts'
 import { shardsStatusOf } from './shards-status.ts'
 import { planStorageChange, planVolumeExpansion } from './storage.ts'
 import {
-  buildPlannerView,
   desiredPodCount,
   isUnavailableOptionalReplica,
   memberOfPod,
