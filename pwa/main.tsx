@@ -3,7 +3,7 @@
 import { render } from 'preact'
 import { App, loadFirstScreen, preloadNextScreen } from './app.tsx'
 import { openPreferences } from './state/preferences.ts'
-import { startStore } from './state/store.ts'
+import { startStore } from './state/start.ts'
 import './styles/tokens.css'
 import './styles/frame.css'
 import './styles/transfers.css'

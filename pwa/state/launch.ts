@@ -4,7 +4,7 @@
 import { signal } from '@preact/signals'
 import { routeToFragment } from '../model/route.ts'
 import { SHARE_TARGET_CACHE } from '../worker/shared.ts'
-import { pairFromFragment } from './store.ts'
+import { pairFromFragment } from './start.ts'
 
 type LaunchParams = { readonly targetURL?: string; readonly files: readonly { getFile(): Promise<File> }[] }
 declare global {

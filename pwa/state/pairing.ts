@@ -1,16 +1,15 @@
 // Pairs this browser with agents by exchanging a pairing code for a device token, and forgets them again.
 
-import { PAIRING_PATH, type PairingReply, readPairingCode } from '@skep/wire/agent/pairing.ts'
+import { type PairingReply, readPairingCode } from '@skep/wire/agent/pairing.ts'
 import { deviceName } from '../model/device-name.ts'
 import { BASE_URL } from '../storage/base-url.ts'
 import { read, readAll, remove, write } from '../storage/indexed-db.ts'
 import { fetchPairingOffers, IS_DEMO } from './demo.ts'
 import { lazyMessages } from './lazy-messages.ts'
 import { currentPairedAgent } from './paired-agent.ts'
-import { agentUrl, connectToLastAgent, hasSeveralAgents, linkState, pair, pairingError } from './store.ts'
+import { postPairingRequest } from './pairing-request.ts'
+import { connectToLastAgent, hasSeveralAgents, linkState, pair, pairingError } from './store.ts'
 import { showToast } from './toast.ts'
-
-const REQUEST_TIMEOUT_MS = 15_000
 
 /** The code of the last pairing link. Some browsers deliver a launch URL twice. */
 export let lastLinkCode = ''
@@ -61,27 +60,10 @@ export async function pairWithCode(url: string, code: string, keep = pair): Prom
   }
 }
 
-/**
- * Tells the user if the current agent no longer allows this origin. Browsers hide why a WebSocket handshake
- * failed, so this sends an empty pairing request. Rejects if the agent is unreachable.
- */
-export async function reportRejectedOrigin(): Promise<void> {
-  const response = await postPairingRequest(agentUrl(), {})
-  if (response.status === 403) showToast({ text: lazyMessages.value.agentRejected(await response.text()) })
-}
-
 /** Deletes an agent's token, cached state and queued commands from this browser. */
 export async function forgetAgent(id: string): Promise<void> {
   for (const { agent, command } of await readAll('outbox'))
     if (agent === id) await remove('outbox', command.key!)
   await remove('states', id)
   await remove('agents', id)
-}
-
-function postPairingRequest(url: string, request: object): Promise<Response> {
-  return fetch(`${url}${PAIRING_PATH}`, {
-    method: 'POST',
-    body: JSON.stringify(request),
-    signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
-  })
 }

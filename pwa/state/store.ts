@@ -3,7 +3,7 @@
 import { batch, computed, type Signal, signal } from '@preact/signals'
 import type { AgentRow, Details, MessageFromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
 import { type StateChanges, StateMirror } from '@skep/wire/agent/state-mirror.ts'
-import { pairingCodeIn, parseRoute, type Route } from '../model/route.ts'
+import { parseRoute, type Route } from '../model/route.ts'
 import {
   affectsOrder,
   countByFilter,
@@ -120,22 +120,6 @@ let lastCachedAtMs = 0
 /** True once the current socket has delivered a snapshot. */
 let hasSnapshot = false
 
-/** Starts the app: handles a token or pairing code in the URL, or else connects to the last used agent. */
-export async function startStore(): Promise<void> {
-  addEventListener('hashchange', () => {
-    if (!pairFromFragment(location.hash)) route.value = parseRoute(location.hash)
-  })
-  if (pairFromFragment(location.hash)) return
-  const token = /^#token=([\w-]+)$/.exec(location.hash)?.[1]
-  if (token !== undefined) {
-    history.replaceState(null, '', '#/transfers')
-    route.value = parseRoute('')
-    await pair({ id: 'own', name: '', token })
-    return
-  }
-  await connectToLastAgent()
-}
-
 export async function connectToLastAgent(): Promise<void> {
   const known = await readAll('agents')
   const last = await read('preferences', 'agent')
@@ -151,19 +135,6 @@ export async function switchAgent(id: string, address = '#/transfers'): Promise<
   viewState.top = 0
   delete viewState.selection
   location.reload()
-}
-
-/**
- * Starts pairing if the fragment has a code, and otherwise returns false. The outcome appears in `linkState`
- * and `pairingError`.
- */
-export function pairFromFragment(fragment: string): boolean {
-  const code = pairingCodeIn(fragment)
-  if (code === null) return false
-  history.replaceState(null, '', '#/transfers')
-  route.value = parseRoute('')
-  void import('./pairing.ts').then(({ pairFromLink }) => pairFromLink(code))
-  return true
 }
 
 export async function pair(pairedAgent: PairedAgent): Promise<void> {
@@ -196,7 +167,9 @@ function onStateChange(state: LinkState): void {
     setStaleSince(agentLink!.lastMessageAtMs)
   }
   if (state === 'closed' && agentUrl() !== BASE_URL)
-    import('./pairing.ts').then(({ reportRejectedOrigin }) => reportRejectedOrigin()).catch(() => {})
+    import('./pairing-request.ts')
+      .then(({ reportRejectedOrigin }) => reportRejectedOrigin(agentUrl()))
+      .catch(() => {})
   if (state !== 'refused') return
   // Delete the cached state, so that a lost phone shows nothing after it is revoked.
   agent.value = null

@@ -31,7 +31,8 @@ import {
 } from '../state/preferences.ts'
 import { agent, linkState } from '../state/store.ts'
 import '../styles/screens.css'
-import { lazyMessages, withAgentOptionNames } from '../state/lazy-messages.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
+import { withAgentOptionNames } from '../state/option-names.ts'
 import { Notifications } from './notifications.tsx'
 
 async function loadAgents() {
