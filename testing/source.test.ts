@@ -170,9 +170,9 @@ test('there are no import cycles between folders', () => {
   assertNoCycle(importEdges, dirname)
 })
 
-test("there are no import cycles between the files of the agent's session, even of types", () => {
-  const edges = importEdges.filter(({ from }) => from.startsWith('agent/session/'))
-  assert.ok(edges.length > 100, `only ${edges.length} imports were found`)
+test('there are no import cycles between the files of product code, even of types', () => {
+  const edges = importEdges.filter(({ from }) => isProduct(from))
+  assert.ok(edges.length > 1000, `only ${edges.length} imports were found`)
   assertNoCycle(edges, (path) => path)
 })
 
