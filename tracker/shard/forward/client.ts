@@ -40,14 +40,8 @@ export class ShardClient {
   /**
    * Forwards the announce whose change record is at words[at]. Returns false if the queue has no room for it.
    */
-  announce(
-    words: Int32Array,
-    at: number,
-    options: number,
-    arrivedMs: number,
-    done: ResponseCallback,
-  ): boolean {
-    const entry = this.queue.tryQueueAnnounce(words, at, options, arrivedMs)
+  announce(words: Int32Array, at: number, flags: number, arrivedMs: number, done: ResponseCallback): boolean {
+    const entry = this.queue.tryQueueAnnounce(words, at, flags, arrivedMs)
     if (entry >= 0) this.awaitResponse(entry, done)
     return entry >= 0
   }

@@ -39,7 +39,8 @@ type PendingRequest = PendingCommit & {
   readonly sink: ResponseSink
   readonly id: number
   readonly attempt: number
-  readonly options: number
+  /** Word `REQUEST_FLAGS` of the request record. */
+  readonly flags: number
 }
 
 export class Executor {
@@ -75,16 +76,16 @@ export class Executor {
     for (let at = from; at + REQUEST_WORDS <= end; at += REQUEST_WORDS) {
       const id = words[at + records.REQUEST_ID]!
       const attempt = words[at + records.REQUEST_ATTEMPT]!
-      const options = words[at + records.REQUEST_OPTIONS]!
+      const flags = words[at + records.REQUEST_FLAGS]!
       const remainingMs = (words[at + records.REQUEST_DEADLINE]! - nowMs) | 0
       const submittedAtMs = nowMs - Math.max(0, requestTimeoutMs - remainingMs)
       this.beginResponse(sink, id, attempt)
-      this.decode(words, at, options, submittedAtMs)
-      const result = this.executeRequest(options, words[at + records.REQUEST_MIN_INDEX]!)
+      this.decode(words, at, flags, submittedAtMs)
+      const result = this.executeRequest(flags, words[at + records.REQUEST_MIN_INDEX]!)
       if (result !== outcomes.AWAIT_COMMIT) this.encode(result)
       else {
         for (let i = 0; i < WORDS_PER_CHANGE_RECORD; i++) this.changeRecord[i] = words[at + i]!
-        const pending = { sink, id, attempt, options, submittedAtMs, timedOut: false }
+        const pending = { sink, id, attempt, flags, submittedAtMs, timedOut: false }
         this.pendingChanges.tryAddChange(this.changeRecord, pending)
       }
     }
@@ -96,7 +97,7 @@ export class Executor {
   }
 
   /** `minIndex` is the log index that the client has already seen in this shard, or 0. */
-  private executeRequest(options: number, minIndex: number): number {
+  private executeRequest(flags: number, minIndex: number): number {
     const { pipeline, request } = this
     const { words, at } = request
     const hashAt = at + CHANGE_INFO_HASH_OFFSET
@@ -105,7 +106,7 @@ export class Executor {
     const isBehind = minIndex !== 0 && ((this.options.appliedIndex() - minIndex) | 0) < 0
     if (isBehind || !pipeline.hasLease || !pipeline.routes.servesInfoHash(words, hashAt))
       return outcomes.FORWARD
-    if ((options & records.SCRAPE_FLAG) === 0) {
+    if ((flags & records.SCRAPE_FLAG) === 0) {
       const isAnnounce = (words[at]! & CHANGE_KIND_MASK) === KIND_PUT_PEER || change.isLeave(words[at]!)
       return isAnnounce ? pipeline.announce(request) : outcomes.CANNOT_STORE
     }
@@ -131,7 +132,7 @@ export class Executor {
     pendingChanges.releaseSlot(sequence)
     const { changeRing } = pendingChanges
     this.beginResponse(pending.sink, pending.id, pending.attempt)
-    this.decode(changeRing.words, changeRing.at(sequence), pending.options, pending.submittedAtMs)
+    this.decode(changeRing.words, changeRing.at(sequence), pending.flags, pending.submittedAtMs)
     const isApplied = commitResult === APPLIED
     // Another replica can take a change that this one could not pass to the leader, and one whose response
     // this one cannot build without a lease.
@@ -144,18 +145,18 @@ export class Executor {
     this.encode(result, isApplied ? records.STATUS_MOVED_AFTER_COMMIT : records.STATUS_MOVED)
   }
 
-  private decode(words: Int32Array, at: number, options: number, arrivedMs: number): void {
+  private decode(words: Int32Array, at: number, flags: number, arrivedMs: number): void {
     const { request } = this
     request.words = request.address = words
     request.at = at
     request.addressAt = at + CHANGE_ADDRESS_OFFSET
     request.isIpv6 = (words[at]! & IPV6_FLAG) !== 0
     request.arrivedMs = arrivedMs
-    request.mayLeaveWithoutPasskey = (options & records.LEAVE_WITHOUT_PASSKEY_FLAG) !== 0
-    request.numwant = options >>> records.NUMWANT_SHIFT
-    request.families = options & records.FAMILIES_MASK
+    request.mayLeaveWithoutPasskey = (flags & records.LEAVE_WITHOUT_PASSKEY_FLAG) !== 0
+    request.numwant = flags >>> records.NUMWANT_SHIFT
+    request.families = flags & records.FAMILIES_MASK
     request.peersAt = (this.outputOffset + RESPONSE_HEADER_WORDS) * 2
-    request.peerHandles = (options & records.WANTS_PEER_IDS_FLAG) === 0 ? null : this.peerHandles
+    request.peerHandles = (flags & records.WANTS_PEER_IDS_FLAG) === 0 ? null : this.peerHandles
   }
 
   /** Writes the response to the current request. For any step, the forwarder must route it again. */

@@ -17,7 +17,7 @@ import { allocateWordRingBuffer, WORDS_PER_CHANGE_RECORD, WordRing } from '../..
 import * as records from './records.ts'
 
 const { CHANGE_ADDRESS_OFFSET, CHANGE_INFO_HASH_OFFSET, IPV6_FLAG } = change
-const { MAX_RESPONSE_WORDS, REQUEST_DEADLINE, REQUEST_OPTIONS, RESPONSE_ID, SCRAPE_FLAG } = records
+const { MAX_RESPONSE_WORDS, REQUEST_DEADLINE, REQUEST_FLAGS, RESPONSE_ID, SCRAPE_FLAG } = records
 
 /** Maximum number of requests that one front end has in the forwarder. */
 export const QUEUE_ENTRIES = 1 << 15
@@ -124,19 +124,19 @@ export class ForwardQueue {
   }
 
   /**
-   * Queues the announce whose change record is at words[at]. `options` is word 24 of the request. Returns its
+   * Queues the announce whose change record is at words[at]. `flags` is word 24 of the request. Returns its
    * entry, or -1 if the shard or the client has used up its share.
    */
-  tryQueueAnnounce(words: Int32Array, at: number, options: number, arrivedMs: number): number {
+  tryQueueAnnounce(words: Int32Array, at: number, flags: number, arrivedMs: number): number {
     const { routes, entries } = this
     const shard = routes.ownerOf(routes.slotOf(words, at + CHANGE_INFO_HASH_OFFSET))
     const clientHash = this.clientHashOf(words, at)
-    if (!this.tryUseShare(shard, clientHash, (options & SCRAPE_FLAG) !== 0)) return -1
+    if (!this.tryUseShare(shard, clientHash, (flags & SCRAPE_FLAG) !== 0)) return -1
     const entry = this.freedCount > 0 ? this.freedEntries[--this.freedCount]! : this.pendingCount
     const to = entry * ENTRY_WORDS
     this.pendingCount++
     for (let i = 0; i < WORDS_PER_CHANGE_RECORD; i++) entries[to + i] = words[at + i]!
-    entries[to + REQUEST_OPTIONS] = options
+    entries[to + REQUEST_FLAGS] = flags
     entries[to + REQUEST_DEADLINE] = arrivedMs + this.requestTimeoutMs
     entries[to + ENTRY_SHARD] = shard
     entries[to + ENTRY_CLIENT_HASH] = clientHash

@@ -25,7 +25,8 @@ import type { AnnouncePipeline } from '../../announce/pipeline.ts'
 import type { AnnounceRequest } from '../../announce/request.ts'
 import { WORDS_PER_CHANGE_RECORD } from '../../threads/ring.ts'
 
-export const REQUEST_OPTIONS = WORDS_PER_CHANGE_RECORD
+/** This word also holds the address families and numwant. */
+export const REQUEST_FLAGS = WORDS_PER_CHANGE_RECORD
 export const REQUEST_DEADLINE = 25
 export const REQUEST_ID = 26
 export const REQUEST_ATTEMPT = 27
@@ -67,7 +68,7 @@ export function peerWordCount(ipv4Count: number, ipv6Count: number): number {
 }
 
 /** Returns word 24 of the record that forwards an announce. */
-export function requestOptionsOf(request: AnnounceRequest): number {
+export function requestFlagsOf(request: AnnounceRequest): number {
   return (
     (request.numwant << NUMWANT_SHIFT) |
     (request.peerHandles === null ? 0 : WANTS_PEER_IDS_FLAG) |

@@ -256,8 +256,8 @@ export class HttpTracker {
     }
     const done = (response: Int32Array): void =>
       this.respondLater(ANNOUNCE_REQUEST, responder, () => encode(response))
-    const options = records.requestOptionsOf(request)
-    if (shards?.announce(request.words, request.at, options, request.arrivedMs, done) !== true)
+    const flags = records.requestFlagsOf(request)
+    if (shards?.announce(request.words, request.at, flags, request.arrivedMs, done) !== true)
       return this.encodeFailure(outcomes.BUSY)
     httpCounters.forwarded++
     return outcomes.FORWARD

@@ -17,7 +17,7 @@ import { ANNOUNCE_REQUEST, MULTICAST, SCRAPE_REQUEST, UDP } from '../../../annou
 import * as outcomes from '../../../announce/outcomes.ts'
 import { AnnouncePipeline, type PipelineOptions } from '../../../announce/pipeline.ts'
 import { AnnounceRequest, IPV4_PEERS, IPV6_PEERS } from '../../../announce/request.ts'
-import { readAnnounceResponse, requestOptionsOf } from '../../../shard/forward/records.ts'
+import { readAnnounceResponse, requestFlagsOf } from '../../../shard/forward/records.ts'
 import { ConnectionIds } from '../../../swarm/credentials/connection-id.ts'
 import * as change from '../../../swarm/table/change.ts'
 import type { ChangeRing } from '../../../threads/ring.ts'
@@ -256,8 +256,7 @@ export class PacketHandler {
   private tryForwardAnnounce(socket: number): number {
     const { request } = this
     const { words, at, arrivedMs } = request
-    const entry =
-      this.forwarded?.queue.tryQueueAnnounce(words, at, requestOptionsOf(request), arrivedMs) ?? -1
+    const entry = this.forwarded?.queue.tryQueueAnnounce(words, at, requestFlagsOf(request), arrivedMs) ?? -1
     if (entry < 0) this.count(ANNOUNCE_REQUEST, socket, outcomes.BUSY)
     else this.counts[FORWARDED]!++
     return entry
