@@ -1,6 +1,7 @@
 // Derives a replica's fault, an input of `healthOf`, from what its clients get: how long the oldest change
 // has waited, and which requests have failed through no fault of the client. It reads only existing counters.
 
+import { mapValues } from '@skep/wire/objects.ts'
 import type { ReplicaFault } from '@skep/wire/tracker/health.ts'
 import { type CountsByProtocol, totalOf } from '../../announce/counts.ts'
 import type { OutcomeName } from '../../announce/outcomes.ts'
@@ -30,6 +31,20 @@ export type ResultCounters = Record<'announces' | 'scrapes', CountsByProtocol> &
   readonly webSocket?: Record<string, number> | undefined
 }
 
+type Sample = ReturnType<typeof sampleOf>
+
+/** What the rules decide from. */
+type Facts = {
+  /** The increase of each total over the last `WINDOW_UPDATES` updates. */
+  readonly recent: Sample
+  readonly counters: ResultCounters
+  readonly store: Store
+  readonly status: ReplicaStatus
+  readonly failedShare: number
+  /** The value of `isStalled` after the previous update. */
+  readonly wasStalled: boolean
+}
+
 export class ResultMeter {
   fault: ReplicaFault | '' = ''
   /** The share of the recent requests that failed through no fault of the client, from 0 to 1. */
@@ -39,8 +54,12 @@ export class ResultMeter {
    * member can serve. It needs no requests to become false.
    */
   isStalled = false
-  private readonly samples: ReturnType<typeof sampleOf>[] = []
+  private readonly samples: Sample[] = []
   private readonly failureCountsWhileStarting: number[] = []
+
+  get hasDiskFault(): boolean {
+    return this.fault === 'disk_stalled' || this.fault === 'disk_slow'
+  }
 
   /**
    * Call it once per second. `hasServed` is false until the replica first serves. Returns true if the other
@@ -63,32 +82,89 @@ export class ResultMeter {
   }
 
   private update(counters: ResultCounters, store: Store, status: ReplicaStatus): void {
-    const { changeWaitMs, diskWaitMs, requestTimeoutMs } = status
     const sample = sampleOf(counters, store, status)
     if (this.samples.push(sample) > WINDOW_UPDATES + 1) this.samples.shift()
-    const recent = (name: keyof typeof sample): number => sample[name] - this.samples[0]![name]
-    const failed = recent('overloaded') + recent('unserved')
-    this.failedShare = Math.min(1, (failed + recent('unstored')) / (failed + recent('served') || 1))
-    const isOverdue = changeWaitMs > requestTimeoutMs + MAX_COMMIT_MS
-    const isDiskSlow = recent('syncExcess') > 0
-    if (diskWaitMs > requestTimeoutMs) this.fault = 'disk_stalled'
-    else if (isOverdue || (changeWaitMs > requestTimeoutMs && recent('committed') === 0))
-      this.fault = isDiskSlow ? 'disk_stalled' : 'commits_stalled'
-    // A replica that is not ready gets no requests, so its fault lasts for as long as the disk is slow.
-    else if (isDiskSlow && (recent('unserved') > 0 || !status.serving || this.isStalled))
-      this.fault = 'disk_slow'
-    // In a nearly full table, the joins of the busiest addresses are shed before they can be refused.
-    else if (recent('unstored') > 0 || (store.isNearlyFull && recent('overloaded') > 0))
-      this.fault = 'table_full'
-    else if (counters.http?.refusingNow || recent('portFull') > 0) this.fault = 'http_full'
-    else if (recent('webFull') > 0) this.fault = 'webtorrent_full'
-    // In tables with room, only a passkey that exceeds its share is refused.
-    else if (recent('uncredited') > 0 && isAccountingNearlyFull(store)) this.fault = 'accounting_full'
-    else if (this.failedShare <= MAX_FAILED_SHARE) this.fault = ''
-    else this.fault = recent('overloaded') > recent('unserved') ? 'overloaded' : 'requests_failing'
+    const recent = mapValues(sample, (total, name) => total - this.samples[0]![name])
+    const failed = recent.overloaded + recent.unserved
+    this.failedShare = Math.min(1, (failed + recent.unstored) / (failed + recent.served || 1))
+    this.fault = faultOf({
+      recent,
+      counters,
+      store,
+      status,
+      failedShare: this.failedShare,
+      wasStalled: this.isStalled,
+    })
     const hasHealthyMember = status.members.some((m) => !m.isLocalReplica && m.serving && m.fault === '')
-    this.isStalled = isOverdue || (this.fault.startsWith('disk_') && hasHealthyMember)
+    this.isStalled = isCommitOverdue(status) || (this.hasDiskFault && hasHealthyMember)
   }
+}
+
+/** The rules in priority order. Each returns a fault, or null to let the later rules decide. */
+const RULES: readonly ((facts: Facts) => ReplicaFault | null)[] = [
+  stalledDisk,
+  stalledCommits,
+  slowDisk,
+  fullTable,
+  fullHttpPort,
+  fullWebTorrentCapacity,
+  fullAccounting,
+  failingRequests,
+]
+
+/** Returns the fault of the first rule that applies, or '' if none does. */
+function faultOf(facts: Facts): ReplicaFault | '' {
+  for (const rule of RULES) {
+    const fault = rule(facts)
+    if (fault !== null) return fault
+  }
+  return ''
+}
+
+function stalledDisk({ status }: Facts): ReplicaFault | null {
+  return status.diskWaitMs > status.requestTimeoutMs ? 'disk_stalled' : null
+}
+
+function stalledCommits({ recent, status }: Facts): ReplicaFault | null {
+  const makesNoProgress = status.changeWaitMs > status.requestTimeoutMs && recent.committed === 0
+  if (!isCommitOverdue(status) && !makesNoProgress) return null
+  return isDiskSlow(recent) ? 'disk_stalled' : 'commits_stalled'
+}
+
+/** A replica that is not ready gets no requests, so its fault lasts for as long as the disk is slow. */
+function slowDisk({ recent, status, wasStalled }: Facts): ReplicaFault | null {
+  return isDiskSlow(recent) && (recent.unserved > 0 || !status.serving || wasStalled) ? 'disk_slow' : null
+}
+
+/** In a nearly full table, the joins of the busiest addresses are shed before they can be refused. */
+function fullTable({ recent, store }: Facts): ReplicaFault | null {
+  return recent.unstored > 0 || (store.isNearlyFull && recent.overloaded > 0) ? 'table_full' : null
+}
+
+function fullHttpPort({ recent, counters }: Facts): ReplicaFault | null {
+  return counters.http?.refusingNow || recent.portFull > 0 ? 'http_full' : null
+}
+
+function fullWebTorrentCapacity({ recent }: Facts): ReplicaFault | null {
+  return recent.webFull > 0 ? 'webtorrent_full' : null
+}
+
+/** In tables with room, only a passkey that exceeds its share is refused. */
+function fullAccounting({ recent, store }: Facts): ReplicaFault | null {
+  return recent.uncredited > 0 && isAccountingNearlyFull(store) ? 'accounting_full' : null
+}
+
+function failingRequests({ recent, failedShare }: Facts): ReplicaFault | null {
+  if (failedShare <= MAX_FAILED_SHARE) return null
+  return recent.overloaded > recent.unserved ? 'overloaded' : 'requests_failing'
+}
+
+function isCommitOverdue({ changeWaitMs, requestTimeoutMs }: ReplicaStatus): boolean {
+  return changeWaitMs > requestTimeoutMs + MAX_COMMIT_MS
+}
+
+function isDiskSlow(recent: Sample): boolean {
+  return recent.syncExcess > 0
 }
 
 /** Returns totals since the start. */

@@ -135,7 +135,7 @@ export function startTicker(sources: StatsSources) {
     if (replica.removalReason() !== '') return { ok: false, reason: replica.removalReason() }
     if (shardRoutes.unavailableReason !== '') return { ok: false, reason: shardRoutes.unavailableReason }
     const fault = results.fault && HEALTH_MESSAGES.problems[results.fault](sources.config.name)
-    if (results.isStalled && results.fault.startsWith('disk_')) return { ok: false, reason: fault }
+    if (results.isStalled && results.hasDiskFault) return { ok: false, reason: fault }
     if (now - lastServingAtMs >= readyGraceMs)
       return { ok: false, reason: replica.copyRejectionReason() || notReadyReason(lastServingAtMs) }
     if (results.isStalled) return { ok: false, reason: fault }
