@@ -3,6 +3,7 @@
 // an agent that starts registers its published torrents again.
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { publicUrl } from '@skep/wire/tracker/announce-url.ts'
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
@@ -12,8 +13,8 @@ import { isCreatedHere } from '../session/state/record.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { type ApiEndpoint, type ApiOutcome, callTrackerApi, distinctApiEndpoints } from './tracker-api.ts'
 
-/** The delay before a queue is repeated. It doubles each time, up to the maximum. */
-const [FIRST_RETRY_MS, MAX_RETRY_MS] = [1000, 60_000]
+/** The delays before a queue is repeated. */
+const RETRY_BACKOFF = { initialMs: 1000, maxMs: 60_000 }
 
 /** The queues of each session, by the endpoints of their tracker. */
 const queuesBySession = new WeakMap<Session, Map<string, RegistrationQueue>>()
@@ -68,15 +69,11 @@ class RegistrationQueue {
   }
 
   private async run(): Promise<void> {
-    for (
-      let delayMs = FIRST_RETRY_MS;
-      this.torrents.size > 0;
-      delayMs = Math.min(2 * delayMs, MAX_RETRY_MS)
-    ) {
+    for (let retries = 0; this.torrents.size > 0; retries++) {
       const { promise: added, resolve } = Promise.withResolvers<void>()
       this.wakeUp = resolve
       await this.sendUntilFailure()
-      await Promise.race([added, sleep(delayMs, undefined, { ref: false })])
+      await Promise.race([added, sleep(backoffMs(RETRY_BACKOFF, retries), undefined, { ref: false })])
     }
     this.wakeUp = null
   }

@@ -4,23 +4,23 @@
 import { type IncomingMessage, request as requestHttp } from 'node:http'
 import { request as requestHttps } from 'node:https'
 import { setTimeout } from 'node:timers/promises'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
 import type { SessionContext } from '../session/context.ts'
 import type { Session } from '../session/session.ts'
 
 const TRACKER_API_PATH_PREFIX = '/skep.tracker.v1.Tracker/'
 const API_CALL_TIMEOUT_MS = 10_000
-/**
- * Initial retry delay for reporting the name, and the maximum delay while there is no torrent to announce, in
- * milliseconds. The delay doubles each time.
- */
-const [FIRST_NAME_REPORT_RETRY_MS, MAX_IDLE_RETRY_MS] = [500, 60_000]
 /** HTTP statuses of a server without the tracker API: Not Found, Method Not Allowed, Not Implemented. */
 const NO_API_HTTP_STATUSES: readonly unknown[] = [404, 405, 501]
 /**
  * Interval at which the agent's name is reported again. A tracker replica forgets it after three intervals.
  */
 const NAME_REPORT_INTERVAL_MS = 10 * 60_000
+/** The delays before the first report of the agent's name, and after failed ones. */
+const NAME_REPORT_BACKOFF = { initialMs: 500, maxMs: NAME_REPORT_INTERVAL_MS }
+/** While no torrent is announced, the delay before a report doubles up to this. */
+const MAX_IDLE_RETRY_MS = 60_000
 
 /** An API endpoint: its origin, such as `http://127.0.0.1:8168`, and its passkey or null. */
 export type ApiEndpoint = { readonly origin: string; readonly passkey: string | null }
@@ -48,7 +48,7 @@ export function startReportingAgentName(
 ): () => void {
   const ended = new AbortController()
   const reportTo = async (service: ApiEndpoint): Promise<void> => {
-    let [waitMs, failures] = [FIRST_NAME_REPORT_RETRY_MS, 0]
+    let [waitMs, failures] = [NAME_REPORT_BACKOFF.initialMs, 0]
     while (await setTimeout(waitMs, true, { signal: ended.signal }).catch(() => false)) {
       const announced = [...session.torrents.values()].filter(
         ({ swarm, state }) => !swarm.isUnlisted && ['downloading', 'stalled', 'seeding'].includes(state),
@@ -65,10 +65,7 @@ export function startReportingAgentName(
       })
       if (outcome === 'no-api') return
       if (outcome !== 'accepted') failures++
-      waitMs = Math.min(
-        outcome === 'accepted' ? NAME_REPORT_INTERVAL_MS : FIRST_NAME_REPORT_RETRY_MS * 2 ** failures,
-        NAME_REPORT_INTERVAL_MS,
-      )
+      waitMs = outcome === 'accepted' ? NAME_REPORT_INTERVAL_MS : backoffMs(NAME_REPORT_BACKOFF, failures)
     }
   }
   for (const service of services) void reportTo(service)

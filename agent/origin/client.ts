@@ -7,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { describeRefusal, isBusyStatus } from '@skep/runtime/s3/errors.ts'
 import type { DatasetFailure } from '@skep/wire/agent/datasets.ts'
 import type { OriginOptions } from '@skep/wire/agent/origin.ts'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import type { AddressPolicy } from '../network/address-policy.ts'
 import {
   describeFetchError,
@@ -22,8 +23,7 @@ const IDLE_TIMEOUT_MS = 30_000
 const PATIENCE_MS = 300_000
 /** The number of requests without progress after which any other failure is final. */
 const MAX_REQUESTS_WITHOUT_PROGRESS = 3
-const FIRST_RETRY_DELAY_MS = 500
-const MAX_RETRY_DELAY_MS = 30_000
+const RETRY_BACKOFF = { initialMs: 500, maxMs: 30_000 }
 const MAX_RETRY_AFTER_MS = 3_600_000
 const MAX_LISTING_BYTES = 16 << 20
 const MAX_ERROR_CHUNKS = 16
@@ -138,7 +138,7 @@ export class OriginClient {
         if (response?.complete) await finished(response.resume()).catch(() => {})
         else response?.destroy()
       }
-      await sleep(Math.min(MAX_RETRY_DELAY_MS, FIRST_RETRY_DELAY_MS * 2 ** (failures - 1)), null, { signal })
+      await sleep(backoffMs(RETRY_BACKOFF, failures - 1), null, { signal })
     }
   }
 

@@ -5,6 +5,7 @@ import { isIP } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
 import type { Fields } from '@skep/wire/agent/control.ts'
 import type { Settings } from '@skep/wire/agent/settings.ts'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { type Magnet, magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
@@ -35,8 +36,7 @@ const MAX_XS_URLS_PER_MAGNET = 8
  * buffer `METAINFO_LIMITS.bytes`.
  */
 export const MAX_CONCURRENT_XS_DOWNLOADS = 8
-const MIN_XS_RETRY_DELAY_MS = 30_000
-const MAX_XS_RETRY_DELAY_MS = 3_600_000
+const XS_RETRY_BACKOFF = { initialMs: 30_000, maxMs: 3_600_000 }
 
 export type TorrentSource = {
   readonly infoHashV1: Uint8Array | null
@@ -141,11 +141,7 @@ export async function fetchExactSource(
   const urls = exactSources.filter((url) => /^https?:/i.test(url)).slice(0, MAX_XS_URLS_PER_MAGNET)
   const equals = (wanted: Uint8Array | null, response: Uint8Array | null): boolean =>
     wanted === null || wanted.toHex() === response?.toHex()
-  for (
-    let waitMs = MIN_XS_RETRY_DELAY_MS;
-    urls.length > 0;
-    waitMs = Math.min(2 * waitMs, MAX_XS_RETRY_DELAY_MS)
-  ) {
+  for (let retries = 0; urls.length > 0; retries++) {
     for (const url of urls) {
       const found = await xsDownloadLimit(async () =>
         signal.aborted ? null : await fetchTorrentFromUrl(url, { addressPolicy, userAgent, signal }),
@@ -164,6 +160,7 @@ export async function fetchExactSource(
         `${URL.parse(url)?.host ?? 'xs'}: ${failed ? found.message : 'not the .torrent file of this link'}`,
       )
     }
+    const waitMs = backoffMs(XS_RETRY_BACKOFF, retries)
     if (!(await setTimeout(waitMs, true, { signal }).catch(() => false))) break
   }
   return null

@@ -16,6 +16,7 @@ import type { ServingReplica } from '@skep/tracker/commands/serve.ts'
 import { OPTIONS } from '@skep/tracker/config/options.ts'
 import type { ResolvedTrackerConfig } from '@skep/tracker/config/table.ts'
 import type { Settings } from '@skep/tracker/swarm/table/settings.ts'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { type AgentCredentialOptions, ensureAgentKeyFile, ensureAgentTokenFile } from './agent-key.ts'
 import { addressRejectionNote, openCommandLine } from './banner.ts'
 import { formatExit, spawnSkep } from './child.ts'
@@ -23,11 +24,10 @@ import { formatExit, spawnSkep } from './child.ts'
 /** Time that the agent gets to send its `stopped` announces before it is killed. */
 export const AGENT_STOP_TIMEOUT_MS = 23_000
 /**
- * Delay before a crashed agent is first restarted. It doubles with each crash, and is reset after a run that
- * lasted at least the maximum delay.
+ * The delays before a crashed agent is restarted. They are reset after a run that lasted at least the maximum
+ * delay.
  */
-const MIN_RESTART_DELAY_MS = 1000
-const MAX_RESTART_DELAY_MS = 60_000
+const RESTART_BACKOFF = { initialMs: 1000, maxMs: 60_000 }
 /**
  * The agent is not restarted after these exit codes: the user stopped it (130: forced) or must fix its setup.
  */
@@ -106,7 +106,7 @@ export class AgentSupervisor {
   private process!: ChildProcess
   private processExited!: Promise<void>
   private isStopping = false
-  private restartDelayMs = MIN_RESTART_DELAY_MS
+  private recentCrashCount = 0
   private restartTimer: NodeJS.Timeout | undefined
   private isRestarting = false
   private replicas: readonly ServingReplica[]
@@ -150,10 +150,10 @@ export class AgentSupervisor {
         return print(
           `the agent exited (${cause}) and the tracker keeps running; use --agent off to run without the agent`,
         )
-      if (performance.now() - startedMs >= MAX_RESTART_DELAY_MS) this.restartDelayMs = MIN_RESTART_DELAY_MS
-      print(`the agent crashed (${cause}); restarting it in ${this.restartDelayMs / 1000} s`)
-      this.restartTimer = setTimeout(() => this.start(args, variables, dataDir), this.restartDelayMs).unref()
-      this.restartDelayMs = Math.min(2 * this.restartDelayMs, MAX_RESTART_DELAY_MS)
+      if (performance.now() - startedMs >= RESTART_BACKOFF.maxMs) this.recentCrashCount = 0
+      const delayMs = backoffMs(RESTART_BACKOFF, this.recentCrashCount++)
+      print(`the agent crashed (${cause}); restarting it in ${delayMs / 1000} s`)
+      this.restartTimer = setTimeout(() => this.start(args, variables, dataDir), delayMs).unref()
     })
   }
 

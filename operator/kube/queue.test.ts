@@ -37,7 +37,7 @@ test('a key scheduled twice keeps the earlier time, and the most overdue key is 
 })
 
 test('backoff doubles up to a limit and resets after a success', () => {
-  const queue = createWorkQueue({ initialDelayMs: 100, maxDelayMs: 1000 })
+  const queue = createWorkQueue({ initialMs: 100, maxMs: 1000 })
   const waits = []
   let now = 0
   queue.add('a', now)

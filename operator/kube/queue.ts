@@ -2,6 +2,8 @@
 // again while it is being processed, so a cluster is never reconciled concurrently. The queue has no timers:
 // callers pass in the time and use `nextDueAtMs` to decide how long to sleep.
 
+import { type Backoff, backoffMs } from '@skep/wire/backoff.ts'
+
 export type WorkQueue = {
   /**
    * Makes the key due at `atMs`, unless it is already due earlier. If it is being processed, it becomes due
@@ -31,7 +33,7 @@ export type WorkQueue = {
   size(): number
 }
 
-export function createWorkQueue({ initialDelayMs = 500, maxDelayMs = 60_000 } = {}): WorkQueue {
+export function createWorkQueue(backoff: Backoff = { initialMs: 500, maxMs: 60_000 }): WorkQueue {
   const due = new Map<string, number>()
   /** Keys being reconciled, mapped to the time at which they are due again, or to null if they are not. */
   const running = new Map<string, number | null>()
@@ -65,7 +67,7 @@ export function createWorkQueue({ initialDelayMs = 500, maxDelayMs = 60_000 } = 
     markFailed(key, nowMs, random) {
       const count = failures.get(key) ?? 0
       failures.set(key, count + 1)
-      const waitMs = Math.min(maxDelayMs, initialDelayMs * 2 ** Math.min(count, 30)) * (0.75 + random / 2)
+      const waitMs = backoffMs(backoff, count) * (0.75 + random / 2)
       // Ignore calls to `add` for this key that were made during the failed reconcile. They would bypass the
       // backoff and cause a hot loop.
       running.set(key, null)

@@ -3,6 +3,7 @@
 // because bookmarks arrive every minute and TCP alone does not detect a dead connection. The cache reports
 // how long ago it last heard from the server.
 
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { ApiError, errorMessageOf, type KubeObject, type WatchedKind } from '../api/clients.ts'
 import type { KubeClient } from './client.ts'
 import type { Clock } from './clock.ts'
@@ -14,8 +15,7 @@ const WATCH_IDLE_TIMEOUT_MS = 90_000
 export const CACHE_STALE_AFTER_MS = 120_000
 /** Number of objects per list page. */
 const OBJECTS_PER_LIST_PAGE = 500
-const INITIAL_BACKOFF_MS = 200
-const MAX_BACKOFF_MS = 15_000
+const RETRY_BACKOFF = { initialMs: 200, maxMs: 15_000 }
 
 export type WatchTarget = {
   readonly kind: WatchedKind
@@ -122,8 +122,8 @@ export class WatchCache {
         // 410 Gone, relist to find the missed changes.
         if (!(error instanceof ApiError) || error.code !== 0) this.resourceVersion = null
         if (!signal.aborted) this.onError(`${this.target.kind}: ${errorMessageOf(error)}`, error)
-        const backoffMs = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures++, 10))
-        await this.clock.sleep(backoffMs * (0.5 + this.clock.random() / 2), signal)
+        const delayMs = backoffMs(RETRY_BACKOFF, failures++)
+        await this.clock.sleep(delayMs * (0.5 + this.clock.random() / 2), signal)
       }
   }
 

@@ -2,6 +2,7 @@
 // or has no effect is blocked: the later checks run as if it were not due, and it is retried with backoff
 // whenever they have nothing to do.
 
+import { backoffMs } from '@skep/wire/backoff.ts'
 import type { StepAttempt } from '../api/observed.ts'
 import { nonCryptoHashHex } from '../api/units.ts'
 import type { PlannerDecision, PlannerView } from './view.ts'
@@ -15,9 +16,8 @@ export type PlannerCheck = (
   blocked: readonly PlannerDecision[],
 ) => PlannerDecision | readonly PlannerDecision[] | null
 
-/** Delay before the second attempt at a step. It doubles with each further one. */
-const INITIAL_BACKOFF_MS = 2000
-const MAX_BACKOFF_MS = 30_000
+/** The delays between the attempts at a step. */
+const ATTEMPT_BACKOFF = { initialMs: 2000, maxMs: 30_000 }
 const FORGET_ATTEMPT_AFTER_MS = 120_000
 /** A step whose effect is undone within this time, as by another controller, counts as without effect. */
 const MIN_EFFECT_MS = 10_000
@@ -108,7 +108,7 @@ function candidateOf(
     // The effect of a first attempt may not be visible yet. Only for an apply does that endanger no other
     // step.
     isBlocked: count > 1 || (error !== '' && step.kind === 'apply'),
-    dueAtMs: atMs + Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** (count - 1)),
+    dueAtMs: atMs + backoffMs(ATTEMPT_BACKOFF, count - 1),
     next: {
       key,
       fingerprint,

@@ -47,7 +47,7 @@ export class SimulatedOperator {
   readonly context: ReconcileContext
   private readonly environment: SimEnvironment
   private readonly cache: OperatorWatchCache
-  private readonly workQueue = createWorkQueue({ initialDelayMs: 500, maxDelayMs: 10_000 })
+  private readonly workQueue = createWorkQueue({ initialMs: 500, maxMs: 10_000 })
   private readonly lastMetadataByQueueKey = new Map<string, string>()
   private generatedNetworkKeyCount = 0
   lastPlan: ReconcilePlan | null = null

@@ -4,6 +4,7 @@
 // do. It does no I/O: datagrams and the time are passed in, and datagrams to send are returned.
 
 import { randomInt } from 'node:crypto'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import {
   ANNOUNCE,
   CONNECT,
@@ -20,9 +21,8 @@ import { dataViewOf } from '../replica/transport/frames/frame-body.ts'
 const MAX_PENDING_REQUESTS = 1024
 /** How long an unanswered request is retransmitted. Clients wait for up to a minute. */
 const REQUEST_TIMEOUT_MS = 60_000
-/** Retransmission backoff, which doubles from the initial to the maximum delay. */
-const INITIAL_RETRY_DELAY_MS = 1000
-const MAX_RETRY_DELAY_MS = 8000
+/** The delays between the retransmissions of a request. */
+const RETRY_BACKOFF = { initialMs: 1000, maxMs: 8000 }
 /**
  * How long a connection ID is used. BEP 15 allows clients one minute, and the cluster accepts at least two.
  */
@@ -208,5 +208,5 @@ export class LoopbackProxy {
 }
 
 function retryDelayMs(tries: number): number {
-  return Math.min(INITIAL_RETRY_DELAY_MS * 2 ** (tries - 1), MAX_RETRY_DELAY_MS)
+  return backoffMs(RETRY_BACKOFF, tries - 1)
 }

@@ -1,13 +1,13 @@
 // The event loop of a member: runs iterations, awaits disk writes, sleeps, and recovers the log after write
 // failures. It makes no Raft decisions.
 
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { type LogStore, LogWriteFailed } from './log/log.ts'
 import type { Member } from './member.ts'
 import { ITERATION_AWAITS_WRITE, ITERATION_DID_WORK } from './ready-loop/replica.ts'
 
-/** Initial delay between attempts to recover the log after a failed write. It doubles with each attempt. */
-const INITIAL_LOG_RECOVERY_DELAY_MS = 100
-const MAX_LOG_RECOVERY_DELAY_MS = 5000
+/** The delays between the attempts to recover the log after a failed write. */
+const LOG_RECOVERY_BACKOFF = { initialMs: 100, maxMs: 5000 }
 /** Interval at which a member with a failing log notifies the other members and its clients. */
 const DISK_FAILURE_NOTIFY_INTERVAL_MS = 50
 
@@ -84,13 +84,10 @@ async function awaitLogWrite(
  * acknowledged. Returns false if the loop was stopped first.
  */
 async function recoverLog(s: EventLoopOptions): Promise<boolean> {
-  for (
-    let wait = INITIAL_LOG_RECOVERY_DELAY_MS;
-    s.log.writeFailure !== null;
-    wait = Math.min(2 * wait, MAX_LOG_RECOVERY_DELAY_MS)
-  ) {
+  for (let retries = 0; s.log.writeFailure !== null; retries++) {
     s.onWriteError(s.log.writeFailure)
-    for (const untilMs = s.now() + wait; s.now() < untilMs && !s.shouldExit(); ) {
+    const untilMs = s.now() + backoffMs(LOG_RECOVERY_BACKOFF, retries)
+    while (s.now() < untilMs && !s.shouldExit()) {
       s.member.onDiskWriteFailing(s.now())
       s.publishMemberState()
       await s.pause(DISK_FAILURE_NOTIFY_INTERVAL_MS)

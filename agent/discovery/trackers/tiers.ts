@@ -5,6 +5,8 @@
 // tracker is slow, the next one is tried in parallel. Announce intervals are respected, and `completed` is
 // not repeated.
 
+import { backoffMs } from '@skep/wire/backoff.ts'
+
 /** The torrent statistics that an announce reports. */
 export type AnnounceStats = {
   /** Bytes uploaded since the `started` announce. */
@@ -75,9 +77,8 @@ export type Tracker = {
 const INFINITE_FUTURE_MS = Number.POSITIVE_INFINITY
 const INFINITE_PAST_MS = Number.NEGATIVE_INFINITY
 export const DAY_MS = 86_400_000
-/** Delay before the first retry of a failed announce. It doubles with each failure, as in BEP 15. */
-const INITIAL_RETRY_DELAY_MS = 15_000
-const MAX_RETRY_DELAY_MS = 1_800_000
+/** The delays before the retries of a failed announce. They start and double as in BEP 15. */
+const RETRY_BACKOFF = { initialMs: 15_000, maxMs: 1_800_000 }
 /** Lower bound for the announce interval that a tracker requests. The upper bound is one day. */
 const SHORTEST_ALLOWED_INTERVAL_MS = 10_000
 /** If a tracker has not responded after this long, the next one is tried in parallel. */
@@ -240,10 +241,7 @@ export class TrackerTiers {
     reply: Exclude<AnnounceOutcome, { kind: 'success' }>,
     nowMs: number,
   ): void {
-    const backoffMs = Math.min(
-      MAX_RETRY_DELAY_MS,
-      INITIAL_RETRY_DELAY_MS * 2 ** tracker.consecutiveFailures++,
-    )
+    const retryDelayMs = backoffMs(RETRY_BACKOFF, tracker.consecutiveFailures++)
     const requestedSeconds = reply.kind === 'refused' ? reply.retryAfterSeconds : null
     tracker.state = 'failing'
     tracker.isAccepting = false
@@ -252,10 +250,10 @@ export class TrackerTiers {
     tracker.nextAnnounceAtMs =
       nowMs +
       (requestedSeconds === null
-        ? backoffMs
+        ? retryDelayMs
         : requestedSeconds === 'never'
           ? INFINITE_FUTURE_MS
-          : Math.max(INITIAL_RETRY_DELAY_MS, Math.min(DAY_MS, requestedSeconds * 1000)))
+          : Math.max(RETRY_BACKOFF.initialMs, Math.min(DAY_MS, requestedSeconds * 1000)))
     tracker.nextAnnounceAtMs +=
       (tracker.nextAnnounceAtMs - nowMs) * this.randomFraction() * INTERVAL_JITTER_FRACTION || 0
   }

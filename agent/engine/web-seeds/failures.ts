@@ -1,18 +1,14 @@
 // The files that one web seed fails to deliver, and the pieces that it is therefore not asked for. A failed
 // request is retried with backoff. A piece that failed the hash check is not requested again.
 
+import { backoffMs } from '@skep/wire/backoff.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { FileLayout } from '../../storage/fs/layout.ts'
 
 /** After this many corrupt pieces inside one file, the rest of the file is not requested either. */
 const MAX_CORRUPT_PIECES_PER_FILE = 4
-const MIN_BACKOFF_MS = 10_000
-const MAX_BACKOFF_MS = 3_600_000
-
-/** Returns the retry delay after a failure, in milliseconds. It doubles with each previous failure. */
-export function backoffMs(previousFailureCount: number): number {
-  return Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** previousFailureCount)
-}
+/** The delays after the failures of a file or of the whole server. */
+export const WEB_SEED_BACKOFF = { initialMs: 10_000, maxMs: 3_600_000 }
 
 type PieceRange = { readonly firstPiece: number; readonly lastPiece: number }
 
@@ -66,7 +62,7 @@ export class WebSeedFileFailures {
       firstPiece: this.pieceIndexAt(offsetBytes + failedFromOffset),
       lastPiece: this.pieceIndexAt(offsetBytes + lengthBytes - 1),
     }
-    const retryAtMs = problem === null ? nowMs : nowMs + backoffMs(attempts)
+    const retryAtMs = problem === null ? nowMs : nowMs + backoffMs(WEB_SEED_BACKOFF, attempts)
     this.failedRequestByFile.set(file, {
       problem,
       failedAttemptCount: attempts + 1,

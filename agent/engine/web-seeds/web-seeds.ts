@@ -4,6 +4,7 @@
 import { hash } from 'node:crypto'
 import type { Agent as HttpAgent } from 'node:http'
 import type { WebSeedRow } from '@skep/wire/agent/control.ts'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import type { AddressPolicy } from '../../network/address-policy.ts'
@@ -11,7 +12,7 @@ import type { PeerTransport } from '../../network/transport/transport.ts'
 import type { PeerRateLimiters } from '../../peer/peer-connection.ts'
 import type { PeerNumber, TorrentEvent } from '../../torrent/state/events.ts'
 import type { Torrent } from '../../torrent/state/torrent.ts'
-import { backoffMs, WebSeedFileFailures } from './failures.ts'
+import { WEB_SEED_BACKOFF, WebSeedFileFailures } from './failures.ts'
 import { hostOfUrl, WebSeed } from './web-seed.ts'
 
 /** Maximum number of web seeds per torrent. */
@@ -171,7 +172,7 @@ export class WebSeeds {
     slot.problem = serverError?.message ?? null
     if (receivedBlockBytes > 0) slot.consecutiveFailures = 0
     // Wait before reconnecting, even if the torrent closed the session and the server did not fail.
-    const wait = backoffMs(slot.consecutiveFailures)
+    const wait = backoffMs(WEB_SEED_BACKOFF, slot.consecutiveFailures)
     if (serverError !== null) slot.consecutiveFailures++
     slot.nextConnectAtMs = performance.now() + Math.max(wait, 1000 * (serverError?.retryAfterSeconds ?? 0))
   }

@@ -1,13 +1,14 @@
 // Decides when to contact the router again and what to report about reachability. It performs no I/O.
 
 import type { Reachability, ReachabilityState } from '@skep/wire/agent/reachability.ts'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
 
 export const REQUESTED_LIFETIME_SECONDS = 3600
 /** Maximum time between requests. It bounds how long a mapping stays lost after the router restarts. */
 export const MAX_REFRESH_DELAY_MS = 5 * 60_000
 const MIN_REFRESH_DELAY_MS = 1000
-const FIRST_RETRY_DELAY_MS = 5000
+const RETRY_BACKOFF = { initialMs: 5000, maxMs: MAX_REFRESH_DELAY_MS }
 /** Time for which an incoming connection counts as proof of reachability. */
 const PROOF_LIFETIME_MS = 24 * 3600_000
 
@@ -17,7 +18,7 @@ export function renewalDelayMs(lifetimeSeconds: number): number {
 }
 
 export function retryDelayMs(consecutiveFailures: number): number {
-  return Math.min(MAX_REFRESH_DELAY_MS, FIRST_RETRY_DELAY_MS * 2 ** (consecutiveFailures - 1))
+  return backoffMs(RETRY_BACKOFF, consecutiveFailures - 1)
 }
 
 export type ReachabilityFacts = Omit<Reachability, 'state'> & {

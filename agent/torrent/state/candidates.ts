@@ -2,6 +2,7 @@
 // bounded, and entries from a less trusted source (PEX) never evict those from a more trusted one (trackers).
 // Addresses have already passed the SSRF policy in agent/network/address-policy.ts.
 
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { dropOldestBeyond } from '@skep/wire/objects.ts'
 import type { Candidate, PeerDiscoverySource, PeerNumber } from './events.ts'
 import { isSourceAllowed } from './private-sources.ts'
@@ -12,9 +13,8 @@ const MAX_KNOWN_ADDRESSES = 2000
 const MAX_BANNED_ADDRESSES = 10_000
 /** Maximum number of concurrent connection attempts per torrent. */
 const MAX_CONCURRENT_DIALS = 16
-/** Delay before redialing an address after its first failure. It doubles with each further failure. */
-const FIRST_REDIAL_DELAY_MS = 5000
-const MAX_REDIAL_DELAY_MS = 900_000
+/** The delays before an address that has failed is dialed again. */
+const REDIAL_BACKOFF = { initialMs: 5000, maxMs: 900_000 }
 /** An address is forgotten after this many consecutive failures, unless it was added manually. */
 const MAX_CONSECUTIVE_DIAL_FAILURES = 8
 /** Unreachable addresses are not forgotten while the torrent knows no more than this many addresses. */
@@ -237,8 +237,7 @@ export class CandidatePeerList {
     if (entry === undefined) return
     this.clearDialingState(entry)
     entry.consecutiveFailures++
-    entry.nextDialAtMs =
-      nowMs + Math.min(FIRST_REDIAL_DELAY_MS * 2 ** (entry.consecutiveFailures - 1), MAX_REDIAL_DELAY_MS)
+    entry.nextDialAtMs = nowMs + backoffMs(REDIAL_BACKOFF, entry.consecutiveFailures - 1)
     const pexStats = this.pexStats.get(entry.reportedByPexPeer)
     if (
       pexStats !== undefined &&

@@ -2,6 +2,7 @@
 // All state is in the Torrent's status, so a new operator continues where the last one stopped.
 
 import type { DatasetRow } from '@skep/wire/agent/datasets.ts'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import type { Torrent, TorrentStatus } from '../../api/types.ts'
 import { formatRfc3339 } from '../../api/units.ts'
 import { revisionOf } from './source.ts'
@@ -13,8 +14,7 @@ export const TAKEOVER_DELAY_MS = 20_000
  * that work, and creating a torrent of many files can keep an agent from responding.
  */
 const MAX_TAKEOVER_DELAY_MS = 120_000
-const FIRST_RETRY_DELAY_MS = 5000
-const MAX_RETRY_DELAY_MS = 300_000
+const RETRY_BACKOFF = { initialMs: 5000, maxMs: 300_000 }
 /** Wrong content rarely corrects itself, and each attempt costs a whole download. */
 const CONTENT_RETRY_DELAY_MS = 3_600_000
 
@@ -161,7 +161,7 @@ function followFetch(
   const delayMs =
     isChanged || failure.reason === 'DigestMismatch'
       ? CONTENT_RETRY_DELAY_MS
-      : Math.min(MAX_RETRY_DELAY_MS, FIRST_RETRY_DELAY_MS * 2 ** (publisher.attempt - 1))
+      : backoffMs(RETRY_BACKOFF, publisher.attempt - 1)
   const lastFailure = { node: agent.name, ...failure }
   return {
     ...next,

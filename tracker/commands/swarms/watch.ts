@@ -4,6 +4,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code } from '@connectrpc/connect'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import type {
   WatchSwarmsRequestSchema,
   WatchSwarmsResponse,
@@ -11,9 +12,8 @@ import type {
 import { CallError } from '../ctl/connection.ts'
 import type { FailoverClient, TrackerClient } from './api-client.ts'
 
-/** Delay before the first reconnect. It doubles with each failed attempt, up to MAX_BACKOFF_MS. */
-const INITIAL_BACKOFF_MS = 500
-const MAX_BACKOFF_MS = 5000
+/** The delays before a stream is reopened. Each message resets them. */
+const RECONNECT_BACKOFF = { initialMs: 500, maxMs: 5000 }
 
 export type SwarmWatchEvent =
   | { readonly kind: 'message'; readonly message: WatchSwarmsResponse }
@@ -30,13 +30,13 @@ export async function* watchSwarmsWithRetry(
   signal: AbortSignal,
 ): AsyncGenerator<SwarmWatchEvent> {
   let responded = false
-  for (let wait = INITIAL_BACKOFF_MS; !signal.aborted; wait = Math.min(wait * 2, MAX_BACKOFF_MS)) {
+  for (let retries = 0; !signal.aborted; retries++) {
     try {
       const open = (client: TrackerClient, streamSignal: AbortSignal) =>
         client.watchSwarms(request, { signal: streamSignal, timeoutMs: 0 })
       for await (const message of service.stream(open, signal)) {
         responded = true
-        wait = INITIAL_BACKOFF_MS
+        retries = 0
         yield { kind: 'message', message }
       }
     } catch (error) {
@@ -46,7 +46,7 @@ export async function* watchSwarmsWithRetry(
     }
     // Reopen the stream even if it ended without an error: streams have a limited lifetime, and a stopping
     // replica closes them.
-    await sleep(wait, undefined, { signal }).catch(() => {})
+    await sleep(backoffMs(RECONNECT_BACKOFF, retries), undefined, { signal }).catch(() => {})
   }
 }
 

@@ -12,6 +12,7 @@
 
 import { crc32 } from 'node:zlib'
 import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { count, encodeJson, text, tryDecodeJson } from '@skep/wire/json.ts'
 import * as v from 'valibot'
 import type { SnapshotRecord } from '../log/log.ts'
@@ -25,9 +26,8 @@ export const SNAPSHOT_PART_BYTES = 256 * 1024
 const PART_HEADER_BYTES = 8
 /** Maximum number of concurrent outgoing transfers. */
 const MAX_CONCURRENT_SENDS = 2
-/** Initial delay before a failed snapshot transfer is retried. It doubles up to MAX_RETRY_DELAY_MS. */
-const INITIAL_RETRY_DELAY_MS = 500
-const MAX_RETRY_DELAY_MS = 15_000
+/** The delays before a failed snapshot transfer is retried. */
+const RETRY_BACKOFF = { initialMs: 500, maxMs: 15_000 }
 /** Number of consecutive attempts without progress after which a failure is reported to Raft. */
 const MAX_ATTEMPTS_WITHOUT_PROGRESS = 6
 /** The part number with which a receiver requests no data, because its log already covers the snapshot. */
@@ -292,7 +292,7 @@ export class SendSchedule {
     const old = this.backoffByMemberId.get(s.to)
     // Progress resets the backoff, because an unreliable connection can still complete the transfer.
     const failures = s.bytesInCurrentAttempt > 0 && !final ? 1 : (old?.failures ?? 0) + 1
-    const untilMs = nowMs + Math.min(INITIAL_RETRY_DELAY_MS * 2 ** (failures - 1), MAX_RETRY_DELAY_MS)
+    const untilMs = nowMs + backoffMs(RETRY_BACKOFF, failures - 1)
     this.backoffByMemberId.set(s.to, { failures, untilMs, lastError: error })
     if (!this.isTransferStillActive(s)) return false
     s.failedAttemptCount = s.bytesInCurrentAttempt > 0 ? 1 : s.failedAttemptCount + 1

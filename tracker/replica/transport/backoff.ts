@@ -1,5 +1,7 @@
 // Exponential backoff with jitter for redialing a replica.
 
+import { backoffMs } from '@skep/wire/backoff.ts'
+
 const INITIAL_BACKOFF_MS = 50
 /**
  * Default maximum delay between dials. It is half the usual election timeout, so that a restarted member is
@@ -21,6 +23,6 @@ export function redialBackoffMs(
 ): number {
   const baseMs = refused
     ? BACKOFF_AFTER_REJECTION_MS
-    : Math.min(maxMs, INITIAL_BACKOFF_MS * 2 ** Math.min(failures - 1, 20))
+    : backoffMs({ initialMs: INITIAL_BACKOFF_MS, maxMs }, failures - 1)
   return baseMs * (1 - random / 2)
 }
