@@ -1,1 +1,1 @@
-export{r as pairFromLink,a as reportRejectedOrigin}from"./pairing2.js";
+export{r as pairFromLink}from"./pairing2.js";

@@ -1,1 +1,1 @@
-import{N as e}from"./page.js";function t(t,n){return n.some(n=>e(n)?.value.refusedOperations?.includes(t))}export{t};
+import{P as e}from"./page.js";function t(t,n){return n.some(n=>e(n)?.value.refusedOperations?.includes(t))}export{t};

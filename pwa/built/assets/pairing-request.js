@@ -1,0 +1,1 @@
+export{n as reportRejectedOrigin}from"./pairing-request2.js";

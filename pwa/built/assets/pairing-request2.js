@@ -1,0 +1,1 @@
+import{t}from"./pairing.js";import{t as e}from"./lazy-messages.js";import{At as n}from"./page.js";var r=15e3;function i(e,n){return fetch(`${e}${t}`,{method:`POST`,body:JSON.stringify(n),signal:AbortSignal.timeout(r)})}async function a(t){let r=await i(t,{});r.status===403&&n({text:e.value.agentRejected(await r.text())})}export{a as n,i as t};
