@@ -62,6 +62,9 @@ function catalog(random: Random, seed: number): Map<string, TestTorrent> {
     'sub/song': bytes(PIECE_BYTES - random.below(4000)),
     'info.nfo': nfo,
     ...(random.chance(0.15) && { empty: bytes(0) }),
+    // The agent reads and writes the files of such a torrent in batches.
+    ...(seed % 10 === 0 &&
+      Object.fromEntries(Array.from({ length: 100 }, (_, i) => [`sub/${i}`, bytes(400)]))),
   }
   const longer = Buffer.concat([film.subarray(0, PIECE_BYTES), bytes(film.length - PIECE_BYTES), small()])
   return new Map([
