@@ -90,9 +90,11 @@ export class IgnoredVoters {
   update(connectivity: Connectivity, leaderId: number, servedAtMs: number, nowMs: number): void {
     const { voterIds } = connectivity
     const wasIgnored = this.has(leaderId)
-    this.cutOffIds = voterIds.filter(
-      (id) => !reachesMajority(connectivity, id, ({ usability }) => usability !== 'bad'),
-    )
+    // A lossy link is often usable for a moment. If that ended the rule, each follower would hear the leader
+    // again before the other's election timeout.
+    const counts = (id: number, { usability }: LinkQuality): boolean =>
+      this.has(id) ? usability === 'good' : usability !== 'bad'
+    this.cutOffIds = voterIds.filter((id) => !reachesMajority(connectivity, id, (link) => counts(id, link)))
     this.hasAlternative =
       this.cutOffIds.length > 0 &&
       voterIds.some((id) => reachesMajority(connectivity, id, ({ usability }) => usability === 'good'))

@@ -1,0 +1,26 @@
+// Tests when a follower begins and ends to ignore its leader. sim/runner/testdata/leadership.txt has the
+// sequences of whole clusters.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { LinkQuality } from '../links/link-monitor.ts'
+import { IgnoredVoters } from './connectivity.ts'
+
+const VOTER_IDS = [1, 2, 3]
+const LEADER_ID = 3
+const NO_HISTORY = { delaysRequests: false, badMs: 0, goodMs: 0, faultAgesMs: [], transferCount: 0 }
+
+test('an ignored leader is heard again only when a link is usable for more than a moment', () => {
+  const ignoredVoters = new IgnoredVoters(2000)
+  const isIgnoredWith = (state: LinkQuality['state'], step: number): boolean => {
+    const linkBetween = (a: number, b: number): LinkQuality =>
+      a === LEADER_ID || b === LEADER_ID
+        ? { ...NO_HISTORY, state, usability: state }
+        : { ...NO_HISTORY, state: 'good', usability: 'good' }
+    const connectivity = { voterSets: [VOTER_IDS], voterIds: VOTER_IDS, linkBetween, rankOf: Number }
+    ignoredVoters.update(connectivity, LEADER_ID, Number.NEGATIVE_INFINITY, 500 * step)
+    return ignoredVoters.has(LEADER_ID)
+  }
+  const states = ['unsteady', 'bad', 'unsteady', 'good', 'unsteady'] as const
+  assert.deepEqual(states.map(isIgnoredWith), [false, true, true, false, false])
+})
