@@ -3,7 +3,6 @@
 
 import { cp, rename, rm, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { NUMBER_SUFFIXES } from '../fs/names.ts'
 import { fullPath, type OwnershipLedger } from '../guard/ledger.ts'
 import { TorrentPathManager } from '../guard/paths.ts'
 import type { LedgerRegistry } from '../guard/registry.ts'
@@ -45,7 +44,8 @@ export async function findNumberedFiles(
   contents = ledger.contents,
 ) {
   const { root, files, hasFinalPaths } = ledger
-  if (!hasFinalPaths || !files.some(({ path }) => path.match(NUMBER_SUFFIXES))) return []
+  // The preferred paths are costly to compute. `NUMBER_SUFFIXES` would miss the numbers from 1000 on.
+  if (!hasFinalPaths || !files.some(({ path }) => / \(\d+\)/.test(path))) return []
   const paths = await preferredFilePaths(contents, root)
   return paths.flatMap((path, file) =>
     path === files[file]!.path || contents.files[file]!.padding || !isWanted(file)
