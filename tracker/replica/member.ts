@@ -19,7 +19,12 @@ import {
 import { DiskStallHandler } from './disk-stall.ts'
 import { EventLog } from './events.ts'
 import { Candidacy } from './leadership/candidacy.ts'
-import { type Connectivity, IgnoredVoters, priorityOf, STEADY_AFTER_MS } from './leadership/connectivity.ts'
+import {
+  type Connectivity,
+  IgnoredVoters,
+  priorityOf,
+  shortestSteadyWaitMs,
+} from './leadership/connectivity.ts'
 import { DiskHealth } from './leadership/disk-health.ts'
 import { LeaveJointGuard } from './leadership/joint-exit.ts'
 import { leaseDurationMs } from './leadership/lease.ts'
@@ -137,6 +142,7 @@ export class Member<T> {
       voterIds: () => this.voterIds,
       otherMemberIds: () => this.otherMemberIds,
       term: () => this.term,
+      isServed: () => this.ignoredVoters.isServed,
       snapshotSenderId: () => options.snapshotTransport?.currentSenderId() ?? 0,
       sendProbe: (to, channel, body) => options.transport.sendProbe(to, channel, body),
       onChange: (kind, id, detail) => {
@@ -193,6 +199,7 @@ export class Member<T> {
       voterIds: this.voterIds,
       linkBetween: this.links.allLinks(nowMs),
       rankOf: this.options.leaderPriorityOf ?? ((id) => id),
+      isServed: (id) => this.links.isServed(id, nowMs),
     }
   }
 
@@ -533,16 +540,19 @@ export class Member<T> {
     const { ignoredVoters, options } = this
     const { leader, term } = this.raftStatus
     const servedAtMs = Math.min(this.leaseUntilMs, this.links.recordOf(leader)?.usableAtMs ?? -Infinity)
-    ignoredVoters.update(this.connectivity(nowMs), leader, servedAtMs, nowMs)
+    const connectivity = this.connectivity(nowMs)
+    ignoredVoters.update(connectivity, leader, servedAtMs, nowMs)
     if (leader === options.memberId || !ignoredVoters.cutOffIds.includes(leader)) return
     const kind = ignoredVoters.has(leader) ? 'leader ignored' : 'election delayed'
     const isTolerated = ignoredVoters.toleratedId === leader
     if (this.lastCutOffEvent === `${kind} ${term} ${isTolerated}`) return
     this.lastCutOffEvent = `${kind} ${term} ${isTolerated}`
-    const seconds = (isTolerated ? STEADY_AFTER_MS : SETTLED_AFTER * timeUnitMs(options.keepaliveMs)) / 1000
+    const waitMs = isTolerated
+      ? shortestSteadyWaitMs(connectivity)
+      : SETTLED_AFTER * timeUnitMs(options.keepaliveMs)
     const cause = ignoredVoters.cutOffIds.includes(options.memberId) ? OWN_CUT_OFF_TEXT : CUT_OFF_TEXT
     const wait = isTolerated ? 'it still serves at times, and stays' : 'no election helps'
-    const waitText = `${cause}; ${wait} until a voter has had good ones for ${seconds} s`
+    const waitText = `${cause}; ${wait} until a voter has had good ones for ${waitMs / 1000} s`
     this.events.add(nowMs, kind, term, leader, kind === 'leader ignored' ? CUT_OFF_TEXT : waitText)
   }
 

@@ -17,7 +17,13 @@ test('an ignored leader is heard again only when a link is usable for more than 
       a === LEADER_ID || b === LEADER_ID
         ? { ...NO_HISTORY, state, usability: state }
         : { ...NO_HISTORY, state: 'good', usability: 'good' }
-    const connectivity = { voterSets: [VOTER_IDS], voterIds: VOTER_IDS, linkBetween, rankOf: Number }
+    const connectivity = {
+      voterSets: [VOTER_IDS],
+      voterIds: VOTER_IDS,
+      linkBetween,
+      rankOf: Number,
+      isServed: () => false,
+    }
     ignoredVoters.update(connectivity, LEADER_ID, Number.NEGATIVE_INFINITY, 500 * step)
     return ignoredVoters.has(LEADER_ID)
   }

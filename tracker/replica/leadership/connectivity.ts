@@ -14,10 +14,10 @@ const [IGNORE_FOR, LISTEN_FOR] = [4, 1]
 /** A member counts as unserved once it has had no lease or no usable link to the leader for this long. */
 const UNSERVED_AFTER_MS = 2000
 /**
- * Under equal packet loss, a link is rarely good for this long. A longer time would break the bound of 10 s:
- * of five voters, the one follower that is still served can delay the election that three need.
+ * How long a link must be good to count as steady, after 0, 1, 2 or more faults. If it loses a tenth of its
+ * packets, it is good for 4 s about once per minute.
  */
-export const STEADY_AFTER_MS = 4000
+const STEADY_AFTER_MS = [4000, 4000, 15_000, 60_000]
 
 export type Connectivity = {
   /** The voters, with one list for each half of a joint configuration. */
@@ -26,16 +26,32 @@ export type Connectivity = {
   readonly linkBetween: (a: number, b: number) => LinkQuality
   /** Returns a member's `--id`, or a negative number while it drains. */
   readonly rankOf: (id: number) => number
+  /** True if a voter has lately reported that its leader serves it. */
+  readonly isServed: (id: number) => boolean
 }
 
 /** Returns true if voter `id` and the voters to which it has a link that `counts` are a majority. */
 export function reachesMajority(
-  { voterSets, linkBetween }: Connectivity,
+  connectivity: Connectivity,
   id: number,
   counts: (link: LinkQuality) => boolean,
 ): boolean {
-  const isReached = (other: number): boolean => other === id || counts(linkBetween(id, other))
-  return voterSets.every((voters) => 2 * voters.filter(isReached).length > voters.length)
+  return isMajority(connectivity, (other) => other === id || counts(connectivity.linkBetween(id, other)))
+}
+
+function isMajority({ voterSets }: Connectivity, includes: (id: number) => boolean): boolean {
+  return voterSets.every((voters) => 2 * voters.filter(includes).length > voters.length)
+}
+
+function steadyAfterMs({ faultAgesMs }: LinkQuality): number {
+  return STEADY_AFTER_MS[faultAgesMs.length]!
+}
+
+/** Returns the shortest time for which the usable links of some voter must be good to count as steady. */
+export function shortestSteadyWaitMs(connectivity: Connectivity): number {
+  const suffices = (ms: number, id: number): boolean =>
+    reachesMajority(connectivity, id, (link) => link.usability === 'good' && steadyAfterMs(link) <= ms)
+  return Math.min(...STEADY_AFTER_MS.filter((ms) => connectivity.voterIds.some((id) => suffices(ms, id))))
 }
 
 /** Returns a voter's priority as the next leader: by good links, then by few earlier faults, then by ID. */
@@ -69,14 +85,16 @@ function earlierFaultCount({ faultAgesMs, state }: LinkQuality): number {
  * cause.
  *
  * If all links lose a tenth of their packets, a leader often looks cut off while the idle link between its
- * followers happens to look usable. So a leader that still serves this member at times is ignored only for a
- * voter whose links have been good for longer.
+ * followers happens to look usable. So a leader that still serves this member and a majority at times is
+ * ignored only for a voter whose links are steady.
  */
 export class IgnoredVoters {
   /** The voters without usable links to a majority. */
   cutOffIds: readonly number[] = []
-  /** The leader if it still serves this member and no voter is clearly better, or else 0. */
+  /** The leader if it still serves and no voter is clearly better, or else 0. */
   toleratedId = 0
+  /** True if the leader has lately been able to serve this member. */
+  isServed = false
   private hasAlternative = false
   private leaderlessSinceMs = Number.POSITIVE_INFINITY
   private isSuspended = false
@@ -98,11 +116,13 @@ export class IgnoredVoters {
     this.hasAlternative =
       this.cutOffIds.length > 0 &&
       voterIds.some((id) => reachesMajority(connectivity, id, ({ usability }) => usability === 'good'))
+    this.isServed = !wasIgnored && nowMs - servedAtMs < UNSERVED_AFTER_MS
+    // Of five voters, three that are unserved may need the vote of the one follower that is served.
     const isTolerated =
       this.hasAlternative &&
-      !wasIgnored &&
-      nowMs - servedAtMs < UNSERVED_AFTER_MS &&
-      !voterIds.some((id) => reachesMajority(connectivity, id, ({ goodMs }) => goodMs >= STEADY_AFTER_MS))
+      this.isServed &&
+      isMajority(connectivity, (id) => id === leaderId || connectivity.isServed(id)) &&
+      !voterIds.some((id) => reachesMajority(connectivity, id, (link) => link.goodMs >= steadyAfterMs(link)))
     this.toleratedId = isTolerated ? leaderId : 0
     // Of five voters, the only well-connected one may lack entries, so that it cannot win. It can get them
     // only from a voter that is cut off, so the rule is suspended from time to time.

@@ -30,6 +30,7 @@ function startPair(keepaliveMs = 1000) {
         voterIds: () => [1, 2],
         otherMemberIds: () => [3 - from],
         term: () => 1,
+        isServed: () => true,
         snapshotSenderId: () => (from === 2 && state.isSnapshotMoving ? 1 : 0),
         sendProbe: (_to, channel, body) => {
           const delayMs = network(from, channel, body)

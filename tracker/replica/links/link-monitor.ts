@@ -22,6 +22,8 @@ export type LinkMonitorOptions = {
   readonly voterIds: () => readonly number[]
   readonly otherMemberIds: () => readonly number[]
   readonly term: () => number
+  /** Returns true if the leader serves this member. */
+  readonly isServed: () => boolean
   /** Returns the member whose snapshot is arriving here, or 0. */
   readonly snapshotSenderId: () => number
   readonly sendProbe: (to: number, channel: Channel, body: Uint8Array) => void
@@ -93,6 +95,12 @@ export class LinkMonitor {
     return this.records.get(id)?.report(nowMs)?.snapshotSenderId === this.options.memberId
   }
 
+  /** Returns true if member `id` reports that its leader serves it. */
+  isServed(id: number, nowMs: number): boolean {
+    if (id === this.options.memberId) return this.options.isServed()
+    return this.records.get(id)?.report(nowMs)?.isServed === true
+  }
+
   /** Returns the record of the link to member `id`, unless that is no member. */
   recordOf(id: number): LinkRecord | undefined {
     return this.records.get(id)
@@ -147,6 +155,7 @@ export class LinkMonitor {
     const report: LinkReport = {
       links: this.measuredBy(memberId, nowMs).filter(({ id }) => voters.includes(id)),
       isDiskUnfit: this.isDiskUnfit,
+      isServed: this.options.isServed(),
       isStopping: this.isStopping,
       snapshotSenderId: this.options.snapshotSenderId(),
       handover: this.handover?.term === term() ? this.handover : undefined,

@@ -47,6 +47,8 @@ const reportSchema = v.object({
   links: v.array(linkSchema),
   /** True if the sender's disk has failed, or is too slow for any change while a majority has faster ones. */
   isDiskUnfit: flag,
+  /** True if the sender's leader has lately been able to serve it (leadership/connectivity.ts). */
+  isServed: flag,
   isStopping: flag,
   /** The member whose snapshot is arriving at the sender, or 0. Only the receiver can see that it moves. */
   snapshotSenderId: memberId,

@@ -58,7 +58,7 @@ testSequence(
   },
 )
 
-test('followers rarely ignore their leader while all links lose a tenth of their packets', async (t) => {
+test('followers stop ignoring their leader while all links lose a tenth of their packets', async (t) => {
   let ignoredCount = 0
   for (let seed = 1; seed <= SEED_COUNT; seed++) {
     const cluster = await startCluster(3, 3, { seed })
@@ -67,8 +67,8 @@ test('followers rarely ignore their leader while all links lose a tenth of their
     await scenario.begin()
     for (const { member } of cluster.nodes)
       member!.onClusterEvent((kind) => (ignoredCount += Number(kind === 'leader ignored')))
-    await scenario.faultAll((faults) => faults.packetLoss(0.1), 120_000)
+    await scenario.faultAll((faults) => faults.packetLoss(0.1), 180_000)
   }
   t.diagnostic(`a follower ignored its leader ${ignoredCount} times`)
-  assert.ok(ignoredCount <= 4 * SEED_COUNT, `a follower ignored its leader ${ignoredCount} times`)
+  assert.ok(ignoredCount <= 2 * SEED_COUNT, `a follower ignored its leader ${ignoredCount} times`)
 })
