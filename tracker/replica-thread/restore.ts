@@ -14,7 +14,8 @@ import {
   memberIdFromRandomWords,
 } from '../replica/membership/bootstrap/decide.ts'
 import { type BackupRestore, BootstrapError } from '../replica/membership/bootstrap/flow.ts'
-import { emptyClusterFor, importBackup, type NewCluster } from '../swarm/backup/import.ts'
+import { emptyClusterFor, importBackup, type NewCluster, type RenewablePart } from '../swarm/backup/import.ts'
+import { type BackupHeader, RECORD_WORDS } from '../swarm/backup/records.ts'
 import { toWords } from '../swarm/slots/commands.ts'
 import { takeSnapshot } from '../swarm/snapshot/snapshot.ts'
 import { describeMissingShards, openBackupFile, verifyBackupFile } from './backup-file.ts'
@@ -22,6 +23,13 @@ import type { ReplicaOptions } from './messages.ts'
 
 /** A merged backup may need more capacity than its header says. It is doubled up to this factor. */
 const MAX_CAPACITY_FACTOR = 64
+/** A table of this size has the most torrents, peers and sessions that any table can have. */
+const LARGEST_TABLE_BYTES = 64 * 2 ** 30
+/**
+ * What each attempt at a restore leaves out. Sessions go last, because some traffic is lost with them. They
+ * go all together: if a client kept only an older session, its totals would count from there again.
+ */
+const OMISSIONS: readonly (readonly RenewablePart[])[] = [[], ['peers'], ['peers', 'sessions']]
 
 /** The table that was built from a backup, and the log index of that backup. */
 export type LoadedBackup = NewCluster & { readonly index: number }
@@ -48,40 +56,49 @@ export function createRestoreStep(
 }
 
 /**
- * Builds a new cluster's table with the capacity of `memoryBytes`, or else of the backup. Rejects if the file
- * is invalid or does not fit.
+ * Builds a new cluster's table with the capacity of `memoryBytes`, or else of the backup. If the backup is
+ * too large, it leaves out what clients rebuild, and warns. Rejects if the file is invalid, or if the rest
+ * does not fit.
  */
 export async function loadBackupFile(
   path: string,
   memoryBytes: number | undefined,
   warn: (message: string) => void,
 ): Promise<LoadedBackup> {
-  await verifyBackupFile(path)
-  for (let factor = 1; ; factor *= 2) {
-    const { header, chunks } = await openBackupFile(path)
-    const bytes = memoryBytes ?? header.memoryBytes * factor
-    const cluster = emptyClusterFor(header, bytes, toWords(randomBytes(40)))
-    const lostPeers = await importBackup(cluster.table, header, chunks)
-    if (lostPeers === null) {
-      if (memoryBytes === undefined && factor < MAX_CAPACITY_FACTOR) continue
-      throw new Error(
-        `--memory ${Math.floor(bytes / 2 ** 20)}MiB is too small for the backup, which has ${header.torrents} torrents and ${header.peers} peers, or for its lists or accounts; use a higher value`,
-      )
+  const header = await verifyBackupFile(path)
+  const capacities = memoryBytes === undefined ? capacitiesFor(header) : [memoryBytes]
+  for (const omitted of OMISSIONS)
+    for (const bytes of capacities) {
+      const cluster = emptyClusterFor(header, bytes, toWords(randomBytes(40)))
+      const { chunks } = await openBackupFile(path)
+      const lostPeers = await importBackup(cluster.table, header, chunks, omitted)
+      if (lostPeers === null) continue
+      const missing = describeMissingShards(header)
+      if (missing !== null) warn(missing)
+      if (omitted.includes('peers'))
+        warn(
+          `${memoryOptionOf(bytes)} is too small for the whole backup, so its ${formatCount(header.peers, 'peer')} were left out; they return with their next announce, so add shards or raise --memory to make room`,
+        )
+      if (omitted.includes('sessions'))
+        warn(
+          `the backup's ${formatCount(await countSessions(path), 'session')} were left out too; passkeys keep their totals, but a running client's traffic between the backup and its next announce is not credited`,
+        )
+      if (lostPeers > 0)
+        warn(
+          `the table is full, so it lacks ${formatCount(lostPeers, 'peer')} of the backup; use more --memory`,
+        )
+      if (!header.hasCredentials)
+        warn(
+          'the backup has no credentials, so all passkeys, client keys and tokens of the old cluster become invalid; to keep them, restore a backup from skep ctl snapshot save --with-credentials',
+        )
+      // Clients have announced since the backup, and a consumer of the old feed may have those bytes. This
+      // also records that sessions are lost, which covers the omitted ones.
+      cluster.table.accounting.ledger.recordRollback()
+      return { ...cluster, index: header.index }
     }
-    const missing = describeMissingShards(header)
-    if (missing !== null) warn(missing)
-    if (lostPeers > 0)
-      warn(
-        `the table is full, so it lacks ${formatCount(lostPeers, 'peer')} of the backup; use more --memory`,
-      )
-    if (!header.hasCredentials)
-      warn(
-        'the backup has no credentials, so all passkeys, client keys and tokens of the old cluster become invalid; to keep them, restore a backup from skep ctl snapshot save --with-credentials',
-      )
-    // Clients have announced since the backup, and a consumer of the old feed may have those bytes.
-    cluster.table.accounting.ledger.recordRollback()
-    return { ...cluster, index: header.index }
-  }
+  throw new Error(
+    `${memoryOptionOf(capacities.at(-1)!)} is too small for the backup even without its peers: it has ${formatCount(header.torrents, 'torrent')}, and their completion counts, publications, access lists or hybrid pairs do not fit; use a higher value`,
+  )
 }
 
 /**
@@ -127,4 +144,23 @@ export async function writeRestoredLog(
   })
   await log.setIdentity(encodeIdentity(identity))
   return identity
+}
+
+/** Returns the capacities to try without `--memory`, in bytes and in ascending order. */
+function capacitiesFor({ memoryBytes }: BackupHeader): number[] {
+  const capacities = [memoryBytes]
+  for (let factor = 2; factor <= MAX_CAPACITY_FACTOR && capacities.at(-1)! < LARGEST_TABLE_BYTES; factor *= 2)
+    capacities.push(memoryBytes * factor)
+  return capacities
+}
+
+function memoryOptionOf(bytes: number): string {
+  return `--memory ${Math.floor(bytes / 2 ** 20)}MiB`
+}
+
+async function countSessions(path: string): Promise<number> {
+  let count = 0
+  for await (const { kind, words } of (await openBackupFile(path)).chunks)
+    if (kind === 'sessions') count += words.length / RECORD_WORDS.sessions
+  return count
 }

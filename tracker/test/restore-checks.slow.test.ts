@@ -134,19 +134,18 @@ testOnOneAndThreeShards(
   },
 )
 
-test('a new cluster gets a lower --memory than its backup, if the data fits', async (t) => {
+test('a new cluster gets a lower --memory than its backup, and no peers if they do not fit', async (t) => {
   const dir = createTempDir(t)
   const [small, large] = [
     await writeBackupOf(join(dir, 'small'), 100),
     await writeBackupOf(join(dir, 'large'), 60_000),
   ]
-  const restore = (file: string) =>
-    runCtl('snapshot', 'restore', file, `--data-dir=${dir}/a`, '--memory=16MiB')
-  assert.match(
-    (await restore(large)).text,
-    /--memory 16MiB is too small for the backup, which has 60000 torrents/,
-  )
-  assert.equal((await restore(small)).code, 0)
+  const restore = (file: string, name: string) =>
+    runCtl('snapshot', 'restore', file, `--data-dir=${dir}/${name}`, '--memory=16MiB')
+  const { code, text } = await restore(large, 'large-restored')
+  assert.match(text, /--memory 16MiB is too small for the whole backup, so its 60,000 peers were left out/)
+  assert.equal(code, 0)
+  assert.equal((await restore(small, 'a')).code, 0)
   for (const [name, ...flags] of [['a'], ['b', `--restore-from=${small}`]]) {
     const { control } = await startServingTracker(t, join(dir, name!), '--memory=16MiB', ...flags)
     const status = await runCtl('status', '--json', `--data-dir=${dir}/${name}`, `--control-port=${control}`)

@@ -22,6 +22,12 @@ const { CREDENTIAL_WORDS } = layout
 
 export type NewCluster = { readonly table: TableWriter; readonly bootstrapRecord: BootstrapRecord }
 
+/**
+ * A part of a backup that clients rebuild with their next announces. The accounts belong to the peers. A
+ * torrent without peers is kept only if it has completions or a publication.
+ */
+export type RenewablePart = 'peers' | 'sessions'
+
 /** Returns an empty table with the settings and clock of a backup. Ten `random` words are its ID and keys. */
 export function emptyClusterFor(header: BackupHeader, memoryBytes: number, random: Int32Array): NewCluster {
   const bootstrapRecord: BootstrapRecord = {
@@ -41,22 +47,26 @@ export function emptyClusterFor(header: BackupHeader, memoryBytes: number, rando
 }
 
 /**
- * Stores the valid chunks of a backup in a table from `emptyClusterFor`. Returns null if they do not fit.
- * Otherwise returns the number of peers that were left out. That happens only if the backup is of one full
- * table, which may need more pages under another hash key.
+ * Stores the valid chunks of a backup, except the `omitted` parts, in a table from `emptyClusterFor`. Returns
+ * null if they do not fit. Otherwise returns the number of peers that found no room. That happens only if the
+ * backup is of one full table, which may need more pages under another hash key.
  */
 export async function importBackup(
   table: TableWriter,
   header: BackupHeader,
   chunks: AsyncIterable<BackupChunk>,
+  omitted: readonly RenewablePart[] = [],
 ): Promise<number | null> {
   const { store } = table
   const builder = new SwarmBuilder(table)
+  const withPeers = !omitted.includes('peers')
+  const isOmitted = ({ kind }: BackupChunk): boolean =>
+    (kind === 'accounts' && !withPeers) || (kind === 'sessions' && omitted.includes('sessions'))
   let state: Int32Array | undefined
   for await (const chunk of chunks)
     if (chunk.kind === 'state') state = chunk.words
-    else if (chunk.kind === 'swarms') builder.addChunk(chunk.words, () => true)
-    else if (!importRecords(table, chunk)) return null
+    else if (chunk.kind === 'swarms') builder.addChunk(chunk.words, () => true, withPeers)
+    else if (!isOmitted(chunk) && !importRecords(table, chunk)) return null
   builder.installRestoredSwarm()
   const lostPeers = store.readCounter('peers_refused_full')
   const isSmaller = layout.memoryForTableLimits(store.limits) < header.memoryBytes

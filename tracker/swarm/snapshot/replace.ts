@@ -202,13 +202,13 @@ export class SwarmBuilder {
   }
 
   /** Builds the torrents of a chunk for whose first record `isDue` returns true. */
-  addChunk(chunk: Int32Array, isDue: (at: number) => boolean): void {
+  addChunk(chunk: Int32Array, isDue: (at: number) => boolean, withPeers = true): void {
     forEachRecord(chunk, (at) => {
       if ((chunk[at]! & CONTINUES_TORRENT_FLAG) === 0) {
         this.installRestoredSwarm()
         if (isDue(at)) this.beginTorrent(chunk, at)
       }
-      if (this.torrentOffset >= 0)
+      if (withPeers && this.torrentOffset >= 0)
         forEachPeerOfRecord(chunk, at, (peer, v6, detailed) => this.addPeer(chunk, peer, v6, detailed))
     })
   }
