@@ -2,12 +2,12 @@
 // connection to its torrent after the handshake. At the connection limits, outgoing connections wait and
 // incoming ones are closed.
 
-import { randomInt } from 'node:crypto'
 import type { AddressInfo, Server } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { ipNetworkKeyOf } from '@skep/runtime/limits/handshake-limits.ts'
 import type { Settings } from '@skep/wire/agent/settings.ts'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
+import { KeyedRateLimiter } from '@skep/wire/rate-limit.ts'
 import { DIRECT_NETWORK, type Network } from '../network/network.ts'
 import {
   DIAL_PLANS,
@@ -20,7 +20,6 @@ import { dialTcp, listenTcp } from '../network/transport/tcp.ts'
 import type { PeerTransport } from '../network/transport/transport.ts'
 import { UtpEndpoint } from '../network/transport/utp.ts'
 import type { UdpPort } from '../network/udp-port.ts'
-import { WindowLimiter } from '../network/window-limiter.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 import { obfuscatedInfoHash } from './encryption/keys.ts'
 import { MseInitiator, MseReceiver } from './encryption/mse-handshake.ts'
@@ -73,8 +72,8 @@ export type ConnectionLimits = Readonly<typeof DEFAULT_CONNECTION_LIMITS>
  * reconnects whenever it is rejected would otherwise take memory and CPU from the transfers. uTP is exempt,
  * because a spoofed ST_SYN could use up the share of another host.
  */
-const ACCEPT_LIMITS = { windowMs: 10_000, perKey: 1000, total: Infinity }
-/** A connection that its torrent rejects counts as this many further connections. */
+const ACCEPT_LIMITS = { burst: 1000, refillMs: 10, maxDebt: 1000 }
+/** A connection that its torrent rejects counts as this many further connections, if need be as debt. */
 const REJECTION_WEIGHT = 9
 /** Share of the connection limit that is reserved for outgoing connections. */
 const RESERVED_OUTGOING_FRACTION = 0.1
@@ -123,7 +122,7 @@ export class ConnectionManager {
   private readonly queuedDials: { torrent: ConnectableTorrent; candidate: Candidate }[] = []
   private readonly openTransports = new Set<ConnectionSlot>()
   private readonly pendingIncomingHandshakes = new Set<PendingIncomingHandshake>()
-  private readonly acceptLimiter = new WindowLimiter(ACCEPT_LIMITS, randomInt(2 ** 32))
+  private readonly acceptLimiter = new KeyedRateLimiter<string>(ACCEPT_LIMITS)
   private readonly tcpPreference = new TcpPreference()
   /** The running hole punches, each as infohash, address and port. */
   private readonly holePunchKeys = new Set<string>()
@@ -357,12 +356,8 @@ export class ConnectionManager {
     return { ...attempt, plan: DIAL_PLANS.localUtpOnly, encrypted: this.encryption !== 'allow' }
   }
 
-  private readonly tryAccept = (address: string, weight?: number): boolean =>
-    this.acceptLimiter.tryAdmit(
-      isLocalPeer(address) ? address : ipNetworkKeyOf(address),
-      performance.now(),
-      weight,
-    )
+  private readonly tryAccept = (address: string): boolean =>
+    this.acceptLimiter.tryTake(acceptKeyOf(address), performance.now())
 
   private onIncomingConnection(transport: PeerTransport): void {
     const { maxConnections } = this.limits
@@ -393,7 +388,7 @@ export class ConnectionManager {
         this.replaceTransport(transport, established)
         torrent.onHandshakeComplete(established, remoteHandshake)
         if (!transport.isUtp && !this.openTransports.has(established))
-          this.tryAccept(transport.address, REJECTION_WEIGHT)
+          this.acceptLimiter.take(acceptKeyOf(transport.address), performance.now(), REJECTION_WEIGHT)
       },
       onFailure,
     }
@@ -459,4 +454,8 @@ export class ConnectionManager {
 
 function feedInitialBytes(peerHandshake: PeerHandshake<ConnectableTorrent>, first: Buffer): void {
   if (first.length > 0) peerHandshake.onData(first, 0, first.length)
+}
+
+function acceptKeyOf(address: string): string {
+  return isLocalPeer(address) ? address : ipNetworkKeyOf(address)
 }

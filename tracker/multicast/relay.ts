@@ -11,6 +11,7 @@ import type { Endpoint } from '@skep/runtime/options/values.ts'
 import { parseNetworks } from '@skep/wire/net/network.ts'
 import { NetworkSet } from '@skep/wire/net/network-set.ts'
 import { isMapped, mappedAddress } from '@skep/wire/net/proxy-header.ts'
+import { KeyedRateLimiter } from '@skep/wire/rate-limit.ts'
 import {
   DISCOVERY_QUERY,
   DISCOVERY_QUERY_BYTES,
@@ -24,10 +25,11 @@ import type { BatchSocket } from '../frontend/udp/socket/mmsg.ts'
 import type { SidecarEventCounts } from './counters.ts'
 import type { NetworkInterface } from './links.ts'
 import type { ClusterMessageBuilder } from './presence.ts'
-import { QueryRateLimiter } from './rate-limit.ts'
 import { MAX_RESPONSE_BYTES, ReplicaUpstream } from './replica-connection.ts'
 import { datagramAgeMs, openMulticastBatchSocket, SocketError, writeEndpoint } from './sockets.ts'
 
+/** The discovery queries that get a response: 4 per second from one address, and 64 from all. */
+const DISCOVERY_LIMIT = { burst: 4, refillMs: 1000 / 4, total: { burst: 64, refillMs: 1000 / 64 } }
 /** Destination port in the PROXY header that marks a connect request as sent for a discovery query. */
 const PORT_MARKING_DISCOVERY_QUERY = 0
 /** The third 32-bit word of an IPv4-mapped IPv6 address. */
@@ -64,7 +66,7 @@ export class Relay {
   private readonly groupSockets: readonly GroupSocket[]
   private readonly replicaConnection: ReplicaUpstream
   private readonly localSubnets = new NetworkSet()
-  private readonly discoveryRateLimiter = new QueryRateLimiter()
+  private readonly discoveryRateLimiter = new KeyedRateLimiter<string>(DISCOVERY_LIMIT)
   private readonly discoveryRequest = encodeRequest({ kind: 'connect', transactionId: 0 })
   /** Source address of the current datagram. */
   private readonly clientAddressBytes: Uint8Array = new Uint8Array(16)
@@ -173,10 +175,9 @@ export class Relay {
   private onDiscoveryQuery(groupSocket: GroupSocket, i: number, length: number, arrivedMs: number): void {
     const { eventCounts } = this.options
     const { inbox } = groupSocket.socket
-    const words = this.clientAddressWords
     eventCounts.queries++
     if (length < DISCOVERY_QUERY_BYTES) eventCounts.malformed++
-    else if (!this.discoveryRateLimiter.tryAdmitQuery(words[0]!, words[1]!, words[2]!, words[3]!, arrivedMs))
+    else if (!this.discoveryRateLimiter.tryTake(this.clientAddressWords.join(), arrivedMs))
       eventCounts.queriesRefused++
     else {
       const at = i * inbox.strideWords * 4 + HEADER_BYTES

@@ -44,7 +44,11 @@ test('needs a session or a token, keeps the Origin check, and rate-limits failed
   assert.equal(await status('app/version', undefined, { ...bearer, origin: 'http://evil.example' }), 403)
   for (let i = 0; i < 5; i++)
     assert.equal(await (await send('auth/login', { password: '' }, {})).text(), 'Fails.')
-  assert.equal(await status('auth/login', { password: 'wrong' }, {}), 403)
+  // The address regains one attempt per second, so a slow machine may have a few left.
+  const fails = () => status('auth/login', { password: 'wrong' }, {})
+  let code = await fails()
+  for (let i = 0; i < 5 && code === 200; i++) code = await fails()
+  assert.equal(code, 403)
   const login = await send('auth/login', { username: 'anyone', password: token }, {})
   const [cookie = '', ...attributes] = login.headers.getSetCookie()[0]!.split('; ')
   assert.deepEqual(attributes, ['HttpOnly', 'SameSite=Strict', 'Path=/'])

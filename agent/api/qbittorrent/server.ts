@@ -14,7 +14,7 @@ import { QBITTORRENT_API_PREFIX } from '../control/server.ts'
 import { Backend } from './backend.ts'
 import { type ApiResponse, createEndpoints, type Endpoint, text } from './endpoints.ts'
 import { ApiError, Form } from './form.ts'
-import { LoginRateLimit } from './login-limit.ts'
+import { LoginQueue } from './login-queue.ts'
 import type { ReportedOptions } from './preferences.ts'
 import { LoginSessions } from './sessions.ts'
 
@@ -35,7 +35,7 @@ export class QbittorrentApi {
   private readonly options: QbittorrentApiOptions
   private readonly endpoints: ReadonlyMap<string, Endpoint>
   private readonly sessions = new LoginSessions()
-  private readonly loginLimit = new LoginRateLimit()
+  private readonly loginQueue = new LoginQueue()
   private readonly requestCounts = new WeakMap<Principal, { inFlight: number }>()
 
   constructor(options: QbittorrentApiOptions) {
@@ -118,7 +118,7 @@ export class QbittorrentApi {
   /** Checks a password and the request's bearer token, subject to the rate limit. */
   private authenticate({ socket, headers }: IncomingMessage, password: string): Promise<Principal | null> {
     const { accessControl } = this.options
-    return this.loginLimit.run(
+    return this.loginQueue.run(
       socket.remoteAddress ?? '',
       () =>
         accessControl.findPrincipalByToken(password) ??

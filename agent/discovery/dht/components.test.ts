@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { WindowLimiter } from '../../network/window-limiter.ts'
+import { KeyedRateLimiter } from '@skep/wire/rate-limit.ts'
 import { Lookup, type LookupCandidate } from './lookup.ts'
 import { commonPrefixBits, deriveBep42NodeId, hostKeyOf, isValidNodeId } from './node-id.ts'
 import { decodeSavedState, encodeSavedState } from './persistence.ts'
@@ -160,13 +160,13 @@ test('announced peers expire, and one address cannot evict the others', () => {
 })
 
 test('rate-limits a flooding address and still serves other addresses', () => {
-  const rate = new WindowLimiter(INCOMING_QUERY_LIMITS, 5)
+  const rate = new KeyedRateLimiter<string>(INCOMING_QUERY_LIMITS)
   let allowed = 0
-  for (let i = 0; i < 500; i++) if (rate.tryAdmit('198.51.100.9', 1)) allowed++
+  for (let i = 0; i < 500; i++) if (rate.tryTake('198.51.100.9', 1)) allowed++
   assert.equal(allowed, 100)
-  assert.ok(rate.tryAdmit('192.0.2.1', 2))
-  assert.ok(rate.tryAdmit('198.51.100.9', 10_001))
-  for (let i = 0; i < 500; i++) if (rate.tryAdmit(hostKeyOf(`2001:db8::${i.toString(16)}`), 10_002)) allowed++
+  assert.ok(rate.tryTake('192.0.2.1', 2))
+  assert.ok(rate.tryTake('198.51.100.9', 10_001))
+  for (let i = 0; i < 500; i++) if (rate.tryTake(hostKeyOf(`2001:db8::${i.toString(16)}`), 10_002)) allowed++
   assert.equal(allowed, 200, 'all addresses of a /64 share one limit')
 })
 

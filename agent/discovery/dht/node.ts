@@ -18,7 +18,7 @@ import {
   NODE_ID_BYTES,
   type NodeInfo,
 } from '@skep/wire/bittorrent/dht.ts'
-import { WindowLimiter } from '../../network/window-limiter.ts'
+import { KeyedRateLimiter } from '@skep/wire/rate-limit.ts'
 import { ExternalAddressVotes } from './external-address.ts'
 import { Lookup, type LookupCandidate } from './lookup.ts'
 import {
@@ -128,8 +128,8 @@ export class DhtProtocolNode {
   private readonly options: DhtNodeOptions
   private readonly announcedPeerStore = new PeerStore(() => this.counters.evicted++)
   private readonly announceTokens: AnnounceTokenIssuer
-  private readonly rateLimiter: WindowLimiter
-  private readonly pacer: WindowLimiter
+  private readonly rateLimiter = new KeyedRateLimiter<string>(INCOMING_QUERY_LIMITS)
+  private readonly pacer = new KeyedRateLimiter<string>(OUTGOING_QUERY_LIMITS)
   /** The address that other nodes have agreed on, or null. */
   externalAddress: string | null = null
   private readonly externalAddressVotes = new ExternalAddressVotes()
@@ -151,9 +151,6 @@ export class DhtProtocolNode {
     this.family = options.family
     this.routingTable = new RoutingTable(options.id)
     this.announceTokens = new AnnounceTokenIssuer(options.randomBytes, now)
-    const seed = readTransactionId(options.randomBytes(4))
-    this.rateLimiter = new WindowLimiter(INCOMING_QUERY_LIMITS, seed)
-    this.pacer = new WindowLimiter(OUTGOING_QUERY_LIMITS, seed)
     this.lastMaintenancePingAtMs = now
   }
 
@@ -428,7 +425,7 @@ export class DhtProtocolNode {
 
   private sendIfPacingAllows(pending: PendingQuery, now: number): void {
     const { unsentDatagram, to } = pending
-    if (unsentDatagram === null || !this.pacer.tryAdmit(endpointKey(to), now)) return
+    if (unsentDatagram === null || !this.pacer.tryTake(endpointKey(to), now)) return
     pending.unsentDatagram = null
     pending.sinceMs = now
     this.options.sendDatagram(unsentDatagram, to)
@@ -439,7 +436,7 @@ export class DhtProtocolNode {
     if (message === null || from.port === 0 || !isUnicast(from.address)) this.counters.malformed++
     else if (message.kind === 'response' || message.kind === 'error') this.handleResponse(message, from, now)
     else if (this.options.readOnly) return
-    else if (!this.rateLimiter.tryAdmit(hostKeyOf(from.address), now)) this.counters.rateLimited++
+    else if (!this.rateLimiter.tryTake(hostKeyOf(from.address), now)) this.counters.rateLimited++
     else if (message.kind === 'refused')
       this.options.sendDatagram(encodeDhtError(message.transaction, message.code), from)
     else this.handleQuery(message, from, now)

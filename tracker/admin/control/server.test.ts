@@ -7,7 +7,7 @@ import { connect as connectHttp2 } from 'node:http2'
 import { connect, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { INVALID_TOKEN_BURST } from '../auth/token-rate-limit.ts'
+import { INVALID_TOKEN_BURST } from '../auth/invalid-tokens.ts'
 import { TokenAuthenticator } from '../auth/tokens.ts'
 import { clusterClient } from '../client/client.ts'
 import { clusterServiceRoutes } from './cluster.ts'
@@ -123,7 +123,7 @@ test('invalid tokens are counted and rate-limited, while a valid token from the 
   assert.equal((await postStatusRequest(port, ROOT_TOKEN)).status, 200)
   assert.equal(server.counters.wrongTokens, INVALID_TOKEN_BURST + 1)
   assert.equal(server.counters.wrongTokensLimited, 1)
-  assert.match(server.warnings().join(), /^127\.0\.0\.1 sent 21 invalid tokens to the control API/)
+  assert.match(server.warnings().join(), /^127\.0\.0\.1 sent more than 20 invalid tokens to the control API/)
 })
 
 test('a large request with an invalid token gets a response, not a connection reset', async (t) => {

@@ -27,8 +27,8 @@ import { StallDetector } from '../../threads/stall-detector.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { IDLE_SWEEP_INTERVAL_MS, PeriodicClientSweeper } from '../../threads/sweeper.ts'
 import { type AuthRejection, authenticate } from '../auth/guard.ts'
+import { InvalidTokenLimiter } from '../auth/invalid-tokens.ts'
 import { METHOD_ACCESS_RULES, slotOwnerOf } from '../auth/roles.ts'
-import { InvalidTokenLimiter } from '../auth/token-rate-limit.ts'
 import type { TokenAuthenticator, VerifiedToken } from '../auth/tokens.ts'
 import {
   type AuditRecord,

@@ -14,6 +14,7 @@ import {
   PublishRequestSchema,
   PublishResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { KeyedRateLimiter } from '@skep/wire/rate-limit.ts'
 import * as v from 'valibot'
 import type { ShardClient } from '../../shard/forward/client.ts'
 import { protobufJson, rpcErrorSchema } from '../../shard/transport/protobuf.ts'
@@ -27,14 +28,12 @@ import {
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { HttpCounts } from '../http/request/counters.ts'
+import { type AddressKey, addressKeyOf } from '../http/scheduling.ts'
 import { type AnnounceResponseInit, type RpcAnnounce, torrentMetadataToProto } from './message-codec.ts'
 import { assertMayPublish, RPC_PERMISSIONS, type RpcPermission } from './permissions.ts'
-import { AddressTokenBuckets } from './token-buckets.ts'
 
-/** Number of torrents that one address may publish in a burst on one replica. Write tokens are exempt. */
-const MAX_PUBLISH_BURST_PER_ADDRESS = 1000
-/** After its burst, an address may publish one more torrent per this interval, in milliseconds. */
-const PUBLISH_TOKEN_REFILL_INTERVAL_MS = 60_000
+/** The torrents that one address (IPv6: one /64) may publish on one replica. Write tokens are exempt. */
+const PUBLISH_LIMIT = { burst: 1000, refillMs: 60_000 }
 const PUBLISH_SERVICE = {
   name: 'publish',
   request: v.object({
@@ -74,10 +73,7 @@ export type PublisherOptions = {
 export class Publisher {
   private readonly options: PublisherOptions
   private readonly rowReader: SwarmRowReader
-  private readonly rateLimit = new AddressTokenBuckets(
-    MAX_PUBLISH_BURST_PER_ADDRESS,
-    PUBLISH_TOKEN_REFILL_INTERVAL_MS,
-  )
+  private readonly rateLimit = new KeyedRateLimiter<AddressKey>(PUBLISH_LIMIT)
 
   constructor(options: PublisherOptions) {
     this.options = options
@@ -164,10 +160,10 @@ export class Publisher {
     if (!this.servesTorrent(request)) return null
     if (before !== null && (!byToken || hasSameMetadata(before, request)))
       return { publication: torrentMetadataToProto(before, store.timeMs), known: true }
-    if (!byToken && !this.rateLimit.tryTakeToken(client, monotonicMs())) {
+    if (!byToken && !this.rateLimit.tryTake(addressKeyOf(client), monotonicMs())) {
       httpCounters.publishesLimited++
       throw new ConnectError(
-        `publish rate limit exceeded: an address may publish ${MAX_PUBLISH_BURST_PER_ADDRESS} torrents, then one per minute; ` +
+        `publish rate limit exceeded: an address may publish ${PUBLISH_LIMIT.burst} torrents, then one per minute; ` +
           'calls with an operator token are exempt',
         Code.ResourceExhausted,
       )

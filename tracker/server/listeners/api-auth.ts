@@ -1,12 +1,12 @@
 // Maps the bearer token of a gRPC/Connect API call to a permission: anonymous, read (list swarms) or write
 // (change published torrents). Invalid tokens are rate-limited per address (see
-// admin/auth/token-rate-limit.ts).
+// admin/auth/invalid-tokens.ts).
 
 import type { SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
 import { addressText } from '@skep/wire/net/client-address.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
+import { InvalidTokenLimiter } from '../../admin/auth/invalid-tokens.ts'
 import { isRoleAtLeast, slotOwnerOf } from '../../admin/auth/roles.ts'
-import { InvalidTokenLimiter } from '../../admin/auth/token-rate-limit.ts'
 import { includesDigest, type TokenAuthenticator, tokenDigestOf } from '../../admin/auth/tokens.ts'
 import { deriveListingToken } from '../../admin/keys/network-key.ts'
 import { headerValue, type RpcRequest } from '../../frontend/http/request/messages.ts'

@@ -1,9 +1,10 @@
-// Rate-limits invalid tokens per address, with a token bucket and bounded memory. A valid token is never
-// delayed, because on loopback its owner shares an address with any attacker. The limit only bounds the cost
-// of failed attempts and identifies their source; security rests on tokens having 256 bits.
+// Decides the penalty for an invalid token, and warns about addresses that send too many. A valid token is
+// never delayed, because on loopback its owner shares an address with any attacker. The limit only bounds the
+// cost of failed attempts and identifies their source; security rests on tokens having 256 bits.
 
 import { ipNetworkKeyOf } from '@skep/runtime/limits/handshake-limits.ts'
 import { dropOldestBeyond } from '@skep/wire/objects.ts'
+import { KeyedRateLimiter } from '@skep/wire/rate-limit.ts'
 
 /** Burst of invalid tokens allowed per address. During key rotation a client may try up to eight keys. */
 export const INVALID_TOKEN_BURST = 20
@@ -17,13 +18,9 @@ const MAX_RETRY_AFTER_MS = 3_600_000
 /** The response to a rate-limited invalid token is delayed by this fraction of its Retry-After time. */
 const DELAY_FRACTION_OF_RETRY_AFTER = 1 / 60
 const MAX_RESPONSE_DELAY_MS = 5000
-/** Maximum number of tracked addresses. The least recently seen is evicted first. */
-const MAX_TRACKED_ADDRESSES = 256
+const MAX_WARNINGS = 256
 /** How long an address is reported in warnings after its last invalid token. */
 const INVALID_TOKEN_WARNING_TTL_MS = 60_000
-
-/** The token bucket of one network. `attemptsLeft` is negative once the network is over the rate limit. */
-type InvalidTokenRateBucket = { attemptsLeft: number; invalidTokenCount: number; lastAttemptAtMs: number }
 
 /**
  * The penalty for an invalid token: the Retry-After time, and how long the response is delayed. Both are 0
@@ -34,7 +31,12 @@ export type InvalidTokenPenalty = { readonly retryAfterSeconds: number; readonly
 export class InvalidTokenLimiter {
   private readonly nowMs: () => number
   private readonly protectedServiceName: string
-  private readonly bucketsByNetwork = new Map<string, InvalidTokenRateBucket>()
+  private readonly attempts = new KeyedRateLimiter<string>({
+    burst: INVALID_TOKEN_BURST,
+    refillMs: ATTEMPT_REFILL_INTERVAL_MS,
+    maxDebt: MAX_RETRY_AFTER_MS / ATTEMPT_REFILL_INTERVAL_MS,
+  })
+  private readonly lastPenaltyAtMsByNetwork = new Map<string, number>()
 
   /** `serviceName` names the protected service in warnings. */
   constructor(now: () => number, serviceName = 'the control API') {
@@ -46,24 +48,10 @@ export class InvalidTokenLimiter {
   recordFailure(address: string): InvalidTokenPenalty {
     const network = ipNetworkKeyOf(address)
     const now = this.nowMs()
-    const before = this.bucketsByNetwork.get(network) ?? {
-      attemptsLeft: INVALID_TOKEN_BURST,
-      invalidTokenCount: 0,
-      lastAttemptAtMs: now,
-    }
-    const refilled = Math.min(
-      INVALID_TOKEN_BURST,
-      before.attemptsLeft + (now - before.lastAttemptAtMs) / ATTEMPT_REFILL_INTERVAL_MS,
-    )
-    const attemptsLeft = Math.max(refilled - 1, -MAX_RETRY_AFTER_MS / ATTEMPT_REFILL_INTERVAL_MS)
-    this.bucketsByNetwork.delete(network)
-    this.bucketsByNetwork.set(network, {
-      attemptsLeft,
-      invalidTokenCount: before.invalidTokenCount + 1,
-      lastAttemptAtMs: now,
-    })
-    dropOldestBeyond(this.bucketsByNetwork, MAX_TRACKED_ADDRESSES)
+    const attemptsLeft = this.attempts.take(network, now)
     if (attemptsLeft >= 0) return { retryAfterSeconds: 0, responseDelayMs: 0 }
+    this.lastPenaltyAtMsByNetwork.delete(network)
+    dropOldestBeyond(this.lastPenaltyAtMsByNetwork.set(network, now), MAX_WARNINGS)
     const waitMs = -attemptsLeft * ATTEMPT_REFILL_INTERVAL_MS
     return {
       retryAfterSeconds: Math.ceil(waitMs / 1000),
@@ -74,11 +62,11 @@ export class InvalidTokenLimiter {
   /** Returns a warning for each address that is currently over the rate limit for invalid tokens. */
   warnings(): string[] {
     const since = this.nowMs() - INVALID_TOKEN_WARNING_TTL_MS
-    return [...this.bucketsByNetwork]
-      .filter(([, w]) => w.attemptsLeft < 0 && w.lastAttemptAtMs >= since)
+    return [...this.lastPenaltyAtMsByNetwork]
+      .filter(([, atMs]) => atMs >= since)
       .map(
-        ([network, w]) =>
-          `${network} sent ${w.invalidTokenCount} invalid tokens to ${this.protectedServiceName}`,
+        ([network]) =>
+          `${network} sent more than ${INVALID_TOKEN_BURST} invalid tokens to ${this.protectedServiceName}`,
       )
   }
 }

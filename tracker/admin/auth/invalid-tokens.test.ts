@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { INVALID_TOKEN_BURST, InvalidTokenLimiter } from './token-rate-limit.ts'
+import { INVALID_TOKEN_BURST, InvalidTokenLimiter } from './invalid-tokens.ts'
 
 test('the Retry-After time grows with each invalid token, decays over time and is per address', () => {
   let now = 0
