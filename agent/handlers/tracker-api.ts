@@ -19,8 +19,8 @@ const NO_API_HTTP_STATUSES: readonly unknown[] = [404, 405, 501]
 const NAME_REPORT_INTERVAL_MS = 10 * 60_000
 /** The delays before the first report of the agent's name, and after failed ones. */
 const NAME_REPORT_BACKOFF = { initialMs: 500, maxMs: NAME_REPORT_INTERVAL_MS }
-/** While no torrent is announced, the delay before a report doubles up to this. */
-const MAX_IDLE_RETRY_MS = 60_000
+/** The delays between the checks for a torrent to report with, while none is announced. */
+const IDLE_BACKOFF = { initialMs: 1000, maxMs: 60_000 }
 
 /** An API endpoint: its origin, such as `http://127.0.0.1:8168`, and its passkey or null. */
 export type ApiEndpoint = { readonly origin: string; readonly passkey: string | null }
@@ -48,14 +48,14 @@ export function startReportingAgentName(
 ): () => void {
   const ended = new AbortController()
   const reportTo = async (service: ApiEndpoint): Promise<void> => {
-    let [waitMs, failures] = [NAME_REPORT_BACKOFF.initialMs, 0]
+    let [waitMs, failures, idleChecks] = [NAME_REPORT_BACKOFF.initialMs, 0, 0]
     while (await setTimeout(waitMs, true, { signal: ended.signal }).catch(() => false)) {
       const announced = [...session.torrents.values()].filter(
         ({ swarm, state }) => !swarm.isUnlisted && ['downloading', 'stalled', 'seeding'].includes(state),
       )
       const infoHash = announced[failures % announced.length]?.record.infoHash
       if (infoHash === undefined) {
-        waitMs = Math.min(2 * waitMs, MAX_IDLE_RETRY_MS)
+        waitMs = backoffMs(IDLE_BACKOFF, idleChecks++)
         continue
       }
       const outcome = await callTrackerApi(session.context, service, 'Announce', {

@@ -275,7 +275,7 @@ function onChokeChange(t: Torrent, peer: Peer, choking: boolean, effects: Torren
   }
   // Some clients reject requests before they choke, so treat recent rejects as caused by the choke.
   makeRejectedPiecesAvailable(t, peer)
-  peer.rejectBackoffMs = 0
+  peer.rejectBackoffCount = 0
   if (!peer.hasAdvertisedReqq) peer.maxRequests = DEFAULT_PEER_REQQ
   // With the fast extension, the peer rejects each request explicitly (BEP 6).
   if (peer.supportsFastExtension) releaseExclusivePieces(t, peer)

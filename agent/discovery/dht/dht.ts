@@ -4,6 +4,7 @@
 import { randomBytes } from 'node:crypto'
 import { isIP } from 'node:net'
 import type { DhtRow } from '@skep/wire/agent/control.ts'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { type Endpoint, encodeQuery, type Family } from '@skep/wire/bittorrent/dht.ts'
 import type { Network } from '../../network/network.ts'
 import type { UdpPort } from '../../network/udp-port.ts'
@@ -27,9 +28,8 @@ export const DEFAULT_BOOTSTRAP_NODES: readonly string[] = [
 
 const BUSY_TICK_INTERVAL_MS = 200
 const IDLE_TICK_INTERVAL_MS = 1000
-/** Initial bootstrap retry interval while fewer than K (8) nodes are known. It grows up to the maximum. */
-const INITIAL_BOOTSTRAP_RETRY_MS = 5000
-const MAX_BOOTSTRAP_RETRY_MS = 15 * 60_000
+/** The intervals between bootstraps while fewer than K (8) nodes are known. */
+const BOOTSTRAP_BACKOFF = { initialMs: 5000, maxMs: 15 * 60_000 }
 /** The maximum while no address family is bootstrapped. It bounds the delay after an outage. */
 const MAX_OFFLINE_RETRY_MS = 60_000
 /** On a link that keeps failing, all torrents are announced again at most this often. */
@@ -54,7 +54,8 @@ export class Dht {
   private readonly lookupSchedule: DhtLookupSchedule
   private tickTimer: NodeJS.Timeout | undefined
   private lastBootstrapAtMs = -1
-  private bootstrapRetryMs = 0
+  /** The step of the bootstrap's backoff, from 1. At 0, a bootstrap is due now. */
+  private bootstrapBackoffStep = 0
   private wasOnline = false
   private nextReannounceAtMs = 0
   private isClosed = false
@@ -89,9 +90,15 @@ export class Dht {
 
   /** Ends the backoff of the bootstrap and of the given torrents, by default all. */
   private retryNow(torrents?: ScheduledTorrent[]): void {
-    this.bootstrapRetryMs = 0
+    this.bootstrapBackoffStep = 0
     this.lookupSchedule.markDue(torrents)
     this.scheduleImmediateTick()
+  }
+
+  private bootstrapDelayMs(isOnline: boolean): number {
+    if (this.bootstrapBackoffStep === 0) return 0
+    const delayMs = backoffMs(BOOTSTRAP_BACKOFF, this.bootstrapBackoffStep - 1)
+    return isOnline ? delayMs : Math.min(delayMs, MAX_OFFLINE_RETRY_MS)
   }
 
   private get hasNoNodes(): boolean {
@@ -139,8 +146,7 @@ export class Dht {
       this.lookupSchedule.markDue()
     }
     this.wasOnline = isOnline
-    const retryMs = Math.min(this.bootstrapRetryMs, isOnline ? MAX_BOOTSTRAP_RETRY_MS : MAX_OFFLINE_RETRY_MS)
-    if (now >= this.lastBootstrapAtMs + retryMs) void this.bootstrapIfNeeded(now)
+    if (now >= this.lastBootstrapAtMs + this.bootstrapDelayMs(isOnline)) void this.bootstrapIfNeeded(now)
     // Start no lookups while the routing tables are empty: they would fail at once and increase the backoff.
     const { hasNoNodes } = this
     while (!hasNoNodes) {
@@ -164,7 +170,7 @@ export class Dht {
       toBootstrap.length === 0 ||
       (this.lastBootstrapAtMs < 0 && toBootstrap.some((node) => node.savedNodes.length > 0))
     this.lastBootstrapAtMs = now
-    this.bootstrapRetryMs = INITIAL_BOOTSTRAP_RETRY_MS + (shouldWait ? 0 : 2 * this.bootstrapRetryMs)
+    this.bootstrapBackoffStep = shouldWait ? 1 : this.bootstrapBackoffStep + 1
     for (const node of toBootstrap) node.pingSavedNodes(now)
     if (shouldWait) return
     this.pingsByHostName = []

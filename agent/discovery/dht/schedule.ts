@@ -6,6 +6,7 @@
 // agent/session/peer-sources.ts).
 
 import type { Settings } from '@skep/wire/agent/settings.ts'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import type { Endpoint } from '@skep/wire/bittorrent/dht.ts'
 import { takeTurns } from '../turns.ts'
 
@@ -14,9 +15,8 @@ export type DhtMode = Settings['dht']
 
 /** Interval between a torrent's DHT announces, in milliseconds. Other clients use the same. */
 const ANNOUNCE_INTERVAL_MS = 15 * 60_000
-/** The delay before a retry doubles with each lookup, from twice this value up to the maximum. */
-const BASE_RETRY_DELAY_MS = 1000
-const MAX_RETRY_DELAY_MS = 60_000
+/** The delays between the lookups of a torrent that needs peers, or that no node has accepted. */
+const RETRY_BACKOFF = { initialMs: 2000, maxMs: 60_000 }
 const MAX_CONCURRENT_LOOKUPS = 12
 /** Beyond this many torrents, the oldest dormant ones take turns instead of being checked at every call. */
 const MAX_WATCHED_TORRENTS = 100
@@ -40,7 +40,8 @@ export type ScheduledTorrent = {
   isLookupRunning: boolean
   /** When the last lookup ended, or -Infinity if a lookup is due regardless of that. */
   lookupEndedAtMs: number
-  retryDelayMs: number
+  /** Number of lookups that have ended since the backoff was reset. */
+  lookupCount: number
   /** Scales the delay before the next lookup. */
   jitterFactor: number
   /** Number of nodes that accepted the last announce. */
@@ -66,7 +67,7 @@ export class DhtLookupSchedule {
     const added = {
       isLookupRunning: false,
       lookupEndedAtMs: -Infinity,
-      retryDelayMs: BASE_RETRY_DELAY_MS,
+      lookupCount: 0,
       jitterFactor: 1,
       announcedNodeCount: 0,
       infoHash,
@@ -88,7 +89,7 @@ export class DhtLookupSchedule {
     for (const torrent of torrents) {
       this.watched.add(torrent)
       torrent.lookupEndedAtMs = -Infinity
-      torrent.retryDelayMs = BASE_RETRY_DELAY_MS
+      torrent.lookupCount = 0
     }
   }
 
@@ -126,7 +127,7 @@ export class DhtLookupSchedule {
     this.activeLookupCount--
     torrent.announcedNodeCount = announcedNodeCount
     torrent.lookupEndedAtMs = Math.min(torrent.lookupEndedAtMs, now)
-    torrent.retryDelayMs = Math.min(2 * torrent.retryDelayMs, MAX_RETRY_DELAY_MS)
+    torrent.lookupCount++
     torrent.jitterFactor = 1 - jitter / 5
   }
 }
@@ -137,7 +138,7 @@ export function nextLookupAtMs(torrent: ScheduledTorrent): number {
     torrent.lookupEndedAtMs +
     torrent.jitterFactor *
       (torrent.announcedNodeCount === 0 || torrent.subscriber.needsPeers
-        ? torrent.retryDelayMs
+        ? backoffMs(RETRY_BACKOFF, torrent.lookupCount - 1)
         : ANNOUNCE_INTERVAL_MS)
   )
 }

@@ -3,6 +3,7 @@
 // network are accepted, and they are used only for torrents without trackers of their own.
 
 import { randomInt } from 'node:crypto'
+import { backoffMs } from '@skep/wire/backoff.ts'
 import {
   DISCOVERY_GROUP_4,
   DISCOVERY_GROUP_6,
@@ -15,10 +16,11 @@ import { hostPortOf, isOnOwnNetwork } from '../../network/address-policy.ts'
 import { DIRECT_NETWORK, type Network } from '../../network/network.ts'
 import { listNetworkInterfaces, MulticastSenders, type NetworkInterface } from './multicast-sockets.ts'
 
-/** Initial interval between multicast queries for trackers. It doubles up to the maximum. */
-const MIN_QUERY_INTERVAL_MS = 500
-/** Interval between discovery queries once a cluster has responded. They continue to detect new replicas. */
-const MAX_QUERY_INTERVAL_MS = 300_000
+/**
+ * The intervals between multicast queries for trackers. Once a cluster has responded, the queries continue at
+ * the longest interval, to detect new replicas.
+ */
+const QUERY_BACKOFF = { initialMs: 500, maxMs: 300_000 }
 const MAX_DISCOVERED_CLUSTERS = 8
 /** Maximum number of tracker tiers (BEP 12) across all clusters. */
 const MAX_DISCOVERED_TRACKER_TIERS = 16
@@ -58,7 +60,8 @@ export function openLanTrackerDiscovery(options: LanTrackerDiscoveryOptions): La
   const clusters = new Map<string, AnnounceTiers>()
   const listeners = new Set<(tiers: AnnounceTiers) => void>()
   let tiers = savedTiers
-  let intervalMs = MIN_QUERY_INTERVAL_MS
+  let queryCount = 0
+  let hasResponse = false
   let timer: NodeJS.Timeout | undefined
 
   const senders = new MulticastSenders(network, (bytes, from) => {
@@ -67,7 +70,7 @@ export function openLanTrackerDiscovery(options: LanTrackerDiscoveryOptions): La
     const { cluster } = response.found
     if (clusters.size >= MAX_DISCOVERED_CLUSTERS && !clusters.has(cluster)) return
     clusters.set(cluster, filterLocalTiers(response.found))
-    intervalMs = MAX_QUERY_INTERVAL_MS
+    hasResponse = true
     const now = [...clusters.values()].flat().slice(0, MAX_DISCOVERED_TRACKER_TIERS)
     if (JSON.stringify(now) === JSON.stringify(tiers)) return
     tiers = now
@@ -78,13 +81,13 @@ export function openLanTrackerDiscovery(options: LanTrackerDiscoveryOptions): La
     senders.setInterfaces(listInterfaces())
     const question = encodeDiscoveryQuery(transaction)
     senders.sendOnAllInterfaces(group, () => question)
-    timer = setTimeout(sendQuery, intervalMs)
-    intervalMs = Math.min(MAX_QUERY_INTERVAL_MS, intervalMs * 2)
+    timer = setTimeout(sendQuery, hasResponse ? QUERY_BACKOFF.maxMs : backoffMs(QUERY_BACKOFF, queryCount++))
   }
   const stopQuerying = (): void => {
     clearTimeout(timer)
     timer = undefined
-    intervalMs = MIN_QUERY_INTERVAL_MS
+    queryCount = 0
+    hasResponse = false
     senders.close()
   }
   const stopWatchingNetwork = network.onChange((change) => {

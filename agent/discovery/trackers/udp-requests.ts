@@ -5,14 +5,15 @@
 // before BEP 15 allows a retransmission, and the first response wins. Connection IDs are cached for a minute
 // and shared by all requests. Malformed datagrams and responses from unexpected sources are ignored.
 
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
 import { dropOldestBeyond } from '@skep/wire/objects.ts'
 import type { Request, UdpAnnounceResponse, UdpScrapeResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { decodeUdpResponse, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import type { TrackerHosts } from './hosts.ts'
 
-/** Delay before the first retransmission of a UDP request. It doubles with each further one (BEP 15). */
-const BASE_RETRANSMIT_MS = 15_000
+/** The delays before the retransmissions of a UDP request (BEP 15). */
+const RETRANSMIT_BACKOFF = { initialMs: 15_000, maxMs: 3_840_000 }
 /** Request timeout. It allows two datagrams per endpoint, and the caller retries later. */
 const REQUEST_TIMEOUT_MS = 45_000
 /** BEP 15: a client may use a connection ID for a minute. */
@@ -254,7 +255,7 @@ export class UdpRequestStateMachine {
       nowMs +
       (attempt.usesCachedConnectionId
         ? CACHED_CONNECTION_ID_WAIT_MS
-        : BASE_RETRANSMIT_MS * 2 ** attempt.transmissionCount++)
+        : backoffMs(RETRANSMIT_BACKOFF, attempt.transmissionCount++))
     this.sendDatagram(server, encodeRequest(request.spec.buildRequest(server.connectionId, transactionId)))
   }
 
@@ -276,7 +277,7 @@ export class UdpRequestStateMachine {
   private sendConnect(server: TrackerEndpointState, nowMs: number): void {
     const connect = server.pendingConnect!
     connect.lastSentAtMs = nowMs
-    connect.retransmitAtMs = nowMs + BASE_RETRANSMIT_MS * 2 ** connect.transmissionCount++
+    connect.retransmitAtMs = nowMs + backoffMs(RETRANSMIT_BACKOFF, connect.transmissionCount++)
     this.sendDatagram(server, encodeRequest({ kind: 'connect', transactionId: connect.transactionId }))
   }
 

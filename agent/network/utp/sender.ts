@@ -1,6 +1,7 @@
 // The sending half of a uTP connection. It splits the stream into packets, keeps them until they are
 // acknowledged, detects losses by time as in RACK (RFC 8985), and probes for the path MTU.
 
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { UTP_HEADER_BYTES, UTP_TYPE, type UtpPacket } from '@skep/wire/bittorrent/utp.ts'
 import { Ledbat } from './ledbat.ts'
 
@@ -147,7 +148,10 @@ export class UtpSender {
   /** Marks overdue packets as lost. Returns false if the peer has stopped responding. */
   checkTimeouts(nowMs: number): boolean {
     this.detectLosses(nowMs)
-    const timeoutMs = this.congestion.timeoutMs * 2 ** this.consecutiveTimeouts
+    const timeoutMs = backoffMs(
+      { initialMs: this.congestion.timeoutMs, maxMs: Infinity },
+      this.consecutiveTimeouts,
+    )
     if (this.unacked.length === 0 || nowMs - this.timerStartedAtMs < timeoutMs) return true
     this.timerStartedAtMs = nowMs
     this.congestion.onTimeout(this.unacked[0]!.sentAtMs, nowMs)

@@ -2,6 +2,7 @@
 // or has lost the piece. The piece therefore counts as unavailable from that peer only briefly, since it may
 // have the only copy. Rejects are not penalized.
 
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { BLOCK_BYTES } from '../state/partial-piece.ts'
 import type { Peer } from '../state/peer.ts'
 import type { Torrent } from '../state/torrent.ts'
@@ -12,9 +13,8 @@ import { addPeerPiece, removePeerPiece } from './interest.ts'
  * its queue is full.
  */
 const ASSUME_QUEUE_FULL_AT_REQUESTS = 64
-/** Initial delay before a rejected piece is requested again. It doubles on repeated rejects. */
-const MIN_BACKOFF_MS = 1000
-const MAX_BACKOFF_MS = 64_000
+/** The delays before a rejected piece is requested again. */
+const REJECT_BACKOFF = { initialMs: 1000, maxMs: 64_000 }
 
 /** Handles a reject. Returns false if there was no such outstanding request. */
 export function onReject(t: Torrent, peer: Peer, piece: number, begin: number, length: number): boolean {
@@ -39,8 +39,7 @@ export function onReject(t: Torrent, peer: Peer, piece: number, begin: number, l
 
 function backOffFromRejectedPiece(t: Torrent, peer: Peer, piece: number): void {
   if (peer.rejectedPieces.push(piece) > 1) return
-  peer.rejectBackoffMs = Math.min(Math.max(MIN_BACKOFF_MS, 2 * peer.rejectBackoffMs), MAX_BACKOFF_MS)
-  peer.retryRejectedAtMs = t.nowMs + peer.rejectBackoffMs
+  peer.retryRejectedAtMs = t.nowMs + backoffMs(REJECT_BACKOFF, peer.rejectBackoffCount++)
 }
 
 function removePieceFromList(hints: number[], piece: number): void {
@@ -62,7 +61,10 @@ export function retryRejectedPiecesIfDue(t: Torrent, peer: Peer): boolean {
   peer.rejectsMinusBlocksThisTick = 0
   if (t.nowMs < peer.retryRejectedAtMs) return shouldBackOff
   if (peer.rejectedPieces.length === 0) {
-    if (t.nowMs >= peer.retryRejectedAtMs + peer.rejectBackoffMs) peer.rejectBackoffMs = 0
+    // The backoff ends when the peer has rejected nothing for as long as the last delay.
+    const count = peer.rejectBackoffCount
+    if (count > 0 && t.nowMs >= peer.retryRejectedAtMs + backoffMs(REJECT_BACKOFF, count - 1))
+      peer.rejectBackoffCount = 0
     return shouldBackOff
   }
   makeRejectedPiecesAvailable(t, peer)

@@ -82,7 +82,7 @@ export class Peer {
    */
   readonly rejectedPieces: number[] = []
   retryRejectedAtMs = 0
-  rejectBackoffMs = 0
+  rejectBackoffCount = 0
   /** Rejects minus received blocks since the last tick. */
   rejectsMinusBlocksThisTick = 0
   readonly piecesSuggestedByPeer: number[] = []
