@@ -8,6 +8,8 @@ import { join } from 'node:path'
 import type { Status } from '@skep/testing/harness/cluster/replicas.ts'
 import { freePort } from '@skep/testing/harness/ports.ts'
 import { toFlags } from '@skep/testing/harness/processes.ts'
+import { THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
+import { runSkep } from '@skep/testing/harness/skep.ts'
 import {
   callControl,
   startTracker,
@@ -48,23 +50,32 @@ const FLAGS_BY_NAME = {
 }
 export type ReplicaName = keyof typeof FLAGS_BY_NAME
 
+type DeploymentOptions = {
+  /** The installation that runs the replicas and `skep ctl`. Defaults to this tree. */
+  readonly tree?: Tree
+  /** The directory in which tap.ts stores the frames that the replicas send. */
+  readonly tapDir?: string
+}
+
 /** Each replica's data directory is FOLDER/NAME. */
 export class Deployment implements AsyncDisposable {
   readonly folder: string
   private readonly running = new Map<ReplicaName, Tracker & { controlPort: number }>()
   private readonly lock = createSocket('udp4')
   private readonly keyFile: string
+  private readonly options: DeploymentOptions
   readonly token: string
 
-  private constructor(folder: string) {
+  private constructor(folder: string, options: DeploymentOptions) {
     mkdirSync(folder, { recursive: true })
     this.folder = folder
+    this.options = options
     this.keyFile = join(folder, 'network.key')
     this.token = writeNetworkKey(this.keyFile)
   }
 
-  static async open(folder: string): Promise<Deployment> {
-    const deployment = new Deployment(folder)
+  static async open(folder: string, options: DeploymentOptions = {}): Promise<Deployment> {
+    const deployment = new Deployment(folder, options)
     await until(`UDP port ${LOCK_PORT} is free`, WAIT_MS, () =>
       once(deployment.lock.bind(LOCK_PORT, '127.0.0.1'), 'listening').catch(() => false),
     )
@@ -73,6 +84,8 @@ export class Deployment implements AsyncDisposable {
 
   /** Starts replicas, and waits until they are ready. */
   async start(names: readonly ReplicaName[], ...moreFlags: string[]): Promise<void> {
+    const { tree, tapDir } = this.options
+    const tap = ['env', `NODE_OPTIONS=--import=${new URL('tap.ts', import.meta.url)}`, `TAP_DIR=${tapDir}`]
     for (const name of names) {
       const controlPort = await freePort()
       const flags = toFlags({
@@ -90,6 +103,8 @@ export class Deployment implements AsyncDisposable {
         'raise-cluster-version-after': 'never',
       })
       const tracker = startTracker({
+        tree,
+        commandPrefix: tapDir === undefined ? [] : tap,
         dataDir: join(this.folder, name),
         log: join(this.folder, `${name}.log`),
         udpPort: 0,
@@ -121,6 +136,8 @@ export class Deployment implements AsyncDisposable {
       `--control-port=${this.running.get(name)!.controlPort}`,
       `--network-key-file=${this.keyFile}`,
     ]
+    const { tree = THIS_TREE } = this.options
+    if (tree !== THIS_TREE) return (await runSkep(['ctl', ...line.split(' '), ...flags], { tree })).trim()
     const { code, out, text } = await ctl(...line.split(' '), ...flags)
     assert.equal(code, 0, `${line}: ${text}`)
     return out.trim()

@@ -1,11 +1,11 @@
-// Reads the recorded frames in a fixture, which mutations.slow.test.ts uses as samples of each message.
+// Reads the frames that tap.ts has stored, which mutations.slow.test.ts uses as samples of each message.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 /**
- * `label` names the kind of message. For a binary message, it also has the bytes that are the same in each
- * run. `json` is the JSON part of the message, if it has one. `payload` follows the JSON of a call.
+ * `label` names the kind of message. `json` is its JSON part, if it has one. `payload` follows the JSON of a
+ * call.
  */
 export type Message = { readonly label: string; readonly json?: unknown; readonly payload?: Buffer }
 
@@ -15,6 +15,8 @@ const FRAME_NAMES =
   rejected ping pong query query-response relay shard-hello requests responses open message close`.split(
     /\s+/,
   )
+/** The bytes before the JSON in the body of a frame. */
+const JSON_OFFSETS: Record<string, number> = { 'stream-begin': 16, open: 4 }
 
 /** Splits the bytes that one connection sent into frames. */
 function splitFrames(bytes: Buffer): Buffer[] {
@@ -51,10 +53,13 @@ export function readMessages(dir: string): Message[] {
       else if (channels.has(key)) channels.get(key)!.method ??= json?.method
     }
   return [...connections].flatMap(([connection, frames]) =>
-    frames.flatMap((frame) => {
+    frames.map((frame) => {
       const name = FRAME_NAMES[frame[4]!] ?? `frame kind ${frame[4]}`
       const body = frame.subarray(HEADER_BYTES)
-      if (name !== 'message') return [{ label: `frame format ${frame[7]}` }, ...messagesOf(name, body)]
+      if (name !== 'message') {
+        const json = parseJson(body.subarray(JSON_OFFSETS[name] ?? 0))
+        return { label: `${name} ${json?.kind ?? ''}`.trim(), json }
+      }
       const id = body.readInt32LE()
       const opener = id > 0 ? connection : connection.split('-').reverse().join('-')
       const { service, method = '' } = channels.get(`${opener} ${Math.abs(id)}`)!
@@ -65,40 +70,4 @@ export function readMessages(dir: string): Message[] {
       }
     }),
   )
-}
-
-function messagesOf(name: string, body: Buffer): Message[] {
-  const hex = (at: number, fromWord: number, toWord: number) =>
-    body.toString('hex', at + fromWord * 4, at + toWord * 4)
-  const found: Message[] = []
-  switch (name) {
-    case 'batch':
-      // After the batch ID and the batch's header come its parts. Their records are compared as `requests`.
-      for (let at = 12 + 24; at < body.length; at += 16 + 4 * body.readUInt32LE(at + 12))
-        found.push({ label: `batch part of type ${body.readUInt16LE(at + 2)}` })
-      return found
-    case 'requests':
-      // The change record and the options, without the deadline and the IDs.
-      for (let at = 0; at < body.length; at += 29 * 4) found.push({ label: `request ${hex(at, 0, 25)}` })
-      return found
-    case 'responses':
-      // The length, the status, the counts of the swarm and the numbers of peers.
-      for (let at = 0; at < body.length; at += 4 * body.readUInt32LE(at))
-        found.push({ label: `response ${hex(at, 0, 1)} ${hex(at, 3, 7)} ${hex(at, 8, 9)}` })
-      return found
-    case 'relay':
-      // The info_hash and both peer IDs come before the JSON.
-      return [{ label: `relay ${hex(0, 0, 15)}`, json: parseJson(body.subarray(60)) }]
-    case 'stream-begin':
-      return [{ label: name, json: parseJson(body.subarray(16)) }]
-    case 'open':
-      return [{ label: name, json: parseJson(body.subarray(4)) }]
-    case 'verdict':
-    case 'stream-end':
-      return [{ label: `${name} of ${body.length} bytes` }]
-    default: {
-      const json = parseJson(body)
-      return [{ label: `${name} ${json?.kind ?? ''}`.trim(), json }]
-    }
-  }
 }

@@ -1,11 +1,12 @@
-// Sends a real replica every JSON message that the previous release recorded, with each field replaced by odd
-// values in turn. The replica is the only member of shard 1. The test plays shard 0 and a joining member.
+// Sends a real replica every JSON message that the replicas send in scenario.ts, with each field replaced by
+// odd values in turn. The replica is the only member of shard 1. The test plays shard 0 and a joining member.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
+import { after, before, type TestContext, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
 import { WebSocket } from 'ws'
 import { Dial } from '../../replica/transport/dial.ts'
@@ -17,10 +18,12 @@ import { ShardChannels } from '../../shard/transport/channels.ts'
 import { ShardLinks } from '../../shard/transport/links.ts'
 import { SHARD_ENTRY_KIND } from '../../swarm/entries/entry.ts'
 import { decodeShardEntry, type ShardCommand, shardEntry } from '../../swarm/slots/commands.ts'
+import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import { createTempDir } from '../fixtures/process.ts'
 import { Deployment, WAIT_MS } from './deployment.ts'
-import { unpackFixture } from './fixture.ts'
 import { type Message, readFrames, readMessages } from './messages.ts'
+import { fillCluster, runCluster } from './scenario.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: the messages are malformed on purpose
 type Json = any
@@ -29,7 +32,24 @@ const ODD_VALUES = [undefined, null, -1, 1.5, 2 ** 52, 1e300, '', 'x', true, [],
 const REPLICA = { host: '127.0.0.1', port: 10_565 }
 const REPLICA_ADDRESS = '127.0.0.1:10565'
 const SHARD_0_PORTS = [10_561, 10_562, 10_563]
-const RECORDINGS = ['sent-at-bootstrap', 'sent-by-release']
+const SAMPLES = mkdtempSync(join(tmpdir(), 'skep-samples-'))
+/** The data directories in which shard 1 has its slots. */
+const FILLED = join(SAMPLES, 'filled')
+/** The frames that the replicas sent while these were filled, and after they were opened again. */
+const TAP_DIRS = [join(SAMPLES, 'sent-while-filling'), join(SAMPLES, 'sent-later')] as const
+
+before(async () => {
+  for (const dir of TAP_DIRS) mkdirSync(dir)
+  const fill = async () => {
+    await using d = await Deployment.open(FILLED, { tapDir: TAP_DIRS[0] })
+    return await fillCluster(d)
+  }
+  const secrets = await fill()
+  cpSync(FILLED, join(SAMPLES, 'opened'), { recursive: true })
+  await using d = await Deployment.open(join(SAMPLES, 'opened'), { tapDir: TAP_DIRS[1] })
+  await runCluster(d, secrets)
+})
+after(() => rmSync(SAMPLES, { recursive: true }))
 
 /**
  * Yields copies of `value` in which one part is odd. Only the last item of an array is varied.
@@ -61,8 +81,10 @@ function samplesOf(messages: readonly Message[], pattern: RegExp): (Message & { 
 
 /** Starts the replica, and the replica ports of shard 0, which offer no services yet. */
 async function start(t: TestContext) {
-  const { folder } = unpackFixture(t)
-  const messages = RECORDINGS.flatMap((name) => readMessages(join(folder, name)))
+  const folder = createTempDir(t)
+  for (const name of ['s1', 'network.key'])
+    cpSync(join(FILLED, name), join(folder, name), { recursive: true })
+  const messages = TAP_DIRS.flatMap(readMessages)
   const d = await Deployment.open(folder)
   const networkKeys = new NetworkKeys([readFileSync(join(folder, 'network.key'), 'utf8').trim()])
   const gossips: Json[] = messages.filter(({ label }) => label === 'shard-control gossip request')
@@ -73,7 +95,13 @@ async function start(t: TestContext) {
   const transports = SHARD_0_PORTS.map(
     (port) =>
       new TcpTransport({
-        localIdentity: { clusterId: '', id: 0, name: 'r2', maxClusterVersion: 7, incarnation: 0 },
+        localIdentity: {
+          clusterId: '',
+          id: 0,
+          name: 'r2',
+          maxClusterVersion: MAX_CLUSTER_VERSION,
+          incarnation: 0,
+        },
         listen: { host: '127.0.0.1', port },
         networkKeys,
         callbacks: callbacks as Partial<TransportCallbacks> as TransportCallbacks,
@@ -143,7 +171,7 @@ async function start(t: TestContext) {
         onOpen: (connection) => {
           connection.raiseLimits(frames.MAX_FRAME_BYTES)
           for (const [kind, body] of [...bodies, [frames.PING_FRAME, Buffer.alloc(0)] as const]) {
-            const fields = { ...frames.newFrame(), maxClusterVersion: 7, ...header, kind }
+            const fields = { ...frames.newFrame(), maxClusterVersion: MAX_CLUSTER_VERSION, ...header, kind }
             connection.queueFrame(fields, fields, body)
           }
           connection.flush()
@@ -156,7 +184,6 @@ async function start(t: TestContext) {
       })
     })
   return {
-    folder,
     messages,
     d,
     gossip,
@@ -338,7 +365,7 @@ test('a malformed membership query does not change the members', async (t) => {
 })
 
 test('a malformed frame from a member is rejected or ignored', async (t) => {
-  const { folder, messages, d, assertAlive, exchange } = await start(t)
+  const { messages, d, assertAlive, exchange } = await start(t)
   const query = async (json: Json) =>
     JSON.parse((await exchange({}, [frames.QUERY_FRAME, bytesOf(json)]))[0]!)
   const { clusterId, id: to } = await query({ v: 1, kind: 'state' })
@@ -363,7 +390,7 @@ test('a malformed frame from a member is rejected or ignored', async (t) => {
   for (const each of mutationsOf(samplesOf(messages, /^stream-begin/)[0]!.json))
     await send(frames.STREAM_BEGIN_FRAME, Buffer.concat([Buffer.alloc(16), bytesOf(each)]), each)
   // Binary frames are cut short.
-  const all = RECORDINGS.flatMap((name) => [...readFrames(join(folder, name)).values()].flat())
+  const all = TAP_DIRS.flatMap((dir) => [...readFrames(dir).values()].flat())
   for (const [kind, frame] of new Map(all.map((each) => [each[4]!, each.subarray(frames.HEADER_BYTES)])))
     for (const length of [0, 1, 3, 7, 11, 15, 59].filter((each) => each < frame.length)) {
       await send(kind, frame.subarray(0, length))

@@ -1,80 +1,91 @@
-// Records the fixture of upgrade.slow.test.ts with the release that this file is in:
+// Records what a release writes and serves, as testdata/VERSION.tar.zst:
 //
-//   node tracker/test/previous-release/record.ts OUTPUT.tar.zst [BACKUP]
+//   node tracker/test/previous-release/record.ts             # this tree: backups and data directories
+//   node tracker/test/previous-release/record.ts CHECKOUT    # another installed release: only backups
 //
-// The standalone tracker starts from BACKUP, so that it also holds data that the release only inherited.
+// Never record a release again to make a test pass.
 
 import { execFileSync } from 'node:child_process'
 import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { constants, zstdCompressSync } from 'node:zlib'
+import { THIS_TREE, type Tree, treeAt } from '@skep/testing/harness/release.ts'
 import { Deployment, type ReplicaName } from './deployment.ts'
 import { replayLog } from './replay.ts'
-import { announceOverWebSocket, populate, runCluster, runSingle, type Secrets } from './scenario.ts'
+import { fillCluster, fillSingle, runCluster, runSingle } from './scenario.ts'
+import { fillSite, listSite, observeRestore } from './site.ts'
 
-const [output, backup] = process.argv.slice(2)
-const base = fs.mkdtempSync(join(tmpdir(), 'skep-record-'))
-const folder = join(base, 'fixture')
+export type RecordedBackup = Awaited<ReturnType<typeof recordBackup>>
+export type RecordedDataDirs = Awaited<ReturnType<typeof recordDataDirs>>
 
-/** Returns a new copy of the fixture, because opening a data directory changes it. */
-function copyOfFixture(): string {
-  const copy = fs.mkdtempSync(join(base, 'copy-'))
-  fs.cpSync(folder, copy, { recursive: true })
-  return copy
+/**
+ * Saves the backup FOLDER/KIND.skep of a private site. Returns its secrets, what it listed, and what the
+ * release itself serves after a restore. The standalone tracker's data directory stays as FOLDER/site.
+ */
+async function recordBackup(folder: string, tree: Tree, kind: 'standalone' | 'sharded') {
+  const backup = join(folder, `${kind}.skep`)
+  using scratch = fs.mkdtempDisposableSync(join(tmpdir(), 'skep-record-'))
+  const saveSite = async () => {
+    await using d = await Deployment.open(join(scratch.path, 'source'), { tree })
+    const name = kind === 'standalone' ? 'single' : 'r2'
+    if (kind === 'standalone') await d.start(['single'])
+    else {
+      await d.start(['r0', 'r1', 'r2'])
+      await d.waitForPreferredLeader()
+      await d.start(['s1'])
+      await d.ctl('r2', 'shards add 1 --wait')
+    }
+    const secrets = await fillSite(d, name)
+    await d.ctl(name, `snapshot save ${backup} --with-credentials`)
+    return { secrets, listed: await listSite(d, name) }
+  }
+  const { secrets, listed } = await saveSite()
+  if (kind === 'standalone')
+    fs.cpSync(join(scratch.path, 'source/single'), join(folder, 'site'), { recursive: true })
+  await using d = await Deployment.open(join(scratch.path, 'restored'), { tree })
+  const observed = await observeRestore(d, backup, secrets)
+  return { secrets, listed, observed }
 }
 
-/** Round 0 ends up in the snapshots, and round 1 in the log entries after them. */
-async function fillDataDirs(): Promise<{ single: Secrets[]; cluster: Secrets[] }> {
-  await using d = await Deployment.open(folder)
-  await d.start(['single'], ...(backup === undefined ? [] : [`--restore-from=${backup}`]))
-  const single = [await populate(d, 'single', 0)]
-  await d.ctl('single', `snapshot save ${folder}/round0.skep`)
-  await d.ctl('single', 'snapshot take')
-  const { raft } = JSON.parse(await d.ctl('single', 'status --json'))
-  await d.ctl('single', `snapshot restore ${folder}/round0.skep --yes-replace ${raft.clusterId}`)
-  await announceOverWebSocket(d, 'single')
-  single.push(await populate(d, 'single', 1))
-  await d.ctl('single', 'passkeys rotate')
-  await d.start(['r0', 'r1', 'r2'])
-  await d.waitForPreferredLeader()
-  await d.start(['s1'])
-  const cluster = [await populate(d, 'r0', 0)]
-  for (const name of ['r0', 'r1', 'r2', 's1'] as const) await d.ctl(name, 'snapshot take')
-  await d.ctl('r2', 'shards add 1 --wait')
-  cluster.push(await populate(d, 'r0', 1))
-  return { single, cluster }
-}
-
-/** Saves the backups from a copy, because each save takes a new snapshot. */
-async function saveBackups(): Promise<void> {
-  await using d = await Deployment.open(copyOfFixture())
-  await d.start(['r0', 'r1', 'r2', 's1'])
-  await d.waitForPreferredLeader()
-  await d.ctl('r2', `snapshot save ${folder}/all.skep --with-credentials`)
-  for (const name of ['r2', 's1'] as const)
-    await d.ctl(name, `snapshot save ${folder}/${name}.skep --with-credentials --shard-only`)
-}
-
-const secrets = await fillDataDirs()
-await saveBackups()
-for (const path of fs.globSync(join(folder, '{*.log,*.csv,round0.skep,**/LOG*,**/owner}')))
-  fs.rmSync(path, { recursive: true })
-
-const digests: Partial<Record<ReplicaName, string[]>> = {}
-for (const name of ['single', 'r0', 's1'] as const)
-  digests[name] = await replayLog(join(copyOfFixture(), name))
-{
-  await using d = await Deployment.open(copyOfFixture())
+/**
+ * Fills the data directories of a standalone tracker and of two shards, each with a snapshot and later log
+ * entries. Returns their secrets, and the tables and responses that this tree produces from them.
+ */
+export async function recordDataDirs(folder: string) {
+  const fill = async () => {
+    await using d = await Deployment.open(folder)
+    return { single: await fillSingle(d), cluster: await fillCluster(d) }
+  }
+  const secrets = await fill()
+  for (const path of fs.globSync(join(folder, '{*.log,*.csv,round0.skep}'))) fs.rmSync(path)
+  // Opening a data directory changes it.
+  using scratch = fs.mkdtempDisposableSync(join(tmpdir(), 'skep-record-'))
+  for (const copy of ['replayed', 'opened']) fs.cpSync(folder, join(scratch.path, copy), { recursive: true })
+  const digests: Partial<Record<ReplicaName, string[]>> = {}
+  for (const name of ['single', 'r0', 's1'] as const)
+    digests[name] = await replayLog(join(scratch.path, 'replayed', name))
+  await using d = await Deployment.open(join(scratch.path, 'opened'))
   const observed = {
     single: await runSingle(d, secrets.single),
     cluster: await runCluster(d, secrets.cluster),
   }
-  fs.writeFileSync(join(folder, 'expected.json'), JSON.stringify({ secrets, observed, digests }, null, 1))
+  return { secrets, observed, digests }
 }
 
-const tar = execFileSync('tar', ['-c', '--owner=0', '--group=0', '--numeric-owner', '-C', folder, '.'], {
-  maxBuffer: 1 << 30,
-})
-fs.writeFileSync(output!, zstdCompressSync(tar, { params: { [constants.ZSTD_c_compressionLevel]: 19 } }))
-fs.rmSync(base, { recursive: true })
+if (import.meta.main) {
+  const tree = process.argv[2] === undefined ? THIS_TREE : treeAt(process.argv[2])
+  const output = join(import.meta.dirname, `testdata/${tree.version}.tar.zst`)
+  if (fs.existsSync(output)) throw new Error(`cannot record release ${tree.version}: ${output} exists`)
+  using folder = fs.mkdtempDisposableSync(join(tmpdir(), 'skep-record-'))
+  const recording = {
+    dataDirs: tree === THIS_TREE ? await recordDataDirs(folder.path) : undefined,
+    standalone: await recordBackup(folder.path, tree, 'standalone'),
+    sharded: await recordBackup(folder.path, tree, 'sharded'),
+  }
+  fs.writeFileSync(join(folder.path, 'expected.json'), JSON.stringify(recording, null, 1))
+  // The files `owner` and `LOG` name the machine and its paths.
+  const flags = ['--owner=0', '--group=0', '--numeric-owner', '--exclude=owner', '--exclude=LOG*']
+  const tar = execFileSync('tar', ['-c', ...flags, '-C', folder.path, '.'], { maxBuffer: 1 << 30 })
+  fs.writeFileSync(output, zstdCompressSync(tar, { params: { [constants.ZSTD_c_compressionLevel]: 19 } }))
+}

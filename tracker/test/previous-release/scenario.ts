@@ -1,27 +1,18 @@
-// What the recorded release did to fill its data directories, and what both releases do after they open them.
+// What a recorded release did to fill its data directories, and what both releases do after they open them.
 // Changing a function here requires a new recording (record.ts).
 
-import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { until } from '@skep/testing/harness/wait.ts'
 import { WebSocket } from 'ws'
-import { announcePath } from '../fixtures/process.ts'
+import { type Announce, announce, callTrackerApi, hashOf, peerIdOf, watchSwarms } from './clients.ts'
 import { type Deployment, type ReplicaName, WAIT_MS } from './deployment.ts'
 
 /** The secrets that one call of `populate` created. */
 export type Secrets = { issued: string; imported: string; revoked: string; token: string }
 /** Responses by request, without the values that differ between runs. */
 export type Observed = Record<string, unknown>
-
-function hashOf(name: string): string {
-  return createHash('sha1').update(name).digest('hex')
-}
-
-function base64Of(hex: string): string {
-  return Buffer.from(hex, 'hex').toString('base64')
-}
 
 /** There are enough torrents for both shards to have some. */
 function torrentsOf(round: number): string[] {
@@ -32,54 +23,34 @@ function hybridOf(round: number): string[] {
   return [hashOf(`v1 ${round}`), hashOf(`v2 ${round}`)]
 }
 
-function peerIdOf(port: number): string {
-  return `-TS0000-${String(port).padStart(12, '0')}`
+/** Fills the standalone tracker. Round 0 ends up in its snapshot, and round 1 in the log entries after it. */
+export async function fillSingle(d: Deployment): Promise<Secrets[]> {
+  await d.start(['single'])
+  const rounds = [await populate(d, 'single', 0)]
+  await d.ctl('single', `snapshot save ${d.folder}/round0.skep`)
+  await d.ctl('single', 'snapshot take')
+  const { raft } = JSON.parse(await d.ctl('single', 'status --json'))
+  await d.ctl('single', `snapshot restore ${d.folder}/round0.skep --yes-replace ${raft.clusterId}`)
+  await announceOverWebSocket(d, 'single')
+  rounds.push(await populate(d, 'single', 1))
+  await d.ctl('single', 'passkeys rotate')
+  return rounds
 }
 
-type Announce = { port: number; passkey: string; event?: string; left?: number; up?: number; from?: string }
-
-/**
- * Announces over HTTP until the tracker accepts it or rejects it for good. Returns a summary of the response.
- */
-export function announce(
-  d: Deployment,
-  name: ReplicaName,
-  infoHash: string,
-  peer: Announce,
-): Promise<string> {
-  const { port, passkey, event = '', left = 0, up = 0, from = '8.8.8.8' } = peer
-  const query = `left=${left}&event=${event}&compact=0&numwant=200&key=${port}&downloaded=0&uploaded=${up}`
-  const path = `/t/${passkey}${announcePath(port, '', infoHash).replace(/left=.*/, query)}`
-  return until(`a response to ${path}`, WAIT_MS, async () => {
-    const response = await fetch(d.url(name, path), { headers: { 'x-forwarded-for': from } })
-    const text = Buffer.from(await response.arrayBuffer()).toString('latin1')
-    if (response.status === 503) return false
-    const fields = text.match(/(complete|incomplete|downloaded|port)i\d+|-TS0000-\d{12}|failure reason.*/g)
-    return (fields ?? [String(response.status)]).sort().join(' ')
-  })
-}
-
-async function callTrackerApi<T>(
-  d: Deployment,
-  name: ReplicaName,
-  method: string,
-  request: object,
-): Promise<T> {
-  const response = await fetch(d.url(name, `/skep.tracker.v1.Tracker/${method}`), {
-    method: 'POST',
-    headers: {
-      'content-type': 'application/json',
-      authorization: `Bearer ${d.token}`,
-      'x-forwarded-for': '8.8.8.8',
-    },
-    body: JSON.stringify(request),
-  })
-  if (!response.ok) throw new Error(`${method}: ${await response.text()}`)
-  return (await response.json()) as T
+/** Fills two shards in the same way. Shard 1 gets its slots between the rounds. */
+export async function fillCluster(d: Deployment): Promise<Secrets[]> {
+  await d.start(['r0', 'r1', 'r2'])
+  await d.waitForPreferredLeader()
+  await d.start(['s1'])
+  const rounds = [await populate(d, 'r0', 0)]
+  for (const name of ['r0', 'r1', 'r2', 's1'] as const) await d.ctl(name, 'snapshot take')
+  await d.ctl('r2', 'shards add 1 --wait')
+  rounds.push(await populate(d, 'r0', 1))
+  return rounds
 }
 
 /** Commits most kinds of log entries. Each round uses its own torrents, credentials and list entries. */
-export async function populate(d: Deployment, name: ReplicaName, round: number): Promise<Secrets> {
+async function populate(d: Deployment, name: ReplicaName, round: number): Promise<Secrets> {
   const add = async (line: string) => JSON.parse(await d.ctl(name, `${line}${round} --json`))
   await d.ctl(name, `settings set passkeys=optional interval=${20 + round}m`)
   const secrets = {
@@ -122,7 +93,7 @@ async function announceAll(d: Deployment, name: ReplicaName, round: number, { is
     const publisher = { peerId: btoa(peerIdOf(7001)), port: 7001, key: 0x7001, passkey: issued }
     await callTrackerApi(d, name, 'Publish', {
       ...publisher,
-      infoHash: base64Of(infoHash),
+      infoHash: infoHash,
       name: infoHash,
       sizeBytes: 5,
     })
@@ -133,7 +104,7 @@ async function announceAll(d: Deployment, name: ReplicaName, round: number, { is
  * Announces a browser at each of the replicas to the torrents of round 0. Each browser after the first sends
  * an offer to the first one. Then they all disconnect.
  */
-export async function announceOverWebSocket(d: Deployment, ...names: ReplicaName[]): Promise<void> {
+async function announceOverWebSocket(d: Deployment, ...names: ReplicaName[]): Promise<void> {
   const headers = { 'x-forwarded-for': '8.8.8.8' }
   const sockets = names.map(
     (name) => new WebSocket(d.url(name, '/announce').replace('http', 'ws'), { headers }),
@@ -155,20 +126,6 @@ export async function announceOverWebSocket(d: Deployment, ...names: ReplicaName
     }
   for (const socket of sockets) socket.close()
   await Promise.all(sockets.map((socket) => once(socket, 'close', { signal })))
-}
-
-/** Reads the first message of WatchSwarms. The request is an empty message in a Connect envelope. */
-async function watchSwarms(d: Deployment, name: ReplicaName): Promise<void> {
-  const { body } = await fetch(d.url(name, '/skep.tracker.v1.Tracker/WatchSwarms'), {
-    method: 'POST',
-    headers: {
-      'content-type': 'application/connect+json',
-      authorization: `Bearer ${d.token}`,
-      'x-forwarded-for': '8.8.8.8',
-    },
-    body: '\0\0\0\0\x02{}',
-  })
-  for await (const _ of body!) return
 }
 
 /** Returns what a replica serves of the data of `populate`. The seeders first report `up` uploaded bytes. */
