@@ -103,6 +103,9 @@ export type DriftedObject = {
  */
 export type BootstrapMode = 'create' | 'join'
 
+/** The lowest cluster version whose volumes the trackers of this release can read. */
+export const MIN_CLUSTER_VERSION = 10
+
 export type ObservedBootstrapConfig = {
   readonly bootstrapMode: BootstrapMode
   /**
@@ -111,7 +114,7 @@ export type ObservedBootstrapConfig = {
   readonly clusterID: string | null
   /** The number of pods that the ConfigMap has options for. */
   readonly replicas?: number
-  /** Set if the ConfigMap has the key `birth`. This release cannot read the volumes of such a cluster. */
+  /** Set if an operator of release 0.8.0 or older wrote the ConfigMap. */
   readonly isOfOldRelease?: true
 }
 
@@ -318,7 +321,9 @@ export type ReplicaStatusReport = {
   readonly peerCount: number
   /** Fraction of the swarm table's capacity in use, from 0 to 1. */
   readonly swarmTableUsedFraction: number
-  /** The `--memory` that gives the table's capacity. Absent or 0 during startup, and from older releases. */
+  /** Absent or 0 during startup. */
+  readonly clusterVersion?: number
+  /** The `--memory` that gives the table's capacity. Absent or 0 during startup. */
   readonly tableMemoryBytes?: number
   /** Why the table has not yet grown to the larger `--memory` of some replica. */
   readonly growthPendingReason?: string

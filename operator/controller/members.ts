@@ -266,6 +266,7 @@ function toStatusReport(s: StatusResponse): ReplicaStatusReport {
     peerCount: bigintToNumber(table?.peers),
     swarmTableUsedFraction: swarmTableUtilizationOf(table),
     fault: raft?.members.find((m) => m.self)?.fault ?? '',
+    clusterVersion: raft?.clusterVersion ?? 0,
     tableMemoryBytes: bigintToNumber(table?.memoryBytes),
     growthPendingReason: table?.growthPendingReason ?? '',
     isDiskFull: disk?.full ?? false,

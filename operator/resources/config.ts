@@ -19,7 +19,7 @@ import {
   replicaDnsNameAndPort,
   replicaPodName,
 } from '../api/names.ts'
-import type { ObservedBootstrapConfig } from '../api/observed.ts'
+import { MIN_CLUSTER_VERSION, type ObservedBootstrapConfig } from '../api/observed.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { nonCryptoHashHex } from '../api/units.ts'
@@ -32,6 +32,8 @@ const DEFAULT_TRACKER_UDP_PORT = 6969
 const DEFAULT_TRACKER_HTTP_PORT = 8168
 const BOOTSTRAP_MODE_CONFIG_MAP_KEY = 'bootstrap'
 const CLUSTER_ID_CONFIG_MAP_KEY = 'cluster-id'
+/** The operators of release 0.8.0 and older do not write this key. The chart checks it too. */
+const MIN_VERSION_CONFIG_MAP_KEY = 'min-cluster-version'
 
 /**
  * Returns the container ports. With hostNetwork they are the client-facing ports; otherwise the Services map
@@ -49,7 +51,10 @@ export function buildReplicaConfigMap(
   decisions: OwnedObjectDecisions,
 ): KubeObject {
   const { name } = resource.metadata
-  const data: Record<string, string> = { [BOOTSTRAP_MODE_CONFIG_MAP_KEY]: decisions.bootstrapMode }
+  const data: Record<string, string> = {
+    [BOOTSTRAP_MODE_CONFIG_MAP_KEY]: decisions.bootstrapMode,
+    [MIN_VERSION_CONFIG_MAP_KEY]: String(MIN_CLUSTER_VERSION),
+  }
   if (decisions.clusterID !== null) data[CLUSTER_ID_CONFIG_MAP_KEY] = decisions.clusterID
   for (let i = 0; i < Math.max(1, decisions.replicasWhenNotHibernated); i++)
     data[`${replicaPodName(name, i)}.json`] = formatConfigJson({
@@ -73,8 +78,7 @@ export function readBootstrapConfig(object: KubeObject): ObservedBootstrapConfig
     bootstrapMode: object.data?.[BOOTSTRAP_MODE_CONFIG_MAP_KEY] === 'create' ? 'create' : 'join',
     clusterID: object.data?.[CLUSTER_ID_CONFIG_MAP_KEY] ?? null,
     replicas: Object.keys(object.data ?? {}).filter((key) => key.endsWith('.json')).length,
-    // The chart checks this key too.
-    ...(object.data?.birth === undefined ? {} : { isOfOldRelease: true }),
+    ...(object.data?.[MIN_VERSION_CONFIG_MAP_KEY] === undefined && { isOfOldRelease: true }),
   }
 }
 
@@ -124,7 +128,6 @@ function sharedTrackerOptions(s: SpecWithDefaults): Record<string, unknown> {
     'prefer-highest': s.preferHighest ? 'on' : 'off',
     keepalive: s.keepalive,
     consistency: s.consistency,
-    // JSON omits an unset value, which a replica of release 0.6 would reject.
     'hot-torrent-rate': s.hotTorrentRate,
     'data-dir': DATA_MOUNT_PATH,
     'network-key-file': `${NETWORK_KEY_MOUNT_PATH}/network.key`,

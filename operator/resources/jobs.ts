@@ -48,7 +48,6 @@ export function buildReplicaVolumeJob(
   }
   const backup = source === null ? [] : backupVolumesOf(source)
   const volumes = [claimVolume('data', replicaClaimName(name, ordinal), DATA_MOUNT_PATH), ...backup]
-  // The image of release 0.6.0, which restores the backup after a late rollback, would reject a flag.
   const env = purpose === 'restore' ? [{ name: 'SKEP_MEMORY', value: s.memory }] : undefined
   return {
     apiVersion: 'batch/v1',

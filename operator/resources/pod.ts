@@ -212,8 +212,7 @@ function buildTrackerContainer(s: SpecWithDefaults): object {
 function preStopCommand(s: SpecWithDefaults): string[] {
   const [node, script] = SKEP_COMMAND
   const delayMs = deregistrationSecondsOf(s) * 1000
-  // Node.js itself waits, because the image may have no shell, and that of an older release rejects new
-  // flags.
+  // Node.js itself waits, because the image may have no shell.
   const delay = `--import=data:text/javascript,await new Promise((done) => setTimeout(done, ${delayMs}))`
   const drain = ['ctl', 'drain', '--for', `${s.pod.drainSeconds}s`]
   return [

@@ -64,9 +64,16 @@ disappears to the default. Only then does the manifest repeat the current number
 {{- if and $isOwn (ne (int .cluster.spec.replicas) 3) }}true{{ end -}}
 {{- end -}}
 {{- if .Values.cluster.create }}
-{{- /* Only operators before release 0.6.0 wrote this key. Such an operator would start the rollout before it is replaced. */ -}}
-{{- if and .Release.IsUpgrade (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-config" (include "skep.cluster" .)) | dig "data" "birth" "") }}
-{{- fail "a cluster of a release before 0.6.0 cannot be upgraded in place, and nothing was changed. Move it to 0.6.0 with a backup first; see docs/kubernetes/upgrades.md" }}
+{{- /*
+The operators of release 0.8.0 and older do not write min-cluster-version. The new operator cannot stop this upgrade, because the
+old one would start the rollout before it is replaced.
+*/ -}}
+{{- $config := dict }}
+{{- if .Release.IsUpgrade }}
+{{- $config = lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-config" (include "skep.cluster" .)) | dig "data" dict }}
+{{- end }}
+{{- if and (hasKey $config "cluster-id") (not (hasKey $config "min-cluster-version")) }}
+{{- fail "a cluster of release 0.8.0 or older cannot be upgraded in place, and nothing was changed. Take a TrackerBackup with withCredentials, and restore it into a new cluster; see docs/kubernetes/upgrades.md" }}
 {{- end }}
 {{- $spec := include "skep.clusterSpec" . | fromYaml }}
 {{- $annotations := deepCopy (.Values.cluster.annotations | default dict) }}

@@ -81,9 +81,3 @@ test('a pod that names a reused spec.version waits for the new source, and an em
   assert.equal(explainWait(torrentOf('http://o/new'), 'node', true, 'v1').reason, 'Pending')
   assert.equal(wantedInfoHashOf(torrentOf('http://o/new'), ''), 'b')
 })
-
-test('a pod gets the current spec.version from a status of release 0.6, which lists no versions', () => {
-  const spec = { version: 'v1', source: { urls: ['http://o/a'] } }
-  const torrent = { spec, status: { infoHash: 'a', revision: revisionOf(spec) } } as unknown as Torrent
-  assert.equal(wantedInfoHashOf(torrent, 'v1'), 'a')
-})

@@ -51,7 +51,7 @@ export function wantedInfoHashOf(torrent: Torrent | null, version?: string): str
   const { versions = [] } = status
   // An earlier source may have had the same name.
   if (version === spec.version)
-    return [status, ...versions].find(({ revision }) => revision === revisionOf(spec))?.infoHash
+    return versions.find(({ revision }) => revision === revisionOf(spec))?.infoHash
   return versions.find((one) => one.version === version)?.infoHash ?? version
 }
 

@@ -107,9 +107,10 @@ describe('a real API server', async () => {
     }
   })
 
-  test('the chart rejects an upgrade of a cluster of a release before 0.6.0', async () => {
-    await server.kubectl(['create', 'configmap', 'old-config', '--from-literal=birth=join'])
-    await server.kubectl(['create', 'configmap', 'new-config', '--from-literal=bootstrap=join'])
+  test('the chart rejects an upgrade of a cluster of release 0.8.0', async () => {
+    await server.kubectl(['create', 'configmap', 'old-config', '--from-literal=cluster-id=a'])
+    const keys = ['--from-literal=cluster-id=b', '--from-literal=min-cluster-version=10']
+    await server.kubectl(['create', 'configmap', 'new-config', ...keys])
     for (const helm of [server.tools.helm3, server.tools.helm4]) {
       const upgrade = (name: string) =>
         runProgram([
@@ -120,14 +121,13 @@ describe('a real API server', async () => {
           '--dry-run=server',
           '--kubeconfig',
           server.kubeconfig,
-
           '--kube-version=1.35.0',
           '--set',
           `image.repository=registry.example/skep,cluster.name=${name}`,
         ])
       const current = await upgrade('new')
       assert.equal(current.code, 0, current.err)
-      assert.match((await upgrade('old')).err, /before 0\.6\.0.*backup.*upgrades\.md/)
+      assert.match((await upgrade('old')).err, /0\.8\.0.*withCredentials.*upgrades\.md/)
     }
   })
 
