@@ -26,6 +26,7 @@ function makeTorrentRow(infoHash: string, name: string, more: Partial<TorrentRow
     addedAt: 0,
     completedAt: null,
     private: false,
+    unlisted: false,
     sequential: false,
     downLimit: null,
     upLimit: null,
@@ -56,6 +57,7 @@ function makeFileRow(number: number, path: string): FileRow {
     file: number,
     path,
     sizeBytes: 1,
+    offsetBytes: 0,
     progress: 0,
     priority: 'normal',
   }

@@ -74,7 +74,7 @@ export function formatAgentSummary({ agent, torrents }: ListResult): string {
     `down ${formatRate(downBytesPerSecond)}${limit(downLimit)}, up ${formatRate(upBytesPerSecond)}${limit(upLimit)}`,
     ...(alternative ? ['alternative limits'] : []),
     ...(freeBytes === null ? [] : [`${formatSize(freeBytes)} free`]),
-    ...(agent.reachability ? [formatReachabilitySummary(agent.reachability)] : []),
+    formatReachabilitySummary(agent.reachability),
     ...(agent.warning ? [sanitizeForTerminal(agent.warning)] : []),
   ].join('; ')
 }

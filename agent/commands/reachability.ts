@@ -77,7 +77,7 @@ export function formatFirstPaths(paths: readonly string[], count = paths.length)
 
 /** Says who can download. The agent cannot observe a firewall, so it never promises a connection. */
 function formatAudience({ audience, reachability }: PublishReport): string[] {
-  const { state, localAddress } = reachability ?? {}
+  const { state, localAddress } = reachability
   if (audience === 'link-address')
     return ['Those who can reach the address in this link can download with it.']
   if (state === 'proxied')

@@ -34,6 +34,7 @@ const SEEDING_TORRENT_ROW: TorrentRow = {
   completedAt: 1,
 
   private: false,
+  unlisted: false,
   sequential: false,
   downLimit: null,
   upLimit: null,

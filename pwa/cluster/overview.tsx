@@ -84,7 +84,7 @@ function periodForUptime(): HistoryPeriod {
   return defaultPeriodOf(statuses.map((status) => Number(status?.uptimeSeconds ?? 0)))
 }
 
-/** Returns the histories of the replicas that respond. A replica of release 0.6.0 has none. */
+/** Returns the histories of the replicas that respond. */
 async function fetchHistories(period: HistoryPeriod): Promise<HistoryResponseJson[]> {
   const histories: HistoryResponseJson[] = []
   const shards = Map.groupBy(instances.value, ({ shard }) => shard)

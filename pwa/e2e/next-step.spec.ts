@@ -171,28 +171,3 @@ test('says that the link of a paused torrent does not work, and why a missing fi
   await button('Play').click()
   await expect(dialog).toContainText('Files are missing')
 })
-
-test('uploads and copies a magnet link when the agent has only the commands of 0.7.0', async ({
-  testbed,
-}) => {
-  const agent = await testbed.startAgent()
-  const page = await (await testbed.newBrowserContext(PHONE, OPTIONS)).newPage()
-  await page.routeWebSocket(/./, (socket) => {
-    const server = socket.connectToServer()
-    socket.onMessage((text) =>
-      server.send(String(text).replace(/"(heartbeat|magnets|title|modifiedAt)"/g, '"new-$1"')),
-    )
-    server.onMessage((text) =>
-      socket.send(String(text).replace(/("result":\{"folder":"[^"]*"),"path":"[^"]*"/, '$1')),
-    )
-  })
-  await page.goto(agent.url)
-  await page.getByRole('link', { name: 'Share' }).click()
-  const file = { name: 'notes.txt', mimeType: 'text/plain', buffer: Buffer.alloc(1_500_000) }
-  await page.getByLabel('Choose files on this device').setInputFiles(file)
-  await page.getByRole('button', { name: 'Upload and share' }).click()
-  await page.getByRole('link', { name: 'Show the torrent' }).click()
-  await page.getByRole('button', { name: 'More' }).click()
-  await page.getByRole('menuitem', { name: 'Copy magnet link' }).click()
-  await expect.poll(() => page.evaluate('navigator.clipboard.readText()')).toMatch(/^magnet:.*dn=notes.txt/)
-})

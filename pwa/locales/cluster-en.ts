@@ -112,8 +112,7 @@ export const clusterEn = {
   now: 'now',
   averageSince: (time: string) => `on average since ${time}`,
   noData: 'No data',
-  partialHistory:
-    'Striped columns lack the counts of a replica that is unreachable, has restarted since, or runs an older release.',
+  partialHistory: 'Striped columns lack the counts of a replica that is unreachable or has restarted since.',
   commitTime: 'Commit time',
   noSwarm: 'This swarm has no peers',
   browser: 'Browser (WebTorrent)',

@@ -116,8 +116,7 @@ export const clusterEs: ClusterMessages = {
   now: 'ahora',
   averageSince: (time) => `de media desde las ${time}`,
   noData: 'Sin datos',
-  partialHistory:
-    'En las columnas rayadas faltan los datos de una réplica inaccesible, reiniciada después o de una versión anterior.',
+  partialHistory: 'En las columnas rayadas faltan los datos de una réplica inaccesible o reiniciada después.',
   commitTime: 'Confirmación',
   noSwarm: 'Este enjambre no tiene pares',
   browser: 'Navegador (WebTorrent)',

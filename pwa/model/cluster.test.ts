@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  bestInformedOf,
   type Instance,
   instancesFromStatuses,
   memberNameAtEndpoint,
@@ -213,11 +212,4 @@ test('links only to web UIs that may get a token', () => {
   assert.equal(linksAt('https://proxy.example', ...withTls(local)), 'forwarded')
   assert.equal(linksAt('http://localhost:8168', ...pods), 'forwarded')
   assert.equal(linksAt('https://proxy.example', ...withTls(pods)), 'forwarded https://r1.svc:8168/app')
-})
-
-test('prefers a serving replica that reports URLs to one of release 0.7.0', () => {
-  const old: Status = { name: 'r0', state: 'STATE_SERVING', raft: {} }
-  const current: Status = { ...old, name: 'r1', announceUrls: ['udp://r1:6969/announce'] }
-  assert.equal(bestInformedOf([old, current], 'r0'), current)
-  assert.equal(bestInformedOf([old, { ...current, state: 'STATE_WAITING' }], 'r1'), old)
 })

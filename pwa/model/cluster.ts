@@ -174,8 +174,6 @@ export function bestInformedOf(statuses: readonly Status[], preferred: string): 
       (a, b) =>
         isServing(b) - isServing(a) ||
         (isServing(a) ? 0 : reachOf(b) - reachOf(a)) ||
-        // Release 0.7.0 reports no URLs, and ignores the filters of lists.
-        Number('announceUrls' in b) - Number('announceUrls' in a) ||
         Number(b.name === preferred) - Number(a.name === preferred),
     )[0]
 }

@@ -13,6 +13,7 @@ function filesOf(priorities: Record<string, FilePriority>) {
     path,
     priority,
     sizeBytes: 10,
+    offsetBytes: 10 * file,
     progress: file % 2,
   }))
 }

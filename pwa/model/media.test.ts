@@ -9,6 +9,7 @@ function mainPathOf(sizes: Record<string, number>, upNext?: number): string | un
     file,
     path,
     sizeBytes,
+    offsetBytes: 0,
     progress: 1,
     priority: 'normal' as const,
   }))

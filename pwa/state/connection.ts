@@ -126,7 +126,7 @@ export class AgentLink {
       }
       const message = JSON.parse(parts + data) as MessageFromAgent
       parts = ''
-      // An agent of 0.7.0 sends no heartbeats, but replies to each ping.
+      // The reply to a ping counts as a heartbeat.
       this.handlers.onMessage(
         message.kind === 'reply' && message.id === PING_ID ? { kind: 'heartbeat' } : message,
       )

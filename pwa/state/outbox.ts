@@ -32,14 +32,8 @@ let transmit: (command: CommandInput) => unknown = () => {}
 /** Its commands stay pending while the agent is unreachable. */
 export const client = new ControlClient(
   (command) => transmit(command),
-  ({ message, infoHash, code }) =>
-    new Error(infoHash ? messages.value.torrentNotFound : message, { cause: code }),
+  ({ message, infoHash }) => new Error(infoHash ? messages.value.torrentNotFound : message),
 )
-
-/** Returns a rejection handler that calls `fallback` if an older agent does not know a command or a field. */
-export function ifUnsupported<T>(fallback: () => Promise<T>): (error: Error) => Promise<T> {
-  return (error) => (error.cause === 'malformed' ? fallback() : Promise.reject(error))
-}
 
 /** Loads the commands that were still pending when the app was closed. */
 export async function openOutbox(ofAgent: string, sender: typeof transmit): Promise<void> {

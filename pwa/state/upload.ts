@@ -1,7 +1,7 @@
 // Sends files of this device to the agent, in parts that fit a control message.
 
 import type { Result } from '@skep/wire/agent/control.ts'
-import { commandProgress, ifUnsupported, send } from './outbox.ts'
+import { commandProgress, send } from './outbox.ts'
 
 const PART_BYTES = 1024 * 1024
 
@@ -12,8 +12,6 @@ export async function uploadFiles(files: readonly File[], title: string): Promis
   const totalBytes = files.reduce((sum, { size }) => sum + size, 0)
   let folder: string | undefined
   let [path, sentBytes] = ['', 0]
-  // An agent of 0.7.0 accepts neither a title nor dates, and returns no path.
-  let isOldAgent = false
   for (const file of files) {
     const { name } = file
     const fields = { title: title || undefined, modifiedAt: Math.max(0, file.lastModified) }
@@ -21,12 +19,9 @@ export async function uploadFiles(files: readonly File[], title: string): Promis
       const part = file.slice(at, at + PART_BYTES)
       const data = await readAsBase64(part)
       const request = { command: 'upload', folder, totalBytes, name, append: at > 0, data } as const
-      const reply: Result<'upload'> = await send(isOldAgent ? request : { ...request, ...fields }).catch(
-        ifUnsupported(() => send(request)),
-      )
-      isOldAgent = !reply.path
+      const reply: Result<'upload'> = await send({ ...request, ...fields })
       folder = reply.folder
-      path = reply.path ?? (files.length > 1 ? folder : `${folder}/${name}`)
+      path = reply.path
       commandProgress.value = (sentBytes += part.size) / totalBytes
     }
   }

@@ -258,8 +258,8 @@ export function fileList(row: TorrentRow, details: Details) {
   const { files = [], info } = details
   const { copies } = piecesOf(details)
   return files.map(({ file, path, savedAs, sizeBytes, offsetBytes, progress, priority }) => {
-    const first = Math.floor(offsetBytes! / info!.pieceLengthBytes)
-    const last = Math.floor((offsetBytes! + sizeBytes - 1) / info!.pieceLengthBytes)
+    const first = Math.floor(offsetBytes / info!.pieceLengthBytes)
+    const last = Math.floor((offsetBytes + sizeBytes - 1) / info!.pieceLengthBytes)
     return {
       index: file,
       name: savedAs ?? info!.pathPrefix + path,

@@ -586,8 +586,8 @@ export type TorrentRow = {
   readonly addedAt: number
   readonly completedAt: number | null
   readonly private: boolean
-  /** True if the info-hash is a secret. Release 0.6.0 omits it. */
-  readonly unlisted?: boolean
+  /** True if the info-hash is a secret. */
+  readonly unlisted: boolean
   readonly sequential: boolean
   /** The torrent's own limits in bytes per second, or null for none. */
   readonly downLimit: number | null
@@ -676,8 +676,8 @@ export type FileRow = {
   /** Path below the torrent's folder, with `/` as the separator. */
   readonly path: string
   readonly sizeBytes: number
-  /** Where the file starts in the torrent's data. Release 0.6.0 omits it. */
-  readonly offsetBytes?: number
+  /** Where the file starts in the torrent's data. */
+  readonly offsetBytes: number
   /** 0 to 1. */
   readonly progress: number
   readonly priority: FilePriority
@@ -922,8 +922,8 @@ export type PublishReport = {
    * who reach the address of the setting `linkUrl` or of the link port.
    */
   readonly audience: 'machine' | 'network' | 'everyone' | 'link-address'
-  /** What the agent has observed of its connection to the Internet. Version 0.6.0 does not send it. */
-  readonly reachability?: Reachability | undefined
+  /** What the agent has observed of its connection to the Internet. */
+  readonly reachability: Reachability
   /** True if the agent tries to announce the torrent on the public DHT, where others can find it. */
   readonly dht: boolean
   /** The first 100 of the `skippedCount` paths that were left out, such as links and empty directories. */

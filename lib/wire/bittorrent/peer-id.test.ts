@@ -29,8 +29,8 @@ test('names clients by their peer IDs', () => {
   )
 })
 
-test("knows Skep's prefix, and that of 0.6.0", () => {
-  assert.deepEqual([peerIdPrefix('0.7.0'), '-SK0600-'].map(clientNameOf), ['Skep 0.7.0', 'Skep 0.6.0'])
+test("knows Skep's prefix", () => {
+  assert.equal(clientNameOf(peerIdPrefix('0.7.0')), 'Skep 0.7.0')
 })
 
 test('shows the binary part of a peer ID in hex', () => {

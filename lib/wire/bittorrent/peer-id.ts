@@ -31,7 +31,7 @@ const CLIENT_NAMES: Readonly<Record<string, string>> = {
   PI: 'PicoTorrent',
   qB: 'qBittorrent',
   rQ: 'rqbit',
-  // Up to 0.6.0. libtorrent's table has this code as "spark".
+  // The load generators. libtorrent's table has this code as "spark".
   SK: 'Skep',
   TR: 'Transmission',
   UM: 'µTorrent Mac',

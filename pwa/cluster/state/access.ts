@@ -28,11 +28,7 @@ export async function fetchAccessPage(list: AccessList, search: string, pageToke
   const prefixes = /^[\da-f]{0,40}$/.test(start) ? [start] : readInfoHashes(search)
   if (prefixes.length === 0) return { ...(await read({ pageSize: 1 })), entries: [], nextPageToken: 0 }
   const pages = await Promise.all(prefixes.map((prefix) => read({ prefix, pageToken, pageSize: PAGE_SIZE })))
-  // Release 0.7.0 ignores the prefix.
-  const entries = pages.flatMap(({ entries = [] }, i) =>
-    entries.map(base64ToHex).filter((hex) => hex.startsWith(prefixes[i]!)),
-  )
-  return { ...pages[0], entries }
+  return { ...pages[0], entries: pages.flatMap(({ entries = [] }) => entries.map(base64ToHex)) }
 }
 
 /** Rejects without a change if one of `texts` is not a valid entry. */

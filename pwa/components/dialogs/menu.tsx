@@ -5,7 +5,7 @@ import { useLayoutEffect, useMemo, useState } from 'preact/hooks'
 import { mainFileOf } from '../../model/media.ts'
 import { isStopped } from '../../model/selection.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { ifUnsupported, query, send, showCommandError } from '../../state/outbox.ts'
+import { query, send, showCommandError } from '../../state/outbox.ts'
 import { play, upNext } from '../../state/playback.ts'
 import { isRefused } from '../../state/refusals.ts'
 import { type Action, closeDialog, type DialogRequest, openDialog, runAction } from '../../state/selected.ts'
@@ -28,13 +28,8 @@ export function reannounce(torrents: readonly string[]): void {
   )
 }
 
-function magnetsOf(torrents: readonly string[]): Promise<readonly string[]> {
-  const exportEach = () =>
-    Array.fromAsync(torrents, async (torrent) => (await query({ command: 'export', torrent })).magnet)
-  return query({ command: 'magnets', torrents: [...torrents] }).then(
-    ({ magnets }) => magnets,
-    ifUnsupported(exportEach),
-  )
+async function magnetsOf(torrents: readonly string[]): Promise<readonly string[]> {
+  return (await query({ command: 'magnets', torrents: [...torrents] })).magnets
 }
 
 async function copyLines(lines: readonly string[]): Promise<void> {
