@@ -140,7 +140,7 @@ export class AnnouncePipeline {
     this.normalIntervalSeconds = servingState.intervalSeconds
     this.checksCredentials = this.authenticator.passkeyMode !== PASSKEYS_OFF
     if (this.checksCredentials) this.authenticator.refreshClock()
-    this.checksClients = hasClientLists(this.controlWords) && this.options.store.supportsSiteRules
+    this.checksClients = hasClientLists(this.controlWords)
     this.deniedNetworks?.reloadIfChanged()
     this.admission?.reloadPeerLimit()
     this.admission?.beginBatch(nowMs, commitQueue.usedSlotCount)

@@ -23,8 +23,6 @@ import { RestoreChunkValidator } from '../swarm/snapshot/restore-chunks.ts'
 const SHA256_DIGEST_BYTES = 32
 const MAX_FRAME_BYTES = 1024 * 1024
 const FSYNC_INTERVAL_BYTES = 4 * 1024 * 1024
-/** The format of Skep 0.6.0, which was an image of the table's memory. */
-const IMAGE_FORMAT_VERSION = 2
 
 /** A backup that is being read. Its checksum is verified only after the last chunk. */
 export type OpenedBackup = { readonly header: BackupHeader; readonly chunks: AsyncGenerator<BackupChunk> }
@@ -99,18 +97,12 @@ export async function verifyBackupFile(path: string): Promise<BackupHeader> {
 }
 
 export function openBackupFile(path: string): Promise<OpenedBackup> {
-  return openBackup(createReadStream(path), 'restore it with 0.6.0, then upgrade')
+  return openBackup(createReadStream(path))
 }
 
-/**
- * Reads a backup's header. This and the chunks reject with BackupDamaged. `adviceForImage` ends the error
- * for a backup of Skep 0.6.0.
- */
-export async function openBackup(
-  pieces: AsyncIterable<Uint8Array>,
-  adviceForImage?: string,
-): Promise<OpenedBackup> {
-  const frames = readFrames(pieces, adviceForImage)
+/** Reads a backup's header. This and the chunks reject with BackupDamaged. */
+export async function openBackup(pieces: AsyncIterable<Uint8Array>): Promise<OpenedBackup> {
+  const frames = readFrames(pieces)
   const { value } = await frames.next()
   try {
     return { header: v.parse(BACKUP_HEADER_SCHEMA, JSON.parse(`${value}`)), chunks: decodeChunks(frames) }
@@ -138,10 +130,7 @@ async function* decodeChunks(frames: AsyncIterable<Buffer>): AsyncGenerator<Back
 }
 
 /** Yields the frames of a backup file. Each is valid until the next is requested. */
-async function* readFrames(
-  pieces: AsyncIterable<Uint8Array>,
-  adviceForImage?: string,
-): AsyncGenerator<Buffer> {
+async function* readFrames(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer> {
   const sha = createHash('sha256')
   const source = pieces[Symbol.asyncIterator]()
   const taken = Buffer.alloc(MAX_FRAME_BYTES)
@@ -171,12 +160,10 @@ async function* readFrames(
     if (`${await take(BACKUP_MAGIC.length)}` !== BACKUP_MAGIC)
       throw new BackupDamaged('the file does not start with the backup signature')
     const version = await takeNumber()
-    if (version === IMAGE_FORMAT_VERSION)
-      throw new BackupDamaged('it has the format of Skep 0.6.0', adviceForImage)
     if (version !== BACKUP_FORMAT_VERSION)
       throw new BackupDamaged(
         `the file has format version ${version}, but this release reads version ${BACKUP_FORMAT_VERSION}`,
-        'restore it with a release that reads it; see docs/operations/upgrades.md',
+        'restore it with a release that reads it',
       )
     for (let bytes = await takeNumber(); bytes > 0; bytes = await takeNumber()) {
       if (bytes > MAX_FRAME_BYTES) throw new BackupDamaged(`a chunk has an invalid length of ${bytes} bytes`)

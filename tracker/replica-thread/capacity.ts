@@ -2,7 +2,7 @@
 // the table grows.
 
 import type { BootstrapRecord } from '../swarm/table/bootstrap-record.ts'
-import { MemoryTooSmall, MIN_CLUSTER_VERSION_FOR_GROWTH } from '../swarm/table/capacity.ts'
+import { MemoryTooSmall } from '../swarm/table/capacity.ts'
 import { grownLimits, memoryForTableLimits, tableLimitsForMemory } from '../swarm/table/layout.ts'
 import type { Store } from '../swarm/table/store.ts'
 
@@ -32,10 +32,6 @@ export function nextGrowth(currentMiB: number, clusterVersion: number, members: 
   if (clusterVersion === 0 || small.length === members.length) return wait('')
   if (silent.length > 0) return wait(`no contact with ${namesOf(silent)}`)
   if (small.length > 0) return wait(`restart ${namesOf(small)} with a larger --memory that fits the machine`)
-  if (clusterVersion < MIN_CLUSTER_VERSION_FOR_GROWTH)
-    return wait(
-      `the cluster version must first rise to ${MIN_CLUSTER_VERSION_FOR_GROWTH}, by default ten minutes after the last restart`,
-    )
   return { targetMiB: Math.min(...members.map(({ offeredMiB }) => offeredMiB)), pendingReason: '' }
 }
 

@@ -127,9 +127,7 @@ export async function createComponents(
     swarmMachine,
     // Cluster time stops without a leader, so it cannot date the lines of the transfer feed.
     entryUnixSeconds: () =>
-      passkeyMode(swarmTable) !== PASSKEYS_OFF && swarmTable.supportsSiteRules
-        ? Math.floor(clock.unixMs() / 1000)
-        : 0,
+      passkeyMode(swarmTable) !== PASSKEYS_OFF ? Math.floor(clock.unixMs() / 1000) : 0,
     unappliedBootstrapEntry: () => (isBootstrapped() ? null : bootstrapEntry(bootstrapRecord)),
   })
   const statusReports = createStatusReports(opened, incarnations, () => member)

@@ -9,7 +9,6 @@ import { Bootstrap, BootstrapStopped } from '../replica/membership/bootstrap/flo
 import { NetworkKeys } from '../replica/transport/psk.ts'
 import { toWords } from '../swarm/slots/commands.ts'
 import { type BootstrapRecord, bootstrapRecordSchema } from '../swarm/table/bootstrap-record.ts'
-import { MIN_CLUSTER_VERSION_FOR_SITE_RULES } from '../swarm/table/cluster-version.ts'
 import { tableLimitsForMemory } from '../swarm/table/layout.ts'
 import { findCapacityError } from './capacity.ts'
 import type { ReplicaHost } from './host.ts'
@@ -86,16 +85,11 @@ function createBootstrap(
     maxClusterVersion,
     createBootstrapRecord: (clusterId, clusterVersion): BootstrapRecord => {
       const words = toWords(randomBytes(24))
-      const limits = {
-        ...(options.bootstrapLimits ?? tableLimitsForMemory(memoryBytes, options.peerDetails)),
-      }
-      // A member with an older release would ignore this limit.
-      if (clusterVersion < MIN_CLUSTER_VERSION_FOR_SITE_RULES) delete limits.feedLines
       return {
         clusterId,
         hashKey: [...words.subarray(2)],
         idKey: [words[0]!, words[1]!],
-        limits,
+        limits: options.bootstrapLimits ?? tableLimitsForMemory(memoryBytes, options.peerDetails),
         settings: options.bootstrapSettings,
         clusterVersion,
         ...(shard === 0 ? {} : { shard }),

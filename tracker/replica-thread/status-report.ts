@@ -28,19 +28,19 @@ const reportSchema = v.object({
   diskBytes: count,
   /** host:port of the control API, or '' if it listens on loopback only. */
   control: text,
-  /** The announce ports, or 0 until they are open. Release 0.7.0 sends none. */
-  ports: v.optional(v.object({ udpPort: integer(0, 65_535), httpPort: integer(0, 65_535) })),
+  /** The announce ports, or 0 until they are open. */
+  ports: v.object({ udpPort: integer(0, 65_535), httpPort: integer(0, 65_535) }),
   draining: flag,
   /** True while the member serves announces, or its requests wait briefly for a lease. */
   serving: flag,
-  /** Why the member fails requests (server/stats/results.ts), or ''. Older releases do not send it. */
-  fault: v.optional(text, ''),
-  /** The sender's Unix time in milliseconds, or 0 from older releases. */
-  wallClockMs: v.optional(count, 0),
+  /** Why the member fails requests (server/stats/results.ts), or ''. */
+  fault: text,
+  /** The sender's Unix time in milliseconds. */
+  wallClockMs: count,
   /** The cluster version that this member currently agrees to upgrade to, or 0 for none. */
   agreedUpgradeVersion: count,
-  /** The `--memory` in MiB to which this member agrees to grow the table. Older releases send none. */
-  offeredMiB: v.optional(integer(0, 2 ** 20), 0),
+  /** The `--memory` in MiB to which this member agrees to grow the table. */
+  offeredMiB: integer(0, 2 ** 20),
   /** The member number configured with `--id`, or 0 for none. */
   number: integer(0, MAX_MEMBER_NUMBER),
   /** Members that the sender has seen at an address other than the one that the cluster has recorded. */
@@ -78,7 +78,7 @@ export type MemberReportsOptions = {
   /** Called for the first malformed report of each member. */
   readonly warn: (message: string) => void
   /** Returns this replica's current status. */
-  readonly ownReport: () => Omit<MemberReport, 'draining' | 'serving' | 'fault' | 'wallClockMs'>
+  readonly ownReport: () => Omit<MemberReport, 'draining' | 'serving' | 'fault' | 'ports' | 'wallClockMs'>
 }
 
 /** Sends this member's status reports and stores the latest report of every other member. */

@@ -112,8 +112,8 @@ export function isServingOrWaiting(parts: ReplicaComponents, nowMs: number): boo
 }
 
 /** Returns how far the clock in a message of the last few seconds is ahead of this one, or 0 without one. */
-function clockOffsetOf(message: { readonly wallClockMs?: number } | null): number {
-  return message?.wallClockMs ? message.wallClockMs - Date.now() : 0
+function clockOffsetOf(message: { readonly wallClockMs: number } | null): number {
+  return message ? message.wallClockMs - Date.now() : 0
 }
 
 /** Returns the reason why this replica does not have the number requested with `--id`, or ''. */
@@ -202,7 +202,7 @@ export function memberStatusesOf(parts: ReplicaComponents, diskError: string, no
         ? isServingOrWaiting(parts, nowMs)
         : reachable && report?.serving === true && (isReportRecent || peerState!.diskFailing),
       fault: report?.fault ?? '',
-      ...(report?.ports && { ports: report.ports }),
+      ...(report && { ports: report.ports }),
       /** How far the member's wall clock is ahead of this replica's, or 0 if that is unknown. */
       clockOffsetMs: isReportRecent ? clockOffsetOf(report) : 0,
       /** True if the member reports that its disk writes fail. */

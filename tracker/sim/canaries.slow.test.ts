@@ -19,6 +19,8 @@ const FIRST_SEEDS: Partial<Record<InjectedBug, number>> = {
   'resends-expired-changes': 9,
   'snapshot-not-isolated': 9,
   'prefers-sick-members': 62,
+  'rule-ignores-version': 6,
+  'raises-version-early': 27,
 }
 
 /**
@@ -50,6 +52,8 @@ const EXPECTED_VIOLATIONS: Record<
   ],
   'snapshot-not-isolated': [/tables differ|is not in the reference model|is missing|counted/],
   'votes-after-restart': [/holds a lease|two leaders/, ['earlyVote']],
+  'rule-ignores-version': [/tables differ/],
+  'raises-version-early': [/tables differ/],
   'forgets-votes': [/has two leaders/, ['doubleElection']],
   'skips-entries': [/counted \d+ seeders|is missing|is not in the reference model/],
   'sends-no-snapshots': [/no progress/, ['isolate', 'members']],

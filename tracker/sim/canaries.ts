@@ -16,9 +16,11 @@ import {
   SEEDER_FLAG,
   STARTED_EVENT_FLAG,
 } from '../swarm/table/change.ts'
+import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
 import type { Store } from '../swarm/table/store.ts'
 import { callAfter, replaceMethod } from './env/patch.ts'
 import type { InjectedBug } from './host.ts'
+import { addNextRule, NEXT_CLUSTER_VERSION } from './next-version.ts'
 
 const ENTRIES_PER_SWAP = 12
 const ENTRIES_PER_SKIP = 50
@@ -67,6 +69,15 @@ const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents
   'votes-after-restart': ({ member, clock }) => {
     Reflect.set(member.candidacy, 'noVotingUntilMs', -Infinity)
     member.candidacy.electionTimer.skipInitialTimeout(clock.now())
+  },
+  'rule-ignores-version': ({ swarmMachine, maxClusterVersion }) =>
+    maxClusterVersion === NEXT_CLUSTER_VERSION && addNextRule(swarmMachine, MAX_CLUSTER_VERSION),
+  'raises-version-early': ({ member, statusReports }) => {
+    member.peers.maxClusterVersionOf = () => NEXT_CLUSTER_VERSION
+    replaceMethod(statusReports, 'reportOf', (reportOf) => (id) => {
+      const report = reportOf(id)
+      return report && { ...report, agreedUpgradeVersion: NEXT_CLUSTER_VERSION }
+    })
   },
   'sends-no-snapshots': ({ snapshotTransfers }) =>
     (snapshotTransfers!.sender.queueSnapshotTransfer = () => {}),

@@ -28,6 +28,7 @@ import { DISK_FAULT_NAMES, Trace } from './env/trace.ts'
 import { type Datagram, type Endpoint, FrontEnd } from './front-end.ts'
 import { HealthDisplays } from './health.ts'
 import { addressOfNode, type Frame, KEEPALIVE_INTERVAL_MS } from './host.ts'
+import { NEXT_CLUSTER_VERSION } from './next-version.ts'
 import { type ClusterOptions, replicaOptionsOf, type SimulatedNode } from './node.ts'
 import { SimulatedPasskey } from './passkeys.ts'
 import { SimulatedProcess } from './process.ts'
@@ -389,7 +390,10 @@ export class Cluster {
         servingStateBuffer,
         frontEndRingBuffers: [udpRings, browserRings],
       },
-      maxClusterVersion: this.clock.now() >= node.upgradeAtMs ? MAX_CLUSTER_VERSION : MAX_CLUSTER_VERSION - 1,
+      maxClusterVersion:
+        options.performsRollingUpgrade && this.clock.now() >= node.upgradeAtMs
+          ? NEXT_CLUSTER_VERSION
+          : MAX_CLUSTER_VERSION,
       raftCore: this.raftCore,
       clock,
       disk: simulatedLogDisk(node.disk, `m${nodeNumber}`),

@@ -7,8 +7,6 @@ import { identityTagOfRecord } from '../swarm/accounting/accounts.ts'
 import {
   BATCH_ENTRY_KIND,
   BATCH_PART_HEADER_WORDS,
-  BOOTSTRAP_ENTRY_KIND,
-  CLUSTER_VERSION_ENTRY_KIND,
   LOG_ENTRY_HEADER_WORDS,
   MEMBER_BATCH_HEADER_WORDS,
   REPLACE_SWARMS_ENTRY_KIND,
@@ -62,8 +60,6 @@ export type HistoryEntry = {
   readonly memberBatches: readonly DecodedMemberBatch[]
   /** A restore chunk or the entry that activates a restore, or null for other entries. */
   readonly restoreChunk: RestoreChunk | null
-  /** The cluster version that the entry sets, or 0. */
-  readonly clusterVersion: number
 }
 /**
  * One log entry of a backup restore. If `words` is null, it is the final entry, which applies the `number`
@@ -97,12 +93,9 @@ export function decodeHistoryEntry(index: number, term: number, data: Uint8Array
           words: kind === RESTORE_CHUNK_ENTRY_KIND ? words.slice(6) : null,
         }
       : null
-  const setsVersion = kind === BOOTSTRAP_ENTRY_KIND || kind === CLUSTER_VERSION_ENTRY_KIND
-  const version = setsVersion ? /"clusterVersion":(\d+)/.exec(new TextDecoder().decode(data)) : null
   return {
     index,
     term,
-    clusterVersion: Number(version?.[1] ?? 0),
     entryCrc32: crc32(data, term),
     clusterTimeMs,
     memberBatches,
@@ -176,8 +169,7 @@ export class ReferenceModel {
   >()
   index = 0
   clusterTimeMs = 0
-  private clusterVersion = 0
-  /** The passkey clients whose completion has been counted since cluster version 8. */
+  /** The passkey clients whose completion has been counted. */
   private readonly completedClientKeys = new Set<string>()
   private restoreInProgress: { restoreId: string; chunks: Int32Array[]; clusterTimeMs: number } | null = null
   private readonly lastAppliedBatchByMemberId = new Map<number, { incarnation: number; number: number }>()
@@ -187,7 +179,6 @@ export class ReferenceModel {
     onChange?: (section: DecodedMemberBatch, change: DecodedPeerChange) => void,
   ): void {
     this.index = entry.index
-    this.clusterVersion = Math.max(this.clusterVersion, entry.clusterVersion)
     const previousSecond = Math.floor(this.clusterTimeMs / 1000)
     if (entry.clusterTimeMs > this.clusterTimeMs)
       this.clusterTimeMs = Math.min(entry.clusterTimeMs, this.clusterTimeMs + 2000)
@@ -303,12 +294,7 @@ export class ReferenceModel {
       )
     if (c.reportedTotals !== null) this.applyPasskeyChange(swarm, c, c.reportedTotals)
     const left = this.swarmModel.swarms.get(swarm)
-    if (
-      c.reportedTotals !== null &&
-      this.clusterVersion >= 8 &&
-      left !== undefined &&
-      left.completed > completed
-    ) {
+    if (c.reportedTotals !== null && left !== undefined && left.completed > completed) {
       if (this.completedClientKeys.has(c.reportedTotals.clientKey)) left.completed--
       this.completedClientKeys.add(c.reportedTotals.clientKey)
     }

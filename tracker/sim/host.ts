@@ -29,6 +29,8 @@ export const INJECTED_BUG_DESCRIPTIONS = {
   'apply-out-of-order': 'two committed entries are sometimes applied in the wrong order',
   'snapshot-not-isolated': 'a snapshot includes writes made after it started',
   'votes-after-restart': 'a restarted voter votes without waiting for leases to expire',
+  'rule-ignores-version': 'an upgraded member applies a new rule before the cluster version has risen',
+  'raises-version-early': 'the leader raises the cluster version although a member does not support it',
   'forgets-votes': 'votes are not persisted',
   'skips-entries': 'all members sometimes skip the same committed entry',
   'sends-no-snapshots': 'a lagging member is never sent a snapshot',

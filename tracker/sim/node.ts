@@ -21,7 +21,7 @@ export type ClusterOptions = {
   readonly preferHighest: boolean
   readonly batchDelayMs: number
   readonly maxVoters: number
-  /** If true, the cluster bootstraps on an older version and is upgraded during the run. */
+  /** If true, the cluster is upgraded to the version of next-version.ts during the run. */
   readonly performsRollingUpgrade: boolean
   readonly diskLatency: DiskLatency
   /** Maximum clock drift, as a fraction. */
@@ -40,7 +40,7 @@ export type SimulatedNode = {
   readonly joinsExistingCluster: boolean
   clock: MemberClock
   disk: VirtualDisk
-  /** Simulation time from which the node runs a release that supports the newest cluster version. */
+  /** Simulation time from which the node runs a release that supports the next cluster version. */
   readonly upgradeAtMs: number
   member: SimulatedProcess | null
   frontEnd: FrontEnd | null

@@ -19,11 +19,14 @@ import { plantBugInComponents, plantBugInHost, plantBugInLog } from './canaries.
 import { callAfter, replaceMethod } from './env/patch.ts'
 import { MEMBERSHIP_CHANGE_KINDS } from './env/trace.ts'
 import { type MemberObserver, type NodeEnvironment, nodeNumberOfAddress } from './host.ts'
+import { acceptNextClusterVersion, addNextRule, NEXT_CLUSTER_VERSION } from './next-version.ts'
 import { SimulatedTransport } from './transport.ts'
 
 /** Virtual time that passes when the replica lets pending I/O run. */
 const YIELD_MS = 0.1
 const LEADER_TASK_INTERVAL_MS = 1000
+
+acceptNextClusterVersion()
 
 export class SimulatedProcess {
   /** Null until the log is open. */
@@ -187,6 +190,7 @@ export class SimulatedProcess {
     plantBugInLog(injectedBug, resources.log)
     const loop = await createMainLoop(resources)
     if (this.isKilled) return
+    if (environment.maxClusterVersion === NEXT_CLUSTER_VERSION) addNextRule(loop.components.swarmMachine)
     plantBugInComponents(injectedBug, loop.components)
     this.components = loop.components
     this.loop = loop

@@ -159,7 +159,7 @@ async function changeHybridPairs(
       )
     const bytes = Buffer.concat(hashes)
     // Any replica but the leader of shard 0 rejects the entry, and names that leader.
-    if (shards.length > 1 && store.clusterVersion >= 8 && (await leaderHint()) === '')
+    if (shards.length > 1 && (await leaderHint()) === '')
       await admin().change({ action: 'hybrids', isRemoval: remove, pairs: [...toWords(bytes)] })
     else if (hashes.length > 0) assertChangeSucceeded(await commitEntry(hybridPairsEntry(remove, bytes)))
     return { total: registry.table.count }

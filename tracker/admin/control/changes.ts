@@ -14,10 +14,9 @@ import {
   deniedNetworks,
   deniedNetworksStatus,
 } from '../../swarm/table/networks.ts'
-import { type Settings, SITE_SETTINGS, validateSettings } from '../../swarm/table/settings.ts'
+import { type Settings, validateSettings } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { CredentialManager } from './credentials.ts'
-import { upgradeNeededFailure } from './errors.ts'
 import { createRestoreFunction } from './restore.ts'
 import type { AdminChangeResult, ProposeEntry, TableEditor } from './table-editor.ts'
 
@@ -76,12 +75,11 @@ export function createClusterStateEditor(
       runExclusively(async () => {
         const problem = validateSettings({ ...store.settings, ...change })
         if (problem !== null) return { kind: 'invalid', reason: problem }
-        const siteSetting = SITE_SETTINGS.find((name) => change[name])
-        if (siteSetting !== undefined && !store.supportsSiteRules) return upgradeNeededFailure(siteSetting)
-        if ((change.presence || change.hideOwnPeers) && !store.limits.details)
+        const needsDetails = (['presence', 'hideOwnPeers'] as const).find((name) => change[name])
+        if (needsDetails !== undefined && !store.limits.details)
           return {
             kind: 'invalid',
-            reason: `${siteSetting} needs a cluster that was bootstrapped with --peer-details on`,
+            reason: `${needsDetails} needs a cluster that was bootstrapped with --peer-details on`,
           }
         if (Object.keys(change).length === 0) return { kind: 'done' }
         return await commitEntry(settingsEntry(change))

@@ -28,7 +28,6 @@ import {
 } from '../../swarm/credentials/credentials.ts'
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import { includesDigest, ROOT_TOKEN_NAME, type StoredToken, tokenDigestOf } from '../auth/tokens.ts'
-import { upgradeNeededFailure } from './errors.ts'
 import { type ImportBatch, type ImportProgress, importPasskeyBatch } from './passkey-import.ts'
 import type { AdminChangeFailure, AdminChangeResult, TableEditor } from './table-editor.ts'
 
@@ -174,11 +173,10 @@ export class CredentialManager {
 
   /** Gives an issued passkey a new secret. */
   resetPasskey(name: string): Promise<AdminChangeResult> {
-    const { store, runExclusively, commitEntry } = this.editor
+    const { runExclusively, commitEntry } = this.editor
     return runExclusively(async () => {
       const passkey = this.findByName('passkey', name)
       if (passkey === null) return notFoundFailure('passkey', name)
-      if (!store.supportsSiteRules) return upgradeNeededFailure('resetting a passkey')
       if (passkey.isImported)
         return {
           kind: 'invalid',

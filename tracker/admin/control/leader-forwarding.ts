@@ -28,7 +28,7 @@ import { GRANTING_METHODS, RESTRICTING_METHODS } from './shards.ts'
 
 const SERVICE = 'control-call'
 /** The leader of shard 0 serves these methods, and the leader of the replica's own shard the others. */
-export const CONFIG_METHODS = [...GRANTING_METHODS, ...RESTRICTING_METHODS, 'stagePasskeys'] as const
+const CONFIG_METHODS = [...GRANTING_METHODS, ...RESTRICTING_METHODS, 'stagePasskeys'] as const
 const FORWARDED_METHODS = [
   ...CONFIG_METHODS,
   'promoteMembers',
@@ -86,7 +86,7 @@ export class LeaderForwarder {
   async forward(method: DescMethod, message: Message, from: CallerWithAddress): Promise<Message | null> {
     const { store, replica, requestTimeoutMs } = this.options
     const isAmong = (names: readonly string[]): boolean => names.includes(method.localName)
-    if (!isAmong(FORWARDED_METHODS) || !store.supportsSiteRules) return null
+    if (!isAmong(FORWARDED_METHODS)) return null
     const isForShard0 = isAmong(CONFIG_METHODS) && new ShardRoutes(store).localShard !== CONFIG_SHARD
     for (
       const endMs = monotonicMs() + requestTimeoutMs;

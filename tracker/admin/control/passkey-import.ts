@@ -22,7 +22,6 @@ import {
 import { CREDENTIAL_COUNT_OFFSET } from '../../swarm/credentials/record-writer.ts'
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { upgradeNeededFailure } from './errors.ts'
 import type { AdminChangeFailure, AdminChangeResult } from './table-editor.ts'
 
 /** Maximum number of rows per call. Their log entry has at most about 330 KB. */
@@ -72,8 +71,7 @@ export async function importPasskeyBatch(
 ): Promise<ImportProgress | AdminChangeFailure> {
   const isFirst = importId === 0
   const id = isFirst ? newImportId : importId
-  if (isFirst && isLast && store.supportsSiteRules)
-    return await importInOneEntry(store, commitEntry, id, rows, createdAtSeconds)
+  if (isFirst && isLast) return await importInOneEntry(store, commitEntry, id, rows, createdAtSeconds)
   const status = () => passkeyImportStatusOf(store)
   const stage = (hashed: HashedRows, opens: boolean) =>
     commitEntry(passkeyImportEntry({ action: 'stage', id, isFirst: opens, ...hashed, createdAtSeconds }))
@@ -152,9 +150,6 @@ function checkAndHashRows(
       kind: 'invalid',
       reason: `a call has ${rows.length} rows, but the maximum is ${MAX_IMPORT_ROWS_PER_CALL}`,
     }
-  const hasOptions = rows.some((row) => row.replace || (row.maxPeers ?? row.canDownload) !== undefined)
-  if (hasOptions && !store.supportsSiteRules)
-    return upgradeNeededFailure('an import with rules or replacements')
   const lookup = new CredentialLookup(store)
   const options: ImportRowOptions[] = []
   let stagedUpdates = earlierUpdates
@@ -196,6 +191,7 @@ function checkAndHashRows(
     names.push(name)
     options.push(rowOptions)
   }
+  const hasOptions = rows.some((row) => row.replace || (row.maxPeers ?? row.canDownload) !== undefined)
   return {
     ...(hasOptions && { options }),
     names,

@@ -1,5 +1,5 @@
 // Tests presence and changes of passkeys on a real state machine: the lines of the feed, its cursors, and
-// what survives snapshots, growth, backups and older cluster versions.
+// what survives snapshots, growth and backups.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -331,27 +331,14 @@ test('an import replaces only an imported passkey, on request, and with one that
   assert.match((await site.import([{ ...reset, name: 'new' }], true, importId)).reason, /earlier line/)
 })
 
-test('cluster version 8 rejects the rules, and its shard gets the client lists after the upgrade', async () => {
-  const [first, old] = [new Site(), new Site(bootstrappedStore(LIMITS, 0, 8))]
-  for (const result of [
-    old.import([{ maxPeers: 1 }]),
-    old.editor.changeSettings({ presence: true }),
-    old.editor.credentials.resetPasskey('ada'),
-  ])
-    assert.match(JSON.stringify(await result), /needs cluster version 9/)
+test('another shard gets the client lists and the rules of passkeys', async () => {
+  const [first, other] = [new Site(), new Site()]
+  other.announce(STARTED)
   await first.editor.changeSettings({ denyClients: '-XX' })
   await first.import([{ canDownload: false }])
-  const table = old.applier.tableWriter
-  const copyConfig = (): void => {
-    for (const entry of config.configEntriesFor(first.applier.tableWriter, config.configReportOf(table), 1))
-      config.applyConfigCommand(table, ...(decodeShardEntry(toWords(entry)) as [never, Int32Array]))
-  }
-  copyConfig()
-  old.announce(STARTED)
-  assert.deepEqual([old.store.peerCount, old.events(), old.store.settings.denyClients], [1, [], undefined])
-  old.applier.apply(entries.clusterVersionEntry(9))
-  assert.ok(config.isConfigBehind(config.configProgressOf(old.store), config.configProgressOf(first.store)))
-  copyConfig()
-  old.advanceSeconds(1)
-  assert.deepEqual([old.store.peerCount, old.store.settings.denyClients], [0, '-XX'])
+  const table = other.applier.tableWriter
+  for (const entry of config.configEntriesFor(first.applier.tableWriter, config.configReportOf(table), 1))
+    config.applyConfigCommand(table, ...(decodeShardEntry(toWords(entry)) as [never, Int32Array]))
+  other.advanceSeconds(1)
+  assert.deepEqual([other.store.peerCount, other.store.settings.denyClients], [0, '-XX'])
 })

@@ -69,7 +69,7 @@ test('never lengthens the normal interval, and keeps it for announces with a pas
 
 test('gives less than 300 s, jitter included, only to clients that obey it', () => {
   const { announce } = setUp()
-  for (const client of ['-KP0', '-SK0', '-WW0', '-WD0', 'A2-1', '-TR4'])
+  for (const client of ['-KP0', '-WW0', '-WD0', 'A2-1', '-TR4'])
     assert.equal(announce({ ...STARTED, client }), 15, client)
   for (const client of ['-qB4', '-LT2', '-lt0', '-tr3', 'TR-3', '\0\0\0\0'])
     assert.equal(announce({ ...STARTED, client }), 334, client)

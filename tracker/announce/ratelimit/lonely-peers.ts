@@ -19,10 +19,8 @@ const STEADY_INTERVAL_SECONDS = 100
 /** After a peer has waited this long, its interval doubles every hour. */
 const BACK_OFF_AFTER_SECONDS = 4 * 3600
 const MAX_DOUBLINGS = 10
-/**
- * The clients that obey any interval: the Skep agent (-SK up to 0.6.0), WebTorrent, aria2 and Transmission.
- */
-const OBEYING_CLIENTS = change.clientCodes('-KP', '-SK', '-WW', '-WD', 'A2-', '-TR')
+/** The clients that obey any interval: the Skep agent, WebTorrent, aria2 and Transmission. */
+const OBEYING_CLIENTS = change.clientCodes('-KP', '-WW', '-WD', 'A2-', '-TR')
 /** Other clients would ignore a shorter interval, and newTrackon does not list a tracker that gives one. */
 const OTHER_CLIENTS_MIN_SECONDS = 300
 /** Jitter shortens an interval to no less than this fraction. */

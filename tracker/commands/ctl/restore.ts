@@ -91,7 +91,7 @@ async function restoreIntoRunningCluster(
   if (header.hasCredentials || header.clusterId !== (await targets[0]!.client.status({})).raft?.clusterId)
     printToStderr(CREDENTIALS_NOT_RESTORED_WARNING)
   const before = await sendToEachShard(targets, file, clusterId, true)
-  const difference = combinePreviews(before.map(({ preview }) => preview))
+  const difference = combinePreviews(before.map(({ preview }) => preview!))
   const dry = options.dryRun === true || (id === undefined && before.some(({ torrents }) => torrents > 0))
   if (dry && json) printResult({ file, clusterId, replaced: false, ...difference })
   else if (!json) print(describeDifference(difference))
@@ -121,7 +121,7 @@ async function sendToEachShard(
 ): Promise<RestoreSwarmsResponse[]> {
   const responses: RestoreSwarmsResponse[] = []
   for (const [i, { id, clusterId, client }] of targets.entries()) {
-    // A shard that runs 0.6.0 accepts only its own ID.
+    // A shard accepts only its own ID.
     const replaceClusterId = confirmedId && (clusterId ?? confirmedId)
     const call = client.restoreSwarms(
       restoreRequestsOf(file, { replaceClusterId, dryRun, ownSlotsOnly: true }),
@@ -158,12 +158,8 @@ function sumOf<K extends string>(items: readonly Record<K, number | bigint>[], f
   return items.reduce((sum, item) => sum + Number(item[field]), 0)
 }
 
-/** Adds up the previews of all shards. Throws if one has none, because it runs 0.6.0. */
-function combinePreviews(previews: readonly (RestorePreview | undefined)[]) {
-  if (!previews.every((preview) => preview !== undefined))
-    throw new ExitError(
-      'nothing was changed: a replica still runs 0.6.0, so finish the upgrade before you restore',
-    )
+/** Adds up the previews of all shards. */
+function combinePreviews(previews: readonly RestorePreview[]) {
   return {
     removed: sumOf(previews, 'removed'),
     added: Math.max(0, sumOf(previews, 'added')),

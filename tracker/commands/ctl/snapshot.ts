@@ -109,14 +109,7 @@ async function* backupOfRunningCluster(context: CtlContext): AsyncGenerator<Uint
     }
   }
   yield* mergeBackups(
-    await Promise.all(
-      (shards?.leaders ?? [{ client }]).map((source) =>
-        openBackup(
-          download(source),
-          'a replica still runs 0.6.0, so use skep ctl 0.6.0 or finish the upgrade',
-        ),
-      ),
-    ),
+    await Promise.all((shards?.leaders ?? [{ client }]).map((source) => openBackup(download(source)))),
   )
   await shards?.assertNoSlotMoved('no backup was saved, so try again')
 }

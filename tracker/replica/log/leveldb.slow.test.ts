@@ -157,7 +157,7 @@ test('a directory with another format is rejected, and a flipped bit in the form
     await log.close()
     await writeFile(join(dir, 'FORMAT'), formatFileOf('skep log 9 classic-level'))
     await assert.rejects(openLog(levelDbDisk(dir)), LogFormatUnsupported)
-    await writeFile(join(dir, 'FORMAT'), FORMAT_FILE_CONTENTS.replace('2', '3'))
+    await writeFile(join(dir, 'FORMAT'), FORMAT_FILE_CONTENTS.replace('3', '2'))
     await assert.rejects(openLog(levelDbDisk(dir)), LogDamaged)
   }))
 
@@ -167,7 +167,7 @@ test('a directory of log format 1 is left unchanged, and the error says what to 
     for (const [name, text] of Object.entries(files)) await writeFile(join(dir, name), text)
     await assert.rejects(openLog(levelDbDisk(dir)), {
       name: 'LogFormatUnsupported',
-      message: /skep log 1 .*Run the version that wrote it/,
+      message: /0\.8\.0 or older.*--with-credentials/,
     })
     const after = (await readdir(dir)).map(async (name) => [name, await readFile(join(dir, name), 'utf8')])
     assert.deepEqual(Object.fromEntries(await Promise.all(after)), files)

@@ -215,7 +215,7 @@ for (const format of [1, 2])
       // Byte 7 of the header is the format version.
       old.write(new Uint8Array(64).with(4, HELLO_FRAME).with(7, format))
       assert.equal(await old.nextFrameKind(), 'closed')
-      assert.match(a!.transport.rejectedConnections[0]!.message, /0\.8\.0 or older.*Stop all replicas/)
+      assert.match(a!.transport.rejectedConnections[0]!.message, /0\.8\.0 or older.*--with-credentials/)
     }))
 
 test('a dial of a replica that chooses no ALPN protocol says that its release is too old', () =>
@@ -226,7 +226,7 @@ test('a dial of a replica that chooses no ALPN protocol says that its release is
     const { port } = old.address() as AddressInfo
     a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port } }])
     await a!.waitUntil(() => a!.peerStatusOf(2)!.lastError !== '')
-    assert.match(a!.peerStatusOf(2)!.detail, /^refused: .*0\.8\.0 or older.*Stop all replicas/)
+    assert.match(a!.peerStatusOf(2)!.detail, /^refused: .*0\.8\.0 or older.*--with-credentials/)
     assert.partialDeepStrictEqual(a!.transport.rejectedConnections, [{ name: 'r2', outgoing: true }])
   }))
 

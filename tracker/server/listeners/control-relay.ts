@@ -14,7 +14,6 @@ import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { type Caller, slotOwnerOf } from '../../admin/auth/roles.ts'
 import { SignInCodes } from '../../admin/auth/sign-in-codes.ts'
 import { ROOT_TOKEN_NAME, type TokenAuthenticator } from '../../admin/auth/tokens.ts'
-import { CONFIG_METHODS } from '../../admin/control/leader-forwarding.ts'
 import {
   type CallResponse,
   connectErrorResponse,
@@ -37,8 +36,6 @@ const LOOPBACK_ADDRESS_PATTERN = /^127\.|^::1$/
 /** Request headers that are forwarded to the control API. */
 const FORWARDED_HEADER_PATTERN = /^(authorization|content-type|accept|connect-.*|x-grpc-web|grpc-timeout)$/
 const STREAMING_CONTENT_TYPE_PATTERN = /^application\/(connect\+|grpc-web)/
-/** The calls that change the configuration, and the one that must show a new passkey at once. */
-const CONFIG_CALL_PATTERN = new RegExp(`/(${CONFIG_METHODS.join('|')}|getPasskey)$`, 'i')
 
 export type Member = {
   readonly name: string
@@ -57,8 +54,6 @@ export type ControlRelayOptions = {
   readonly localControlEndpoint: string
   /** Returns the replicas among which to look for the one with this name. */
   readonly listMembers: (name: string) => Promise<readonly Member[]>
-  /** Returns the leader of shard 0, or null if it is unknown or the control API forwards changes itself. */
-  readonly findConfigLeader?: (() => Promise<Member | null>) | undefined
   /** If set, members on other machines are called over TLS and must present this same certificate. */
   readonly pinnedCertificate: Pick<WatchedCertificate, 'pem'> | null
 }
@@ -135,13 +130,10 @@ export class ControlRelay {
   }
 
   private async endpointOrError(request: RpcRequest): Promise<string | CallResponse> {
-    const { findConfigLeader, listMembers, localControlEndpoint } = this.options
-    const leader = CONFIG_CALL_PATTERN.test(request.path)
-      ? await findConfigLeader?.().catch(() => null)
-      : null
-    const name = leader?.name ?? firstHeaderValue(request, MEMBER_HEADER)
+    const { listMembers, localControlEndpoint } = this.options
+    const name = firstHeaderValue(request, MEMBER_HEADER)
     if (name === '') return localControlEndpoint
-    const members = leader ? [leader] : await listMembers(name).catch(() => [])
+    const members = await listMembers(name).catch(() => [])
     const member = members.find((each) => each.name === name)
     // The replicas of a shard that does not respond are listed without names.
     if (member === undefined && members.some((each) => each.name === ''))

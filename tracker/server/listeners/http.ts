@@ -15,8 +15,6 @@ import { startWebFrontEnd } from '../../frontend/ws/front-end.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { ShardAdmin } from '../../shard/api/admin.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
-import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
-import type { Store } from '../../swarm/table/store.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { ApiAuthenticator } from './api-auth.ts'
 import type { ControlListener } from './control-listener.ts'
@@ -28,7 +26,7 @@ type HttpPortOptions = Omit<HttpOptions, 'rpc' | 'webUiFile' | 'webSockets'> & {
   readonly httpPort: number
   readonly namedPeers: NamedPeers
   readonly shards: ShardClient
-  readonly shardAdmin: Pick<ShardAdmin, 'list' | 'findConfigLeader'>
+  readonly shardAdmin: Pick<ShardAdmin, 'list'>
   readonly log: Logger
   /** Ring buffers that carry browser peers' changes to the replica thread. */
   readonly webSocketRingBuffers: FrontEndRingBuffers
@@ -42,7 +40,6 @@ export type HttpPort = Awaited<ReturnType<typeof openHttp>>
 export function createControlRelay(
   controlListener: ControlListener,
   listMembers: ControlRelayOptions['listMembers'],
-  findConfigLeader?: ControlRelayOptions['findConfigLeader'],
 ) {
   const { tls, overridableConfig, watchedNetworkKeys, tokens, server } = controlListener
   const authenticator = new ApiAuthenticator(watchedNetworkKeys, tokens)
@@ -55,7 +52,6 @@ export function createControlRelay(
     permissionOf,
     pinnedCertificate: tls?.certificate ?? null,
     listMembers,
-    findConfigLeader,
     localControlEndpoint: formatEndpoint({
       host: connectAddressOf(overridableConfig.config.controlHost),
       port: server.port,
@@ -69,7 +65,6 @@ export async function openHttp(
   { log, ...options }: HttpPortOptions,
   controlListener: ControlListener,
   replica: ReplicaHandle,
-  store: Pick<Store, 'supportsSiteRules'>,
 ) {
   const listMembers = async (name: string): Promise<readonly Member[]> => {
     // Unlike the replica thread's status, this one responds while that thread is frozen.
@@ -83,21 +78,7 @@ export async function openHttp(
       .flatMap(({ replicas = [] }) => replicas)
       .map(({ name = '', controlAddress = '' }) => ({ name, controlAddress, isLocalReplica: false }))
   }
-  // Below the cluster version of the site rules, the control API does not forward changes.
-  const findConfigLeader = async (): Promise<Member | null> => {
-    if (store.supportsSiteRules) return null
-    if (options.shards.queue.routes.localShard === CONFIG_SHARD) {
-      const { members, leaderId } = await replica.status()
-      return members.find(({ id }) => id === leaderId) ?? null
-    }
-    const leader = await options.shardAdmin.findConfigLeader()
-    return leader && { ...leader, isLocalReplica: false }
-  }
-  const { relay, permissionOf, authenticator } = createControlRelay(
-    controlListener,
-    listMembers,
-    findConfigLeader,
-  )
+  const { relay, permissionOf, authenticator } = createControlRelay(controlListener, listMembers)
   const listing = new ListingThread(
     replica.swarmTableBuffers,
     (error) =>

@@ -225,7 +225,6 @@ async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: Sto
     { ...config, ...shared, ...report, ...limits, ...shardOperations, namedPeers },
     controlListener,
     replica,
-    store,
   )
   statsSources.http = http
   stops.push(() => http.stop())

@@ -82,13 +82,13 @@ const SESSIONS_SERVICE = {
 }
 const FEED_SERVICE = {
   name: 'transfer-feed',
-  request: v.object({ cursor: text, limit: count, presence: v.exactOptional(flag) }),
+  request: v.object({ cursor: text, limit: count, presence: flag }),
   response: v.union([
     v.object({ startCursor: text, transfers: v.array(transferSchema), gap: v.exactOptional(gapSchema) }),
     rpcErrorSchema,
   ]),
 }
-/** A shard that never had slots is asked too, because release 0.6.0 did not record whether it had. */
+/** A shard that never had slots is asked too, because it may have got some since its phase was recorded. */
 const UNUSED_SHARD_TIMEOUT_MS = 500
 const OTHER_SHARD_POSITION = /^(\d{1,9})_([\da-f]{8,16}-[\da-f]{1,13}-[\da-f]{1,8}(?:-[\da-f]{1,13})?)?$/
 /** A page token has the serial of a shard, the number of an account there, and the listing's cursor. */
@@ -328,7 +328,7 @@ export class ShardAccounting {
     limit: number,
     presence: boolean,
   ): Promise<FeedPage> {
-    const request = { cursor, limit, ...(presence && { presence }) }
+    const request = { cursor, limit, presence }
     const empty = { startCursor: cursor || cursorAt(shard.clusterId, 0), transfers: [] }
     const response = await this.callShard(shard, FEED_SERVICE, request, empty).catch((error: Error) =>
       cursor === '' ? { code: Code.Unavailable, message: error.message } : { ...empty, isUnreachable: true },
@@ -339,8 +339,7 @@ export class ShardAccounting {
 
   private readOwnFeed(cursor: string, limit: number, presence: boolean): FeedPage {
     const { readers, store } = this
-    // A replica of an older release would reject a cursor with presence.
-    return presence && store.supportsSiteRules
+    return presence
       ? readers.readOwnLines(store, cursor, limit)
       : readers.readOwnTransfers(store, cursor, limit)
   }

@@ -172,16 +172,11 @@ export class ShardAdmin {
     return { slot, shard, addresses, ...(move === undefined ? {} : { movingTo: move.to }) }
   }
 
-  /** Returns the leader of shard 0, or null if there are no other shards or it is unreachable. */
-  async findConfigLeader(): Promise<Pick<ReplicaReport, 'name' | 'controlAddress'> | null> {
-    const { replicas } = await this.collectLoad()
-    return replicas.find(({ shard, report }) => shard === CONFIG_SHARD && report?.isLeader)?.report ?? null
-  }
-
   /** Returns a message that says where to change the configuration, or '' if this replica is in shard 0. */
   async configRedirectMessage(): Promise<string> {
     if (this.routes.localShard === CONFIG_SHARD) return ''
-    const leader = await this.findConfigLeader()
+    const { replicas } = await this.collectLoad()
+    const leader = replicas.find(({ shard, report }) => shard === CONFIG_SHARD && report?.isLeader)?.report
     const where = leader?.controlAddress ? ` through its control API at ${leader.controlAddress}` : ''
     const advice = leader ? `send the request to ${leader.name}${where}` : 'retry there once it has a leader'
     return `only shard 0 changes the configuration: ${advice}`
@@ -245,7 +240,7 @@ function shardMessageOf(shard: ShardInfo, owners: readonly number[], load: Deplo
     .flatMap(({ report }) => (report ? [report.members] : []))
     .sort((a, b) => connectednessOf(b) - connectednessOf(a))
   const members =
-    bestView?.map(({ id = 0, links = [], appliedIndex = null, ...member }) => ({
+    bestView?.map(({ id, links, appliedIndex, ...member }) => ({
       ...member,
       ...(appliedIndex !== null && { appliedIndex: BigInt(appliedIndex) }),
       id: BigInt(id),

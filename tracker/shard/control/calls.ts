@@ -54,8 +54,8 @@ const gossipSchema = v.object({
   incoming: v.nullable(v.pick(migrationSchema, ['fromSerial', 'attempt'])),
   /** Why the shard cannot import slots now, or ''. */
   importBlocker: text,
-  /** The sender's Unix time in milliseconds. Older releases do not send it. */
-  wallClockMs: v.exactOptional(count),
+  /** The sender's Unix time in milliseconds. */
+  wallClockMs: count,
 })
 /** What the leaders of two shards tell each other. */
 export type Gossip = Message<typeof gossipSchema>
@@ -83,11 +83,11 @@ const replicaReportSchema = v.object({
       reachable: flag,
       serving: flag,
       diskFailing: flag,
-      fault: v.exactOptional(text),
-      draining: v.exactOptional(flag),
-      id: v.exactOptional(count),
-      links: v.exactOptional(v.array(linkSchema)),
-      appliedIndex: v.exactOptional(v.nullable(count)),
+      fault: text,
+      draining: flag,
+      id: count,
+      links: v.array(linkSchema),
+      appliedIndex: v.nullable(count),
     }),
   ),
   torrents: count,

@@ -10,7 +10,7 @@
 import { hybridPairsEntry } from '../../swarm/entries/entry.ts'
 import { shardEntry } from '../../swarm/slots/commands.ts'
 import { configProgressOf, isConfigBehind } from '../../swarm/slots/config.ts'
-import { findShard, type HybridMove, type Topology } from '../../swarm/slots/ring/topology.ts'
+import type { HybridMove, Topology } from '../../swarm/slots/ring/topology.ts'
 import { exportSlots } from '../../swarm/slots/slot-data.ts'
 import type { HybridCopy, HybridRequest } from './calls.ts'
 import type { ShardNode } from './node.ts'
@@ -54,13 +54,8 @@ export async function changeHybrids(
   })
   for (const moves of Map.groupBy(readMoves(), ({ ends }) => ends.join()).values()) {
     const [from, to] = moves[0]!.ends as [number, number]
-    // A shard whose leader runs release 0.6.0 reports no `peerDetails`, and takes no part in moves.
-    const canCopy = [from, to].every(
-      (shard) => findShard(routes.topology(), shard)?.peerDetails !== undefined,
-    )
     const copy = { id, to, prefixes: moves.map(({ prefix }) => prefix) }
-    if (from !== to && canCopy)
-      await until(node, () => node.callLeader(from, 'copy hybrids', copy).then(() => true))
+    if (from !== to) await until(node, () => node.callLeader(from, 'copy hybrids', copy).then(() => true))
   }
   node.assertLeader(term)
   await node.commitEntry(hybridPairsEntry(isRemoval, new Uint8Array(words.buffer)))

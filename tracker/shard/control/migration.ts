@@ -49,7 +49,7 @@ export async function migrateSlots(node: ShardNode, move: SlotMove, requestRate:
     Math.ceil(MAX_PEERS_PER_MIGRATION / peersPerSlot),
   )
   const { topology, lastAttempt } = routes.state()
-  // The plan may come from a forced removal or from an earlier release.
+  // The plan may come from a forced removal.
   assertSameSettings(topology!, [move.from, move.to])
   const serials = {
     fromSerial: findShard(topology, move.from)!.serial,

@@ -15,8 +15,6 @@ import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { ShardApplier } from '../../swarm/slots/applier.ts'
 import type { ShardCommand } from '../../swarm/slots/commands.ts'
 import { EPOCH_SHIFT, ShardRoutes } from '../../swarm/slots/ring/routes.ts'
-import { CTRL_CLUSTER_VERSION_OFFSET } from '../../swarm/table/layout.ts'
-import type { Store } from '../../swarm/table/store.ts'
 import { SharedReplicaState } from '../../threads/state.ts'
 
 /** Plants a bug and returns the function that removes it. */
@@ -58,14 +56,6 @@ function rewriteGossip(rewrite: (gossip: Gossip) => Gossip): Canary {
   )
 }
 
-/** Runs a function by the rules of cluster version 7. */
-function atVersion7({ controlWords, clusterVersion }: Store, run: () => unknown): unknown {
-  controlWords[CTRL_CLUSTER_VERSION_OFFSET] = 7
-  const result = run()
-  controlWords[CTRL_CLUSTER_VERSION_OFFSET] = clusterVersion
-  return result
-}
-
 function both(first: Canary, second: Canary): Canary {
   return () => {
     const removals = [first(), second()]
@@ -80,7 +70,11 @@ const addRepeatedSessions = replace(
   'importSessions',
   (importSessions) =>
     function (this: SessionLedger, words: Int32Array) {
-      return atVersion7(Reflect.get(this, 'store'), () => Reflect.apply(importSessions, this, [words]))
+      // The ledger keeps the sessions that the imported ones would replace.
+      const restore = replace(SessionLedger.prototype, 'removeSession', () => () => {})()
+      const result = Reflect.apply(importSessions, this, [words])
+      restore()
+      return result
     },
 )
 
@@ -111,7 +105,7 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
   'abort-releases': rewriteCommands((command) =>
     command.action === 'abort' ? { ...command, action: 'release' } : command,
   ),
-  // From cluster version 8, importing a chunk again does no harm by itself.
+  // Importing a chunk again does no harm by itself.
   'repeated-chunk-is-imported': both(
     addRepeatedSessions,
     rewriteCommands((command, routes) => {

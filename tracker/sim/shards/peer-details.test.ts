@@ -1,4 +1,4 @@
-// Tests deployments in which release 0.6.0 has let slots move between shards with different --peer-details.
+// Tests shards with different --peer-details.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -59,7 +59,7 @@ import {
   KIND_REMOVE_PEER,
   loggedRecordWordCount,
 } from '../table/change.ts'
-import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
+import { ClusterVersionUnsupported } from '../table/cluster-version.ts'
 import {
   CTRL_BOOTSTRAP_OFFSET,
   CTRL_CLUSTER_TIME_OFFSET,
@@ -435,8 +435,7 @@ export class EntryApplier {
     for (let i = 0; i < 4; i++)
       c[CTRL_BOOTSTRAP_OFFSET + i] = Number.parseInt(bootstrap.clusterId.slice(i * 8, i * 8 + 8), 16)
     c[CTRL_BOOTSTRAP_OFFSET + 6] = 1
-    if (bootstrap.clusterVersion > MAX_CLUSTER_VERSION)
-      throw new ClusterVersionUnsupported(bootstrap.clusterVersion)
+    ClusterVersionUnsupported.check(bootstrap.clusterVersion)
     if (bootstrap.shard !== undefined) this.shardApplier.bootstrapAsShard(bootstrap.shard)
     // Write the hash key first, because readers use it as soon as they see the cluster version.
     c.set(bootstrap.hashKey, CTRL_HASH_KEY_OFFSET)
@@ -451,7 +450,7 @@ export class EntryApplier {
   private raiseClusterVersion(clusterVersion: number): void {
     const c = this.store.controlWords
     if (clusterVersion <= c[CTRL_CLUSTER_VERSION_OFFSET]!) return
-    if (clusterVersion > MAX_CLUSTER_VERSION) throw new ClusterVersionUnsupported(clusterVersion)
+    ClusterVersionUnsupported.check(clusterVersion)
     const hadSiteRules = this.store.supportsSiteRules
     Atomics.store(c, CTRL_CLUSTER_VERSION_OFFSET, clusterVersion)
     if (this.store.supportsSiteRules && !hadSiteRules) requestClientLists(this.store)

@@ -41,7 +41,7 @@ test('counts no completion of a seeder that joined before cluster version 9', ()
   const site = newSite()
   site.store.controlWords[CTRL_CLUSTER_VERSION_OFFSET] = 8
   site.announce(SEEDER, STARTED, COMPLETED, {})
-  site.applier.apply(clusterVersionEntry(9))
+  site.applier.apply(clusterVersionEntry(10))
   site.announce(SEEDER, COMPLETED)
   assert.equal(site.store.readCounter('completions'), 0)
 })

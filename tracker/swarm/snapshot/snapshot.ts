@@ -10,7 +10,7 @@
 import { buildCredentialIndexes, clearCredentialIndexes } from '../credentials/record-writer.ts'
 import { retiredIndexMemory } from '../peers/torrent-index.ts'
 import { ACCESS_HIGH_WATER_OFFSET, buildAccessIndex, clearAccessIndex } from '../table/access.ts'
-import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
+import { ClusterVersionUnsupported } from '../table/cluster-version.ts'
 import { COW_BLOCK_BYTES } from '../table/cow.ts'
 import {
   ACCESS_RECORD_WORDS,
@@ -306,8 +306,8 @@ export class SnapshotRestorer {
   finish(): void {
     if (!this.hasSeenLastChunk)
       throw new SnapshotDamaged(`the snapshot is truncated after ${this.chunkCount} chunks`)
-    if (this.store.clusterVersion > MAX_CLUSTER_VERSION)
-      throw new ClusterVersionUnsupported(this.store.clusterVersion)
+    // A snapshot from before the bootstrap record has no version.
+    if (this.store.clusterVersion !== 0) ClusterVersionUnsupported.check(this.store.clusterVersion)
     Atomics.store(this.store.controlWords, CTRL_DENIED_NETWORKS_OFFSET, this.deniedNetworksSequence)
     this.store.hashing.reloadHashKey()
     buildCredentialIndexes(this.store)

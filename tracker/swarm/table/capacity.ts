@@ -6,9 +6,6 @@ import type { TableLimits } from './limits.ts'
 
 const { CTRL_GROWN_MIB_OFFSET } = layout
 
-/** The first cluster version in which the table can grow. */
-export const MIN_CLUSTER_VERSION_FOR_GROWTH = 9
-
 /** The cluster's table is larger than this replica's `--memory`. */
 export class MemoryTooSmall extends Error {
   override readonly name = 'MemoryTooSmall'

@@ -17,7 +17,7 @@ import { Announcer } from '../queries/announce.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { DENY_LIST, isTorrentAllowed } from './access.ts'
 import { IPV6_FLAG, KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from './change.ts'
-import { MAX_CLUSTER_VERSION } from './cluster-version.ts'
+import { MAX_CLUSTER_VERSION, MIN_CLUSTER_VERSION } from './cluster-version.ts'
 import { peerSetLayoutOf, peerSetSizeOf } from './family.ts'
 import { mixWordIntoHash } from './hashing.ts'
 import {
@@ -49,12 +49,10 @@ class HashingHarness {
   readonly announcer = new Announcer(this.store, 5)
   lastBatchNumber = 0
 
-  constructor(hashKey: readonly number[] = HASH_KEY) {
+  constructor(hashKey: readonly number[] = HASH_KEY, clusterVersion = MAX_CLUSTER_VERSION) {
     const settings = { ...DEFAULT_SETTINGS, allowPrivate: 'on' } as const
     const identity = { clusterId: 'c'.repeat(32), hashKey, idKey: [1, 2] } as const
-    this.applier.apply(
-      bootstrapEntry({ ...identity, limits: LIMITS, settings, clusterVersion: MAX_CLUSTER_VERSION - 1 }),
-    )
+    this.applier.apply(bootstrapEntry({ ...identity, limits: LIMITS, settings, clusterVersion }))
   }
 
   buildChangeRecord(
@@ -247,6 +245,10 @@ test('the cluster version only rises, up to the supported maximum, and lookups k
   )
   assert.equal(world.store.clusterVersion, MAX_CLUSTER_VERSION)
   assert.equal(world.announceResponse(infoHashWords), before)
+})
+
+test('rejects a bootstrap record of an older cluster version, and names the backup as the way', () => {
+  assert.throws(() => new HashingHarness(HASH_KEY, MIN_CLUSTER_VERSION - 1), /backup with credentials/)
 })
 
 test('two tables with the same contents and different hash keys produce identical backups', async () => {

@@ -129,7 +129,7 @@ async function announceOverWebSocket(d: Deployment, ...names: ReplicaName[]): Pr
 }
 
 /** Returns what a replica serves of the data of `populate`. The seeders first report `up` uploaded bytes. */
-export async function observe(d: Deployment, name: ReplicaName, rounds: readonly Secrets[], up: number) {
+async function observe(d: Deployment, name: ReplicaName, rounds: readonly Secrets[], up: number) {
   const observed: Observed = {}
   for (const [round, { issued, imported, revoked, token }] of rounds.entries()) {
     const seeder = { port: 7001, passkey: issued, up }

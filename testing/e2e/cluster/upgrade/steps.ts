@@ -4,6 +4,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
 import { leaseDurationMs, type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
@@ -15,8 +16,8 @@ import { runSkep } from '@skep/testing/harness/skep.ts'
 import { startTracker, trackerStats, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
+import { NEXT_CLUSTER_VERSION, NEXT_NUMWANT_MAX } from '@skep/tracker/sim/next-version.ts'
 import { removeMember, waitForMemberReady } from '../faults.ts'
-import { NEXT_CLUSTER_VERSION } from './next-release.ts'
 
 const TORRENT_COUNT = 200
 /** Number of announces acknowledged before each step, so that the step has new data to lose. */
@@ -28,7 +29,7 @@ const KEEPALIVE_MS = 1000
 /** How long a replica keeps serving after it reports not ready. */
 const DRAIN_MS = 500
 /** Delay before the replicas raise the cluster version, once all of them support the new one. */
-const RAISE_VERSION_AFTER = '5s'
+const RAISE_VERSION_AFTER_MS = 2000
 /** The `--memory` of the last restarts. */
 const GROWN_MEMORY_MIB = 256
 
@@ -89,6 +90,8 @@ class UpgradeRun {
   private readonly users: Users
   private readonly drainingReplicas = new Set<Replica>()
   private spareHost: Host | undefined
+  /** True once all replicas run the newer version and may raise the cluster version. */
+  private mayApplyNextRule = false
 
   constructor(options: UpgradeOptions) {
     this.options = options
@@ -158,16 +161,34 @@ class UpgradeRun {
     await this.restartWithVersion(returns, older)
 
     // Finish the upgrade. Once the cluster version rises, the older version can no longer start.
-    const raise = ['--raise-cluster-version-after', RAISE_VERSION_AFTER]
+    const raise = ['--raise-cluster-version-after', `${RAISE_VERSION_AFTER_MS}ms`]
     replicas.flagsOf = (tree, flags) => (tree === newer ? [...flags, ...raise] : flags)
     replicas.setMemory(GROWN_MEMORY_MIB)
-    await this.restartWithVersion(returns, newer)
     for (const replica of replicas.all.filter((each) => each !== returns))
       await this.restartWithVersion(replica, newer)
-    await this.runStep('the cluster version rises', () => this.waitForClusterVersion(NEXT_CLUSTER_VERSION))
+    await this.runStep('one replica of the older version holds back the cluster version', () =>
+      sleep(2 * RAISE_VERSION_AFTER_MS),
+    )
+    this.mayApplyNextRule = true
+    await this.restartWithVersion(returns, newer)
+    await this.runStep('the cluster version rises, and all replicas apply its rule', async () => {
+      await this.waitForClusterVersion(NEXT_CLUSTER_VERSION)
+      const count = (await this.namesWithNextRule()).length
+      if (count < replicas.all.length) throw new Error(`only ${count} replicas apply the rule`)
+    })
     await this.runStep('the table grows', () => replicas.waitForCapacity(GROWN_MEMORY_MIB))
     await this.assertDowngradeRejected((await this.followers())[0]!)
     await this.transferLeadership((await this.followers())[0]!)
+  }
+
+  /** Returns the replicas whose table shows the rule of the next cluster version. */
+  private async namesWithNextRule(): Promise<string[]> {
+    const names: string[] = []
+    for (const replica of this.replicas.all) {
+      const { settings } = await replica.control<{ settings: { numwantMax: number } }>('GetSettings')
+      if (settings.numwantMax === NEXT_NUMWANT_MAX) names.push(replica.name)
+    }
+    return names
   }
 
   private async waitForClusterVersion(clusterVersion: number): Promise<void> {
@@ -251,6 +272,9 @@ class UpgradeRun {
     try {
       await act()
       await this.replicas.waitUntilServing()
+      const early = this.mayApplyNextRule ? [] : await this.namesWithNextRule()
+      if (early.length > 0)
+        throw new Error(`the next version's rule is already active at ${early.join(', ')}`)
     } catch (error) {
       throw new StepFailure(`${description}: ${(error as Error).message}`, { cause: error })
     }
@@ -351,38 +375,32 @@ class UpgradeRun {
   private async takeBackup(
     tree: Tree,
     name: string,
-  ): Promise<{ tree: Tree; file: string; torrents: number; peers: number }> {
+  ): Promise<{ file: string; torrents: number; peers: number }> {
     const file = join(this.options.folder, name)
-    // The versions may differ in their backup formats, and leadership may have returned to the other one.
+    // Leadership may have returned to the other version.
     const source = [await this.waitForLeader(), ...this.replicas.all].find((each) => each?.tree === tree)
     return await this.users.withLoadPaused(async () => {
       const { address } = source!
       const connectionFlags = ['--control-host', address, '--network-key-file', this.replicas.keyFile]
       await runSkep(['ctl', 'snapshot', 'save', file, ...connectionFlags], { tree })
       const stats = await trackerStats({ httpPort: 8168 }, address)
-      return { tree, file, torrents: stats!.torrents, peers: stats!.peers }
+      return { file, torrents: stats!.torrents, peers: stats!.peers }
     })
   }
 
   /**
-   * Restores a backup into a new single-replica cluster and checks its torrent and peer counts. If `tree` has
-   * another backup format, it must say so. For an upgrade, the older version then creates the directory.
+   * Restores a backup into a new single-replica cluster and checks its torrent and peer counts.
    */
   private async restoreBackup(
     tree: Tree,
-    saved: { tree: Tree; file: string; torrents: number; peers: number },
+    saved: { file: string; torrents: number; peers: number },
     what: string,
   ): Promise<void> {
     const dataDir = `${saved.file}.data`
     const host = this.spareHost!
     await this.runStep(what, async () => {
       const restore = ['ctl', 'snapshot', 'restore', saved.file, '--data-dir', dataDir, '--name', 's0']
-      const isRejected = await runSkep(restore, { tree }).then(
-        () => false,
-        (error: Error) => /format.*Nothing was changed/.test(error.message) || Promise.reject(error),
-      )
-      if (isRejected && tree === this.options.older) return
-      if (isRejected) await runSkep(restore, { tree: saved.tree })
+      await runSkep(restore, { tree })
       const tracker = startTracker({
         tree,
         dataDir,

@@ -3,8 +3,8 @@
 // from what the replicas report.
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { NEXT_CLUSTER_VERSION, NEXT_NUMWANT_MAX } from '../../../../tracker/sim/next-version.ts'
 import { MAX_CLUSTER_VERSION } from '../../../../tracker/swarm/table/cluster-version.ts'
-import { NEXT_CLUSTER_VERSION } from '../../cluster/upgrade/next-release.ts'
 import type { ExternalClients } from '../clients/external-process.ts'
 import {
   CLUSTER_NAME,
@@ -29,7 +29,7 @@ const RAISE_VERSION_AFTER = '5s'
 const CRD_NAMES = ['trackerclusters', 'torrentpolicies', 'trackerbackups', 'torrents'].map(
   (one) => `${one}.skep.dev`,
 )
-const CTL_STATUS_ARGS = ['ctl', 'status', '--json', '--network-key-file', '/etc/skep-key/network.key']
+const CTL_FLAGS = ['--json', '--network-key-file', '/etc/skep-key/network.key']
 
 type Pod = {
   readonly name: string
@@ -151,32 +151,28 @@ function helmUpgrade(context: ScenarioContext, tag: string, raiseAfter: string):
   return runHelm(context, 'upgrade', RELEASE_NAME, CHART_PATH, ...chartValueFlags(context, more))
 }
 
-/** Returns the cluster version that each replica reports. */
-async function clusterVersions(context: ScenarioContext): Promise<number[]> {
-  const all: number[] = []
+/** Runs a command of `skep ctl` at each replica, and returns the JSON results. */
+async function ctlAtEachReplica<T>(context: ScenarioContext, command: string): Promise<T[]> {
+  const all: T[] = []
   for (const { name } of await listReplicaPods(context)) {
-    const done = await context.target.kubectl([
-      '-n',
-      NAMESPACE,
-      'exec',
-      name,
-      '--',
-      'node',
-      'skep.ts',
-      ...CTL_STATUS_ARGS,
-    ])
+    const exec = ['-n', NAMESPACE, 'exec', name, '--', 'node', 'skep.ts']
+    const done = await context.target.kubectl([...exec, 'ctl', command, ...CTL_FLAGS])
     if (done.code !== 0) throw new Error(`${name}: ${done.err.trim()}`)
-    const { raft } = JSON.parse(done.out) as { raft: { clusterVersion: number } }
-    all.push(raft.clusterVersion)
+    all.push(JSON.parse(done.out))
   }
   return all
 }
 
+/** Also checks that the replicas apply the rule of the next cluster version only with that version. */
 async function waitForClusterVersion(context: ScenarioContext, wanted: number): Promise<void> {
   await waitFor(`all replicas reach cluster version ${wanted}`, 90, async () => {
-    const all = await clusterVersions(context)
+    const statuses = await ctlAtEachReplica<{ raft: { clusterVersion: number } }>(context, 'status')
+    const all = statuses.map(({ raft }) => raft.clusterVersion)
     return all.every((one) => one === wanted) ? undefined : `cluster versions: ${all.join(', ')}`
   })
+  for (const { numwantMax } of await ctlAtEachReplica<{ numwantMax: number }>(context, 'settings'))
+    if ((numwantMax === NEXT_NUMWANT_MAX) !== (wanted === NEXT_CLUSTER_VERSION))
+      throw new Error(`numwantMax is ${numwantMax} at cluster version ${wanted}`)
 }
 
 /**

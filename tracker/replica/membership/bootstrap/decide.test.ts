@@ -73,8 +73,8 @@ test('the replica with the lowest name creates the cluster once all initial memb
 
 test('an empty replica says what to do when another replica runs an old release', () => {
   const results = { r1: { kind: 'silent', reason: OLD_RELEASE_ERROR } } as const
-  assert.match(decideStep('r0', results), /^wait: .*"r1".*Stop all replicas/)
-  assert.match(decideStep('r9', results, [], { neverCreatesCluster: true }), /^wait: .*Stop all replicas/)
+  assert.match(decideStep('r0', results), /^wait: .*"r1".*--with-credentials/)
+  assert.match(decideStep('r9', results, [], { neverCreatesCluster: true }), /^wait: .*--with-credentials/)
 })
 
 test('an existing cluster is joined, even by the replica with the lowest name after it lost its disk', () => {

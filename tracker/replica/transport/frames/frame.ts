@@ -27,7 +27,7 @@ export const MAX_BODY_BYTES = MAX_FRAME_BYTES - HEADER_BYTES
 export const FRAME_FORMAT_VERSION = 3
 /** The error for a replica that uses an earlier frame format. */
 export const OLD_RELEASE_ERROR =
-  'that replica runs release 0.8.0 or older, which cannot work with this release. Stop all replicas of all shards, then start them all with the new release and the same data directories; see docs/operations/upgrades.md'
+  'that replica runs release 0.8.0 or older, which cannot work with this release. With 0.8.0, run skep ctl snapshot save FILE --with-credentials, and restore the file into a new cluster of this release; see docs/operations/upgrades.md'
 
 /** Frame kind whose body is an encoded raftpb.Message. */
 export const RAFT_MESSAGE_FRAME = 1

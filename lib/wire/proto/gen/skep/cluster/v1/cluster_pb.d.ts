@@ -121,7 +121,7 @@ export declare type StatusResponse = Message<"skep.cluster.v1.StatusResponse"> &
   networkKeys: string[];
 
   /**
-   * The announce ports. 0 if the port is not open yet, or if the replica's version does not report it.
+   * The announce ports. 0 if the port is not open yet.
    *
    * @generated from field: uint32 udp_port = 15;
    */
@@ -307,7 +307,7 @@ export declare type StatusResponseJson = {
   networkKeys?: string[];
 
   /**
-   * The announce ports. 0 if the port is not open yet, or if the replica's version does not report it.
+   * The announce ports. 0 if the port is not open yet.
    *
    * @generated from field: uint32 udp_port = 15;
    */
@@ -877,8 +877,7 @@ export declare type Member = Message<"skep.cluster.v1.Member"> & {
   /**
    * Why the member fails requests that are not the client's fault: disk_stalled, commits_stalled, disk_slow,
    * table_full, http_full, webtorrent_full, accounting_full, overloaded or requests_failing.
-   * Empty if it fails none, or if its version does not
-   * report it.
+   * Empty if it fails none.
    *
    * @generated from field: string fault = 22;
    */
@@ -1051,8 +1050,7 @@ export declare type MemberJson = {
   /**
    * Why the member fails requests that are not the client's fault: disk_stalled, commits_stalled, disk_slow,
    * table_full, http_full, webtorrent_full, accounting_full, overloaded or requests_failing.
-   * Empty if it fails none, or if its version does not
-   * report it.
+   * Empty if it fails none.
    *
    * @generated from field: string fault = 22;
    */
@@ -4579,7 +4577,7 @@ export declare type PasskeyTransfer = Message<"skep.cluster.v1.PasskeyTransfer">
   seedSeconds: number;
 
   /**
-   * Unix time in seconds, by the leader's clock. 0 if the line is older than cluster version 9.
+   * Unix time in seconds, by the leader's clock.
    *
    * @generated from field: uint32 time = 8;
    */
@@ -4648,7 +4646,7 @@ export declare type PasskeyTransferJson = {
   seedSeconds?: number;
 
   /**
-   * Unix time in seconds, by the leader's clock. 0 if the line is older than cluster version 9.
+   * Unix time in seconds, by the leader's clock.
    *
    * @generated from field: uint32 time = 8;
    */
