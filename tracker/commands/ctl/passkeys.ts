@@ -10,7 +10,7 @@ import { formatRounded, formatSize } from '@skep/wire/format.ts'
 import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { PASSKEY_PLACEHOLDER } from '@skep/wire/tracker/public-urls.ts'
 import { readInfoHash } from '../../admin/access/info-hash-list.ts'
-import { announcePortsOf, clusterAnnounceTiers } from '../../admin/control/endpoints.ts'
+import { announcePortsOf, clusterAnnounceTiers, clusterUrlsOf } from '../../admin/control/endpoints.ts'
 import { FEED_OPTIONS, printSessions, printTransferFeed } from './feed.ts'
 import {
   EXPIRES_OPTION,
@@ -175,7 +175,8 @@ async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolea
       `the passkey of ${sanitizeForTerminal(name)} was imported and is stored hashed, so its URLs cannot be shown; to issue a new one, revoke it and add the name again`,
     )
   const status = await client.status({})
-  const tiers = status.passkeyUrls.map((url) => [url.replace(PASSKEY_PLACEHOLDER, text)])
+  // The status has no URLs until the HTTP port is open, so derive them here.
+  const tiers = clusterUrlsOf(status).passkeyUrls.map((url) => [url.replace(PASSKEY_PLACEHOLDER, text)])
   printResult(
     { ...passkeyJson(passkey!), passkey: text, announce: tiers[0]![0], 'announce-list': tiers },
     tiers.join('\n\n'),

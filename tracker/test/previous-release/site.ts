@@ -1,5 +1,5 @@
-// A private site with everything that a backup holds: how a recorded release filled it, and what both releases
-// observe after a restore. Changing a function here requires a new recording (record.ts).
+// A private site with everything that a backup holds: how a recorded release filled it, and what both
+// releases observe after a restore. Changing a function here requires a new recording (record.ts).
 
 import { once } from 'node:events'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -257,7 +257,7 @@ async function waitForNoPeers(d: Deployment, name: ReplicaName, infoHash: string
   await until('the peers are removed', WAIT_MS, async () => (await peersOf(d, name, infoHash)).length === 0)
 }
 
-/** Sorts the rows of a response. An age becomes `true`, and the fields that differ between runs are dropped. */
+/** Sorts the rows of a response, and drops the values that depend on the time. */
 function sorted(rows: unknown = []): Row[] {
   const stable = (key: string, value: unknown): unknown => {
     if (key === 'seenSecondsAgo') return true
