@@ -14,9 +14,9 @@ const CAPACITIES: Readonly<Record<string, (limits: TableLimits) => number>> = {
   'IPv4 peers': ({ pages4 }) => pages4 * layout.UNITS_PER_PAGE,
   'IPv6 and WebTorrent peers': ({ pages6 }) => pages6 * layout.UNITS_PER_PAGE,
   'Allow and deny list entries together': ({ access }) => access,
-  'Accounted peers, and sessions': layout.maxTrafficAccounts,
+  'Accounted peers, and sessions': layout.maxAccounts,
   'Transfer feed lines': layout.transferFeedCapacity,
-  'Hybrid torrents': (limits) => layout.hybridPairTableLayout(limits).capacity,
+  'Hybrid torrents': layout.maxHybridPairs,
 }
 
 /** Returns limits.md with the current values. Throws if a row names a constant that its file lacks. */

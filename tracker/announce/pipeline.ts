@@ -11,8 +11,9 @@
 // Throughout, `words[at]` is the first word of the announce's change record (swarm/table/change.ts).
 
 import { MAX_WEB_INTERVAL_SECONDS } from '@skep/wire/tracker/web-tracker.ts'
-import { isBarredLeecher, PASSKEYS_OFF } from '../swarm/credentials/credentials.ts'
+import { isBarredLeecher } from '../swarm/credentials/credentials.ts'
 import * as announces from '../swarm/queries/announce.ts'
+import type { Control } from '../swarm/records/control.ts'
 import { CONFIG_SHARD } from '../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../swarm/slots/ring/routes.ts'
 import { findShard } from '../swarm/slots/ring/topology.ts'
@@ -20,7 +21,6 @@ import * as addresses from '../swarm/table/address.ts'
 import * as change from '../swarm/table/change.ts'
 import { ClientFilter, hasClientLists } from '../swarm/table/client-lists.ts'
 import type { DeniedNetworks } from '../swarm/table/networks.ts'
-import { defaultNumwantOf, maxNumwantOf, rejectsPrivateIps } from '../swarm/table/settings.ts'
 import type { Store } from '../swarm/table/store.ts'
 import { APPLIED, MOVED, REFUSED } from '../threads/outcome.ts'
 import type { WordRing } from '../threads/ring.ts'
@@ -86,7 +86,7 @@ export class AnnouncePipeline {
   private readonly clientFilter: ClientFilter
   private checksClients = false
   private readonly deniedNetworks: DeniedNetworks | null
-  private readonly controlWords: Int32Array
+  private readonly control: Control
   private readonly storesPeerDetails: boolean
   private lastIntervalSeconds = 0
   private lastAuthFailure = AUTH_ACCEPTED
@@ -106,10 +106,10 @@ export class AnnouncePipeline {
         ? null
         : new ChangeAdmission({ store, floodThreshold, maxPendingChanges, seed: seed | 1 })
     this.authenticator = new Authenticator(store)
-    this.clientFilter = new ClientFilter(store.controlWords)
+    this.clientFilter = new ClientFilter(store.control)
     this.lonelyPeers = new LonelyPeerIntervals(options.servingState, seed)
     this.deniedNetworks = options.deniedNetworks ?? null
-    this.controlWords = store.controlWords
+    this.control = store.control
     this.storesPeerDetails = store.limits.details
     this.jitterState = ~seed | 1
   }
@@ -138,9 +138,9 @@ export class AnnouncePipeline {
     this.nowMs = nowMs
     this.hasLease = servingState.canServeReads(nowMs)
     this.normalIntervalSeconds = servingState.intervalSeconds
-    this.checksCredentials = this.authenticator.passkeyMode !== PASSKEYS_OFF
+    this.checksCredentials = this.authenticator.passkeyMode !== 'off'
     if (this.checksCredentials) this.authenticator.refreshClock()
-    this.checksClients = hasClientLists(this.controlWords)
+    this.checksClients = hasClientLists(this.control)
     this.deniedNetworks?.reloadIfChanged()
     this.admission?.reloadPeerLimit()
     this.admission?.beginBatch(nowMs, commitQueue.usedSlotCount)
@@ -207,8 +207,8 @@ export class AnnouncePipeline {
       if (!isWebPeer(words[at]!) && !this.admitsAddress(request)) return this.deny(outcomes.DENIED_ADDRESS)
       this.completeRecord(words, at)
     }
-    const wanted = request.numwant < 0 ? defaultNumwantOf(this.controlWords) : request.numwant
-    request.numwant = Math.min(wanted, maxNumwantOf(this.controlWords), request.maxPeers)
+    const wanted = request.numwant < 0 ? this.control.numwantDefault : request.numwant
+    request.numwant = Math.min(wanted, this.control.numwantMax, request.maxPeers)
 
     const slot = routes.isSharded ? routes.slotOf(words, hashAt) : -1
     if (slot >= 0) {
@@ -340,7 +340,7 @@ export class AnnouncePipeline {
       words[at + CHANGE_PEER_DETAILS_OFFSET + 1]!,
       arrivedMs,
     )
-    return addressClass !== BOGON_ADDRESS && !rejectsPrivateIps(this.controlWords)
+    return addressClass !== BOGON_ADDRESS && this.control.allowPrivate !== 'off'
   }
 
   /** Reads the counts and selects the peers. Returns false if the swarm kept changing. */

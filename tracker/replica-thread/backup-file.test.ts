@@ -20,7 +20,6 @@ import { SwarmMachine } from '../swarm/machine/machine.ts'
 import type { BootstrapRecord } from '../swarm/table/bootstrap-record.ts'
 import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
 import {
-  allocateTableBuffers,
   CTRL_CONNECTION_ID_KEYS_OFFSET,
   CTRL_COUNTERS_OFFSET,
   CTRL_HASH_KEY_OFFSET,
@@ -28,7 +27,7 @@ import {
   tableLimitsForMemory,
 } from '../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../swarm/table/settings.ts'
-import { Store } from '../swarm/table/store.ts'
+import { allocateTableBuffers, Store } from '../swarm/table/store.ts'
 import { readLiveTable } from './backup.ts'
 import { BackupDamaged, encodeBackup, openBackup, verifyBackupFile, writeBackup } from './backup-file.ts'
 import { loadBackupFile, writeRestoredLog } from './restore.ts'

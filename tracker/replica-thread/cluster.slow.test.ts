@@ -6,7 +6,6 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import type { MembershipReply } from '../replica/membership/controller.ts'
 import { settingsEntry } from '../swarm/entries/entry.ts'
-import { readSettings } from '../swarm/table/settings.ts'
 import { Store } from '../swarm/table/store.ts'
 import { APPLIED } from '../threads/outcome.ts'
 import { monotonicMs } from '../threads/state.ts'
@@ -44,7 +43,7 @@ test('three replicas bootstrap a cluster, each serves its own clients, and leade
     await late.handle.whenFirstServing
     await addPeersAndAssertApplied(late, 9, 0, 20)
     assert.equal(countSeeders(late.handle, 7), 600)
-    assert.equal(readSettings(new Store(late.handle.swarmTableBuffers).controlWords).numwantDefault, 33)
+    assert.equal(new Store(late.handle.swarmTableBuffers).settings.numwantDefault, 33)
     // Stopped with `purge`, the fourth replica leaves the cluster and then deletes its data.
     await late.handle.stop({ purge: true })
     assert.deepEqual(await readdir(join(dir, 'r3', 'replica')), [])

@@ -22,13 +22,11 @@ import { restoreSnapshot } from '../replica/ready-loop/snapshots.ts'
 import { SnapshotTransfers } from '../replica/snapshot/streams.ts'
 import { type Frame, PROBE_FRAME } from '../replica/transport/frames/frame.ts'
 import { allocateExecutorRings, ShardNetwork } from '../shard/forward/network.ts'
-import { PASSKEYS_OFF, passkeyMode } from '../swarm/credentials/credentials.ts'
 import { bootstrapEntry } from '../swarm/entries/entry.ts'
 import { clusterIdOf } from '../swarm/machine/apply.ts'
 import { SwarmMachine } from '../swarm/machine/machine.ts'
 import type { BootstrapRecord } from '../swarm/table/bootstrap-record.ts'
-import { allocateTableBuffers } from '../swarm/table/layout.ts'
-import { Store } from '../swarm/table/store.ts'
+import { allocateTableBuffers, Store } from '../swarm/table/store.ts'
 import { DELAY_FACTORS } from '../threads/batch-delay.ts'
 import type { FrontEndRingBuffers } from '../threads/producer.ts'
 import { SharedReplicaState } from '../threads/state.ts'
@@ -126,8 +124,7 @@ export async function createComponents(
     now: clock.now,
     swarmMachine,
     // Cluster time stops without a leader, so it cannot date the lines of the transfer feed.
-    entryUnixSeconds: () =>
-      passkeyMode(swarmTable) !== PASSKEYS_OFF ? Math.floor(clock.unixMs() / 1000) : 0,
+    entryUnixSeconds: () => (swarmTable.control.passkeys !== 'off' ? Math.floor(clock.unixMs() / 1000) : 0),
     unappliedBootstrapEntry: () => (isBootstrapped() ? null : bootstrapEntry(bootstrapRecord)),
   })
   const statusReports = createStatusReports(opened, incarnations, () => member)

@@ -5,7 +5,7 @@ import { cp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { settingsEntry } from '../swarm/entries/entry.ts'
-import { DEFAULT_SETTINGS, readSettings } from '../swarm/table/settings.ts'
+import { DEFAULT_SETTINGS } from '../swarm/table/settings.ts'
 import { Store } from '../swarm/table/store.ts'
 import { APPLIED } from '../threads/outcome.ts'
 import { allocateSharedStateBuffer, SERVING } from '../threads/state.ts'
@@ -101,12 +101,12 @@ test('proposed settings survive a restart', () =>
   withTempDirectory(async (dir) => {
     let { handle } = await startTestReplica(dir)
     assert.equal(await handle.propose(settingsEntry({ numwantDefault: 33 })), 'committed')
-    assert.equal(readSettings(new Store(handle.swarmTableBuffers).controlWords).numwantDefault, 33)
+    assert.equal(new Store(handle.swarmTableBuffers).settings.numwantDefault, 33)
     await handle.stop({ purge: false })
     ;({ handle } = await startTestReplica(dir, {
       bootstrapSettings: { ...DEFAULT_SETTINGS, numwantDefault: 1 },
     }))
-    assert.equal(readSettings(new Store(handle.swarmTableBuffers).controlWords).numwantDefault, 33)
+    assert.equal(new Store(handle.swarmTableBuffers).settings.numwantDefault, 33)
     await handle.stop({ purge: false })
   }))
 

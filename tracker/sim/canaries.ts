@@ -95,7 +95,9 @@ const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents
   'never-backs-off': ({ member }) => distortLinks(member.links, { faultAgesMs: [], transferCount: 0 }),
   'breaks-lease-promise': ({ member }) => (member.candidacy.promiseSupport = () => {}),
   'snapshot-not-isolated': ({ swarmMachine, swarmTable }) =>
-    callAfter(swarmMachine, 'snapshot', () => (swarmTable.cow.isSnapshotActive = false)),
+    callAfter(swarmMachine, 'snapshot', () => {
+      for (const region of swarmTable.memory.regions) region.copyBeforeWrite = () => {}
+    }),
   // All members skip the same entries, so that their tables are equal but wrong.
   'skips-entries': ({ swarmMachine }) =>
     replaceMethod(swarmMachine, 'apply', (apply) => (index, term, data) => {

@@ -4,9 +4,8 @@
 
 import { Announcer } from '../swarm/queries/announce.ts'
 import { tableChecksum } from '../swarm/snapshot/fixtures/snapshot.ts'
-import { usedBytesPerBuffer } from '../swarm/snapshot/snapshot.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from '../swarm/table/change.ts'
-import { BUFFER_NAMES, type Store } from '../swarm/table/store.ts'
+import type { Store } from '../swarm/table/store.ts'
 import type { ChangeRing } from '../threads/ring.ts'
 import { DeadlineChecker } from './deadlines.ts'
 import type { Trace } from './env/trace.ts'
@@ -624,13 +623,9 @@ export class InvariantCheckers {
 
 /** Describes the first difference between two tables. */
 function describeStoreDifference(a: Store, b: Store): string {
-  const [usedA, usedB] = [usedBytesPerBuffer(a), usedBytesPerBuffer(b)]
-  for (const [i, name] of BUFFER_NAMES.entries()) {
-    if (usedA[i] !== usedB[i]) return `use ${usedA[i]} and ${usedB[i]} bytes of ${name}`
-    const [x, y] = [a, b].map((s) => new Int32Array(s.buffers[name], 0, usedA[i]! >> 2)) as [
-      Int32Array,
-      Int32Array,
-    ]
+  for (const [i, { name, usedWords: x }] of a.memory.regions.entries()) {
+    const y = b.memory.regions[i]!.usedWords
+    if (x.length !== y.length) return `use ${x.length} and ${y.length} words of ${name}`
     const words = [...x.keys()].filter((w) => x[w] !== y[w])
     if (words.length === 0) continue
     const shown = words.slice(0, 8).map((w) => `${w}: ${x[w]} and ${y[w]}`)

@@ -3,7 +3,7 @@
 // code.
 
 import { crc32 } from 'node:zlib'
-import { identityTagOfRecord } from '../swarm/accounting/accounts.ts'
+import { identityTagOfRecord } from '../swarm/accounting/announce.ts'
 import {
   BATCH_ENTRY_KIND,
   BATCH_PART_HEADER_WORDS,

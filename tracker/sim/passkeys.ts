@@ -8,12 +8,7 @@ import { importPasskeyBatch } from '../admin/control/passkey-import.ts'
 import type { AdminChangeResult } from '../admin/control/table-editor.ts'
 import { encodePasskey } from '../announce/auth/passkey.ts'
 import { addCredentialEntry } from '../swarm/credentials/credential-entry.ts'
-import {
-  findCredentialByName,
-  PASSKEYS_OFF,
-  passkeyMode,
-  readSigningKeys,
-} from '../swarm/credentials/credentials.ts'
+import { findCredentialByName, readSigningKeys } from '../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../swarm/entries/entry.ts'
 import type { Store } from '../swarm/table/store.ts'
 import type { Leader } from './host.ts'
@@ -46,7 +41,7 @@ export class SimulatedPasskey {
   enableAndCreatePasskey(leader: Leader): void {
     const { store, random } = leader
     if (!this.enabled || this.passkeyText !== null) return
-    if (passkeyMode(store) === PASSKEYS_OFF) {
+    if (store.control.passkeys === 'off') {
       this.wasEnabledAfterBootstrap = true
       void leader.propose(settingsEntry({ passkeys: 'optional' }))
       return

@@ -53,10 +53,10 @@ import {
   STARTED_EVENT_FLAG,
 } from './table/change.ts'
 import { MAX_CLUSTER_VERSION } from './table/cluster-version.ts'
-import { allocateTableBuffers, tableLimitsForMemory, UNITS_PER_PAGE } from './table/layout.ts'
+import { tableLimitsForMemory, UNITS_PER_PAGE } from './table/layout.ts'
 import { encodePublicationRecord, readPublication } from './table/publications.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
-import { Store } from './table/store.ts'
+import { allocateTableBuffers, Store } from './table/store.ts'
 
 const ANNOUNCE_RESULT_NAMES = ['none', 'refresh', 'change', 'denied', 'busy']
 const RECORD_WORDS = 24

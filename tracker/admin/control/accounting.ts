@@ -11,7 +11,7 @@ import type { FeedLine } from '../../shard/api/accounting.ts'
 import { type FeedPage, gapOfOldCursor, type ShardAccounting } from '../../shard/api/accounting.ts'
 import type { ShardAdmin } from '../../shard/api/admin.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
-import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
+import { v1InfoHashOf } from '../../swarm/accounting/hybrid-pairs.ts'
 import { hybridPairsEntry } from '../../swarm/entries/entry.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { toWords } from '../../swarm/slots/commands.ts'
@@ -145,14 +145,13 @@ async function changeHybridPairs(
       throw invalid('info_hash_v1 must have 20 bytes, and info_hash_v2 must have 20 or 32')
     return Uint8Array.of(...infoHashV1, ...infoHashV2.subarray(0, INFO_HASH_BYTES))
   })
-  const registry = new HybridPairs(store)
   const countUnregistered = (): number =>
-    hashes.filter((pair) => registry.v1HashOf(new Int32Array(pair.buffer), INFO_HASH_BYTES / 4) === null)
+    hashes.filter((pair) => v1InfoHashOf(store, new Int32Array(pair.buffer), INFO_HASH_BYTES / 4) === null)
       .length
   return await runExclusively(async () => {
     const shards = new ShardRoutes(store).shards()
-    const capacity = Math.min(registry.table.layout.capacity, ...shards.map((shard) => shard.hybridCapacity))
-    if (!remove && registry.table.count + countUnregistered() > capacity)
+    const capacity = Math.min(store.hybridPairs.capacity, ...shards.map((shard) => shard.hybridCapacity))
+    if (!remove && store.hybridPairs.state.count + countUnregistered() > capacity)
       throw new ConnectError(
         `the limit of ${capacity} hybrid torrents is reached; remove unused ones with skep ctl hybrids remove, or raise --memory`,
         Code.ResourceExhausted,
@@ -162,6 +161,6 @@ async function changeHybridPairs(
     if (shards.length > 1 && (await leaderHint()) === '')
       await admin().change({ action: 'hybrids', isRemoval: remove, pairs: [...toWords(bytes)] })
     else if (hashes.length > 0) assertChangeSucceeded(await commitEntry(hybridPairsEntry(remove, bytes)))
-    return { total: registry.table.count }
+    return { total: store.hybridPairs.state.count }
   })
 }

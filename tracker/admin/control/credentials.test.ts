@@ -11,7 +11,6 @@ import {
   Publishers,
   TokenRole,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { CTRL_SIGNING_KEYS_OFFSET } from '../../swarm/table/layout.ts'
 import { ROOT_TOKEN, startControlApiFixture } from './fixtures/fixture.ts'
 
 const INFO_HASH = Buffer.alloc(20, 7)
@@ -81,7 +80,8 @@ test('after a backup is restored, passkeys can be fetched again once the signing
   const { root, store } = await startControlApiFixture(t)
   await root.addPasskey({ name: 'ada' })
   // Clear the signing keys, which a backup does not contain.
-  store.controlWords.fill(0, CTRL_SIGNING_KEYS_OFFSET, CTRL_SIGNING_KEYS_OFFSET + 24)
+  for (const key of ['signingKey', 'previousSigningKey', 'clientKeySecret'] as const)
+    store.control[key].fill(0)
   await assert.rejects(
     root.getPasskey({ name: 'ada' }),
     failsWith(Code.FailedPrecondition, /passkeys rotate/),

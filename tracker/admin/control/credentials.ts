@@ -15,7 +15,6 @@ import {
   validateCredential,
 } from '../../swarm/credentials/credential-entry.ts'
 import {
-  CREDENTIAL_KINDS,
   type Credential,
   type CredentialKind,
   CredentialLookup,
@@ -126,7 +125,7 @@ export class CredentialManager {
           : validateCredential(candidate)
       if (problem !== null) return { kind: 'invalid', reason: problem }
       if (this.findByName(kind, name) !== null) return nameTakenFailure(kind, name)
-      if (new CredentialLookup(store).loadByName(CREDENTIAL_KINDS.indexOf(kind), name))
+      if (new CredentialLookup(store).loadByName(kind, name))
         return {
           kind: 'conflict',
           reason: `an unfinished import has a ${kind} named ${name}; try again later`,

@@ -19,7 +19,6 @@ import {
   passkeyImportStatusOf,
   STALLED_IMPORT_TIMEOUT_SECONDS,
 } from '../../swarm/credentials/passkey-import.ts'
-import { CREDENTIAL_COUNT_OFFSET } from '../../swarm/credentials/record-writer.ts'
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { AdminChangeFailure, AdminChangeResult } from './table-editor.ts'
@@ -157,7 +156,7 @@ function checkAndHashRows(
   const hashes = new Int32Array(rows.length * PASSKEY_HASH_WORDS)
   const names: string[] = []
   const [seenNames, seenPasskeys] = [new Set<string>(), new Set<string>()]
-  let freeSlots = MAX_CREDENTIALS - store.controlWords[CREDENTIAL_COUNT_OFFSET]!
+  let freeSlots = MAX_CREDENTIALS - store.credentials.state.count
   for (const [
     i,
     { name: rawName, passkey, line, maxPeers, canDownload, replace = false },

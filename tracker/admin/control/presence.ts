@@ -27,7 +27,7 @@ export function readOwnLines(store: Store, cursor: string, limit: number): FeedP
     // Without the transfer at the cursor, this replica cannot tell where the presence lines resume.
     if (from > new TransferFeed(store).length) return { ...page, transfers: [] }
     next = firstLineAtTransfer(feed, from)
-    if (feed.isOn) add(lineOf(resyncAt(store.unixSeconds)))
+    if (feed.isOn) add(lineOf(resyncAt(store.control.unixSeconds)))
   }
   for (let taken = 0; lines.length < limit; ) {
     const isAtEnd = next >= feed.length
@@ -73,13 +73,13 @@ export function listOwnSessions(store: Store, cursor: string, first: number, lim
       Code.FailedPrecondition,
     )
   const sessions: FeedLine[] = []
-  const end = Math.min(feed.highWaterMark, first + MAX_ACCOUNTS_PER_PAGE)
+  const end = Math.min(store.accounts.state.highWater, first + MAX_ACCOUNTS_PER_PAGE)
   let account = first
   for (; account < end && sessions.length < limit; account++) {
-    const presence = feed.readSession(account)
+    const presence = feed.readLastLine(account)
     if (presence !== null) sessions.push({ ...lineOf(presence), cursor: '' })
   }
-  const next = account < feed.highWaterMark ? account : null
+  const next = account < store.accounts.state.highWater ? account : null
   assertCurrent()
   return { startCursor, sessions, next }
 }

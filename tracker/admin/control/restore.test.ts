@@ -4,7 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { TestSite } from '../../swarm/accounting/fixtures/site.ts'
 import { backupOf } from '../../swarm/backup/fixtures/backup.ts'
-import { CREDENTIAL_NAME_OFFSET, encodeName } from '../../swarm/credentials/credentials.ts'
+import { encodeName } from '../../swarm/credentials/credentials.ts'
+import { CREDENTIAL } from '../../swarm/records/credential.ts'
 import { toBytes } from '../../swarm/slots/commands.ts'
 import { ACCOUNTS_CHUNK_MARKER } from '../../swarm/snapshot/restore-chunks.ts'
 import { createRestoreFunction } from './restore.ts'
@@ -17,7 +18,7 @@ async function restore(name: string, freeBytes: bigint) {
   source.announce({ event: 'started' }, { user: 'ada' }, { user: 'solo', peerId: 2, port: 2 })
   const { chunks } = backupOf(source.store)
   const wordsOf = (kind: string) => chunks.find((chunk) => chunk.kind === kind)!.words
-  wordsOf('credentials').set(encodeName(name), CREDENTIAL_NAME_OFFSET)
+  wordsOf('credentials').set(encodeName(name), CREDENTIAL.offsets.name)
   const requests = [
     { chunk: toBytes(wordsOf('swarms')), credentials: toBytes(wordsOf('credentials')) },
     { chunk: toBytes(Int32Array.of(ACCOUNTS_CHUNK_MARKER, ...wordsOf('accounts'))) },

@@ -10,20 +10,17 @@ import { formatSize } from '@skep/wire/format.ts'
 import { BackupCoverage, type RestoreSwarmsRequest } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { openBackup } from '../../replica-thread/backup-file.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
-import { ACCOUNT_PASSKEY_OFFSET } from '../../swarm/accounting/accounts.ts'
 import * as credentials from '../../swarm/credentials/credentials.ts'
 import { replaceSwarmsEntry, restoreChunkEntry } from '../../swarm/entries/entry.ts'
+import { EXPORTED_ACCOUNT } from '../../swarm/records/accounting.ts'
+import { CREDENTIAL } from '../../swarm/records/credential.ts'
+import { wordsOf } from '../../swarm/records/record.ts'
 import { toWords } from '../../swarm/slots/commands.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { restoreDifference } from '../../swarm/snapshot/difference.ts'
 import { ACCOUNTS_CHUNK_MARKER, RestoreChunkValidator } from '../../swarm/snapshot/restore-chunks.ts'
 import { RestoreTrial } from '../../swarm/snapshot/trial.ts'
-import {
-  ACCOUNT_WORDS,
-  CREDENTIAL_WORDS,
-  CTRL_LAST_RESTORE_ID_OFFSET,
-  CTRL_LAST_RESTORE_SHORTFALL_OFFSET,
-} from '../../swarm/table/layout.ts'
+import { CTRL_LAST_RESTORE_ID_OFFSET, CTRL_LAST_RESTORE_SHORTFALL_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { AdminChangeFailure, AdminChangeResult, ProposeEntry } from './table-editor.ts'
@@ -133,18 +130,18 @@ class RestoreOperation {
   }
 
   private findForeignPasskeys(records: Int32Array): void {
-    for (let at = 0; at + CREDENTIAL_WORDS <= records.length; at += CREDENTIAL_WORDS) {
-      const number = records[at + credentials.CREDENTIAL_NUMBER_OFFSET]!
+    for (const { number, name } of CREDENTIAL.decodeAll(records)) {
       const own = credentials.findCredentialByNumber(this.store, number)
-      if (own !== null && own.name !== credentials.decodeName(records.slice(at, at + CREDENTIAL_WORDS)))
-        this.foreignPasskeys.add(number)
+      if (own !== null && own.name !== credentials.decodeName(name)) this.foreignPasskeys.add(number)
     }
   }
 
   private withoutForeignAccounts(chunk: Int32Array): Int32Array {
     if (chunk[0] !== ACCOUNTS_CHUNK_MARKER) return chunk
-    const passkeyOf = (at: number): number => chunk[at - ((at - 1) % ACCOUNT_WORDS) + ACCOUNT_PASSKEY_OFFSET]!
-    return chunk.filter((_, at) => at === 0 || !this.foreignPasskeys.has(passkeyOf(at)))
+    const own = EXPORTED_ACCOUNT.decodeAll(chunk.subarray(1)).filter(
+      ({ passkey }) => !this.foreignPasskeys.has(passkey >>> 0),
+    )
+    return Int32Array.from([ACCOUNTS_CHUNK_MARKER, ...own.flatMap((account) => [...wordsOf(account)])])
   }
 
   /** Returns why the restore cannot start, or null if it can. */

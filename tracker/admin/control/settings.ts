@@ -10,7 +10,7 @@ import {
   Publishers,
   type SettingsSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { type Settings, SITE_SETTINGS } from '../../swarm/table/settings.ts'
+import type { Settings } from '../../swarm/table/settings.ts'
 
 /** API enum values for the settings that are strings internally. */
 const PROTO_ENUMS_BY_SETTING = {
@@ -46,7 +46,10 @@ export function changedSettingsOf(request: ChangeSettingsRequest): Partial<Setti
     allowPrivate: settingFromProtoEnum('allowPrivate', request.allowPrivateIps),
     publish: settingFromProtoEnum('publish', request.publish),
     passkeys: settingFromProtoEnum('passkeys', request.passkeys),
-    ...Object.fromEntries(SITE_SETTINGS.map((name) => [name, request[name]])),
+    presence: request.presence,
+    hideOwnPeers: request.hideOwnPeers,
+    allowClients: request.allowClients,
+    denyClients: request.denyClients,
   }
   return Object.fromEntries(Object.entries(change).filter(([, value]) => value !== undefined))
 }

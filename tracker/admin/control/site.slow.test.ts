@@ -8,7 +8,6 @@ import { bootstrappedStore, MB, SMALL_LIMITS, TestSite } from '../../swarm/accou
 import { backupOf, restoredTable } from '../../swarm/backup/fixtures/backup.ts'
 import { revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
-import { CREDENTIAL_COUNT_OFFSET } from '../../swarm/credentials/record-writer.ts'
 import * as entries from '../../swarm/entries/entry.ts'
 import { SwarmPeersReader } from '../../swarm/queries/peers-row.ts'
 import { decodeShardEntry, toWords } from '../../swarm/slots/commands.ts'
@@ -122,7 +121,7 @@ test('10,000 presence lines evict no transfer and use no quota, and a late reade
   for (let i = 0; i < 5000; i++) site.announce({ torrent: 2 }, STARTED, { event: 'stopped' })
   assert.deepEqual(site.events().slice(0, 3), ['resync', 'transfer ada', 'started ada'])
   const { number } = findCredentialByName(site.store, 'passkey', 'ada')!
-  assert.equal(site.applier.tableWriter.accounting.ledger.hasUsedFeedShare(number), false)
+  assert.equal(site.applier.tableWriter.accounting.feed.hasUsedShare(number), false)
 })
 
 test('cursors with and without presence work for both kinds of reader', () => {
@@ -284,7 +283,7 @@ test('an import changes 10,000 passkeys together or not at all', async () => {
   assert.equal(countBarred(), 0)
   await site.editor.credentials.revoke('passkey', 'user-0-0')
   await site.import([], true, id)
-  assert.deepEqual([countBarred(), site.store.controlWords[CREDENTIAL_COUNT_OFFSET]], [9999, 10_001])
+  assert.deepEqual([countBarred(), site.store.credentials.state.count], [9999, 10_001])
   assert.equal(findCredentialByName(site.store, 'passkey', 'user-0-1')!.maxPeers, 2)
 })
 
@@ -337,8 +336,8 @@ test('another shard gets the client lists and the rules of passkeys', async () =
   await first.editor.changeSettings({ denyClients: '-XX' })
   await first.import([{ canDownload: false }])
   const table = other.applier.tableWriter
-  for (const entry of config.configEntriesFor(first.applier.tableWriter, config.configReportOf(table), 1))
-    config.applyConfigCommand(table, ...(decodeShardEntry(toWords(entry)) as [never, Int32Array]))
+  for (const entry of config.configEntriesFor(first.store, config.configReportOf(table.store), 1))
+    config.applyConfigCommand(table.store, ...(decodeShardEntry(toWords(entry)) as [never, Int32Array]))
   other.advanceSeconds(1)
   assert.deepEqual([other.store.peerCount, other.store.settings.denyClients], [0, '-XX'])
 })

@@ -9,7 +9,7 @@ import {
   type ListSwarmsResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { torrentMetadataToProto } from '../../frontend/rpc/message-codec.ts'
-import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
+import { v1InfoHashOf } from '../../swarm/accounting/hybrid-pairs.ts'
 import type { SwarmRowReader } from '../../swarm/queries/row.ts'
 import { decodePublication } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -64,7 +64,7 @@ export function listSwarms(
 /** Converts a row of the swarm table to a ListedSwarm protobuf message. */
 export function listedSwarmOf(row: SwarmRowReader, store: Store): MessageInitShape<typeof ListedSwarmSchema> {
   const infoHash = new Uint8Array(row.infoHash.buffer.slice(0))
-  const v1Hash = new HybridPairs(store).v1HashOf(new Int32Array(infoHash.buffer), 0)
+  const v1Hash = v1InfoHashOf(store, new Int32Array(infoHash.buffer), 0)
   return {
     infoHash,
     seeders: row.seeders,

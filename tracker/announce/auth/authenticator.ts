@@ -9,17 +9,12 @@
 import { randomFillSync } from 'node:crypto'
 import {
   CredentialLookup,
-  committedImportCount,
-  KIND_PASSKEY as PASSKEY_RECORD,
-  PASSKEYS_OFF,
-  PASSKEYS_REQUIRED,
-  passkeyMode,
   readSigningKeys,
   tryFindImportedPasskeyNumber,
 } from '../../swarm/credentials/credentials.ts'
 import { hashPasskeyWords, PASSKEY_HASH_WORDS } from '../../swarm/credentials/passkey-hash.ts'
 import { CHANGE_PASSKEY_OFFSET, HAS_PASSKEY_FLAG, hasPortZero, isLeave } from '../../swarm/table/change.ts'
-import { CTRL_CONFIG_EPOCH_OFFSET, CTRL_SIGNING_KEY_GENERATION_OFFSET } from '../../swarm/table/layout.ts'
+import type { Settings } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { passkeyMac } from './passkey.ts'
 import { CREDENTIAL_KIND_PASSKEY, NO_CREDENTIAL, type PresentedCredential } from './presented-credential.ts'
@@ -70,13 +65,13 @@ export class Authenticator {
   }
 
   /** The passkey mode: off, optional or required. If passkeys are off, callers can skip authentication. */
-  get passkeyMode(): number {
-    return passkeyMode(this.store)
+  get passkeyMode(): Settings['passkeys'] {
+    return this.store.control.passkeys
   }
 
   /** True if the change record that begins with `word0` has no passkey, although one is required. */
   lacksRequiredPasskey(word0: number): boolean {
-    return (word0 & HAS_PASSKEY_FLAG) === 0 && this.passkeyMode === PASSKEYS_REQUIRED
+    return (word0 & HAS_PASSKEY_FLAG) === 0 && this.passkeyMode === 'required'
   }
 
   /**
@@ -86,7 +81,7 @@ export class Authenticator {
   authenticate(credential: PresentedCredential, words: Int32Array, at: number, count = 1): number {
     this.lastAdmittedCredentialId = 0
     if (credential.kind === NO_CREDENTIAL)
-      return this.passkeyMode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : AUTH_ACCEPTED
+      return this.passkeyMode === 'required' ? MISSING_CREDENTIAL : AUTH_ACCEPTED
     if (credential.kind === CREDENTIAL_KIND_PASSKEY) return this.checkPasskey(credential, words, at, count)
     const result = this.signatureVerifier.verify(credential, this.cachedUnixSeconds)
     if (result === AUTH_ACCEPTED) this.lastAdmittedCredentialId = credential.credentialNumber
@@ -102,11 +97,11 @@ export class Authenticator {
     const { credentialLookup } = this
     // An imported passkey can have the format of an issued one by chance.
     if (!this.loadIssuedPasskey(credential)) return this.checkImportedPasskey(credential)
-    if (credentialLookup.expirySeconds !== 0 && credentialLookup.expirySeconds <= this.cachedUnixSeconds)
-      return INVALID_CREDENTIAL
+    const { expirySeconds } = credentialLookup.record
+    if (expirySeconds !== 0 && expirySeconds <= this.cachedUnixSeconds) return INVALID_CREDENTIAL
     if (!credentialLookup.isValidForAllTorrents && !this.passkeyCoversTorrents(words, at, count))
       return PASSKEY_FOR_OTHER_TORRENT
-    this.lastAdmittedCredentialId = credentialLookup.number
+    this.lastAdmittedCredentialId = credentialLookup.record.number
     return AUTH_ACCEPTED
   }
 
@@ -115,7 +110,7 @@ export class Authenticator {
     if (!hasIssuedFormat) return false
     const lookup = this.credentialLookup
     const found =
-      lookup.loadByNumber(credentialNumber) && lookup.kind === PASSKEY_RECORD && !lookup.isImported
+      lookup.loadByNumber(credentialNumber) && lookup.record.kind === 'passkey' && !lookup.record.isImported
     const k = found ? this.macCacheOffsetOf(credentialNumber) : 0
     const { macCache } = this
     let now = 0
@@ -130,11 +125,11 @@ export class Authenticator {
   /** Checks a passkey against the imported ones, which never expire and are valid for all torrents. */
   private checkImportedPasskey({ passkeyWords, passkeyLength }: PresentedCredential): number {
     const { store, passkeyHash, credentialLookup } = this
-    if (committedImportCount(store) === 0) return INVALID_CREDENTIAL
+    if (store.control.committedImports === 0) return INVALID_CREDENTIAL
     hashPasskeyWords(passkeyWords, passkeyLength, passkeyHash)
     let number = tryFindImportedPasskeyNumber(store, passkeyHash)
     if (number === 0 && credentialLookup.loadByPasskeyHash(passkeyHash) && !credentialLookup.isStaged)
-      number = credentialLookup.number
+      number = credentialLookup.record.number
     this.lastAdmittedCredentialId = number
     return number === 0 ? INVALID_CREDENTIAL : AUTH_ACCEPTED
   }
@@ -158,10 +153,9 @@ export class Authenticator {
       this.macCache = larger
     }
     const cache = this.macCache
-    const c = this.store.controlWords
+    const { control } = this.store
     // After shard 0 has lost changes, it issues the same generations and numbers again.
-    const tag =
-      c[CTRL_SIGNING_KEY_GENERATION_OFFSET]! ^ c[CTRL_CONFIG_EPOCH_OFFSET]! ^ this.credentialLookup.salt
+    const tag = control.signingKeyGeneration ^ control.configEpoch ^ this.credentialLookup.record.salt
     if (cache[k] !== tag || cache[k + 1] !== (passkeyNumber | 0)) {
       this.computeAndCacheMacs(k, passkeyNumber)
       cache[k] = tag
@@ -173,7 +167,7 @@ export class Authenticator {
   private computeAndCacheMacs(k: number, passkeyNumber: number): void {
     const { macCache, credentialLookup } = this
     const { generation, signingKey, previousSigningKey } = readSigningKeys(this.store)
-    const { salt, expirySeconds } = credentialLookup
+    const { salt, expirySeconds } = credentialLookup.record
     const infoHash = credentialLookup.isValidForAllTorrents
       ? null
       : new Uint8Array(credentialLookup.infoHash.slice().buffer)
@@ -200,9 +194,9 @@ export class Authenticator {
    */
   reauthenticateChange(words: Int32Array, at: number): number {
     const word0 = words[at]!
-    if (this.passkeyMode === PASSKEYS_OFF || isLeave(word0)) return AUTH_ACCEPTED
+    if (this.passkeyMode === 'off' || isLeave(word0)) return AUTH_ACCEPTED
     if ((word0 & HAS_PASSKEY_FLAG) === 0)
-      return this.passkeyMode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : AUTH_ACCEPTED
+      return this.passkeyMode === 'required' ? MISSING_CREDENTIAL : AUTH_ACCEPTED
     return this.credentialLookup.loadByNumber(words[at + CHANGE_PASSKEY_OFFSET]!)
       ? AUTH_ACCEPTED
       : INVALID_CREDENTIAL
@@ -213,7 +207,7 @@ export class Authenticator {
     return (
       (words[at]! & HAS_PASSKEY_FLAG) !== 0 &&
       this.credentialLookup.loadByNumber(words[at + CHANGE_PASSKEY_OFFSET]!) &&
-      this.credentialLookup.maxPeers !== 0
+      this.credentialLookup.record.maxPeers !== 0
     )
   }
 
@@ -225,12 +219,11 @@ export class Authenticator {
     const word0 = words[at]!
     if (isPeerInSwarm || isLeave(word0)) return AUTH_ACCEPTED
     if ((word0 & HAS_PASSKEY_FLAG) === 0)
-      return this.passkeyMode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : AUTH_ACCEPTED
+      return this.passkeyMode === 'required' ? MISSING_CREDENTIAL : AUTH_ACCEPTED
     const { credentialLookup } = this
     if (!credentialLookup.loadByNumber(words[at + CHANGE_PASSKEY_OFFSET]!)) return INVALID_CREDENTIAL
-    return !hasPortZero(word0) &&
-      credentialLookup.maxPeers !== 0 &&
-      credentialLookup.peers >= credentialLookup.maxPeers
+    const { maxPeers, peers } = credentialLookup.record
+    return !hasPortZero(word0) && maxPeers !== 0 && peers >= maxPeers
       ? PASSKEY_PEER_LIMIT_REACHED
       : AUTH_ACCEPTED
   }

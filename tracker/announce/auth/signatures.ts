@@ -9,7 +9,6 @@ import { shrinkingShareOf } from '../../swarm/accounting/shrinking-share.ts'
 import {
   type CredentialLookup,
   credentialsRevision,
-  KIND_CLIENT_KEY as KEY_RECORD,
   readSigningKeys,
 } from '../../swarm/credentials/credentials.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -58,10 +57,10 @@ export class SignatureVerifier {
     if (kind !== CREDENTIAL_KIND_SIGNATURE) return INVALID_CREDENTIAL
     if (nonce !== '' && Math.abs(nowSeconds - signedAtUnixSeconds) > SIGNED_WINDOW_SECONDS)
       return SIGNATURE_CLOCK_SKEW_TOO_LARGE
-    if (!credentialLookup.loadByNumber(credentialNumber) || credentialLookup.kind !== KEY_RECORD)
+    if (!credentialLookup.loadByNumber(credentialNumber) || credentialLookup.record.kind !== 'key')
       return BAD_SIGNATURE
-    if (credentialLookup.expirySeconds !== 0 && credentialLookup.expirySeconds <= nowSeconds)
-      return BAD_SIGNATURE
+    const { expirySeconds } = credentialLookup.record
+    if (expirySeconds !== 0 && expirySeconds <= nowSeconds) return BAD_SIGNATURE
     const secret = this.clientKeySecretOf(credentialNumber)
     if (secret === null) return BAD_SIGNATURE
     const code = createHmac('sha256', secret).update(signedBytes).digest().subarray(0, MAC_LENGTH_BYTES)
@@ -78,7 +77,7 @@ export class SignatureVerifier {
     if (cached !== undefined) return cached
     const { clientKeySecret: secret } = readSigningKeys(this.store)
     if (secret === null) return null
-    const derived = deriveClientKeySecret(secret, this.credentialLookup)
+    const derived = deriveClientKeySecret(secret, this.credentialLookup.record)
     this.secrets.set(clientKeyNumber, derived)
     return derived
   }

@@ -2,15 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { SMALL_LIMITS, TestSite } from '../../swarm/accounting/fixtures/site.ts'
-import { SessionLedger } from '../../swarm/accounting/ledger.ts'
 import { addCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import { BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import * as change from '../../swarm/table/change.ts'
-import { allocateTableBuffers, tableLimitsForMemory, transferFeedCapacity } from '../../swarm/table/layout.ts'
-import { Store } from '../../swarm/table/store.ts'
+import { tableLimitsForMemory, transferFeedCapacity } from '../../swarm/table/layout.ts'
+import { allocateTableBuffers, Store } from '../../swarm/table/store.ts'
 import { WORDS_PER_CHANGE_RECORD } from '../../threads/ring.ts'
 import { ChangeAdmission, COMMIT_CHANGE, REJECT_CHANGE, SHED_CHANGE } from './admission.ts'
 
@@ -156,7 +156,7 @@ test('rejects a passkey that has written a quarter of the transfer feed, until t
 
 test('a passkey that has used its share of the transfer feed does not affect other passkeys', () => {
   const site = new TestSite()
-  const ledger = new SessionLedger(site.store)
+  const feed = new TransferFeed(site.store)
   const common = { kind: 'passkey', createdAtSeconds: 0, proposalId: 0, maxPeers: 0 } as const
   const names = Array.from({ length: 10_000 }, (_, i) => `user${i}`)
   for (const name of names)
@@ -166,7 +166,7 @@ test('a passkey that has used its share of the transfer feed does not affect oth
   for (let up = 0; up <= transferFeedCapacity(SMALL_LIMITS) / 4; up++)
     site.announce({ up, ...(up === 0 ? { event: 'started' } : {}) })
   const isLimited = (name: string) =>
-    ledger.hasUsedFeedShare(findCredentialByName(site.store, 'passkey', name)!.number)
+    feed.hasUsedShare(findCredentialByName(site.store, 'passkey', name)!.number)
   assert.deepEqual(['ada', ...names].filter(isLimited), ['ada'])
 })
 

@@ -6,7 +6,7 @@
 // A shed join gets a normal response. Without one, the client would retry within seconds, and an error
 // disables the tracker for minutes in some clients.
 
-import { SessionLedger } from '../../swarm/accounting/ledger.ts'
+import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
 import * as change from '../../swarm/table/change.ts'
@@ -56,7 +56,7 @@ export class ChangeAdmission {
   readonly rateLimiter: RateLimiter
   private readonly store: Store
   private readonly announcer: Announcer
-  private readonly ledger: SessionLedger
+  private readonly feed: TransferFeed
   /** Recent joins per sender. They are an upper bound on its stored peers. */
   private readonly joinsBySender: DecayingCounters
   /** Maximum number of joins per sender within a peer lifetime. Infinity while the table has enough space. */
@@ -65,7 +65,7 @@ export class ChangeAdmission {
   constructor({ store, floodThreshold, maxPendingChanges, seed }: AdmissionOptions) {
     this.store = store
     this.announcer = new Announcer(store, seed)
-    this.ledger = new SessionLedger(store)
+    this.feed = new TransferFeed(store)
     this.rateLimiter = new RateLimiter(floodThreshold, seed, maxPendingChanges * MAX_QUEUE_SHARE_FOR_BURSTS)
     this.joinsBySender = new DecayingCounters(JOIN_COUNTER_SLOTS, seed, PEER_LIFETIME_MS)
   }
@@ -89,7 +89,7 @@ export class ChangeAdmission {
     const { rateLimiter } = this
     const word0 = words[at]!
     const hasPasskey = (word0 & HAS_PASSKEY_FLAG) !== 0
-    if (hasPasskey && this.ledger.hasUsedFeedShare(words[at + CHANGE_PASSKEY_OFFSET]!)) return REJECT_CHANGE
+    if (hasPasskey && this.feed.hasUsedShare(words[at + CHANGE_PASSKEY_OFFSET]!)) return REJECT_CHANGE
     const isLeave = (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
     // A leave or completion is not looked up in the table: the peer's join may not have been applied here.
     const mustCommit = hasPasskey || isLeave || (word0 & COMPLETED_EVENT_FLAG) !== 0

@@ -76,9 +76,9 @@ test('a cursor that is too old, malformed, or from another history is an error',
   assert.match(await failureOf(diverged, beginning), /another cluster/)
   assert.match(await failureOf(replica, '17'), /invalid cursor "17"/)
   const feed = new TransferFeed(replica.site.store)
-  const [name, infoHash] = [new Int32Array(8), new Int32Array(5)]
+  const [passkey, infoHash] = [replica.site.store.credentials.read(0), new Int32Array(5)]
   const credit = { downloaded: 1, uploaded: 0, seedSeconds: 0, completed: false, ignoredBecause: null }
-  while (feed.oldestSequence === 0) feed.append(name, infoHash, credit)
+  while (feed.oldestSequence === 0) feed.append(passkey, infoHash, credit)
   assert.equal((await replica.root.readTransfers({ cursor, pageSize: 2 })).transfers.length, 2)
   const tooOld = await failureOf(replica, beginning)
   assert.match(tooOld, /too old: 1 transfers after it/)

@@ -50,7 +50,7 @@ test('imported passkeys are valid, are never stored or logged in plain text, and
   const { run, importLines, isValid, store, audits } = await setUp(t)
   assert.match((await importLines(['name,passkey', ...csvRows(2500)])).text, /^imported 2,?500 passkeys\n/)
   assert.deepEqual([0, 2499, 2500].map(passkeyOf).map(isValid), [true, true, false])
-  assert.equal(Buffer.from(store.buffers.credentialRecords, 0, 1 << 20).includes('5ec4e7'), false)
+  assert.equal(Buffer.from(store.credentials.region.words.buffer, 0, 1 << 20).includes('5ec4e7'), false)
   assert.match(audits[0]!.request, /^ImportPasskeys .*user2000/)
   assert.doesNotMatch(JSON.stringify(audits), /5ec4e7/)
   assert.match((await run('passkeys', 'show', 'user1')).text, /stored hashed/)

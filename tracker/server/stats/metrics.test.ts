@@ -12,7 +12,7 @@ import { OUTCOME_HELP, SHED } from '../../announce/outcomes.ts'
 import { createHttpCounters, HTTP_COUNTER_HELP } from '../../frontend/http/request/counters.ts'
 import { sumCounters, UDP_COUNTER_HELP, UDP_COUNTER_NAMES } from '../../frontend/udp/socket/counters.ts'
 import { createWebCounts, WEB_COUNTERS } from '../../frontend/ws/connection/counters.ts'
-import { COUNTER_HELP, COUNTER_NAMES } from '../../swarm/table/layout.ts'
+import { COUNTER_HELP, COUNTER_NAMES } from '../../swarm/records/counters.ts'
 import { createMetrics, METRICS, snakeCase } from './metrics.ts'
 import type { LocalStats, ReplicaStats } from './stats.ts'
 

@@ -7,7 +7,7 @@ import { type CountsByProtocol, totalOf } from '../../announce/counts.ts'
 import type { OutcomeName } from '../../announce/outcomes.ts'
 import type { UdpCounter } from '../../frontend/udp/socket/counters.ts'
 import type { ReplicaStatus } from '../../replica-thread/status.ts'
-import { isAccountingNearlyFull } from '../../swarm/accounting/accounting.ts'
+import { isAccountingNearlyFull } from '../../swarm/accounting/capacity.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
 /** Number of updates, one per second, over which requests are counted. */

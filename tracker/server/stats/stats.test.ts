@@ -11,9 +11,9 @@ import { bootstrappedTable } from '../../swarm/fixtures/bootstrap.ts'
 import { EntryApplier, MAX_CLOCK_ADVANCE_PER_ENTRY_MS } from '../../swarm/machine/apply.ts'
 import { KIND_PUT_PEER, SEEDER_FLAG } from '../../swarm/table/change.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
-import { allocateTableBuffers, tableLimitsForMemory } from '../../swarm/table/layout.ts'
+import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
-import { Store } from '../../swarm/table/store.ts'
+import { allocateTableBuffers, Store } from '../../swarm/table/store.ts'
 import { clusterSettingWarnings, udpWarnings } from '../components.ts'
 import { tableCapacityBytes } from './stats.ts'
 import { createPeerTotalsScanner } from './table-scan.ts'
@@ -119,12 +119,9 @@ test('the capacity of the table includes the accounting tables only while passke
   const { store, apply } = bootstrappedTable(tableLimitsForMemory(16 << 20, false))
   const withoutPasskeys = tableCapacityBytes(store)
   apply.apply(settingsEntry({ passkeys: 'required' }))
-  const { trafficAccounts, transferSessions, transferFeed, transferTimes } = store.buffers
+  // Each client has an account, a session, four words for lookups, and a quarter of a transfer.
   assert.equal(
     tableCapacityBytes(store) - withoutPasskeys,
-    trafficAccounts.byteLength +
-      transferSessions.byteLength +
-      transferFeed.byteLength +
-      transferTimes.byteLength,
+    store.accounts.capacity * (64 + 104 + 16 + 88 / 4),
   )
 })

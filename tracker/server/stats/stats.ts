@@ -16,12 +16,10 @@ import { totalOf } from '../../announce/counts.ts'
 import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
 import { linkMessageOf, localShardStatusOf } from '../../shard/api/admin.ts'
-import { PASSKEYS_OFF, passkeyMode } from '../../swarm/credentials/credentials.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { settingsConflictOf } from '../../swarm/slots/ring/topology.ts'
-import { usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
-import { bufferSizesOf } from '../../swarm/table/layout.ts'
-import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
+import type { Region } from '../../swarm/table/memory.ts'
+import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs, SERVING, STARTING, STOPPING } from '../../threads/state.ts'
 import { rejectedConnectionWarnings } from './rejected-connections.ts'
 import { countersOf, requestCountsOf, responseCountOf, type StatsSources, tableStatsOf } from './sources.ts'
@@ -317,18 +315,27 @@ function protobufServingStateOf(state: number): State {
 }
 
 /**
- * Returns the size of the table when clients have filled it. Buffers that clients cannot fill count with
+ * Returns the size of the table when clients have filled it. Parts that clients cannot fill count with
  * their used size: those that only administrators write, and the accounting tables while passkeys are off.
  */
 export function tableCapacityBytes(store: Store): number {
-  const used = usedBytesPerBuffer(store)
-  const sizes = bufferSizesOf(store.limits)
-  const notFilledByClients: (typeof BUFFER_NAMES)[number][] = ['credentialRecords', 'hybridPairs']
-  if (passkeyMode(store) === PASSKEYS_OFF)
-    notFilledByClients.push('trafficAccounts', 'transferSessions', 'transferFeed', 'transferTimes')
-  if (!store.settings.presence) notFilledByClients.push('liveSessions', 'presenceFeed')
-  return BUFFER_NAMES.reduce(
-    (sum, name, i) => sum + (notFilledByClients.includes(name) ? used[i]! : sizes[name]),
-    0,
-  )
+  const { control, credentials, hybridPairs, accounts, sessions, transfers, presenceLines } = store
+  // A passkey needs only one count, however many sessions it has.
+  const notFilledByClients = [
+    credentials.region,
+    hybridPairs.region,
+    hybridPairs.chains,
+    store.sessionCounts.region,
+  ]
+  if (control.passkeys === 'off')
+    notFilledByClients.push(
+      ...[accounts, sessions].flatMap(({ region, chains }) => [region, chains]),
+      store.sessionCounts.chains,
+      store.forgottenClients.region,
+      transfers.region,
+    )
+  if (!control.presence) notFilledByClients.push(accounts.apart!.region, presenceLines.region)
+  const wordCountOf = (region: Region): number =>
+    notFilledByClients.includes(region) ? region.size.usedWords() : region.size.capacityWords(store.limits)
+  return 4 * store.memory.regions.reduce((sum, region) => sum + wordCountOf(region), 0)
 }

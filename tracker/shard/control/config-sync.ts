@@ -29,7 +29,7 @@ export async function copyConfigTo(node: ShardNode, shard: number): Promise<void
     await node.commit({ action: 'new epoch', epoch, ahead: config })
   node.assertLeader(term)
   if (!isConfigBehind(config, configProgressOf(host.table.store))) return
-  for (const entry of configEntriesFor(host.table, config, tag)) {
+  for (const entry of configEntriesFor(host.table.store, config, tag)) {
     await node.callLeader(shard, 'commit', null, entry)
     node.assertLeader(term)
   }

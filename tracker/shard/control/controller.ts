@@ -77,7 +77,7 @@ export class ShardController {
     if (call.method === 'config') {
       // A change is waiting for its copies, so they start now.
       if (routes.localShard === CONFIG_SHARD) this.tick()
-      return { result: configReportOf(host.table) }
+      return { result: configReportOf(host.table.store) }
     }
     // Without a lease, a leader may have been deposed, or may not have applied all changes yet.
     const isStale = call.method === 'newest config' && !host.servingState.canServeReads(host.nowMs())

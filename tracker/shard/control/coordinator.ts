@@ -55,7 +55,7 @@ export class Coordinator {
         : gossip.report !== null
     )
       return
-    const { hybridRecords, accessRecords, epoch } = configReportOf(host.table)
+    const { hybridRecords, accessRecords, epoch } = configReportOf(host.table.store)
     if (!isKnown && (gossip.hybridCapacity < hybridRecords || gossip.accessCapacity < accessRecords))
       throw new ShardRequestError(
         'full',

@@ -89,14 +89,14 @@ export class ShardNode extends ShardCaller {
       id: routes.localShard,
       clusterId: store.clusterId,
       addresses: host.memberAddresses(),
-      hybridCapacity: host.table.accounting.hybridPairs.table.layout.capacity,
+      hybridCapacity: host.table.store.hybridPairs.capacity,
       accessCapacity: store.limits.access,
       peerDetails: store.limits.details,
       report: this.routingReport(),
-      config: configReportOf(host.table),
+      config: configReportOf(host.table.store),
       isMigrating: (incoming ?? outgoing ?? purgeCursor) !== null,
       incoming: incoming && { fromSerial: incoming.fromSerial, attempt: incoming.attempt },
-      importBlocker: importBlocker(store, routes, 0, []),
+      importBlocker: importBlocker(routes, 0, []),
       wallClockMs: Date.now(),
     }
   }

@@ -5,16 +5,16 @@ import { ShardAccounting } from '../../shard/api/accounting.ts'
 import { type Gossip, ShardCaller } from '../../shard/control/calls.ts'
 import { Coordinator } from '../../shard/control/coordinator.ts'
 import { ShardNode } from '../../shard/control/node.ts'
-import { Accounting } from '../../swarm/accounting/accounting.ts'
+import { Accounts } from '../../swarm/accounting/accounts.ts'
+import type { Announce } from '../../swarm/accounting/announce.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
-import { HybridPairs } from '../../swarm/accounting/hybrid-pairs.ts'
 import { SessionLedger } from '../../swarm/accounting/ledger.ts'
 import { PresenceFeed } from '../../swarm/accounting/presence.ts'
-import type { Report } from '../../swarm/accounting/sessions.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { ShardApplier } from '../../swarm/slots/applier.ts'
 import type { ShardCommand } from '../../swarm/slots/commands.ts'
 import { EPOCH_SHIFT, ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { HashTable } from '../../swarm/table/hash-table.ts'
 import { SharedReplicaState } from '../../threads/state.ts'
 
 /** Plants a bug and returns the function that removes it. */
@@ -69,10 +69,10 @@ const addRepeatedSessions = replace(
   SessionLedger.prototype,
   'importSessions',
   (importSessions) =>
-    function (this: SessionLedger, words: Int32Array) {
+    function (this: SessionLedger, sessions: unknown) {
       // The ledger keeps the sessions that the imported ones would replace.
       const restore = replace(SessionLedger.prototype, 'removeSession', () => () => {})()
-      const result = Reflect.apply(importSessions, this, [words])
+      const result = Reflect.apply(importSessions, this, [sessions])
       restore()
       return result
     },
@@ -171,14 +171,14 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
   'feed-hides-a-loss': replace(TransferFeed.prototype, 'recordLoss', () => () => {}),
   'moved-sessions-need-no-resync': replace(PresenceFeed.prototype, 'requestResync', () => () => {}),
   'sessions-stay-behind': replace(SessionLedger.prototype, 'exportSessions', () => () => null),
-  'accounts-are-not-purged': replace(Accounting.prototype, 'deleteAccounts', () => () => {}),
-  'hybrids-are-not-copied': replace(HybridPairs.prototype, 'replacePage', () => () => {}),
+  'accounts-are-not-purged': replace(Accounts.prototype, 'deleteAccounts', () => () => {}),
+  'hybrids-are-not-copied': replace(HashTable.prototype, 'overwrite', () => () => {}),
   'handed-over-transfers-lose-their-position': replace(
     TransferFeed.prototype,
     'appendHandedOver',
     (append) =>
-      function (this: TransferFeed, words: Int32Array, origin: { serial: number; sequence: number }) {
-        Reflect.apply(append, this, [words, { ...origin, serial: origin.serial + 100 }])
+      function (this: TransferFeed, transfer: unknown, origin: { serial: number; sequence: number }) {
+        Reflect.apply(append, this, [transfer, { ...origin, serial: origin.serial + 100 }])
       },
   ),
 }
@@ -217,8 +217,8 @@ export const COMPARISON_CANARIES: Readonly<Record<string, Canary>> = {
     SessionLedger.prototype,
     'record',
     (record) =>
-      function (this: SessionLedger, key: Int32Array, report: Report, wasInSwarm: boolean) {
-        return Reflect.apply(record, this, [key, { ...report, key: report.key || -1 }, wasInSwarm])
+      function (this: SessionLedger, announce: Announce, wasInSwarm: boolean) {
+        return Reflect.apply(record, this, [{ ...announce, key: announce.key || -1 }, wasInSwarm])
       },
   ),
   'moved-swarms-are-not-purged': replace(

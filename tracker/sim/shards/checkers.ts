@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { listCredentials } from '../../swarm/credentials/credentials.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
+import { wordsOf } from '../../swarm/records/record.ts'
 import { configProgressOf } from '../../swarm/slots/config.ts'
 import { ALL_SLOTS, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -131,7 +132,7 @@ function configurationOf({ store, applier }: SimReplica) {
     settings: store.settings,
     passkeys: listCredentials(store, 'passkey').map(({ name, number }) => `${name} ${number}`),
     denied: infoHashesOf(store, listedRecords(store, DENY_LIST)),
-    hybrids: applier.tableWriter.accounting.hybridPairs.table.count,
+    hybrids: applier.tableWriter.store.hybridPairs.state.count,
     connectionIdKey: store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET],
   }
 }
@@ -181,10 +182,8 @@ function checkPeers(learners: readonly SimReplica[], { clients }: Workload): voi
 
 async function checkAccounting(learners: readonly SimReplica[], workload: Workload): Promise<void> {
   for (const { applier } of learners) {
-    const { table } = applier.tableWriter.accounting.ledger
-    const sessions = Array.from({ length: table.highWaterMark }, (_, number) => table.offsetOf(number))
-      .filter((at) => table.words[at + 1] !== 0)
-      .map((at) => table.words.subarray(at + 1, at + table.layout.recordWords).join())
+    const stored = applier.tableWriter.store.sessions.recordsInUse()
+    const sessions = Array.from(stored, (session) => wordsOf(session).subarray(1).join())
     assert.equal(new Set(sessions).size, sessions.length, 'a session is stored twice')
   }
   const reader = learners.at(-1)!

@@ -384,7 +384,7 @@ function alignClock(shard: SimShard): void {
 }
 
 function sessionCountOf(replicas: readonly SimReplica[]): string {
-  return `${replicas.reduce((sum, { applier }) => sum + applier.tableWriter.accounting.ledger.table.count, 0)}`
+  return `${replicas.reduce((sum, { applier }) => sum + applier.tableWriter.store.sessions.state.count, 0)}`
 }
 
 /** Makes a backup, and returns the chunks that a live restore sends. */

@@ -17,7 +17,6 @@ import {
 import { CONFIG_LEASE_MS } from '../../shard/control/config-sync.ts'
 import { ShardController } from '../../shard/control/controller.ts'
 import { SMALL_LIMITS } from '../../swarm/accounting/fixtures/site.ts'
-import { clearCredentialIndexes } from '../../swarm/credentials/record-writer.ts'
 import {
   BatchWriter,
   batchEntry,
@@ -29,13 +28,12 @@ import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { recoveryEntry, toWords } from '../../swarm/slots/commands.ts'
 import { assertForeignEntry } from '../../swarm/slots/foreign-entry.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
-import { SnapshotRestorer, takeSnapshot, usedBytesPerBuffer } from '../../swarm/snapshot/snapshot.ts'
-import { clearAccessIndex } from '../../swarm/table/access.ts'
+import { clearTable, SnapshotRestorer, takeSnapshot } from '../../swarm/snapshot/snapshot.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
-import { allocateTableBuffers, type StoreBuffers } from '../../swarm/table/layout.ts'
+import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import type { TableLimits } from '../../swarm/table/limits.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
-import { BUFFER_NAMES, Store } from '../../swarm/table/store.ts'
+import { allocateTableBuffers, Store } from '../../swarm/table/store.ts'
 import { allocateWordRingBuffer, WordRing } from '../../threads/ring.ts'
 import { allocateSharedStateBuffer, SERVING, SharedReplicaState } from '../../threads/state.ts'
 import { SimServices } from './services.ts'
@@ -476,10 +474,7 @@ export class SimDeployment {
   releaseTables(): void {
     const clusters = [...this.shards, ...this.otherClusters]
     for (const { store } of clusters.flatMap((shard) => [...shard.replicas, ...shard.formerReplicas])) {
-      clearCredentialIndexes(store)
-      clearAccessIndex(store)
-      for (const [i, bytes] of usedBytesPerBuffer(store).entries())
-        new Uint8Array(store.buffers[BUFFER_NAMES[i]!]).fill(0, 0, bytes)
+      clearTable(store)
       spareTables.push(store.buffers)
     }
   }

@@ -15,9 +15,8 @@ import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { ALLOW_LIST, accessListStatus, isTorrentAllowed } from '../../swarm/table/access.ts'
-import { allocateTableBuffers } from '../../swarm/table/layout.ts'
 import { encodePublicationRecord } from '../../swarm/table/publications.ts'
-import { Store } from '../../swarm/table/store.ts'
+import { allocateTableBuffers, Store } from '../../swarm/table/store.ts'
 import { hasSettled } from './checkers.ts'
 import type { SimShard } from './deployment.ts'
 import { Scenario } from './fixtures/scenario.ts'
@@ -145,16 +144,12 @@ test('a shard that is ahead of shard 0, as after a rollback of its data, takes t
   for (const entry of first.log) lost.apply(entry)
   lost.apply(entries.accessListChangeEntry(ALLOW_LIST, 'add', 0, new Uint8Array(20)))
   lost.apply(entries.hybridPairsEntry(false, new Uint8Array(40).fill(1)))
-  for (const entry of configEntriesFor(
-    lost.tableWriter,
-    configReportOf(second.learner.applier.tableWriter),
-    1,
-  ))
+  for (const entry of configEntriesFor(lost.tableWriter.store, configReportOf(second.learner.store), 1))
     second.commit(entry)
   assert.equal(accessListStatus(store, ALLOW_LIST).entries, 1)
   await scenario.runUntil(() => hasSettled(scenario), scenario.clock.now() + 60_000)
   assert.deepEqual(accessListStatus(store, ALLOW_LIST), { active: false, entries: 0, revision: 0 })
-  assert.equal(second.learner.applier.tableWriter.accounting.hybridPairs.table.count, 0)
+  assert.equal(second.learner.store.hybridPairs.state.count, 0)
 })
 
 test('a shard with a hot torrent gains read replicas and sheds cold slots once', async () => {

@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import type { FeedLine, ShardAccounting } from '../../shard/api/accounting.ts'
 import { PresenceFeed } from '../../swarm/accounting/presence.ts'
-import { CTRL_ACCOUNTS_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
 const PAGE_SIZE = 20
@@ -38,14 +37,10 @@ export class SessionMirror {
     const stored = stores.flatMap((store) => {
       const feed = new PresenceFeed(store)
       const sessions = Array.from(
-        { length: feed.highWaterMark },
-        (_, i) => feed.readSession(i)?.session ?? [],
+        { length: store.accounts.state.highWater },
+        (_, i) => feed.readLastLine(i)?.session ?? [],
       ).flat()
-      assert.equal(
-        sessions.length,
-        store.controlWords[CTRL_ACCOUNTS_OFFSET + 2],
-        'an account has no live session',
-      )
+      assert.equal(sessions.length, store.accounts.state.count, 'an account has no live session')
       return sessions
     })
     assert.deepEqual(

@@ -22,10 +22,10 @@ import {
   STARTED_EVENT_FLAG,
 } from '../table/change.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import { allocateTableBuffers, maxTrafficAccounts } from '../table/layout.ts'
+import { maxAccounts } from '../table/layout.ts'
 import type { TableLimits } from '../table/limits.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
-import { Store } from '../table/store.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 
 const LIMITS: TableLimits = {
   torrents: 256,
@@ -258,7 +258,7 @@ test("passkey totals match the clients' true traffic exactly", async () => {
 
 test('one passkey can use only a quarter of the traffic accounts, so other passkeys are still accounted', () => {
   const world = new AccountingHarness()
-  const maxAccounts = maxTrafficAccounts(LIMITS)
+  const capacity = maxAccounts(LIMITS)
   const start = { downloaded: 0, uploaded: 0, left: 1 }
   const client = (passkey: string, clientNumber: number): Client => ({
     passkey,
@@ -267,15 +267,15 @@ test('one passkey can use only a quarter of the traffic accounts, so other passk
     peerId: clientNumber,
     reports: [],
   })
-  for (let n = 1; n <= maxAccounts; n++)
+  for (let n = 1; n <= capacity; n++)
     world.applyAnnounce(client('anna', n), start, n % 100, STARTED_EVENT_FLAG)
-  world.applyAnnounce(client('ben', maxAccounts + 1), start, 1, STARTED_EVENT_FLAG)
-  world.applyAnnounce(client('ben', maxAccounts + 1), { ...start, uploaded: 5 }, 1, 0)
-  assert.equal(findCredentialByName(world.store, 'passkey', 'anna')!.peers, maxAccounts / 4)
+  world.applyAnnounce(client('ben', capacity + 1), start, 1, STARTED_EVENT_FLAG)
+  world.applyAnnounce(client('ben', capacity + 1), { ...start, uploaded: 5 }, 1, 0)
+  assert.equal(findCredentialByName(world.store, 'passkey', 'anna')!.peers, capacity / 4)
   assert.equal(findCredentialByName(world.store, 'passkey', 'ben')!.uploadedBytes, 5)
   // Each of the other clients is refused both an account and a session.
-  assert.equal(world.store.readCounter('accounts_refused_full'), (2 * maxAccounts * 3) / 4)
-  assert.equal(world.store.peerCount, maxAccounts + 1)
+  assert.equal(world.store.readCounter('accounts_refused_full'), (2 * capacity * 3) / 4)
+  assert.equal(world.store.peerCount, capacity + 1)
 })
 
 test('revoking a passkey removes its IPv4 and IPv6 peers from all swarms and no other peers', () => {

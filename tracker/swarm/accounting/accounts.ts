@@ -1,217 +1,206 @@
-// Read side of per-passkey accounting. An account represents one client of a passkey in one swarm, and takes
-// a place under the passkey's peer limit (accounting.ts). Any thread can use this class to check whether an
-// announce reports anything new. A read that races with the writer may wrongly say yes, which only costs one
-// extra commit.
-//
-// The `trafficAccounts` buffer has three parts. First come the hash chain heads, keyed by passkey, torrent
-// and client, or only by passkey and torrent if the passkey has a peer limit. Then comes a reserved
-// area. The accounts follow, with 16 words each:
-//   0      next account in the chain or the free list (index + 1)
-//   1      passkey number, 0 if the account is free
-//   2-6    info_hash
-//   7      client (hash of the peer_id)
-//   8-11   key of a WebSocket peer, continued in word 15
-//   12     hash of downloaded, uploaded and left
-//   13     time bucket of the last change | flags | the passkey's RESET_COUNT_MASK at that time
-//   14     client in the chain key, 0 if the key has none
-//   15     last two bytes of a WebSocket peer's key
-//
-// The byte totals are in sessions (ledger.ts).
-//
-// Offsets into a change record are relative to its info_hash, because from there on the ring and log formats
-// are the same.
+// Opens, renews and closes accounts, and enforces the peer limit of a passkey. Only the state machine uses
+// it.
 
-import { CREDENTIAL_MAX_PEERS_OFFSET, credentialOffsetOf } from '../credentials/credentials.ts'
-import {
-  HAS_PASSKEY_FLAG,
-  HAS_PEER_DETAILS_FLAG,
-  hashPeerIdentity,
-  isWebPeer,
-  SEEDER_FLAG,
-} from '../table/change.ts'
-import {
-  ACCOUNT_WORDS,
-  CTRL_SETTINGS_OFFSET,
-  CTRL_TIME_BUCKET_OFFSET,
-  firstAccountOffset,
-  maxTrafficAccounts,
-  TIME_BUCKET_MS,
-} from '../table/layout.ts'
+import { findCredential } from '../credentials/credentials.ts'
+import { type Account, EXPORTED_ACCOUNT } from '../records/accounting.ts'
+import type { CredentialRecord } from '../records/credential.ts'
+import { type EditableViewOf, type ViewOf, wordsOf } from '../records/record.ts'
+import { isWebPeer } from '../table/change.ts'
 import type { Store } from '../table/store.ts'
+import { AccountFinder, idleBucketsOf } from './account-finder.ts'
+import type { Announce } from './announce.ts'
+import { roomForPasskey } from './capacity.ts'
+import type { PresenceFeed } from './presence.ts'
 
-/** Word offsets of the fields of an announce's change record, relative to its info_hash. */
-export const ANNOUNCE_PEER_ID_OFFSET = 6
-export const ANNOUNCE_KEY_OFFSET = 11
-const ANNOUNCE_DOWNLOADED_OFFSET = 12
-const ANNOUNCE_LEFT_OFFSET = 14
-const ANNOUNCE_UPLOADED_OFFSET = 16
-export const ANNOUNCE_PASSKEY_OFFSET = 18
+/** Selects records by the info_hash at words[at]. */
+export type InfoHashFilter = (words: Int32Array, at: number) => boolean
 
-export const ACCOUNT_PASSKEY_OFFSET = 1
-export const ACCOUNT_INFO_HASH_OFFSET = 2
-export const ACCOUNT_PEER_ID_HASH_OFFSET = 7
-export const ACCOUNT_WEB_KEY_OFFSET = 8
-export const ACCOUNT_TOTALS_HASH_OFFSET = 12
-export const ACCOUNT_TIMESTAMP_OFFSET = 13
-export const ACCOUNT_CHAIN_KEY_OFFSET = 14
-export const ACCOUNT_WEB_KEY_END_OFFSET = 15
-
-/**
- * Maximum number of accounts that a lookup visits in one hash chain. Only a read that races with the writer
- * can reach it.
- */
-const MAX_HASH_CHAIN_STEPS = 4096
+/** The stored peers of an account's client, which has at most one in each address family. */
+export type AccountPeers = {
+  /** False after any removal of the peers, such as an expiry or a `stopped` without the passkey. */
+  isInSwarm(account: Account): boolean
+  /**
+   * Tells whether an announce comes from the peer's address and port, or only from its address (IPv6: /64).
+   */
+  matchEndpoint(account: Account, announce: Announce): 'endpoint' | 'address' | 'none'
+  /** Does not remove a browser, which only the replica that holds its connection can do. */
+  evict(account: Account): void
+  /** Returns what the peer has stored of its last announce, or null. It prefers an address that seeds. */
+  lastAnnounceOf(account: Account): Announce | null
+}
 
 export class Accounts {
-  protected readonly store: Store
-  protected readonly accountWords: Int32Array<SharedArrayBuffer>
-  private readonly hashInputScratch = new Int32Array(7)
+  private readonly store: Store
+  private readonly table: Store['accounts']
+  private readonly finder: AccountFinder
+  private readonly peers: AccountPeers
+  private readonly presence: PresenceFeed
+  private readonly exported = EXPORTED_ACCOUNT.create()
 
-  constructor(store: Store) {
+  constructor(store: Store, peers: AccountPeers, presence: PresenceFeed) {
     this.store = store
-    this.accountWords = new Int32Array(store.buffers.trafficAccounts)
+    this.table = store.accounts
+    this.finder = new AccountFinder(store)
+    this.peers = peers
+    this.presence = presence
   }
 
-  protected get hashChainCount(): number {
-    return maxTrafficAccounts(this.store.limits)
+  find({ passkey, infoHash, peerIdHash }: Client): Account | null {
+    const index = this.finder.findIndex(passkey, infoHash, 0, peerIdHash)
+    return index < 0 ? null : this.table.read(index)
+  }
+
+  /** Returns null if the table is full, or if the passkey holds its share of all accounts. */
+  open(announce: Announce, credential: CredentialRecord): Account | null {
+    return roomForPasskey(this.store, this.table.state.count, credential.peers) > 0
+      ? this.insert(announce)
+      : null
+  }
+
+  /** Records a committed announce. A `totalsHash` of 0 makes the front ends commit the next one too. */
+  renew(account: Account, announce: Announce, credential: CredentialRecord, totalsHash: number): void {
+    const renewed = this.table.edit(account)
+    renewed.totalsHash = totalsHash
+    renewed.renewedAt = this.store.currentTimeBucket
+    renewed.resetCount = credential.resetCount
+    if (!isWebPeer(announce.header)) return
+    renewed.isWebPeer = true
+    renewed.webKey = Int32Array.of(...announce.address, announce.header >>> 16)
+  }
+
+  close(account: Account): void {
+    this.presence.recordExpiry(account)
+    this.addToPeerCount(account.passkey, -1)
+    this.table.remove(account)
   }
 
   /**
-   * True if the announce must be committed for accounting: it has no account, its totals differ from the last
-   * report, or its account is about to expire.
+   * True if the passkey's peer limit admits a client that has no account in the torrent. At the limit, a
+   * client that has restarted without announcing `stopped` replaces its old self.
    */
-  announceNeedsAccounting(words: Int32Array, hash: number): boolean {
-    const a = this.findAccount(words, hash, hashPeerId(words, hash + ANNOUNCE_PEER_ID_OFFSET))
-    if (a < 0) return true
-    const { controlWords } = this.store
-    const age =
-      (controlWords[CTRL_TIME_BUCKET_OFFSET]! - this.accountWords[a + ACCOUNT_TIMESTAMP_OFFSET]!) & 0xffff
-    return (
-      this.accountWords[a + ACCOUNT_TOTALS_HASH_OFFSET] !== hashAnnouncedTotals(words, hash) ||
-      age * TIME_BUCKET_MS > controlWords[CTRL_SETTINGS_OFFSET + 1]! * 1500
+  makeRoomUnderPeerLimit(announce: Announce, { maxPeers, peers }: CredentialRecord): boolean {
+    // `peers` counts all torrents together, so it can only be higher than the count in this one.
+    if (maxPeers === 0 || peers < maxPeers) return true
+    const { passkey, infoHash, peerIdHash } = announce
+    const others = this.table.findAll(this.finder.keyFor(passkey, infoHash, 0, peerIdHash))
+    if (others.length < maxPeers) return true
+    const replaced = this.findReplaceable(others, announce)
+    if (replaced === undefined) return false
+    this.peers.evict(replaced)
+    this.close(replaced)
+    return true
+  }
+
+  /**
+   * Returns the account that the announcing client may take over: one whose peer has left the swarm, or is at
+   * the client's endpoint. A `started` also replaces the least recently renewed client at the same address,
+   * because a client may choose a new port after a crash.
+   */
+  private findReplaceable(oldestFirst: Account[], announce: Announce): Account | undefined {
+    const { peers, store } = this
+    const matchOf = (account: Account) =>
+      isWebPeer(announce.header) ? 'none' : peers.matchEndpoint(account, announce)
+    const vacant = oldestFirst.findLast(
+      (account) => !peers.isInSwarm(account) || matchOf(account) === 'endpoint',
     )
+    if (vacant !== undefined || announce.event !== 'started') return vacant
+    const sameAddress = oldestFirst.filter((account) => matchOf(account) === 'address')
+    return sameAddress.sort((a, b) => idleBucketsOf(store, b) - idleBucketsOf(store, a))[0]
   }
 
   /**
-   * Returns the word offset of a client's traffic account, or -1 if there is none. `client` is the hash of
-   * its peer_id. The torrent and passkey come from the announce whose info_hash is at words[hash].
+   * Gives an account the key for its passkey's current peer limit. Returns true if it is beyond that limit.
    */
-  protected findAccount(words: Int32Array, hash: number, client: number): number {
-    const chainKey = this.hashChainKeyOf(words[hash + ANNOUNCE_PASSKEY_OFFSET]!, client)
-    const a = this.findAccountInChain(words, hash, client, chainKey)
-    // If the passkey's peer limit was just set or removed, the sweep has yet to move the account.
-    return a >= 0 || !this.store.supportsSiteRules
-      ? a
-      : this.findAccountInChain(words, hash, client, chainKey === 0 ? client : 0)
+  applyPeerLimit(account: Account, { maxPeers }: CredentialRecord): boolean {
+    const { table } = this
+    const peerIdHashOrZero = maxPeers === 0 ? account.peerIdHash : 0
+    if (account.peerIdHashOrZero !== peerIdHashOrZero)
+      table.changeKey(account, (changed) => (changed.peerIdHashOrZero = peerIdHashOrZero))
+    if (maxPeers === 0 || account.next === 0) return false
+    const older = table.findAll(table.keyOf(account), account)
+    return older.length >= maxPeers && older.filter((other) => this.peers.isInSwarm(other)).length >= maxPeers
   }
 
-  /** True if a passkey's client has an account in the torrent whose info_hash is `infoHash`. */
-  hasAccount(infoHash: Int32Array, passkey: number, client: number): boolean {
-    const announce = new Int32Array(ANNOUNCE_PASSKEY_OFFSET + 1)
-    announce.set(infoHash)
-    announce[ANNOUNCE_PASSKEY_OFFSET] = passkey
-    return this.findAccount(announce, 0, client) >= 0
+  /**
+   * Returns the account with this index as an EXPORTED_ACCOUNT, which is valid until the next call. Returns
+   * null if the account is free or not selected.
+   */
+  exportAccount(index: number, isSelected: InfoHashFilter): Int32Array | null {
+    const { exported } = this
+    const account = this.table.read(index)
+    if (!this.table.isInUse(account) || !isSelected(account.infoHash, 0)) return null
+    copyExportedFields(account, exported)
+    exported.idleBuckets = idleBucketsOf(this.store, account)
+    exported.webKeyStart = account.webKey
+    exported.webKeyEnd = account.webKey.at(-1)!
+    return wordsOf(exported)
   }
 
-  private findAccountInChain(words: Int32Array, hash: number, client: number, chainKey: number): number {
-    const A = this.accountWords
-    const passkey = words[hash + ANNOUNCE_PASSKEY_OFFSET]!
-    let a = this.nextAccountOffsetInChain(this.hashChainHeadOffset(words, hash, passkey, chainKey))
-    for (let i = 0; a >= 0 && i < MAX_HASH_CHAIN_STEPS; i++, a = this.nextAccountOffsetInChain(a)) {
-      if (A[a + ACCOUNT_PEER_ID_HASH_OFFSET] !== client || A[a + ACCOUNT_PASSKEY_OFFSET] !== passkey) continue
-      let j = 0
-      while (j < 5 && A[a + ACCOUNT_INFO_HASH_OFFSET + j] === words[hash + j]) j++
-      if (j === 5) return a
+  /** Stores exported accounts, except for clients that have one. Returns false if they do not fit. */
+  importAccounts(accounts: readonly ViewOf<typeof EXPORTED_ACCOUNT>[]): boolean {
+    for (const exported of accounts) {
+      if (this.find(exported) !== null) continue
+      const account = this.insert(exported)
+      if (account === null) return false
+      copyExportedFields(exported, account)
+      account.renewedAt = this.store.currentTimeBucket - exported.idleBuckets
+      if (exported.isWebPeer) account.webKey = Int32Array.of(...exported.webKeyStart, exported.webKeyEnd)
+      const announce = this.presence.isOn ? this.peers.lastAnnounceOf(account) : null
+      if (announce !== null) this.presence.adopt(account, announce)
     }
-    return -1
+    return true
   }
 
-  /** Returns the offset of the account that a chain head or another account links to, or -1 at the end. */
-  protected nextAccountOffsetInChain(at: number): number {
-    return this.accountWords[at] === 0 ? -1 : this.accountOffsetOf(this.accountWords[at]!)
+  /** Closes the selected accounts with an index from `first` up to `end`. They go on at another shard. */
+  deleteAccounts(first: number, end: number, isSelected: InfoHashFilter): void {
+    for (const account of this.table.recordsInUse(first, end)) {
+      if (!isSelected(account.infoHash, 0)) continue
+      this.presence.forget(account)
+      this.close(account)
+    }
   }
 
-  /** Returns the word offset of an account by its 1-based number. */
-  protected accountOffsetOf(number: number): number {
-    return firstAccountOffset(this.hashChainCount) + (number - 1) * ACCOUNT_WORDS
+  /** Brings the accounts' last lines in line with the stored peers, after a restore has replaced those. */
+  rebuildLastLines(): void {
+    const { presence, peers } = this
+    for (const account of this.table.recordsInUse()) {
+      if (!presence.isOn && account.lastLine === null) continue
+      const announce = peers.lastAnnounceOf(account)
+      // A restore keeps the connected browsers.
+      if (announce === null && peers.isInSwarm(account)) continue
+      if (announce !== null && presence.isOn) presence.adopt(account, announce)
+      else presence.forget(account)
+    }
+    presence.requestResync()
   }
 
-  /**
-   * Returns the client's part of the key that selects an account's hash chain. It is 0 for a passkey with a
-   * peer limit, so that all its clients in a torrent share a chain and can be counted.
-   */
-  protected hashChainKeyOf(passkey: number, client: number): number {
-    const r = credentialOffsetOf(this.store, passkey)
-    return r >= 0 && this.store.credentialRecords[r + CREDENTIAL_MAX_PEERS_OFFSET] !== 0 ? 0 : client
+  private insert({ passkey, infoHash, peerIdHash }: Client) {
+    const account = this.table.insert(this.finder.keyFor(passkey, infoHash, 0, peerIdHash))
+    if (account === null) return null
+    account.peerIdHash = peerIdHash
+    this.addToPeerCount(passkey, 1)
+    return account
   }
 
-  protected hashChainHeadOffset(words: Int32Array, hash: number, passkey: number, chained: number): number {
-    const { hashInputScratch } = this
-    for (let i = 0; i < 5; i++) hashInputScratch[i] = words[hash + i]!
-    hashInputScratch[5] = passkey
-    hashInputScratch[6] = chained
-    return this.store.hashing.hashWords(hashInputScratch, 0, 7) & (this.hashChainCount - 1)
+  private addToPeerCount(passkey: number, change: number): void {
+    const credential = findCredential(this.store, passkey)
+    if (credential !== null) this.store.credentials.edit(credential).peers += change
   }
 }
 
-/**
- * Returns a nonzero hash of the peer_id. The announce's `key` parameter is left out, because some clients
- * change it with every announce.
- */
-export function hashPeerId(words: Int32Array, at: number): number {
-  return hashPeerIdentity(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!, 1)
-}
+/** What identifies an account. */
+type Client = Pick<Account, 'passkey' | 'infoHash' | 'peerIdHash'>
 
-/**
- * Returns the tag that identifies a client across addresses, for the change record at words[at]. With a
- * passkey, the tag is derived from the passkey instead of the announce's `key` parameter. That lets a
- * revocation find the peer, and no other user can produce the same tag.
- */
-export function identityTagOfRecord(words: Int32Array, at: number, hash: number): number {
-  return (words[at]! & (HAS_PASSKEY_FLAG | HAS_PEER_DETAILS_FLAG)) ===
-    (HAS_PASSKEY_FLAG | HAS_PEER_DETAILS_FLAG)
-    ? identityTagForPasskey(
-        hashPeerId(words, hash + ANNOUNCE_PEER_ID_OFFSET),
-        words[hash + ANNOUNCE_PASSKEY_OFFSET]!,
-      )
-    : words[hash + 5]!
-}
+const EXPORTED_FIELDS = [
+  'passkey',
+  'infoHash',
+  'peerIdHash',
+  'totalsHash',
+  'isWebPeer',
+  'resetCount',
+] as const
+type ExportedFields = Pick<EditableViewOf<typeof EXPORTED_ACCOUNT>, (typeof EXPORTED_FIELDS)[number]>
 
-export function identityTagForPasskey(client: number, passkey: number): number {
-  return hashPeerIdentity(client, passkey, 0, 0, 0, 1)
-}
-
-export function readDownloadedBytes(words: Int32Array, hash: number): number {
-  return readUint64BigEndian(words, hash + ANNOUNCE_DOWNLOADED_OFFSET)
-}
-
-/** The record of a WebSocket leecher does not contain `left`, so it has 1 byte left. */
-export function readLeftBytes(words: Int32Array, at: number, hash: number): number {
-  const minLeft = isWebPeer(words[at]!) && (words[at]! & SEEDER_FLAG) === 0 ? 1 : 0
-  return Math.max(minLeft, readUint64BigEndian(words, hash + ANNOUNCE_LEFT_OFFSET))
-}
-
-export function readUploadedBytes(words: Int32Array, hash: number): number {
-  return readUint64BigEndian(words, hash + ANNOUNCE_UPLOADED_OFFSET)
-}
-
-/** Reads a 64-bit number in network order. Values above 2^53 lose precision. */
-function readUint64BigEndian(words: Int32Array, at: number): number {
-  return toHostByteOrder(words[at]!) * 2 ** 32 + toHostByteOrder(words[at + 1]!)
-}
-
-function toHostByteOrder(w: number): number {
-  return ((w << 24) | ((w & 0xff00) << 8) | ((w >>> 8) & 0xff00) | (w >>> 24)) >>> 0
-}
-
-/** Returns a hash of an announce's `downloaded`, `uploaded` and `left` byte totals. */
-export function hashAnnouncedTotals(words: Int32Array, hash: number): number {
-  return hashPeerIdentity(
-    words[hash + ANNOUNCE_DOWNLOADED_OFFSET]!,
-    words[hash + ANNOUNCE_DOWNLOADED_OFFSET + 1]!,
-    words[hash + ANNOUNCE_UPLOADED_OFFSET]!,
-    words[hash + ANNOUNCE_UPLOADED_OFFSET + 1]!,
-    words[hash + ANNOUNCE_LEFT_OFFSET]!,
-    words[hash + ANNOUNCE_LEFT_OFFSET + 1]! ^ 0x5bd1e995 || 1,
-  )
+function copyExportedFields(from: Readonly<ExportedFields>, to: ExportedFields): void {
+  for (const name of EXPORTED_FIELDS) Reflect.set(to, name, from[name])
 }

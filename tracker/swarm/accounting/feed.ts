@@ -1,42 +1,18 @@
-// The transfer feed: a replicated ring buffer of everything that was credited to passkeys. The state machine
-// appends to it, so every replica has the same record under the same sequence number. A full ring overwrites
-// its oldest record. Any thread can read it.
-//
-// A record in `transferFeed` has 20 words (TRANSFER_FEED_RECORD_WORDS):
-//   0      checksum of the other words, the sequence number and the time
-//   1      1 if the download was completed | the sequence number at its origin << 1
-//   2      seed time in seconds | the serial of its origin << 19
-//   3-7    info_hash
-//   8-15   name of the passkey in UTF-8, zero-padded
-//   16-17  bytes downloaded (float64)
-//   18-19  bytes uploaded (float64)
-//
-// Only a record that a removed shard handed over has an origin (tracker/swarm/slots/hand-over.ts).
-// `transferTimes` has the Unix time of each record, or 0 if it is unknown.
+// The transfer feed: a replicated ring of everything that was credited to passkeys. The state machine appends
+// to it, so every replica has the same transfer under the same sequence number. Any thread can read it.
 
-import { decodeName } from '../credentials/credentials.ts'
-import {
-  CTRL_FEED_LENGTH_AT_LOSS_OFFSET,
-  CTRL_FEED_LOSSES_OFFSET,
-  CTRL_FEED_START_OFFSET,
-  CTRL_TRANSFER_FEED_LENGTH_OFFSET,
-  TRANSFER_FEED_RECORD_WORDS as RECORD_WORDS,
-  transferFeedCapacity,
-} from '../table/layout.ts'
+import { decodeName, peekCredential } from '../credentials/credentials.ts'
+import { type EditableTransfer, ORIGIN_SERIAL_MODULUS, TRANSFER } from '../records/accounting.ts'
+import type { CredentialRecord } from '../records/credential.ts'
+import { wordsOf } from '../records/record.ts'
 import type { Store } from '../table/store.ts'
-import { checksumOf, RecordArray } from './record-array.ts'
 import type { Credit } from './sessions.ts'
 
-const COMPLETED_OFFSET = 1
-const SEED_SECONDS_OFFSET = 2
-const INFO_HASH_OFFSET = 3
-const NAME_OFFSET = 8
-const DOWNLOADED_OFFSET = 16
-const UPLOADED_OFFSET = 18
-const SEED_SECONDS_BITS = 19
-/** A record stores the serial and the sequence number of its origin modulo these numbers. */
-const ORIGIN_SERIAL_MODULUS = 2 ** (32 - SEED_SECONDS_BITS) - 1
-const ORIGIN_SEQUENCE_MODULUS = 2 ** 31
+/** Maximum fraction of the feed's capacity that one passkey may fill in one hour. */
+const MAX_SHARE_PER_PASSKEY = 0.25
+const HOUR_MS = 3_600_000
+/** A credential stores the hour modulo this number. */
+const HOUR_MODULUS = 2 ** 11
 
 /** The removed shard that credited a transfer, and the transfer's sequence number in that shard's feed. */
 type TransferOrigin = { readonly serial: number; readonly sequence: number }
@@ -49,7 +25,7 @@ export type Transfer = {
   readonly uploadedBytes: number
   readonly completed: boolean
   readonly seedSeconds: number
-  /** Unix time in seconds. Absent if the record is older than cluster version 9. */
+  /** Unix time in seconds. Absent if it is unknown. */
   readonly time?: number
   /** An unsigned 32-bit checksum of the record and its sequence number. */
   readonly checksum: number
@@ -58,38 +34,30 @@ export type Transfer = {
 
 export class TransferFeed {
   private readonly store: Store
-  private readonly ring: RecordArray
-  private readonly times: RecordArray
-  private readonly record = new Int32Array(RECORD_WORDS)
-  private readonly recordAsFloat64 = new Float64Array(this.record.buffer)
+  private readonly ring: Store['transfers']
+  private readonly record = TRANSFER.create()
 
   constructor(store: Store) {
     this.store = store
-    this.ring = new RecordArray(store, 'transferFeed', RECORD_WORDS)
-    this.times = new RecordArray(store, 'transferTimes', 1)
+    this.ring = store.transfers
   }
 
-  get capacity(): number {
-    return transferFeedCapacity(this.store.limits)
-  }
-
-  /** Number of records ever appended, which is the sequence number of the next one. */
+  /** The number of transfers ever appended, which is the sequence number of the next one. */
   get length(): number {
-    return this.store.controlAsFloat64[CTRL_TRANSFER_FEED_LENGTH_OFFSET / 2]!
+    return this.ring.length
   }
 
-  /** Sequence number of the oldest retained record. */
   get oldestSequence(): number {
-    return Math.max(this.length - this.capacity, this.store.controlAsFloat64[CTRL_FEED_START_OFFSET / 2]!)
+    return this.ring.oldestSequence
   }
 
-  /** Rises with each forced recovery and forced removal of a shard, which may have lost records. */
+  /** Rises with each forced recovery and forced removal of a shard, which may have lost transfers. */
   get lossNumber(): number {
-    return this.store.controlWords[CTRL_FEED_LOSSES_OFFSET]! >>> 0
+    return this.store.control.feedLossNumber
   }
 
   get lengthAtLastLoss(): number {
-    return this.store.controlAsFloat64[CTRL_FEED_LENGTH_AT_LOSS_OFFSET / 2]!
+    return this.store.control.feedLengthAtLoss
   }
 
   /**
@@ -97,79 +65,84 @@ export class TransferFeed {
    * earlier losses, whose numbers are in cursors. Replica thread only.
    */
   recordLoss(minNumber = 0): void {
-    this.store.controlAsFloat64[CTRL_FEED_LENGTH_AT_LOSS_OFFSET / 2] = this.length
-    this.store.controlWords[CTRL_FEED_LOSSES_OFFSET] = Math.max(this.lossNumber + 1, minNumber)
+    const { control } = this.store
+    control.feedLengthAtLoss = this.length
+    control.feedLossNumber = Math.max(this.lossNumber + 1, minNumber)
   }
 
-  /** Copies the retained records to their places in a larger ring. Replica thread only. */
-  prepareGrowth(newCapacity: number): void {
-    this.ring.growRing(this, newCapacity)
-    this.times.growRing(this, newCapacity)
-    this.store.controlAsFloat64[CTRL_FEED_START_OFFSET / 2] = this.oldestSequence
+  /** Appends a transfer, and counts it against the passkey's share. Replica thread only. */
+  append(passkey: CredentialRecord, infoHash: Int32Array, credit: Credit): void {
+    const { record, store } = this
+    record.unixSeconds = store.control.unixSeconds
+    record.downloadedBytes = credit.downloaded
+    record.uploadedBytes = credit.uploaded
+    record.seedSeconds = credit.seedSeconds
+    record.isCompleted = credit.completed
+    record.originSerial = record.originSequence = 0
+    record.infoHash = infoHash
+    record.name = passkey.name
+    this.ring.append(record)
+    const counted = store.credentials.edit(passkey)
+    counted.feedLines = Math.min(this.linesThisHourOf(passkey) + 1, this.maxLinesPerHour)
+    counted.feedHour = this.currentHour
   }
 
-  /** Appends a record. `name` has eight words and `infoHash` five. Replica thread only. */
-  append(name: Int32Array, infoHash: Int32Array, credit: Credit): void {
-    const { record, recordAsFloat64 } = this
-    record[COMPLETED_OFFSET] = credit.completed ? 1 : 0
-    record[SEED_SECONDS_OFFSET] = credit.seedSeconds
-    record.set(infoHash, INFO_HASH_OFFSET)
-    record.set(name, NAME_OFFSET)
-    recordAsFloat64[DOWNLOADED_OFFSET / 2] = credit.downloaded
-    recordAsFloat64[UPLOADED_OFFSET / 2] = credit.uploaded
-    this.appendRecord(this.store.unixSeconds)
+  /** True if the passkey with this number has used its share of the feed for this hour. */
+  hasUsedShare(passkey: number): boolean {
+    const credential = peekCredential(this.store, passkey)
+    return credential !== null && this.linesThisHourOf(credential) >= this.maxLinesPerHour
   }
 
-  /** Returns a copy of the retained records from sequence number `first` up to, but not including, `end`. */
-  copyRecords(first: number, end: number): Int32Array {
-    const words = new Int32Array((end - first) * RECORD_WORDS)
+  private linesThisHourOf({ feedHour, feedLines }: CredentialRecord): number {
+    return feedHour === this.currentHour ? feedLines : 0
+  }
+
+  private get maxLinesPerHour(): number {
+    return this.ring.capacity * MAX_SHARE_PER_PASSKEY
+  }
+
+  private get currentHour(): number {
+    return Math.floor(this.store.timeMs / HOUR_MS) % HOUR_MODULUS
+  }
+
+  /**
+   * Returns the words of the retained transfers from sequence number `first` up to, but not including, `end`.
+   */
+  exportTransfers(first: number, end: number): Int32Array {
+    const { ring } = this
+    const words = new Int32Array((end - first) * TRANSFER.wordCount)
     for (let sequence = first; sequence < end; sequence++)
-      words.set(this.ring.get(sequence % this.capacity), (sequence - first) * RECORD_WORDS)
+      words.set(wordsOf(ring.peek(sequence % ring.capacity)), (sequence - first) * TRANSFER.wordCount)
     return words
   }
 
-  /**
-   * Appends the record at the start of `words`, which comes from another shard's feed. Replica thread only.
-   */
-  appendHandedOver(words: Int32Array, { serial, sequence }: TransferOrigin, time = 0): void {
-    const { record } = this
-    record.set(words.subarray(0, RECORD_WORDS))
-    record[COMPLETED_OFFSET]! |= (sequence % ORIGIN_SEQUENCE_MODULUS) << 1
-    record[SEED_SECONDS_OFFSET]! |= ((serial % ORIGIN_SERIAL_MODULUS) + 1) << SEED_SECONDS_BITS
-    this.appendRecord(this.store.supportsSiteRules ? time : 0)
-  }
-
-  private appendRecord(time: number): void {
-    const { record, length, store, capacity } = this
-    record[0] = checksumOf(record, length) ^ time
-    this.ring.set(length % capacity, record)
-    this.times.set(length % capacity, [time])
-    store.controlAsFloat64[CTRL_TRANSFER_FEED_LENGTH_OFFSET / 2] = length + 1
+  /** Appends a transfer that a removed shard has exported (slots/hand-over.ts). Replica thread only. */
+  appendHandedOver(transfer: EditableTransfer, { serial, sequence }: TransferOrigin): void {
+    transfer.originSerial = (serial % ORIGIN_SERIAL_MODULUS) + 1
+    transfer.originSequence = sequence
+    this.ring.append(transfer)
   }
 
   /**
-   * Returns up to `limit` consecutive records from sequence number `from` on. It ends at the first record
-   * that is not readable, so the result is empty if `from` is before `oldestSequence` or not yet applied.
+   * Returns up to `limit` consecutive transfers from sequence number `from` on. It ends at the first one that
+   * is not readable, so the result is empty if `from` is before `oldestSequence` or not yet applied.
    */
   read(from: number, limit: number): Transfer[] {
-    const { record, recordAsFloat64 } = this
+    const { record, ring } = this
     const transfers: Transfer[] = []
-    const end = from < this.oldestSequence ? from : Math.min(this.length, from + limit)
-    for (let sequence = from; sequence < end; sequence++) {
-      record.set(this.ring.get(sequence % this.capacity))
-      const time = this.times.words[sequence % this.capacity]! >>> 0
-      if (record[0] !== (checksumOf(record, sequence) ^ time)) break
-      const serial = (record[SEED_SECONDS_OFFSET]! >>> SEED_SECONDS_BITS) - 1
+    if (from < ring.oldestSequence) return transfers
+    while (transfers.length < limit && ring.tryRead(from + transfers.length, record)) {
+      const { unixSeconds, originSerial, originSequence } = record
       transfers.push({
-        name: decodeName(record, NAME_OFFSET),
-        ...(time !== 0 && { time }),
-        infoHash: new Uint8Array(record.slice(INFO_HASH_OFFSET, NAME_OFFSET).buffer),
-        downloadedBytes: recordAsFloat64[DOWNLOADED_OFFSET / 2]!,
-        uploadedBytes: recordAsFloat64[UPLOADED_OFFSET / 2]!,
-        completed: (record[COMPLETED_OFFSET]! & 1) === 1,
-        seedSeconds: record[SEED_SECONDS_OFFSET]! & (2 ** SEED_SECONDS_BITS - 1),
-        ...(serial < 0 ? {} : { origin: { serial, sequence: record[COMPLETED_OFFSET]! >>> 1 } }),
-        checksum: record[0] >>> 0,
+        name: decodeName(record.name),
+        ...(unixSeconds !== 0 && { time: unixSeconds }),
+        infoHash: new Uint8Array(record.infoHash.slice().buffer),
+        downloadedBytes: record.downloadedBytes,
+        uploadedBytes: record.uploadedBytes,
+        completed: record.isCompleted,
+        seedSeconds: record.seedSeconds,
+        ...(originSerial !== 0 && { origin: { serial: originSerial - 1, sequence: originSequence } }),
+        checksum: record.checksum >>> 0,
       })
     }
     return transfers

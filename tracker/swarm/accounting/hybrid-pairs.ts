@@ -1,108 +1,83 @@
 // Registered hybrid torrents (BEP 52). A client announces such a torrent under two info_hashes with the same
 // totals, and nothing in the announces relates the two. Once an operator has registered the pair, both are
 // accounted under the v1 info_hash.
-//
-// A record in `hybridPairs` (record-table.ts) has the v2 info_hash in words 1-5 and the v1 info_hash in words
-// 6-10. The v2 info_hash is truncated to 20 bytes, as in announces.
 
-import {
-  CTRL_CONFIG_VERSION_OFFSET,
-  CTRL_GROWTH_SEQLOCK_OFFSET,
-  CTRL_HYBRID_PAGE_VERSIONS_OFFSET,
-  hybridPairTableLayout,
-} from '../table/layout.ts'
+import { EXPORTED_HYBRID_PAIR, HYBRID_KEY, HYBRID_PAIR } from '../records/accounting.ts'
+import { CONTROL } from '../records/control.ts'
+import { copyWords, type ViewOf } from '../records/record.ts'
 import type { Store } from '../table/store.ts'
-import { RecordTable } from './record-table.ts'
-
-const INFO_HASH_WORDS = 5
-const V1_HASH_OFFSET = 6
 
 /** Number of records that are copied to other shards together (tracker/swarm/slots/config.ts). */
 export const HYBRID_PAIRS_PER_PAGE = 1024
 
-export class HybridPairs {
-  readonly table: RecordTable
-  private readonly store: Store
+const key = HYBRID_KEY.create()
 
-  constructor(store: Store) {
-    this.store = store
-    this.table = new RecordTable(store, hybridPairTableLayout, INFO_HASH_WORDS)
+/** Returns the v1 info_hash that is registered for the v2 info_hash at words[at], or null. Any thread. */
+export function v1InfoHashOf(
+  { hybridPairs, controlWords }: Store,
+  words: Int32Array,
+  at: number,
+): Int32Array | null {
+  if (hybridPairs.state.count === 0) return null
+  copyWords(words, at, key.memory.words, 0, key.wordCount)
+  // Front ends choose the shard by the result, so they wait while a growth changes the chains.
+  for (;;) {
+    const sequence = Atomics.load(controlWords, CONTROL.offsets.growthSeqlock)
+    if ((sequence & 1) === 1) continue
+    const v1InfoHash = hybridPairs.find(key)?.v1InfoHash.slice() ?? null
+    if (Atomics.load(controlWords, CONTROL.offsets.growthSeqlock) === sequence) return v1InfoHash
   }
+}
 
-  /** Returns the v1 info_hash that is registered for the v2 info_hash at words[at], or null. */
-  v1HashOf(words: Int32Array, at: number): Int32Array | null {
-    if (this.table.count === 0) return null
-    const c = this.store.controlWords
-    // Front ends choose the shard by the result, so they wait while a growth moves the records.
-    for (;;) {
-      const sequence = Atomics.load(c, CTRL_GROWTH_SEQLOCK_OFFSET)
-      if ((sequence & 1) === 1) continue
-      const [record] = this.table.find(words, at)
-      const v1Hash =
-        record === undefined
-          ? null
-          : this.table.words.slice(record + V1_HASH_OFFSET, record + V1_HASH_OFFSET + INFO_HASH_WORDS)
-      if (Atomics.load(c, CTRL_GROWTH_SEQLOCK_OFFSET) === sequence) return v1Hash
+/**
+ * Registers or removes pairs, which are the words of EXPORTED_HYBRID_PAIR records. Registering a v2 info_hash
+ * again replaces its pair. The proposer checks that the pairs fit. Returns false if one did not.
+ */
+export function changeHybridPairs(store: Store, isRemoval: boolean, pairs: Int32Array): boolean {
+  const { hybridPairs } = store
+  let fits = true
+  for (const { v1InfoHash, v2InfoHash } of EXPORTED_HYBRID_PAIR.decodeAll(pairs)) {
+    key.v2InfoHash = v2InfoHash
+    for (const old of hybridPairs.findAll(key)) {
+      hybridPairs.remove(old)
+      stampPageOf(store, old)
     }
+    const pair = isRemoval ? null : hybridPairs.insert(key)
+    fits &&= isRemoval || pair !== null
+    if (pair === null) continue
+    pair.v1InfoHash = v1InfoHash
+    stampPageOf(store, pair)
   }
+  return fits
+}
 
-  /**
-   * Registers or removes pairs, with ten words each: the v1 and then the v2 info_hash. Registering a v2
-   * info_hash again replaces its pair. The proposer checks that the pairs fit. Returns false if one did not.
-   */
-  applyChange(isRemoval: boolean, pairs: Int32Array): boolean {
-    const { table } = this
-    let fits = true
-    for (let v1 = 0; v1 < pairs.length; v1 += 2 * INFO_HASH_WORDS) {
-      const v2 = v1 + INFO_HASH_WORDS
-      for (const record of table.find(pairs, v2)) {
-        table.remove(record)
-        this.stampPageOf(record)
-      }
-      const record = isRemoval ? -1 : table.insert(pairs, v2)
-      fits &&= isRemoval || record >= 0
-      if (record < 0) continue
-      table.words.set(pairs.subarray(v1, v2), record + V1_HASH_OFFSET)
-      this.stampPageOf(record)
-    }
-    return fits
-  }
+/** Records the version of the configuration at which a pair's page changed. It is 0 without other shards. */
+function stampPageOf({ hybridPairs, control }: Store, pair: ViewOf<typeof HYBRID_PAIR>): void {
+  control.hybridPageVersions[Math.floor(hybridPairs.indexOf(pair) / HYBRID_PAIRS_PER_PAGE)] =
+    control.configVersion
+}
 
-  /** Returns all pairs, in the form that `applyChange` takes. */
-  listPairs(): Int32Array {
-    const { table } = this
-    const pairs: number[] = []
-    for (let number = 0; number < table.highWaterMark; number++) {
-      const words = table.words.subarray(table.offsetOf(number) + 1, table.offsetOf(number + 1))
-      if (words.some(Boolean))
-        pairs.push(...words.subarray(INFO_HASH_WORDS), ...words.subarray(0, INFO_HASH_WORDS))
-    }
-    return Int32Array.from(pairs)
-  }
+/** Returns all pairs, in the form that `changeHybridPairs` takes. */
+export function exportHybridPairs({ hybridPairs }: Store): Int32Array {
+  return Int32Array.from(
+    hybridPairs.recordsInUse().flatMap((pair) => [...pair.v1InfoHash, ...pair.v2InfoHash]),
+  )
+}
 
-  /** Returns a copy of a page's records below the number `max`, for other shards. */
-  readPage(page: number, max: number): Int32Array {
-    const { table } = this
-    const end = Math.min(max, (page + 1) * HYBRID_PAIRS_PER_PAGE)
-    return table.words.slice(table.offsetOf(page * HYBRID_PAIRS_PER_PAGE), table.offsetOf(end))
-  }
+/** Returns a copy of a page's records with an index below `end`, for other shards. */
+export function readHybridPage({ hybridPairs }: Store, page: number, end: number): Int32Array {
+  const first = page * HYBRID_PAIRS_PER_PAGE
+  const { wordCount } = HYBRID_PAIR
+  return hybridPairs.region.words.slice(
+    first * wordCount,
+    Math.min(end, first + HYBRID_PAIRS_PER_PAGE) * wordCount,
+  )
+}
 
-  /** Stores a page that `readPage` returned on shard 0. Shard 0 checks that its pairs fit every shard. */
-  replacePage(page: number, records: Int32Array): void {
-    const { recordWords, capacity } = this.table.layout
-    for (
-      let at = 0, number = page * HYBRID_PAIRS_PER_PAGE;
-      at < records.length && number < capacity;
-      at += recordWords
-    )
-      this.table.overwrite(number++, records.subarray(at + 1, at + recordWords))
-  }
-
-  /** Records the configuration version at which a record's page changed. It is 0 without other shards. */
-  private stampPageOf(record: number): void {
-    const { table } = this
-    const c = this.store.controlWords
-    const page = Math.floor((record - table.offsetOf(0)) / table.layout.recordWords / HYBRID_PAIRS_PER_PAGE)
-    c[CTRL_HYBRID_PAGE_VERSIONS_OFFSET + page] = c[CTRL_CONFIG_VERSION_OFFSET]!
+/** Stores a page that `readHybridPage` returned on shard 0. Shard 0 checks that its pairs fit every shard. */
+export function replaceHybridPage({ hybridPairs }: Store, page: number, words: Int32Array): void {
+  for (const [i, pair] of HYBRID_PAIR.decodeAll(words).entries()) {
+    const index = page * HYBRID_PAIRS_PER_PAGE + i
+    if (index < hybridPairs.capacity) hybridPairs.overwrite(index, pair)
   }
 }

@@ -8,8 +8,8 @@ import { addCredentialEntry, revokeCredentialEntry } from '../credentials/creden
 import { hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
 import { tableChecksum } from '../snapshot/fixtures/snapshot.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { allocateTableBuffers, maxTrafficAccounts, tableLimitsForMemory } from '../table/layout.ts'
-import { Store } from '../table/store.ts'
+import { maxAccounts, tableLimitsForMemory } from '../table/layout.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 import { TransferFeed } from './feed.ts'
 import { bootstrappedStore, MB, SMALL_LIMITS, type TestAnnounce, TestSite } from './fixtures/site.ts'
 
@@ -199,7 +199,7 @@ test('a snapshot holds the state from when it began, and a backup keeps sessions
 
 test('one passkey holds at most a quarter of the sessions, and a forgotten client is not credited again', () => {
   const site = new TestSite()
-  const share = maxTrafficAccounts(SMALL_LIMITS) / 4
+  const share = maxAccounts(SMALL_LIMITS) / 4
   site.applier.apply(settingsEntry({ intervalSeconds: 60, intervalMaxSeconds: 60 }))
   for (let peerId = 1; peerId <= share + 10; peerId++) site.announce({ peerId }, START, { down: 1 })
   site.announce({ user: 'solo' }, START, stop(5))
@@ -236,7 +236,7 @@ test('eight passkeys that open all the sessions they can do not stop accounting 
         initialSigningKeyBytes,
       }),
     )
-    for (let peerId = 1; peerId <= maxTrafficAccounts(SMALL_LIMITS) / 4; peerId++)
+    for (let peerId = 1; peerId <= maxAccounts(SMALL_LIMITS) / 4; peerId++)
       site.announce({ user, peerId, port: peerId, torrent: 10 + n }, START)
   }
   site.announce({}, START, { down: 5 })

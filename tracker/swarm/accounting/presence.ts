@@ -1,56 +1,23 @@
-// Presence: which clients of passkeys are in which swarms (docs/decisions/0033-accounting-by-session.md). The
-// state machine writes it, and any thread can read it. A session is live while it has an account
-// (accounts.ts).
+// Presence tells a site which clients of passkeys are in which swarms. The state machine writes it, and any
+// thread can read it. Its lines have a ring of their own, so that they never evict transfers (feed.ts).
 //
-// `presenceFeed` is a ring of lines beside that of the transfers (feed.ts), so neither evicts the other.
-// `liveSessions` has the last line of each live session, at the 0-based number of its account. Backups and
-// migrations leave it out, because the stored peers have the same facts.
-//
-// A line has 31 words (PRESENCE_RECORD_WORDS):
-//   0      checksum
-//   1      index in PRESENCE_EVENTS | HAS_TRANSFER_FLAG | V2_SWARM_FLAG
-//   2-3    sequence number of the next transfer, which orders the lines of both rings (float64)
-//   4-5    bytes left (float64)
-//   6      port and kind of address, as in word 0 of a change record
-//   7-10   address
-//   11     Unix time in seconds
-//   12     passkey number, 0 if there is no session
-//   13-17  info_hash; the v1 info_hash for a registered hybrid torrent
-//   18-22  peer_id
-//   23-30  name of the passkey
+// Each account keeps its last line, from which a site can list who is present. The API calls that a session.
+// Backups and migrations leave the last lines out, because the stored peers have the same facts.
 
 import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
-import { decodeName, passkeyNameWordsOf } from '../credentials/credentials.ts'
-import { IPV6_FLAG, isWebPeer, WEBSOCKET_PEER_FLAG } from '../table/change.ts'
-import * as layout from '../table/layout.ts'
-import { reportsPresence } from '../table/settings.ts'
+import { decodeName, findCredential } from '../credentials/credentials.ts'
+import {
+  type Account,
+  type PRESENCE_EVENTS,
+  PRESENCE_LINE,
+  type PresenceLine,
+} from '../records/accounting.ts'
+import { copyRecord, isEqual, wordsOf } from '../records/record.ts'
+import { isWebPeer, portOf } from '../table/change.ts'
+import { setChecksum, tryCopyChecksummed } from '../table/record-ring.ts'
 import type { Store } from '../table/store.ts'
-import { ANNOUNCE_PASSKEY_OFFSET, ANNOUNCE_PEER_ID_OFFSET, hashPeerId, readLeftBytes } from './accounts.ts'
-import { HybridPairs } from './hybrid-pairs.ts'
-import { checksumOf, RecordArray } from './record-array.ts'
+import { type Announce, hashPeerId } from './announce.ts'
 
-const { PRESENCE_RECORD_WORDS, CTRL_LIVE_SESSIONS_HIGH_WATER_OFFSET, CTRL_PRESENCE_NEEDS_RESYNC_OFFSET } =
-  layout
-
-const EVENT_OFFSET = 1
-const NEXT_TRANSFER_OFFSET = 2
-const LEFT_OFFSET = 4
-const PORT_OFFSET = 6
-const ADDRESS_OFFSET = 7
-const TIME_OFFSET = 11
-const PASSKEY_OFFSET = 12
-const INFO_HASH_OFFSET = 13
-const PEER_ID_OFFSET = 18
-const NAME_OFFSET = 23
-const EVENT_MASK = 255
-/** The next transfer comes from the same announce. */
-const HAS_TRANSFER_FLAG = 256
-/** The client announced the v2 info_hash of a registered hybrid torrent. */
-const V2_SWARM_FLAG = 512
-const NO_SESSION = new Int32Array(PRESENCE_RECORD_WORDS)
-
-/** `resync` has no session. It says that sessions have changed without lines. */
-export const PRESENCE_EVENTS = ['started', 'updated', 'completed', 'stopped', 'expired', 'resync'] as const
 export type PresenceEvent = (typeof PRESENCE_EVENTS)[number]
 
 export type Presence = {
@@ -72,221 +39,167 @@ export type Presence = {
 
 export class PresenceFeed {
   private readonly store: Store
-  private readonly hybridPairs: HybridPairs
-  private readonly ring: RecordArray
-  private readonly sessions: RecordArray
-  private readonly record = new Int32Array(PRESENCE_RECORD_WORDS)
-  private readonly recordAsFloat64 = new Float64Array(this.record.buffer, 0, PORT_OFFSET / 2)
+  private readonly ring: Store['presenceLines']
+  /** The line that is being read or written. */
+  private readonly line = PRESENCE_LINE.create()
 
   constructor(store: Store) {
     this.store = store
-    this.hybridPairs = new HybridPairs(store)
-    this.ring = new RecordArray(store, 'presenceFeed', PRESENCE_RECORD_WORDS)
-    this.sessions = new RecordArray(store, 'liveSessions', PRESENCE_RECORD_WORDS)
+    this.ring = store.presenceLines
   }
 
   get isOn(): boolean {
-    return reportsPresence(this.store.controlWords) && this.store.supportsSiteRules
+    return this.store.control.presence
   }
 
-  get capacity(): number {
-    return layout.transferFeedCapacity(this.store.limits)
-  }
-
-  /** Number of lines ever appended, which is the sequence number of the next one. */
+  /** The number of lines ever appended, which is the sequence number of the next one. */
   get length(): number {
-    return this.store.controlAsFloat64[layout.CTRL_PRESENCE_LENGTH_OFFSET / 2]!
+    return this.ring.length
   }
 
   get oldestSequence(): number {
-    return Math.max(
-      this.length - this.capacity,
-      this.store.controlAsFloat64[layout.CTRL_PRESENCE_START_OFFSET / 2]!,
-    )
-  }
-
-  /** No account with this or a higher number has a session. */
-  get highWaterMark(): number {
-    return this.store.controlWords[CTRL_LIVE_SESSIONS_HIGH_WATER_OFFSET]!
-  }
-
-  hasSession(account: number): boolean {
-    return (
-      account < this.highWaterMark &&
-      this.sessions.words[account * PRESENCE_RECORD_WORDS + PASSKEY_OFFSET] !== 0
-    )
+    return this.ring.oldestSequence
   }
 
   /** Returns a line and its place among the transfers, or null if it is not readable. */
   readLine(sequence: number): { presence: Presence; nextTransfer: number; hasTransfer: boolean } | null {
-    if (sequence >= this.length || !this.load(this.ring.get(sequence % this.capacity), sequence)) return null
-    return {
-      presence: this.decode(),
-      nextTransfer: this.recordAsFloat64[NEXT_TRANSFER_OFFSET / 2]!,
-      hasTransfer: (this.record[EVENT_OFFSET]! & HAS_TRANSFER_FLAG) !== 0,
-    }
+    const { line } = this
+    if (!this.ring.tryRead(sequence, line)) return null
+    return { presence: decodeLine(line), nextTransfer: line.nextTransfer, hasTransfer: line.hasTransfer }
   }
 
-  /** Returns the last line of an account's session. Returns null if it has none, or is getting a new line. */
-  readSession(account: number): Presence | null {
-    return this.hasSession(account) && this.load(this.sessions.get(account), account) ? this.decode() : null
+  /** Returns the last line of the account with this index. Returns null if it has none, or is getting one. */
+  readLastLine(index: number): Presence | null {
+    const { lastLine } = this.store.accounts.peek(index)
+    return lastLine !== null && tryCopyChecksummed(lastLine, index, this.line) ? decodeLine(this.line) : null
   }
 
   /**
-   * Records the logged change record at words[at]. If `hasTransfer` is true, the caller appends the
-   * announce's transfer next. An update that changes nothing gets no line.
+   * Appends the line for an announce. If `hasTransfer` is true, the caller appends the announce's transfer
+   * next. An update that changes nothing gets no line.
    */
-  recordAnnounce(
-    account: number,
-    event: PresenceEvent,
-    words: Int32Array,
-    at: number,
-    hasTransfer: boolean,
-  ): void {
-    if (!this.isOn) return void this.forgetSession(account)
-    const isKnown = this.hasSession(account)
-    if (!this.encodeAnnounce(account, words, at, event === 'stopped')) return
-    if (
-      event === 'updated' &&
-      !hasTransfer &&
-      this.sessions.get(account).every((word, i) => word === this.record[i])
-    )
-      return
-    const hasEnded = event === 'stopped' || event === 'expired'
-    this.stamp(isKnown || hasEnded ? event : 'started', hasTransfer)
-    // Store the session first, so that a listing has everything before its cursor.
-    if (!hasEnded) this.storeSession(account)
-    else if (isKnown) this.sessions.set(account, NO_SESSION)
-    this.append()
+  recordAnnounce(account: Account, event: PresenceEvent, announce: Announce, hasTransfer: boolean): void {
+    if (!this.isOn) return void this.forget(account)
+    const { lastLine } = account
+    if (!this.describe(lastLine, announce)) return
+    if (lastLine !== null && event === 'updated' && !hasTransfer && isEqual(lastLine, this.line)) return
+    // rain 2.3.1 sends the torrent's full size with `stopped`, even as a seeder.
+    if (lastLine !== null && event === 'stopped')
+      this.line.leftBytes = Math.min(this.line.leftBytes, lastLine.leftBytes)
+    const hasLeft = event === 'stopped' || event === 'expired'
+    this.stamp(lastLine !== null || hasLeft ? event : 'started', hasTransfer)
+    // Change the account first, so that a listing has everything before its cursor.
+    if (hasLeft) this.store.accounts.edit(account).lastLine = null
+    else this.storeLastLine(account)
+    this.ring.append(this.line)
   }
 
-  /** Ends the session of an account, if it has one, without an announce. */
-  expireSession(account: number): void {
-    if (!this.isOn) this.forgetSession(account)
-    if (!this.hasSession(account)) return
-    this.record.set(this.sessions.get(account))
+  /** Appends a line for an account that is closed without an announce, if the site knows it. */
+  recordExpiry(account: Account): void {
+    if (!this.isOn) this.forget(account)
+    const { lastLine } = account
+    if (lastLine === null) return
+    copyRecord(lastLine, this.line)
     this.stamp('expired', false)
-    this.sessions.set(account, NO_SESSION)
-    this.append()
+    this.store.accounts.edit(account).lastLine = null
+    this.ring.append(this.line)
   }
 
-  /** Stores a session from another shard or a backup, without a line. `peer` is a logged change record. */
-  importSession(account: number, peer: Int32Array): void {
-    if (!this.encodeAnnounce(account, peer, 0, false)) return
+  /** Sets the last line of an account from another shard or a backup. The site learns of it by a resync. */
+  adopt(account: Account, announce: Announce): void {
+    if (!this.describe(account.lastLine, announce)) return
     this.stamp('updated', false)
-    this.storeSession(account)
+    this.storeLastLine(account)
     this.requestResync()
   }
 
-  /** Removes the session of an account without a line. */
-  forgetSession(account: number): void {
-    if (!this.hasSession(account)) return
-    this.sessions.set(account, NO_SESSION)
+  /** Removes the last line of an account. The site learns of it by a resync. */
+  forget(account: Account): void {
+    if (account.lastLine === null) return
+    this.store.accounts.edit(account).lastLine = null
     this.requestResync()
   }
 
   requestResync(): void {
-    if (this.isOn || this.highWaterMark > 0) this.store.controlWords[CTRL_PRESENCE_NEEDS_RESYNC_OFFSET] = 1
+    // While presence is off, only a site that has had lines needs to know.
+    if (this.isOn || this.store.accounts.apart!.state.highWater > 0)
+      this.store.control.presenceNeedsResync = true
   }
 
   /** Call once per second, so that many requests share one line. */
   appendRequestedResync(): void {
-    const c = this.store.controlWords
-    if (c[CTRL_PRESENCE_NEEDS_RESYNC_OFFSET] === 0 || !this.isOn) return
-    c[CTRL_PRESENCE_NEEDS_RESYNC_OFFSET] = 0
-    this.record.fill(0)
+    const { control } = this.store
+    if (!control.presenceNeedsResync || !this.isOn) return
+    control.presenceNeedsResync = false
+    wordsOf(this.line).fill(0)
     this.stamp('resync', false)
-    this.append()
+    this.ring.append(this.line)
   }
 
-  prepareGrowth(newCapacity: number): void {
-    this.ring.growRing(this, newCapacity)
-    this.store.controlAsFloat64[layout.CTRL_PRESENCE_START_OFFSET / 2] = this.oldestSequence
-  }
-
-  /** Sets `record` to the account's session after an announce. Returns false without a valid passkey. */
-  private encodeAnnounce(account: number, words: Int32Array, at: number, isStop: boolean): boolean {
-    const { record, recordAsFloat64 } = this
-    const word0 = words[at]!
-    const hash = at + ((word0 & IPV6_FLAG) !== 0 ? 5 : 2)
-    const isKnown = this.hasSession(account)
-    record.set(this.sessions.get(account))
-    if (!isKnown) {
-      record[PASSKEY_OFFSET] = words[hash + ANNOUNCE_PASSKEY_OFFSET]!
-      const name = passkeyNameWordsOf(this.store, record[PASSKEY_OFFSET])
-      if (name === null) return false
-      record.set(name, NAME_OFFSET)
-      const v1Hash = this.hybridPairs.v1HashOf(words, hash)
-      if (v1Hash !== null) record[EVENT_OFFSET] = V2_SWARM_FLAG
-      record.set(v1Hash ?? words.subarray(hash, hash + 5), INFO_HASH_OFFSET)
-      record.set(
-        words.subarray(hash + ANNOUNCE_PEER_ID_OFFSET, hash + ANNOUNCE_PEER_ID_OFFSET + 5),
-        PEER_ID_OFFSET,
-      )
+  /** Sets `line` to the client's state after an announce. Returns false without a valid passkey. */
+  private describe(lastLine: PresenceLine | null, announce: Announce): boolean {
+    const { line } = this
+    if (lastLine !== null) copyRecord(lastLine, line)
+    else {
+      const credential = findCredential(this.store, announce.passkey)
+      if (credential?.kind !== 'passkey') return false
+      line.passkey = announce.passkey
+      line.name = credential.name
+      line.infoHash = announce.v1InfoHash ?? announce.infoHash
+      line.isInV2Swarm = announce.v1InfoHash !== null
+      line.peerId = announce.peerId
     }
-    // rain 2.3.1 sends the torrent's full size with `stopped`, even as a seeder.
-    const maxLeft = isStop && isKnown ? recordAsFloat64[LEFT_OFFSET / 2]! : Number.MAX_SAFE_INTEGER
-    recordAsFloat64[LEFT_OFFSET / 2] = Math.min(maxLeft, readLeftBytes(words, at, hash))
-    record[PORT_OFFSET] = word0 & (isWebPeer(word0) ? WEBSOCKET_PEER_FLAG : 0xffff0000 | IPV6_FLAG)
-    record.set(words.subarray(at + 1, hash), ADDRESS_OFFSET)
+    line.leftBytes = Math.min(announce.left, Number.MAX_SAFE_INTEGER)
+    line.isWebPeer = isWebPeer(announce.header)
+    line.isIpv6 = announce.isIpv6
+    line.address = announce.address
+    line.port = line.isWebPeer ? 0 : portOf(announce.header)
     return true
   }
 
   private stamp(event: PresenceEvent, hasTransfer: boolean): void {
-    const { record, recordAsFloat64, store } = this
-    record[EVENT_OFFSET] =
-      (record[EVENT_OFFSET]! & V2_SWARM_FLAG) |
-      PRESENCE_EVENTS.indexOf(event) |
-      (hasTransfer ? HAS_TRANSFER_FLAG : 0)
-    record[TIME_OFFSET] = store.unixSeconds
-    recordAsFloat64[NEXT_TRANSFER_OFFSET / 2] =
-      store.controlAsFloat64[layout.CTRL_TRANSFER_FEED_LENGTH_OFFSET / 2]!
+    const { line, store } = this
+    line.event = event
+    line.hasTransfer = hasTransfer
+    line.unixSeconds = store.control.unixSeconds
+    line.nextTransfer = store.transfers.length
   }
 
-  private storeSession(account: number): void {
-    this.record[0] = checksumOf(this.record, account)
-    this.sessions.set(account, this.record)
-    this.store.controlWords[CTRL_LIVE_SESSIONS_HIGH_WATER_OFFSET] = Math.max(this.highWaterMark, account + 1)
+  private storeLastLine(account: Account): void {
+    const { accounts } = this.store
+    setChecksum(this.line, accounts.indexOf(account))
+    accounts.edit(account).lastLine = this.line
   }
+}
 
-  private append(): void {
-    const { record, length } = this
-    record[0] = checksumOf(record, length)
-    this.ring.set(length % this.capacity, record)
-    this.store.controlAsFloat64[layout.CTRL_PRESENCE_LENGTH_OFFSET / 2] = length + 1
+function decodeLine(line: PresenceLine): Presence {
+  const { event, unixSeconds: time } = line
+  if (event === 'resync') return resyncAt(time)
+  const formatAddress = line.isIpv6 ? formatIPv6 : formatIPv4
+  return {
+    event,
+    time,
+    name: decodeName(line.name),
+    infoHash: new Uint8Array(bytesOf(line.infoHash)),
+    session: {
+      id: sessionIdOf(line),
+      peerId: bytesOf(line.peerId).toString('hex'),
+      address: line.isWebPeer ? '' : formatAddress(bytesOf(line.address), 0),
+      port: line.port,
+      leftBytes: line.leftBytes,
+    },
   }
+}
 
-  private load(stored: Int32Array, sequence: number): boolean {
-    this.record.set(stored)
-    return this.record[0] === checksumOf(this.record, sequence)
-  }
+/** Returns the passkey's number, the start of the info_hash and the client, which all shards agree on. */
+function sessionIdOf({ passkey, infoHash, peerId, isInV2Swarm }: PresenceLine): string {
+  // A client can leave one swarm of a hybrid torrent and stay in the other, so their IDs must differ.
+  const client = hashPeerId(peerId, 0) ^ Number(isInV2Swarm)
+  return bytesOf(Int32Array.of(passkey, ...infoHash.subarray(0, 2), client)).toString('hex')
+}
 
-  private decode(): Presence {
-    const { record } = this
-    const event = PRESENCE_EVENTS[record[EVENT_OFFSET]! & EVENT_MASK]!
-    const time = record[TIME_OFFSET]! >>> 0
-    if (event === 'resync') return resyncAt(time)
-    const bytes = Buffer.from(record.buffer)
-    const flags = record[PORT_OFFSET]!
-    const formatAddress = (flags & IPV6_FLAG) !== 0 ? formatIPv6 : formatIPv4
-    // A client can leave one swarm of a hybrid torrent and stay in the other, so their IDs must differ.
-    const swarm = record[EVENT_OFFSET]! & V2_SWARM_FLAG
-    const client = ((hashPeerId(record, PEER_ID_OFFSET) ^ swarm) >>> 0).toString(16).padStart(8, '0')
-    return {
-      event,
-      time,
-      name: decodeName(record, NAME_OFFSET),
-      infoHash: new Uint8Array(bytes.subarray(INFO_HASH_OFFSET * 4, PEER_ID_OFFSET * 4)),
-      session: {
-        // The passkey number, the start of the info_hash and the client, which are the same on every shard.
-        id: bytes.toString('hex', PASSKEY_OFFSET * 4, (INFO_HASH_OFFSET + 2) * 4) + client,
-        peerId: bytes.toString('hex', PEER_ID_OFFSET * 4, NAME_OFFSET * 4),
-        address: isWebPeer(flags) ? '' : formatAddress(bytes, ADDRESS_OFFSET * 4),
-        port: bytes.readUInt16BE(PORT_OFFSET * 4 + 2),
-        leftBytes: this.recordAsFloat64[LEFT_OFFSET / 2]!,
-      },
-    }
-  }
+function bytesOf(words: Int32Array): Buffer {
+  return Buffer.from(words.buffer, words.byteOffset, words.byteLength)
 }
 
 export function resyncAt(time: number): Presence {

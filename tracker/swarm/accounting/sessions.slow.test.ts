@@ -6,7 +6,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import { Random } from '@skep/testing/sim/random.ts'
-import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import {
   applyReport,
   type ByteTotals,
@@ -70,7 +69,11 @@ function runMachine(random: Random, scenario: Scenario, machine: number, truth: 
         session,
         key: keyStyle === 'none' ? 0 : key,
       }
-      const reports = families.map((family) => ({ ...common, family, endpoint: endpoint + family * 500 }))
+      const reports = families.map((family) => ({
+        ...common,
+        isIpv6: family === 1,
+        endpoint: endpoint + family * 500,
+      }))
       if (!scenario.omitsKey) return void sent.push(...reports)
       const keyless = reports.map((each) => ({
         ...each,
@@ -121,10 +124,9 @@ function runScenario(seed: number, scenario: Scenario) {
   )
   const arrivals = deliver(random, scenario, sent.flat())
   const limits = {
-    mayOpenSession: true,
+    mayOpenSession: () => true,
     mayHaveBeenForgotten: false,
     maxSeedGapSeconds: 0,
-    clusterVersion: MAX_CLUSTER_VERSION,
   }
   let sessions: Session[] = []
   arrivals.forEach((report, i) => {
@@ -158,7 +160,7 @@ function looksLikeOneDualStackClient(arrivals: Sent[]): boolean {
     starts.some(
       (b) =>
         a.machine !== b.machine &&
-        a.family !== b.family &&
+        a.isIpv6 !== b.isIpv6 &&
         Math.abs(a.now - b.now) <= DUAL_STACK_START_SECONDS,
     ),
   )
@@ -168,10 +170,9 @@ function looksLikeOneDualStackClient(arrivals: Sent[]): boolean {
 // would exceed the bytes of the dual-stack client. The exactness property therefore excludes this case.
 test('two machines that start together in different address families count as one dual-stack client', () => {
   const limits = {
-    mayOpenSession: true,
+    mayOpenSession: () => true,
     mayHaveBeenForgotten: false,
     maxSeedGapSeconds: 0,
-    clusterVersion: MAX_CLUSTER_VERSION,
   }
   const sessions: Session[] = []
   let credited = 0
@@ -184,7 +185,7 @@ test('two machines that start together in different address families count as on
         event,
         uploaded,
         now,
-        family,
+        isIpv6: family === 1,
         downloaded: 0,
         left: 0,
         key: 1 + family,

@@ -6,6 +6,9 @@
 // running session's totals. Announces carry no session ID, so a sequence of them can have several
 // explanations. These rules credit the explanation with the fewest bytes.
 
+import type { SESSION_STATE } from '../records/accounting.ts'
+import type { Values } from '../records/record.ts'
+
 /** Maximum time by which an announce may be delayed. A UDP connection ID is valid for as long (BEP 15). */
 export const MAX_DELAY_SECONDS = 120
 /** Maximum number of stored sessions of one peer ID in one torrent. */
@@ -36,43 +39,13 @@ export type Report = Readonly<ByteTotals> & {
   readonly key: number
   /** A nonzero hash of the address and port. */
   readonly endpoint: number
-  /** 0 for IPv4 and 1 for IPv6. */
-  readonly family: 0 | 1
+  readonly isIpv6: boolean
   /** Cluster time in seconds. */
   readonly now: number
 }
 
-/**
- * The stored state of a session. Its byte totals are the highest that were reported. Times are in seconds.
- */
-export type Session = ByteTotals & {
-  /** The latest `key` and endpoint hash for IPv4 and for IPv6. 0 means none. */
-  readonly keys: [number, number]
-  readonly endpoints: [number, number]
-  /** Bytes from before the first known report. They are credited if the session's `started` arrives late. */
-  uncredited: ByteTotals
-  /** The lowest reported `left`. */
-  left: number
-  /** When the totals last grew, or the session was opened, stopped or superseded. */
-  changedAt: number
-  seenAt: number
-  /** When the session was opened, or last received a spare start. */
-  startedAt: number
-  /** Number of `started` announces without totals that were either duplicates or began another session. */
-  spareStarts: number
-  isStopped: boolean
-  /** True if the client has started a newer session, although this one's `stopped` has not arrived. */
-  isSuperseded: boolean
-  /** True if `left` fell while `downloaded` grew. `left` then shows which of two announces is older. */
-  hasProgressed: boolean
-  /**
-   * True if its key and endpoint may not identify the session's client, because they changed or came late.
-   */
-  hasUncertainOwner: boolean
-  hasCompleted: boolean
-  /** True if a restore or a recovery may have undone later reports, which a site has received. */
-  isRolledBack: boolean
-}
+/** records/accounting.ts explains the fields. */
+export type Session = Omit<Values<typeof SESSION_STATE.fields>, 'isCounted' | 'isCountedInV2'>
 
 /** What one announce adds to a user's statistics for a torrent. */
 export type Credit = ByteTotals & {
@@ -85,13 +58,12 @@ export type Credit = ByteTotals & {
 }
 
 export type SessionLimits = {
-  /** False if there is no space for another session. */
-  readonly mayOpenSession: boolean
+  /** Returns false if there is no space for another session. */
+  readonly mayOpenSession: () => boolean
   /** True if an unfinished session of this client may have been dropped after its bytes were credited. */
   readonly mayHaveBeenForgotten: boolean
   /** A longer gap between two announces of a seeder does not count as seed time. */
   readonly maxSeedGapSeconds: number
-  readonly clusterVersion: number
 }
 
 /**
@@ -99,11 +71,7 @@ export type SessionLimits = {
  * the sessions, and may add one to the array or remove one from it.
  */
 export function applyReport(sessions: Session[], report: Report, limits: SessionLimits): Credit {
-  return new SessionUpdate(
-    sessions,
-    limits.clusterVersion < 8 ? report : unifyKeys(sessions, report),
-    limits,
-  ).apply()
+  return new SessionUpdate(sessions, unifyKeys(sessions, report), limits).apply()
 }
 
 /**
@@ -111,18 +79,25 @@ export function applyReport(sessions: Session[], report: Report, limits: Session
  * tell its sessions apart, so the report and the sessions all get the same one.
  */
 function unifyKeys(sessions: Session[], report: Report): Report {
-  const keys = sessions.flatMap(({ keys, endpoints }) => keys.filter((_, family) => endpoints[family] !== 0))
-  if (!keys.some((key) => key === SHARED_KEY || (key === 0) !== (report.key === 0))) return report
-  for (const session of sessions) session.keys.fill(SHARED_KEY)
+  const conflicts = (key: number, endpoint: number): boolean =>
+    endpoint !== 0 && (key === SHARED_KEY || (key === 0) !== (report.key === 0))
+  const hasConflict = sessions.some(
+    ({ ipv4Key, ipv4Endpoint, ipv6Key, ipv6Endpoint }) =>
+      conflicts(ipv4Key, ipv4Endpoint) || conflicts(ipv6Key, ipv6Endpoint),
+  )
+  if (!hasConflict) return report
+  for (const session of sessions) session.ipv4Key = session.ipv6Key = SHARED_KEY
   return { ...report, key: SHARED_KEY }
 }
 
 /** Returns a session that continues from `baseline`, for the client that sent `report`. */
 function newSession(report: Report, baseline: ByteTotals): Session {
-  const { now, family, key, endpoint } = report
+  const { now, isIpv6, key, endpoint } = report
   return {
-    keys: family === 0 ? [key, 0] : [0, key],
-    endpoints: family === 0 ? [endpoint, 0] : [0, endpoint],
+    ipv4Key: isIpv6 ? 0 : key,
+    ipv6Key: isIpv6 ? key : 0,
+    ipv4Endpoint: isIpv6 ? 0 : endpoint,
+    ipv6Endpoint: isIpv6 ? endpoint : 0,
     downloaded: baseline.downloaded,
     uploaded: baseline.uploaded,
     uncredited: NO_BYTES,
@@ -203,12 +178,12 @@ class SessionUpdate {
    * aria2 changes its key with every announce, so the endpoint is tried next. A client may also change both.
    */
   private sessionsOfClient(): Session[] {
-    const { sessions, report } = this
+    const { sessions } = this
     const byKey = sessions.filter((session) => this.hasKey(session))
     if (byKey.some((session) => isActive(session) || this.awaitsStop(session))) return byKey
     if (sessions.some((session) => this.isOwnerUncertain(session))) return [...sessions]
     if (!sessions.some((session) => isActive(session) && this.hasEndpoint(session))) return [...sessions]
-    return sessions.filter((session) => this.isKnownTo(session) || session.endpoints[report.family] === 0)
+    return sessions.filter((session) => this.isKnownTo(session) || this.endpointOf(session) === 0)
   }
 
   /** Applies a `started` without totals. It begins a session, or is a late or repeated copy. */
@@ -245,7 +220,7 @@ class SessionUpdate {
 
   private addSpareStart(session: Session): void {
     const { report } = this
-    const isNewFamily = session.endpoints[report.family] === 0
+    const isNewFamily = this.endpointOf(session) === 0
     // A dual-stack client sends `started` once per address family.
     if (!isNewFamily || !this.hasKey(session)) {
       session.spareStarts = Math.min(MAX_SPARE_STARTS, session.spareStarts + 1)
@@ -254,8 +229,7 @@ class SessionUpdate {
     }
     if (isNewFamily && (this.hasKey(session) || this.mayBeOtherFamilyOf(session))) {
       if (!this.hasKey(session)) session.hasUncertainOwner = true
-      session.keys[report.family] = report.key
-      session.endpoints[report.family] = report.endpoint
+      this.recordSender(session)
     }
     if (!isZero(session)) return
     session.left = report.left
@@ -329,10 +303,7 @@ class SessionUpdate {
     const resumed = own.filter((session) => session.isStopped && isAtMost(session, report)).sort(byMostBytes)
     const spare = own.find((session) => session.spareStarts > 0)
     // A client that keeps its totals may resume without `started`. Its spare start was then a duplicate.
-    if (
-      spare !== undefined &&
-      (resumed.length === 0 || (report.event !== 'started' && this.limits.clusterVersion < 8))
-    ) {
+    if (spare !== undefined && resumed.length === 0) {
       spare.spareStarts--
       const session = this.open(NO_BYTES)
       if (session !== null) session.hasUncertainOwner = spare.hasUncertainOwner || !this.isKnownTo(spare)
@@ -351,7 +322,7 @@ class SessionUpdate {
   /** Adds a session, or returns null if there is no space. */
   private open(baseline: ByteTotals): Session | null {
     const { sessions } = this
-    if (!this.limits.mayOpenSession || sessions.length >= MAX_SESSIONS_PER_PEER_ID) {
+    if (!this.limits.mayOpenSession() || sessions.length >= MAX_SESSIONS_PER_PEER_ID) {
       const ended = sessions.findIndex((session) => !isActive(session) && !this.isRecent(session.changedAt))
       if (ended < 0) {
         this.credit.ignoredBecause = 'full'
@@ -388,8 +359,13 @@ class SessionUpdate {
     }
     const isKnownClient = this.hasKey(session) || (report.key === 0 && this.hasEndpoint(session))
     if (!isKnownClient) session.hasUncertainOwner = true
-    session.keys[report.family] = report.key
-    session.endpoints[report.family] = report.endpoint
+    this.recordSender(session)
+  }
+
+  private recordSender(session: Session): void {
+    const { isIpv6, key, endpoint } = this.report
+    if (isIpv6) [session.ipv6Key, session.ipv6Endpoint] = [key, endpoint]
+    else [session.ipv4Key, session.ipv4Endpoint] = [key, endpoint]
   }
 
   private isPlausible(bytes: number, seconds: number): boolean {
@@ -427,9 +403,9 @@ class SessionUpdate {
    * one key for both (BEP 7). With two keys, it is recognized only if it starts in both families together.
    */
   private mayBeOtherFamilyOf(session: Session): boolean {
-    const { family, key, now } = this.report
+    const { key, now } = this.report
     return (
-      session.endpoints[family] === 0 &&
+      this.endpointOf(session) === 0 &&
       (key === 0 || (isZero(session) && now - session.changedAt <= DUAL_STACK_START_SECONDS))
     )
   }
@@ -447,11 +423,17 @@ class SessionUpdate {
   }
 
   private hasKey(session: Session): boolean {
-    return this.report.key !== 0 && session.keys.includes(this.report.key)
+    const { key } = this.report
+    return key !== 0 && (session.ipv4Key === key || session.ipv6Key === key)
   }
 
   private hasEndpoint(session: Session): boolean {
-    return session.endpoints[this.report.family] === this.report.endpoint
+    return this.endpointOf(session) === this.report.endpoint
+  }
+
+  /** Returns the session's endpoint in the report's address family, or 0 if it has none there. */
+  private endpointOf(session: Session): number {
+    return this.report.isIpv6 ? session.ipv6Endpoint : session.ipv4Endpoint
   }
 }
 

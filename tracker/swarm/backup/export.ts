@@ -4,9 +4,12 @@
 // An export from a Raft snapshot would show one point in time, but the replica would have to load a second
 // table.
 
-import * as credentials from '../credentials/credentials.ts'
-import { CREDENTIAL_HIGH_WATER_OFFSET } from '../credentials/record-writer.ts'
+import { exportHybridPairs } from '../accounting/hybrid-pairs.ts'
+import { isHidden, isStaged } from '../credentials/credentials.ts'
 import type { TableWriter } from '../peers/table.ts'
+import { CONTROL, SIGNING_KEYS } from '../records/control.ts'
+import { CREDENTIAL } from '../records/credential.ts'
+import { memoryOf, wordsOf } from '../records/record.ts'
 import { toWords } from '../slots/commands.ts'
 import { readHandOverChunk } from '../slots/hand-over.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
@@ -24,9 +27,19 @@ import {
   STATE_OFFSETS,
 } from './records.ts'
 
-const { CREDENTIAL_WORDS, CTRL_SIGNING_KEYS_OFFSET } = layout
-const { CREDENTIAL_KIND_OFFSET, CREDENTIAL_NUMBER_OFFSET, CREDENTIAL_NAME_OFFSET } = credentials
 const RECORDS_PER_CHUNK = 1024
+const PUBLIC_CREDENTIAL_FIELDS = [
+  'kind',
+  'role',
+  'isImported',
+  'existedBeforeImport',
+  'isSeedOnly',
+  'resetCount',
+  'expirySeconds',
+  'createdAtSeconds',
+  'maxPeers',
+  'name',
+] as const
 
 /** Returns the header of a backup that begins at the applied log index `index`. */
 export function backupHeaderOf(store: Store, index: number, hasCredentials: boolean): BackupHeader {
@@ -61,7 +74,7 @@ export function* exportBackup(table: TableWriter, hasCredentials: boolean): Gene
   const { store } = table
   const routes = new ShardRoutes(store)
   const isKept = (words: Int32Array, at: number): boolean => !routes.isLeftover(words, at)
-  for (const [kind, words] of Object.entries(configurationOf(table, hasCredentials)) as [
+  for (const [kind, words] of Object.entries(configurationOf(store, hasCredentials)) as [
     RecordKind,
     Int32Array,
   ][])
@@ -70,29 +83,22 @@ export function* exportBackup(table: TableWriter, hasCredentials: boolean): Gene
   for (const words of restoreChunksOf(store, isKept)) yield { kind: 'swarms', words }
   for (let from = 0; from < layout.MAX_CREDENTIALS; ) {
     const { to, payload } = readHandOverChunk(store, from, 0)
-    // The words up to the time of the last announce hold the counters, and no secret.
-    const words = payload.map((word, at) =>
-      at % CREDENTIAL_WORDS <= credentials.CREDENTIAL_LAST_SEEN_OFFSET ? word : 0,
-    )
-    yield { kind: 'totals', words }
+    yield { kind: 'totals', words: payload }
     from = to
   }
   yield* exportAccounting(table, isKept)
 }
 
-function configurationOf({ store, accounting }: TableWriter, hasCredentials: boolean) {
-  const c = store.controlWords
+function configurationOf(store: Store, hasCredentials: boolean) {
+  const signingKeys = wordsOf(SIGNING_KEYS.at(store.control.memory, CONTROL.offsets.signingKey))
   return {
     credentials: credentialsOf(store, hasCredentials),
-    'signing keys': c.slice(
-      CTRL_SIGNING_KEYS_OFFSET,
-      CTRL_SIGNING_KEYS_OFFSET + (hasCredentials ? layout.ALL_SIGNING_KEYS_WORDS : 0),
-    ),
+    'signing keys': signingKeys.slice(0, hasCredentials ? undefined : 0),
     allowed: infoHashesOf(store, listedRecords(store, ALLOW_LIST)),
     denied: infoHashesOf(store, listedRecords(store, DENY_LIST)),
     networks: toWords(Buffer.concat(deniedNetworks(store))),
-    hybrids: accounting.hybridPairs.listPairs(),
-    state: Int32Array.from(STATE_OFFSETS, (at) => c[at]!),
+    hybrids: exportHybridPairs(store),
+    state: Int32Array.from(STATE_OFFSETS, (at) => store.controlWords[at]!),
   } satisfies Partial<Record<RecordKind, Int32Array>>
 }
 
@@ -101,22 +107,18 @@ function configurationOf({ store, accounting }: TableWriter, hasCredentials: boo
  * out keeps its number, like a revoked one, so that the number is not issued again.
  */
 function credentialsOf(store: Store, hasCredentials: boolean): Int32Array {
-  const C = store.credentialRecords
-  const records = new Int32Array(store.controlWords[CREDENTIAL_HIGH_WATER_OFFSET]! * CREDENTIAL_WORDS)
-  for (let k = 0; k < records.length; k += CREDENTIAL_WORDS) {
-    const copy = (from: number, end: number): void => {
-      for (let at = k + from; at < k + end; at++) records[at] = C[at]!
-    }
-    const isToken = (C[k + CREDENTIAL_KIND_OFFSET]! & 0xff) === credentials.KIND_API_TOKEN
-    copy(CREDENTIAL_NUMBER_OFFSET, CREDENTIAL_NUMBER_OFFSET + 1)
-    if (credentials.isHiddenRecord(store, C, k) || (isToken && !hasCredentials)) continue
-    copy(CREDENTIAL_KIND_OFFSET, credentials.CREDENTIAL_PEER_COUNT_OFFSET)
-    copy(CREDENTIAL_NAME_OFFSET, credentials.CREDENTIAL_FEED_LINES_OFFSET)
+  const { highWater } = store.credentials.state
+  const memory = memoryOf(new Int32Array(highWater * CREDENTIAL.wordCount))
+  for (let slot = 0; slot < highWater; slot++) {
+    const stored = store.credentials.peek(slot)
+    const exported = CREDENTIAL.at(memory, slot * CREDENTIAL.wordCount)
+    exported.number = stored.number
+    if (stored.kind === 'free' || isHidden(store, stored) || (stored.kind === 'token' && !hasCredentials))
+      continue
+    for (const name of PUBLIC_CREDENTIAL_FIELDS) Reflect.set(exported, name, stored[name])
     // An imported passkey gets the import serial 0, which counts as committed.
-    if ((C[k + CREDENTIAL_KIND_OFFSET]! & credentials.IMPORTED_FLAG) === 0)
-      copy(credentials.CREDENTIAL_PROPOSAL_ID_OFFSET, CREDENTIAL_NAME_OFFSET)
-    else if (hasCredentials && !credentials.isStagedRecord(store, C, k))
-      copy(credentials.CREDENTIAL_HASH_OFFSET, CREDENTIAL_NAME_OFFSET)
+    if (!stored.isImported) exported.proposalId = stored.proposalId
+    if (!stored.isImported || (hasCredentials && !isStaged(store, stored))) exported.hash = stored.hash
   }
-  return records
+  return memory.words
 }

@@ -1,11 +1,13 @@
 // Builds the table of a new cluster from the records of a backup (records.ts), in any capacity that holds
 // them.
 
-import { CREDENTIAL_KIND_OFFSET } from '../credentials/credentials.ts'
-import * as records from '../credentials/record-writer.ts'
+import { changeHybridPairs } from '../accounting/hybrid-pairs.ts'
+import { changeCredentials, removeCredential, writeCredential } from '../credentials/record-writer.ts'
 import { bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import type { TableWriter } from '../peers/table.ts'
+import { CONTROL, SIGNING_KEYS } from '../records/control.ts'
+import { CREDENTIAL } from '../records/credential.ts'
 import { toBytes } from '../slots/commands.ts'
 import { addTotals } from '../slots/hand-over.ts'
 import { fillOf, importChunk, MAX_FILL_AFTER_MIGRATION, type SlotChunk } from '../slots/slot-data.ts'
@@ -15,10 +17,8 @@ import type { BootstrapRecord } from '../table/bootstrap-record.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import * as layout from '../table/layout.ts'
 import { changeDeniedNetworks } from '../table/networks.ts'
-import { Store } from '../table/store.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 import { type BackupChunk, type BackupHeader, STATE_OFFSETS } from './records.ts'
-
-const { CREDENTIAL_WORDS } = layout
 
 export type NewCluster = { readonly table: TableWriter; readonly bootstrapRecord: BootstrapRecord }
 
@@ -38,11 +38,11 @@ export function emptyClusterFor(header: BackupHeader, memoryBytes: number, rando
     settings: header.settings,
     clusterVersion: MAX_CLUSTER_VERSION,
   }
-  const store = new Store(layout.allocateTableBuffers(bootstrapRecord.limits, true))
+  const store = new Store(allocateTableBuffers(bootstrapRecord.limits, true))
   const applier = new EntryApplier(store, { onChangesApplied() {}, onBatch() {} })
   applier.apply(bootstrapEntry(bootstrapRecord))
-  store.controlAsFloat64[layout.CTRL_CLUSTER_TIME_OFFSET / 2] = header.timeMs
-  store.controlWords[layout.CTRL_TIME_BUCKET_OFFSET] = (header.timeMs / layout.TIME_BUCKET_MS) & 0xffff
+  store.control.timeMs = header.timeMs
+  store.control.timeBucket = (header.timeMs / layout.TIME_BUCKET_MS) & 0xffff
   return { table: applier.tableWriter, bootstrapRecord }
 }
 
@@ -77,7 +77,7 @@ export async function importBackup(
   )
     return null
   // Front ends load the signing keys only when the revision of the credentials changes.
-  records.changeCredentials(store, () => {
+  changeCredentials(store, () => {
     for (const [i, at] of STATE_OFFSETS.entries()) store.controlWords[at] = state?.[i] ?? 0
   })
   return lostPeers
@@ -85,20 +85,18 @@ export async function importBackup(
 
 /** Returns false if the records do not fit. */
 function importRecords(table: TableWriter, { kind, words }: BackupChunk): boolean {
-  const { store, accounting } = table
-  const c = store.controlWords
+  const { store } = table
   switch (kind) {
     case 'credentials':
-      for (let at = 0; at < words.length; at += CREDENTIAL_WORDS) {
-        if (c[records.CREDENTIAL_HIGH_WATER_OFFSET] === layout.MAX_CREDENTIALS) return false
-        const k = c[records.CREDENTIAL_HIGH_WATER_OFFSET]!++ * CREDENTIAL_WORDS
-        c[records.CREDENTIAL_COUNT_OFFSET]!++
-        records.replaceRecord(store, k, words.subarray(at))
-        if (words[at + CREDENTIAL_KIND_OFFSET] === 0) records.removeRecord(store, k)
+      for (const credential of CREDENTIAL.decodeAll(words)) {
+        const slot = store.credentials.state.highWater
+        if (slot === layout.MAX_CREDENTIALS) return false
+        writeCredential(store, slot, credential)
+        if (credential.kind === 'free') removeCredential(store, slot)
       }
       return true
     case 'signing keys':
-      c.set(words.subarray(0, layout.ALL_SIGNING_KEYS_WORDS), layout.CTRL_SIGNING_KEYS_OFFSET)
+      store.controlWords.set(words.subarray(0, SIGNING_KEYS.wordCount), CONTROL.offsets.signingKey)
       return true
     case 'allowed':
     case 'denied': {
@@ -109,7 +107,7 @@ function importRecords(table: TableWriter, { kind, words }: BackupChunk): boolea
     case 'networks':
       return changeDeniedNetworks(store, 'add', 0, toBytes(words))
     case 'hybrids':
-      return accounting.hybridPairs.applyChange(false, words)
+      return changeHybridPairs(store, false, words)
     case 'totals':
       addTotals(store, words)
       return true

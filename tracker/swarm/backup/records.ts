@@ -4,7 +4,10 @@
 
 import { count } from '@skep/wire/json.ts'
 import * as v from 'valibot'
-import { ACCOUNT_PASSKEY_OFFSET } from '../accounting/accounts.ts'
+import { EXPORTED_ACCOUNT, EXPORTED_HYBRID_PAIR, SESSION } from '../records/accounting.ts'
+import { CONTROL, SIGNING_KEYS } from '../records/control.ts'
+import { COUNTER_NAMES } from '../records/counters.ts'
+import { CREDENTIAL, EXPORTED_TOTALS } from '../records/credential.ts'
 import type { RestoreChunkValidator } from '../snapshot/restore-chunks.ts'
 import { ACTIVE_LISTS_MASK_OFFSET, ALLOW_LIST, DENY_LIST, REVISIONS_BASE_OFFSET } from '../table/access.ts'
 import * as layout from '../table/layout.ts'
@@ -18,18 +21,18 @@ export const RECORD_WORDS = {
   // The swarms of one backup are sorted by info_hash, and vary in size (snapshot/restore-chunks.ts).
   swarms: 1,
   // These are the records of a migration (slots/slot-data.ts).
-  accounts: layout.ACCOUNT_WORDS,
-  sessions: layout.SESSION_WORDS,
+  accounts: EXPORTED_ACCOUNT.wordCount,
+  sessions: SESSION.wordCount,
   'lost sessions': 1,
   // The usage counters of a credential, as in a hand-over (slots/hand-over.ts).
-  totals: layout.CREDENTIAL_WORDS,
+  totals: EXPORTED_TOTALS.wordCount,
   // The remaining kinds are the configuration. It comes first in a backup.
-  credentials: layout.CREDENTIAL_WORDS,
-  'signing keys': layout.ALL_SIGNING_KEYS_WORDS,
+  credentials: CREDENTIAL.wordCount,
+  'signing keys': SIGNING_KEYS.wordCount,
   allowed: 5,
   denied: 5,
   networks: layout.DENIED_NETWORK_WORDS,
-  hybrids: 10,
+  hybrids: EXPORTED_HYBRID_PAIR.wordCount,
   state: 1,
 }
 
@@ -44,9 +47,9 @@ export const STATE_OFFSETS = [
   REVISIONS_BASE_OFFSET + DENY_LIST,
   NETWORKS_ACTIVE_OFFSET,
   NETWORKS_REVISION_OFFSET,
-  layout.CTRL_SIGNING_KEY_GENERATION_OFFSET,
-  layout.CTRL_PASSKEY_IMPORT_OFFSET,
-  ...layout.COUNTER_NAMES.map((_, i) => layout.counterOffsetOf(i)),
+  CONTROL.offsets.signingKeyGeneration,
+  CONTROL.offsets.committedImports,
+  ...COUNTER_NAMES.map((_, i) => CONTROL.offsets.counters + i),
 ]
 
 const positive = v.pipe(count, v.minValue(1))
@@ -82,8 +85,7 @@ export function findChunkError({ kind, words }: BackupChunk, swarms: RestoreChun
   if (kind === 'swarms') return swarms.validateSwarms(words)
   const size = RECORD_WORDS[kind]
   if (words.length % size !== 0) return `a record of ${kind} is truncated`
-  // A session has its passkey at the same offset as an account.
-  for (let at = 0; (kind === 'accounts' || kind === 'sessions') && at < words.length; at += size)
-    if (words[at + ACCOUNT_PASSKEY_OFFSET] === 0) return `a record of ${kind} has no passkey`
+  const type = kind === 'accounts' ? EXPORTED_ACCOUNT : kind === 'sessions' ? SESSION : null
+  if (type?.decodeAll(words).some(({ passkey }) => passkey === 0)) return `a record of ${kind} has no passkey`
   return null
 }

@@ -3,7 +3,8 @@
 // names that are empty, too long or not printable.
 
 import { CREDENTIAL_ENTRY_KIND, jsonEntry } from '../entries/entry.ts'
-import { type CredentialKind, MAX_CREDENTIAL_NAME_BYTES, type Role } from './credentials.ts'
+import { MAX_CREDENTIAL_NAME_BYTES } from '../records/credential.ts'
+import type { CredentialKind, Role } from './credentials.ts'
 import { MAX_PASSKEY_CHARS, MIN_PASSKEY_CHARS, PASSKEY_SYNTAX } from './passkey-hash.ts'
 
 /**
@@ -50,12 +51,12 @@ export type PasskeyImportChange =
       readonly id: number
       /** True if the entry opens the import. */
       readonly isFirst: boolean
-      /** True if the entry also commits the import. Absent before cluster version 9. */
+      /** True if the entry also commits the import. */
       readonly isLast?: boolean
       readonly names: readonly string[]
       /** The concatenated hashes of the passkeys (passkey-hash.ts), in base64. Zeros keep a passkey. */
       readonly hashes: string
-      /** One item per name. Absent before cluster version 9. */
+      /** One item per name. Absent if no row has options. */
       readonly options?: readonly ImportRowOptions[]
       readonly createdAtSeconds: number
     }

@@ -12,18 +12,15 @@ import type { Store } from '../table/store.ts'
 /** Word offset of each index in the `credentialIndex` buffer. */
 export const BY_NAME = 0
 export const BY_PASSKEY_HASH = CREDENTIAL_INDEX_WORDS
-export const NAME_WORDS = 8
 
-/**
- * Returns the offset of the chain head for the name at words[at]. Users choose names, so the hash is keyed.
- */
-export function nameChainHeadOffset(store: Store, words: Int32Array, at: number): number {
-  return BY_NAME + (store.hashing.hashWords(words, at, NAME_WORDS) & (CREDENTIAL_INDEX_BUCKETS - 1))
+/** Returns the offset of the chain head for a name. Users choose names, so the hash is keyed. */
+export function nameChainHeadOffset(store: Store, name: Int32Array): number {
+  return BY_NAME + (store.hashing.hashWords(name, 0, name.length) & (CREDENTIAL_INDEX_BUCKETS - 1))
 }
 
-/** Returns the offset of the chain head for the passkey hash at words[at]. */
-export function passkeyHashChainHeadOffset(words: Int32Array, at: number): number {
-  return BY_PASSKEY_HASH + (words[at]! & (CREDENTIAL_INDEX_BUCKETS - 1))
+/** Returns the offset of the chain head for the hash of a passkey. */
+export function passkeyHashChainHeadOffset(hash: Int32Array): number {
+  return BY_PASSKEY_HASH + (hash[0]! & (CREDENTIAL_INDEX_BUCKETS - 1))
 }
 
 /** Returns the offset of the link from `slot` to the next slot of its chain in `index`. */

@@ -9,9 +9,9 @@ import { EntryApplier } from '../machine/apply.ts'
 import { tableChecksum } from '../snapshot/fixtures/snapshot.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import { allocateTableBuffers, tableLimitsForMemory } from '../table/layout.ts'
+import { tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
-import { Store } from '../table/store.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 import {
   addCredentialEntry,
   type NewCredential,
@@ -20,7 +20,6 @@ import {
   validateCredential,
 } from './credential-entry.ts'
 import {
-  CREDENTIAL_NUMBER_OFFSET,
   CredentialLookup,
   credentialsRevision,
   findCredentialByName,
@@ -86,7 +85,7 @@ test('finds a passkey by number and by name, with all its fields', () => {
   const lookup = new CredentialLookup(store)
   assert.equal(lookup.loadByNumber(anna.number), true)
   assert.deepEqual(
-    [lookup.expirySeconds, lookup.maxPeers, lookup.isValidForAllTorrents],
+    [lookup.record.expirySeconds, lookup.record.maxPeers, lookup.isValidForAllTorrents],
     [4_000_000_000, 3, false],
   )
   assert.equal(lookup.loadByNumber(0x10001) && lookup.isValidForAllTorrents, true)
@@ -109,7 +108,7 @@ test('a revoked passkey stays invalid when its slot is reused', () => {
 test('retires a slot that has used all generations, so that old passkeys cannot become valid again', () => {
   const { store, apply, add } = setUp()
   add({ name: 'last' })
-  store.credentialRecords[CREDENTIAL_NUMBER_OFFSET] = 0xffff0000
+  store.credentials.editAt(0).number = 0xffff0000
   assert.equal(findCredentialByName(store, 'passkey', 'last')!.number, 0xffff0000)
   apply.apply(revokeCredentialEntry({ kind: 'passkey', name: 'last' }))
   for (const name of ['new', 'newer']) add({ name })

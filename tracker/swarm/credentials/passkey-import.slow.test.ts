@@ -12,9 +12,9 @@ import { EntryApplier } from '../machine/apply.ts'
 import { tableChecksum } from '../snapshot/fixtures/snapshot.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import { allocateTableBuffers, tableLimitsForMemory } from '../table/layout.ts'
+import { tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
-import { Store } from '../table/store.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 import { addCredentialEntry, passkeyImportEntry, revokeCredentialEntry } from './credential-entry.ts'
 import {
   CredentialLookup,
@@ -86,7 +86,7 @@ test('a passkey stays valid while the thread that writes its record is deschedul
     Atomics.add(records, 0, 1)
     parentPort.postMessage('writing')
     setTimeout(() => Atomics.add(records, 0, 1), 100)`
-  await once(new Worker(slowWriter, { eval: true, workerData: store.credentialRecords }), 'message')
+  await once(new Worker(slowWriter, { eval: true, workerData: store.credentials.region.words }), 'message')
   assert.ok(isValid('ada'))
 })
 

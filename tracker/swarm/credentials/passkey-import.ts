@@ -5,49 +5,18 @@
 //
 // Applying all rows in the last entry, as a restore does, would block changes long enough to cause an
 // election. Only changes of existing passkeys are applied there, so their number is limited. Each waits in a
-// record of KIND_STAGED_UPDATE, which has the passkey's name and new rules, and its new hash or zeros.
+// record of the kind `staged update`, which has the passkey's name and new rules, and its new hash or zeros.
 
-import { CREDENTIAL_WORDS, CTRL_PASSKEY_IMPORT_OFFSET } from '../table/layout.ts'
+import { CONTROL } from '../records/control.ts'
+import { CREDENTIAL, type CredentialRecord } from '../records/credential.ts'
+import { copyRecord, wordsOf } from '../records/record.ts'
 import type { Store } from '../table/store.ts'
 import type { ImportRowOptions, PasskeyImportChange } from './credential-entry.ts'
-import {
-  CREDENTIAL_CREATED_AT_OFFSET,
-  CREDENTIAL_EXPIRY_OFFSET,
-  CREDENTIAL_HASH_OFFSET,
-  CREDENTIAL_IMPORT_SERIAL_OFFSET,
-  CREDENTIAL_KIND_OFFSET,
-  CREDENTIAL_MAX_PEERS_OFFSET,
-  CREDENTIAL_NAME_OFFSET,
-  CredentialLookup,
-  committedImportCount,
-  EXISTED_BEFORE_IMPORT_FLAG,
-  hasStoredHash,
-  IMPORTED_FLAG,
-  isStagedRecord,
-  KIND_PASSKEY,
-  KIND_STAGED_UPDATE,
-  MAX_CREDENTIAL_NAME_BYTES,
-  ONE_RESET,
-  SEED_ONLY_FLAG,
-} from './credentials.ts'
+import { CredentialLookup, hasStoredHash, isStaged } from './credentials.ts'
 import { PASSKEY_HASH_WORDS } from './passkey-hash.ts'
-import {
-  CREDENTIAL_HIGH_WATER_OFFSET,
-  changeCredentials,
-  insertRecord,
-  removeRecord,
-  replaceRecord,
-} from './record-writer.ts'
+import { changeCredentials, insertCredential, removeCredential, writeCredential } from './record-writer.ts'
 
-const COMMITTED_COUNT_OFFSET = CTRL_PASSKEY_IMPORT_OFFSET
-const OPEN_ID_OFFSET = CTRL_PASSKEY_IMPORT_OFFSET + 1
-const STAGED_ROWS_OFFSET = CTRL_PASSKEY_IMPORT_OFFSET + 2
-const LAST_STAGED_SECONDS_OFFSET = CTRL_PASSKEY_IMPORT_OFFSET + 3
-const SLOTS_TO_DISCARD_OFFSET = CTRL_PASSKEY_IMPORT_OFFSET + 4
-const LAST_COMMITTED_ID_OFFSET = CTRL_PASSKEY_IMPORT_OFFSET + 5
-const STAGED_UPDATES_OFFSET = CTRL_PASSKEY_IMPORT_OFFSET + 6
-/** In a staged update, this word holds the number of the passkey to change. */
-const UPDATED_NUMBER_OFFSET = CREDENTIAL_EXPIRY_OFFSET
+const NO_HASH = new Int32Array(PASSKEY_HASH_WORDS)
 /** The import serial of a staged update, which keeps it hidden after any commit. */
 const NEVER_COMMITTED = 0x7fffffff
 
@@ -71,13 +40,13 @@ export type PasskeyImportStatus = {
   readonly lastCommittedId: number
 }
 
-export function passkeyImportStatusOf({ controlWords }: Store): PasskeyImportStatus {
+export function passkeyImportStatusOf({ control }: Store): PasskeyImportStatus {
   return {
-    openId: controlWords[OPEN_ID_OFFSET]! >>> 0,
-    stagedRows: controlWords[STAGED_ROWS_OFFSET]!,
-    stagedUpdates: controlWords[STAGED_UPDATES_OFFSET]!,
-    isDiscarding: controlWords[SLOTS_TO_DISCARD_OFFSET] !== 0,
-    lastCommittedId: controlWords[LAST_COMMITTED_ID_OFFSET]! >>> 0,
+    openId: control.openImportId,
+    stagedRows: control.stagedRows,
+    stagedUpdates: control.stagedUpdates,
+    isDiscarding: control.slotsToDiscard !== 0,
+    lastCommittedId: control.lastCommittedImportId,
   }
 }
 
@@ -110,22 +79,21 @@ export function effectOfImportRow(
   hash: Int32Array,
   { maxPeers, canDownload, replace }: ImportRowOptions,
 ): ImportRowEffect {
-  if (lookup.loadByName(KIND_STAGED_UPDATE, name)) return 'repeated name'
-  if (lookup.loadByPasskeyHash(hash, KIND_STAGED_UPDATE)) return 'repeated passkey'
-  const numberWithHash = lookup.loadByPasskeyHash(hash) ? lookup.number : 0
+  const { record } = lookup
+  if (lookup.loadByName('staged update', name)) return 'repeated name'
+  if (lookup.loadByPasskeyHash(hash, 'staged update')) return 'repeated passkey'
+  const numberWithHash = lookup.loadByPasskeyHash(hash) ? record.number : 0
   const isHashStaged = numberWithHash !== 0 && lookup.isStaged
-  const nameExists = lookup.loadByName(KIND_PASSKEY, name)
+  const nameExists = lookup.loadByName('passkey', name)
   if (nameExists && lookup.isStaged) return 'repeated name'
   if (isHashStaged) return 'repeated passkey'
-  if (numberWithHash !== 0 && !(nameExists && lookup.number === numberWithHash)) return 'passkey exists'
+  if (numberWithHash !== 0 && !(nameExists && record.number === numberWithHash)) return 'passkey exists'
   const keepsPasskey = numberWithHash !== 0 || hash.every((word) => word === 0)
   if (!nameExists) return keepsPasskey ? 'unknown name' : 'new'
-  const keepsRules =
-    (maxPeers ?? lookup.maxPeers) === lookup.maxPeers &&
-    (canDownload ?? lookup.canDownload) === lookup.canDownload
+  const keepsRules = (maxPeers ?? record.maxPeers) === record.maxPeers && canDownload !== record.isSeedOnly
   if (keepsPasskey) return keepsRules ? 'unchanged' : 'changes rules'
-  if (!lookup.isImported) return 'name was issued'
-  if (!hasStoredHash(lookup.recordWords, 0)) return keepsRules ? 'restores hash' : 'replaces hash'
+  if (!record.isImported) return 'name was issued'
+  if (!hasStoredHash(record)) return keepsRules ? 'restores hash' : 'replaces hash'
   return replace ? 'replaces hash' : 'name exists'
 }
 
@@ -137,8 +105,12 @@ export function isUpdate(effect: ImportRowEffect): boolean {
 export class PasskeyImporter {
   private readonly store: Store
   private readonly lookup: CredentialLookup
-  private readonly newRecord = new Int32Array(CREDENTIAL_WORDS)
-  private readonly newRecordBytes = Buffer.from(this.newRecord.buffer)
+  private readonly newRecord = CREDENTIAL.create()
+  private readonly newName = Buffer.from(
+    this.newRecord.name.buffer,
+    this.newRecord.name.byteOffset,
+    this.newRecord.name.byteLength,
+  )
 
   constructor(store: Store) {
     this.store = store
@@ -147,14 +119,13 @@ export class PasskeyImporter {
 
   /** Applies an import entry. Call it within `changeCredentials`. */
   applyChange(change: PasskeyImportChange): void {
-    const c = this.store.controlWords
-    const canOpen = c[OPEN_ID_OFFSET] === 0 && c[SLOTS_TO_DISCARD_OFFSET] === 0
+    const { control } = this.store
+    const canOpen = control.openImportId === 0 && control.slotsToDiscard === 0
     if (change.action === 'stage' && change.isFirst && canOpen) {
-      c[OPEN_ID_OFFSET] = change.id
-      c[STAGED_ROWS_OFFSET] = 0
-      c[STAGED_UPDATES_OFFSET] = 0
+      control.openImportId = change.id
+      control.stagedRows = control.stagedUpdates = 0
     }
-    const isOpen = change.id !== 0 && c[OPEN_ID_OFFSET] === (change.id | 0)
+    const isOpen = change.id !== 0 && control.openImportId === change.id >>> 0
     if (change.action === 'discard') {
       if (isOpen) this.beginDiscard()
       this.discardNextSlots()
@@ -162,24 +133,24 @@ export class PasskeyImporter {
     else if (change.action === 'commit') this.commit()
     else {
       this.stageRows(change)
-      if (change.isLast && this.store.supportsSiteRules && c[OPEN_ID_OFFSET] !== 0) this.commit()
+      if (change.isLast && control.openImportId !== 0) this.commit()
     }
   }
 
   private commit(): void {
-    const c = this.store.controlWords
+    const { control, controlWords } = this.store
     this.applyStagedUpdates()
-    Atomics.add(c, COMMITTED_COUNT_OFFSET, 1)
-    c[LAST_COMMITTED_ID_OFFSET] = c[OPEN_ID_OFFSET]!
-    c[OPEN_ID_OFFSET] = 0
+    Atomics.add(controlWords, CONTROL.offsets.committedImports, 1)
+    control.lastCommittedImportId = control.openImportId
+    control.openImportId = 0
   }
 
   /** Discards a stalled import, one step per call. Call it once per second of cluster time. */
   discardIfStalled(): void {
-    const c = this.store.controlWords
-    const idleSeconds = Math.floor(this.store.timeMs / 1000) - c[LAST_STAGED_SECONDS_OFFSET]!
-    if (c[OPEN_ID_OFFSET] !== 0 && idleSeconds > STALLED_IMPORT_TIMEOUT_SECONDS) this.beginDiscard()
-    if (c[SLOTS_TO_DISCARD_OFFSET] !== 0) changeCredentials(this.store, () => this.discardNextSlots())
+    const { control, timeSeconds } = this.store
+    const idleSeconds = timeSeconds - control.lastStagedAtSeconds
+    if (control.openImportId !== 0 && idleSeconds > STALLED_IMPORT_TIMEOUT_SECONDS) this.beginDiscard()
+    if (control.slotsToDiscard !== 0) changeCredentials(this.store, () => this.discardNextSlots())
   }
 
   private stageRows({
@@ -191,7 +162,7 @@ export class PasskeyImporter {
     const { store } = this
     const hashWords = new Int32Array(names.length * PASSKEY_HASH_WORDS)
     Buffer.from(hashWords.buffer).write(hashes, 'base64')
-    store.controlWords[LAST_STAGED_SECONDS_OFFSET] = Math.floor(store.timeMs / 1000)
+    store.control.lastStagedAtSeconds = store.timeSeconds
     for (const [i, name] of names.entries()) {
       const hash = hashWords.subarray(i * PASSKEY_HASH_WORDS, (i + 1) * PASSKEY_HASH_WORDS)
       if (!this.stageRow(name, hash, options?.[i] ?? {}, createdAtSeconds)) {
@@ -199,7 +170,7 @@ export class PasskeyImporter {
         this.beginDiscard()
         return
       }
-      store.controlWords[STAGED_ROWS_OFFSET]!++
+      store.control.stagedRows++
     }
   }
 
@@ -212,82 +183,83 @@ export class PasskeyImporter {
   ): boolean {
     const { store, lookup, newRecord } = this
     const effect = effectOfImportRow(lookup, name, hash, options)
+    const existing = lookup.record
     if (effect === 'restores hash') {
-      newRecord.set(lookup.recordWords)
-      newRecord[CREDENTIAL_KIND_OFFSET]! |= EXISTED_BEFORE_IMPORT_FLAG
+      copyRecord(existing, newRecord)
+      newRecord.existedBeforeImport = true
     } else if (effect === 'new') {
-      this.beginRecord(KIND_PASSKEY, name, options.maxPeers ?? 0, options.canDownload ?? true)
-      newRecord[CREDENTIAL_CREATED_AT_OFFSET] = createdAtSeconds
+      this.beginRecord('passkey', name, options.maxPeers ?? 0, options.canDownload ?? true)
+      newRecord.createdAtSeconds = createdAtSeconds
     } else if (isUpdate(effect)) {
-      const { maxPeers = lookup.maxPeers, canDownload = lookup.canDownload } = options
-      this.beginRecord(KIND_STAGED_UPDATE, name, maxPeers, canDownload)
-      newRecord[UPDATED_NUMBER_OFFSET] = lookup.number
-      store.controlWords[STAGED_UPDATES_OFFSET]!++
+      const { maxPeers = existing.maxPeers, canDownload = !existing.isSeedOnly } = options
+      this.beginRecord('staged update', name, maxPeers, canDownload)
+      newRecord.updatedNumber = existing.number
+      store.control.stagedUpdates++
     } else return false
-    newRecord[CREDENTIAL_IMPORT_SERIAL_OFFSET] = isUpdate(effect)
-      ? NEVER_COMMITTED
-      : committedImportCount(store) + 1
-    if (effect !== 'changes rules') newRecord.set(hash, CREDENTIAL_HASH_OFFSET)
-    if (effect !== 'restores hash') return insertRecord(store, newRecord)
-    replaceRecord(store, lookup.slot * CREDENTIAL_WORDS, newRecord)
+    newRecord.importSerial = isUpdate(effect) ? NEVER_COMMITTED : store.control.committedImports + 1
+    if (effect !== 'changes rules') newRecord.hash = hash
+    if (effect !== 'restores hash') return insertCredential(store, newRecord)
+    writeCredential(store, lookup.slot, newRecord)
     return true
   }
 
-  private beginRecord(kind: number, name: string, maxPeers: number, canDownload: boolean): void {
+  private beginRecord(
+    kind: CredentialRecord['kind'],
+    name: string,
+    maxPeers: number,
+    canDownload: boolean,
+  ): void {
     const { newRecord } = this
-    newRecord.fill(0)
-    newRecord[CREDENTIAL_KIND_OFFSET] = kind | IMPORTED_FLAG | (canDownload ? 0 : SEED_ONLY_FLAG)
-    newRecord[CREDENTIAL_MAX_PEERS_OFFSET] = maxPeers
-    this.newRecordBytes.write(name, CREDENTIAL_NAME_OFFSET * 4, MAX_CREDENTIAL_NAME_BYTES)
+    wordsOf(newRecord).fill(0)
+    newRecord.kind = kind
+    newRecord.isImported = true
+    newRecord.isSeedOnly = !canDownload
+    newRecord.maxPeers = maxPeers
+    this.newName.write(name)
   }
 
   private applyStagedUpdates(): void {
     const { store, lookup } = this
-    const { controlWords: c, credentialRecords: C } = store
-    const passkey = lookup.recordWords
-    let remaining = c[STAGED_UPDATES_OFFSET]!
-    for (let slot = c[CREDENTIAL_HIGH_WATER_OFFSET]! - 1; slot >= 0 && remaining > 0; slot--) {
-      const k = slot * CREDENTIAL_WORDS
-      const flags = C[k + CREDENTIAL_KIND_OFFSET]!
-      if ((flags & 0xff) !== KIND_STAGED_UPDATE) continue
+    const passkey = lookup.record
+    let remaining = store.control.stagedUpdates
+    for (let slot = store.credentials.state.highWater - 1; slot >= 0 && remaining > 0; slot--) {
+      if (store.credentials.peek(slot).kind !== 'staged update') continue
+      const update = store.credentials.read(slot)
       remaining--
       // The passkey may have been revoked since its row was staged.
-      if (lookup.loadByNumber(C[k + UPDATED_NUMBER_OFFSET]!)) {
-        passkey[CREDENTIAL_KIND_OFFSET] =
-          (passkey[CREDENTIAL_KIND_OFFSET]! & ~SEED_ONLY_FLAG) | (flags & SEED_ONLY_FLAG)
-        passkey[CREDENTIAL_MAX_PEERS_OFFSET] = C[k + CREDENTIAL_MAX_PEERS_OFFSET]!
-        if (hasStoredHash(C, k)) {
-          if (hasStoredHash(passkey, 0)) passkey[CREDENTIAL_KIND_OFFSET] += ONE_RESET
-          passkey.set(
-            C.subarray(k + CREDENTIAL_HASH_OFFSET, k + CREDENTIAL_NAME_OFFSET),
-            CREDENTIAL_HASH_OFFSET,
-          )
+      if (lookup.loadByNumber(update.updatedNumber)) {
+        passkey.isSeedOnly = update.isSeedOnly
+        passkey.maxPeers = update.maxPeers
+        if (hasStoredHash(update)) {
+          if (hasStoredHash(passkey)) passkey.resetCount++
+          passkey.hash = update.hash
         }
-        replaceRecord(store, lookup.slot * CREDENTIAL_WORDS, passkey)
+        writeCredential(store, lookup.slot, passkey)
       }
-      removeRecord(store, k)
+      removeCredential(store, slot)
     }
   }
 
   private beginDiscard(): void {
-    const c = this.store.controlWords
-    c[OPEN_ID_OFFSET] = 0
-    c[SLOTS_TO_DISCARD_OFFSET] = c[STAGED_ROWS_OFFSET] === 0 ? 0 : c[CREDENTIAL_HIGH_WATER_OFFSET]!
+    const { control, credentials } = this.store
+    control.openImportId = 0
+    control.slotsToDiscard = control.stagedRows === 0 ? 0 : credentials.state.highWater
   }
 
   /** Undoes the staged rows in the next slots, from the end of the table to its start. */
   private discardNextSlots(): void {
     const { store, newRecord } = this
-    const { controlWords: c, credentialRecords: C } = store
-    for (let n = 0; n < SLOTS_PER_DISCARD_STEP && c[SLOTS_TO_DISCARD_OFFSET]! > 0; n++) {
-      const k = --c[SLOTS_TO_DISCARD_OFFSET]! * CREDENTIAL_WORDS
-      if (!isStagedRecord(store, C, k)) continue
-      if ((C[k + CREDENTIAL_KIND_OFFSET]! & EXISTED_BEFORE_IMPORT_FLAG) === 0) removeRecord(store, k)
-      else {
-        newRecord.set(C.subarray(k, k + CREDENTIAL_WORDS))
-        newRecord[CREDENTIAL_IMPORT_SERIAL_OFFSET] = 0
-        replaceRecord(store, k, newRecord.fill(0, CREDENTIAL_HASH_OFFSET, CREDENTIAL_NAME_OFFSET))
-      }
+    const { control } = store
+    for (let n = 0; n < SLOTS_PER_DISCARD_STEP && control.slotsToDiscard > 0; n++) {
+      const slot = --control.slotsToDiscard
+      const record = store.credentials.peek(slot)
+      if (!isStaged(store, record)) continue
+      if (record.existedBeforeImport) {
+        copyRecord(record, newRecord)
+        newRecord.importSerial = 0
+        newRecord.hash = NO_HASH
+        writeCredential(store, slot, newRecord)
+      } else removeCredential(store, slot)
     }
   }
 }

@@ -1,74 +1,50 @@
 // Allocates, writes and frees the records of the credential table (credentials.ts), and keeps its indexes
-// (credential-index.ts) up to date. Only the state machine uses it. `k` is the word offset of a record.
+// (credential-index.ts) up to date. Only the state machine uses it.
 
-import {
-  CREDENTIAL_WORDS,
-  CTRL_ACCOUNTS_OFFSET,
-  CTRL_CONFIG_VERSION_OFFSET,
-  CTRL_CREDENTIALS_OFFSET,
-  CTRL_REVOCATION_BACKLOG_OFFSET,
-  MAX_CREDENTIALS,
-} from '../table/layout.ts'
-import { bufferIndexOf, type Store } from '../table/store.ts'
+import { CONTROL } from '../records/control.ts'
+import { CREDENTIAL, type CredentialRecord, type EditableCredential } from '../records/credential.ts'
+import { copyWords } from '../records/record.ts'
+import { MAX_CREDENTIALS } from '../table/layout.ts'
+import type { Store } from '../table/store.ts'
 import {
   addToChain,
   BY_NAME,
   BY_PASSKEY_HASH,
-  NAME_WORDS,
   nameChainHeadOffset,
   passkeyHashChainHeadOffset,
   removeFromChain,
 } from './credential-index.ts'
-import {
-  CREDENTIAL_CONFIG_VERSION_OFFSET,
-  CREDENTIAL_HASH_OFFSET,
-  CREDENTIAL_KIND_OFFSET,
-  CREDENTIAL_NAME_OFFSET,
-  CREDENTIAL_NEXT_FREE_OFFSET,
-  CREDENTIAL_NUMBER_OFFSET,
-  CREDENTIAL_PEER_COUNT_OFFSET,
-  hasStoredHash,
-  IMPORTED_FLAG,
-  SLOT_GROUP_SHIFT,
-  SLOTS_PER_GROUP,
-} from './credentials.ts'
+import { hasStoredHash, SLOT_GROUP_SHIFT, SLOTS_PER_GROUP, wordsEqual } from './credentials.ts'
 
-export const CREDENTIAL_HIGH_WATER_OFFSET = CTRL_CREDENTIALS_OFFSET + 1
-const FREE_LIST_HEAD_OFFSET = CTRL_CREDENTIALS_OFFSET + 2
-export const CREDENTIAL_COUNT_OFFSET = CTRL_CREDENTIALS_OFFSET + 3
 /** The generation bits of a credential number, shifted down. A slot that reaches this value is retired. */
 const LAST_GENERATION = 0x7ff
-const CREDENTIALS_BUFFER_INDEX = bufferIndexOf('credentialRecords')
 
 /** Runs a change of the credential table. The table's revision is odd while it runs. */
 export function changeCredentials(store: Store, change: () => void): void {
   store.countConfigChange()
-  Atomics.add(store.controlWords, CTRL_CREDENTIALS_OFFSET, 1)
+  Atomics.add(store.controlWords, CONTROL.offsets.credentialsRevision, 1)
   change()
-  Atomics.add(store.controlWords, CTRL_CREDENTIALS_OFFSET, 1)
+  Atomics.add(store.controlWords, CONTROL.offsets.credentialsRevision, 1)
 }
 
-/** Stores `words` in a free slot and sets their credential number. Returns false if the table is full. */
-export function insertRecord(store: Store, words: Int32Array): boolean {
+/** Gives a credential its number, and stores it in a free slot. Returns false if the table is full. */
+export function insertCredential(store: Store, credential: EditableCredential): boolean {
   for (let slot = takeFreeSlot(store); slot >= 0; slot = takeFreeSlot(store)) {
-    const number = nextNumberOfSlot(store, slot)
-    if (number === 0) continue
-    words[CREDENTIAL_NUMBER_OFFSET] = number
-    replaceRecord(store, slot * CREDENTIAL_WORDS, words)
-    store.controlWords[CREDENTIAL_COUNT_OFFSET]!++
+    credential.number = nextNumberOfSlot(store, slot)
+    if (credential.number === 0) continue
+    writeCredential(store, slot, credential)
     return true
   }
   return false
 }
 
 /** Takes a slot from the free list, or one that was never used. Returns -1 if there is none. */
-function takeFreeSlot(store: Store): number {
-  const c = store.controlWords
-  const free = c[FREE_LIST_HEAD_OFFSET]! - 1
-  if (free < 0)
-    return c[CREDENTIAL_HIGH_WATER_OFFSET]! < MAX_CREDENTIALS ? c[CREDENTIAL_HIGH_WATER_OFFSET]!++ : -1
-  c[FREE_LIST_HEAD_OFFSET] = store.credentialRecords[free * CREDENTIAL_WORDS + CREDENTIAL_NEXT_FREE_OFFSET]!
-  return free
+function takeFreeSlot({ credentials }: Store): number {
+  const { state } = credentials
+  if (state.firstFree === 0) return state.highWater < MAX_CREDENTIALS ? state.highWater++ : -1
+  const slot = state.firstFree - 1
+  state.firstFree = credentials.peek(slot).nextFree
+  return slot
 }
 
 /**
@@ -76,72 +52,89 @@ function takeFreeSlot(store: Store): number {
  * retires the slot: a repeated number would make an old passkey valid again.
  */
 function nextNumberOfSlot(store: Store, slot: number): number {
-  const last = store.credentialRecords[slot * CREDENTIAL_WORDS + CREDENTIAL_NUMBER_OFFSET]!
+  const last = store.credentials.peek(slot).number
   if (((last >>> 16) & LAST_GENERATION) === LAST_GENERATION) return 0
-  if (last !== 0) return (last + SLOTS_PER_GROUP) | 0
+  if (last !== 0) return last + SLOTS_PER_GROUP
   const group = Math.floor(slot / SLOTS_PER_GROUP)
   const position = slot % SLOTS_PER_GROUP
   return (group << SLOT_GROUP_SHIFT) | SLOTS_PER_GROUP | position
 }
 
 /** Removes a credential and puts its slot on the free list. */
-export function removeRecord(store: Store, k: number): void {
-  const c = store.controlWords
-  const number = store.credentialRecords[k + CREDENTIAL_NUMBER_OFFSET]!
-  const words = new Int32Array(CREDENTIAL_WORDS)
-  words[CREDENTIAL_NUMBER_OFFSET] = number
-  words[CREDENTIAL_NEXT_FREE_OFFSET] = c[FREE_LIST_HEAD_OFFSET]!
-  c[FREE_LIST_HEAD_OFFSET] = k / CREDENTIAL_WORDS + 1
-  replaceRecord(store, k, words)
-  c[CREDENTIAL_COUNT_OFFSET]!--
+export function removeCredential(store: Store, slot: number): void {
+  const { credentials } = store
+  const free = CREDENTIAL.create()
+  free.number = credentials.peek(slot).number
+  free.nextFree = credentials.state.firstFree
+  credentials.state.firstFree = slot + 1
+  writeCredential(store, slot, free)
 }
 
-/** Removes a credential that may have peers, and starts the sweep that evicts them (accounting.ts). */
-export function revokeRecord(store: Store, k: number): void {
-  removeRecord(store, k)
-  startRevocationSweep(store)
+/** Makes the sweep check all accounts soon, and evict the peers that break a rule (account-sweep.ts). */
+export function startRevocationSweep({ control, accounts }: Store): void {
+  control.revocationBacklog = accounts.state.highWater
 }
 
-export function startRevocationSweep(store: Store): void {
-  store.controlWords[CTRL_REVOCATION_BACKLOG_OFFSET] = store.controlWords[CTRL_ACCOUNTS_OFFSET]!
-}
-
-/** Overwrites a record under its seqlock. Word 0 of `words` is ignored. */
-export function replaceRecord(store: Store, k: number, words: Int32Array): void {
-  const { credentialRecords, cow } = store
+/** Overwrites the record in a slot. `source` must not be a view of the table. */
+export function writeCredential(store: Store, slot: number, source: CredentialRecord): void {
+  const record = store.credentials.editAt(slot)
+  store.credentials.state.count += Number(source.kind !== 'free') - Number(record.kind !== 'free')
   // The peers of a changed passkey may break its new rules.
-  if (store.supportsSiteRules && words[CREDENTIAL_PEER_COUNT_OFFSET] !== 0) startRevocationSweep(store)
+  if (source.peers !== 0) startRevocationSweep(store)
   // A passkey whose rules change stays in the indexes, so that no concurrent lookup misses it.
-  const isReindexed = !hasSameIndexKeys(credentialRecords, k, words)
-  if (isReindexed) forEachChainOf(store, k, removeFromChain)
-  if (cow.isSnapshotActive) cow.copyBeforeWrite(CREDENTIALS_BUFFER_INDEX, k * 4, (k + CREDENTIAL_WORDS) * 4)
-  Atomics.add(credentialRecords, k, 1)
-  for (let i = 1; i < CREDENTIAL_WORDS; i++) credentialRecords[k + i] = words[i]!
-  credentialRecords[k + CREDENTIAL_CONFIG_VERSION_OFFSET] = store.controlWords[CTRL_CONFIG_VERSION_OFFSET]!
-  Atomics.add(credentialRecords, k, 1)
-  if (isReindexed) forEachChainOf(store, k, addToChain)
+  const isReindexed = !hasSameIndexKeys(record, source)
+  if (isReindexed) forEachChainOf(store, slot, removeFromChain)
+  toggleSeqlock(record)
+  const first = CREDENTIAL.offsets.kind
+  copyWords(
+    source.memory.words,
+    source.offset + first,
+    record.memory.words,
+    record.offset + first,
+    record.wordCount - first,
+  )
+  record.configVersion = store.control.configVersion
+  toggleSeqlock(record)
+  if (isReindexed) forEachChainOf(store, slot, addToChain)
 }
 
-/** True if `words` has the kind, the hash and the name of the record at C[k]. */
-function hasSameIndexKeys(C: Int32Array, k: number, words: Int32Array): boolean {
-  for (let i = CREDENTIAL_HASH_OFFSET; i < CREDENTIAL_NAME_OFFSET + NAME_WORDS; i++)
-    if (C[k + i] !== words[i]) return false
-  return ((C[k + CREDENTIAL_KIND_OFFSET]! ^ words[CREDENTIAL_KIND_OFFSET]!) & (IMPORTED_FLAG | 0xff)) === 0
+type Usage = Pick<CredentialRecord, 'downloadedBytes' | 'uploadedBytes' | 'announces' | 'lastSeen'>
+
+/** Adds to the totals of a credential in the table. */
+export function addUsage(store: Store, credential: CredentialRecord, usage: Usage): void {
+  const record = store.credentials.edit(credential)
+  toggleSeqlock(record)
+  record.downloadedBytes += usage.downloadedBytes
+  record.uploadedBytes += usage.uploadedBytes
+  record.announces += usage.announces
+  record.lastSeen = Math.max(record.lastSeen, usage.lastSeen)
+  toggleSeqlock(record)
 }
 
-/** Calls `visit` for each index chain that a record belongs in. */
-function forEachChainOf(store: Store, k: number, visit: typeof addToChain): void {
-  const C = store.credentialRecords
-  const slot = k / CREDENTIAL_WORDS
-  if (C[k + CREDENTIAL_KIND_OFFSET] === 0) return
-  visit(store, BY_NAME, nameChainHeadOffset(store, C, k + CREDENTIAL_NAME_OFFSET), slot)
-  if ((C[k + CREDENTIAL_KIND_OFFSET]! & IMPORTED_FLAG) !== 0 && hasStoredHash(C, k))
-    visit(store, BY_PASSKEY_HASH, passkeyHashChainHeadOffset(C, k + CREDENTIAL_HASH_OFFSET), slot)
+function toggleSeqlock({ memory, offset }: EditableCredential): void {
+  Atomics.add(memory.words, offset + CREDENTIAL.offsets.seqlock, 1)
+}
+
+function hasSameIndexKeys(a: CredentialRecord, b: CredentialRecord): boolean {
+  return (
+    a.kind === b.kind &&
+    a.isImported === b.isImported &&
+    wordsEqual(a.hash, 0, b.hash) &&
+    wordsEqual(a.name, 0, b.name)
+  )
+}
+
+/** Calls `visit` for each index chain that the record in a slot belongs in. */
+function forEachChainOf(store: Store, slot: number, visit: typeof addToChain): void {
+  const record = store.credentials.read(slot)
+  if (record.kind === 'free') return
+  visit(store, BY_NAME, nameChainHeadOffset(store, record.name), slot)
+  if (record.isImported && hasStoredHash(record))
+    visit(store, BY_PASSKEY_HASH, passkeyHashChainHeadOffset(record.hash), slot)
 }
 
 function forEachChainOfAllRecords(store: Store, visit: typeof addToChain): void {
-  for (let slot = 0; slot < store.controlWords[CREDENTIAL_HIGH_WATER_OFFSET]!; slot++)
-    forEachChainOf(store, slot * CREDENTIAL_WORDS, visit)
+  for (let slot = 0; slot < store.credentials.state.highWater; slot++) forEachChainOf(store, slot, visit)
 }
 
 /**

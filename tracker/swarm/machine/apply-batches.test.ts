@@ -5,13 +5,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import {
-  allocateTableBuffers,
-  CTRL_LAST_BATCH_PER_MEMBER_OFFSET,
-  tableLimitsForMemory,
-} from '../table/layout.ts'
+import { CTRL_LAST_BATCH_PER_MEMBER_OFFSET, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
-import { Store } from '../table/store.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 import { EntryApplier } from './apply.ts'
 
 const MEMBER_ID = 2 ** 40 + 5

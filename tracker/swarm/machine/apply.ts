@@ -5,6 +5,7 @@
 // Throughout, `w` holds the entry as 32-bit words, in the layout that entries/entry.ts describes.
 
 import { invariant } from '@skep/wire/invariant.ts'
+import { changeHybridPairs } from '../accounting/hybrid-pairs.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../credentials/connection-id.ts'
 import type { CredentialChange } from '../credentials/credential-entry.ts'
 import { CredentialIssuer } from '../credentials/issuer.ts'
@@ -46,7 +47,6 @@ import { TableWriter } from '../peers/table.ts'
 import { INITIAL_INDEX_LOG2_SIZE } from '../peers/torrent-index.ts'
 import { ShardApplier } from '../slots/applier.ts'
 import { decodeShardEntry } from '../slots/commands.ts'
-import { requestClientLists } from '../slots/config.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
 import { replaceSwarms } from '../snapshot/replace.ts'
 import { RestoreStaging } from '../snapshot/staging.ts'
@@ -62,7 +62,6 @@ import {
 import { ClusterVersionUnsupported } from '../table/cluster-version.ts'
 import {
   CTRL_BOOTSTRAP_OFFSET,
-  CTRL_CLUSTER_TIME_OFFSET,
   CTRL_CLUSTER_VERSION_OFFSET,
   CTRL_CONNECTION_ID_KEYS_OFFSET,
   CTRL_HASH_KEY_OFFSET,
@@ -79,13 +78,7 @@ import {
 } from '../table/layout.ts'
 import { changeDeniedNetworks } from '../table/networks.ts'
 import { publicationRecordWordCount } from '../table/publications.ts'
-import {
-  readSettings,
-  type Settings,
-  SITE_SETTINGS,
-  validateSettings,
-  writeSettings,
-} from '../table/settings.ts'
+import { readSettings, type Settings, validateSettings, writeSettings } from '../table/settings.ts'
 import type { Store } from '../table/store.ts'
 import { growTable } from './grow.ts'
 import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
@@ -193,7 +186,7 @@ export class EntryApplier {
         break
       case GROWTH_ENTRY_KIND: {
         const growth = decodeJsonEntry(w) as Growth
-        if (growTable(this.tableWriter, growth.memoryMiB)) this.events.onGrown?.(growth)
+        if (growTable(this.store, growth.memoryMiB)) this.events.onGrown?.(growth)
         break
       }
       case CONNECTION_ID_KEY_ENTRY_KIND:
@@ -203,7 +196,7 @@ export class EntryApplier {
         this.credentialIssuer.applyChange(decodeJsonEntry(w) as CredentialChange)
         break
       case HYBRID_PAIRS_ENTRY_KIND:
-        this.tableWriter.accounting.hybridPairs.applyChange(w[3] === 1, w.subarray(LOG_ENTRY_HEADER_WORDS, n))
+        changeHybridPairs(this.store, w[3] === 1, w.subarray(LOG_ENTRY_HEADER_WORDS, n))
         break
       case SHARD_ENTRY_KIND:
         this.shardApplier.apply(...decodeShardEntry(w.subarray(0, n)))
@@ -228,11 +221,10 @@ export class EntryApplier {
    * expires inactive peers.
    */
   private advanceClusterTime(timeMs: number): void {
-    const times = this.store.controlAsFloat64
-    const was = times[CTRL_CLUSTER_TIME_OFFSET / 2]!
+    const was = this.store.timeMs
     if (timeMs <= was) return
     const now = Math.min(timeMs, was + MAX_CLOCK_ADVANCE_PER_ENTRY_MS)
-    times[CTRL_CLUSTER_TIME_OFFSET / 2] = now
+    this.store.control.timeMs = now
     Atomics.store(this.store.controlWords, CTRL_TIME_BUCKET_OFFSET, Math.floor(now / TIME_BUCKET_MS) & 0xffff)
     this.restoreStaging.clearIfTimedOut(now)
     const seconds = Math.floor(now / 1000) - Math.floor(was / 1000)
@@ -424,9 +416,8 @@ export class EntryApplier {
   }
 
   private applySettings(change: Partial<Settings>): void {
-    const next = { ...readSettings(this.store.controlWords), ...change }
-    if (!this.store.supportsSiteRules) for (const name of SITE_SETTINGS) delete next[name]
-    if (validateSettings(next) === null) writeSettings(this.store.controlWords, next)
+    const next = { ...readSettings(this.store.control), ...change }
+    if (validateSettings(next) === null) writeSettings(this.store.control, next)
   }
 
   private applyBootstrap(bootstrap: BootstrapRecord): void {
@@ -442,7 +433,7 @@ export class EntryApplier {
     Atomics.store(c, CTRL_CLUSTER_VERSION_OFFSET, bootstrap.clusterVersion)
     c[CTRL_CONNECTION_ID_KEYS_OFFSET] = bootstrap.idKey[0]
     c[CTRL_CONNECTION_ID_KEYS_OFFSET + 1] = bootstrap.idKey[1]
-    writeSettings(c, bootstrap.settings)
+    writeSettings(this.store.control, bootstrap.settings)
     this.store.hashing.reloadHashKey()
   }
 
@@ -451,9 +442,7 @@ export class EntryApplier {
     const c = this.store.controlWords
     if (clusterVersion <= c[CTRL_CLUSTER_VERSION_OFFSET]!) return
     ClusterVersionUnsupported.check(clusterVersion)
-    const hadSiteRules = this.store.supportsSiteRules
     Atomics.store(c, CTRL_CLUSTER_VERSION_OFFSET, clusterVersion)
-    if (this.store.supportsSiteRules && !hadSiteRules) requestClientLists(this.store)
   }
 
   /**

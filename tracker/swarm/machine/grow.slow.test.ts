@@ -3,12 +3,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bootstrappedStore, SMALL_LIMITS, TestSite } from '../accounting/fixtures/site.ts'
+import { changeHybridPairs, v1InfoHashOf } from '../accounting/hybrid-pairs.ts'
 import { backupOf } from '../backup/fixtures/backup.ts'
 import { growthEntry } from '../entries/entry.ts'
 import { tableChecksum } from '../snapshot/fixtures/snapshot.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { changeAccessList, DENY_LIST, isTorrentAllowed } from '../table/access.ts'
-import { CTRL_CLUSTER_TIME_OFFSET, grownLimits } from '../table/layout.ts'
+import { grownLimits } from '../table/layout.ts'
 import { Store } from '../table/store.ts'
 
 const CLIENTS = 200
@@ -32,7 +33,8 @@ function announceAll(site: TestSite, up: number, event?: 'started' | 'stopped'):
 /** Returns a site with sessions, hybrid torrents, a deny list, and a feed that has overwritten records. */
 function busySite(reservedMiB?: number): TestSite {
   const site = newSite(reservedMiB)
-  site.applier.tableWriter.accounting.hybridPairs.applyChange(
+  changeHybridPairs(
+    site.store,
     false,
     Int32Array.from({ length: 5000 }, (_, i) => i),
   )
@@ -51,7 +53,7 @@ function load(store: Store, chunks: Iterable<Uint8Array>): Store {
 
 test('keeps every record and feed cursor, and credits later announces as a table that never grew', () => {
   const [site, control] = [busySite(), busySite()]
-  const { feed, hybridPairs } = site.applier.tableWriter.accounting
+  const { feed } = site.applier.tableWriter.accounting
   const { oldestSequence } = feed
   assert.ok(oldestSequence > 0)
   for (const memoryMiB of [2, 3, 4, 16]) {
@@ -61,7 +63,7 @@ test('keeps every record and feed cursor, and credits later announces as a table
     assert.deepEqual(feed.read(oldestSequence, 10_000), transfers)
     assert.deepEqual(backupOf(site.store).chunks, backupOf(control.store).chunks)
     assert.equal(backupOf(site.store).header.memoryBytes, memoryMiB << 20)
-    assert.deepEqual(hybridPairs.v1HashOf(Int32Array.of(5, 6, 7, 8, 9), 0), Int32Array.of(0, 1, 2, 3, 4))
+    assert.deepEqual(v1InfoHashOf(site.store, Int32Array.of(5, 6, 7, 8, 9), 0), Int32Array.of(0, 1, 2, 3, 4))
     assert.equal(isTorrentAllowed(site.store, DENIED, 0), false)
     for (const each of [site, control]) announceAll(each, 3 + memoryMiB)
   }
@@ -71,10 +73,9 @@ test('keeps every record and feed cursor, and credits later announces as a table
 
 test('does not credit a client twice whose session was dropped before the growth', () => {
   const site = busySite()
-  const { ledger } = site.applier.tableWriter.accounting
-  site.store.controlAsFloat64[CTRL_CLUSTER_TIME_OFFSET / 2]! += 8 * 86_400_000
+  site.store.control.timeMs += 8 * 86_400_000
   site.advanceSeconds(2)
-  assert.equal(ledger.table.count, 0)
+  assert.equal(site.store.sessions.state.count, 0)
   grow(site, 16)
   announceAll(site, 3)
   // For a client that was never seen, a late `started` would release the totals of its first announce.
@@ -119,7 +120,7 @@ test('rejects the entry and a later snapshot on a replica that has reserved too 
   assert.throws(() => load(small.store, takeSnapshot(site.store).chunks()), error)
 })
 
-test('derives the limits that cluster version 9 defines', () => {
+test('derives the limits that the cluster version defines', () => {
   assert.deepEqual(grownLimits({ ...SMALL_LIMITS, details: true }, 2048), {
     torrents: 7_247_757,
     extensions: 1_006_632,

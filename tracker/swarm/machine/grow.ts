@@ -1,38 +1,26 @@
-// Raises the limits of the table, in place and in one log entry. Torrents and peers stay where they are,
-// because their allocators only count upward. Only the accounting tables have a layout that depends on the
-// limits. Nothing is written to disk, so a replica that is killed meanwhile applies the entry again.
+// Raises the limits of the table, in place and in one log entry. All records stay where they are, because
+// their allocators only count upward. Only hash chains and rings depend on the limits. Nothing is written to
+// disk, so a replica that is killed meanwhile applies the entry again.
 
-import type { TableWriter } from '../peers/table.ts'
-import {
-  CTRL_GROWN_MIB_OFFSET,
-  CTRL_GROWTH_SEQLOCK_OFFSET,
-  grownLimits,
-  maxTrafficAccounts,
-  transferFeedCapacity,
-} from '../table/layout.ts'
+import { CONTROL } from '../records/control.ts'
+import { grownLimits } from '../table/layout.ts'
+import type { Store } from '../table/store.ts'
 
 /**
  * Grows the table to the limits of `memoryMiB`. Returns false if it is already that large. Throws
  * MemoryTooSmall, before any change, if this replica has reserved less.
  */
-export function growTable({ store, accounting }: TableWriter, memoryMiB: number): boolean {
-  const { capacity, controlWords, limits: oldLimits } = store
+export function growTable(store: Store, memoryMiB: number): boolean {
+  const { capacity, controlWords, hybridPairs } = store
   if (memoryMiB <= capacity.memoryMiB) return false
   capacity.assertReserved(memoryMiB)
-  const newLimits = grownLimits(oldLimits, memoryMiB)
-  const feedCapacity = transferFeedCapacity(newLimits)
-  for (const feed of [accounting.feed, accounting.presence])
-    if (feedCapacity > feed.capacity) feed.prepareGrowth(feedCapacity)
-  if (maxTrafficAccounts(newLimits) === maxTrafficAccounts(oldLimits)) {
-    Atomics.store(controlWords, CTRL_GROWN_MIB_OFFSET, memoryMiB)
-    return true
-  }
-  Atomics.add(controlWords, CTRL_GROWTH_SEQLOCK_OFFSET, 1)
-  Atomics.store(controlWords, CTRL_GROWN_MIB_OFFSET, memoryMiB)
-  accounting.hybridPairs.table.growFrom(oldLimits)
-  Atomics.add(controlWords, CTRL_GROWTH_SEQLOCK_OFFSET, 1)
+  const limits = grownLimits(store.buffers.bootstrapLimits, memoryMiB)
   // A front end that misses an account meanwhile commits the announce, which is always correct.
-  accounting.growAccountsFrom(oldLimits)
-  accounting.ledger.growFrom(oldLimits)
+  for (const part of store.memory.growingParts) if (part !== hybridPairs) part.growTo(limits)
+  // A front end must not miss a hybrid torrent, so it waits for this step.
+  Atomics.add(controlWords, CONTROL.offsets.growthSeqlock, 1)
+  hybridPairs.growTo(limits)
+  Atomics.store(controlWords, CONTROL.offsets.grownMiB, memoryMiB)
+  Atomics.add(controlWords, CONTROL.offsets.growthSeqlock, 1)
   return true
 }

@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BatchWriter, batchEntry } from '../entries/entry.ts'
 import * as layout from '../table/layout.ts'
-import { Store } from '../table/store.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 import { EntryApplier } from './apply.ts'
 
 function createApplier(): EntryApplier {
   const limits = layout.tableLimitsForMemory(16 * 1024 * 1024, false)
-  return new EntryApplier(new Store(layout.allocateTableBuffers(limits, true)), {
+  return new EntryApplier(new Store(allocateTableBuffers(limits, true)), {
     onChangesApplied() {},
     onBatch() {},
   })

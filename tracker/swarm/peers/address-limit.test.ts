@@ -4,13 +4,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   ALLOCATOR_USED_UNITS_OFFSET,
-  allocateTableBuffers,
   CTRL_PEER_ALLOCATORS_OFFSET,
   CTRL_TORRENT_COUNT_OFFSET,
   tableLimitsForMemory,
   UNITS_PER_PAGE,
 } from '../table/layout.ts'
-import { Store } from '../table/store.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 import { maxPeersPerAddress } from './address-limit.ts'
 
 test('limits peers per address only when the table is nearly full, and to no fewer than 1,000', () => {

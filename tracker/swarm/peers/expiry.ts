@@ -5,7 +5,6 @@ import { isTorrentAllowed } from '../table/access.ts'
 import { type PeerSetPool, peerSetLayoutOf, peerSetSizeOf } from '../table/family.ts'
 import {
   CTRL_EXPIRY_CURSOR_OFFSET,
-  CTRL_SETTINGS_OFFSET,
   CTRL_TIME_BUCKET_OFFSET,
   CTRL_TORRENT_HIGH_WATER_OFFSET,
   TIME_BUCKET_MS,
@@ -39,7 +38,7 @@ export function sweepExpiredPeers(table: TableWriter, stepMs: number): void {
   const c = store.controlWords
   const top = c[CTRL_TORRENT_HIGH_WATER_OFFSET]!
   expireOwnerships(store)
-  table.accounting.closeStaleAccounts(stepMs)
+  table.accounting.sweep(stepMs)
   if (top === 0) return
   const share = Math.ceil((top * stepMs) / FULL_SWEEP_DURATION_MS)
   const life = lifetimeBuckets(store)
@@ -59,8 +58,8 @@ export function sweepExpiredPeers(table: TableWriter, stepMs: number): void {
 }
 
 /** Returns how long a peer stays without announcing, in 16-second time buckets. */
-export function lifetimeBuckets({ controlWords }: Store): number {
-  return Math.ceil((2 * controlWords[CTRL_SETTINGS_OFFSET + 1]! * 1000) / TIME_BUCKET_MS)
+export function lifetimeBuckets({ control }: Store): number {
+  return Math.ceil((2 * control.intervalMaxSeconds * 1000) / TIME_BUCKET_MS)
 }
 
 /**

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { hashPeerId, identityTagForPasskey } from '../accounting/accounts.ts'
+import { hashPeerId, identityTagForPasskey } from '../accounting/announce.ts'
 import { bootstrappedStore, SMALL_LIMITS, TestSite } from '../accounting/fixtures/site.ts'
 import { findCredentialByName } from '../credentials/credentials.ts'
 

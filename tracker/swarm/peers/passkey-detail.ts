@@ -2,10 +2,8 @@
 // peer does not need, so it passes through snapshots, backups and migrations with them. That word is the
 // `key`, or for a browser the high half of `left`.
 
-import { ANNOUNCE_PASSKEY_OFFSET } from '../accounting/accounts.ts'
-import { HAS_PASSKEY_FLAG, isWebPeer, PEER_DETAIL_WORDS } from '../table/change.ts'
+import { CHANGE_BODY, HAS_PASSKEY_FLAG, isWebPeer, PEER_DETAIL_WORDS } from '../table/change.ts'
 import type { PeerSetPool } from '../table/family.ts'
-import type { Store } from '../table/store.ts'
 
 /** Returns the offset of the passkey number in the peer details. */
 export function passkeyDetailOffset(isBrowser: boolean): number {
@@ -14,14 +12,13 @@ export function passkeyDetailOffset(isBrowser: boolean): number {
 
 /** Call after the details of the logged change record at words[at] were written to the peer `unit`. */
 export function writePasskeyDetail(
-  store: Store,
   family: PeerSetPool,
   unit: number,
   words: Int32Array,
   at: number,
   hash: number,
 ): void {
-  if ((words[at]! & HAS_PASSKEY_FLAG) !== 0 && store.supportsSiteRules && family.peerDetailWords.length > 0)
+  if ((words[at]! & HAS_PASSKEY_FLAG) !== 0 && family.peerDetailWords.length > 0)
     family.peerDetailWords[unit * PEER_DETAIL_WORDS + passkeyDetailOffset(isWebPeer(words[at]!))] =
-      words[hash + ANNOUNCE_PASSKEY_OFFSET]!
+      words[hash + CHANGE_BODY.offsets.passkey]!
 }

@@ -1,10 +1,10 @@
-// Finds the stored peers of a passkey's client, for the peer limit and for revocation
-// (tracker/swarm/accounting/accounting.ts). Such a client has at most one entry
-// per address family in a swarm, and its identity tag finds that entry.
+// Finds the stored peers of an account's client (tracker/swarm/accounting/accounts.ts). The client has at
+// most one peer per address family in a swarm, and its identity tag finds that peer.
 
-import type { EndpointMatch, PasskeyPeers } from '../accounting/accounting.ts'
-import { ANNOUNCE_PASSKEY_OFFSET, ANNOUNCE_PEER_ID_OFFSET } from '../accounting/accounts.ts'
-import { IPV6_FLAG, PEER_DETAIL_WORDS, SEEDER_FLAG } from '../table/change.ts'
+import type { AccountPeers } from '../accounting/accounts.ts'
+import { decodeAnnounce, identityTagForPasskey } from '../accounting/announce.ts'
+import type { Account } from '../records/accounting.ts'
+import { CHANGE_BODY, IPV6_FLAG, loggedBodyOffset, PEER_DETAIL_WORDS, SEEDER_FLAG } from '../table/change.ts'
 import type { Store } from '../table/store.ts'
 import { findPeerByTag } from './dual-stack.ts'
 import { UNCOUNTED_MARK_OFFSET } from './uncounted-seeders.ts'
@@ -12,29 +12,25 @@ import { webPeerSetOffset } from './web-peers.ts'
 
 /** Length of an IPv6 /64 prefix in 16-bit elements. A host may change its address within that prefix. */
 const IPV6_PREFIX_UINT16S = 4
+/** A header, an IPv6 address and a body. */
+const MAX_RECORD_WORDS = 5 + CHANGE_BODY.wordCount
 
-export function passkeyPeersOf(store: Store, evict: PasskeyPeers['evict']): PasskeyPeers {
-  const record = new Int32Array(5 + ANNOUNCE_PASSKEY_OFFSET + 1)
+/** `evictByTag` removes the IPv4 and IPv6 peers with an identity tag from a torrent. */
+export function accountPeersOf(
+  store: Store,
+  evictByTag: (infoHash: Int32Array, tag: number) => void,
+): AccountPeers {
+  const record = new Int32Array(MAX_RECORD_WORDS)
   return {
-    evict,
-    hasPeer(infoHash, tag) {
-      const k = store.findTorrentOffset(infoHash, 0)
-      return k >= 0 && (findPeerByTag(store, k, false, tag) ?? findPeerByTag(store, k, true, tag)) !== null
+    evict: (account) => evictByTag(account.infoHash, tagOf(account)),
+    isInSwarm(account) {
+      const [k, tag] = [store.findTorrentOffset(account.infoHash, 0), tagOf(account)]
+      if (k < 0) return false
+      if ((findPeerByTag(store, k, false, tag) ?? findPeerByTag(store, k, true, tag)) !== null) return true
+      return account.isWebPeer && hasWebPeer(store, k, account.webKey)
     },
-    hasWebPeer(infoHash, key) {
-      const k = store.findTorrentOffset(infoHash, 0)
-      const e = k < 0 ? -1 : store.extensionOffsetOf(k)
-      const { peers6, extensionRecords } = store
-      for (let i = 0; i < peers6.uint16sPerKey; i++) peers6.lookupKey[i] = key[i >> 1]! >>> (16 * (i & 1))
-      return (
-        e >= 0 &&
-        [false, true].some(
-          (seeder) => peers6.findByLookupKey(extensionRecords, webPeerSetOffset(e, seeder)) >= 0,
-        )
-      )
-    },
-    changeRecordOf(infoHash, tag, passkey) {
-      const k = store.findTorrentOffset(infoHash, 0)
+    lastAnnounceOf(account) {
+      const [k, tag] = [store.findTorrentOffset(account.infoHash, 0), tagOf(account)]
       if (k < 0) return null
       const [four, six] = [findPeerByTag(store, k, false, tag), findPeerByTag(store, k, true, tag)]
       const v6 = four === null || (!four.seeder && six?.seeder === true)
@@ -44,38 +40,46 @@ export function passkeyPeersOf(store: Store, evict: PasskeyPeers['evict']): Pass
         ? store.peers6
         : store.peers4
       const [stored, details] = [found.peerSlot * uint16sPerUnit, found.peerSlot * PEER_DETAIL_WORDS]
-      const hash = v6 ? 5 : 2
+      const port = unitUint16s[stored + uint16sPerKey - 1]!
       record.fill(0)
-      record[0] =
-        (unitUint16s[stored + uint16sPerKey - 1]! << 16) |
-        (v6 ? IPV6_FLAG : 0) |
-        (found.seeder ? SEEDER_FLAG : 0)
-      record.set(unitInt32s.subarray(stored / 2, stored / 2 + hash - 1), 1)
-      record.set(infoHash, hash)
-      record.set(
-        peerDetailWords.subarray(details, details + PEER_DETAIL_WORDS),
-        hash + ANNOUNCE_PEER_ID_OFFSET,
-      )
-      if (found.seeder) record[hash + ANNOUNCE_PEER_ID_OFFSET + UNCOUNTED_MARK_OFFSET] = 0
-      record[hash + ANNOUNCE_PASSKEY_OFFSET] = passkey
-      return record
+      record[0] = (port << 16) | (v6 ? IPV6_FLAG : 0) | (found.seeder ? SEEDER_FLAG : 0)
+      const body = loggedBodyOffset(record, 0)
+      const { peerId, passkey } = CHANGE_BODY.offsets
+      record.set(unitInt32s.subarray(stored / 2, stored / 2 + body - 1), 1)
+      record.set(account.infoHash, body)
+      record.set(peerDetailWords.subarray(details, details + PEER_DETAIL_WORDS), body + peerId)
+      if (found.seeder) record[body + peerId + UNCOUNTED_MARK_OFFSET] = 0
+      record[body + passkey] = account.passkey
+      return decodeAnnounce(store, record, 0)
     },
-    matchEndpoint(infoHash, tag, words, at): EndpointMatch {
-      const v6 = (words[at]! & IPV6_FLAG) !== 0
-      const k = store.findTorrentOffset(infoHash, 0)
-      const found = k < 0 ? null : findPeerByTag(store, k, v6, tag)
+    matchEndpoint(account, { header, address, isIpv6 }) {
+      const k = store.findTorrentOffset(account.infoHash, 0)
+      const found = k < 0 ? null : findPeerByTag(store, k, isIpv6, tagOf(account))
       if (found === null) return 'none'
-      const { unitUint16s, uint16sPerUnit, uint16sPerKey } = v6 ? store.peers6 : store.peers4
+      const { unitUint16s, uint16sPerUnit, uint16sPerKey } = isIpv6 ? store.peers6 : store.peers4
       const stored = found.peerSlot * uint16sPerUnit
       const addressLength = uint16sPerKey - 1
       let equal = 0
-      while (
-        equal < addressLength &&
-        unitUint16s[stored + equal] === ((words[at + 1 + (equal >> 1)]! >>> (16 * (equal & 1))) & 0xffff)
-      )
-        equal++
-      if (equal === addressLength && unitUint16s[stored + equal] === words[at]! >>> 16) return 'endpoint'
+      while (equal < addressLength && unitUint16s[stored + equal] === uint16At(address, equal)) equal++
+      if (equal === addressLength && unitUint16s[stored + equal] === header >>> 16) return 'endpoint'
       return equal >= Math.min(addressLength, IPV6_PREFIX_UINT16S) ? 'address' : 'none'
     },
   }
+}
+
+function tagOf({ peerIdHash, passkey }: Account): number {
+  return identityTagForPasskey(peerIdHash, passkey)
+}
+
+function hasWebPeer(store: Store, k: number, key: Int32Array): boolean {
+  const { peers6, extensionRecords } = store
+  const e = store.extensionOffsetOf(k)
+  for (let i = 0; i < peers6.uint16sPerKey; i++) peers6.lookupKey[i] = uint16At(key, i)
+  const hasKey = (seeder: boolean) =>
+    peers6.findByLookupKey(extensionRecords, webPeerSetOffset(e, seeder)) >= 0
+  return e >= 0 && (hasKey(false) || hasKey(true))
+}
+
+function uint16At(words: Int32Array, index: number): number {
+  return (words[index >> 1]! >>> (16 * (index & 1))) & 0xffff
 }

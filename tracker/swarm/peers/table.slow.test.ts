@@ -18,10 +18,10 @@ import {
   SEEDER_FLAG,
 } from '../table/change.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import { allocateTableBuffers, TIME_BUCKET_MS, tableLimitsForMemory } from '../table/layout.ts'
+import { TIME_BUCKET_MS, tableLimitsForMemory } from '../table/layout.ts'
 import type { TableLimits } from '../table/limits.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
-import { Store } from '../table/store.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 
 const LIMITS: TableLimits = tableLimitsForMemory(64 << 20, false)
 

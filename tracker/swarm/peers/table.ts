@@ -5,8 +5,7 @@
 
 import { invariant } from '@skep/wire/invariant.ts'
 import { Accounting } from '../accounting/accounting.ts'
-import { ANNOUNCE_PASSKEY_OFFSET, identityTagOfRecord } from '../accounting/accounts.ts'
-import { isBarredLeecher, PASSKEYS_OFF, passkeyMode } from '../credentials/credentials.ts'
+import { identityTagOfRecord } from '../accounting/announce.ts'
 import { encodePeerRefresh, peerSlotOfRefresh, REFRESH_IPV6_FLAG } from '../entries/refreshes.ts'
 import { isTorrentAllowed } from '../table/access.ts'
 import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
@@ -19,7 +18,7 @@ import {
   wasPublishedWithToken,
   writePublication,
 } from '../table/publications.ts'
-import { acquireSpinLock, bufferIndexOf, type Store } from '../table/store.ts'
+import { acquireSpinLock, type Store } from '../table/store.ts'
 import {
   type FoundPeer,
   findPeerByTag,
@@ -29,7 +28,7 @@ import {
 } from './dual-stack.ts'
 import { hasPeerId, isOldEndpointOfClient } from './identity.ts'
 import { writePasskeyDetail } from './passkey-detail.ts'
-import { passkeyPeersOf } from './passkey-peers.ts'
+import { accountPeersOf } from './passkey-peers.ts'
 import { allocateOwnerBit, ownerBitOf } from './socket-owners.ts'
 import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
 import { isUncountedSeeder, markUncountedSeeder } from './uncounted-seeders.ts'
@@ -71,7 +70,6 @@ const {
 const EMPTY_TORRENT_TTL_MS = 86_400_000
 
 const NO_PEER_ID = new Int32Array(5)
-const TORRENTS_BUFFER_INDEX = bufferIndexOf('torrentRecords')
 
 export class TableWriter {
   declare readonly store: Store
@@ -89,7 +87,7 @@ export class TableWriter {
     this.store = store
     this.accounting = new Accounting(
       store,
-      passkeyPeersOf(store, (infoHash, tag) => this.evictByTag(infoHash, tag)),
+      accountPeersOf(store, (infoHash, tag) => this.evictByTag(infoHash, tag)),
     )
   }
 
@@ -107,25 +105,8 @@ export class TableWriter {
       return
     }
     if (this.isPasskeyTagTaken(words, at, hash)) return
-    const passkeysEnabled = passkeyMode(s) !== PASSKEYS_OFF
-    if (change.hasPortZero(word0) && this.isIdentifiedByPasskey(word0)) {
-      if (passkeysEnabled) this.accounting.recordAnnounceWithoutPeer(words, at, hash)
-      return
-    }
-    if (passkeysEnabled && isBarredLeecher(s, word0, words[hash + ANNOUNCE_PASSKEY_OFFSET]!)) {
-      s.incrementCounter('peers_refused_by_passkey')
-      this.accounting.recordAnnounce(words, at, hash, false)
-      return
-    }
-    if (passkeysEnabled && !this.accounting.doesPasskeyAdmitPeer(words, at, hash)) {
-      s.incrementCounter('peers_refused_by_passkey')
-      return
-    }
-    // From cluster version 8, the client's session must exist when its completion is counted.
-    const isStoredFirst = s.clusterVersion < 8
-    if (isStoredFirst) this.storePeer(words, at, hash, guess)
-    if (passkeysEnabled) this.accounting.recordAnnounce(words, at, hash, false)
-    if (!isStoredFirst) this.storePeer(words, at, hash, guess)
+    // Accounting comes first, because the client's session must exist when its completion is counted.
+    if (this.accounting.admit(words, at)) this.storePeer(words, at, hash, guess)
   }
 
   /** Stores the peer of a change record, unless the table is full. */
@@ -204,7 +185,7 @@ export class TableWriter {
     if ((words[at]! & WEBSOCKET_PEER_FLAG) !== 0) {
       this.loadLookupKey(words, at)
       const owner = allocateOwnerBit(s, this.batchMemberId, this.batchMemberIncarnation)
-      return putWebPeer(s, k, words, at, owner, () => this.countCompletion(k, words, at, hash))
+      return putWebPeer(s, k, words, at, owner, () => this.countCompletion(k, words, at))
     }
     const v6 = (words[at]! & IPV6_FLAG) !== 0
     const base = v6 ? s.ensureExtensionRecord(k) : k
@@ -221,13 +202,13 @@ export class TableWriter {
     const oldTag = old >= 0 ? identityTagOf(family, old) : 0
     let known = old >= 0
     let wasSeeder = known && here === seeder
-    let wasCounted = wasSeeder && !isUncountedSeeder(s, family, old)
+    let wasCounted = wasSeeder && !isUncountedSeeder(family, old)
     const isCompletedEvent = (words[at]! & COMPLETED_EVENT_FLAG) !== 0
     if (here && oldTag === tag) {
       this.writePeerFields(family, unit, tag, words, at, hash)
       if (seeder && !wasCounted && !this.isCountedInFamily(k, !v6, tag)) {
-        if (isCompletedEvent) this.countCompletion(k, words, at, hash)
-        else markUncountedSeeder(s, family, unit)
+        if (isCompletedEvent) this.countCompletion(k, words, at)
+        else markUncountedSeeder(family, unit)
       }
       return true
     }
@@ -241,7 +222,7 @@ export class TableWriter {
       } else if (sameTag !== null) {
         if (!known) {
           wasSeeder = sameTag.seeder
-          wasCounted = wasSeeder && !isUncountedSeeder(s, family, sameTag.peerSlot)
+          wasCounted = wasSeeder && !isUncountedSeeder(family, sameTag.peerSlot)
         }
         this.removeOldEndpoint(k, v6, family, tag, sameTag)
         known = true
@@ -263,8 +244,8 @@ export class TableWriter {
     const otherFamilySeeds = registerIdentityTag(this.store, k, v6, tag, seeder, family.hashStoredKey(unit))
     if (seeder && !wasCounted && !(otherFamilySeeds && this.isCountedInFamily(k, !v6, tag))) {
       // A stored leecher that becomes a seeder needs no event.
-      if (isCompletedEvent || (known && !wasSeeder)) this.countCompletion(k, words, at, hash)
-      else markUncountedSeeder(s, family, unit)
+      if (isCompletedEvent || (known && !wasSeeder)) this.countCompletion(k, words, at)
+      else markUncountedSeeder(family, unit)
     }
     if (!known) this.store.incrementCounter('joins')
     s.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET] = 0
@@ -275,12 +256,12 @@ export class TableWriter {
   private isCountedInFamily(k: number, v6: boolean, tag: number): boolean {
     const s = this.store
     const found = tag === 0 ? null : findPeerByTag(s, k, v6, tag)
-    return found?.seeder === true && !isUncountedSeeder(s, v6 ? s.peers6 : s.peers4, found.peerSlot)
+    return found?.seeder === true && !isUncountedSeeder(v6 ? s.peers6 : s.peers4, found.peerSlot)
   }
 
   /** Updates the `downloaded` count (BEP 48) for the change record at words[at], unless it is a repeat. */
-  private countCompletion(k: number, words: Int32Array, at: number, hash: number): void {
-    if (!this.accounting.claimCompletion(words, at, hash)) return
+  private countCompletion(k: number, words: Int32Array, at: number): void {
+    if (!this.accounting.claimCompletion(words, at)) return
     this.store.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET]!++
     this.store.incrementCounter('completions')
   }
@@ -297,7 +278,7 @@ export class TableWriter {
       const family = i === 1 ? s.peers6 : s.peers4
       if (found === null || hasPeerId(family, found.peerSlot, words, hash + 6)) continue
       // A peer has no peer_id if it came from a shard or a backup without peer details.
-      if (s.clusterVersion >= 8 && hasPeerId(family, found.peerSlot, NO_PEER_ID, 0)) continue
+      if (hasPeerId(family, found.peerSlot, NO_PEER_ID, 0)) continue
       s.incrementCounter('tag_collisions')
       return true
     }
@@ -336,7 +317,7 @@ export class TableWriter {
     const has = (words[at]! & HAS_PEER_DETAILS_FLAG) !== 0
     for (let i = 0; i < PEER_DETAIL_WORDS; i++)
       family.peerDetailWords[unit * 12 + i] = has ? words[hash + 6 + i]! : 0
-    writePasskeyDetail(this.store, family, unit, words, at, hash)
+    writePasskeyDetail(family, unit, words, at, hash)
   }
 
   /** Removes the peer of a record with event `stopped`. */
@@ -344,7 +325,7 @@ export class TableWriter {
     const hash = at + ((words[at]! & IPV6_FLAG) !== 0 ? 5 : 2)
     if (this.isPasskeyTagTaken(words, at, hash)) return
     this.removeStoppedPeer(words, at, hash)
-    if (passkeyMode(this.store) !== PASSKEYS_OFF) this.accounting.recordAnnounce(words, at, hash, true)
+    this.accounting.recordStop(words, at)
   }
 
   private removeStoppedPeer(words: Int32Array, at: number, hash: number): void {
@@ -571,11 +552,9 @@ export class TableWriter {
   /** Takes the swarm's seqlock for writing. Readers discard what they read until `endSwarmWrite`. */
   beginSwarmWrite(k: number): void {
     const s = this.store
-    if (s.cow.isSnapshotActive) {
-      s.cow.copyBeforeWrite(TORRENTS_BUFFER_INDEX, k * 4, (k + TORRENT_RECORD_WORDS) * 4)
-      const e = s.extensionOffsetOf(k)
-      if (e >= 0) s.copyExtensionBeforeWrite(e)
-    }
+    s.regions.torrents.copyBeforeWrite(k, TORRENT_RECORD_WORDS)
+    const e = s.extensionOffsetOf(k)
+    if (e >= 0) s.copyExtensionBeforeWrite(e)
     s.saveSwarmCountsBeforeWrite(k)
     if (s.buffers.hasStrongMemoryOrder) Atomics.add(s.torrentRecords, k + TORRENT_SEQLOCK_OFFSET, 1)
     else acquireSpinLock(s.torrentRecords, k + TORRENT_SEQLOCK_OFFSET)

@@ -18,14 +18,18 @@ test('the memory of earlier, smaller torrent indexes stays zero, also during a r
   assert.equal(retiredIndexMemory(store).length, 2 ** store.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!)
 })
 
-test('restoring a snapshot does not write to the memory of earlier, smaller torrent indexes', () => {
+test('restoring a snapshot does not write to the memory of earlier, smaller torrent indexes', (t) => {
   const [from, to] = [0, 1].map(() => bootstrappedTable(tableLimitsForMemory(64 << 20, false)))
   for (const { apply } of [from!, to!])
     for (let n = 1; n <= 14_000; n++) apply.tableWriter.createTorrent(Int32Array.of(n, 0, 0, 0, 0), 0)
-  to!.store.torrentIndex[0] = 7
+  const { buffer, byteLength: retiredBytes } = retiredIndexMemory(to!.store)
+  const fill = t.mock.method(Object.getPrototypeOf(Int32Array.prototype) as Int32Array, 'fill')
   const restorer = new SnapshotRestorer(to!.store)
   for (const chunk of takeSnapshot(from!.store).chunks()) restorer.addChunk(chunk)
   restorer.finish()
-  assert.equal(to!.store.torrentIndex[0], 7)
-  assert.deepEqual(to!.store.torrentIndex.subarray(1), from!.store.torrentIndex.subarray(1))
+  const cleared = fill.mock.calls
+    .map((call) => call.this as Int32Array)
+    .filter((array) => array.buffer === buffer)
+  assert.equal(Math.min(...cleared.map(({ byteOffset }) => byteOffset)), retiredBytes)
+  assert.deepEqual(to!.store.torrentIndex, from!.store.torrentIndex)
 })

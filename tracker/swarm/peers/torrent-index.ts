@@ -10,17 +10,15 @@ import {
   CTRL_TORRENT_COUNT_OFFSET,
   TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
-import { bufferIndexOf, type Store } from '../table/store.ts'
+import type { Store } from '../table/store.ts'
 
 /** Number of old slots migrated per insert. The migration finishes long before the new table is full. */
 const SLOTS_MIGRATED_PER_INSERT = 16
 /** Initial size of the index, as a power of two. */
 export const INITIAL_INDEX_LOG2_SIZE = 8
 
-const INDEX_BUFFER_NUMBER = bufferIndexOf('torrentIndex')
-
 function writeIndexSlot(store: Store, slot: number, value: number): void {
-  if (store.cow.isSnapshotActive) store.cow.copyBeforeWrite(INDEX_BUFFER_NUMBER, slot * 4, slot * 4 + 4)
+  store.regions.torrentIndex.copyBeforeWrite(slot, 1)
   Atomics.store(store.torrentIndex, slot, value)
 }
 
@@ -68,7 +66,7 @@ function migrateSlotsToNewIndex(store: Store): void {
   c[CTRL_INDEX_RESIZE_CURSOR_OFFSET] = cursor
   if (cursor < base) return
   Atomics.add(c, CTRL_INDEX_SEQLOCK_OFFSET, 1)
-  if (store.cow.isSnapshotActive) store.cow.copyBeforeWrite(INDEX_BUFFER_NUMBER, base * 4, base * 8)
+  store.regions.torrentIndex.copyBeforeWrite(base, base)
   store.torrentIndex.fill(0, base, base * 2)
   c[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET] = 0
   Atomics.add(c, CTRL_INDEX_SEQLOCK_OFFSET, 1)

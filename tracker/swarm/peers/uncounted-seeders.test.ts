@@ -4,10 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bootstrappedStore, SMALL_LIMITS, type TestAnnounce, TestSite } from '../accounting/fixtures/site.ts'
 import { backupOf, restoredTable } from '../backup/fixtures/backup.ts'
-import { clusterVersionEntry } from '../entries/entry.ts'
 import { importChunk } from '../slots/slot-data.ts'
 import { restoreChunksOf } from '../snapshot/restore-chunks.ts'
-import { CTRL_CLUSTER_VERSION_OFFSET } from '../table/layout.ts'
 
 const SEEDER = { user: null, left: 0 }
 const STARTED = { event: 'started' } as const
@@ -36,15 +34,6 @@ for (const [behavior, [completions, ...announces]] of Object.entries(CASES))
       assert.equal(site.store.readCounter('completions'), completions)
     }
   })
-
-test('counts no completion of a seeder that joined before cluster version 9', () => {
-  const site = newSite()
-  site.store.controlWords[CTRL_CLUSTER_VERSION_OFFSET] = 8
-  site.announce(SEEDER, STARTED, COMPLETED, {})
-  site.applier.apply(clusterVersionEntry(10))
-  site.announce(SEEDER, COMPLETED)
-  assert.equal(site.store.readCounter('completions'), 0)
-})
 
 test('knows which seeders are uncounted after a restore and after a migration', async () => {
   const [source, migrated] = [newSite(), newSite()]

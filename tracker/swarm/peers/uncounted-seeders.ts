@@ -8,7 +8,6 @@
 
 import { PEER_DETAIL_WORDS } from '../table/change.ts'
 import type { PeerSetPool } from '../table/family.ts'
-import type { Store } from '../table/store.ts'
 
 /** Offset of the low word of `left` in the peer details. */
 export const UNCOUNTED_MARK_OFFSET = 9
@@ -16,19 +15,19 @@ export const UNCOUNTED_MARK_OFFSET = 9
 const UNCOUNTED_MARK = 1 << 24
 
 /** True if the stored seeder `unit` joined as a seeder, and has not announced `completed` since. */
-export function isUncountedSeeder(store: Store, family: PeerSetPool, unit: number): boolean {
+export function isUncountedSeeder(family: PeerSetPool, unit: number): boolean {
   return (
-    hasMarks(store, family) &&
+    hasMarks(family) &&
     family.peerDetailWords[unit * PEER_DETAIL_WORDS + UNCOUNTED_MARK_OFFSET] === UNCOUNTED_MARK
   )
 }
 
 /** Marks a seeder whose details have just been written. The next write of the details removes the mark. */
-export function markUncountedSeeder(store: Store, family: PeerSetPool, unit: number): void {
-  if (hasMarks(store, family))
+export function markUncountedSeeder(family: PeerSetPool, unit: number): void {
+  if (hasMarks(family))
     family.peerDetailWords[unit * PEER_DETAIL_WORDS + UNCOUNTED_MARK_OFFSET] = UNCOUNTED_MARK
 }
 
-function hasMarks(store: Store, family: PeerSetPool): boolean {
-  return family.peerDetailWords.length > 0 && store.clusterVersion >= 9
+function hasMarks(family: PeerSetPool): boolean {
+  return family.peerDetailWords.length > 0
 }

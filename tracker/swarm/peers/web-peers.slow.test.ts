@@ -12,9 +12,9 @@ import { tableChecksum } from '../snapshot/fixtures/snapshot.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { COMPLETED_EVENT_FLAG, KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from '../table/change.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import { allocateTableBuffers, tableLimitsForMemory } from '../table/layout.ts'
+import { tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
-import { Store } from '../table/store.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 import { memberOfOwnerBit } from './socket-owners.ts'
 
 const LIMITS = tableLimitsForMemory(32 << 20, false)

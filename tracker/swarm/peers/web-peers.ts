@@ -100,7 +100,7 @@ export function putWebPeer(
     : 0
   // If the first owner is gone, one of the remaining owners succeeds it, and not the newcomer.
   const firstOwner = owners === 0 ? owner : firstOwnerBitOf(family, old) & owners || owners & -owners
-  const mayComplete = seeder && (unit < 0 || isUncountedSeeder(store, family, unit))
+  const mayComplete = seeder && (unit < 0 || isUncountedSeeder(family, unit))
   if (unit < 0) {
     unit = family.insertLookupKey(set, webPeerSetOffset(e, seeder))
     if (unit < 0) return false
@@ -119,10 +119,10 @@ export function putWebPeer(
   u[q + PEER_ID_PREFIX_OFFSET] = words[at + 10]!
   u[q + OWNER_REPLICA_MASK_OFFSET] = owners | owner
   writePeerDetails(family, unit, words, at, firstOwner)
-  writePasskeyDetail(store, family, unit, words, at, at + CHANGE_INFO_HASH_OFFSET)
+  writePasskeyDetail(family, unit, words, at, at + CHANGE_INFO_HASH_OFFSET)
   if (mayComplete) {
     if (other >= 0 || (words[at]! & COMPLETED_EVENT_FLAG) !== 0) onCompleted()
-    else markUncountedSeeder(store, family, unit)
+    else markUncountedSeeder(family, unit)
   }
   if (!known) store.incrementCounter('joins')
   store.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET] = 0

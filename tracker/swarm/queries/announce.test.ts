@@ -20,9 +20,9 @@ import {
   STARTED_EVENT_FLAG,
 } from '../table/change.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import { allocateTableBuffers, TIME_BUCKET_MS, tableLimitsForMemory } from '../table/layout.ts'
+import { TIME_BUCKET_MS, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
-import { Store } from '../table/store.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 import {
   ANNOUNCE_NEEDS_COMMIT,
   ANNOUNCE_NO_UPDATE,

@@ -8,8 +8,9 @@
 // Throughout, `k` is the offset of the torrent's record, and `e` that of its extension record, which has the
 // IPv6 peer sets. Each is negative if there is no such record.
 
-import { Accounts, readDownloadedBytes, readUploadedBytes } from '../accounting/accounts.ts'
-import { passkeyOffsetOf } from '../credentials/credentials.ts'
+import { AccountFinder } from '../accounting/account-finder.ts'
+import { reportsBytes } from '../accounting/announce.ts'
+import { peekCredential } from '../credentials/credentials.ts'
 import { encodePeerRefresh } from '../entries/refreshes.ts'
 import { identityTagOf } from '../peers/dual-stack.ts'
 import { hasPeerId } from '../peers/identity.ts'
@@ -18,7 +19,6 @@ import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../tab
 import * as change from '../table/change.ts'
 import { peerSetSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
-import { hidesOwnPeers } from '../table/settings.ts'
 import { acquireSpinLock, type Store } from '../table/store.ts'
 import { PeerSelector } from './peer-selection.ts'
 
@@ -33,13 +33,7 @@ const {
   CHANGE_INFO_HASH_OFFSET,
   CHANGE_IDENTITY_TAG_OFFSET,
 } = change
-const {
-  TIME_BUCKET_MS,
-  CTRL_ACCESS_LISTS_OFFSET,
-  CTRL_TIME_BUCKET_OFFSET,
-  CTRL_SETTINGS_OFFSET,
-  HAS_PRIVATE_IP_FLAG,
-} = layout
+const { TIME_BUCKET_MS, CTRL_TIME_BUCKET_OFFSET, HAS_PRIVATE_IP_FLAG } = layout
 const { COMPLETED_BEFORE_WRITE_OFFSET, LEECHERS_BEFORE_WRITE_OFFSET, SEEDERS_BEFORE_WRITE_OFFSET } = layout
 const {
   TORRENT_DOWNLOAD_COUNT_OFFSET,
@@ -77,7 +71,6 @@ const MAX_SEQLOCK_READ_ATTEMPTS = 4
  * index.
  */
 const MAX_SCRAPE_READ_ATTEMPTS = 1 << 24
-const PRIVATE_IP_MODE_AUTO = 0
 
 export class Announcer {
   /** Counts of the most recently read swarm. A dual-stack client counts once. */
@@ -102,7 +95,7 @@ export class Announcer {
    */
   likelyTorrentOffset = -1
   declare protected readonly store: Store
-  declare private readonly accounts: Accounts
+  declare private readonly accounts: AccountFinder
   declare protected readonly torrentRecords: Int32Array
   declare readonly selector: PeerSelector
   declare protected readonly controlWords: Int32Array
@@ -110,7 +103,7 @@ export class Announcer {
   /** `seed` is any number. It seeds the random selection of peers. */
   constructor(store: Store, seed: number) {
     this.store = store
-    this.accounts = new Accounts(store)
+    this.accounts = new AccountFinder(store)
     this.torrentRecords = store.torrentRecords
     this.controlWords = store.controlWords
     this.selector = new PeerSelector(seed)
@@ -136,10 +129,7 @@ export class Announcer {
     if ((word0 & CHANGE_KIND_MASK) !== KIND_REMOVE_PEER && this.isTorrentDenied(words, at))
       return ANNOUNCE_DENIED
     if (hasAnnounceEvent(word0)) return ANNOUNCE_NEEDS_COMMIT
-    if (
-      (word0 & HAS_PASSKEY_FLAG) !== 0 &&
-      this.accounts.announceNeedsAccounting(words, at + CHANGE_INFO_HASH_OFFSET)
-    )
+    if ((word0 & HAS_PASSKEY_FLAG) !== 0 && this.accounts.needsCommit(words, at + CHANGE_INFO_HASH_OFFSET))
       return ANNOUNCE_NEEDS_COMMIT
     this.selector.selectedPeerSlots = handles
     for (let attempts = 0; attempts < MAX_SEQLOCK_READ_ATTEMPTS; attempts++) {
@@ -165,7 +155,7 @@ export class Announcer {
     if ((word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER) return true
     if ((word0 & HAS_PASSKEY_FLAG) === 0) return false
     const hash = at + CHANGE_INFO_HASH_OFFSET
-    return hasAnnounceEvent(word0) || readDownloadedBytes(words, hash) + readUploadedBytes(words, hash) > 0
+    return hasAnnounceEvent(word0) || reportsBytes(words, hash)
   }
 
   /**
@@ -174,8 +164,7 @@ export class Announcer {
    */
   isTorrentDenied(words: Int32Array, at: number): boolean {
     return (
-      this.controlWords[CTRL_ACCESS_LISTS_OFFSET + 1] !== 0 &&
-      !isTorrentAllowed(this.store, words, at + CHANGE_INFO_HASH_OFFSET)
+      this.store.hasActiveAccessList && !isTorrentAllowed(this.store, words, at + CHANGE_INFO_HASH_OFFSET)
     )
   }
 
@@ -367,8 +356,7 @@ export class Announcer {
     if (age !== 0) {
       // An asynchronous timestamp refresh can be lost, so commit the announce through Raft if the peer is in
       // the last quarter of its lifetime. The lifetime is twice the maximum interval, which is in seconds.
-      if (age * TIME_BUCKET_MS > this.controlWords[CTRL_SETTINGS_OFFSET + 1]! * 1500)
-        return ANNOUNCE_NEEDS_COMMIT
+      if (age * TIME_BUCKET_MS > this.store.control.intervalMaxSeconds * 1500) return ANNOUNCE_NEEDS_COMMIT
       decision = ANNOUNCE_RENEWS_TIMESTAMP
       this.encodedPeerRefresh = encodePeerRefresh(family, this.clientPeerSlot)
     }
@@ -432,10 +420,10 @@ export class Announcer {
 
   /** Returns the number of the passkey whose peers the client must not get, or 0. */
   protected excludedPasskeyOf(words: Int32Array, at: number): number {
-    if ((words[at]! & HAS_PASSKEY_FLAG) === 0 || !hidesOwnPeers(this.controlWords)) return 0
+    if ((words[at]! & HAS_PASSKEY_FLAG) === 0 || !this.store.control.hideOwnPeers) return 0
     const number = words[at + change.CHANGE_PASSKEY_OFFSET]!
     // Agents that share a client key must find each other.
-    return passkeyOffsetOf(this.store, number) < 0 ? 0 : number
+    return peekCredential(this.store, number)?.kind === 'passkey' ? number : 0
   }
 
   /** Returns how many IPv4 peers to include in a response with both families. */
@@ -451,7 +439,7 @@ export class Announcer {
 
   /** True if private peers must be hidden from this client because its address is public. */
   private shouldHidePrivateIps(words: Int32Array, at: number): boolean {
-    if (this.controlWords[CTRL_SETTINGS_OFFSET + 4] !== PRIVATE_IP_MODE_AUTO) return false
+    if (this.store.control.allowPrivate !== 'auto') return false
     const kind =
       (words[at]! & IPV6_FLAG) === 0
         ? classifyIpv4Address(words[at + 1]!)

@@ -7,9 +7,9 @@ import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from '../table/change.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import { allocateTableBuffers, type StoreBuffers, tableLimitsForMemory } from '../table/layout.ts'
+import { type StoreBuffers, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
-import { Store } from '../table/store.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 
 /**
  * Source of the reader thread. Peer n has address 1.(low byte of n).(high byte of n).0 and port n, so a torn

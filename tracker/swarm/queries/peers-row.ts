@@ -1,7 +1,8 @@
 // Reads a torrent and its peers consistently, concurrently with the writer. It returns each peer's address,
 // and its details if the cluster stores them. Peers beyond a limit are only counted.
 
-import { Accounts, hashPeerId, identityTagForPasskey } from '../accounting/accounts.ts'
+import { AccountFinder } from '../accounting/account-finder.ts'
+import { hashPeerId, identityTagForPasskey } from '../accounting/announce.ts'
 import { findCredentialByNumber } from '../credentials/credentials.ts'
 import { identityTagOf } from '../peers/dual-stack.ts'
 import { passkeyDetailOffset } from '../peers/passkey-detail.ts'
@@ -131,7 +132,8 @@ export class SwarmPeersReader extends SwarmRowReader {
     const [number, client] = [details[passkeyDetailOffset(tag === null)]!, hashPeerId(details, 0)]
     // The number may be the `key` of an anonymous client, or come from the backup of another cluster.
     if (tag !== null && tag !== identityTagForPasskey(client, number)) return ''
-    if (number === 0 || !new Accounts(this.store).hasAccount(this.infoHash, number, client)) return ''
+    if (number === 0 || new AccountFinder(this.store).findIndex(number, this.infoHash, 0, client) < 0)
+      return ''
     const credential = findCredentialByNumber(this.store, number)
     return credential?.kind === 'passkey' ? credential.name : ''
   }

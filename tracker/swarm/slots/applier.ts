@@ -10,7 +10,6 @@
 
 import type { TableWriter } from '../../swarm/peers/table.ts'
 import * as layout from '../../swarm/table/layout.ts'
-import type { Store } from '../../swarm/table/store.ts'
 import type {
   ChunkKind,
   HandOverCommand,
@@ -69,7 +68,7 @@ export class ShardApplier {
     else if (command.action === 'import hybrids') this.importHybrids(command.id, command.kind, payload)
     else if (command.action === 'purge') this.purge()
     else if (command.action === 'hand over') this.handOver(command, payload)
-    else applyConfigCommand(this.table, command, payload)
+    else applyConfigCommand(this.table.store, command, payload)
   }
 
   private startEpoch(command: NewEpochCommand): void {
@@ -98,7 +97,7 @@ export class ShardApplier {
       if (routes.localShard === CONFIG_SHARD) accounting.feed.recordLoss()
     }
     if ((news.sharedTimeMs ?? 0) > store.sharedTimeMs)
-      store.controlAsFloat64[layout.CTRL_SHARED_CLOCK_LEAD_OFFSET / 2] = news.sharedTimeMs! - store.timeMs
+      store.control.sharedClockLeadMs = news.sharedTimeMs! - store.timeMs
     const shardsBefore = routes.shards()
     routes.update(() => {
       let hasLostSlots = false
@@ -118,7 +117,7 @@ export class ShardApplier {
       )
       const hasLeftovers =
         over.some((each) => !each.slots.every((slot) => routes.serves(slot))) ||
-        (store.clusterVersion >= 8 && topology!.hybridMove?.id !== state.topology?.hybridMove?.id)
+        topology!.hybridMove?.id !== state.topology?.hybridMove?.id
       const heard = state.heardShards?.concat(news.heardShard ?? [])
       const hasHeardAll = topology!.shards.every(
         ({ id, phase }) => phase === 'removed' || heard?.includes(id),
@@ -174,7 +173,7 @@ export class ShardApplier {
     const state = this.routes.state()
     const imports = importsOf(state)
     const begun = imports.find((each) => isSameAttempt(each, migration))
-    if (!begun && importBlocker(this.table.store, this.routes, configVersion, migration.slots) !== '') return
+    if (!begun && importBlocker(this.routes, configVersion, migration.slots) !== '') return
     if ((begun?.chunks ?? 0) !== index || begun?.isOverCapacity) return
     const isOverCapacity = !importChunk(this.table, kind, payload)
     const latest = { ...(begun ?? migration), chunks: index + 1, isOverCapacity }
@@ -215,17 +214,12 @@ export function isSameAttempt(a: Migration, b: MergeCommand['finishedImport']): 
 }
 
 /** Returns why this shard cannot begin to import slots now, or '' if it can. */
-export function importBlocker(
-  store: Store,
-  routes: ShardRoutes,
-  configVersion: number,
-  slots: readonly number[],
-): string {
+export function importBlocker(routes: ShardRoutes, configVersion: number, slots: readonly number[]): string {
   const { topology, purgeCursor } = routes.state()
   const imports = importsOf(routes.state())
   if (findShard(topology, routes.localShard)?.phase !== 'active') return 'it is not active'
   if (
-    imports.length >= (store.clusterVersion < 8 ? 1 : MAX_IMPORTS) ||
+    imports.length >= MAX_IMPORTS ||
     imports.some((each) => each.slots.some((slot) => slots.includes(slot)))
   )
     return 'it is importing other slots'

@@ -9,6 +9,7 @@ import {
   LOG_ENTRY_HEADER_WORDS,
   SHARD_ENTRY_KIND,
 } from '../../swarm/entries/entry.ts'
+import { CONFIGURATION } from '../records/control.ts'
 import { migrationSchema } from './ring/schemas.ts'
 import type { Migration, Topology } from './ring/topology.ts'
 
@@ -61,7 +62,7 @@ const configPartSchema = v.variant('action', [
   v.object({ action: v.literal('networks'), active: flag, revision: word }),
   v.object({
     action: v.literal('config'),
-    controlWords: v.array(v.array(word)),
+    controlWords: v.pipe(v.array(word), v.length(CONFIGURATION.wordCount)),
     clientLists: v.exactOptional(v.tuple([text, text])),
   }),
 ])
@@ -99,8 +100,6 @@ const handOverSchema = v.object({
   to: handOverPosition,
   /** True if the retiring shard was ever recovered. A reader of its feed may not have learned that yet. */
   hadLoss: v.exactOptional(flag),
-  /** The Unix time of each transfer in the payload. */
-  times: v.exactOptional(v.array(count)),
 })
 /** A part of a retiring shard's accounting, between two positions (hand-over.ts). */
 export type HandOverCommand = Message<typeof handOverSchema>

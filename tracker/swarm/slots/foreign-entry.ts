@@ -5,7 +5,6 @@ import { decodeJson } from '@skep/wire/json.ts'
 import { entryKind, LOG_ENTRY_HEADER_WORDS, SHARD_ENTRY_KIND } from '../entries/entry.ts'
 import { RECORD_HEADER_WORDS, torrentRecordWordCount } from '../snapshot/restore-chunks.ts'
 import { decodeShardEntry, foreignCommandSchema, toWords } from './commands.ts'
-import { CONFIG_CONTROL_WORDS } from './config.ts'
 
 /** Throws unless `entry` is a shard entry with a command that another shard may send. */
 export function assertForeignEntry(entry: Uint8Array): void {
@@ -15,11 +14,6 @@ export function assertForeignEntry(entry: Uint8Array): void {
   const json = entry.subarray(LOG_ENTRY_HEADER_WORDS * 4)
   if (words[3]! >>> 0 > json.length) throw malformed('the entry is truncated')
   const command = decodeJson(foreignCommandSchema, json.subarray(0, words[3]))
-  if (
-    command.action === 'config' &&
-    CONFIG_CONTROL_WORDS.some(([, count], i) => command.controlWords[i]?.length !== count)
-  )
-    throw malformed('controlWords has the wrong size')
   if (!('kind' in command) || command.kind !== 'swarms') return
   const [, chunk] = decodeShardEntry(words)
   for (let at = 0, size = 0; at < chunk.length; at += size) {

@@ -2,14 +2,15 @@
 // transfer feed. Shard 0 stores the position that it has reached, so each part is added exactly once. A
 // position counts credential slots, and from MAX_CREDENTIALS on the records of the feed.
 
-import { TransferFeed } from '../../swarm/accounting/feed.ts'
-import * as credentials from '../../swarm/credentials/credentials.ts'
-import * as layout from '../../swarm/table/layout.ts'
-import { bufferIndexOf, type Store } from '../../swarm/table/store.ts'
+import { TransferFeed } from '../accounting/feed.ts'
+import { findCredential } from '../credentials/credentials.ts'
+import { addUsage } from '../credentials/record-writer.ts'
+import { TRANSFER } from '../records/accounting.ts'
+import { EXPORTED_TOTALS } from '../records/credential.ts'
+import { memoryOf } from '../records/record.ts'
+import { MAX_CREDENTIALS } from '../table/layout.ts'
+import type { Store } from '../table/store.ts'
 import type { HandOverCommand } from './commands.ts'
-
-const { CREDENTIAL_WORDS, MAX_CREDENTIALS, TRANSFER_FEED_RECORD_WORDS } = layout
-const { CREDENTIAL_ANNOUNCES_OFFSET, CREDENTIAL_LAST_SEEN_OFFSET } = credentials
 
 /** The position of a finished hand-over. */
 export const HAND_OVER_DONE = -1
@@ -23,68 +24,53 @@ export function readHandOverChunk(
   store: Store,
   from: number,
   maxTransfers: number,
-): Pick<HandOverCommand, 'to' | 'times'> & { payload: Int32Array } {
+): { to: number; payload: Int32Array } {
   const feed = new TransferFeed(store)
   if (from >= MAX_CREDENTIALS) {
-    const [first, end] = [
-      from - MAX_CREDENTIALS,
-      Math.min(from - MAX_CREDENTIALS + RECORDS_PER_CHUNK, feed.length),
-    ]
+    const first = from - MAX_CREDENTIALS
+    const end = Math.min(first + RECORDS_PER_CHUNK, feed.length)
     return {
       to: end === feed.length ? HAND_OVER_DONE : MAX_CREDENTIALS + end,
-      payload: feed.copyRecords(first, end),
-      ...(store.supportsSiteRules && { times: feed.read(first, end - first).map(({ time = 0 }) => time) }),
+      payload: feed.exportTransfers(first, end),
     }
   }
-  const used = store.controlWords[layout.CTRL_CREDENTIALS_OFFSET + 1]!
-  const end = Math.min(from + RECORDS_PER_CHUNK, used)
-  const payload = store.credentialRecords.slice(from * CREDENTIAL_WORDS, end * CREDENTIAL_WORDS)
-  // Word 0 of each record carries the seconds since its last announce.
-  for (let k = 0; k < payload.length; k += CREDENTIAL_WORDS)
-    payload[k] = Math.floor(store.timeMs / 1000) + 1 - payload[k + CREDENTIAL_LAST_SEEN_OFFSET]!
+  const { highWater } = store.credentials.state
+  const end = Math.min(from + RECORDS_PER_CHUNK, highWater)
   const firstTransfer = Math.max(feed.oldestSequence, feed.length - maxTransfers)
-  return { to: end < used ? end : MAX_CREDENTIALS + firstTransfer, payload }
+  return {
+    to: end < highWater ? end : MAX_CREDENTIALS + firstTransfer,
+    payload: exportTotals(store, from, end),
+  }
 }
 
-export function applyHandOver(
-  store: Store,
-  { serial, from, times }: HandOverCommand,
-  payload: Int32Array,
-): void {
+/** Returns the totals of the slots from `first` up to, but not including, `end`. They contain no secret. */
+function exportTotals(store: Store, first: number, end: number): Int32Array {
+  const memory = memoryOf(new Int32Array(Math.max(0, end - first) * EXPORTED_TOTALS.wordCount))
+  for (let slot = first; slot < end; slot++) {
+    const { number, downloadedBytes, uploadedBytes, announces, lastSeen } = store.credentials.peek(slot)
+    const secondsSinceSeen = store.timeSeconds + 1 - lastSeen
+    const totals = EXPORTED_TOTALS.at(memory, (slot - first) * EXPORTED_TOTALS.wordCount)
+    Object.assign(totals, { number, downloadedBytes, uploadedBytes, announces, lastSeen, secondsSinceSeen })
+  }
+  return memory.words
+}
+
+export function applyHandOver(store: Store, { serial, from }: HandOverCommand, payload: Int32Array): void {
   if (from < MAX_CREDENTIALS) {
     addTotals(store, payload)
     return
   }
   const feed = new TransferFeed(store)
-  for (let i = 0; i * TRANSFER_FEED_RECORD_WORDS < payload.length; i++)
-    feed.appendHandedOver(
-      payload.subarray(i * TRANSFER_FEED_RECORD_WORDS),
-      {
-        serial,
-        sequence: from - MAX_CREDENTIALS + i,
-      },
-      times?.[i],
-    )
+  for (const [i, transfer] of TRANSFER.decodeAll(payload).entries())
+    feed.appendHandedOver(transfer, { serial, sequence: from - MAX_CREDENTIALS + i })
 }
 
-/** Adds the totals in credential records from `readHandOverChunk` to those in `store`. */
-export function addTotals(store: Store, records: Int32Array): void {
-  for (let at = 0; at < records.length; at += CREDENTIAL_WORDS)
-    addTotalsOfRecord(store, records.slice(at, at + CREDENTIAL_WORDS))
-}
-
-function addTotalsOfRecord(store: Store, record: Int32Array): void {
-  const { credentialRecords: C, cow } = store
-  const k = credentials.credentialOffsetOf(store, record[credentials.CREDENTIAL_NUMBER_OFFSET]!)
-  if (k < 0 || record[CREDENTIAL_LAST_SEEN_OFFSET] === 0) return
-  if (cow.isSnapshotActive)
-    cow.copyBeforeWrite(bufferIndexOf('credentialRecords'), k * 4, (k + CREDENTIAL_WORDS) * 4)
-  const [sums, added] = [new Float64Array(C.buffer, k * 4), new Float64Array(record.buffer)]
-  const lastSeen = Math.max(1, Math.floor(store.timeMs / 1000) + 1 - record[0]!)
-  Atomics.add(C, k, 1)
-  for (const at of [credentials.CREDENTIAL_DOWNLOADED_OFFSET, credentials.CREDENTIAL_UPLOADED_OFFSET])
-    sums[at / 2]! += added[at / 2]!
-  C[k + CREDENTIAL_ANNOUNCES_OFFSET]! += record[CREDENTIAL_ANNOUNCES_OFFSET]!
-  C[k + CREDENTIAL_LAST_SEEN_OFFSET] = Math.max(C[k + CREDENTIAL_LAST_SEEN_OFFSET]!, lastSeen)
-  Atomics.add(C, k, 1)
+/** Adds the totals from `readHandOverChunk` to those in `store`. */
+export function addTotals(store: Store, words: Int32Array): void {
+  for (const totals of EXPORTED_TOTALS.decodeAll(words)) {
+    const credential = findCredential(store, totals.number)
+    if (credential === null || totals.lastSeen === 0) continue
+    totals.lastSeen = Math.max(1, store.timeSeconds + 1 - totals.secondsSinceSeen)
+    addUsage(store, credential, totals)
+  }
 }

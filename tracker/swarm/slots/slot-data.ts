@@ -3,8 +3,9 @@
 // hash key, memory layout and clock. Swarms have the format of restore chunks. WebSocket peers are left out,
 // because their connections register them again.
 
-import type { InfoHashFilter } from '../../swarm/accounting/ledger.ts'
+import type { InfoHashFilter } from '../../swarm/accounting/accounts.ts'
 import type { TableWriter } from '../../swarm/peers/table.ts'
+import { EXPORTED_ACCOUNT, SESSION } from '../../swarm/records/accounting.ts'
 import { restorePublication } from '../../swarm/snapshot/replace.ts'
 import * as chunks from '../../swarm/snapshot/restore-chunks.ts'
 import * as change from '../../swarm/table/change.ts'
@@ -92,15 +93,15 @@ export function* exportSlots(table: TableWriter, isSelected: InfoHashFilter): Ge
 
 /** Yields the selected accounts and sessions, and null after each step. */
 export function* exportAccounting(
-  { accounting }: TableWriter,
+  { accounting, store }: TableWriter,
   isSelected: InfoHashFilter,
 ): Generator<SlotChunk | null> {
-  const { ledger } = accounting
+  const { accounts, ledger } = accounting
   if (ledger.lostSessionSeconds > 0)
     yield { kind: 'lost sessions', words: Int32Array.of(ledger.lostSessionSeconds) }
   const parts = [
-    ['accounts', accounting.accountHighWaterMark, (n: number) => accounting.exportAccount(n, isSelected)],
-    ['sessions', ledger.table.highWaterMark, (n: number) => ledger.exportSessions(n, isSelected)],
+    ['accounts', store.accounts.state.highWater, (n: number) => accounts.exportAccount(n, isSelected)],
+    ['sessions', store.sessions.state.highWater, (n: number) => ledger.exportSessions(n, isSelected)],
   ] as const
   for (const [kind, count, exportRecord] of parts) {
     const words: number[] = []
@@ -120,8 +121,8 @@ export function importChunk(table: TableWriter, kind: ChunkKind, words: Int32Arr
     table.accounting.ledger.recordLostSessions(words[0])
     return true
   }
-  if (kind === 'accounts') return table.accounting.importAccounts(words)
-  if (kind === 'sessions') return table.accounting.ledger.importSessions(words)
+  if (kind === 'accounts') return table.accounting.accounts.importAccounts(EXPORTED_ACCOUNT.decodeAll(words))
+  if (kind === 'sessions') return table.accounting.ledger.importSessions(SESSION.decodeAll(words))
   for (let at = 0; at < words.length; at += chunks.torrentRecordWordCount(words, at))
     if (!importTorrentRecord(table, words, at)) return false
   return words.length === 0 || fillOf(table.store) <= MAX_FILL_AFTER_MIGRATION
@@ -168,10 +169,10 @@ export function purgeRecords(table: TableWriter, first: number, isSelected: Info
   const { store, accounting } = table
   const next = first + RECORDS_PER_STEP
   for (const k of torrentsOfStep(store, first, isSelected)) table.dropTorrent(k)
-  accounting.deleteAccounts(first, next, isSelected)
+  accounting.accounts.deleteAccounts(first, next, isSelected)
   accounting.ledger.deleteSessions(first, next, isSelected)
   const torrents = store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!
-  return next < Math.max(torrents, accounting.accountHighWaterMark, accounting.ledger.table.highWaterMark)
+  return next < Math.max(torrents, store.accounts.state.highWater, store.sessions.state.highWater)
     ? next
     : null
 }

@@ -31,7 +31,7 @@ test('`residentMemoryRanges` returns only memory pages that were written, and co
     table.applyPutPeerRecord(logged, 0)
   }
   assert.equal(store.peerCount, PEER_COUNT)
-  const parts = residentMemoryRanges(store).filter(({ buffer }) => buffer !== store.buffers.controlWords)
+  const parts = residentMemoryRanges(store).filter(({ buffer }) => buffer !== store.controlWords.buffer)
   for (const part of parts)
     for (let at = 0; at + PAGE_BYTES <= part.length; at += PAGE_BYTES)
       assert.ok(part.subarray(at, at + PAGE_BYTES).some(Boolean), `byte ${at} of ${part.length}`)

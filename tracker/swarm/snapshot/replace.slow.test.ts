@@ -27,7 +27,6 @@ import {
 } from '../table/change.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import {
-  allocateTableBuffers,
   CTRL_TORRENT_HIGH_WATER_OFFSET,
   TIME_BUCKET_MS,
   TORRENT_IN_USE_OFFSET,
@@ -37,7 +36,7 @@ import {
 import type { TableLimits } from '../table/limits.ts'
 import { encodePublicationRecord } from '../table/publications.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
-import { Store } from '../table/store.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 import { tableChecksum } from './fixtures/snapshot.ts'
 import { compareHashes, RestoreChunkValidator, restoreChunksOf } from './restore-chunks.ts'
 

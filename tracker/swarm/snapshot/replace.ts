@@ -4,19 +4,18 @@
 // that have expired under its settings and torrents that its access lists deny are skipped. Restored peers
 // get their accounts and live sessions back. No other state is changed.
 
-import { ACCOUNT_INFO_HASH_OFFSET } from '../accounting/accounts.ts'
 import { startRevocationSweep } from '../credentials/record-writer.ts'
 import { rebuildDualStackState } from '../peers/dual-stack.ts'
 import { lifetimeBuckets } from '../peers/expiry.ts'
 import type { TableWriter } from '../peers/table.ts'
 import { hasWebPeers } from '../peers/web-peers.ts'
+import { EXPORTED_ACCOUNT } from '../records/accounting.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
 import { isTorrentAllowed } from '../table/access.ts'
 import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
 import { PEER_DETAIL_WORDS } from '../table/change.ts'
 import type { PeerSetPool } from '../table/family.ts'
 import {
-  ACCOUNT_WORDS,
   CTRL_TIME_BUCKET_OFFSET,
   CTRL_TORRENT_HIGH_WATER_OFFSET,
   EXT_DUAL_STACK_LEECHERS_OFFSET,
@@ -69,7 +68,7 @@ export function replaceSwarms(table: TableWriter, chunks: () => Iterable<Int32Ar
     buildSwarms(table, () => [])
     shortfall = buildSwarms(table, chunks)
   }
-  table.accounting.rebuildLiveSessions()
+  table.accounting.accounts.rebuildLastLines()
   // The backup may have peers of passkeys that were revoked after it was taken.
   startRevocationSweep(table.store)
   table.store.incrementCounter('restores')
@@ -81,9 +80,8 @@ function buildSwarms(table: TableWriter, chunks: () => Iterable<Int32Array>): nu
   const plan = new RestorePlan(table)
   for (const chunk of chunks()) {
     forEachRecord(chunk, (at) => plan.countPeersOfBackupRecord(chunk, at))
-    for (let at = 1; chunk[0] === ACCOUNTS_CHUNK_MARKER && at < chunk.length; at += ACCOUNT_WORDS)
-      if (plan.isRestored(chunk, at + ACCOUNT_INFO_HASH_OFFSET))
-        table.accounting.importAccounts(chunk.subarray(at, at + ACCOUNT_WORDS))
+    const accounts = chunk[0] === ACCOUNTS_CHUNK_MARKER ? EXPORTED_ACCOUNT.decodeAll(chunk.subarray(1)) : []
+    table.accounting.accounts.importAccounts(accounts.filter(({ infoHash }) => plan.isRestored(infoHash, 0)))
   }
   plan.dropTorrentsNotInBackup()
   // If space is short, restore the swarms that shrink first, to make room for those that grow.

@@ -20,13 +20,12 @@
 // The last chunks start with ACCOUNTS_CHUNK_MARKER instead. They hold the accounts of the peers with a
 // passkey (tracker/swarm/accounting/accounts.ts), through which a revocation finds them.
 
-import { ACCOUNT_PASSKEY_OFFSET } from '../accounting/accounts.ts'
-import type { InfoHashFilter } from '../accounting/ledger.ts'
+import type { InfoHashFilter } from '../accounting/accounts.ts'
 import { identityTagOf } from '../peers/dual-stack.ts'
+import { EXPORTED_ACCOUNT } from '../records/accounting.ts'
 import { PEER_DETAIL_WORDS } from '../table/change.ts'
 import type { PeerSetPool } from '../table/family.ts'
 import {
-  ACCOUNT_WORDS,
   CTRL_TIME_BUCKET_OFFSET,
   CTRL_TORRENT_HIGH_WATER_OFFSET,
   EXT_IPV6_LEECHER_SET_OFFSET,
@@ -276,8 +275,8 @@ export class RestoreChunkValidator {
   validate(chunk: Int32Array): string | null {
     if (chunk[0] !== ACCOUNTS_CHUNK_MARKER || chunk.length > MAX_CHUNK_WORDS)
       return this.validateSwarms(chunk)
-    return chunk.length % ACCOUNT_WORDS === 1 &&
-      chunk.every((word, at) => word !== 0 || at % ACCOUNT_WORDS !== 1 + ACCOUNT_PASSKEY_OFFSET)
+    return chunk.length % EXPORTED_ACCOUNT.wordCount === 1 &&
+      EXPORTED_ACCOUNT.decodeAll(chunk.subarray(1)).every(({ passkey }) => passkey !== 0)
       ? null
       : 'an account is truncated or has no passkey'
   }

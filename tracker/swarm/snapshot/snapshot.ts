@@ -1,43 +1,21 @@
-// Converts the table to and from checksummed snapshot chunks. The used part of each buffer is written in
+// Converts the table to and from checksummed snapshot chunks. The used part of each region is written in
 // order, 64 KiB per chunk, and all-zero chunks are omitted. Members at the same applied index produce
 // identical bytes.
 //
-// A chunk has a five-word header: magic, buffer number (or FIRST_CHUNK_MARKER or LAST_CHUNK_MARKER), block
+// A chunk has a five-word header: magic, region number (or FIRST_CHUNK_MARKER or LAST_CHUNK_MARKER), block
 // number, data length in bytes, and checksum. The data follows, padded to a multiple of 4 bytes. The
-// FIRST_CHUNK_MARKER chunk holds a JSON manifest with the initial limits and the used bytes per buffer. The
+// FIRST_CHUNK_MARKER chunk holds a JSON manifest with the initial limits. The
 // LAST_CHUNK_MARKER chunk holds the number of chunks.
 
 import { buildCredentialIndexes, clearCredentialIndexes } from '../credentials/record-writer.ts'
-import { retiredIndexMemory } from '../peers/torrent-index.ts'
-import { ACCESS_HIGH_WATER_OFFSET, buildAccessIndex, clearAccessIndex } from '../table/access.ts'
+import { CONTROL } from '../records/control.ts'
+import { memoryOf } from '../records/record.ts'
+import { buildAccessIndex, clearAccessIndex } from '../table/access.ts'
 import { ClusterVersionUnsupported } from '../table/cluster-version.ts'
-import { COW_BLOCK_BYTES } from '../table/cow.ts'
-import {
-  ACCESS_RECORD_WORDS,
-  ACCOUNT_WORDS,
-  CREDENTIAL_WORDS,
-  CTRL_ACCOUNTS_OFFSET,
-  CTRL_CLUSTER_VERSION_OFFSET,
-  CTRL_CREDENTIALS_OFFSET,
-  CTRL_DENIED_NETWORKS_OFFSET,
-  CTRL_DIRECTORY_HIGH_WATER_OFFSET,
-  CTRL_EXTENSION_HIGH_WATER_OFFSET,
-  CTRL_GROWN_MIB_OFFSET,
-  CTRL_INDEX_LOG2_SIZE_OFFSET,
-  CTRL_METADATA_HIGH_WATER_OFFSET,
-  CTRL_SHARD_SEQLOCK_OFFSET,
-  CTRL_TORRENT_HIGH_WATER_OFFSET,
-  DENIED_NETWORK_WORDS,
-  firstAccountOffset,
-  hybridPairTableLayout,
-  maxTrafficAccounts,
-  type RecordTableLayout,
-  recordTableWordCount,
-  sessionTableLayout,
-  TORRENT_RECORD_WORDS,
-} from '../table/layout.ts'
+import { CTRL_DENIED_NETWORKS_OFFSET } from '../table/layout.ts'
 import type { TableLimits } from '../table/limits.ts'
-import { BUFFER_NAMES, bufferIndexOf, type Store } from '../table/store.ts'
+import { BLOCK_WORDS } from '../table/memory.ts'
+import type { Store } from '../table/store.ts'
 
 const MAGIC = 0x534b4350 // "SKCP"
 const FIRST_CHUNK_MARKER = 0xf1
@@ -48,12 +26,13 @@ const LAST_CHUNK_MARKER = 0xf2
  */
 export const PENDING_RESTORE_CHUNK_MARKER = 0xf3
 const CHUNK_HEADER_BYTES = 20
+const CONTROL_REGION = 0
 
 class SnapshotDamaged extends Error {
   override name = 'SnapshotDamaged'
 }
 
-type Manifest = { readonly version: 1; readonly limits: TableLimits; readonly used: readonly number[] }
+type Manifest = { readonly limits: TableLimits }
 
 /** Returns a non-cryptographic checksum that detects flipped, missing or swapped words. */
 export function checksum(bytes: Uint8Array): number {
@@ -88,63 +67,12 @@ export function encodeChunk(
   return out
 }
 
-function usedAccountBufferBytes({ controlWords, limits }: Store): number {
-  const top = controlWords[CTRL_ACCOUNTS_OFFSET]!
-  return top === 0 ? 0 : (firstAccountOffset(maxTrafficAccounts(limits)) + top * ACCOUNT_WORDS) * 4
-}
-
-function usedRecordTableBytes({ controlWords }: Store, layout: RecordTableLayout): number {
-  const top = controlWords[layout.controlOffset]!
-  return top === 0 ? 0 : recordTableWordCount(layout, top) * 4
-}
-
-/** Returns the used bytes of each buffer, in the order of BUFFER_NAMES. */
-export function usedBytesPerBuffer(store: Store): number[] {
-  const c = store.controlWords
-  const pages = (f: { pageAllocator: { pageHighWaterMark: number } }) => f.pageAllocator.pageHighWaterMark
-  const details = store.limits.details
-  const used: { readonly [name in (typeof BUFFER_NAMES)[number]]: number } = {
-    controlWords: store.buffers.controlWords.byteLength,
-    torrentIndex: 2 ** (c[CTRL_INDEX_LOG2_SIZE_OFFSET]! + 1) * 4,
-    torrentRecords: c[CTRL_TORRENT_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4,
-    extensionRecords: c[CTRL_EXTENSION_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4,
-    hashDirectories: c[CTRL_DIRECTORY_HIGH_WATER_OFFSET]! * 4,
-    accessRecords: c[ACCESS_HIGH_WATER_OFFSET]! * ACCESS_RECORD_WORDS * 4,
-    ipv4Peers: pages(store.peers4) * 64 * 12,
-    ipv4PageMetadata: pages(store.peers4) * 32,
-    ipv4PeerDetails: details ? pages(store.peers4) * 64 * 48 : 0,
-    ipv6Peers: pages(store.peers6) * 64 * 24,
-    ipv6PageMetadata: pages(store.peers6) * 32,
-    ipv6PeerDetails: details ? pages(store.peers6) * 64 * 48 : 0,
-    identityTags: pages(store.identityTags) * 64 * 8,
-    tagPageMetadata: pages(store.identityTags) * 32,
-    publicationBlocks: c[CTRL_METADATA_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4,
-    credentialRecords: c[CTRL_CREDENTIALS_OFFSET + 1]! * CREDENTIAL_WORDS * 4,
-    trafficAccounts: usedAccountBufferBytes(store),
-    deniedNetworks: c[CTRL_DENIED_NETWORKS_OFFSET + 1]! * DENIED_NETWORK_WORDS * 4,
-    transferSessions: usedRecordTableBytes(store, sessionTableLayout(store.limits)),
-    hybridPairs: usedRecordTableBytes(store, hybridPairTableLayout(store.limits)),
-    ...store.feedBytes,
-  }
-  return BUFFER_NAMES.map((name) => used[name])
-}
-
-/**
- * Buffers of the table in which only scattered slots are written, so that most of their pages are not
- * resident.
- */
-const SPARSELY_WRITTEN_BUFFERS = new Set(['trafficAccounts', 'transferSessions', 'hybridPairs'])
-
 /** Returns the parts of the table that are written throughout and are therefore fully resident in memory. */
-export function residentMemoryRanges(store: Store): Uint8Array[] {
-  const used = usedBytesPerBuffer(store)
-  return BUFFER_NAMES.flatMap((name, i) => {
-    // Skip the first half of the `torrentIndex` buffer's used range. It held earlier, smaller torrent
-    // indexes, and its memory has been released.
-    const from = name === 'torrentIndex' ? used[i]! / 2 : 0
-    return SPARSELY_WRITTEN_BUFFERS.has(name)
-      ? []
-      : new Uint8Array(store.buffers[name]).subarray(from, used[i])
+export function residentMemoryRanges({ memory, regions }: Store): Uint8Array[] {
+  return memory.regions.flatMap((region) => {
+    const used = bytesOf(region.usedWords)
+    // The first half of the index held earlier, smaller indexes, and its memory has been released.
+    return region.size.isSparse ? [] : used.subarray(region === regions.torrentIndex ? used.length / 2 : 0)
   })
 }
 
@@ -157,44 +85,59 @@ export function takeSnapshot(store: Store): {
   chunks(): Generator<Uint8Array>
   release(): void
 } {
-  const used = usedBytesPerBuffer(store)
-  // Older releases do not have the later buffers.
-  if (!store.supportsSiteRules) used.length = bufferIndexOf('transferTimes')
-  const control = new Uint8Array(store.buffers.controlWords).slice()
-  store.cow.beginSnapshot()
-  const manifest: Manifest = { version: 1, limits: store.buffers.bootstrapLimits, used }
-  const chunkBuffer = new Uint8Array(CHUNK_HEADER_BYTES + COW_BLOCK_BYTES)
+  const { regions } = store.memory
+  const usedWordCounts = regions.map((region) => region.size.usedWords())
+  for (const region of regions) region.beginSnapshot()
+  regions[CONTROL_REGION]!.copyBeforeWrite(0, CONTROL.wordCount)
+  const release = (): void => {
+    for (const region of regions) region.endSnapshot()
+  }
+  const manifest: Manifest = { limits: store.buffers.bootstrapLimits }
+  const chunkBuffer = new Uint8Array(CHUNK_HEADER_BYTES + 4 * BLOCK_WORDS)
   return {
-    bytes: used.reduce((a, b) => a + b, 0),
-    release: () => store.cow.endSnapshot(),
+    bytes: 4 * usedWordCounts.reduce((a, b) => a + b, 0),
+    release,
     *chunks() {
       let count = 1
       try {
         yield encodeChunk(FIRST_CHUNK_MARKER, 0, new TextEncoder().encode(JSON.stringify(manifest)))
-        for (let buffer = 0; buffer < used.length; buffer++)
-          for (let block = 0; block * COW_BLOCK_BYTES < used[buffer]!; block++) {
-            const whole =
-              buffer === 0
-                ? control.subarray(block * COW_BLOCK_BYTES, (block + 1) * COW_BLOCK_BYTES)
-                : store.cow.readSnapshotBlock(buffer, block)
-            const data = whole.subarray(0, Math.min(COW_BLOCK_BYTES, used[buffer]! - block * COW_BLOCK_BYTES))
-            if (isAllZero(data)) continue
+        for (const [number, usedWords] of usedWordCounts.entries())
+          for (let block = 0; block * BLOCK_WORDS < usedWords; block++) {
+            const words = regions[number]!.readSnapshotBlock(block).subarray(
+              0,
+              usedWords - block * BLOCK_WORDS,
+            )
+            if (isAllZero(words)) continue
             count++
-            yield encodeChunk(buffer, block, data, chunkBuffer)
+            yield encodeChunk(number, block, bytesOf(words), chunkBuffer)
           }
         yield encodeChunk(LAST_CHUNK_MARKER, count, new Uint8Array(0))
       } finally {
-        store.cow.endSnapshot()
+        release()
       }
     },
   }
 }
 
-function isAllZero(bytes: Uint8Array): boolean {
-  const w = new Int32Array(bytes.buffer, bytes.byteOffset, bytes.length >>> 2)
-  for (let i = 0; i < w.length; i++) if (w[i] !== 0) return false
-  for (let i = w.length * 4; i < bytes.length; i++) if (bytes[i] !== 0) return false
+/** Makes a table empty. It writes only the blocks that are not zero, so that no other becomes resident. */
+export function clearTable(store: Store): void {
+  clearCredentialIndexes(store)
+  clearAccessIndex(store)
+  Atomics.store(store.controlWords, CONTROL.offsets.shardSeqlock, 0)
+  for (const words of store.memory.regions.map((region) => region.usedWords))
+    for (let at = 0; at < words.length; at += BLOCK_WORDS) {
+      const block = words.subarray(at, at + BLOCK_WORDS)
+      if (!isAllZero(block)) block.fill(0)
+    }
+}
+
+function isAllZero(words: Int32Array): boolean {
+  for (let i = 0; i < words.length; i++) if (words[i] !== 0) return false
   return true
+}
+
+function bytesOf({ buffer, byteOffset, byteLength }: Int32Array): Uint8Array {
+  return new Uint8Array(buffer, byteOffset, byteLength)
 }
 
 /** Verifies and decodes a chunk. Throws SnapshotDamaged. */
@@ -238,7 +181,7 @@ export class SnapshotRestorer {
 
   constructor(store: Store) {
     this.store = store
-    this.tableBufferViews = BUFFER_NAMES.map((name) => new Uint8Array(store.buffers[name]))
+    this.tableBufferViews = store.memory.regions.map(({ words }) => bytesOf(words))
   }
 
   addChunk(bytes: Uint8Array): void {
@@ -254,10 +197,10 @@ export class SnapshotRestorer {
       return
     } else {
       const view = this.tableBufferViews[buffer]
-      if (view === undefined || block * COW_BLOCK_BYTES + data.length > view.length)
+      if (view === undefined || block * 4 * BLOCK_WORDS + data.length > view.length)
         throw new SnapshotDamaged(`snapshot chunk ${buffer}/${block} lies outside its buffer`)
-      if (buffer === 0 && block === 0) this.restoreControlBlock(data)
-      else view.set(data, block * COW_BLOCK_BYTES)
+      if (buffer === CONTROL_REGION && block === 0) this.restoreControlBlock(data)
+      else view.set(data, block * 4 * BLOCK_WORDS)
     }
     this.chunkCount++
   }
@@ -267,16 +210,18 @@ export class SnapshotRestorer {
    * as soon as they see that version (tracker/swarm/table/hashing.ts).
    */
   private restoreControlBlock(data: Uint8Array): void {
+    const { controlWords, capacity } = this.store
     const words = new Int32Array(Uint8Array.from(data).buffer)
-    this.store.capacity.assertReserved(words[CTRL_GROWN_MIB_OFFSET]!)
-    const clusterVersion = words[CTRL_CLUSTER_VERSION_OFFSET]!
-    words[CTRL_CLUSTER_VERSION_OFFSET] = 0
+    const control = CONTROL.at(memoryOf(words), 0)
+    const { clusterVersion, shardSeqlock } = control
+    capacity.assertReserved(control.grownMiB)
+    control.clusterVersion = control.shardSeqlock = 0
     // Front ends load the denied networks once per sequence, so it must not appear before the networks do.
     this.deniedNetworksSequence = words[CTRL_DENIED_NETWORKS_OFFSET]!
     words[CTRL_DENIED_NETWORKS_OFFSET] = -2
-    this.store.controlWords.set(words.subarray(0, CTRL_SHARD_SEQLOCK_OFFSET))
-    Atomics.store(this.store.controlWords, CTRL_SHARD_SEQLOCK_OFFSET, words[CTRL_SHARD_SEQLOCK_OFFSET] ?? 0)
-    Atomics.store(this.store.controlWords, CTRL_CLUSTER_VERSION_OFFSET, clusterVersion)
+    controlWords.set(words)
+    Atomics.store(controlWords, CONTROL.offsets.shardSeqlock, shardSeqlock)
+    Atomics.store(controlWords, CONTROL.offsets.clusterVersion, clusterVersion)
   }
 
   private checkManifestAndClearTable(manifest: Manifest): void {
@@ -286,19 +231,7 @@ export class SnapshotRestorer {
         throw new SnapshotDamaged(
           `the snapshot needs the table limit ${name} = ${value}, but this replica has ${localLimits[name as keyof TableLimits]}`,
         )
-    clearCredentialIndexes(this.store)
-    clearAccessIndex(this.store)
-    Atomics.store(this.store.controlWords, CTRL_SHARD_SEQLOCK_OFFSET, 0)
-    // Do not clear the memory of earlier, smaller torrent indexes. It is already zero, and writing it would
-    // make it resident again.
-    const outgrown = retiredIndexMemory(this.store).byteLength
-    usedBytesPerBuffer(this.store).forEach((used, i) => {
-      this.tableBufferViews[i]!.fill(
-        0,
-        BUFFER_NAMES[i] === 'torrentIndex' ? outgrown : 0,
-        Math.min(used, this.tableBufferViews[i]!.length),
-      )
-    })
+    clearTable(this.store)
     this.manifest = manifest
   }
 

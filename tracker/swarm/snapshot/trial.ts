@@ -9,7 +9,7 @@ import { ShardRoutes } from '../slots/ring/routes.ts'
 import { isTorrentAllowed } from '../table/access.ts'
 import * as layout from '../table/layout.ts'
 import { writeSettings } from '../table/settings.ts'
-import { Store } from '../table/store.ts'
+import { allocateTableBuffers, Store } from '../table/store.ts'
 import { RESTORED_PARTS, SwarmBuilder } from './replace.ts'
 
 const { CTRL_HASH_KEY_OFFSET } = layout
@@ -30,14 +30,14 @@ export class RestoreTrial {
 
   constructor(store: Store) {
     this.store = store
-    this.trialTable = new Store(layout.allocateTableBuffers({ ...store.limits, details: false }, true))
+    this.trialTable = new Store(allocateTableBuffers({ ...store.limits, details: false }, true))
     const { controlWords, hashing } = this.trialTable
     controlWords[layout.CTRL_INDEX_LOG2_SIZE_OFFSET] = INITIAL_INDEX_LOG2_SIZE
     controlWords.set(
       store.controlWords.subarray(CTRL_HASH_KEY_OFFSET, CTRL_HASH_KEY_OFFSET + 4),
       CTRL_HASH_KEY_OFFSET,
     )
-    writeSettings(controlWords, store.settings)
+    writeSettings(this.trialTable.control, store.settings)
     hashing.reloadHashKey()
     this.builder = new SwarmBuilder(new TableWriter(this.trialTable))
   }

@@ -8,10 +8,11 @@
 // `accessIndex` has the head of each hash chain, and then the link that follows each record in its chain. It
 // is not in snapshots.
 
+import { CONTROL } from '../records/control.ts'
 import * as layout from './layout.ts'
-import { bufferIndexOf, type Store } from './store.ts'
+import type { Store } from './store.ts'
 
-const { ACCESS_RECORD_WORDS, CTRL_ACCESS_LISTS_OFFSET } = layout
+const { ACCESS_RECORD_WORDS } = layout
 
 export const ALLOW_LIST = 1
 export const DENY_LIST = 2
@@ -21,12 +22,12 @@ const LISTS_OFFSET = 5
 const VERSION_SHIFT = 3
 
 /** Offsets of the lists' state in the control block. The counts and revisions are at the base + the list. */
-const SEQLOCK_OFFSET = CTRL_ACCESS_LISTS_OFFSET
-export const ACTIVE_LISTS_MASK_OFFSET = CTRL_ACCESS_LISTS_OFFSET + 1
-const ENTRY_COUNTS_BASE_OFFSET = CTRL_ACCESS_LISTS_OFFSET + 1
-export const REVISIONS_BASE_OFFSET = CTRL_ACCESS_LISTS_OFFSET + 3
-export const ACCESS_HIGH_WATER_OFFSET = CTRL_ACCESS_LISTS_OFFSET + 7
-const FREE_LIST_OFFSET = CTRL_ACCESS_LISTS_OFFSET + 8
+const SEQLOCK_OFFSET = CONTROL.offsets.accessSeqlock
+export const ACTIVE_LISTS_MASK_OFFSET = CONTROL.offsets.activeAccessLists
+const ENTRY_COUNTS_BASE_OFFSET = CONTROL.offsets.accessListEntries - 1
+export const REVISIONS_BASE_OFFSET = CONTROL.offsets.accessListRevisions - 1
+const ACCESS_HIGH_WATER_OFFSET = CONTROL.offsets.accessHighWater
+const FREE_LIST_OFFSET = CONTROL.offsets.accessFreeList
 
 /** Maximum number of info_hashes in one log entry. Applying that many takes a few milliseconds. */
 export const MAX_INFO_HASHES_PER_ENTRY = 32_768
@@ -212,7 +213,7 @@ function setMembership(store: Store, list: AccessList, hashes: Int32Array, at: n
 
 /** Gives a record the info_hash at hashes[at] and its lists, and updates the index and the counts. */
 function writeRecord(store: Store, record: number, hashes: Int32Array, at: number, lists: number): void {
-  const { controlWords: c, accessRecords, accessIndex, cow } = store
+  const { controlWords: c, accessRecords, accessIndex } = store
   const k = record * ACCESS_RECORD_WORDS
   const before = listsOf(store, record)
   if (before !== 0) {
@@ -220,8 +221,7 @@ function writeRecord(store: Store, record: number, hashes: Int32Array, at: numbe
     while (accessIndex[previous] !== record + 1) previous = nextOffsetOf(store, accessIndex[previous]! - 1)
     accessIndex[previous] = accessIndex[nextOffsetOf(store, record)]!
   }
-  if (cow.isSnapshotActive)
-    cow.copyBeforeWrite(bufferIndexOf('accessRecords'), k * 4, (k + ACCESS_RECORD_WORDS) * 4)
+  store.regions.accessRecords.copyBeforeWrite(k, ACCESS_RECORD_WORDS)
   for (let i = 0; i < 5; i++) accessRecords[k + i] = lists === 0 ? 0 : hashes[at + i]!
   accessRecords[k + LISTS_OFFSET] = lists | (c[layout.CTRL_CONFIG_VERSION_OFFSET]! << VERSION_SHIFT)
   if (lists !== 0) addToChain(store, record)

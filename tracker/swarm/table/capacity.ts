@@ -1,10 +1,9 @@
 // The current limits of the table. They are replicated, because they decide which peers are stored. Each
 // replica reserves its buffers for its own `--memory`, which may be larger, so the table can grow in place.
 
+import type { Control } from '../records/control.ts'
 import * as layout from './layout.ts'
 import type { TableLimits } from './limits.ts'
-
-const { CTRL_GROWN_MIB_OFFSET } = layout
 
 /** The cluster's table is larger than this replica's `--memory`. */
 export class MemoryTooSmall extends Error {
@@ -20,19 +19,19 @@ export class MemoryTooSmall extends Error {
 /** One thread's view of the limits. It notices a growth or a loaded snapshot at the next read. */
 export class TableCapacity {
   declare private readonly buffers: layout.StoreBuffers
-  declare private readonly controlWords: Int32Array<SharedArrayBuffer>
+  declare private readonly control: Control
   declare private cachedLimits: TableLimits
   private cachedGrownMiB = 0
 
-  constructor(buffers: layout.StoreBuffers) {
+  constructor(buffers: layout.StoreBuffers, control: Control) {
     this.buffers = buffers
-    this.controlWords = new Int32Array(buffers.controlWords)
+    this.control = control
     this.cachedLimits = buffers.bootstrapLimits
   }
 
   /** The `--memory` in MiB to which the table has grown, or 0 if it never has. */
   get grownMiB(): number {
-    return this.controlWords[CTRL_GROWN_MIB_OFFSET]!
+    return this.control.grownMiB
   }
 
   /** The `--memory` that every member needs, in MiB. */

@@ -19,6 +19,26 @@
 // has IPV6_FLAG. Its address and port are then the last 18 bytes of the peer_id, and its tag is the first
 // two.
 
+import { int32, words } from '../records/fields.ts'
+import { defineRecord } from '../records/record.ts'
+
+/** The byte totals have 64 bits in network order. Read them with `readUint64`. */
+const PEER_DETAILS = defineRecord({
+  peerId: words(5),
+  key: int32,
+  downloaded: words(2),
+  left: words(2),
+  uploaded: words(2),
+})
+
+/** The part of a change record that follows the address. It is the same in the ring and in the log. */
+export const CHANGE_BODY = defineRecord({
+  infoHash: words(5),
+  identityTag: int32,
+  ...PEER_DETAILS.fields,
+  passkey: int32,
+})
+
 /**
  * Change record kind that stores or updates a peer. It is used when a peer joins, completes, changes its
  * address or identity, or is close to expiry.
@@ -42,7 +62,7 @@ export const IPV6_FLAG = 32
 export const HAS_PEER_DETAILS_FLAG = 64
 /**
  * The announce has event `started`. Used by front ends (`hasAnnounceEvent`) and by passkey accounting
- * (tracker/swarm/accounting/accounts.ts).
+ * (tracker/swarm/accounting/announce.ts).
  */
 export const STARTED_EVENT_FLAG = 128
 /**
@@ -62,6 +82,25 @@ export const CHANGE_IDENTITY_TAG_OFFSET = 10
 export const CHANGE_PEER_DETAILS_OFFSET = 11
 export const PEER_DETAIL_WORDS = 12
 export const CHANGE_PASSKEY_OFFSET = 23
+
+/** Returns the offset of the body of the logged change record at words[at]. */
+export function loggedBodyOffset(words: Int32Array, at: number): number {
+  return at + ((words[at]! & IPV6_FLAG) !== 0 ? 5 : 2)
+}
+
+/** Returns the port of a change record as a number. */
+export function portOf(word0: number): number {
+  return (word0 >>> 24) | ((word0 >>> 8) & 0xff00)
+}
+
+/** Reads a 64-bit number in network order. Values above 2^53 lose precision. */
+export function readUint64(words: Int32Array, at: number): number {
+  return toHostByteOrder(words[at]!) * 2 ** 32 + toHostByteOrder(words[at + 1]!)
+}
+
+function toHostByteOrder(word: number): number {
+  return ((word << 24) | ((word & 0xff00) << 8) | ((word >>> 8) & 0xff00) | (word >>> 24)) >>> 0
+}
 
 export function isLeave(word0: number): boolean {
   return (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER

@@ -1,10 +1,8 @@
 // The allow list and the deny list of clients. Each is a setting with comma-separated peer_id prefixes
 // (BEP 20). The control block holds their text, and a checksum of it among the other settings.
 
-import { CTRL_CLIENT_LISTS_OFFSET, CTRL_SETTINGS_OFFSET } from './layout.ts'
+import { CONTROL, type Control } from '../records/control.ts'
 
-/** The checksum is 0 if both lists are empty. */
-const CHECKSUM_OFFSET = CTRL_SETTINGS_OFFSET + 10
 const MAX_CLIENT_LIST_CHARS = 1800
 
 type ClientLists = readonly [allowed: string, denied: string]
@@ -20,36 +18,36 @@ export function findClientListError(list: unknown): string | null {
     : `has the prefix ${JSON.stringify(invalid)}, but each needs 1 to 20 visible ASCII characters, as in -qB,-TR4`
 }
 
-export function hasClientLists(control: Int32Array): boolean {
-  return control[CHECKSUM_OFFSET] !== 0
+export function hasClientLists(control: Control): boolean {
+  return control.clientListsChecksum !== 0
 }
 
-export function readClientLists(control: Int32Array): ClientLists {
+export function readClientLists(control: Control): ClientLists {
   if (!hasClientLists(control)) return ['', '']
   const read = (list: number): string => textOf(control, list).toString('latin1').replaceAll('\0', '')
   return [read(0), read(1)]
 }
 
-export function writeClientLists(control: Int32Array, lists: ClientLists): void {
+export function writeClientLists(control: Control, lists: ClientLists): void {
   for (const [i, list] of lists.entries())
     textOf(control, i).write(list.padEnd(MAX_CLIENT_LIST_CHARS, '\0'), 'latin1')
-  Atomics.store(control, CHECKSUM_OFFSET, checksumOf(lists))
+  Atomics.store(control.memory.words, CONTROL.offsets.clientListsChecksum, checksumOf(lists))
 }
 
 /** One thread's copy of the lists. It allocates only after they have changed. */
 export class ClientFilter {
-  private readonly control: Int32Array
+  private readonly control: Control
   private checksum = 0
   private allowed: readonly string[] = []
   private denied: readonly string[] = []
 
-  constructor(control: Int32Array) {
+  constructor(control: Control) {
     this.control = control
   }
 
   /** True if the peer_id at words[at] is on the deny list, or missing from an allow list that has entries. */
   rejects(words: Int32Array, at: number): boolean {
-    if (this.control[CHECKSUM_OFFSET] !== this.checksum) this.reload()
+    if (this.control.clientListsChecksum !== this.checksum) this.reload()
     const { allowed, denied } = this
     return hasPrefix(words, at, denied) || (allowed.length > 0 && !hasPrefix(words, at, allowed))
   }
@@ -58,7 +56,7 @@ export class ClientFilter {
     const lists = readClientLists(this.control)
     const checksum = checksumOf(lists)
     // The previous lists stay in effect while the new ones are being written.
-    if (checksum !== this.control[CHECKSUM_OFFSET]) return
+    if (checksum !== this.control.clientListsChecksum) return
     this.checksum = checksum
     this.allowed = prefixesOf(lists[0])
     this.denied = prefixesOf(lists[1])
@@ -79,10 +77,10 @@ function prefixesOf(list: string): string[] {
   return list === '' ? [] : list.split(',')
 }
 
-function textOf({ buffer }: Int32Array, list: number): Buffer {
+function textOf({ clientLists }: Control, list: number): Buffer {
   return Buffer.from(
-    buffer,
-    CTRL_CLIENT_LISTS_OFFSET * 4 + list * MAX_CLIENT_LIST_CHARS,
+    clientLists.buffer,
+    clientLists.byteOffset + list * MAX_CLIENT_LIST_CHARS,
     MAX_CLIENT_LIST_CHARS,
   )
 }

@@ -7,8 +7,6 @@
 /** The lowest and the highest cluster version that this release supports. */
 export const MIN_CLUSTER_VERSION = 10
 export const MAX_CLUSTER_VERSION = 10
-/** The first cluster version with changeable passkeys, client lists, presence and times in the feed. */
-export const MIN_CLUSTER_VERSION_FOR_SITE_RULES = 9
 
 /** The log or a snapshot needs a cluster version that this release does not support. */
 export class ClusterVersionUnsupported extends Error {

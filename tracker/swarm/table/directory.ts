@@ -2,28 +2,23 @@
 // out ranges of 2^n words from one array and keeps a free list per size.
 
 import type { TableCapacity } from './capacity.ts'
-import type { CopyOnWrite } from './cow.ts'
 import { CTRL_DIRECTORY_FREE_LISTS_OFFSET, CTRL_DIRECTORY_HIGH_WATER_OFFSET } from './layout.ts'
+import type { Region, TableMemory } from './memory.ts'
 
 export class DirectoryAllocator {
   readonly directoryWords: Int32Array<SharedArrayBuffer>
-  private readonly controlWords: Int32Array<SharedArrayBuffer>
+  private readonly controlWords: Int32Array
   private readonly capacity: TableCapacity
-  private readonly cow: CopyOnWrite
-  private readonly cowBufferIndex: number
+  private readonly region: Region
 
-  constructor(
-    words: SharedArrayBuffer,
-    control: Int32Array<SharedArrayBuffer>,
-    capacity: TableCapacity,
-    cow: CopyOnWrite,
-    buffer: number,
-  ) {
-    this.directoryWords = new Int32Array(words)
-    this.controlWords = control
-    this.capacity = capacity
-    this.cow = cow
-    this.cowBufferIndex = buffer
+  constructor(memory: TableMemory) {
+    this.region = memory.claimRegion('directories', {
+      capacityWords: (limits) => limits.directoryWords,
+      usedWords: () => memory.control.directoryHighWater,
+    })
+    this.directoryWords = this.region.words
+    this.controlWords = memory.control.memory.words
+    this.capacity = memory.capacity
   }
 
   /** Allocates 2^bits uninitialized words and returns their offset, or -1 if the array is full. */
@@ -48,7 +43,6 @@ export class DirectoryAllocator {
   }
 
   copyBeforeWrite(offset: number, count: number): void {
-    if (this.cow.isSnapshotActive)
-      this.cow.copyBeforeWrite(this.cowBufferIndex, offset * 4, (offset + count) * 4)
+    this.region.copyBeforeWrite(offset, count)
   }
 }

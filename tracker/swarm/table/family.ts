@@ -11,19 +11,15 @@
 
 import { invariant } from '@skep/wire/invariant.ts'
 import { PEER_DETAIL_WORDS } from './change.ts'
-import type { CopyOnWrite } from './cow.ts'
 import type { DirectoryAllocator } from './directory.ts'
 import type { Hashing } from './hashing.ts'
 import * as layout from './layout.ts'
-import { CAPACITY_BY_SIZE_CLASS, type PageAllocator, WHOLE_PAGE_SIZE_CLASS } from './pages.ts'
+import type { TableLimits } from './limits.ts'
+import type { Region, TableMemory } from './memory.ts'
+import { CAPACITY_BY_SIZE_CLASS, PageAllocator, WHOLE_PAGE_SIZE_CLASS } from './pages.ts'
 
-const {
-  CTRL_PEER_ALLOCATORS_OFFSET,
-  PEER_DETAIL_BYTES,
-  ALLOCATOR_USED_UNITS_OFFSET,
-  ALLOCATOR_STATE_WORDS,
-  UNITS_PER_PAGE,
-} = layout
+const { CTRL_PEER_ALLOCATORS_OFFSET, ALLOCATOR_USED_UNITS_OFFSET, ALLOCATOR_STATE_WORDS, UNITS_PER_PAGE } =
+  layout
 
 const SET_SIZE_MASK = (1 << 26) - 1
 const MAX_HASH_DIRECTORY_DEPTH = 24
@@ -71,45 +67,47 @@ export class PeerSetPool {
    */
   readonly lookupKey = new Uint16Array(16)
   declare private readonly hashing: Hashing
-  declare private readonly controlWords: Int32Array<SharedArrayBuffer>
+  declare private readonly controlWords: Int32Array
   declare private readonly unitCountOffset: number
-  declare private readonly cow: CopyOnWrite
-  declare private readonly unitBufferIndex: number
-  declare private readonly detailBufferIndex: number
+  declare private readonly unitRegion: Region
+  declare private readonly detailRegion: Region
 
-  constructor(options: {
-    uint16sPerUnit: number
-    uint16sPerKey: number
-    hashedKeyPrefixUint16Count: number
-    allocatorIndex: number
-    unitMemory: SharedArrayBuffer
-    peerDetailMemory: SharedArrayBuffer | null
-    pageAllocator: PageAllocator
-    directory: DirectoryAllocator
-    controlWords: Int32Array<SharedArrayBuffer>
-    hashing: Hashing
-    cow: CopyOnWrite
-    unitBufferIndex: number
-    detailBufferIndex: number
-  }) {
-    this.uint16sPerUnit = options.uint16sPerUnit
+  constructor(
+    memory: TableMemory,
+    options: {
+      name: string
+      uint16sPerUnit: number
+      uint16sPerKey: number
+      hashedKeyPrefixUint16Count: number
+      allocatorIndex: number
+      maxPages: (limits: TableLimits) => number
+      hasDetails: boolean
+      directory: DirectoryAllocator
+    },
+  ) {
+    const { name, uint16sPerUnit, maxPages } = options
+    const claimUnits = (part: string, wordsPerUnit: number): Region =>
+      memory.claimRegion(`${name}.${part}`, {
+        capacityWords: (limits) => maxPages(limits) * UNITS_PER_PAGE * wordsPerUnit,
+        usedWords: () => this.pageAllocator.pageHighWaterMark * UNITS_PER_PAGE * wordsPerUnit,
+      })
+    this.unitRegion = claimUnits('units', uint16sPerUnit / 2)
+    this.detailRegion = claimUnits('details', options.hasDetails ? PEER_DETAIL_WORDS : 0)
+    this.uint16sPerUnit = uint16sPerUnit
     this.uint16sPerKey = options.uint16sPerKey
     this.hashedKeyPrefixUint16Count = options.hashedKeyPrefixUint16Count
-    this.unitUint16s = new Uint16Array(options.unitMemory)
-    this.unitInt32s = new Int32Array(options.unitMemory)
-    this.unitDataView = new DataView(options.unitMemory)
-    this.peerDetailWords = new Int32Array(options.peerDetailMemory ?? new SharedArrayBuffer(0))
-    this.pageAllocator = options.pageAllocator
+    this.unitInt32s = this.unitRegion.words
+    this.unitUint16s = new Uint16Array(this.unitInt32s.buffer)
+    this.unitDataView = new DataView(this.unitInt32s.buffer)
+    this.peerDetailWords = this.detailRegion.words
+    this.pageAllocator = new PageAllocator(memory, name, options.allocatorIndex, maxPages)
     this.directory = options.directory
-    this.controlWords = options.controlWords
-    this.hashing = options.hashing
+    this.controlWords = memory.control.memory.words
+    this.hashing = memory.hashing
     this.unitCountOffset =
       CTRL_PEER_ALLOCATORS_OFFSET +
       options.allocatorIndex * ALLOCATOR_STATE_WORDS +
       ALLOCATOR_USED_UNITS_OFFSET
-    this.cow = options.cow
-    this.unitBufferIndex = options.unitBufferIndex
-    this.detailBufferIndex = options.detailBufferIndex
   }
 
   /** Number of units (peers or tags) stored in all sets of this family. */
@@ -307,18 +305,9 @@ export class PeerSetPool {
   }
 
   copyBeforeWrite(unit: number, count: number): void {
-    if (!this.cow.isSnapshotActive) return
-    this.cow.copyBeforeWrite(
-      this.unitBufferIndex,
-      unit * this.uint16sPerUnit * 2,
-      (unit + count) * this.uint16sPerUnit * 2,
-    )
-    if (this.peerDetailWords.length > 0)
-      this.cow.copyBeforeWrite(
-        this.detailBufferIndex,
-        unit * PEER_DETAIL_BYTES,
-        (unit + count) * PEER_DETAIL_BYTES,
-      )
+    const wordsPerUnit = this.uint16sPerUnit >> 1
+    this.unitRegion.copyBeforeWrite(unit * wordsPerUnit, count * wordsPerUnit)
+    this.detailRegion.copyBeforeWrite(unit * PEER_DETAIL_WORDS, count * PEER_DETAIL_WORDS)
   }
 
   private moveUnits(from: number, to: number, count: number): void {

@@ -21,14 +21,13 @@ import { MAX_CLUSTER_VERSION, MIN_CLUSTER_VERSION } from './cluster-version.ts'
 import { peerSetLayoutOf, peerSetSizeOf } from './family.ts'
 import { mixWordIntoHash } from './hashing.ts'
 import {
-  allocateTableBuffers,
   CTRL_INDEX_LOG2_SIZE_OFFSET,
   IPV4_LEECHER_SET_OFFSET,
   TORRENT_RECORD_WORDS,
   tableLimitsForMemory,
 } from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
-import { Store } from './store.ts'
+import { allocateTableBuffers, Store } from './store.ts'
 
 const HASH_SEED = 0x5eed
 const HASH_KEY = [0x12345678, 0x9abcdef0 | 0, 0x0fedcba9, 0x87654321 | 0] as const

@@ -7,9 +7,9 @@ import { parseNetwork } from '@skep/wire/net/network.ts'
 import { deniedNetworksChangeEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { allocateTableBuffers, tableLimitsForMemory } from './layout.ts'
+import { tableLimitsForMemory } from './layout.ts'
 import { DeniedNetworks, deniedNetworks, deniedNetworksStatus } from './networks.ts'
-import { Store } from './store.ts'
+import { allocateTableBuffers, Store } from './store.ts'
 
 function setUp() {
   const store = new Store(allocateTableBuffers(tableLimitsForMemory(1 << 20, false), true))

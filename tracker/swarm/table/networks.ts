@@ -6,7 +6,7 @@ import { compareNetworks, splitNetworks } from '@skep/wire/net/network.ts'
 import { NetworkSet } from '@skep/wire/net/network-set.ts'
 import type { AccessList, AccessOperation } from './access.ts'
 import { CTRL_DENIED_NETWORKS_OFFSET, DENIED_NETWORK_WORDS, MAX_DENIED_NETWORKS } from './layout.ts'
-import { bufferIndexOf, type Store } from './store.ts'
+import type { Store } from './store.ts'
 
 /**
  * Control words at CTRL_DENIED_NETWORKS_OFFSET: seqlock sequence (odd while being written), number of rows,
@@ -33,7 +33,7 @@ export function deniedNetworks(store: Store): Uint8Array[] {
   for (;;) {
     const sequence = Atomics.load(store.controlWords, SEQLOCK_OFFSET)
     if ((sequence & 1) === 1) continue
-    const rows = new Uint8Array(store.buffers.deniedNetworks).slice(
+    const rows = new Uint8Array(store.regions.deniedNetworks.words.buffer).slice(
       0,
       store.controlWords[NETWORK_COUNT_OFFSET]! * DENIED_NETWORK_WORDS * 4,
     )
@@ -65,9 +65,9 @@ export function changeDeniedNetworks(
   }
   if (rows.size > MAX_DENIED_NETWORKS) return false
   const sorted = [...rows.values()].sort((a, b) => compareNetworks(a, b, 0))
-  const bytes = new Uint8Array(store.buffers.deniedNetworks)
+  const bytes = new Uint8Array(store.regions.deniedNetworks.words.buffer)
   const end = Math.max(sorted.length, controlWords[NETWORK_COUNT_OFFSET]!) * 20
-  if (store.cow.isSnapshotActive) store.cow.copyBeforeWrite(bufferIndexOf('deniedNetworks'), 0, end)
+  store.regions.deniedNetworks.copyBeforeWrite(0, end / 4)
   Atomics.add(controlWords, SEQLOCK_OFFSET, 1)
   bytes.fill(0, sorted.length * 20, end)
   sorted.forEach((row, i) => {

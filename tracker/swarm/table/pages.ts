@@ -9,8 +9,9 @@
 //   4    previous page + 1
 
 import type { TableCapacity } from './capacity.ts'
-import type { CopyOnWrite } from './cow.ts'
 import * as layout from './layout.ts'
+import type { TableLimits } from './limits.ts'
+import type { Region, TableMemory } from './memory.ts'
 
 const {
   CTRL_PEER_ALLOCATORS_OFFSET,
@@ -35,34 +36,31 @@ const BLOCKS_PER_PAGE_BY_SIZE_CLASS = Uint8Array.from([
 
 export class PageAllocator {
   declare readonly pageMetadata: Int32Array<SharedArrayBuffer>
-  declare private readonly controlWords: Int32Array<SharedArrayBuffer>
+  declare private readonly controlWords: Int32Array
   declare private readonly allocatorStateOffset: number
-  declare private readonly family: number
   declare private readonly capacity: TableCapacity
-  declare private readonly cow: CopyOnWrite
-  declare private readonly cowBufferIndex: number
+  declare private readonly maxPagesOf: (limits: TableLimits) => number
+  declare private readonly region: Region
 
-  /** `buffer` is the number that identifies the page metadata buffer for copy-on-write during snapshots. */
   constructor(
-    words: SharedArrayBuffer,
-    control: Int32Array<SharedArrayBuffer>,
+    memory: TableMemory,
+    name: string,
     family: number,
-    capacity: TableCapacity,
-    cow: CopyOnWrite,
-    buffer: number,
+    maxPagesOf: (limits: TableLimits) => number,
   ) {
-    this.pageMetadata = new Int32Array(words)
-    this.controlWords = control
+    this.region = memory.claimRegion(`${name}.pages`, {
+      capacityWords: (limits) => maxPagesOf(limits) * PAGE_METADATA_WORDS,
+      usedWords: () => this.pageHighWaterMark * PAGE_METADATA_WORDS,
+    })
+    this.pageMetadata = this.region.words
+    this.controlWords = memory.control.memory.words
     this.allocatorStateOffset = CTRL_PEER_ALLOCATORS_OFFSET + family * ALLOCATOR_STATE_WORDS
-    this.family = family
-    this.capacity = capacity
-    this.cow = cow
-    this.cowBufferIndex = buffer
+    this.capacity = memory.capacity
+    this.maxPagesOf = maxPagesOf
   }
 
   get maxPages(): number {
-    const { limits } = this.capacity
-    return this.family === 0 ? limits.pages4 : this.family === 1 ? limits.pages6 : limits.pagesTags
+    return this.maxPagesOf(this.capacity.limits)
   }
 
   /** Returns the number of units (peers or tags) stored in one page of a large swarm's hash table. */
@@ -202,11 +200,6 @@ export class PageAllocator {
   }
 
   private copyBeforeWrite(page: number): void {
-    if (this.cow.isSnapshotActive)
-      this.cow.copyBeforeWrite(
-        this.cowBufferIndex,
-        page * PAGE_METADATA_WORDS * 4,
-        (page + 1) * PAGE_METADATA_WORDS * 4,
-      )
+    this.region.copyBeforeWrite(page * PAGE_METADATA_WORDS, PAGE_METADATA_WORDS)
   }
 }

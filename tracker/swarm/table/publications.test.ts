@@ -11,7 +11,6 @@ import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER } from './change.ts'
 import { MAX_CLUSTER_VERSION } from './cluster-version.ts'
 import {
-  allocateTableBuffers,
   CTRL_METADATA_FREE_LIST_OFFSET,
   CTRL_METADATA_HIGH_WATER_OFFSET,
   CTRL_PUBLISHED_COUNT_OFFSET,
@@ -27,7 +26,7 @@ import {
   readPublication,
 } from './publications.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
-import { Store } from './store.ts'
+import { allocateTableBuffers, Store } from './store.ts'
 
 const LIMITS = { ...tableLimitsForMemory(8 << 20, false), publications: 40 }
 

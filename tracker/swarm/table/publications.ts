@@ -23,7 +23,7 @@ import {
   TORRENT_METADATA_LINK_OFFSET,
   TORRENT_RECORD_WORDS,
 } from './layout.ts'
-import { bufferIndexOf, type Store } from './store.ts'
+import type { Store } from './store.ts'
 
 /** Maximum length of a published torrent name in UTF-8 bytes. The minimum is 1. */
 export const MAX_PUBLICATION_NAME_BYTES = 255
@@ -35,7 +35,6 @@ const PUBLISHED_WITH_TOKEN_FLAG = 0x200
 const RECORD_HEADER_WORDS = 10
 const NAME_OFFSET_IN_FIRST_BLOCK = 7
 const NAME_OFFSET_IN_LATER_BLOCKS = 1
-const PUBLICATIONS_BUFFER_INDEX = bufferIndexOf('publicationBlocks')
 
 export type Publication = {
   readonly name: string
@@ -185,12 +184,7 @@ export function freePublication(store: Store, k: number): void {
 }
 
 function copyBlockBeforeWrite(store: Store, number: number): void {
-  if (store.cow.isSnapshotActive)
-    store.cow.copyBeforeWrite(
-      PUBLICATIONS_BUFFER_INDEX,
-      number * TORRENT_RECORD_WORDS * 4,
-      (number + 1) * TORRENT_RECORD_WORDS * 4,
-    )
+  store.regions.publications.copyBeforeWrite(number * TORRENT_RECORD_WORDS, TORRENT_RECORD_WORDS)
 }
 
 /**

@@ -35,9 +35,9 @@ import {
 import type { BootstrapRecord } from './bootstrap-record.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from './change.ts'
 import { MAX_CLUSTER_VERSION } from './cluster-version.ts'
-import { allocateTableBuffers, tableLimitsForMemory } from './layout.ts'
+import { tableLimitsForMemory } from './layout.ts'
 import { DEFAULT_SETTINGS, validateSettings } from './settings.ts'
-import { Store } from './store.ts'
+import { allocateTableBuffers, Store } from './store.ts'
 
 const LIMITS = { ...tableLimitsForMemory(32 << 20, false), access: 200 }
 const MEMBER_ID = 2 ** 45 + 77

@@ -2,11 +2,14 @@
 // initial values at bootstrap. Per-machine configuration, such as ports, threads and paths, is in
 // config/options.ts.
 
+import {
+  ALLOW_PRIVATE_MODES,
+  type Control,
+  PASSKEY_MODES,
+  PUBLISH_MODES,
+  SETTINGS,
+} from '../records/control.ts'
 import { findClientListError, readClientLists, writeClientLists } from './client-lists.ts'
-import { CTRL_SETTINGS_OFFSET } from './layout.ts'
-
-/** Control word of the passkey mode (the `passkeys` setting): 0 off, 1 optional, 2 required. */
-export const CTRL_PASSKEY_MODE_OFFSET = CTRL_SETTINGS_OFFSET + 7
 
 export type Settings = {
   /** Announce interval under normal load, in seconds. */
@@ -29,6 +32,7 @@ export type Settings = {
    * and `required` rejects clients without one.
    */
   readonly passkeys: 'off' | 'optional' | 'required'
+  // The remaining settings are absent while they are off or empty.
   /** If true, the feed reports the sessions of passkeys. */
   readonly presence?: boolean
   /** If true, a client does not get the peers of its own passkey. */
@@ -37,9 +41,6 @@ export type Settings = {
   readonly allowClients?: string
   readonly denyClients?: string
 }
-
-/** The settings that older releases lack. `readSettings` omits each while it is off or empty. */
-export const SITE_SETTINGS = ['presence', 'hideOwnPeers', 'allowClients', 'denyClients'] as const
 
 export const DEFAULT_SETTINGS: Settings = {
   intervalSeconds: 1800,
@@ -59,42 +60,6 @@ export const SETTING_LIMITS: { readonly [K in keyof Settings]?: readonly [number
   numwantMax: [1, 1000],
 }
 
-const ALLOW_PRIVATE_IP_MODES = ['auto', 'on', 'off'] as const
-const PUBLISH_MODES = ['anyone', 'token', 'nobody'] as const
-const PASSKEY_MODES = ['off', 'optional', 'required'] as const
-
-/**
- * Encodes the settings as 32-bit words for shared memory. New settings must be appended and must have 0 as
- * their default.
- */
-function settingsToWords(settings: Settings): number[] {
-  return [
-    settings.intervalSeconds,
-    settings.intervalMaxSeconds,
-    settings.numwantDefault,
-    settings.numwantMax,
-    ALLOW_PRIVATE_IP_MODES.indexOf(settings.allowPrivate),
-    PUBLISH_MODES.indexOf(settings.publish),
-    0, // Unused. Snapshots store these words, so the next one must keep its position.
-    PASSKEY_MODES.indexOf(settings.passkeys),
-    settings.presence ? 1 : 0,
-    settings.hideOwnPeers ? 1 : 0,
-    // The next word belongs to client-lists.ts.
-  ]
-}
-
-function settingsFromWords(words: ArrayLike<number>, at = 0): Settings {
-  return {
-    intervalSeconds: words[at]!,
-    intervalMaxSeconds: words[at + 1]!,
-    numwantDefault: words[at + 2]!,
-    numwantMax: words[at + 3]!,
-    allowPrivate: ALLOW_PRIVATE_IP_MODES[words[at + 4]!] ?? 'auto',
-    publish: PUBLISH_MODES[words[at + 5]!] ?? 'anyone',
-    passkeys: PASSKEY_MODES[words[at + 7]!] ?? 'off',
-  }
-}
-
 /** Validates the settings. Returns the first error message, or null if they are valid. */
 export function validateSettings(settings: Settings): string | null {
   for (const [name, limits] of Object.entries(SETTING_LIMITS)) {
@@ -107,7 +72,7 @@ export function validateSettings(settings: Settings): string | null {
     return `intervalMaxSeconds (${settings.intervalMaxSeconds}) is below intervalSeconds (${settings.intervalSeconds})`
   if (settings.numwantDefault > settings.numwantMax)
     return `numwantDefault (${settings.numwantDefault}) is above numwantMax (${settings.numwantMax})`
-  if (!ALLOW_PRIVATE_IP_MODES.includes(settings.allowPrivate)) return 'allowPrivate must be auto, on or off'
+  if (!ALLOW_PRIVATE_MODES.includes(settings.allowPrivate)) return 'allowPrivate must be auto, on or off'
   if (!PUBLISH_MODES.includes(settings.publish)) return 'publish must be anyone, token or nobody'
   if (!PASSKEY_MODES.includes(settings.passkeys)) return 'passkeys must be off, optional or required'
   for (const name of ['allowClients', 'denyClients'] as const) {
@@ -117,41 +82,27 @@ export function validateSettings(settings: Settings): string | null {
   return null
 }
 
-export function readSettings(control: Int32Array): Settings {
+export function readSettings(control: Control): Settings {
+  const { intervalSeconds, intervalMaxSeconds, numwantDefault, numwantMax, allowPrivate, publish, passkeys } =
+    control
   const [allowClients, denyClients] = readClientLists(control)
   return {
-    ...settingsFromWords(control, CTRL_SETTINGS_OFFSET),
-    ...(reportsPresence(control) && { presence: true }),
-    ...(hidesOwnPeers(control) && { hideOwnPeers: true }),
+    intervalSeconds,
+    intervalMaxSeconds,
+    numwantDefault,
+    numwantMax,
+    allowPrivate,
+    publish,
+    passkeys,
+    ...(control.presence && { presence: true }),
+    ...(control.hideOwnPeers && { hideOwnPeers: true }),
     ...(allowClients !== '' && { allowClients }),
     ...(denyClients !== '' && { denyClients }),
   }
 }
 
-/** These read one setting from the control block without allocating. */
-export function defaultNumwantOf(control: Int32Array): number {
-  return control[CTRL_SETTINGS_OFFSET + 2]!
-}
-
-export function maxNumwantOf(control: Int32Array): number {
-  return control[CTRL_SETTINGS_OFFSET + 3]!
-}
-
-export function rejectsPrivateIps(control: Int32Array): boolean {
-  return ALLOW_PRIVATE_IP_MODES[control[CTRL_SETTINGS_OFFSET + 4]!] === 'off'
-}
-
-export function reportsPresence(control: Int32Array): boolean {
-  return control[CTRL_SETTINGS_OFFSET + 8] === 1
-}
-
-export function hidesOwnPeers(control: Int32Array): boolean {
-  return control[CTRL_SETTINGS_OFFSET + 9] === 1
-}
-
-export function writeSettings(control: Int32Array, settings: Settings): void {
+export function writeSettings(control: Control, settings: Settings): void {
   writeClientLists(control, [settings.allowClients ?? '', settings.denyClients ?? ''])
-  settingsToWords(settings).forEach((word, i) => {
-    Atomics.store(control, CTRL_SETTINGS_OFFSET + i, word)
-  })
+  for (const name of Object.keys(SETTINGS.fields) as (keyof Settings)[])
+    Reflect.set(control, name, settings[name])
 }

@@ -6,14 +6,8 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { CONNECTION_ID_WINDOW_MS, ConnectionIds } from '../credentials/connection-id.ts'
 import { Hashing } from './hashing.ts'
-import {
-  allocateTableBuffers,
-  CTRL_CLUSTER_TIME_OFFSET,
-  CTRL_CONNECTION_ID_KEYS_OFFSET,
-  CTRL_HASH_KEY_OFFSET,
-  tableLimitsForMemory,
-} from './layout.ts'
-import { Store } from './store.ts'
+import { CTRL_CONNECTION_ID_KEYS_OFFSET, CTRL_HASH_KEY_OFFSET, tableLimitsForMemory } from './layout.ts'
+import { allocateTableBuffers, Store } from './store.ts'
 
 function rotateLeft(x: number, by: number): number {
   return (x << by) | (x >>> (32 - by))
@@ -73,7 +67,7 @@ test('the optimized hashes match the reference implementation', () => {
     controlWords.set(key, CTRL_CONNECTION_ID_KEYS_OFFSET)
     const window = rng.below(1 << 20)
     controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET + 4] = window + (rng.chance(0.5) ? 0 : 1)
-    store.controlAsFloat64[CTRL_CLUSTER_TIME_OFFSET / 2] = window * CONNECTION_ID_WINDOW_MS
+    store.control.timeMs = window * CONNECTION_ID_WINDOW_MS
     const ids = new ConnectionIds(store)
     const [a0, a1, a2, a3] = [...words] as [number, number, number, number]
     for (const rest of [[], [a1, a2, a3 === 0 ? 1 : a3]]) {

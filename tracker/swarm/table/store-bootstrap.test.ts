@@ -5,9 +5,9 @@ import { test } from 'node:test'
 import { bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { MAX_CLUSTER_VERSION } from './cluster-version.ts'
-import { allocateTableBuffers, tableLimitsForMemory } from './layout.ts'
+import { tableLimitsForMemory } from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
-import { Store } from './store.ts'
+import { allocateTableBuffers, Store } from './store.ts'
 
 test('a `Store` created before bootstrap computes the same hashes as one created after it', () => {
   const limits = tableLimitsForMemory(16 * 1024 * 1024, false)

@@ -1,27 +1,40 @@
 // One thread's view of the swarm table: typed arrays over the shared buffers, and torrent lookup. The few
 // methods that write (counters, extension records) may be called only on the replica thread.
 
-import { TableCapacity } from './capacity.ts'
-import { MIN_CLUSTER_VERSION_FOR_SITE_RULES } from './cluster-version.ts'
-import { CopyOnWrite } from './cow.ts'
+import {
+  ACCOUNT,
+  ACCOUNT_KEY,
+  HYBRID_KEY,
+  HYBRID_PAIR,
+  PASSKEY_KEY,
+  PRESENCE_LINE,
+  SESSION,
+  SESSION_COUNT,
+  SESSION_KEY,
+  TRANSFER,
+} from '../records/accounting.ts'
+import { CONTROL, type Control } from '../records/control.ts'
+import { COUNTER_NAMES, type Counter } from '../records/counters.ts'
+import { CREDENTIAL } from '../records/credential.ts'
+import type { TableCapacity } from './capacity.ts'
 import { DirectoryAllocator } from './directory.ts'
 import { PeerSetPool } from './family.ts'
-import { Hashing } from './hashing.ts'
-import type { Counter, StoreBuffers } from './layout.ts'
+import { HashTable } from './hash-table.ts'
+import type { Hashing } from './hashing.ts'
+import type { StoreBuffers } from './layout.ts'
 import * as layout from './layout.ts'
 import type { TableLimits } from './limits.ts'
-import { PageAllocator } from './pages.ts'
+import { TableMemory } from './memory.ts'
+import { RecentKeys } from './recent-keys.ts'
+import { RecordArray } from './record-array.ts'
+import { RecordRing } from './record-ring.ts'
 import { readSettings, type Settings } from './settings.ts'
 
 const {
   COMPLETED_BEFORE_WRITE_OFFSET,
   LEECHERS_BEFORE_WRITE_OFFSET,
   SEEDERS_BEFORE_WRITE_OFFSET,
-  ACCOUNT_WORDS,
-  CTRL_ACCESS_LISTS_OFFSET,
-  CTRL_ACCOUNTS_OFFSET,
   CTRL_TIME_BUCKET_OFFSET,
-  CTRL_CREDENTIALS_OFFSET,
   CTRL_EXTENSION_FREE_LIST_OFFSET,
   CTRL_EXTENSION_HIGH_WATER_OFFSET,
   CTRL_INDEX_LOG2_SIZE_OFFSET,
@@ -29,12 +42,8 @@ const {
   CTRL_INDEX_SEQLOCK_OFFSET,
   CTRL_CLUSTER_VERSION_OFFSET,
   CTRL_METADATA_HIGH_WATER_OFFSET,
-  CTRL_CLUSTER_TIME_OFFSET,
   CTRL_TORRENT_COUNT_OFFSET,
   CTRL_WEB_PEER_COUNT_OFFSET,
-  COUNTER_NAMES,
-  CREDENTIAL_WORDS,
-  counterOffsetOf,
   EXT_NEXT_FREE_OFFSET,
   EXT_IPV6_LEECHER_SET_OFFSET,
   EXT_IPV6_SEEDER_SET_OFFSET,
@@ -52,43 +61,10 @@ const {
   TORRENT_IN_USE_OFFSET,
 } = layout
 
-/** Order of the buffers in snapshots and for copy-on-write. New names must be appended. */
-export const BUFFER_NAMES = [
-  'controlWords',
-  'torrentIndex',
-  'torrentRecords',
-  'extensionRecords',
-  'hashDirectories',
-  'accessRecords',
-  'ipv4Peers',
-  'ipv4PageMetadata',
-  'ipv4PeerDetails',
-  'ipv6Peers',
-  'ipv6PageMetadata',
-  'ipv6PeerDetails',
-  'identityTags',
-  'tagPageMetadata',
-  'publicationBlocks',
-  'credentialRecords',
-  'trafficAccounts',
-  'deniedNetworks',
-  'transferSessions',
-  'hybridPairs',
-  'transferFeed',
-  'transferTimes',
-  'liveSessions',
-  'presenceFeed',
-] as const
-
-export function bufferIndexOf(name: (typeof BUFFER_NAMES)[number]): number {
-  return BUFFER_NAMES.indexOf(name)
-}
-
 /** Fraction of the capacity above which the table is nearly full. */
 export const NEARLY_FULL_FRACTION = 0.95
-const EXTENSIONS_BUFFER_INDEX = bufferIndexOf('extensionRecords')
 const COUNTER_OFFSETS_BY_NAME = Object.fromEntries(
-  COUNTER_NAMES.map((name, i) => [name, counterOffsetOf(i)]),
+  COUNTER_NAMES.map((name, i) => [name, CONTROL.offsets.counters + i]),
 ) as {
   readonly [name in Counter]: number
 }
@@ -99,89 +75,170 @@ const COUNTER_OFFSETS_BY_NAME = Object.fromEntries(
  */
 const MAX_TORRENT_INDEX_PROBES = 1 << 16
 
+/**
+ * Allocates an empty table, with room to grow to `reservedMiB`. Each thread makes its own `Store` from the
+ * result.
+ */
+export function allocateTableBuffers(
+  bootstrapLimits: TableLimits,
+  hasStrongMemoryOrder: boolean,
+  reservedMiB = 0,
+): StoreBuffers {
+  return new Store({ bootstrapLimits, reservedMiB, hasStrongMemoryOrder, byName: {} }).buffers
+}
+
 export class Store {
   declare readonly buffers: StoreBuffers
-  declare readonly controlWords: Int32Array<SharedArrayBuffer>
-  declare readonly controlAsFloat64: Float64Array<SharedArrayBuffer>
+  declare readonly memory: TableMemory
+  declare readonly control: Control
+  /** The words of `control`, for `Atomics`. */
+  declare readonly controlWords: Int32Array
+  declare readonly capacity: TableCapacity
+  declare readonly hashing: Hashing
+  readonly regions
   declare readonly torrentIndex: Int32Array<SharedArrayBuffer>
   declare readonly torrentRecords: Int32Array<SharedArrayBuffer>
   declare readonly extensionRecords: Int32Array<SharedArrayBuffer>
   declare readonly accessRecords: Int32Array<SharedArrayBuffer>
-  declare readonly accessIndex: Int32Array<SharedArrayBuffer>
   declare readonly publicationBlocks: Int32Array<SharedArrayBuffer>
-  declare readonly credentialRecords: Int32Array<SharedArrayBuffer>
-  declare readonly credentialIndex: Int32Array<SharedArrayBuffer>
-  declare readonly countsBeforeWrite: Int32Array<SharedArrayBuffer>
-  declare readonly capacity: TableCapacity
-  declare readonly cow: CopyOnWrite
-  declare readonly hashing: Hashing
   declare readonly peers4: PeerSetPool
   declare readonly peers6: PeerSetPool
   declare readonly identityTags: PeerSetPool
+  readonly credentials
+  readonly accounts
+  readonly sessions
+  readonly sessionCounts
+  /** The clients whose session was dropped before it had stopped. */
+  declare readonly forgottenClients: RecentKeys
+  readonly transfers
+  readonly presenceLines
+  readonly hybridPairs
+  /** The index of `accessRecords` (access.ts). Each replica builds its own. */
+  declare readonly accessIndex: Int32Array<SharedArrayBuffer>
+  /** The indexes of `credentials` (credentials/credential-index.ts). Each replica builds its own. */
+  declare readonly credentialIndex: Int32Array<SharedArrayBuffer>
+  /** The counts of the swarm that is being modified, from before the write. Concurrent scrapes read them. */
+  declare readonly countsBeforeWrite: Int32Array<SharedArrayBuffer>
+  /** This replica's request counts per slot (slots/ring/routes.ts). */
+  declare readonly slotRequests: Int32Array<SharedArrayBuffer>
   /**
    * The seqlock sequence of the torrent that `findTorrentOffset` last found, loaded before its info_hash was
    * compared. Readers compare it afterwards to detect a concurrent write.
    */
   lastLookupSeqlockValue = 0
 
+  /** The order of the parts here is their order in snapshots. */
   constructor(buffers: StoreBuffers) {
+    const memory = new TableMemory(buffers)
+    const { control } = memory
     this.buffers = buffers
-    this.controlWords = new Int32Array(buffers.controlWords)
-    this.controlAsFloat64 = new Float64Array(buffers.controlWords)
-    this.torrentIndex = new Int32Array(buffers.torrentIndex)
-    this.torrentRecords = new Int32Array(buffers.torrentRecords)
-    this.extensionRecords = new Int32Array(buffers.extensionRecords)
-    this.accessRecords = new Int32Array(buffers.accessRecords)
-    this.accessIndex = new Int32Array(buffers.accessIndex)
-    this.publicationBlocks = new Int32Array(buffers.publicationBlocks)
-    this.credentialRecords = new Int32Array(buffers.credentialRecords)
-    this.credentialIndex = new Int32Array(buffers.credentialIndex)
-    this.countsBeforeWrite = new Int32Array(buffers.countsBeforeWrite)
-    this.cow = new CopyOnWrite(BUFFER_NAMES.map((name) => new Uint8Array(buffers[name])))
-    this.hashing = new Hashing(this.controlWords)
-    this.capacity = new TableCapacity(buffers)
-    const directory = new DirectoryAllocator(
-      buffers.hashDirectories,
-      this.controlWords,
-      this.capacity,
-      this.cow,
-      bufferIndexOf('hashDirectories'),
-    )
-    const family = (
-      number: number,
-      uint16sPerUnit: number,
-      uint16sPerKey: number,
-      names: readonly [
-        keyof StoreBuffers & string,
-        keyof StoreBuffers & string,
-        'ipv4PeerDetails' | 'ipv6PeerDetails' | null,
-      ],
+    this.memory = memory
+    this.control = control
+    this.controlWords = control.memory.words
+    this.capacity = memory.capacity
+    this.hashing = memory.hashing
+
+    const claim = (
+      name: string,
+      words: number,
+      capacity: (limits: TableLimits) => number,
+      used: () => number,
     ) =>
-      new PeerSetPool({
-        uint16sPerUnit,
-        uint16sPerKey,
-        hashedKeyPrefixUint16Count: number === 2 ? 2 : uint16sPerKey,
-        allocatorIndex: number,
-        unitMemory: buffers[names[0]] as SharedArrayBuffer,
-        peerDetailMemory: names[2] === null ? null : buffers[names[2]],
-        pageAllocator: new PageAllocator(
-          buffers[names[1]] as SharedArrayBuffer,
-          this.controlWords,
-          number,
-          this.capacity,
-          this.cow,
-          bufferIndexOf(names[1] as 'ipv4PageMetadata'),
-        ),
-        directory,
-        controlWords: this.controlWords,
-        hashing: this.hashing,
-        cow: this.cow,
-        unitBufferIndex: bufferIndexOf(names[0] as 'ipv4Peers'),
-        detailBufferIndex: names[2] === null ? -1 : bufferIndexOf(names[2]),
+      memory.claimRegion(name, {
+        capacityWords: (limits) => words * capacity(limits),
+        usedWords: () => words * used(),
       })
-    this.peers4 = family(0, 6, 3, ['ipv4Peers', 'ipv4PageMetadata', 'ipv4PeerDetails'])
-    this.peers6 = family(1, 12, 9, ['ipv6Peers', 'ipv6PageMetadata', 'ipv6PeerDetails'])
-    this.identityTags = family(2, 4, 4, ['identityTags', 'tagPageMetadata', null])
+    this.regions = {
+      torrentIndex: claim(
+        'torrentIndex',
+        2,
+        ({ torrents }) => 2 ** layout.indexLog2SizeFor(torrents),
+        () => 2 ** control.indexLog2Size,
+      ),
+      torrents: claim(
+        'torrents',
+        TORRENT_RECORD_WORDS,
+        (limits) => limits.torrents,
+        () => control.torrentHighWater,
+      ),
+      extensions: claim(
+        'extensions',
+        TORRENT_RECORD_WORDS,
+        (limits) => limits.extensions,
+        () => control.extensionHighWater,
+      ),
+      accessRecords: claim(
+        'accessRecords',
+        layout.ACCESS_RECORD_WORDS,
+        (limits) => limits.access,
+        () => control.accessHighWater,
+      ),
+      publications: claim(
+        'publications',
+        TORRENT_RECORD_WORDS,
+        layout.publicationBlockCapacity,
+        () => control.metadataHighWater,
+      ),
+      deniedNetworks: claim(
+        'deniedNetworks',
+        layout.DENIED_NETWORK_WORDS,
+        () => layout.MAX_DENIED_NETWORKS,
+        () => control.deniedNetworks[1]!,
+      ),
+    }
+    this.torrentIndex = this.regions.torrentIndex.words
+    this.torrentRecords = this.regions.torrents.words
+    this.extensionRecords = this.regions.extensions.words
+    this.accessRecords = this.regions.accessRecords.words
+    this.publicationBlocks = this.regions.publications.words
+
+    const directory = new DirectoryAllocator(memory)
+    const hasDetails = buffers.bootstrapLimits.details
+    this.peers4 = new PeerSetPool(memory, {
+      name: 'ipv4Peers',
+      uint16sPerUnit: 6,
+      uint16sPerKey: 3,
+      hashedKeyPrefixUint16Count: 3,
+      allocatorIndex: 0,
+      maxPages: (limits) => limits.pages4,
+      hasDetails,
+      directory,
+    })
+    this.peers6 = new PeerSetPool(memory, {
+      name: 'ipv6Peers',
+      uint16sPerUnit: 12,
+      uint16sPerKey: 9,
+      hashedKeyPrefixUint16Count: 9,
+      allocatorIndex: 1,
+      maxPages: (limits) => limits.pages6,
+      hasDetails,
+      directory,
+    })
+    this.identityTags = new PeerSetPool(memory, {
+      name: 'identityTags',
+      uint16sPerUnit: 4,
+      uint16sPerKey: 4,
+      hashedKeyPrefixUint16Count: 2,
+      allocatorIndex: 2,
+      maxPages: (limits) => limits.pagesTags,
+      hasDetails: false,
+      directory,
+    })
+
+    const { maxAccounts, maxHybridPairs, transferFeedCapacity } = layout
+    this.credentials = new RecordArray(memory, 'credentials', CREDENTIAL, () => layout.MAX_CREDENTIALS)
+    this.accounts = new HashTable(memory, 'accounts', ACCOUNT, ACCOUNT_KEY, maxAccounts)
+    this.sessions = new HashTable(memory, 'sessions', SESSION, SESSION_KEY, maxAccounts)
+    this.sessionCounts = new HashTable(memory, 'sessionCounts', SESSION_COUNT, PASSKEY_KEY, maxAccounts)
+    this.forgottenClients = new RecentKeys(memory, 'forgottenClients', maxAccounts)
+    this.transfers = new RecordRing(memory, 'transfers', TRANSFER, transferFeedCapacity)
+    this.presenceLines = new RecordRing(memory, 'presenceLines', PRESENCE_LINE, transferFeedCapacity)
+    this.hybridPairs = new HashTable(memory, 'hybridPairs', HYBRID_PAIR, HYBRID_KEY, maxHybridPairs)
+
+    this.accessIndex = memory.claimLocalWords('accessIndex', (limits) => 2 * limits.access)
+    this.credentialIndex = memory.claimLocalWords('credentialIndex', () => 2 * layout.CREDENTIAL_INDEX_WORDS)
+    this.countsBeforeWrite = memory.claimLocalWords('countsBeforeWrite', () => 3)
+    this.slotRequests = memory.claimLocalWords('slotRequests', () => 8 * layout.REQUEST_SAMPLES)
   }
 
   get limits(): TableLimits {
@@ -284,8 +341,7 @@ export class Store {
    * modifying the record.
    */
   copyExtensionBeforeWrite(e: number): void {
-    if (this.cow.isSnapshotActive)
-      this.cow.copyBeforeWrite(EXTENSIONS_BUFFER_INDEX, e * 4, (e + TORRENT_RECORD_WORDS) * 4)
+    this.regions.extensions.copyBeforeWrite(e, TORRENT_RECORD_WORDS)
   }
 
   /** Increments a replicated event counter. Replica thread only. */
@@ -346,14 +402,19 @@ export class Store {
   }
 
   get timeMs(): number {
-    return this.controlAsFloat64[CTRL_CLUSTER_TIME_OFFSET / 2]!
+    return this.control.timeMs
+  }
+
+  /** Cluster time in whole seconds. */
+  get timeSeconds(): number {
+    return Math.floor(this.control.timeMs / 1000)
   }
 
   /**
    * The clock of connection IDs, in milliseconds. It is cluster time, set forward to that of other shards.
    */
   get sharedTimeMs(): number {
-    return this.timeMs + this.controlAsFloat64[layout.CTRL_SHARED_CLOCK_LEAD_OFFSET / 2]!
+    return this.timeMs + this.control.sharedClockLeadMs
   }
 
   /** The cluster ID as 32 hex digits, or '' before bootstrap. */
@@ -377,7 +438,7 @@ export class Store {
   }
 
   get settings(): Settings {
-    return readSettings(this.controlWords)
+    return readSettings(this.control)
   }
 
   get torrentCount(): number {
@@ -401,15 +462,6 @@ export class Store {
   /** The cluster version (cluster-version.ts), or 0 before bootstrap. */
   get clusterVersion(): number {
     return this.controlWords[CTRL_CLUSTER_VERSION_OFFSET]!
-  }
-
-  get supportsSiteRules(): boolean {
-    return this.clusterVersion >= MIN_CLUSTER_VERSION_FOR_SITE_RULES
-  }
-
-  /** The time for lines of the feed: the leader's Unix time at the last batch, or 0 if it is unknown. */
-  get unixSeconds(): number {
-    return this.controlWords[layout.CTRL_UNIX_TIME_OFFSET]! >>> 0
   }
 
   /** True if there is little or no space for more torrents or peers. */
@@ -445,33 +497,13 @@ export class Store {
 
   /** Approximate memory used by stored data, in bytes, excluding capacity that is only reserved. */
   get bytesInUse(): number {
-    return (
-      this.swarmBytesInUse +
-      this.controlWords[CTRL_CREDENTIALS_OFFSET + 1]! * CREDENTIAL_WORDS * 4 +
-      this.controlWords[CTRL_ACCOUNTS_OFFSET]! * ACCOUNT_WORDS * 4 +
-      [layout.sessionTableLayout, layout.hybridPairTableLayout]
-        .map((layoutOf) => layoutOf(this.limits))
-        .reduce((sum, table) => sum + this.controlWords[table.controlOffset]! * table.recordWords * 4, 0) +
-      Object.values(this.feedBytes).reduce((sum, bytes) => sum + bytes)
-    )
-  }
-
-  /** Size of the part of each buffer of the feed that may hold records, in bytes. */
-  get feedBytes() {
-    const retained = (lengthOffset: number): number =>
-      Math.min(this.controlAsFloat64[lengthOffset / 2]!, layout.transferFeedCapacity(this.limits))
-    const transfers = retained(layout.CTRL_TRANSFER_FEED_LENGTH_OFFSET)
-    const lineBytes = layout.PRESENCE_RECORD_WORDS * 4
-    return {
-      transferFeed: transfers * layout.TRANSFER_FEED_RECORD_WORDS * 4,
-      transferTimes: this.supportsSiteRules ? transfers * 4 : 0,
-      liveSessions: this.controlWords[layout.CTRL_LIVE_SESSIONS_HIGH_WATER_OFFSET]! * lineBytes,
-      presenceFeed: retained(layout.CTRL_PRESENCE_LENGTH_OFFSET) * lineBytes,
-    }
+    const { credentials, accounts, sessions, transfers, presenceLines, hybridPairs } = this
+    const tables = [credentials, accounts, accounts.apart!, sessions, transfers, presenceLines, hybridPairs]
+    return tables.reduce((sum, { region }) => sum + region.usedWords.byteLength, this.swarmBytesInUse)
   }
 
   get hasActiveAccessList(): boolean {
-    return this.controlWords[CTRL_ACCESS_LISTS_OFFSET + 1] !== 0
+    return this.control.activeAccessLists !== 0
   }
 }
 

@@ -7,8 +7,7 @@ import { levelDbDisk } from '../../replica/log/leveldb.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { BATCH_ENTRY_KIND } from '../../swarm/entries/entry.ts'
 import { SwarmMachine } from '../../swarm/machine/machine.ts'
-import { allocateTableBuffers } from '../../swarm/table/layout.ts'
-import { Store } from '../../swarm/table/store.ts'
+import { allocateTableBuffers, Store } from '../../swarm/table/store.ts'
 
 const IGNORED_EVENTS = { onChangesApplied: () => {}, onBatch: () => {} }
 const CLOCK_STEP_MS = 2000

@@ -23,9 +23,9 @@ import {
   writeClientLists,
 } from '@skep/tracker/swarm/table/client-lists.ts'
 import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
-import { allocateTableBuffers, tableLimitsForMemory } from '@skep/tracker/swarm/table/layout.ts'
+import { tableLimitsForMemory } from '@skep/tracker/swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '@skep/tracker/swarm/table/settings.ts'
-import { Store } from '@skep/tracker/swarm/table/store.ts'
+import { allocateTableBuffers, Store } from '@skep/tracker/swarm/table/store.ts'
 import {
   clientKeyLine,
   type Hmac,
@@ -128,7 +128,7 @@ function siteTargets(): FuzzTarget[] {
   site.applier.apply(settingsEntry({ presence: true }))
   site.announce({}, { event: 'started' }, { up: 1 }, { up: 2 })
   const lines = FEED_READERS.readOwnLines(store, '', 9).transfers
-  const filter = new ClientFilter(store.controlWords)
+  const filter = new ClientFilter(store.control)
   return [
     defineTarget('feed cursors', (random, keep) => {
       const cursor = mutateText(random, random.pick(lines).cursor, MAX_URL_LENGTH)
@@ -144,7 +144,7 @@ function siteTargets(): FuzzTarget[] {
       const list = mutateText(random, '-qB,-TR3000-,A2', MAX_URL_LENGTH)
       keep(list)
       if (findClientListError(list) !== null) return
-      writeClientLists(store.controlWords, ['', list])
+      writeClientLists(store.control, ['', list])
       const peerId = random.pick(['-qB5000-', '-TR3000-', 'A2-1-36-']).padEnd(20, 'x')
       const isListed = list !== '' && list.split(',').some((prefix) => peerId.startsWith(prefix))
       if (filter.rejects(new Int32Array(new TextEncoder().encode(peerId).buffer), 0) !== isListed)

@@ -6,9 +6,9 @@ import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import { RateLimiter } from '../../../announce/ratelimit/rate-limiter.ts'
 import { createTopTalkersBuffer } from '../../../announce/ratelimit/top-talkers.ts'
-import { allocateTableBuffers, tableLimitsForMemory } from '../../../swarm/table/layout.ts'
+import { tableLimitsForMemory } from '../../../swarm/table/layout.ts'
 import { changeDeniedNetworks } from '../../../swarm/table/networks.ts'
-import { Store } from '../../../swarm/table/store.ts'
+import { allocateTableBuffers, Store } from '../../../swarm/table/store.ts'
 import { ACTION_ANNOUNCE, EVENT_STARTED, EVENT_STOPPED } from '../protocol/constants.ts'
 import {
   counterArrayOver,

@@ -5,7 +5,7 @@
 // start the next epoch, and a shard keeps the highest epoch that it has seen. Two shards therefore never
 // serve the same slot, however stale their tables are.
 
-import { HybridPairs } from '../../accounting/hybrid-pairs.ts'
+import { v1InfoHashOf } from '../../accounting/hybrid-pairs.ts'
 import { Hashing } from '../../table/hashing.ts'
 import * as layout from '../../table/layout.ts'
 import type { Store } from '../../table/store.ts'
@@ -52,7 +52,6 @@ const decodedStates = new WeakMap<Store, DecodedState>()
 export class ShardRoutes {
   private readonly store: Store
   private readonly controlWords: Int32Array
-  private readonly hybridPairs: HybridPairs
   private readonly slotRequests: Int32Array
   private ringHashing: Hashing | null = null
   private requestsUntilSample = SAMPLE_PERIOD
@@ -66,8 +65,7 @@ export class ShardRoutes {
       state: INITIAL_SHARD_STATE,
       slots: null,
     }))
-    this.hybridPairs = new HybridPairs(store)
-    this.slotRequests = new Int32Array(store.buffers.slotRequests)
+    this.slotRequests = store.slotRequests
   }
 
   /** False in a cluster that no other shard has joined. It serves every slot, so callers can skip routing. */
@@ -102,7 +100,7 @@ export class ShardRoutes {
    * info_hash. Returns 0 while there is no topology.
    */
   slotOf(words: Int32Array, at: number): number {
-    const v1Hash = this.hybridPairs.v1HashOf(words, at)
+    const v1Hash = v1InfoHashOf(this.store, words, at)
     return v1Hash === null ? this.unpairedSlotOf(words, at) : this.unpairedSlotOf(v1Hash, 0)
   }
 
@@ -133,7 +131,7 @@ export class ShardRoutes {
 
   /** The move of hybrid torrents in progress. A shard takes part in moves from cluster version 8. */
   get hybridMove(): HybridMove | undefined {
-    return this.store.clusterVersion < 8 ? undefined : this.topology()?.hybridMove
+    return this.topology()?.hybridMove
   }
 
   /**

@@ -1,0 +1,72 @@
+// Finds the account of a passkey's client, on any thread and without allocating. A lookup that races with the
+// state machine may miss an account, which only costs one extra commit.
+
+import { peekCredential } from '../credentials/credentials.ts'
+import { ACCOUNT_KEY, type Account } from '../records/accounting.ts'
+import { copyWords, type ViewOf } from '../records/record.ts'
+import { CHANGE_BODY } from '../table/change.ts'
+import { TIME_BUCKET_MS } from '../table/layout.ts'
+import type { Store } from '../table/store.ts'
+import { hashPeerId, hashTotals } from './announce.ts'
+
+/** An announce with unchanged totals is committed after this many maximum intervals. */
+export const MAX_INTERVALS_WITHOUT_COMMIT = 1.5
+
+export class AccountFinder {
+  private readonly store: Store
+  private readonly key = ACCOUNT_KEY.create()
+  private readonly keyInfoHash = this.key.infoHash
+
+  constructor(store: Store) {
+    this.store = store
+  }
+
+  /**
+   * True if the announce must be committed for accounting: it has no account, its totals differ from the last
+   * report, or its account is about to expire. The body of its change record is at words[body].
+   */
+  needsCommit(words: Int32Array, body: number): boolean {
+    const { store } = this
+    const { passkey, peerId } = CHANGE_BODY.offsets
+    const index = this.findIndex(words[body + passkey]!, words, body, hashPeerId(words, body + peerId))
+    if (index < 0) return true
+    const account = store.accounts.peek(index)
+    const idleSeconds = (idleBucketsOf(store, account) * TIME_BUCKET_MS) / 1000
+    return (
+      account.totalsHash !== hashTotals(words, body) ||
+      idleSeconds > store.control.intervalMaxSeconds * MAX_INTERVALS_WITHOUT_COMMIT
+    )
+  }
+
+  /** Returns the index of a client's account in the torrent whose info_hash is at words[at], or -1. */
+  findIndex(passkey: number, words: Int32Array, at: number, peerIdHash: number): number {
+    const usualKey = this.keyFor(passkey, words, at, peerIdHash)
+    const index = this.findWithKey(usualKey, peerIdHash)
+    if (index >= 0) return index
+    // If the passkey's peer limit was just set or removed, the sweep has yet to change the account's key.
+    this.key.peerIdHashOrZero = usualKey.peerIdHashOrZero === 0 ? peerIdHash : 0
+    return this.findWithKey(this.key, peerIdHash)
+  }
+
+  /** Returns the key that such an account should have. It is valid until the next call of any method. */
+  keyFor(passkey: number, words: Int32Array, at: number, peerIdHash: number): ViewOf<typeof ACCOUNT_KEY> {
+    const { key, keyInfoHash } = this
+    key.passkey = passkey
+    copyWords(words, at, keyInfoHash, 0, keyInfoHash.length)
+    key.peerIdHashOrZero = peekCredential(this.store, passkey)?.maxPeers ? 0 : peerIdHash
+    return key
+  }
+
+  private findWithKey(key: ViewOf<typeof ACCOUNT_KEY>, peerIdHash: number): number {
+    const { accounts } = this.store
+    let index = accounts.findIndex(key)
+    while (index >= 0 && accounts.peek(index).peerIdHash !== peerIdHash)
+      index = accounts.findIndex(key, index)
+    return index
+  }
+}
+
+/** Returns the number of time buckets since the last committed announce of an account. */
+export function idleBucketsOf(store: Store, account: Account): number {
+  return (store.currentTimeBucket - account.renewedAt) & 0xffff
+}

@@ -1,0 +1,135 @@
+// An announce with a passkey, as accounting reads it from a logged change record (table/change.ts).
+
+import {
+  CHANGE_BODY,
+  COMPLETED_EVENT_FLAG,
+  HAS_PASSKEY_FLAG,
+  HAS_PEER_DETAILS_FLAG,
+  hashPeerIdentity,
+  IPV6_FLAG,
+  isLeave,
+  isWebPeer,
+  loggedBodyOffset,
+  readUint64,
+  SEEDER_FLAG,
+  STARTED_EVENT_FLAG,
+} from '../table/change.ts'
+import type { Store } from '../table/store.ts'
+import { v1InfoHashOf } from './hybrid-pairs.ts'
+import type { Report } from './sessions.ts'
+
+// The front ends read these fields for each announce, so they use offsets instead of views.
+const { infoHash: INFO_HASH, identityTag: IDENTITY_TAG, passkey: PASSKEY } = CHANGE_BODY.offsets
+const {
+  peerId: PEER_ID,
+  key: KEY,
+  downloaded: DOWNLOADED,
+  left: LEFT,
+  uploaded: UPLOADED,
+} = CHANGE_BODY.offsets
+
+/** The arrays share the memory of the change record. */
+export type Announce = Report & {
+  /** The first word of the change record, with its flags and its port. */
+  readonly header: number
+  /** The number of the passkey or of the client key. */
+  readonly passkey: number
+  /** One word for IPv4, and four for IPv6 or a browser. */
+  readonly address: Int32Array
+  readonly infoHash: Int32Array
+  /** Null unless `infoHash` is the v2 info_hash of a registered hybrid torrent. */
+  readonly v1InfoHash: Int32Array | null
+  readonly peerId: Int32Array
+  readonly peerIdHash: number
+  readonly totalsHash: number
+}
+
+export function decodeAnnounce(store: Store, words: Int32Array, at: number): Announce {
+  const header = words[at]!
+  const body = loggedBodyOffset(words, at)
+  const address = words.subarray(at + 1, body)
+  const isIpv6 = (header & IPV6_FLAG) !== 0
+  // The record of a WebSocket leecher does not contain `left`.
+  const minLeft = isWebPeer(header) && (header & SEEDER_FLAG) === 0 ? 1 : 0
+  return {
+    header,
+    passkey: words[body + PASSKEY]!,
+    address,
+    infoHash: words.subarray(body + INFO_HASH, body + IDENTITY_TAG),
+    v1InfoHash: v1InfoHashOf(store, words, body + INFO_HASH),
+    peerId: words.subarray(body + PEER_ID, body + KEY),
+    peerIdHash: hashPeerId(words, body + PEER_ID),
+    totalsHash: hashTotals(words, body),
+    event: eventOf(header),
+    downloaded: readUint64(words, body + DOWNLOADED),
+    uploaded: readUint64(words, body + UPLOADED),
+    left: Math.max(minLeft, readUint64(words, body + LEFT)),
+    key: words[body + KEY]!,
+    endpoint: hashPeerIdentity(
+      header >>> 16,
+      address[0]!,
+      address[1] ?? 0,
+      address[2] ?? 0,
+      address[3] ?? 0,
+      1,
+    ),
+    isIpv6,
+    now: store.timeSeconds,
+  }
+}
+
+function eventOf(header: number): Report['event'] {
+  if (isLeave(header)) return 'stopped'
+  if ((header & STARTED_EVENT_FLAG) !== 0) return 'started'
+  return (header & COMPLETED_EVENT_FLAG) !== 0 ? 'completed' : 'none'
+}
+
+/** True if a change record has a passkey, and the peer details that accounting needs. */
+export function isAccountable(header: number): boolean {
+  return (header & HAS_PASSKEY_FLAG) !== 0 && (header & HAS_PEER_DETAILS_FLAG) !== 0
+}
+
+/** True if the change record whose body is at words[body] reports any bytes. */
+export function reportsBytes(words: Int32Array, body: number): boolean {
+  return readUint64(words, body + DOWNLOADED) + readUint64(words, body + UPLOADED) > 0
+}
+
+/**
+ * Returns a hash of `downloaded`, `left` and `uploaded` in the change record whose body is at words[body].
+ */
+export function hashTotals(words: Int32Array, body: number): number {
+  const downloaded = body + DOWNLOADED
+  const uploaded = body + UPLOADED
+  const left = body + LEFT
+  return hashPeerIdentity(
+    words[downloaded]!,
+    words[downloaded + 1]!,
+    words[uploaded]!,
+    words[uploaded + 1]!,
+    words[left]!,
+    words[left + 1]! ^ 0x5bd1e995 || 1,
+  )
+}
+
+/**
+ * Returns a nonzero hash of the peer_id at words[at]. The announce's `key` parameter is left out, because
+ * some clients change it with every announce.
+ */
+export function hashPeerId(words: Int32Array, at: number): number {
+  return hashPeerIdentity(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!, 1)
+}
+
+/**
+ * Returns the tag that identifies a client across addresses, for the change record at words[at]. With a
+ * passkey, the tag is derived from the passkey instead of the announce's `key` parameter. That lets a
+ * revocation find the peer, and no other user can produce the same tag.
+ */
+export function identityTagOfRecord(words: Int32Array, at: number, body: number): number {
+  return isAccountable(words[at]!)
+    ? identityTagForPasskey(hashPeerId(words, body + PEER_ID), words[body + PASSKEY]!)
+    : words[body + IDENTITY_TAG]!
+}
+
+export function identityTagForPasskey(peerIdHash: number, passkey: number): number {
+  return hashPeerIdentity(peerIdHash, passkey, 0, 0, 0, 1)
+}

@@ -1,0 +1,44 @@
+// How many accounts and sessions fit into `--memory`, and each passkey's share of them.
+
+import { ACCOUNT, SESSION, TRANSFER } from '../records/accounting.ts'
+import { approximateMemoryBytes } from '../table/layout.ts'
+import { NEARLY_FULL_FRACTION, type Store } from '../table/store.ts'
+import { shrinkingShareOf } from './shrinking-share.ts'
+
+/** The chains of accounts, sessions and session counts, and the forgotten clients, have one word each. */
+const FIXED_WORDS_PER_SESSION = 4
+
+/**
+ * Returns the number of accounts, and of sessions, that fit into the part of `--memory` that the swarms leave
+ * free. They always get an eighth of it, so that anonymous peers cannot stop accounting.
+ */
+export function usableCapacityOf(store: Store): number {
+  const { capacity } = store.sessions
+  const memoryBytes = approximateMemoryBytes(store.limits)
+  const fixedBytes = 4 * (capacity * FIXED_WORDS_PER_SESSION + store.transfers.capacity * TRANSFER.wordCount)
+  const freeBytes = Math.max(memoryBytes / 8, memoryBytes - store.swarmBytesInUse - fixedBytes)
+  return Math.min(capacity, Math.floor(freeBytes / (4 * (ACCOUNT.wordCount + SESSION.wordCount))))
+}
+
+/**
+ * Returns how many more sessions or accounts a passkey may open, if it has `ownCount` of all `usedCount`. At
+ * least 512 passkeys are needed to fill a table of 16,384 or more.
+ */
+export function roomForPasskey(store: Store, usedCount: number, ownCount: number): number {
+  const capacity = usableCapacityOf(store)
+  const share = shrinkingShareOf(capacity, usedCount, Math.max(4, capacity / 4096))
+  return Math.min(capacity - usedCount, share - ownCount)
+}
+
+/** True if the accounts or the sessions are nearly used up. Any thread may call it. */
+export function isAccountingNearlyFull(store: Store): boolean {
+  const used = Math.max(store.accounts.state.count, store.sessions.state.count)
+  return used > usableCapacityOf(store) * NEARLY_FULL_FRACTION
+}
+
+/**
+ * Returns how many of a table's records a sweep checks after `stepMs`. It checks each about once per minute.
+ */
+export function sweepShareOf(highWater: number, stepMs: number): number {
+  return Math.max(1024, Math.ceil((highWater * stepMs) / 60_000))
+}

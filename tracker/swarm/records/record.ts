@@ -1,0 +1,164 @@
+// Declared records. A declaration lists the fields of a record of fixed size. It gives their offsets, and
+// views that read and write them by name in an array of 32-bit words:
+//
+//   const POINT = defineRecord({ x: int32, y: float64, isVisible: flag })
+//   POINT.create().y = 1.5
+//
+// Fields are stored in the order of their declaration, and each is aligned to its size. Small fields share a
+// word, from its lowest bit on. table/record-array.ts keeps records in the swarm table.
+
+const WORD_BITS = 32
+
+/** The arrays through which views access their records. */
+export type RecordMemory = {
+  readonly words: Int32Array
+  /** The same bytes as `words`. */
+  readonly floats: Float64Array
+  /** Holds the `apart` field of the records, which it finds by their offsets. */
+  readonly apart: ApartStorage | null
+}
+
+export type ApartStorage = {
+  get(offset: number): RecordView | null
+  set(offset: number, value: RecordView | null): void
+}
+
+/** What every view has besides its fields. `offset` and `wordCount` are in words. */
+export type RecordView = {
+  readonly memory: RecordMemory
+  readonly offset: number
+  readonly wordCount: number
+}
+
+export type Field<T> = {
+  readonly bitCount: number
+  readonly alignmentBits: number
+  /** Set by `overlay`. */
+  readonly overlays?: { readonly name: string; readonly word: number }
+  /** Set by `apart`. */
+  readonly apartType?: RecordType
+  /** Returns the accessors for the field that starts at bit `shift` of the record's word `word`. */
+  accessors(word: number, shift: number): { get(this: RecordView): T; set(this: RecordView, value: T): void }
+}
+
+// biome-ignore lint/suspicious/noExplicitAny: a field both returns and accepts its values
+export type Fields = Readonly<Record<string, Field<any>>>
+
+/** The values of a record's fields, as a plain object would hold them. */
+export type Values<F extends Fields> = {
+  -readonly [Name in keyof F]: F[Name] extends Field<infer T> ? T : never
+}
+export type EditableView<F extends Fields> = RecordView & Values<F>
+export type View<F extends Fields> = RecordView & Readonly<Values<F>>
+export type ViewOf<R extends { fields: Fields }> = View<R['fields']>
+export type EditableViewOf<R extends { fields: Fields }> = EditableView<R['fields']>
+
+/** A declared record. It is also a field, so that another record can contain it. */
+export type RecordType<F extends Fields = Fields> = Field<Values<F>> & {
+  readonly fields: F
+  readonly wordCount: number
+  /** The word at which each field starts, for `Atomics` and for code that must not create views. */
+  readonly offsets: { readonly [Name in keyof F]: number }
+  /** Returns a view of the record at a word offset. It must be even if the record has a float64. */
+  at(memory: RecordMemory, offset: number): EditableView<F>
+  /** Returns a record in its own memory, with all fields zero. */
+  create(): EditableView<F>
+  /** Returns copies of the whole records that `words` consists of. */
+  decodeAll(words: Int32Array): EditableView<F>[]
+}
+
+export function defineRecord<F extends Fields>(fields: F): RecordType<F> {
+  class RecordOfType {
+    declare readonly memory: RecordMemory
+    declare readonly offset: number
+    constructor(memory: RecordMemory, offset: number) {
+      this.memory = memory
+      this.offset = offset
+    }
+  }
+  const offsets: Record<string, number> = {}
+  let endBit = 0
+  for (const [name, field] of Object.entries(fields)) {
+    const { overlays, bitCount } = field
+    if (['memory', 'offset', 'wordCount'].includes(name)) throw new Error(`a field cannot be named ${name}`)
+    const bit = overlays ? (offsets[overlays.name]! + overlays.word) * WORD_BITS : startBitOf(field, endBit)
+    offsets[name] = Math.floor(bit / WORD_BITS)
+    Object.defineProperty(RecordOfType.prototype, name, field.accessors(offsets[name], bit % WORD_BITS))
+    endBit = Math.max(endBit, bit + bitCount)
+  }
+  const alignmentBits = Math.max(WORD_BITS, ...Object.values(fields).map((field) => field.alignmentBits))
+  const wordCount = roundUp(endBit, alignmentBits) / WORD_BITS
+  Object.defineProperty(RecordOfType.prototype, 'wordCount', { value: wordCount })
+  const at = (memory: RecordMemory, offset: number) => new RecordOfType(memory, offset) as EditableView<F>
+  return {
+    fields,
+    wordCount,
+    offsets: offsets as RecordType<F>['offsets'],
+    at,
+    create: () => at(memoryOf(new Int32Array(wordCount)), 0),
+    decodeAll(words) {
+      const memory = memoryOf(new Int32Array(words))
+      return Array.from({ length: Math.floor(words.length / wordCount) }, (_, i) => at(memory, i * wordCount))
+    },
+    bitCount: wordCount * WORD_BITS,
+    alignmentBits,
+    accessors: (word) => ({
+      get() {
+        return at(this.memory, this.offset + word)
+      },
+      set(values) {
+        const nested: Values<F> = at(this.memory, this.offset + word)
+        for (const name in fields) nested[name] = values[name]
+      },
+    }),
+  }
+}
+
+/** Returns the first bit from `endBit` on at which a field is aligned. A small field stays in one word. */
+function startBitOf({ bitCount, alignmentBits }: Fields[string], endBit: number): number {
+  const bit = roundUp(endBit, alignmentBits)
+  return (bit % WORD_BITS) + bitCount > WORD_BITS ? roundUp(bit, WORD_BITS) : bit
+}
+
+function roundUp(value: number, unit: number): number {
+  return Math.ceil(value / unit) * unit
+}
+
+/** Returns the memory for views of `words`, whose byte offset must be a multiple of 8. */
+export function memoryOf(words: Int32Array, apart: ApartStorage | null = null): RecordMemory {
+  return { words, floats: new Float64Array(words.buffer, words.byteOffset, words.length >>> 1), apart }
+}
+
+/** Returns the words of a record, without copying them. */
+export function wordsOf({ memory, offset, wordCount }: RecordView): Int32Array {
+  return memory.words.subarray(offset, offset + wordCount)
+}
+
+/** Copies a record to one with the same layout. It copies all fields, except one that is stored apart. */
+export function copyRecord(from: RecordView, to: RecordView): void {
+  copyWords(from.memory.words, from.offset, to.memory.words, to.offset, to.wordCount)
+}
+
+/** Copies words without allocating. */
+export function copyWords(
+  from: Int32Array,
+  fromAt: number,
+  to: Int32Array,
+  toAt: number,
+  count: number,
+): void {
+  for (let i = 0; i < count; i++) to[toAt + i] = from[fromAt + i]!
+}
+
+/** True if two records of one type have the same words. */
+export function isEqual<T extends RecordView>(a: T, b: T): boolean {
+  for (let i = 0; i < a.wordCount; i++)
+    if (a.memory.words[a.offset + i] !== b.memory.words[b.offset + i]) return false
+  return true
+}
+
+/** True if all words of a record are zero, from its word `first` on. */
+export function isZero({ memory: { words }, offset, wordCount }: RecordView, first = 0): boolean {
+  for (let at = offset + first; at < offset + wordCount; at++) if (words[at] !== 0) return false
+  return true
+}
