@@ -1,7 +1,7 @@
 // Opens, renews and closes accounts, and enforces the peer limit of a passkey. Only the state machine uses
 // it.
 
-import { findCredential } from '../credentials/credentials.ts'
+import { peekCredential } from '../credentials/credentials.ts'
 import { type Account, EXPORTED_ACCOUNT } from '../records/accounting.ts'
 import type { CredentialRecord } from '../records/credential.ts'
 import { type EditableViewOf, type ViewOf, wordsOf } from '../records/record.ts'
@@ -183,7 +183,7 @@ export class Accounts {
   }
 
   private addToPeerCount(passkey: number, change: number): void {
-    const credential = findCredential(this.store, passkey)
+    const credential = peekCredential(this.store, passkey)
     if (credential !== null) this.store.credentials.edit(credential).peers += change
   }
 }

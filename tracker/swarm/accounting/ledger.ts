@@ -13,8 +13,8 @@
 // forgotten, for as long as a session would have stayed.
 
 import { peekCredential } from '../credentials/credentials.ts'
-import { PASSKEY_KEY, SESSION, SESSION_KEY, type StoredSession } from '../records/accounting.ts'
-import { copyRecord, type ViewOf, wordsOf } from '../records/record.ts'
+import { PASSKEY_KEY, SESSION, type StoredSession } from '../records/accounting.ts'
+import { clearRecord, copyRecord, wordsOf } from '../records/record.ts'
 import type { Store } from '../table/store.ts'
 import { MAX_INTERVALS_WITHOUT_COMMIT } from './account-finder.ts'
 import type { InfoHashFilter } from './accounts.ts'
@@ -36,7 +36,8 @@ const PEER_LIFETIME_INTERVALS = 2
 export class SessionLedger {
   private readonly store: Store
   private readonly sessions: Store['sessions']
-  private readonly sessionKey = SESSION_KEY.create()
+  /** A session outside the table. */
+  private readonly scratch = SESSION.create()
   private readonly passkeyKey = PASSKEY_KEY.create()
 
   constructor(store: Store) {
@@ -50,17 +51,19 @@ export class SessionLedger {
    */
   record(announce: Announce, wasInSwarm: boolean): Credit {
     const { store, sessions } = this
-    const key = this.keyOf(announce)
+    const blankSession = this.blankSessionFor(announce)
+    const key = sessions.keyOf(blankSession)
     const before = sessions.findAll(key).map((session) => sessions.edit(session))
     const after: Session[] = [...before]
     const credit = applyReport(after, announce, {
-      mayOpenSession: () => roomForPasskey(store, sessions.state.count, this.sessionCountOf(key.passkey)) > 0,
+      blankSession,
+      mayOpenSession: () =>
+        roomForPasskey(store, sessions.state.count, this.sessionCountOf(announce.passkey)) > 0,
       mayHaveBeenForgotten: this.lostSessionSeconds > 0 || store.forgottenClients.mayHave(key),
       maxSeedGapSeconds: wasInSwarm ? this.maxCommitGapSeconds : 0,
     })
     for (const session of before) if (!after.includes(session)) this.removeSession(session)
-    for (const session of after)
-      if (!before.some((old) => old === session)) Object.assign(this.insertSession(key)!, session)
+    if (after.includes(blankSession)) this.insertSession(blankSession)
     return credit
   }
 
@@ -68,7 +71,7 @@ export class SessionLedger {
   claimCompletion(announce: Announce): boolean {
     const { sessions } = this
     const field = announce.v1InfoHash === null ? 'isCounted' : 'isCountedInV2'
-    const own = sessions.findAll(this.keyOf(announce))
+    const own = sessions.findAll(sessions.keyOf(this.blankSessionFor(announce)))
     const isFirst = !own.some((session) => session[field])
     for (const session of own) sessions.edit(session)[field] = true
     return isFirst
@@ -133,15 +136,15 @@ export class SessionLedger {
    * null unless that session is the oldest of them and is selected.
    */
   exportSessions(index: number, isSelected: InfoHashFilter): number[] | null {
-    const { sessions, store } = this
+    const { sessions, store, scratch } = this
     const session = sessions.read(index)
     if (!sessions.isInUse(session) || !isSelected(session.infoHash, 0)) return null
     const all = sessions.findAll(sessions.keyOf(session))
     if (sessions.indexOf(all[0]!) !== index) return null
     return all.flatMap((each) => {
-      copyRecord(each, exported)
-      exported.exportedAt = store.timeSeconds
-      return [...wordsOf(exported)]
+      copyRecord(each, scratch)
+      scratch.exportedAt = store.timeSeconds
+      return [...wordsOf(scratch)]
     })
   }
 
@@ -152,11 +155,8 @@ export class SessionLedger {
     for (const each of imported)
       for (const old of sessions.findAll(sessions.keyOf(each))) this.removeSession(old)
     for (const each of imported) {
-      const session = this.insertSession(sessions.keyOf(each))
+      const session = this.insertSession(each)
       if (session === null) return false
-      const { next } = session
-      copyRecord(each, session)
-      session.next = next
       for (const time of ['changedAt', 'seenAt', 'startedAt'] as const)
         session[time] += store.timeSeconds - each.exportedAt
     }
@@ -169,18 +169,19 @@ export class SessionLedger {
       if (isSelected(session.infoHash, 0)) this.removeSession(session)
   }
 
-  /** Returns the key of an announce's sessions, which is valid until the next call. */
-  private keyOf({ passkey, infoHash, v1InfoHash, peerIdHash }: Announce): ViewOf<typeof SESSION_KEY> {
-    const key = this.sessionKey
-    key.passkey = passkey
-    key.infoHash = v1InfoHash ?? infoHash
-    key.peerIdHash = peerIdHash
-    return key
+  /** Returns a session that has only the announce's key. It is valid until the next call. */
+  private blankSessionFor({ passkey, infoHash, v1InfoHash, peerIdHash }: Announce) {
+    const session = this.scratch
+    clearRecord(session)
+    session.passkey = passkey
+    session.infoHash = v1InfoHash ?? infoHash
+    session.peerIdHash = peerIdHash
+    return session
   }
 
-  private insertSession(key: ViewOf<typeof SESSION_KEY>) {
-    const session = this.sessions.insert(key)
-    if (session !== null) this.addToSessionCount(key.passkey, 1)
+  private insertSession(source: StoredSession) {
+    const session = this.sessions.insertCopy(source)
+    if (session !== null) this.addToSessionCount(session.passkey, 1)
     return session
   }
 
@@ -190,18 +191,21 @@ export class SessionLedger {
   }
 
   private sessionCountOf(passkey: number): number {
-    this.passkeyKey.passkey = passkey
-    return this.store.sessionCounts.find(this.passkeyKey)?.count ?? 0
+    return this.peekSessionCount(passkey)?.count ?? 0
   }
 
   private addToSessionCount(passkey: number, change: number): void {
     const { sessionCounts } = this.store
-    this.passkeyKey.passkey = passkey
     // The table has room for one count per session.
-    const record = sessionCounts.find(this.passkeyKey) ?? sessionCounts.insert(this.passkeyKey)!
+    const record = this.peekSessionCount(passkey) ?? sessionCounts.insert(this.passkeyKey)!
     sessionCounts.edit(record).count += change
     if (record.count === 0) sessionCounts.remove(record)
   }
-}
 
-const exported = SESSION.create()
+  private peekSessionCount(passkey: number) {
+    const { sessionCounts } = this.store
+    this.passkeyKey.passkey = passkey
+    const index = sessionCounts.findIndex(this.passkeyKey)
+    return index < 0 ? null : sessionCounts.peek(index)
+  }
+}

@@ -12,7 +12,7 @@ import {
   PRESENCE_LINE,
   type PresenceLine,
 } from '../records/accounting.ts'
-import { copyRecord, isEqual, wordsOf } from '../records/record.ts'
+import { clearRecord, copyRecord, isEqual } from '../records/record.ts'
 import { isWebPeer, portOf } from '../table/change.ts'
 import { setChecksum, tryCopyChecksummed } from '../table/record-ring.ts'
 import type { Store } from '../table/store.ts'
@@ -131,7 +131,7 @@ export class PresenceFeed {
     const { control } = this.store
     if (!control.presenceNeedsResync || !this.isOn) return
     control.presenceNeedsResync = false
-    wordsOf(this.line).fill(0)
+    clearRecord(this.line)
     this.stamp('resync', false)
     this.ring.append(this.line)
   }

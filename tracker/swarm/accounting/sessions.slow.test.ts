@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import { Random } from '@skep/testing/sim/random.ts'
+import { SESSION } from '../records/accounting.ts'
 import {
   applyReport,
   type ByteTotals,
@@ -140,7 +141,7 @@ function runScenario(seed: number, scenario: Scenario) {
       sessions = []
       limits.mayHaveBeenForgotten = true
     }
-    const credit = applyReport(sessions, report, limits)
+    const credit = applyReport(sessions, report, { ...limits, blankSession: SESSION.create() })
     credited.downloaded += credit.downloaded
     credited.uploaded += credit.uploaded
   })
@@ -191,7 +192,7 @@ test('two machines that start together in different address families count as on
         key: 1 + family,
         endpoint: 1 + family,
       }
-      credited += applyReport(sessions, report, limits).uploaded
+      credited += applyReport(sessions, report, { ...limits, blankSession: SESSION.create() }).uploaded
     }
   assert.equal(credited, 100)
 })

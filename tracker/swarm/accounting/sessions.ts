@@ -45,7 +45,7 @@ export type Report = Readonly<ByteTotals> & {
 }
 
 /** records/accounting.ts explains the fields. */
-export type Session = Omit<Values<typeof SESSION_STATE.fields>, 'isCounted' | 'isCountedInV2'>
+export type Session = Values<typeof SESSION_STATE.fields>
 
 /** What one announce adds to a user's statistics for a torrent. */
 export type Credit = ByteTotals & {
@@ -57,7 +57,9 @@ export type Credit = ByteTotals & {
   mayBeDelivered?: boolean
 }
 
-export type SessionLimits = {
+export type SessionContext = {
+  /** A session with all fields zero, which is used if the report opens one. */
+  readonly blankSession: Session
   /** Returns false if there is no space for another session. */
   readonly mayOpenSession: () => boolean
   /** True if an unfinished session of this client may have been dropped after its bytes were credited. */
@@ -70,8 +72,8 @@ export type SessionLimits = {
  * Applies a report to the sessions of one passkey, torrent and peer ID, and returns its credit. It modifies
  * the sessions, and may add one to the array or remove one from it.
  */
-export function applyReport(sessions: Session[], report: Report, limits: SessionLimits): Credit {
-  return new SessionUpdate(sessions, unifyKeys(sessions, report), limits).apply()
+export function applyReport(sessions: Session[], report: Report, context: SessionContext): Credit {
+  return new SessionUpdate(sessions, unifyKeys(sessions, report), context).apply()
 }
 
 /**
@@ -88,31 +90,6 @@ function unifyKeys(sessions: Session[], report: Report): Report {
   if (!hasConflict) return report
   for (const session of sessions) session.ipv4Key = session.ipv6Key = SHARED_KEY
   return { ...report, key: SHARED_KEY }
-}
-
-/** Returns a session that continues from `baseline`, for the client that sent `report`. */
-function newSession(report: Report, baseline: ByteTotals): Session {
-  const { now, isIpv6, key, endpoint } = report
-  return {
-    ipv4Key: isIpv6 ? 0 : key,
-    ipv6Key: isIpv6 ? key : 0,
-    ipv4Endpoint: isIpv6 ? 0 : endpoint,
-    ipv6Endpoint: isIpv6 ? endpoint : 0,
-    downloaded: baseline.downloaded,
-    uploaded: baseline.uploaded,
-    uncredited: NO_BYTES,
-    left: report.left,
-    changedAt: now,
-    seenAt: now,
-    startedAt: now,
-    spareStarts: 0,
-    isStopped: false,
-    isSuperseded: false,
-    hasProgressed: false,
-    hasUncertainOwner: false,
-    hasCompleted: false,
-    isRolledBack: false,
-  }
 }
 
 const NO_BYTES: Readonly<ByteTotals> = { downloaded: 0, uploaded: 0 }
@@ -141,7 +118,7 @@ function byMostBytes(a: ByteTotals, b: ByteTotals): number {
 class SessionUpdate {
   private readonly sessions: Session[]
   private readonly report: Report
-  private readonly limits: SessionLimits
+  private readonly context: SessionContext
   private readonly credit: Credit = {
     downloaded: 0,
     uploaded: 0,
@@ -150,10 +127,10 @@ class SessionUpdate {
     ignoredBecause: null,
   }
 
-  constructor(sessions: Session[], report: Report, limits: SessionLimits) {
+  constructor(sessions: Session[], report: Report, context: SessionContext) {
     this.sessions = sessions
     this.report = report
-    this.limits = limits
+    this.context = context
   }
 
   apply(): Credit {
@@ -252,7 +229,7 @@ class SessionUpdate {
     }
     const candidates = own.filter((session) => isAtMost(session, report) && this.mayContinue(session, own))
     const mayBeForgottenClient =
-      this.limits.mayHaveBeenForgotten && !own.some((session) => this.isKnownTo(session))
+      this.context.mayHaveBeenForgotten && !own.some((session) => this.isKnownTo(session))
     const session = candidates.length > 0 ? highestOf(candidates) : this.openWithoutFirstAnnounce(own)
     if (candidates.length > 0 ? session!.isRolledBack : own.some(({ isRolledBack }) => isRolledBack))
       this.credit.mayBeDelivered = true
@@ -314,15 +291,15 @@ class SessionUpdate {
     const session = this.open((isAboveAll ? resumed[0] : undefined) ?? report)
     if (session === null) return null
     session.hasUncertainOwner = true
-    if (!this.limits.mayHaveBeenForgotten)
+    if (!this.context.mayHaveBeenForgotten)
       session.uncredited = { downloaded: session.downloaded, uploaded: session.uploaded }
     return session
   }
 
-  /** Adds a session, or returns null if there is no space. */
+  /** Adds a session that continues from `baseline`, or returns null if there is no space. */
   private open(baseline: ByteTotals): Session | null {
     const { sessions } = this
-    if (!this.limits.mayOpenSession() || sessions.length >= MAX_SESSIONS_PER_PEER_ID) {
+    if (!this.context.mayOpenSession() || sessions.length >= MAX_SESSIONS_PER_PEER_ID) {
       const ended = sessions.findIndex((session) => !isActive(session) && !this.isRecent(session.changedAt))
       if (ended < 0) {
         this.credit.ignoredBecause = 'full'
@@ -330,7 +307,12 @@ class SessionUpdate {
       }
       sessions.splice(ended, 1)
     }
-    const session = newSession(this.report, baseline)
+    const session = this.context.blankSession
+    session.downloaded = baseline.downloaded
+    session.uploaded = baseline.uploaded
+    session.left = this.report.left
+    session.startedAt = session.changedAt = session.seenAt = this.report.now
+    this.recordSender(session)
     sessions.push(session)
     return session
   }
@@ -339,7 +321,7 @@ class SessionUpdate {
   private advance(session: Session, isNew: boolean): void {
     const { report, credit } = this
     const gap = report.now - session.seenAt
-    if (session.left === 0 && gap <= this.limits.maxSeedGapSeconds) credit.seedSeconds = gap
+    if (session.left === 0 && gap <= this.context.maxSeedGapSeconds) credit.seedSeconds = gap
     for (const total of TOTALS) {
       const growth = report[total] - session[total]
       if (growth === 0 || !this.isPlausible(growth, isNew ? UNKNOWN_SESSION_AGE_SECONDS : gap)) continue

@@ -9,7 +9,7 @@
 
 import { CONTROL } from '../records/control.ts'
 import { CREDENTIAL, type CredentialRecord } from '../records/credential.ts'
-import { copyRecord, wordsOf } from '../records/record.ts'
+import { clearRecord, copyRecord } from '../records/record.ts'
 import type { Store } from '../table/store.ts'
 import type { ImportRowOptions, PasskeyImportChange } from './credential-entry.ts'
 import { CredentialLookup, hasStoredHash, isStaged } from './credentials.ts'
@@ -210,7 +210,7 @@ export class PasskeyImporter {
     canDownload: boolean,
   ): void {
     const { newRecord } = this
-    wordsOf(newRecord).fill(0)
+    clearRecord(newRecord)
     newRecord.kind = kind
     newRecord.isImported = true
     newRecord.isSeedOnly = !canDownload

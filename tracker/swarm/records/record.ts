@@ -139,6 +139,11 @@ export function copyRecord(from: RecordView, to: RecordView): void {
   copyWords(from.memory.words, from.offset, to.memory.words, to.offset, to.wordCount)
 }
 
+/** Sets all words of a record to zero. */
+export function clearRecord({ memory: { words }, offset, wordCount }: RecordView): void {
+  for (let at = offset; at < offset + wordCount; at++) words[at] = 0
+}
+
 /** Copies words without allocating. */
 export function copyWords(
   from: Int32Array,

@@ -4,6 +4,7 @@
 // A lookup on another thread than the state machine's may miss a record while its chain is being changed.
 
 import {
+  copyRecord,
   copyWords,
   type EditableView,
   type Fields,
@@ -94,6 +95,15 @@ export class HashTable<F extends LinkedFields, K extends Fields>
     return record
   }
 
+  /** Adds a copy of a record that is outside the table. Returns null if the table is full. */
+  insertCopy(source: View<F>): EditableView<F> | null {
+    const record = this.allocate()
+    if (record === null) return null
+    copyRecord(source, record)
+    this.link(record.offset)
+    return record
+  }
+
   remove(record: View<F>): void {
     this.unlink(record.offset)
     this.free(record)
@@ -119,7 +129,7 @@ export class HashTable<F extends LinkedFields, K extends Fields>
     state.firstFree = 0
     this.clear(record)
     if (!this.isInUse(source)) return
-    wordsOf(record).set(content, KEY_OFFSET)
+    copyRecord(source, record)
     state.count++
     this.link(record.offset)
   }

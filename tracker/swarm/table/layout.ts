@@ -172,7 +172,6 @@ export const CREDENTIAL_INDEX_WORDS = CREDENTIAL_INDEX_BUCKETS + MAX_CREDENTIALS
 export const MAX_DENIED_NETWORKS = 16_384
 export const DENIED_NETWORK_WORDS = 5
 
-
 /**
  * Returns the log2 size of the torrent index that holds `torrents` entries at a load factor of at most 3/4.
  */

@@ -5,6 +5,7 @@ import type { TABLE_STATE } from '../records/control.ts'
 import type { int32 } from '../records/fields.ts'
 import {
   type ApartStorage,
+  clearRecord,
   copyRecord,
   type EditableView,
   type EditableViewOf,
@@ -83,9 +84,8 @@ export class RecordArray<F extends Fields> {
 
   /** Sets all fields of a record to zero. */
   clear(record: View<F>): void {
-    const { memory, offset } = this.edit(record)
-    memory.words.fill(0, offset, offset + this.wordCount)
-    memory.apart?.set(offset, null)
+    clearRecord(this.edit(record))
+    this.memory.apart?.set(record.offset, null)
   }
 }
 
