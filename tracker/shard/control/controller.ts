@@ -6,7 +6,7 @@ import { configProgressOf, configReportOf } from '../../swarm/slots/config.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { capacityOf, fillOf, measureSlots } from '../../swarm/slots/slot-data.ts'
-import type { ReplicaReport, ResultOf, ShardCall, ShardMethod, ShardResponse } from './calls.ts'
+import type { Gossip, ReplicaReport, ResultOf, ShardCall, ShardMethod, ShardResponse } from './calls.ts'
 import { copyConfigTo, renewConfigLease } from './config-sync.ts'
 import { Coordinator } from './coordinator.ts'
 import { copyHybrids } from './hybrid-move.ts'
@@ -99,7 +99,7 @@ export class ShardController {
     switch (call.method) {
       case 'gossip':
         await node.mergeGossip(call.body)
-        if (routes.localShard === CONFIG_SHARD) await this.coordinator.register(call.body)
+        if (routes.localShard === CONFIG_SHARD) await this.register(call.body)
         return node.ownGossip()
       case 'commit': {
         const { rejected } = host.table.hybridChunks
@@ -198,6 +198,16 @@ export class ShardController {
       await node.callLeader(CONFIG_SHARD, 'admin', { action: 'cancel', reason }).catch(() => {})
     }
     throw error
+  }
+
+  /**
+   * Registers a new shard, or starts to record a known shard's new addresses or capacity. That waits for
+   * other changes of the topology, which may in turn wait for the response to this gossip.
+   */
+  private async register(gossip: Gossip): Promise<void> {
+    const run = () => this.coordinator.register(gossip)
+    if (findShard(this.node.routes.topology(), gossip.id)?.clusterId !== gossip.clusterId) await run()
+    else this.startIfDue(`updating shard ${gossip.id}`, 0, run)
   }
 
   /** Starts a task unless it is running, or ended less than `intervalMs` ago and is not urgent. */

@@ -1,5 +1,5 @@
 // What the runs of the shard simulator have in common: an administrator who adds and removes shards, and
-// faults that kill or partition leaders at the steps of migrations.
+// faults that kill or partition leaders at the steps of migrations. Tables also grow at such steps.
 
 import assert from 'node:assert/strict'
 import { Random } from '@skep/testing/sim/random.ts'
@@ -7,18 +7,13 @@ import { type AdminRequest, ShardCaller } from '../../shard/control/calls.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { checkSingleOwner, hasSettled, unsettledReason } from './checkers.ts'
 import { SimDeployment, type SimShard } from './deployment.ts'
+import { Growths } from './growths.ts'
 
 const MAX_FAULTS_PER_RUN = 4
 const MAX_SIMULATED_MS = 300_000
-export const MIGRATION_STEPS = [
-  'freeze',
-  'import',
-  'release',
-  'abort',
-  'merge',
-  'purge',
-  'hand over',
-].flatMap((command) => [`before ${command}`, `after ${command}`])
+export const MIGRATION_STEPS = stepsOf('freeze', 'import', 'release', 'abort', 'merge', 'purge', 'hand over')
+export const HYBRID_STEPS = stepsOf('import hybrids', 'hybrid pairs')
+export const CONFIG_STEPS = stepsOf('credentials', 'hybrids', 'config')
 const VICTIMS = ['source', 'target', 'coordinator'] as const
 const FAULTS = ['kill', 'partition'] as const
 /** Every combination of a step, a victim and a fault. */
@@ -35,12 +30,14 @@ export type RunResult = {
   readonly announces: number
   readonly lostShards: number
   readonly recoveries: number
+  readonly growths: number
   readonly configChanges: number
 }
 
 export abstract class AdministeredRun {
   protected readonly deployment: SimDeployment
   private readonly faults: string[] = []
+  private readonly growths: Growths
   private migrations = 0
   protected onNextStep: (step: string) => void = () => {}
   /** True if a plan was canceled or replaced, which may leave the slot counts uneven. */
@@ -54,6 +51,7 @@ export abstract class AdministeredRun {
     this.deployment = new SimDeployment(new Random(seed), trace)
     const first = this.deployment.startShard(0)
     this.lastEnds = [first, first]
+    this.growths = new Growths(this.deployment, seed, [...MIGRATION_STEPS, ...HYBRID_STEPS, ...CONFIG_STEPS])
   }
 
   /** Rejects with an AssertionError if an invariant is violated. */
@@ -86,6 +84,7 @@ export abstract class AdministeredRun {
       migrations: this.migrations,
       lostShards: deployment.shards.filter(({ isLost }) => isLost).length,
       recoveries: deployment.shards.reduce((sum, { recoveries }) => sum + recoveries, 0),
+      growths: this.growths.count,
     }
   }
 
@@ -157,6 +156,7 @@ export abstract class AdministeredRun {
     const { random, shards } = deployment
     const { outgoing } = shard.learner.routes.state()
     this.onNextStep(step)
+    this.growths.onStep(step, shard)
     if (step === 'after release') this.migrations++
     if (outgoing !== null) this.lastEnds = [shard, shards.findLast(({ id }) => id === outgoing.to)!]
     const mayStrike = deployment.isNetworkFaulty && this.faults.length < MAX_FAULTS_PER_RUN
@@ -173,4 +173,8 @@ export abstract class AdministeredRun {
     if (fault === 'kill') struck.killLeader()
     else struck.partitionLeader()
   }
+}
+
+function stepsOf(...commands: string[]): string[] {
+  return commands.flatMap((command) => [`before ${command}`, `after ${command}`])
 }

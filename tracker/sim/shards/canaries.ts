@@ -11,10 +11,13 @@ import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { SessionLedger } from '../../swarm/accounting/ledger.ts'
 import { PresenceFeed } from '../../swarm/accounting/presence.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
+import type { Fields, View } from '../../swarm/records/record.ts'
 import { ShardApplier } from '../../swarm/slots/applier.ts'
 import type { ShardCommand } from '../../swarm/slots/commands.ts'
 import { EPOCH_SHIFT, ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { HashTable } from '../../swarm/table/hash-table.ts'
+import { Region } from '../../swarm/table/memory.ts'
+import type { LinkedFields } from '../../swarm/table/record-array.ts'
 import { SharedReplicaState } from '../../threads/state.ts'
 
 /** Plants a bug and returns the function that removes it. */
@@ -76,6 +79,20 @@ const addRepeatedSessions = replace(
       restore()
       return result
     },
+)
+
+const keepChainsInGrowth = both(
+  replace(HashTable.prototype, 'growTo', () => () => {}),
+  replace(
+    HashTable.prototype,
+    'remove',
+    (remove) =>
+      function (this: HashTable<LinkedFields, Fields>, record: View<LinkedFields>) {
+        // The search for a record that is not in its chain would never end.
+        if (this.findAll(this.keyOf(record)).some(({ offset }) => offset === record.offset))
+          Reflect.apply(remove, this, [record])
+      },
+  ),
 )
 
 export const CANARIES: Readonly<Record<string, Canary>> = {
@@ -173,6 +190,8 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
   'sessions-stay-behind': replace(SessionLedger.prototype, 'exportSessions', () => () => null),
   'accounts-are-not-purged': replace(Accounts.prototype, 'deleteAccounts', () => () => {}),
   'hybrids-are-not-copied': replace(HashTable.prototype, 'overwrite', () => () => {}),
+  'chains-are-not-split': keepChainsInGrowth,
+  'snapshot-sees-a-later-growth': replace(Region.prototype, 'copyBeforeWrite', () => () => {}),
   'handed-over-transfers-lose-their-position': replace(
     TransferFeed.prototype,
     'appendHandedOver',
@@ -200,6 +219,7 @@ export const COMPARISON_CANARIES: Readonly<Record<string, Canary>> = {
       },
   ),
   'repeated-sessions-are-added': addRepeatedSessions,
+  'chains-are-not-split': keepChainsInGrowth,
   'peer-details-are-not-compared': rewriteGossip((gossip) => ({ ...gossip, peerDetails: undefined })),
   'one-import-at-a-time': rewriteGossip((gossip) =>
     gossip.incoming === null ? gossip : { ...gossip, importBlocker: 'it is importing other slots' },

@@ -7,6 +7,7 @@ import { wordsOf } from '../../swarm/records/record.ts'
 import { configProgressOf } from '../../swarm/slots/config.ts'
 import { ALL_SLOTS, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { tableChecksum } from '../../swarm/snapshot/fixtures/snapshot.ts'
 import { DENY_LIST, infoHashesOf, listedRecords } from '../../swarm/table/access.ts'
 import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
@@ -77,6 +78,9 @@ export function unsettledReason(deployment: SimDeployment): string | null {
   for (const { store: other, shard } of learners)
     if (JSON.stringify(configProgressOf(other)) !== JSON.stringify(configProgressOf(store)))
       return `shard ${shard.id} lacks the configuration of shard 0`
+  for (const { store: other, shard } of learners)
+    if (findShard(topology, shard.id)!.hybridCapacity !== other.hybridPairs.capacity)
+      return `shard 0 does not know the capacity of shard ${shard.id}`
   for (const slot of ALL_SLOTS) {
     const owners = learners.filter(({ routes }) => routes.serves(slot)).length
     if (owners !== 1) return `slot ${slot} has ${owners} owners`

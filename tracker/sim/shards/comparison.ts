@@ -1,6 +1,6 @@
 // A run that checks that shards are invisible. It plays one random history of announces, passkeys, hybrid
 // registrations, restores and passing time against a single cluster, and against a deployment whose shards
-// are added, removed and restarted meanwhile. Every response must be equal, and so must the scrapes, peer
+// are added, removed, grown and restarted meanwhile. Every response must be equal, and so must the scrapes, peer
 // lists, totals, feed and statistics whenever the deployment has settled.
 //
 // Both sides must also agree with what the clients did, because they could be wrong in the same way.
@@ -14,7 +14,13 @@ import { toWords } from '../../swarm/slots/commands.ts'
 import { configProgressOf, isConfigBehind } from '../../swarm/slots/config.ts'
 import { ACCOUNTS_CHUNK_MARKER } from '../../swarm/snapshot/restore-chunks.ts'
 import { TIME_BUCKET_MS } from '../../swarm/table/layout.ts'
-import { AdministeredRun, MIGRATION_STEPS, type RunResult } from './administered-run.ts'
+import {
+  AdministeredRun,
+  CONFIG_STEPS,
+  HYBRID_STEPS,
+  MIGRATION_STEPS,
+  type RunResult,
+} from './administered-run.ts'
 import { currentLearners } from './checkers.ts'
 import { type Announce, HistoryClient } from './clients.ts'
 import { type SimReplica, SimShard } from './deployment.ts'
@@ -28,15 +34,6 @@ const CLIENT_COUNT = 12
 const SETTINGS = { passkeys: 'optional', intervalSeconds: 30, intervalMaxSeconds: 30 } as const
 const CLOCK_STEP_MS = 2000
 const MAX_OUTAGE_MS = 40_000
-const HYBRID_STEPS = ['import hybrids', 'hybrid pairs'].flatMap((entry) => [
-  `before ${entry}`,
-  `after ${entry}`,
-])
-
-const CONFIG_STEPS = ['credentials', 'hybrids', 'config'].flatMap((entry) => [
-  `before ${entry}`,
-  `after ${entry}`,
-])
 const SHARD_0_OPERATIONS = ['migration', 'hybrid move', 'configuration change'] as const
 
 type Shard0Operation = (typeof SHARD_0_OPERATIONS)[number]

@@ -21,6 +21,7 @@ import {
   BatchWriter,
   batchEntry,
   bootstrapEntry,
+  growthEntry,
   HYBRID_PAIRS_ENTRY_KIND,
   SHARD_ENTRY_KIND,
 } from '../../swarm/entries/entry.ts'
@@ -42,6 +43,8 @@ const MEMBER_ID = 7
 const TIMEOUT_MS = 3000
 const CALLS_PER_SCHEMA_CHECK = 101
 const TICK_MS = 250
+/** The sizes to which a table can grow. Each at least doubles its hash tables and rings. */
+export const GROWTH_SIZES_MIB = [2, 3, 5]
 
 /** Tables of finished runs. Reusing them is much faster than reserving their memory again. */
 const spareTables: StoreBuffers[] = []
@@ -49,13 +52,9 @@ const batchWriter = new BatchWriter(4096)
 
 function tableWith(limits: TableLimits): StoreBuffers {
   const spare = spareTables.findLastIndex((table) => table.bootstrapLimits.details === limits.details)
-  return spare < 0 ? allocateTableBuffers(limits, true) : spareTables.splice(spare, 1)[0]!
-}
-
-function copySnapshot(from: Store, to: Store): void {
-  const restorer = new SnapshotRestorer(to)
-  for (const chunk of takeSnapshot(from).chunks()) restorer.addChunk(chunk)
-  restorer.finish()
+  return spare < 0
+    ? allocateTableBuffers(limits, true, GROWTH_SIZES_MIB.at(-1))
+    : spareTables.splice(spare, 1)[0]!
 }
 
 /** The point of a migration at which a fault may strike, such as `before freeze` or `after release`. */
@@ -131,6 +130,16 @@ export class SimReplica {
 
   catchUp(): void {
     while (this.appliedCount < this.shard.log.length) this.applier.apply(this.shard.log[this.appliedCount++]!)
+  }
+
+  /** Replaces the table with a snapshot of the committed state. `whileSending` may commit further entries. */
+  installSnapshot(whileSending = () => {}): void {
+    const snapshot = takeSnapshot(this.shard.learner.store)
+    this.appliedCount = this.shard.log.length
+    whileSending()
+    const restorer = new SnapshotRestorer(this.store)
+    for (const chunk of snapshot.chunks()) restorer.addChunk(chunk)
+    restorer.finish()
   }
 
   start(): void {
@@ -240,6 +249,13 @@ export class SimShard {
     this.commit(batchEntry(this.learner.store.timeMs + ms, []))
   }
 
+  /** Commits a growth. Meanwhile, `receiver` gets a snapshot that began before the growth. */
+  grow(memoryMiB: number, receiver?: SimReplica): void {
+    const commit = (): void => this.commit(growthEntry({ memoryMiB, atMs: 0 }))
+    if (receiver) receiver.installSnapshot(commit)
+    else commit()
+  }
+
   async propose(replica: SimReplica, entry: Uint8Array): Promise<boolean> {
     const { deployment, term } = this
     const command =
@@ -279,10 +295,7 @@ export class SimShard {
     this.leader = leader.controller = null
     leader.believedTerm = 0
     deployment.clock.after(deployment.random.between(100, 4000), () => {
-      if (deployment.random.chance(0.3)) {
-        copySnapshot(this.learner.store, leader.store)
-        leader.appliedCount = this.log.length
-      }
+      if (deployment.random.chance(0.3)) leader.installSnapshot()
       leader.start()
     })
   }

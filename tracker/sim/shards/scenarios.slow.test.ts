@@ -299,3 +299,17 @@ test('slots that reached a lost shard unknown to the coordinator get a new owner
   await scenario.until(() => findShard(scenario.routes.topology(), 1)!.phase === 'removed')
   await scenario.until(() => scenario.routes.owners().every((_, slot) => scenario.routes.serves(slot)))
 })
+
+test('a hybrid torrent moves without a timeout when both of its shards grow meanwhile', async () => {
+  const scenario = new Scenario()
+  await scenario.add(1)
+  scenario.onStep = () => {
+    if (scenario.routes.hybridMove === undefined) return
+    scenario.onStep = () => {}
+    for (const shard of scenario.shards) shard.grow(2)
+  }
+  const pairs = [...scenario.infoHashIn(0), ...scenario.infoHashIn(1)]
+  await scenario.change({ action: 'hybrids', isRemoval: false, pairs })
+  assert.equal(scenario.first.learner.store.capacity.memoryMiB, 2)
+  assert.doesNotMatch(scenario.logLines.join('\n'), /no response/)
+})

@@ -11,9 +11,9 @@ const MAX_SEEDS_PER_CANARY = 300
 /** The seeds that last found the rare bugs. Their search starts there instead of at 1. */
 const FIRST_SEEDS: Record<string, number> = {
   'apply-ignores-ownership': 127,
-  'slots-stay-with-a-removed-shard': 125,
-  'recovered-source-forgets-its-attempts': 399,
-  'moved-sessions-need-no-resync': 28,
+  'slots-stay-with-a-removed-shard': 126,
+  'recovered-source-forgets-its-attempts': 599,
+  'moved-sessions-need-no-resync': 50,
   'moving-hybrid-is-served': 89,
 }
 

@@ -52,18 +52,18 @@ const totals = {
   faults: 0,
   lostShards: 0,
   recoveries: 0,
+  growths: 0,
   configChanges: 0,
 }
 const countsByFaultPoint = new Map(FAULT_POINTS.map((point) => [point, 0]))
 for (let seed = first; seed < first + count; seed++) {
-  const { violation, faults, migrations, announces, lostShards, recoveries, configChanges } = await run(
-    seed,
-    values.trace ? console.log : undefined,
-  )
+  const { violation, faults, migrations, announces, lostShards, recoveries, growths, configChanges } =
+    await run(seed, values.trace ? console.log : undefined)
   totals.migrations += migrations
   totals.announces += announces
   totals.lostShards += lostShards
   totals.recoveries += recoveries
+  totals.growths += growths
   totals.configChanges += configChanges
   totals.faults += faults.length
   for (const point of faults)
@@ -80,7 +80,7 @@ for (let seed = first; seed < first + count; seed++) {
 const counts = [...countsByFaultPoint.values()]
 console.log(
   `${count} seeds, ${totals.failures} failed, ${cpuSeconds()} CPU-seconds: ${totals.migrations} migrations, ` +
-    `${totals.lostShards} forced removals, ${totals.recoveries} recoveries, ` +
+    `${totals.lostShards} forced removals, ${totals.recoveries} recoveries, ${totals.growths} growths, ` +
     `${totals.configChanges} checked changes of the configuration, ` +
     `${totals.announces} acknowledged announces, ${totals.faults} faults. ${counts.filter((n) => n > 0).length} of ${counts.length} ` +
     `combinations of step, victim and fault struck, the rarest ${Math.min(...counts)} times.`,
