@@ -61,9 +61,13 @@ test('shows the worse state and the longer round trip of the two ends of a link'
 })
 
 test('shows a link as silent as soon as one end gets no probe back', () => {
-  assert.deepEqual(describeLinks(linksTo({ 1: { state: 'unsteady' } }), linksTo({ 0: GOOD })), [
-    '0-1 silent null',
-  ])
+  const late = { state: 'unsteady', cause: 'intermittent' }
+  assert.deepEqual(describeLinks(linksTo({ 1: late }), linksTo({ 0: GOOD })), ['0-1 silent null'])
+})
+
+test('does not show a new link as silent before its first probe is due', () => {
+  const unproven = { state: 'unsteady' }
+  assert.deepEqual(describeLinks(linksTo({ 1: unproven }), linksTo({ 0: unproven })), ['0-1 unsteady null'])
 })
 
 test('does not show the link between two unreachable members as good', () => {

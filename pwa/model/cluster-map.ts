@@ -20,7 +20,7 @@ export type MapLink = {
   /** The indexes of the two members. */
   readonly ends: readonly [number, number]
   readonly state: MapLinkState
-  /** The longer of the round trips that the two ends measure, or null if the link is silent or unknown. */
+  /** The longer of the round trips that the two ends measure, or null if one of them is missing. */
   readonly roundTripMs: number | null
 }
 
@@ -61,13 +61,14 @@ export function mapLinksOf(members: readonly Instance[]): MapLink[] {
       const times = [linkFrom(one, other), linkFrom(other, one)].flatMap((measured) =>
         measured ? [Number(measured.roundTripMs)] : [],
       )
-      // The probes fall silent two seconds before the members call the link bad.
-      const isSilent = times.some(Number.isNaN)
+      const lacksRoundTrip = times.some(Number.isNaN)
+      // The probes fall silent two seconds before the members call the link bad. A new link has no cause.
+      const isSilent = lacksRoundTrip && link.cause !== undefined
       return [
         {
           ends: [i, k],
           state: isSilent ? 'silent' : link.state,
-          roundTripMs: isSilent ? null : Math.max(...times),
+          roundTripMs: lacksRoundTrip ? null : Math.max(...times),
         },
       ]
     }),

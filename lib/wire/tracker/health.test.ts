@@ -104,7 +104,8 @@ test('a shard that is behind on the configuration is not healthy', () => {
 
 /**
  * Returns a shard whose replicas measure these links. A row is one replica's view, and is '' if it has sent
- * no report. Links by letter: good, unsteady, and the bad ones: silent, slow, connection, MTU, disk.
+ * no report. Links by letter: good, unsteady, and the bad ones: silent, slow, connection, MTU, disk, and
+ * repaired, which has no cause.
  */
 function linkedShard(letters: string, rows: readonly string[], slots = 1024, id = 0): ShardState {
   const causes: Record<string, string> = {
@@ -113,6 +114,7 @@ function linkedShard(letters: string, rows: readonly string[], slots = 1024, id 
     c: 'connection',
     m: 'large packets',
     d: 'disk',
+    r: '',
   }
   const linkOf = (letter: string) =>
     letter in causes
@@ -143,6 +145,7 @@ for (const [name, letters, rows, expected] of [
   ['a replica is down', 'UdP', ['-xg', '', 'gx-'], []],
   ['a replica has just frozen', 'UUP', ['-xg', 'g-g', 'gx-'], []],
   ['a replica has just started', 'UwP', ['-ug', 'u-u', 'gx-'], []],
+  ['one member has noticed that a replica is back', 'UwP', ['-rg', 'u-u', 'gx-'], []],
   ['this replica is cut off', 'wdd', ['-xx', '', ''], []],
   ['a disk fails', 'UfP', ['-dg', 'd-d', 'gs-'], []],
 ] as const)

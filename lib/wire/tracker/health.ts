@@ -193,14 +193,15 @@ function nameOf({ name, address = '' }: ReplicaState): string {
 /**
  * True if the probes prove that the replica runs: it reports a bad link, or it responds to another member.
  * `reachable` and its reports of good links are no proof, because they outlast a crash by a moment. Neither
- * is an unsteady link, because the other members may not have noticed yet that the replica has started.
+ * is an unsteady or just repaired link, because the other members may not have noticed yet that the replica
+ * has started.
  */
 function isRunning(replica: ReplicaState, replicas: readonly ReplicaState[]): boolean {
   return (
     replica.links?.some(({ state }) => state === 'bad') ||
     replicas.some((other) => {
-      const link = linkFrom(other, replica)
-      return link !== undefined && link.state !== 'unsteady' && link.cause !== 'silent'
+      const { state, cause = '' } = linkFrom(other, replica) ?? {}
+      return state === 'good' || (state === 'bad' && cause !== '' && cause !== 'silent')
     })
   )
 }

@@ -51,6 +51,11 @@ test('good links need no explanation, and a single member has no links', () => {
   assert.doesNotMatch(formatMembersTable(statusWith([])), /link/)
 })
 
+test('a link that is not good but has no cause is not called faulty', () => {
+  const unproven = { ...GOOD, state: 'unsteady' }
+  assert.match(formatMembersTable(statusWith([null, unproven], [unproven])), /r0 and r1 is not late, but/)
+})
+
 test("the status shows this replica's link to each member", () => {
   assert.deepEqual(formatStatusTable(FAULTY, healthOf()).match(/(?<=^member +)r.*/gm), [
     'r0 (ID 1), voter, leader, this replica',

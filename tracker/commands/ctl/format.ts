@@ -249,11 +249,11 @@ function formatLinkMatrix(members: readonly Member[]): string {
   ])
 }
 
-/** Returns a sentence for each link that is late, or that has failed repeatedly. */
+/** Returns a sentence for each link that is not good, or that has failed repeatedly. */
 function describeLinkFaults(members: readonly Member[]): string[] {
-  return linksBetween(members).flatMap(({ ends: [one, other], cause, faultCount }) => {
+  return linksBetween(members).flatMap(({ ends: [one, other], state, cause, faultCount }) => {
     const facts = [
-      ...(cause === undefined ? [] : [LINK_CAUSES[cause]]),
+      ...(state === 'good' ? [] : [cause ? LINK_CAUSES[cause] : 'is not late, but has yet to prove itself']),
       ...(faultCount < 2 ? [] : [`failed at least ${faultCount} times in the last hour`]),
     ]
     return facts.map((fact) => `The link between ${one.name} and ${other.name} ${fact}.`)

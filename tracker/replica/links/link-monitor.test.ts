@@ -16,8 +16,8 @@ type Network = (from: number, channel: Channel, body: Uint8Array) => number
 const WORKING: Network = () => 0
 const DOWN: Network = () => Infinity
 
-/** Members 1 and 2, with a link that has been good for a while. */
-function startPair(keepaliveMs = 1000) {
+/** Members 1 and 2, whose link has worked for `ageMs`. */
+function startPair(keepaliveMs = 1000, ageMs = 10 * Math.max(1000, keepaliveMs)) {
   let nowMs = 0
   let network = WORKING
   let inFlight: { atMs: number; from: number; body: Uint8Array }[] = []
@@ -54,7 +54,7 @@ function startPair(keepaliveMs = 1000) {
       return `${state}${cause && ` (${cause})`}, faults: ${faultAgesMs.length}`
     })
   }
-  run(10 * Math.max(1000, keepaliveMs))
+  if (ageMs > 0) run(ageMs)
   return { monitors, state, run, now: () => nowMs }
 }
 
@@ -80,6 +80,26 @@ for (const [description, cause, fault] of FAULTS)
     assert.deepEqual(run(10_000, fault), atBothEnds(`bad (${cause}), faults: 1`))
     assert.deepEqual(run(6000), atBothEnds('good, faults: 1'))
   })
+
+test('a new link has no cause while it proves itself', () => {
+  const { run } = startPair(1000, 0)
+  for (let ms = 0; ms < 2000; ms += STEP_MS) assert.deepEqual(run(STEP_MS), atBothEnds('unsteady, faults: 0'))
+  assert.deepEqual(run(1000), atBothEnds('good, faults: 0'))
+})
+
+test('a link that has never worked is silent, but only until its probes are on time', () => {
+  const { run } = startPair(1000, 0)
+  assert.deepEqual(run(5000, DOWN), atBothEnds('bad (silent), faults: 0'))
+  assert.deepEqual(run(1000), atBothEnds('bad, faults: 0'))
+})
+
+test('a link that fails again before it is good keeps a cause between its failures', () => {
+  const { run } = startPair()
+  run(5000, DOWN)
+  run(1000)
+  run(3000, DOWN)
+  assert.deepEqual(run(1000), atBothEnds('bad (intermittent), faults: 1'))
+})
 
 test('a link between continents is good, and the round trip excludes the time for which an echo is held', () => {
   const { run, monitors, now } = startPair()

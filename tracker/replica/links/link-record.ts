@@ -70,11 +70,11 @@ export class LinkRecord {
   /** The last time at which the link could carry requests. */
   usableAtMs = Number.NEGATIVE_INFINITY
   private delaysRequests = true
-  private cause: LinkCause = 'silent'
-  private lastSeenCause: { readonly cause: LinkCause | ''; readonly sinceMs: number } = {
-    cause: 'silent',
-    sinceMs: 0,
-  }
+  /** The cause that is displayed. No decision depends on it. */
+  private cause: LinkCause | '' = ''
+  private lastSeenCause: { readonly cause: LinkCause | ''; readonly sinceMs: number }
+  /** True if the link has been on time, and then late again, within the latest spell. */
+  private hasRelapsed = false
   private spell: Spell | null
   /** The end of each recent fault, newest first. */
   private faultsAtMs: number[] = []
@@ -86,6 +86,7 @@ export class LinkRecord {
     this.keepaliveMs = keepaliveMs
     this.unitMs = timeUnitMs(keepaliveMs)
     this.lateAtMs = this.unusableAtMs = nowMs
+    this.lastSeenCause = { cause: 'silent', sinceMs: nowMs }
     // Members start at different times, so a link that has never worked has not failed.
     this.spell = { sinceMs: nowMs, fault: 'excused', isBulkOnly: false }
   }
@@ -219,14 +220,19 @@ export class LinkRecord {
 
   /**
    * Names a cause once it has lasted. Packet loss shows the symptoms of the others, each for a short time.
+   * A link that is on time has no cause, even before it is good, unless it has relapsed.
    */
   private nameCause(cause: LinkCause | '', nowMs: number): void {
     const last = this.lastSeenCause
     if (cause !== last.cause) this.lastSeenCause = { cause, sinceMs: nowMs }
-    if (cause === '') return
     const duration = cause === 'connection' || cause === 'large packets' ? STUCK_AFTER : FAULT_AFTER
-    if (last.cause === '') this.cause = 'intermittent'
-    else if (nowMs - this.lastSeenCause.sinceMs >= duration * this.unitMs) this.cause = cause
+    if (cause === '') this.cause = this.hasRelapsed ? 'intermittent' : ''
+    else if (last.cause === '') {
+      this.cause = 'intermittent'
+      this.hasRelapsed = this.spell !== null
+    } else if (nowMs - this.lastSeenCause.sinceMs >= duration * this.unitMs) this.cause = cause
+    // A new link has become bad before any one cause has lasted.
+    else if (this.badMs >= 0) this.cause ||= 'intermittent'
   }
 
   private recordLateness(nowMs: number, isFault: boolean): Spell {
