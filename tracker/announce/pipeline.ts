@@ -137,7 +137,7 @@ export class AnnouncePipeline {
     const { servingState, commitQueue } = this.options
     this.nowMs = nowMs
     this.hasLease = servingState.canServeReads(nowMs)
-    this.normalIntervalSeconds = servingState.intervalSeconds
+    this.normalIntervalSeconds = servingState.intervalSecondsWithin(this.control)
     this.checksCredentials = this.authenticator.passkeyMode !== 'off'
     if (this.checksCredentials) this.authenticator.refreshClock()
     this.checksClients = hasClientLists(this.control)

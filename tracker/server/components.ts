@@ -48,7 +48,6 @@ const MAX_QUEUED_WS_PEER_REFRESHES = 16_384
 export async function allocateSharedMemory(config: TrackerConfig) {
   const servingStateBuffer = allocateSharedStateBuffer()
   const servingState = new SharedReplicaState(servingStateBuffer)
-  servingState.setAnnounceIntervalSeconds(config.intervalSeconds)
   const workers: FrontEndRingBuffers[] = []
   while (workers.length < config.udpWorkerCount)
     workers.push(

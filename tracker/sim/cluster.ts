@@ -370,7 +370,6 @@ export class Cluster {
     trace.recordEvent(nodeNumber, 'start', startCount)
     const servingStateBuffer = allocateSharedStateBuffer()
     const sharedServingState = new SharedReplicaState(servingStateBuffer)
-    sharedServingState.setAnnounceIntervalSeconds(this.settings.intervalSeconds)
     const udpRings = allocateFrontEndRings(MAX_PENDING_COMMITS, MAX_QUEUED_PEER_REFRESHES)
     const browserRings = allocateFrontEndRings(256, 64)
     const { clock } = node

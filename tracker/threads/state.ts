@@ -12,7 +12,7 @@ export const STOPPING = 3
 
 /** Index of the shared 32-bit word that holds the replica state, such as SERVING. */
 const STATE_WORD_INDEX = 0
-const ANNOUNCE_INTERVAL_WORD_INDEX = 1
+const LOAD_INTERVAL_WORD_INDEX = 1
 const OPENING_PORTS_WORD_INDEX = 2
 const DISK_FULL_WORD_INDEX = 3
 const WAKEUP_THRESHOLD_WORD_INDEX = 16
@@ -30,6 +30,19 @@ const SHORT_INTERVAL_BUDGET_WORD_INDEX = 48
 const BUDGET_CLOCK_WORD_INDEX = 49
 const BUDGET_EXHAUSTED_SECONDS_WORD_INDEX = 50
 const MIN_INTERVAL_WORD_INDEX = 51
+
+export type AnnounceIntervalLimits = {
+  readonly intervalSeconds: number
+  readonly intervalMaxSeconds: number
+}
+
+/**
+ * Returns the announce interval in seconds: the configured one, unless the load needs a longer one. Callers
+ * pass the table's settings each time, because a copy is outdated once the table is loaded or changed.
+ */
+export function announceIntervalOf(loadIntervalSeconds: number, settings: AnnounceIntervalLimits): number {
+  return Math.max(settings.intervalSeconds, Math.min(loadIntervalSeconds, settings.intervalMaxSeconds))
+}
 
 export function allocateSharedStateBuffer(): SharedArrayBuffer {
   return new SharedArrayBuffer(1024)
@@ -143,13 +156,14 @@ export class SharedReplicaState {
     return nowMs < float64View[at + 1]! ? float64View[at]! : Number.POSITIVE_INFINITY
   }
 
-  /** Sets the current announce interval, before jitter (main thread only). */
-  setAnnounceIntervalSeconds(seconds: number): void {
-    Atomics.store(this.int32View, ANNOUNCE_INTERVAL_WORD_INDEX, seconds)
+  /** Sets the announce interval that this replica's load needs (main thread only). */
+  setLoadIntervalSeconds(seconds: number): void {
+    Atomics.store(this.int32View, LOAD_INTERVAL_WORD_INDEX, seconds)
   }
 
-  get intervalSeconds(): number {
-    return Atomics.load(this.int32View, ANNOUNCE_INTERVAL_WORD_INDEX)
+  /** Returns the current announce interval in seconds, before jitter. */
+  intervalSecondsWithin(settings: AnnounceIntervalLimits): number {
+    return announceIntervalOf(Atomics.load(this.int32View, LOAD_INTERVAL_WORD_INDEX), settings)
   }
 
   /**

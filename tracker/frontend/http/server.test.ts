@@ -210,13 +210,11 @@ test('returns 503 with a retry time for temporary failures, including a full dis
 })
 
 test('sets an interval of at least 1800 s on permanent failures', async (t) => {
-  const { replica, port } = await setUp(t, {}, { settings: { allowPrivate: 'off' } })
-  replica.sharedState.setAnnounceIntervalSeconds(60)
+  const { replica, port } = await setUp(t, {}, { settings: { allowPrivate: 'off', intervalSeconds: 60 } })
   replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesFilledWith(5)))
   for (const path of ['/announce', `/announce?${testAnnounceQuery(1)}`, '/scrape'])
     assert.equal((await expectAnnounceFailure(port, path)).intervalSeconds, 1800)
-  const open = await setUp(t)
-  open.replica.sharedState.setAnnounceIntervalSeconds(7200)
+  const open = await setUp(t, {}, { settings: { intervalSeconds: 7200, intervalMaxSeconds: 7200 } })
   open.replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, twentyBytesFilledWith(5)))
   const denied = await expectAnnounceFailure(
     open.port,

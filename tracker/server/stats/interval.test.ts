@@ -3,9 +3,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
+import { announceIntervalOf } from '../../threads/state.ts'
 import { type AdaptiveIntervalState, initialIntervalState, nextIntervalState } from './interval.ts'
 
 const limits = { intervalSeconds: 1800, intervalMaxSeconds: 3600 }
+
+function intervalOf(state: AdaptiveIntervalState, settings = limits): number {
+  return announceIntervalOf(state.loadIntervalSeconds, settings)
+}
 
 /**
  * Simulates `peers` peers that reannounce after the interval they were given. Returns the final state and the
@@ -24,7 +29,7 @@ function simulateAnnounces(
     due.delete(t)
     // The tracker multiplies each announce interval by a random factor from 0.9 to 1. Simulate that jitter.
     for (let part = 0; part < 10; part++) {
-      const back = t + Math.round(state.intervalSeconds * (0.905 + part / 100))
+      const back = t + Math.round(intervalOf(state) * (0.905 + part / 100))
       due.set(back, (due.get(back) ?? 0) + announcing / 10)
     }
     state = nextIntervalState(state, announcing, 1, limits)
@@ -35,17 +40,17 @@ function simulateAnnounces(
 }
 
 test('the announce interval is unchanged while the response rate is below its target', () => {
-  assert.equal(simulateAnnounces(150_000_000, 10).state.intervalSeconds, 1800)
+  assert.equal(intervalOf(simulateAnnounces(150_000_000, 10).state), 1800)
 })
 
 test('the announce interval grows until the response rate falls to its target', () => {
   const { state, responsesPerSecond } = simulateAnnounces(270_000_000, 40)
-  assert.ok(Math.abs(state.intervalSeconds - 2700) < 200, `interval ${state.intervalSeconds}`)
+  assert.ok(Math.abs(intervalOf(state) - 2700) < 200, `interval ${intervalOf(state)}`)
   assert.ok(Math.abs(responsesPerSecond - 100_000) < 10_000, `rate ${responsesPerSecond}`)
 })
 
 test('the announce interval never exceeds --interval-max', () => {
-  assert.equal(simulateAnnounces(100_000_000_000, 10).state.intervalSeconds, 3600)
+  assert.equal(intervalOf(simulateAnnounces(100_000_000_000, 10).state), 3600)
 })
 
 test('the announce interval stays within its limits and changes gradually', async () => {
@@ -56,20 +61,20 @@ test('the announce interval stays within its limits and changes gradually', asyn
         const before = state
         state = nextIntervalState(state, responses, elapsed, limits)
         assert.ok(
-          state.intervalSeconds >= 1800 &&
-            state.intervalSeconds <= 3600 &&
-            Number.isFinite(state.responsesPerSecond),
+          intervalOf(state) >= 1800 && intervalOf(state) <= 3600 && Number.isFinite(state.responsesPerSecond),
         )
         assert.ok(
-          Math.abs(state.intervalSeconds - before.intervalSeconds) <=
-            before.intervalSeconds * 0.002 * elapsed + 1e-6,
+          Math.abs(intervalOf(state) - intervalOf(before)) <= intervalOf(before) * 0.002 * elapsed + 1e-6,
         )
       }
     }),
   )
 })
 
-test('a higher configured announce interval takes effect immediately', () => {
-  const state = nextIntervalState(initialIntervalState(limits), 0, 1, { ...limits, intervalSeconds: 2400 })
-  assert.equal(state.intervalSeconds, 2400)
+test('a changed setting takes effect immediately, as far as the load allows', () => {
+  const { state } = simulateAnnounces(50_000_000, 10)
+  const intervalWith = (intervalSeconds: number) => intervalOf(state, { ...limits, intervalSeconds })
+  assert.deepEqual([2400, 777].map(intervalWith), [2400, 777])
+  assert.ok(Math.abs(intervalWith(10) - 500) < 50, `interval ${intervalWith(10)}`)
+  assert.equal(intervalOf(state, { intervalSeconds: 10, intervalMaxSeconds: 60 }), 60)
 })

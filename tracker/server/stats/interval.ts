@@ -2,10 +2,7 @@
 // The inputs are heavily smoothed, because a new interval takes effect only when peers next announce, one
 // interval later.
 
-export type AnnounceIntervalLimits = {
-  readonly intervalSeconds: number
-  readonly intervalMaxSeconds: number
-}
+import { type AnnounceIntervalLimits, announceIntervalOf } from '../../threads/state.ts'
 
 export type AdaptiveIntervalState = {
   /**
@@ -15,8 +12,8 @@ export type AdaptiveIntervalState = {
   readonly responsesPerSecond: number
   /** Moving average of the announce intervals that were sent to the peers that are announcing now. */
   readonly averageSentIntervalSeconds: number
-  /** The announce interval to send to clients now. */
-  readonly intervalSeconds: number
+  /** The announce interval that the load needs. Clients get it only if it exceeds the configured one. */
+  readonly loadIntervalSeconds: number
 }
 
 /** Responses per second above which the interval grows. */
@@ -28,7 +25,7 @@ export function initialIntervalState(limits: AnnounceIntervalLimits): AdaptiveIn
   return {
     responsesPerSecond: 0,
     averageSentIntervalSeconds: limits.intervalSeconds,
-    intervalSeconds: limits.intervalSeconds,
+    loadIntervalSeconds: 0,
   }
 }
 
@@ -44,6 +41,7 @@ export function nextIntervalState(
   limits: AnnounceIntervalLimits,
 ): AdaptiveIntervalState {
   if (elapsedSeconds <= 0) return state
+  const current = announceIntervalOf(state.loadIntervalSeconds, limits)
   const smooth = (from: number, to: number, windowSeconds: number): number =>
     to + (from - to) * Math.exp(-elapsedSeconds / windowSeconds)
   const responsesPerSecond = smooth(
@@ -53,23 +51,13 @@ export function nextIntervalState(
   )
   const averageSentIntervalSeconds = smooth(
     state.averageSentIntervalSeconds,
-    state.intervalSeconds,
+    current,
     state.averageSentIntervalSeconds,
   )
-  const desired = clamp(
-    (responsesPerSecond * averageSentIntervalSeconds) / TARGET_RESPONSE_RATE,
-    limits.intervalSeconds,
-    limits.intervalMaxSeconds,
-  )
-  const step = state.intervalSeconds * MAX_RELATIVE_CHANGE_PER_SECOND * elapsedSeconds
-  const intervalSeconds = clamp(
-    clamp(desired, state.intervalSeconds - step, state.intervalSeconds + step),
-    limits.intervalSeconds,
-    limits.intervalMaxSeconds,
-  )
-  return { responsesPerSecond, averageSentIntervalSeconds, intervalSeconds }
-}
-
-function clamp(value: number, min: number, max: number): number {
-  return Math.min(max, Math.max(min, value))
+  const desired = (responsesPerSecond * averageSentIntervalSeconds) / TARGET_RESPONSE_RATE
+  const step = current * MAX_RELATIVE_CHANGE_PER_SECOND * elapsedSeconds
+  const gradual = Math.min(current + step, Math.max(current - step, desired))
+  // No client sees a value below the setting. A lower setting then applies at once, as far as the load allows.
+  const loadIntervalSeconds = gradual > limits.intervalSeconds ? gradual : desired
+  return { responsesPerSecond, averageSentIntervalSeconds, loadIntervalSeconds }
 }

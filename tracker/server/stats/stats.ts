@@ -61,7 +61,7 @@ export async function statsJsonOf(
     ...totals,
     responses: responseCountOf(sources),
     responsesPerSecond: Math.round(ticker.responsesPerSecond() * 10) / 10,
-    intervalSeconds: servingState.intervalSeconds,
+    intervalSeconds: servingState.intervalSecondsWithin(store.control),
     passkeys: store.settings.passkeys,
     capacity: {
       torrents: table.torrentsCapacity,
@@ -169,7 +169,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
     load: {
       responses: BigInt(responseCountOf(sources)),
       responsesPerSecond: ticker.responsesPerSecond(),
-      intervalSeconds: servingState.intervalSeconds,
+      intervalSeconds: servingState.intervalSecondsWithin(store.control),
       announces: BigInt(totalOf(requests.announces)),
       announcesPrivate: BigInt(requests.privateAnnounces),
       announcesShared: BigInt(requests.sharedAnnounces),
@@ -239,7 +239,7 @@ export function localStatsOf(sources: StatsSources) {
   const certificate = controlListener.tls?.certificate
   return {
     version,
-    announceIntervalSeconds: servingState.intervalSeconds,
+    announceIntervalSeconds: servingState.intervalSecondsWithin(store.control),
     shortIntervalsExhaustedSeconds: servingState.budgetExhaustedSeconds,
     tableStats: tableStatsOf(sources),
     shardStats: localShardStatusOf(new ShardRoutes(store)).shard,

@@ -22,7 +22,12 @@ import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { withReadDeadline } from './deadline.ts'
 import { History } from './history.ts'
-import { initialIntervalState, nextIntervalState, TARGET_RESPONSE_RATE } from './interval.ts'
+import {
+  type AdaptiveIntervalState,
+  initialIntervalState,
+  nextIntervalState,
+  TARGET_RESPONSE_RATE,
+} from './interval.ts'
 import { createRejectedReplicaWarner } from './rejected-connections.ts'
 import { ResultMeter } from './results.ts'
 import { countersOf, readingOf, requestCountsOf, responseCountOf, type StatsSources } from './sources.ts'
@@ -101,7 +106,7 @@ function readinessNotes({ accessFiles }: StatsSources, fault: string): string {
 export function startTicker(sources: StatsSources) {
   const { servingState, store, replica, log } = sources
 
-  let interval = initialIntervalState({ ...store.settings, intervalSeconds: servingState.intervalSeconds })
+  let interval: AdaptiveIntervalState | undefined
   let previous = { responseCount: 0, atMs: monotonicMs() }
   let rate = 0
   let lastServingAtMs = Number.NEGATIVE_INFINITY
@@ -161,8 +166,9 @@ export function startTicker(sources: StatsSources) {
     if (servingState.canServeReads(now)) {
       lastServingAtMs = now
       // The interval settings come from the Raft log, so they are valid only after the log has been replayed.
+      interval ??= initialIntervalState(store.settings)
       interval = nextIntervalState(interval, responses, elapsed, store.settings)
-      servingState.setAnnounceIntervalSeconds(Math.round(interval.intervalSeconds))
+      servingState.setLoadIntervalSeconds(Math.round(interval.loadIntervalSeconds))
     }
     refillShortIntervalBudget(sources)
     sources.peerTotals.scanNextSlice()

@@ -508,11 +508,12 @@ export class HttpTracker {
    * (docs/reference/http.md). The long interval of a permanent one keeps clients from retrying soon.
    */
   private setFailureResponse(outcome: number, reason: string): void {
+    const { servingState, store } = this.options
     const isTemporary = outcomes.isTemporaryFailure(outcome)
     const permanentSeconds =
       outcome === outcomes.UNAUTHORIZED
         ? AUTH_FAILURE_RETRY_SECONDS
-        : Math.max(this.options.servingState.intervalSeconds, PERMANENT_FAILURE_RETRY_SECONDS)
+        : Math.max(servingState.intervalSecondsWithin(store.control), PERMANENT_FAILURE_RETRY_SECONDS)
     this.lastResponseStatus = isTemporary ? HTTP_UNAVAILABLE : HTTP_OK
     this.lastResponseBody = isTemporary
       ? bencodedFailureResponse(reason, UNAVAILABLE_RETRY_SECONDS, 1)

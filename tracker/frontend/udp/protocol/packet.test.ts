@@ -238,13 +238,13 @@ test('sends an error if a commit is rejected and nothing if its result is unknow
   assert.equal(outcomeCount(bench, 'busy'), 2)
   assert.match(errorMessageOf(decode(from, bench.completeOldestPendingCommit(REFUSED))), /try again/)
   assert.equal(bench.completeOldestPendingCommit(COMMIT_OUTCOME_UNKNOWN), null)
-  bench.beginBatch(3501, 1800)
+  bench.beginBatch(3501)
   assert.equal(bench.completeOldestPendingCommit(APPLIED), null)
   assert.equal(outcomeCount(bench, 'commit_unknown'), 2)
   assert.equal(bench.pendingCount, 0)
   for (let port = 1; port <= 3; port++) sendChange(port)
   assert.equal(bench.pendingCount, 3)
-  bench.beginBatch(3501, 1800, true)
+  bench.beginBatch(3501, true)
   assert.match(
     errorMessageOf(decode(from, bench.handle(bytes(from, { port: 9 }), addressBytes(from), 1))),
     /try again/,
