@@ -57,7 +57,8 @@ export function nextIntervalState(
   const desired = (responsesPerSecond * averageSentIntervalSeconds) / TARGET_RESPONSE_RATE
   const step = current * MAX_RELATIVE_CHANGE_PER_SECOND * elapsedSeconds
   const gradual = Math.min(current + step, Math.max(current - step, desired))
-  // No client sees a value below the setting. A lower setting then applies at once, as far as the load allows.
+  // No client sees a value below the setting. A lower setting then applies at once, as far as the load
+  // allows.
   const loadIntervalSeconds = gradual > limits.intervalSeconds ? gradual : desired
   return { responsesPerSecond, averageSentIntervalSeconds, loadIntervalSeconds }
 }

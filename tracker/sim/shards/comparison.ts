@@ -1,7 +1,7 @@
 // A run that checks that shards are invisible. It plays one random history of announces, passkeys, hybrid
 // registrations, restores and passing time against a single cluster, and against a deployment whose shards
-// are added, removed, grown and restarted meanwhile. Every response must be equal, and so must the scrapes, peer
-// lists, totals, feed and statistics whenever the deployment has settled.
+// are added, removed, grown and restarted meanwhile. Every response must be equal, and so must the scrapes,
+// peer lists, totals, feed and statistics whenever the deployment has settled.
 //
 // Both sides must also agree with what the clients did, because they could be wrong in the same way.
 
