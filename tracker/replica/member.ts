@@ -548,7 +548,7 @@ export class Member<T> {
     if (this.lastCutOffEvent === `${kind} ${term} ${isTolerated}`) return
     this.lastCutOffEvent = `${kind} ${term} ${isTolerated}`
     const waitMs = isTolerated
-      ? shortestSteadyWaitMs(connectivity)
+      ? shortestSteadyWaitMs(connectivity, leader)
       : SETTLED_AFTER * timeUnitMs(options.keepaliveMs)
     const cause = ignoredVoters.cutOffIds.includes(options.memberId) ? OWN_CUT_OFF_TEXT : CUT_OFF_TEXT
     const wait = isTolerated ? 'it still serves at times, and stays' : 'no election helps'

@@ -30,3 +30,31 @@ test('an ignored leader is heard again only when a link is usable for more than 
   const states = ['unsteady', 'bad', 'unsteady', 'good', 'unsteady'] as const
   assert.deepEqual(states.map(isIgnoredWith), [false, true, true, false, false])
 })
+
+test('earlier faults delay the election only while the leader serves every follower', () => {
+  const isIgnoredWith = (servedIds: number[], goodMs: number): boolean => {
+    const linkBetween = (a: number, b: number): LinkQuality =>
+      a === LEADER_ID || b === LEADER_ID
+        ? { ...NO_HISTORY, state: 'bad', usability: 'bad' }
+        : { ...NO_HISTORY, state: 'good', usability: 'good', goodMs, faultAgesMs: [70_000, 80_000, 90_000] }
+    const isServed = (id: number): boolean => servedIds.includes(id)
+    const connectivity = {
+      voterSets: [VOTER_IDS],
+      voterIds: VOTER_IDS,
+      linkBetween,
+      rankOf: Number,
+      isServed,
+    }
+    const ignoredVoters = new IgnoredVoters(2000)
+    ignoredVoters.update(connectivity, LEADER_ID, 0, 0)
+    return ignoredVoters.has(LEADER_ID)
+  }
+  assert.deepEqual(
+    [4000, 59_000, 60_000].map((ms) => isIgnoredWith([1, 2], ms)),
+    [false, false, true],
+  )
+  assert.deepEqual(
+    [3000, 4000].map((ms) => isIgnoredWith([1], ms)),
+    [false, true],
+  )
+})

@@ -15,7 +15,8 @@ const [IGNORE_FOR, LISTEN_FOR] = [4, 1]
 const UNSERVED_AFTER_MS = 2000
 /**
  * How long a link must be good to count as steady, after 0, 1, 2 or more faults. If it loses a tenth of its
- * packets, it is good for 4 s about once per minute.
+ * packets, it is good for 4 s about once per minute. A longer first step would break the bound of 10 s: the
+ * one follower that is still served can delay the election that the others need.
  */
 const STEADY_AFTER_MS = [4000, 4000, 15_000, 60_000]
 
@@ -32,25 +33,30 @@ export type Connectivity = {
 
 /** Returns true if voter `id` and the voters to which it has a link that `counts` are a majority. */
 export function reachesMajority(
-  connectivity: Connectivity,
+  { voterSets, linkBetween }: Connectivity,
   id: number,
   counts: (link: LinkQuality) => boolean,
 ): boolean {
-  return isMajority(connectivity, (other) => other === id || counts(connectivity.linkBetween(id, other)))
+  const isReached = (other: number): boolean => other === id || counts(linkBetween(id, other))
+  return voterSets.every((voters) => 2 * voters.filter(isReached).length > voters.length)
 }
 
-function isMajority({ voterSets }: Connectivity, includes: (id: number) => boolean): boolean {
-  return voterSets.every((voters) => 2 * voters.filter(includes).length > voters.length)
-}
-
-function steadyAfterMs({ faultAgesMs }: LinkQuality): number {
-  return STEADY_AFTER_MS[faultAgesMs.length]!
+/**
+ * Returns how long a link must be good to count as steady. Faults count only while all followers are served.
+ */
+function steadyAfterMs({ voterIds, isServed }: Connectivity, leaderId: number, link: LinkQuality): number {
+  const areAllServed = voterIds.every((id) => id === leaderId || isServed(id))
+  return STEADY_AFTER_MS[areAllServed ? link.faultAgesMs.length : 0]!
 }
 
 /** Returns the shortest time for which the usable links of some voter must be good to count as steady. */
-export function shortestSteadyWaitMs(connectivity: Connectivity): number {
+export function shortestSteadyWaitMs(connectivity: Connectivity, leaderId: number): number {
   const suffices = (ms: number, id: number): boolean =>
-    reachesMajority(connectivity, id, (link) => link.usability === 'good' && steadyAfterMs(link) <= ms)
+    reachesMajority(
+      connectivity,
+      id,
+      (link) => link.usability === 'good' && steadyAfterMs(connectivity, leaderId, link) <= ms,
+    )
   return Math.min(...STEADY_AFTER_MS.filter((ms) => connectivity.voterIds.some((id) => suffices(ms, id))))
 }
 
@@ -85,8 +91,8 @@ function earlierFaultCount({ faultAgesMs, state }: LinkQuality): number {
  * cause.
  *
  * If all links lose a tenth of their packets, a leader often looks cut off while the idle link between its
- * followers happens to look usable. So a leader that still serves this member and a majority at times is
- * ignored only for a voter whose links are steady.
+ * followers happens to look usable. So a leader that still serves this member at times is ignored only
+ * for a voter whose links are steady.
  */
 export class IgnoredVoters {
   /** The voters without usable links to a majority. */
@@ -117,12 +123,12 @@ export class IgnoredVoters {
       this.cutOffIds.length > 0 &&
       voterIds.some((id) => reachesMajority(connectivity, id, ({ usability }) => usability === 'good'))
     this.isServed = !wasIgnored && nowMs - servedAtMs < UNSERVED_AFTER_MS
-    // Of five voters, three that are unserved may need the vote of the one follower that is served.
+    const isSteady = (link: LinkQuality): boolean =>
+      link.goodMs >= steadyAfterMs(connectivity, leaderId, link)
     const isTolerated =
       this.hasAlternative &&
       this.isServed &&
-      isMajority(connectivity, (id) => id === leaderId || connectivity.isServed(id)) &&
-      !voterIds.some((id) => reachesMajority(connectivity, id, (link) => link.goodMs >= steadyAfterMs(link)))
+      !voterIds.some((id) => reachesMajority(connectivity, id, isSteady))
     this.toleratedId = isTolerated ? leaderId : 0
     // Of five voters, the only well-connected one may lack entries, so that it cannot win. It can get them
     // only from a voter that is cut off, so the rule is suspended from time to time.
