@@ -68,5 +68,5 @@ export class AccountFinder {
 
 /** Returns the number of time buckets since the last committed announce of an account. */
 export function idleBucketsOf(store: Store, account: Account): number {
-  return (store.currentTimeBucket - account.renewedAt) & 0xffff
+  return (store.currentTimeBucket - account.renewedBucket) & 0xffff
 }

@@ -42,6 +42,7 @@ export function sweepAccounts(parts: Parts, stepMs: number): void {
     const account = table.read(index)
     if (account.passkey === 0) continue
     const credential = findCredential(store, account.passkey)
+    if (credential !== null) accounts.updateKey(account, credential)
     const isEvicted =
       control.passkeys !== 'off' && (credential === null || breaksRules(parts, account, credential))
     if (isEvicted) {
@@ -49,8 +50,9 @@ export function sweepAccounts(parts: Parts, stepMs: number): void {
       evictionsLeft--
     }
     const looksUpPeer = lookupsLeft-- > 0 || isEvicted
-    if (credential === null || (looksUpPeer && !peers.isInSwarm(account))) accounts.close(account)
-    else if (looksUpPeer && presence.isOn && account.lastLine === null) {
+    if (credential !== null && !looksUpPeer) continue
+    if (credential === null || !peers.isInSwarm(account)) accounts.close(account)
+    else if (presence.isOn && account.lastLine === null) {
       // The peer was restored, or joined while presence was off.
       const announce = peers.lastAnnounceOf(account)
       if (announce !== null) presence.recordAnnounce(account, 'started', announce, false)
@@ -60,7 +62,7 @@ export function sweepAccounts(parts: Parts, stepMs: number): void {
 
 /** True if the credential has changed since the client's last announce, so that the client must leave. */
 function breaksRules({ accounts, peers }: Parts, account: Account, credential: CredentialRecord): boolean {
-  if (accounts.applyPeerLimit(account, credential) || account.resetCount !== credential.resetCount)
+  if (accounts.exceedsPeerLimit(account, credential) || account.resetCount !== credential.resetCount)
     return true
   const announce = credential.isSeedOnly ? peers.lastAnnounceOf(account) : null
   return announce !== null && (announce.header & SEEDER_FLAG) === 0

@@ -62,12 +62,14 @@ export class Accounting {
     }
     if (credential === null) return this.refuse()
     const account = this.accounts.find(announce)
-    const isBarred = isBarredLeecher(this.store, header, announce.passkey)
-    if (!isBarred && account === null && !this.accounts.makeRoomUnderPeerLimit(announce, credential))
+    if (isBarredLeecher(this.store, header, announce.passkey)) {
+      // The bytes of a leecher count even if it may no longer download.
+      this.record(announce, credential, account, 'leaves')
       return this.refuse()
-    // The bytes of a leecher count even if it may no longer download.
-    this.record(announce, credential, account, !isBarred)
-    return !isBarred || this.refuse()
+    }
+    if (account === null && !this.accounts.makeRoomUnderPeerLimit(announce, credential)) return this.refuse()
+    this.record(announce, credential, account, 'stays')
+    return true
   }
 
   /** Credits the logged change record at words[at], which has the event `stopped`. Remove its peer first. */
@@ -75,7 +77,7 @@ export class Accounting {
     if (!isAccountable(words[at]!) || this.store.control.passkeys === 'off') return
     const announce = decodeAnnounce(this.store, words, at)
     const credential = this.credentialOf(announce)
-    if (credential !== null) this.record(announce, credential, this.accounts.find(announce), false)
+    if (credential !== null) this.record(announce, credential, this.accounts.find(announce), 'leaves')
   }
 
   /**
@@ -95,13 +97,14 @@ export class Accounting {
     sweepAccounts(this, stepMs)
   }
 
-  /** Credits an announce, and opens, renews or closes its account. `stays` is false if the client leaves. */
+  /** Credits an announce, and opens, renews or closes its account. */
   private record(
     announce: Announce,
     credential: CredentialRecord,
     known: Account | null,
-    stays: boolean,
+    outcome: 'stays' | 'leaves',
   ): void {
+    const stays = outcome === 'stays'
     const { accounts, peers, presence } = this
     const credit = this.credit(announce, credential, known)
     const account = known ?? (stays ? accounts.open(announce, credential) : null)

@@ -61,7 +61,7 @@ export class Accounts {
   renew(account: Account, announce: Announce, credential: CredentialRecord, totalsHash: number): void {
     const renewed = this.table.edit(account)
     renewed.totalsHash = totalsHash
-    renewed.renewedAt = this.store.currentTimeBucket
+    renewed.renewedBucket = this.store.currentTimeBucket
     renewed.resetCount = credential.resetCount
     if (!isWebPeer(announce.header)) return
     renewed.isWebPeer = true
@@ -75,8 +75,8 @@ export class Accounts {
   }
 
   /**
-   * True if the passkey's peer limit admits a client that has no account in the torrent. At the limit, a
-   * client that has restarted without announcing `stopped` replaces its old self.
+   * Makes room for a client that has no account in the torrent, and returns false if there is none. At the
+   * passkey's peer limit, a client that has restarted without announcing `stopped` evicts its old self.
    */
   makeRoomUnderPeerLimit(announce: Announce, { maxPeers, peers }: CredentialRecord): boolean {
     // `peers` counts all torrents together, so it can only be higher than the count in this one.
@@ -108,14 +108,16 @@ export class Accounts {
     return sameAddress.sort((a, b) => idleBucketsOf(store, b) - idleBucketsOf(store, a))[0]
   }
 
-  /**
-   * Gives an account the key for its passkey's current peer limit. Returns true if it is beyond that limit.
-   */
-  applyPeerLimit(account: Account, { maxPeers }: CredentialRecord): boolean {
-    const { table } = this
+  /** Gives an account the key that suits its passkey's current peer limit. */
+  updateKey(account: Account, { maxPeers }: CredentialRecord): void {
     const peerIdHashOrZero = maxPeers === 0 ? account.peerIdHash : 0
     if (account.peerIdHashOrZero !== peerIdHashOrZero)
-      table.changeKey(account, (changed) => (changed.peerIdHashOrZero = peerIdHashOrZero))
+      this.table.changeKey(account, (changed) => (changed.peerIdHashOrZero = peerIdHashOrZero))
+  }
+
+  /** True if older clients fill the passkey's peer limit in the account's torrent. */
+  exceedsPeerLimit(account: Account, { maxPeers }: CredentialRecord): boolean {
+    const { table } = this
     if (maxPeers === 0 || account.next === 0) return false
     const older = table.findAll(table.keyOf(account), account)
     return older.length >= maxPeers && older.filter((other) => this.peers.isInSwarm(other)).length >= maxPeers
@@ -143,7 +145,7 @@ export class Accounts {
       const account = this.insert(exported)
       if (account === null) return false
       copyExportedFields(exported, account)
-      account.renewedAt = this.store.currentTimeBucket - exported.idleBuckets
+      account.renewedBucket = this.store.currentTimeBucket - exported.idleBuckets
       if (exported.isWebPeer) account.webKey = Int32Array.of(...exported.webKeyStart, exported.webKeyEnd)
       const announce = this.presence.isOn ? this.peers.lastAnnounceOf(account) : null
       if (announce !== null) this.presence.adopt(account, announce)

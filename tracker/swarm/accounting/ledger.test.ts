@@ -209,6 +209,17 @@ test('one passkey holds at most a quarter of the sessions, and a forgotten clien
   assert.equal(site.totalsOf('ada').down, share + 2)
 })
 
+test('a completion counts once in the scrape, although its session makes room for the next one', () => {
+  const site = new TestSite()
+  const run = () => site.announce({}, START, { event: 'completed', left: 0 }, { event: 'stopped', left: 0 })
+  run()
+  for (let peerId = 2; peerId <= maxAccounts(SMALL_LIMITS) / 4; peerId++)
+    site.announce({ peerId, torrent: 2 }, START)
+  site.advanceSeconds(130)
+  run()
+  assert.equal(site.store.readCounter('completions'), 1)
+})
+
 test('a forgotten client is not credited again in a new cluster with another capacity', async () => {
   const site = new TestSite()
   site.announce({}, START, { down: 4 })

@@ -62,6 +62,7 @@ export class SessionLedger {
       mayHaveBeenForgotten: this.lostSessionSeconds > 0 || store.forgottenClients.mayHave(key),
       maxSeedGapSeconds: wasInSwarm ? this.maxCommitGapSeconds : 0,
     })
+    // The rules have edited the stored sessions in place. They may also have replaced one, or opened one.
     for (const session of before) if (!after.includes(session)) this.removeSession(session)
     if (after.includes(blankSession)) this.insertSession(blankSession)
     return credit
@@ -70,7 +71,7 @@ export class SessionLedger {
   /** Records a completion in the client's sessions. Returns false if one of them has it already. */
   claimCompletion(announce: Announce): boolean {
     const { sessions } = this
-    const field = announce.v1InfoHash === null ? 'isCounted' : 'isCountedInV2'
+    const field = announce.v1InfoHash === null ? 'isInScrape' : 'isInV2Scrape'
     const own = sessions.findAll(sessions.keyOf(this.blankSessionFor(announce)))
     const isFirst = !own.some((session) => session[field])
     for (const session of own) sessions.edit(session)[field] = true

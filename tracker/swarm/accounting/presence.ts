@@ -18,6 +18,9 @@ import { setChecksum, tryCopyChecksummed } from '../table/record-ring.ts'
 import type { Store } from '../table/store.ts'
 import { type Announce, hashPeerId } from './announce.ts'
 
+/** A client can leave one swarm of a hybrid torrent and stay in the other, so their IDs must differ. */
+const V2_SWARM_ID_MASK = 512
+
 export type PresenceEvent = (typeof PRESENCE_EVENTS)[number]
 
 export type Presence = {
@@ -26,6 +29,7 @@ export type Presence = {
   readonly time: number
   readonly name: string
   readonly infoHash: Uint8Array
+  /** The client in its swarm, which is an account. The API calls it a session. */
   readonly session?: {
     readonly id: string
     /** In hex. */
@@ -193,9 +197,9 @@ function decodeLine(line: PresenceLine): Presence {
 
 /** Returns the passkey's number, the start of the info_hash and the client, which all shards agree on. */
 function sessionIdOf({ passkey, infoHash, peerId, isInV2Swarm }: PresenceLine): string {
-  // A client can leave one swarm of a hybrid torrent and stay in the other, so their IDs must differ.
-  const client = hashPeerId(peerId, 0) ^ Number(isInV2Swarm)
-  return bytesOf(Int32Array.of(passkey, ...infoHash.subarray(0, 2), client)).toString('hex')
+  const client = (hashPeerId(peerId, 0) ^ (isInV2Swarm ? V2_SWARM_ID_MASK : 0)) >>> 0
+  const start = Int32Array.of(passkey, ...infoHash.subarray(0, 2))
+  return bytesOf(start).toString('hex') + client.toString(16).padStart(8, '0')
 }
 
 function bytesOf(words: Int32Array): Buffer {

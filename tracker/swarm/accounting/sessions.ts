@@ -5,6 +5,9 @@
 // Announces may be lost, duplicated, and reordered by up to MAX_DELAY_SECONDS, and `started` may repeat a
 // running session's totals. Announces carry no session ID, so a sequence of them can have several
 // explanations. These rules credit the explanation with the fewest bytes.
+//
+// A `started` without totals may be a duplicate, or may begin another session. Until later totals decide
+// that, the running session notes it as a *spare start*.
 
 import type { SESSION_STATE } from '../records/accounting.ts'
 import type { Values } from '../records/record.ts'
@@ -299,15 +302,18 @@ class SessionUpdate {
   /** Adds a session that continues from `baseline`, or returns null if there is no space. */
   private open(baseline: ByteTotals): Session | null {
     const { sessions } = this
+    const session = this.context.blankSession
     if (!this.context.mayOpenSession() || sessions.length >= MAX_SESSIONS_PER_PEER_ID) {
-      const ended = sessions.findIndex((session) => !isActive(session) && !this.isRecent(session.changedAt))
-      if (ended < 0) {
+      const ended = sessions.find((other) => !isActive(other) && !this.isRecent(other.changedAt))
+      if (ended === undefined) {
         this.credit.ignoredBecause = 'full'
         return null
       }
-      sessions.splice(ended, 1)
+      sessions.splice(sessions.indexOf(ended), 1)
+      // The ended session goes early, and a repeat of its completion must still not count.
+      session.isInScrape = ended.isInScrape
+      session.isInV2Scrape = ended.isInV2Scrape
     }
-    const session = this.context.blankSession
     session.downloaded = baseline.downloaded
     session.uploaded = baseline.uploaded
     session.left = this.report.left

@@ -45,7 +45,7 @@ export const ACCOUNT_KEY = defineRecord({
   peerIdHashOrZero: int32,
 })
 
-/** One client of a passkey, for as long as it is in one swarm. */
+/** One client of a passkey, for as long as it is in one swarm. It is not a user, and holds no bytes. */
 export const ACCOUNT = defineRecord({
   next: int32,
   ...ACCOUNT_KEY.fields,
@@ -53,7 +53,7 @@ export const ACCOUNT = defineRecord({
   /** A hash of the last committed `downloaded`, `uploaded` and `left`. */
   totalsHash: int32,
   /** The time bucket of that commit. */
-  renewedAt: bits(16),
+  renewedBucket: bits(16),
   /** The passkey's `resetCount` at that time. */
   resetCount: bits(8),
   isWebPeer: flag,
@@ -66,7 +66,7 @@ export type Account = ViewOf<typeof ACCOUNT>
 
 /** An account in a backup, or on its way to another shard. A change here changes the format of backups. */
 export const EXPORTED_ACCOUNT = defineRecord({
-  /** The number of time buckets since `renewedAt`. */
+  /** The number of time buckets since `renewedBucket`. */
   idleBuckets: int32,
   passkey: int32,
   infoHash,
@@ -107,12 +107,13 @@ export const SESSION_STATE = defineRecord({
   hasProgressed: flag,
   /** The key and the endpoint may not identify the session's client, because they changed or came late. */
   hasUncertainOwner: flag,
+  /** The completion was credited to the passkey. */
   hasCompleted: flag,
   /** A restore or a recovery may have undone later reports, which a site has received. */
   isRolledBack: flag,
   /** The completion is in the scrape of the key's info_hash, and in that of the torrent's v2 info_hash. */
-  isCounted: flag,
-  isCountedInV2: flag,
+  isInScrape: flag,
+  isInV2Scrape: flag,
   /**
    * The number of `started` announces without totals that were either duplicates or began another session.
    */

@@ -74,4 +74,4 @@ export const EXPORTED_TOTALS = defineRecord({
 })
 
 /** A credential that shard 0 sends to another shard. */
-export const COPIED_CREDENTIAL = defineRecord({ ...CREDENTIAL.fields, slot: overlay('seqlock', int32) })
+export const COPIED_CREDENTIAL = defineRecord({ ...CREDENTIAL.fields, slot: overlay('seqlock', uint32) })

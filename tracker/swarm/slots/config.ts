@@ -17,6 +17,7 @@ import { COPIED_CREDENTIAL, USAGE } from '../records/credential.ts'
 import { copyRecord, copyWords, type EditableViewOf, wordsOf } from '../records/record.ts'
 import * as access from '../table/access.ts'
 import { hasClientLists, readClientLists, writeClientLists } from '../table/client-lists.ts'
+import { MAX_CREDENTIALS } from '../table/layout.ts'
 import * as networks from '../table/networks.ts'
 import type { Store } from '../table/store.ts'
 import {
@@ -134,7 +135,8 @@ export function applyConfigCommand(store: Store, command: ConfigCommand, payload
   control.activeAccessLists &= command.activeLists
   if (command.action === 'credentials')
     changeCredentials(store, () => {
-      for (const credential of COPIED_CREDENTIAL.decodeAll(payload)) copyCredential(store, credential)
+      for (const credential of COPIED_CREDENTIAL.decodeAll(payload))
+        if (credential.slot < MAX_CREDENTIALS) copyCredential(store, credential)
     })
   else if (command.action === 'hybrids') replaceHybridPage(store, command.page, payload)
   else if (command.action === 'access') access.copyAccessRecords(store, payload)

@@ -3,6 +3,7 @@
 //
 // A lookup on another thread than the state machine's may miss a record while its chain is being changed.
 
+import { invariant } from '@skep/wire/invariant.ts'
 import {
   copyRecord,
   copyWords,
@@ -165,7 +166,8 @@ export class HashTable<F extends LinkedFields, K extends Fields>
     const offsetOf = (link: number): number => (link - 1) * wordCount
     let previous = offsetOf(chains.words[chain]!)
     if (previous === offset) return void writeWord(chains, chain, words[offset]!)
-    while (offsetOf(words[previous]!) !== offset) previous = offsetOf(words[previous]!)
+    while (previous >= 0 && offsetOf(words[previous]!) !== offset) previous = offsetOf(words[previous]!)
+    invariant(previous >= 0, 'a record is in the chain of its key', offset)
     writeWord(region, previous, words[offset]!)
   }
 
